@@ -1,4 +1,4 @@
-//! Reports to registrars which sessions this node owns, and which have ended. Holds at most one page of ids at a time.
+//! Reports to registrars which sessions this node owns, and which have ended.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
@@ -11,8 +11,8 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::engine::Announcement;
 use super::rows::SHARDS;
-use super::send_wills::LARGEST;
-use super::wire::{PAGE, PAGE_BYTES, id_pages, to_wire};
+use super::scan::{Order, Page};
+use super::wire::{PAGE, id_pages, to_wire};
 use super::{Claims, MAX_NEWS};
 use crate::metrics::Metric;
 use crate::registry::{LastWill, Loss, Owned};
@@ -22,9 +22,6 @@ const PATIENCE: Duration = Duration::from_secs(5);
 /// The pause after an unanswered page. It is short at first. The link to a new peer opens within moments, and this node
 /// is not ready before.
 const RETRY_GAPS: std::ops::RangeInclusive<Duration> = Duration::from_millis(50)..=Duration::from_secs(1);
-/// How many sessions are searched for wills at a time, and the bytes of a page of wills. Wills may be large.
-const WILLS: usize = 256;
-pub(super) const WILLS_BYTES: usize = 512 << 10;
 
 pub(super) enum ClaimEvent {
     Released(Owned),
@@ -67,29 +64,19 @@ impl Claims {
 
     async fn announce(self: &Arc<Self>, peer: &str, what: &Announcement) -> Result<(), Stopped> {
         // Without workers this node owns nothing yet, and must not report a complete announcement.
-        let owners = self.owners.get().ok_or(Stopped::Silent)?;
-        let is_news = |id: &str| {
-            what.view.registrar(id) == peer && what.base.as_ref().is_none_or(|base| base.registrar(id) != peer)
-        };
+        self.owners.get().ok_or(Stopped::Silent)?;
         // The first page is empty. It checks whether the peer still has the announcement for `base`.
         self.announce_page(peer, what, Vec::new()).await?;
-        let (mut page, mut bytes, mut cursor) = (Vec::new(), 0, Some(0));
-        while let Some(at) = cursor {
-            let (owned, next) = owners.owned(at, PAGE).await;
-            cursor = next;
-            for owned in owned.into_iter().filter(|owned| is_news(&owned.client_id)) {
-                bytes += owned.client_id.len();
-                page.push(owned);
-                if page.len() == PAGE || bytes >= PAGE_BYTES {
-                    self.announce_page(peer, what, std::mem::take(&mut page)).await?;
-                    bytes = 0;
-                }
+        let (pages, mut pages_rx) = mpsc::channel(1);
+        let order = Order { peer: peer.to_owned(), view: what.view.clone(), base: what.base.clone(), pages };
+        self.scans.send(order).await.map_err(|_| Stopped::Silent)?;
+        loop {
+            match pages_rx.recv().await.ok_or(Stopped::Overtaken)? {
+                Page::Owned(page) => self.announce_page(peer, what, page).await?,
+                Page::Wills(page) => self.announce_will_page(peer, what, &page).await?,
+                Page::End => break,
             }
         }
-        if !page.is_empty() {
-            self.announce_page(peer, what, page).await?;
-        }
-        self.announce_wills(peer, what).await?;
         let done = {
             let engine = self.engine.lock();
             let (wanted, instance) = (engine.wants(peer), engine.instance);
@@ -101,27 +88,6 @@ impl Claims {
             return Err(Stopped::Silent);
         }
         Ok(())
-    }
-
-    async fn announce_wills(self: &Arc<Self>, peer: &str, what: &Announcement) -> Result<(), Stopped> {
-        let owners = self.owners.get().ok_or(Stopped::Silent)?;
-        let holds = |view: &super::view::View, id: &str| view.executor(&self.node, id) == Some(peer);
-        let is_news = |id: &str| holds(&what.view, id) && what.base.as_ref().is_none_or(|base| !holds(base, id));
-        let (mut page, mut bytes, mut cursor) = (Vec::new(), 0, Some(0));
-        while let Some(at) = cursor {
-            let (wills, next) = owners.wills(at, WILLS).await;
-            cursor = next;
-            for will in wills.into_iter().filter(|will| is_news(&will.client_id) && will.size() <= LARGEST) {
-                bytes += will.size();
-                page.push(will);
-                if page.len() == PAGE || bytes >= WILLS_BYTES {
-                    self.announce_will_page(peer, what, &page).await?;
-                    page.clear();
-                    bytes = 0;
-                }
-            }
-        }
-        if page.is_empty() { Ok(()) } else { self.announce_will_page(peer, what, &page).await }
     }
 
     async fn announce_will_page(

@@ -16,6 +16,7 @@ mod outdated;
 mod recent;
 mod registrar;
 mod rows;
+mod scan;
 mod send_wills;
 #[cfg(test)]
 mod tests;
@@ -44,6 +45,7 @@ use crate::registry::{
     Boxed, Claim, Clock, Copies, Elsewhere, Epoch, Fetch, Fetched, Grant, Holder, LastWill, Loss, Owned, Owners,
     Refusal, Relayed,
 };
+use crate::router::PeerSet;
 
 const MAX_BACKGROUND: usize = 1_024;
 /// Limit for events of sessions and wills that wait to be reported to other nodes.
@@ -96,6 +98,7 @@ pub struct Claims {
     copies: OnceLock<Arc<dyn Copies>>,
     engine: Mutex<Engine>,
     news: mpsc::Sender<ClaimEvent>,
+    scans: mpsc::Sender<scan::Order>,
     /// Wills that this node has seen, to detect second copies.
     seen_wills: Mutex<Recent<mqtt::MessageId, ()>>,
     /// The last connection of each client that had an event, and whether it has ended.
@@ -117,6 +120,7 @@ impl Claims {
     pub fn new(settings: ClaimSettings, peers: Arc<dyn Peers>) -> Arc<Self> {
         let ClaimSettings { node, claim_timeout, protocol, clock, counters, max_wills_bytes } = settings;
         let (news, told) = mpsc::channel(MAX_NEWS);
+        let (scans, orders) = mpsc::channel(PeerSet::CAPACITY);
         let claims = Arc::new_cyclic(|this| Self {
             engine: Mutex::new(Engine::new(node.clone(), clock.clone(), max_wills_bytes)),
             node,
@@ -128,6 +132,7 @@ impl Claims {
             owners: OnceLock::new(),
             copies: OnceLock::new(),
             news,
+            scans,
             seen_wills: Mutex::new(Recent::new()),
             seen_events: Mutex::new(Recent::new()),
             will_news: Arc::default(),
@@ -137,8 +142,9 @@ impl Claims {
             runtime: Handle::current(),
             this: this.clone(),
         });
-        claims.runtime.spawn(announcer::report_events(claims.this.clone(), told));
-        claims.runtime.spawn(send_wills::run(claims.this.clone(), claims.will_news.clone()));
+        claims.runtime.spawn(crate::boxed(announcer::report_events(claims.this.clone(), told)));
+        claims.runtime.spawn(crate::boxed(scan::run(claims.this.clone(), orders)));
+        claims.runtime.spawn(crate::boxed(send_wills::run(claims.this.clone(), claims.will_news.clone())));
         claims
     }
 

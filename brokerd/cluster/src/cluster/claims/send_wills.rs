@@ -11,7 +11,7 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::Claims;
-use super::announcer::WILLS_BYTES;
+use super::scan::WILLS_BYTES;
 use super::wills::Orphan;
 use super::wire::{from_will, from_wire, id_pages, to_will, to_wire};
 use crate::metrics::Metric;

@@ -52,6 +52,26 @@ async fn owners_announce_the_ids_of_a_registrar_that_died() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn peers_share_passes_over_the_sessions() {
+    let names = ["a", "b", "c", "d", "e", "f", "g", "h", "i", "j"];
+    let mut sim = Sim::of(&names).await;
+    for n in 0..3_000 {
+        sim.claim("a", &format!("device-{n}")).await;
+    }
+    sim.nodes["a"].sessions.6.store(0, Ordering::Relaxed);
+    sim.kill("j");
+    sim.all_see(&names[..9]);
+    sim.settled().await;
+    let view = sim.nodes["a"].claims.engine.lock().view();
+    for id in (0..3_000).map(|n| format!("device-{n}")) {
+        let registrar = view.registrar(&id);
+        assert!(registrar == "a" || sim.row(registrar, &id).is_some(), "{registrar} knows {id}");
+    }
+    let passes = sim.nodes["a"].sessions.6.load(Ordering::Relaxed);
+    assert!((1..=2).contains(&passes), "{passes} passes for 8 peers");
+}
+
+#[tokio::test(start_paused = true)]
 async fn joiner_takes_over_rows_in_pages() {
     let mut sim = Sim::of(&["a", "b"]).await;
     for n in 0..5_000 {

@@ -23,8 +23,8 @@ use crate::registry::{Fetched, MovingPage, OwnedPage, Reception, WillPage};
 
 const TIMEOUT: Duration = Duration::from_millis(500);
 
-/// The sessions of a node. A granted claim is a session at once. The last three fields are ids whose sessions do not
-/// exist yet, messages relayed from other nodes, and ids whose clients began anew elsewhere.
+/// The sessions of a node. A granted claim is a session at once. The last four fields are ids whose sessions do not
+/// exist yet, messages relayed from other nodes, ids whose clients began anew elsewhere, and the passes over all sessions.
 #[derive(Default)]
 struct Sessions(
     Mutex<BTreeMap<Arc<str>, Epoch>>,
@@ -33,6 +33,7 @@ struct Sessions(
     Mutex<BTreeSet<Arc<str>>>,
     Mutex<Vec<Bytes>>,
     Mutex<BTreeSet<Arc<str>>>,
+    AtomicUsize,
 );
 
 /// Wills of the own sessions, and clients whose wills this node has sent for others.
@@ -56,6 +57,7 @@ impl Owners for Sessions {
     }
     fn owned(&self, cursor: u64, limit: usize) -> Boxed<'_, OwnedPage> {
         let from = usize::try_from(cursor).unwrap();
+        self.6.fetch_add(usize::from(from == 0), Ordering::Relaxed);
         let sessions = self.0.lock();
         let page: Vec<_> = sessions
             .iter()
