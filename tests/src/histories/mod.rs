@@ -12,6 +12,7 @@ mod step;
 #[cfg(test)]
 mod tests;
 mod views;
+mod witness;
 
 pub use generate::{FaultLevel, generate};
 pub use play::{StoryRunner, replay};
@@ -26,13 +27,15 @@ pub struct Abilities {
     pub sessions_follow: bool,
     /// Where the kept sessions are of which another node has a copy: on `disk` or in `memory`. They outlive their node.
     pub copied: Option<&'static str>,
+    /// Whether nodes publish events about their clients.
+    pub has_presence: bool,
 }
 
 impl Abilities {
-    pub const NOW: Self = Self { sessions_follow: true, copied: None };
+    pub const NOW: Self = Self { sessions_follow: true, copied: None, has_presence: false };
 
     #[must_use]
     pub const fn with_copies(backend: &'static str) -> Self {
-        Self { sessions_follow: true, copied: Some(backend) }
+        Self { copied: Some(backend), ..Self::NOW }
     }
 }

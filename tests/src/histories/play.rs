@@ -15,6 +15,7 @@ use super::promises::{Broken, Promise};
 use super::record::{Conn, Event, Record};
 use super::step::{Step, Story};
 use super::views::View;
+use super::witness::Witness;
 use crate::packet::{Connect, Version};
 use crate::sandbox::Sandbox;
 
@@ -45,7 +46,8 @@ impl StoryRunner {
     pub async fn open(nodes: usize, abilities: Abilities) -> Self {
         let backend = abilities.copied.map(|backend| format!("persistence.backend={backend}"));
         let copied = backend.iter().flat_map(|backend| [backend.as_str(), "persistence.copies=1"]);
-        let settings: Vec<&str> = SETTINGS.iter().copied().chain(copied).collect();
+        let presence = abilities.has_presence.then_some("mqtt.presence=true");
+        let settings: Vec<&str> = SETTINGS.iter().copied().chain(copied).chain(presence).collect();
         Self { sandbox: Sandbox::start_with(nodes, &settings).await }
     }
 
@@ -65,8 +67,13 @@ impl StoryRunner {
             dead: BTreeSet::new(),
             struck: BTreeSet::new(),
             is_unsettled: false,
+            ports: vec![],
+            witnesses: vec![],
             broken: vec![],
         };
+        for node in 0..stage.sandbox.nodes.len() {
+            stage.witness(node).await;
+        }
         for step in &story.steps {
             stage.carry_out(step).await;
             if !stage.broken.is_empty() {
@@ -99,6 +106,10 @@ struct Stage<'a> {
     struck: BTreeSet<(usize, usize)>,
     /// A node died, and others may not know that yet.
     is_unsettled: bool,
+    /// The client and its port, for each connection.
+    ports: Vec<(usize, u16)>,
+    /// One for each life of each node.
+    witnesses: Vec<Witness>,
     broken: Vec<Broken>,
 }
 
@@ -212,6 +223,7 @@ impl Stage<'_> {
             self.unanswered(format!("n{node} does not listen"));
             return true;
         };
+        self.ports.push((client, stream.local_addr().expect("an address").port()));
         let life = self.deaths.get(&node).copied().unwrap_or_default();
         let conn = self.record.begin(Conn { client, node, life, is_kept });
         let known = self.known.entry(client).or_default().clone();
@@ -310,6 +322,13 @@ impl Stage<'_> {
             } else {
                 self.sandbox.restart(node).await;
             }
+            self.witness(node).await;
+        }
+    }
+
+    async fn witness(&mut self, node: usize) {
+        if self.abilities.has_presence {
+            self.witnesses.push(Witness::start(&self.name, node, self.sandbox.nodes[node].mqtt).await);
         }
     }
 

@@ -30,6 +30,11 @@ async fn random_histories_keep_every_promise_with_copies_in_memory() {
     random_histories(Abilities::with_copies("memory")).await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn random_histories_keep_every_promise_with_presence() {
+    random_histories(Abilities { has_presence: true, ..Abilities::NOW }).await;
+}
+
 async fn random_histories(abilities: Abilities) {
     let count = std::env::var("BROKERD_HISTORIES").map_or(30, |count| count.parse().expect("a number"));
     let first = Seeded::announce("histories").first();

@@ -8,7 +8,9 @@ use tokio::net::TcpStream;
 
 use super::super::client::{Client, named};
 use super::super::facts::{Facts, Session};
-use super::super::promises::{Broken, Expected, Promise, RetainedSet, disagreement, due, of_retained, untold, wrong};
+use super::super::promises::{
+    Broken, Expected, Promise, RetainedSet, Told, disagreement, due, of_retained, overtaken_events, untold, wrong,
+};
 use super::super::record::{At, Conn, Event, Record};
 use super::super::views::View;
 use super::{AGREEMENT, ANSWER, LOOK, Stage};
@@ -34,6 +36,7 @@ impl Stage<'_> {
         self.fence().await;
         let facts = self.facts();
         self.broken.extend(wrong(&facts));
+        self.hear_witnesses().await;
         self.agree(&facts).await;
         self.compare_retained(&facts).await;
         if self.broken.is_empty() {
@@ -96,6 +99,21 @@ impl Stage<'_> {
             .await;
         if !have_come {
             self.unanswered("a PINGREQ had no answer".into());
+        }
+    }
+
+    /// Links keep the order, so a node's earlier events have arrived when those about its probe have.
+    async fn hear_witnesses(&mut self) {
+        let nodes = self.sandbox.nodes.len();
+        let has_all = |told: &Vec<Told>| (0..nodes).all(|node| told.iter().any(|told| told.client == PROBE + node));
+        for witness in &mut self.witnesses {
+            let mut found = vec![];
+            if tokio::time::timeout(ANSWER, witness.told.wait_for(has_all)).await.is_err() {
+                found.push("an event about a probe is missing".to_owned());
+            }
+            found.extend(overtaken_events(&witness.told.borrow(), &self.ports));
+            let broken = |what| Broken { promise: Promise::Presence, what: format!("on n{}: {what}", witness.node) };
+            self.broken.extend(found.into_iter().map(broken));
         }
     }
 

@@ -5,6 +5,7 @@ mod acknowledged;
 mod once;
 mod order;
 mod owner;
+mod presence;
 mod retained;
 mod routes;
 mod shared;
@@ -13,6 +14,7 @@ mod tests;
 mod unsuback;
 
 pub(super) use owner::untold;
+pub(super) use presence::{Told, overtaken as overtaken_events};
 pub(super) use retained::RetainedSet;
 pub(super) use routes::{Expected, disagreement};
 
@@ -29,6 +31,8 @@ pub enum Promise {
     Order,
     /// A client id has one session, on the node of its client. A kept session is there when the client returns.
     Owner,
+    /// The events about a client arrive in order.
+    Presence,
     /// All nodes retain the same messages, and the latest ones.
     Retained,
     /// The routes that each node holds match the subscriptions of the other nodes.
