@@ -20,6 +20,7 @@ pub mod in_process;
 pub mod load;
 pub mod malformed;
 pub mod mosquitto;
+pub mod nats;
 pub mod netns;
 pub mod node;
 pub mod npm;

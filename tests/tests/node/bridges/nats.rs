@@ -1,0 +1,58 @@
+//! With nats-server as the other broker. It knows neither MQTT 5.0 nor mosquitto's mark of a bridge.
+
+use tests::nats::Nats;
+use tests::node::Node;
+use tests::packet::Connect;
+use tests::raw::Raw;
+use tests::wait::{SOON, eventually};
+
+use super::{bridged, has, row};
+
+async fn is_down_because(node: &Node, text: &str) {
+    eventually(SOON, text, async || {
+        let why = row(node).await["why"].to_string();
+        if why.contains(text) { Ok(()) } else { Err(why) }
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn carries_both_ways_in_order() {
+    let hub = Nats::start().await;
+    let options = bridged(hub.mqtt, r#"'sensors/# out 1 "" plant7/', 'orders/# in 1 "" plant7/'"#);
+    let node = Node::start(options.set("bridges.cloud.protocol", "'3.1.1'")).await;
+    let mut there = Raw::connect(hub.mqtt, &Connect::v311("office")).await;
+    there.subscribe("plant7/sensors/#", 1).await;
+    let mut here = Raw::connect(node.mqtt(), &Connect::v5("device")).await;
+    here.subscribe("orders/#", 1).await;
+    for number in 0..200 {
+        here.publish("sensors/a", number.to_string().as_bytes(), 1).await;
+    }
+    for number in 0..200 {
+        let message = there.receive().await;
+        assert_eq!((&*message.topic, message.text()), ("plant7/sensors/a", &*number.to_string()));
+    }
+    has(&node, "waiting", 0).await;
+    for number in 0..200 {
+        there.publish("plant7/orders/b", number.to_string().as_bytes(), 1).await;
+    }
+    for number in 0..200 {
+        let message = here.receive().await;
+        assert_eq!((&*message.topic, message.text()), ("orders/b", &*number.to_string()));
+    }
+}
+
+#[tokio::test]
+async fn refusal_of_5_0_names_the_key() {
+    let hub = Nats::start().await;
+    let node = Node::start(bridged(hub.mqtt, "'sensors/#'")).await;
+    is_down_because(&node, "set protocol =").await;
+}
+
+/// Rule 9: this broker would send each message back.
+#[tokio::test]
+async fn both_ways_need_different_prefixes() {
+    let hub = Nats::start().await;
+    let node = Node::start(bridged(hub.mqtt, "'chat/# both'").set("bridges.cloud.protocol", "'3.1.1'")).await;
+    is_down_because(&node, "different prefixes").await;
+}
