@@ -15,6 +15,8 @@ use crate::failure::Failure;
 
 /// The pause before a device tries again, in nanoseconds.
 const PAUSE: u64 = 200_000_000;
+/// The most connections to open in one turn. Their CONNECT leaves only after that, and brokers do not wait for it long.
+const AT_ONCE: usize = 128;
 const LOOK: Duration = Duration::from_millis(50);
 
 /// The numbers of the devices.
@@ -104,7 +106,7 @@ impl Devices {
     pub(crate) fn turn(&mut self, fleet: &mut Fleet) -> Result<(), Failure> {
         let time = now();
         // Devices of a node that has failed all return at the same time.
-        let most = if self.complete.is_some() { usize::MAX } else { self.window };
+        let most = if self.complete.is_some() { usize::MAX } else { self.window }.min(self.under_way + AT_ONCE);
         while self.under_way < most
             && let Some((_, at)) = self.away.pop_front_if(|(due, _)| *due <= time)
         {
@@ -126,7 +128,8 @@ impl Devices {
         let (targets, number) = (self.dial.targets.len(), self.which.number(at));
         let device = &mut self.devices[at];
         // Devices of one target go to different ones after it has failed.
-        let moved = if device.attempts == 0 { 0 } else { at + device.attempts as usize };
+        let stride = 1 + at / targets % (targets - 1).max(1);
+        let moved = if device.attempts == 0 { 0 } else { at + device.attempts as usize * stride };
         let target = (number as usize + moved) % targets;
         (device.phase, device.since, device.attempts) = (Phase::Connecting, now(), device.attempts + 1);
         self.under_way += 1;
