@@ -21,4 +21,4 @@ pub use brokerd_base::{
 pub use brokerd_cluster::cluster;
 pub use brokerd_engine::{listener, transport, worker};
 
-use brokerd_base::{BackgroundThread, boxed, http_client};
+use brokerd_base::{BackgroundThread, blocking, boxed, http_client};

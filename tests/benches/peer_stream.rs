@@ -86,8 +86,7 @@ async fn over_tonic() -> u64 {
     let server = tonic::transport::Server::builder()
         .initial_stream_window_size(4 << 20)
         .initial_connection_window_size(4 << 20)
-        .add_service(Sink)
-        .serve_with_incoming(TcpListenerStream::new(listener));
+        .serve_with_incoming(Sink, TcpListenerStream::new(listener));
     let server = tokio::spawn(server);
     let endpoint = tonic::transport::Endpoint::try_from(format!("http://{address}")).unwrap();
     let mut client = tonic::client::Grpc::new(endpoint.connect().await.unwrap());

@@ -3,4 +3,6 @@
 pub mod access;
 pub mod identities;
 
-use brokerd_base::{BackgroundThread, alarms, boxed, config, http_client, lower_priority, registry, retain, time};
+use brokerd_base::{
+    BackgroundThread, alarms, blocking, boxed, config, http_client, lower_priority, registry, retain, time,
+};

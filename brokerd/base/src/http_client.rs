@@ -160,7 +160,7 @@ async fn open(question: Question<'_>, uri: &Uri, host: &str) -> Result<Open, Str
         None => {
             let ca_file = question.ca_file.ok_or_else(|| "https needs the CA certificate".to_owned())?;
             let (ca_file, own) = (ca_file.to_owned(), question.own.cloned());
-            let config = tokio::task::spawn_blocking(move || trust(&ca_file, own.as_ref())).await;
+            let config = crate::blocking(move || trust(&ca_file, own.as_ref())).await;
             config.map_err(|error| error.to_string()).flatten()?
         }
     };
@@ -240,8 +240,7 @@ pub fn trust(ca_file: &Path, own: Option<&(PathBuf, PathBuf)>) -> Result<Arc<Cli
 /// Reads a small file, without its line end. Call this for each use, because rotation replaces the file.
 pub async fn read(path: &Path) -> Result<String, String> {
     let owned = path.to_owned();
-    let reading =
-        tokio::task::spawn_blocking(move || files::read_text(&owned, LARGEST_FILE, files::Others::ReadAndWrite));
+    let reading = crate::blocking(move || files::read_text(&owned, LARGEST_FILE, files::Others::ReadAndWrite));
     let read = reading.await.map_err(|error| error.to_string()).flatten();
     let mut text = read.map_err(|why| format!("{} {why}", path.display()))?;
     text.truncate(text.trim_end().len());

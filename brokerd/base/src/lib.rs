@@ -16,15 +16,11 @@ pub mod retain;
 pub mod router;
 pub mod shutdown;
 pub mod sockets;
+mod tasks;
 pub mod telemetry;
 pub mod tickets;
 pub mod time;
 pub mod trace;
 
 pub use background::{BackgroundThread, lower_priority};
-
-/// Boxes a future for a task. Tokio compiles some two thousand lines for each type of future that becomes a task, and
-/// boxed futures have a common type.
-pub fn boxed<T>(future: impl Future<Output = T> + Send + 'static) -> registry::Boxed<'static, T> {
-    Box::pin(future)
-}
+pub use tasks::{Aborted, blocking, boxed};

@@ -2,4 +2,4 @@
 
 pub mod cluster;
 
-use brokerd_base::{alarms, boxed, config, http_client, metrics, registry, retain, router, tickets, time};
+use brokerd_base::{alarms, blocking, boxed, config, http_client, metrics, registry, retain, router, tickets, time};

@@ -382,7 +382,7 @@ impl ThisNode {
         if let Some(filter) = &list.only {
             let (local, filter) = (self.local.clone(), filter.clone());
             let has = move || (local.subscribers(&filter) > 0).then_some(filter);
-            let rows = tokio::task::spawn_blocking(has).await.unwrap_or_default().into_iter().collect();
+            let rows = crate::blocking(has).await.unwrap_or_default().into_iter().collect();
             return whole(Answer::Topics(wire::Topics { rows }));
         }
         let Some(wanted) = Wanted::of(list) else {

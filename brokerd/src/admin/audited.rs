@@ -136,7 +136,7 @@ impl ThisNode {
         let Some(wanted) = Wanted::of(list) else { return refusal("invalid cursor for this node") };
         let Some(audit) = self.audit().cloned() else { return refusal("this node has no audit log") };
         let has_names = is_wanted.is_some();
-        let read = tokio::task::spawn_blocking(move || {
+        let read = crate::blocking(move || {
             let after = wanted.cursor.after.as_deref();
             if has_names { audit.page_with_names(after, wanted.rows) } else { audit.page(after, wanted.rows) }
         });

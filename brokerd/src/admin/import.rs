@@ -7,7 +7,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use proto::admin::{ImportReply, Piece};
-use tokio::task::spawn_blocking;
 use tonic::{Status, Streaming};
 
 use super::export::contents;
@@ -61,5 +60,5 @@ fn create(path: &Path) -> io::Result<File> {
 }
 
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
-    spawn_blocking(work).await.map_err(io::Error::other)?
+    crate::blocking(work).await.map_err(io::Error::other)?
 }

@@ -143,8 +143,8 @@ pub async fn serve_with(parts: AdminParts, tls: Option<Arc<Service>>) -> Result<
         .max_concurrent_streams(MAX_STREAMS)
         .http2_keepalive_interval(Some(KEEPALIVE))
         .http2_keepalive_timeout(Some(KEEPALIVE))
-        .add_service(service)
         .serve_with_incoming_shutdown(
+            service,
             incoming::Incoming::new(bound.listener, tls, parts.counters),
             stop.clone().cancelled_owned(),
         );

@@ -141,7 +141,7 @@ impl Outside {
 
     async fn fix(&self, owner: String) -> NodeAnswer {
         let Some(cluster) = self.cluster.clone() else { return refusal("this node is not in a cluster") };
-        match tokio::task::spawn_blocking(move || cluster.fix_routes(&owner)).await {
+        match crate::blocking(move || cluster.fix_routes(&owner)).await {
             Ok(()) => whole(Answer::Ordered(wire::Ordered { is_found: true, why: String::new() })),
             Err(error) => refusal(&error.to_string()),
         }

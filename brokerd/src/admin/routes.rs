@@ -34,7 +34,7 @@ impl Outside {
                 .map(|(cluster, owner)| sum(&owner, cluster.held(&owner)))
                 .collect(),
         };
-        match tokio::task::spawn_blocking(look).await {
+        match crate::blocking(look).await {
             Ok(sums) => whole(Answer::RouteSums(sums)),
             Err(error) => refusal(&error.to_string()),
         }
@@ -62,11 +62,11 @@ impl Outside {
     async fn gather(&self, owner: &str) -> Result<Vec<Arc<str>>, String> {
         let (index, of) = (self.index.clone(), owner.to_owned());
         let gathering = match self.cluster.clone() {
-            _ if owner == self.node => tokio::task::spawn_blocking(move || index.local_filters()),
+            _ if owner == self.node => crate::blocking(move || index.local_filters()),
             Some(cluster) => {
                 let names = tokio::time::timeout(PATIENCE, names(&cluster, owner)).await;
                 let names = names.map_err(|_| AskError::Silent(owner.to_owned()).to_string())??;
-                tokio::task::spawn_blocking(move || cluster.held_routes(&of, &names))
+                crate::blocking(move || cluster.held_routes(&of, &names))
             }
             None => return Ok(Vec::new()),
         };

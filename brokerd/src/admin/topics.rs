@@ -38,7 +38,7 @@ impl Topics {
     /// position.
     pub(super) async fn page(&self, local: &Arc<dyn Local>, after: Option<&str>, limit: usize) -> TopicPage {
         let local = local.clone();
-        let gathered = tokio::task::spawn_blocking(move || local.filters());
+        let gathered = crate::blocking(move || local.filters());
         // Joining fails only when the runtime shuts down.
         self.page_of("", async { gathered.await.unwrap_or_default() }, after, limit).await
     }
@@ -81,7 +81,7 @@ impl Topics {
             (names, is_last)
         };
         // Filtering a million names takes a while, and must not delay others.
-        tokio::task::spawn_blocking(choose).await.unwrap_or((Vec::new(), true))
+        crate::blocking(choose).await.unwrap_or((Vec::new(), true))
     }
 
     async fn sorted(&self, whose: &str, gathered: impl Future<Output = Vec<Arc<str>>>, after: Option<&str>) -> Sorted {
@@ -104,7 +104,7 @@ impl Topics {
             names.sort_unstable();
             Arc::new(names)
         };
-        let sorted = tokio::task::spawn_blocking(sort).await.unwrap_or_default();
+        let sorted = crate::blocking(sort).await.unwrap_or_default();
         *self.0.lock() = Some((whose.to_owned(), Instant::now(), sorted.clone()));
         // The caller may never ask for the next page, so free the copy later.
         let kept = Arc::downgrade(&self.0);

@@ -113,7 +113,7 @@ impl Bridges {
                 runner.run(stop).await;
             });
             tasks.spawn_on(running, runtime);
-            preparing.spawn(is_ready);
+            preparing.spawn(crate::boxed(async { is_ready.await.unwrap_or_default() }));
         }
         let _ = tokio::time::timeout(PREPARATION, preparing.join_all()).await; // the rest follows soon
         tasks.spawn_on(crate::boxed(watch::run(self.clone(), alarms, stop)), runtime);

@@ -74,14 +74,14 @@ pub(super) async fn trust(bridge: &Bridge) -> Result<Option<Arc<ClientConfig>>, 
         return Ok(None);
     }
     let (ca, own) = (bridge.tls_ca.clone(), bridge.tls_own.clone());
-    let trust = tokio::task::spawn_blocking(move || http_client::trust(&ca, own.as_ref()));
+    let trust = crate::blocking(move || http_client::trust(&ca, own.as_ref()));
     trust.await.map_err(|error| error.to_string()).flatten().map(Some)
 }
 
 /// Reads the password again for each connection, because rotation replaces the file.
 pub(super) async fn password(bridge: &Bridge) -> Result<Option<String>, String> {
     let Some(path) = bridge.password_file.clone() else { return Ok(None) };
-    let reading = tokio::task::spawn_blocking(move || read_password(&path));
+    let reading = crate::blocking(move || read_password(&path));
     reading.await.map_err(|error| error.to_string()).flatten().map(Some)
 }
 

@@ -49,7 +49,7 @@ pub(super) fn info(base: &Foundation) -> NodeInfo {
 
 /// Reloads users and rules, and has the workers end what is no longer allowed. Returns figures for both.
 pub(super) async fn reload_access(access: Access, workers: Workers) -> Result<Vec<(&'static str, u64)>, String> {
-    let reload = tokio::task::spawn_blocking(move || access.reload());
+    let reload = crate::blocking(move || access.reload());
     let loaded = reload.await.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
     let reviewed = workers.review().await;
     tracing::info!(?loaded, ?reviewed, "reloaded users and rules");
@@ -66,7 +66,7 @@ pub(super) async fn reload_access(access: Access, workers: Workers) -> Result<Ve
 pub(super) async fn reload_secrets(cluster: Option<Cluster>, reread: Option<Reread>) -> Result<String, String> {
     let cluster = cluster.ok_or("the node was started without `cluster.secret`")?;
     let reread = reread.ok_or("the node has no configuration to reload")?;
-    let reading = tokio::task::spawn_blocking(move || reread());
+    let reading = crate::blocking(move || reread());
     let config = reading.await.map_err(|error| error.to_string())?.map_err(|problems| {
         let problems: Vec<String> = problems.iter().map(ToString::to_string).collect();
         problems.join("; ")
@@ -166,7 +166,7 @@ pub(super) fn outside(config: &Config, base: &Foundation, cluster: Option<&Clust
     let (ours, reread) = (cluster.cloned(), base.reread.clone());
     let checkup = Arc::new(Checkup::new(config, base, cluster));
     let look = checkup.clone();
-    tokio::task::spawn_blocking(move || checkup.warn());
+    drop(crate::blocking(move || checkup.warn()));
     Outside {
         drain: drain.clone(),
         alarms: base.alarms.clone(),

@@ -12,7 +12,6 @@ use hashbrown::HashSet;
 use store::archive::{Applied, ArchiveError, Checked, Contents, apply, check};
 use store::{Sid, State, Store, StoreError};
 use tokio::sync::Semaphore;
-use tokio::task::spawn_blocking;
 
 use super::restore::Restore;
 use super::{Foundation, keep};
@@ -243,5 +242,5 @@ async fn put(
 pub(super) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, ArchiveError> + Send + 'static,
 ) -> Result<T, ArchiveError> {
-    spawn_blocking(work).await.map_err(io::Error::other)?
+    crate::blocking(work).await.map_err(io::Error::other)?
 }

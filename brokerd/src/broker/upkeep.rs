@@ -84,7 +84,7 @@ pub(super) async fn run(upkeep: Upkeep, stop: CancellationToken) {
             () = tokio::time::sleep(PERIOD) => {}
         }
         let upkeep = upkeep.clone();
-        match tokio::task::spawn_blocking(move || upkeep.round()).await {
+        match crate::blocking(move || upkeep.round()).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => tracing::error!(%error, "cannot save the node's clock"),
             Err(error) => tracing::error!(%error, "upkeep failed"),

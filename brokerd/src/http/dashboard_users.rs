@@ -173,7 +173,7 @@ async fn of_table(table: &Asker, name: &str, password: &str) -> Result<Option<(S
     let _turn = CHECKING.acquire().await.map_err(|_| Busy)?;
     let (found, password) = (table.login(name), password.to_owned());
     let hash = found.as_ref().map(|(login, _)| login.hash.clone());
-    let check = tokio::task::spawn_blocking(move || fits_hash(password.as_bytes(), hash.as_deref()));
+    let check = crate::blocking(move || fits_hash(password.as_bytes(), hash.as_deref()));
     let is_right = check.await.unwrap_or(false); // a panic there is already in the log
     Ok(found.filter(|_| is_right).map(|(login, role)| (format!("{name}{BETWEEN}{}", login.id), role)))
 }

@@ -155,7 +155,7 @@ impl Http {
                 tryout: self.tryout.clone(),
             });
             node.asker.shows(Arc::new(Shown { at: opened_by(self.address()), node: Arc::downgrade(&node) }));
-            self.runtime.spawn(logins::keep_telling(node.clone(), self.stop.clone()));
+            self.runtime.spawn(crate::boxed(logins::keep_telling(node.clone(), self.stop.clone())));
             let directory = self.directory.clone();
             self.runtime.spawn(crate::boxed(history::remember(node.clone(), directory, self.stop.clone())));
             let _ = self.stage.node.set(node);
@@ -205,7 +205,7 @@ fn reread(node: Option<Arc<Node>>) -> Result<Take, String> {
             // Revoke the logins here at once, and on other nodes in the background.
             others.iter().for_each(|(name, until)| node.gate.tokens.end(name, *until));
             let runtime = node.runtime.clone();
-            runtime.spawn(async move { logins::end(&node, &others).await });
+            runtime.spawn(crate::boxed(async move { logins::end(&node, &others).await }));
         }
     }))
 }

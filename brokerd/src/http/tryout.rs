@@ -55,11 +55,11 @@ pub(super) async fn open<B>(mut request: Request<B>, from: SocketAddr, node: &Ar
     let mut ours = UnixStream::from_std(ours).map_err(failed)?;
     let answer = greet(&mut ours, key).await.map_err(failed)?;
     let upgrade = hyper::upgrade::on(&mut request);
-    tokio::spawn(async move {
+    tokio::spawn(crate::boxed(async move {
         if let Ok(browser) = upgrade.await {
             let _ = copy_bidirectional(&mut TokioIo::new(browser), &mut ours).await; // ends when either side closes
         }
-    });
+    }));
     Ok(answer)
 }
 

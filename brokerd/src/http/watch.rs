@@ -83,7 +83,7 @@ pub(super) async fn stream(node: &Arc<Node>, call: &Call) -> Result<Answer, Refu
     }
     let (events, body) = mpsc::channel::<Bytes>(4);
     let node = node.clone();
-    tokio::spawn(async move {
+    tokio::spawn(crate::boxed(async move {
         let _place = place;
         let mut round = first;
         // Wait for a slow reader. The nodes drop old lines meanwhile.
@@ -97,7 +97,7 @@ pub(super) async fn stream(node: &Arc<Node>, call: &Call) -> Result<Answer, Refu
         let forget = TraceOrder { what: What::Forget.into(), name: trace.order.name, ..TraceOrder::default() };
         hear(&node, Question::Trace(forget), PATIENCE).await; // otherwise the nodes end it later
         let _ = events.send(Bytes::from_static(b"event: end\ndata: {}\n\n")).await;
-    });
+    }));
     let body = StreamBody::new(ReceiverStream::new(body).map(|event| Ok(Frame::data(event))));
     Ok(answer::with_body(StatusCode::OK, "text/event-stream", BodyExt::boxed(body)))
 }

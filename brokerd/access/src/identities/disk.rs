@@ -6,7 +6,6 @@ use std::sync::Arc;
 use mqtt::Message;
 use store::{Batch, DiskSettings, Op, Retained, Settings, Stamp, Store, StoreError};
 use tokio::sync::oneshot;
-use tokio::task::spawn_blocking;
 
 use super::Identities;
 use super::table::{Ready, Table};
@@ -31,7 +30,7 @@ impl Identities {
                     None => Ok(None),
                 }
             };
-            let decoding = spawn_blocking(move || rows.into_iter().filter_map(decoded).collect());
+            let decoding = crate::blocking(move || rows.into_iter().filter_map(decoded).collect());
             let (next, decoded, ()) = tokio::join!(reading, decoding, async { self.read(ready) });
             ready = decoded.map_err(|error| StoreError::Down(error.to_string()))?;
             match next? {

@@ -140,7 +140,7 @@ impl Heirs {
         let (mut after, mut giving, mut given, mut left) = (None, JoinSet::new(), 0_u64, 0_u64);
         loop {
             let reading = copy.clone();
-            let read = tokio::task::spawn_blocking(move || reading.held.sessions(after, PAGE)).await;
+            let read = crate::blocking(move || reading.held.sessions(after, PAGE)).await;
             let page = match read {
                 Ok(Ok(page)) => page,
                 Ok(Err(error)) => {
@@ -179,7 +179,7 @@ impl Heirs {
         let mut after = None;
         loop {
             let reading = copy.clone();
-            let read = tokio::task::spawn_blocking(move || reading.held.delayed(after, PAGE)).await;
+            let read = crate::blocking(move || reading.held.delayed(after, PAGE)).await;
             let Ok(Ok(page)) = read else { return };
             let (there, here) = (copy.wall(), self.time.read().wall);
             let here = |at: u64| at.saturating_sub(there).saturating_add(here);

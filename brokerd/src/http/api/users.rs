@@ -201,7 +201,7 @@ pub(super) async fn hashed(password: Option<String>, is_superuser: bool) -> Resu
         return Err(Refusal::bad(format!("a password must have 1 to {LONGEST} bytes")));
     }
     let _turn = HASHING.acquire().await;
-    let hash = tokio::task::spawn_blocking(move || {
+    let hash = crate::blocking(move || {
         let hash: Result<PasswordHash, _> = argon2::Argon2::default().hash_password(password.as_bytes());
         hash.map(|hash| hash.to_string())
     });

@@ -123,7 +123,7 @@ impl Past {
 /// Records this node's figures every ten seconds, until the API stops.
 pub(super) async fn remember(node: Arc<Node>, directory: std::path::PathBuf, stop: CancellationToken) {
     let (opening, name) = (node.clone(), node.asker.name().to_owned());
-    let opened = tokio::task::spawn_blocking(move || {
+    let opened = crate::blocking(move || {
         others::hand_over(&directory, &name)?;
         opening.history.others.keep_in(&directory)?;
         opening.history.own.keep_in(&directory)
@@ -154,7 +154,7 @@ pub(super) async fn remember(node: Arc<Node>, directory: std::path::PathBuf, sto
 }
 
 async fn write(writes: Vec<Write>) {
-    let writing = tokio::task::spawn_blocking(|| writes.into_iter().try_for_each(Write::run));
+    let writing = crate::blocking(|| writes.into_iter().try_for_each(Write::run));
     if let Ok(Err(error)) = writing.await {
         tracing::debug!(%error, "cannot write a row of the history");
     }

@@ -146,7 +146,7 @@ pub(super) async fn follow(node: &Arc<Node>) {
         let until = wall_millis() / STEP * STEP;
         if node.history.others.lacks(name, until).is_none() {
             let (begins, name) = (node.clone(), name.to_owned());
-            let begun = tokio::task::spawn_blocking(move || begins.history.others.begin(&name)).await;
+            let begun = crate::blocking(move || begins.history.others.begin(&name)).await;
             if let Ok(Err(error)) = begun {
                 tracing::warn!(%error, "cannot store the history of removed nodes");
             }

@@ -97,7 +97,7 @@ impl Jwt {
         let read = match &self.settings.keys {
             Some(config::Keys::File(path)) => {
                 let path: PathBuf = path.clone();
-                tokio::task::spawn_blocking(move || read_file(&path)).await.map_err(|error| error.to_string()).flatten()
+                crate::blocking(move || read_file(&path)).await.map_err(|error| error.to_string()).flatten()
             }
             Some(config::Keys::Url(url)) => self.fetch(url).await,
             None => return Ok(()),

@@ -59,7 +59,7 @@ impl KnownPeers {
 pub(crate) async fn keep(mut known_peers_rx: watch::Receiver<Vec<String>>, remember: Remember) {
     while known_peers_rx.changed().await.is_ok() {
         let (addresses, remember) = (known_peers_rx.borrow_and_update().clone(), remember.clone());
-        let _ = tokio::task::spawn_blocking(move || remember(&addresses)).await;
+        let _ = crate::blocking(move || remember(&addresses)).await;
     }
 }
 

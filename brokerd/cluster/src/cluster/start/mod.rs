@@ -35,7 +35,7 @@ use crate::cluster::peering::requests::ClaimLinks;
 use crate::cluster::peering::retained;
 use crate::config;
 use crate::metrics::Metrics;
-use crate::registry::Clock;
+use crate::registry::{Boxed, Clock};
 use crate::router::{Forward, Index, Mailboxes};
 use crate::tickets::Tickets;
 use crate::time::NodeClock;
@@ -367,7 +367,17 @@ impl Cluster {
 }
 
 impl Shared {
-    pub(super) async fn begin(
+    /// Boxed, because programs would otherwise compile gossip again.
+    pub(super) fn begin<'a>(
+        self: &'a Arc<Self>,
+        socket: UdpSocket,
+        seeds: Vec<String>,
+        peers: &'a [String],
+    ) -> Boxed<'a, Result<Membership, GossipError>> {
+        Box::pin(self.start_gossip(socket, seeds, peers))
+    }
+
+    async fn start_gossip(
         self: &Arc<Self>,
         socket: UdpSocket,
         seeds: Vec<String>,

@@ -54,7 +54,7 @@ impl Workers {
             }
         }
         // Freeing the rules of a million users takes a while, so a separate thread does it.
-        drop(tokio::task::spawn_blocking(move || drop(former)));
+        drop(crate::blocking(move || drop(former)));
         sum
     }
 

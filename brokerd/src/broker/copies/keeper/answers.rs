@@ -12,7 +12,7 @@ use crate::worker::Workers;
 
 /// Reads and writes a copy on a thread that may block.
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
-    tokio::task::spawn_blocking(work).await.ok() // a panic there was reported where it happened
+    crate::blocking(work).await.ok() // a panic there was reported where it happened
 }
 
 /// The keeper as the cluster calls it.
@@ -67,6 +67,6 @@ impl Copies for Shared {
 
     fn let_go(&self, client_id: &str) {
         let (keeper, client_id) = (self.0.clone(), client_id.to_owned());
-        drop(tokio::task::spawn_blocking(move || keeper.drop_session(&client_id)));
+        drop(crate::blocking(move || keeper.drop_session(&client_id)));
     }
 }

@@ -1,0 +1,28 @@
+//! Gives tasks a common type. Tokio compiles thousands of lines for each type of future or closure that becomes a task.
+
+use tokio::sync::oneshot;
+
+use crate::registry::Boxed;
+
+pub fn boxed<T>(future: impl Future<Output = T> + Send + 'static) -> Boxed<'static, T> {
+    Box::pin(future)
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("the work was aborted by a panic, or because the node stops")]
+pub struct Aborted;
+
+/// Starts work on a thread that may block. The work finishes even if nobody waits for it.
+pub fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Boxed<'static, Result<T, Aborted>> {
+    let (done_tx, done_rx) = oneshot::channel();
+    start(Box::new(move || drop(done_tx.send(work()))));
+    outcome(done_rx)
+}
+
+fn outcome<T: Send + 'static>(done_rx: oneshot::Receiver<T>) -> Boxed<'static, Result<T, Aborted>> {
+    Box::pin(async { done_rx.await.map_err(|_| Aborted) })
+}
+
+fn start(work: Box<dyn FnOnce() + Send>) {
+    tokio::task::spawn_blocking(work);
+}
