@@ -202,6 +202,8 @@ metrics! {
     StoreMessagesExpired = "store.expired.messages": "Messages that expired in the store while no node had them",
     StoreLate = "store.late": "Client requests that timed out waiting for the store",
     StorePaused = "store.paused": "Times a publisher was paused because the store was behind",
+    CopiesDropped = "store.copies.dropped":
+        "Copies of other nodes' sessions that were deleted, because they were unreadable or had no room",
     PublishersWaited = "delivery.publishers_waited": "Times publishers waited for a client whose queue was half full",
     WillsSent = "cluster.wills.sent": "Wills sent for clients of a failed node",
     WillsCancelled = "cluster.wills.cancelled": "Wills cancelled because the client returned in time",

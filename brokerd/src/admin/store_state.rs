@@ -30,6 +30,7 @@ impl StoredData {
             disk_bytes: stats.backend.disk_bytes,
             quarantined: stats.backend.corrupt,
             is_shared: store.caps().is_shared,
+            no_copy: store.copies().map(|copies| copies.why_missing()).unwrap_or_default(),
         }
     }
 

@@ -1562,6 +1562,9 @@ pub struct Store {
     /// Whether all nodes have the same one.
     #[prost(bool, tag = "12")]
     pub is_shared: bool,
+    /// Why no other node has a copy of the sessions. Empty if one has, or if none is due.
+    #[prost(string, tag = "13")]
+    pub no_copy: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RetainedMessage {

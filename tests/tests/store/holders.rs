@@ -2,7 +2,10 @@
 
 use std::process::Command;
 
-use tests::cluster::Cluster;
+use tests::cluster::{Cluster, metric};
+use tests::node::NodeOptions;
+use tests::packet::Connect;
+use tests::raw::Raw;
 use tests::wait::eventually;
 
 use super::lost_node::{PATIENCE, has_copies, leave, start, start_patient};
@@ -31,6 +34,26 @@ async fn a_restarted_holder_gets_its_copies_again() {
         cluster.nodes[node].restart().await;
         wait_for_held(&cluster, "each node has its copy again", 3).await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn node_without_room_holds_no_copy_and_status_says_so() {
+    let adjust = |node: NodeOptions| {
+        let reserve = if node.name == "n1" { "1TiB" } else { "1MiB" };
+        node.set("persistence.backend", "disk").set("persistence.disk.reserve", reserve)
+    };
+    let cluster = Cluster::start_with(2, adjust).await;
+    leave(&cluster, "away").await;
+    let lack = eventually(PATIENCE, "only the full node has a copy elsewhere", async || {
+        let nodes = cluster.nodes[0].ctl().run(&["status"]).await.ok()["nodes"].clone();
+        let is_full = nodes[1]["no_copy"]["why"].as_str().is_some_and(|why| why.starts_with("`n1` cannot write it"));
+        if is_full && nodes[0]["no_copy"].is_null() { Ok(nodes[1]["no_copy"].clone()) } else { Err(nodes.to_string()) }
+    })
+    .await;
+    assert_eq!(lack["sessions"], 1);
+    assert!(metric(&cluster.nodes[0], "store.copies.dropped").await > 0);
+    let mut pump = Raw::connect(cluster.nodes[1].mqtt(), &Connect::v5("pump")).await;
+    pump.publish("t/x", b"without a copy", 1).await;
 }
 
 /// It would bring back an old state of the sessions.

@@ -224,7 +224,7 @@ pub(super) mod tests {
             commit_p99_micros: 2_000,
             disk_bytes: 67_108_864,
             quarantined: 1,
-            is_shared: false,
+            ..Store::default()
         };
         let mut out = Vec::new();
         render(&NodeInfo { store: Some(store.clone()), ..node() }, &mut out).unwrap();

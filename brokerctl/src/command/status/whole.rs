@@ -40,6 +40,15 @@ pub(crate) struct NodeRow {
     /// The backend of its sessions, and the state of that store.
     pub(crate) store: Option<String>,
     pub(crate) alarms: Option<usize>,
+    /// Only if another node should have a copy of its sessions, and none has.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    no_copy: Option<NoCopy>,
+}
+
+#[derive(Debug, Serialize)]
+struct NoCopy {
+    sessions: u64,
+    why: String,
 }
 
 impl Whole {
@@ -100,7 +109,13 @@ impl Whole {
         for node in &self.nodes {
             table.push(node.cells())?;
         }
-        table.flush()
+        table.flush()?;
+        for node in &self.nodes {
+            let Some(NoCopy { sessions, why }) = &node.no_copy else { continue };
+            let text = format!("sessions of {} without a copy: {sessions}; {why}", node.name);
+            wrapped(&printable(&text), 80).into_iter().try_for_each(|line| writeln!(out, "{line}"))?;
+        }
+        Ok(())
     }
 }
 
@@ -124,7 +139,10 @@ impl NodeRow {
         let sight = sight.map(|(_, sight)| sight);
         let node = sight.and_then(|sight| sight.node.as_ref());
         let store = node.and_then(|node| node.store.as_ref());
+        let sessions = sight.and_then(|sight| sight.count.as_ref()).map_or(0, |count| count.total);
+        let why = store.map(|store| store.no_copy.clone()).filter(|why| !why.is_empty());
         Self {
+            no_copy: why.map(|why| NoCopy { sessions, why }),
             name: member.name,
             state: member.state,
             version: member.version,

@@ -24,10 +24,13 @@ use super::sender::PATIENCE;
 use crate::cluster::Cluster;
 use crate::config::Config;
 use crate::limits;
+use crate::metrics::{Counters, Metric};
 use crate::registry::{Epoch, Fetch, Fetched};
 
 /// The most sessions whose pages are being read.
 const MOST_READ: usize = 1024;
+/// Copies leave this much more space free than this node's own store does, so that they give way first.
+const MARGIN: u64 = 64 << 20;
 
 /// One copy, and when its node's calendar said what.
 pub(super) struct Copy {
@@ -74,13 +77,14 @@ pub(in crate::broker) struct Keeper {
     pub(super) others: Box<dyn Others>,
     settings: DiskSettings,
     directories: AtomicU64,
+    counters: Mutex<Arc<Counters>>,
     copies: Mutex<HashMap<String, OfNode>>,
     reading: Mutex<HashMap<Arc<str>, Reading>>,
 }
 
 impl Keeper {
     /// Removes the copies of an earlier process.
-    pub(super) fn open(config: &Config, cluster: Cluster) -> anyhow::Result<Self> {
+    pub(super) fn open(config: &Config, cluster: Cluster, counters: Arc<Counters>) -> anyhow::Result<Self> {
         let directory = config.node.data_dir.join("copies");
         match std::fs::remove_dir_all(&directory) {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
@@ -89,13 +93,14 @@ impl Keeper {
             _ => {}
         }
         let reserve = config.persistence.disk.reserve.unwrap_or_else(|| limits::room_to_leave(&config.node.data_dir));
-        let settings = DiskSettings { reserve, ..DiskSettings::new(directory) };
-        Ok(Self::new(settings, Box::new(cluster)))
+        let settings =
+            DiskSettings { reserve: reserve.saturating_add(reserve.min(MARGIN)), ..DiskSettings::new(directory) };
+        Ok(Self::new(settings, Box::new(cluster), counters))
     }
 
-    fn new(settings: DiskSettings, others: Box<dyn Others>) -> Self {
+    fn new(settings: DiskSettings, others: Box<dyn Others>, counters: Arc<Counters>) -> Self {
         let (copies, reading) = (Mutex::default(), Mutex::default());
-        Self { others, settings, directories: AtomicU64::new(0), copies, reading }
+        Self { others, settings, directories: AtomicU64::new(0), counters: Mutex::new(counters), copies, reading }
     }
 
     fn complete(&self) -> Vec<(String, Arc<Copy>)> {
@@ -138,7 +143,7 @@ impl Keeper {
         };
         *copy.calendar.lock() = (part.wall, Instant::now());
         self.reading.lock().retain(|_, read| read.is_cut_off || !Arc::ptr_eq(&read.copy, &copy)); // their node is back
-        let taken = copy.held.take(part.at, &part.rows, part.ends, part.whole)?;
+        let taken = copy.held.take(part.at, &part.rows, part.ends, part.whole).inspect_err(|_| self.give_up(&copy))?;
         if part.whole {
             self.copies.lock().entry(node.to_owned()).or_default().whole = Some(copy);
         }
@@ -146,6 +151,16 @@ impl Keeper {
             Taken::UpTo(up_to) => CopyTaken { up_to, ..CopyTaken::default() },
             Taken::Missing => missing,
         })
+    }
+
+    /// Deletes a copy that lacks a part. Its node goes on without it, so it would bring back an old state of the sessions.
+    fn give_up(&self, copy: &Arc<Copy>) {
+        if let Some(OfNode { whole, coming, .. }) = self.copies.lock().get_mut(&copy.node) {
+            for place in [whole, coming] {
+                place.take_if(|held| Arc::ptr_eq(held, copy));
+            }
+        }
+        self.counters.lock().inc(Metric::CopiesDropped);
     }
 
     /// Rows for the node itself, which has lost its data.

@@ -26,7 +26,7 @@ pub(super) fn hold(config: &Config, base: &Foundation, cluster: &Cluster) -> any
     if config.persistence.copies == 0 || base.store.as_ref().is_none_or(|store| store.copies().is_none()) {
         return Ok(None);
     }
-    let keeper = Arc::new(Keeper::open(config, cluster.clone())?);
+    let keeper = Arc::new(Keeper::open(config, cluster.clone(), base.metrics.block())?);
     cluster.claims().hold_copies(Arc::new(Shared(keeper.clone())));
     cluster.sessions_are_copied();
     Ok(Some(keeper))

@@ -36,12 +36,16 @@ const REFUSING: Duration = Duration::from_secs(5);
 /// The same for a node that does not answer, because it is busy. A new copy elsewhere would begin anew, and make more work.
 const BUSY: Duration = Duration::from_secs(30);
 
+const FULL: &str = "cannot write it: free some space on its disk, and read its log";
+const REFUSES: &str = "takes no copies: it needs this version and `persistence.copies = 1`";
+const IS_SILENT: &str = "does not answer: check its load";
+
 /// Why a copy ended.
 enum Ended {
     /// The holder is down.
     Gone,
-    /// The holder takes no copies.
-    Unfit,
+    /// The holder takes no copies, for this reason.
+    Unfit(&'static str),
     /// The holder lacks a part.
     Missing,
 }
@@ -50,6 +54,7 @@ enum Ended {
 struct Unfit {
     until: Instant,
     pause: Duration,
+    why: &'static str,
 }
 
 pub(super) struct Sender {
@@ -73,13 +78,14 @@ impl Sender {
             unfit.retain(|_, known| Instant::now() < known.until + *UNFIT.end());
             let Some(holder) = self.holder(&unfit) else {
                 copies.stop();
-                self.report(true);
+                self.report(copies, Some(why_nobody(&unfit)));
                 sleep(PATIENCE / 10).await;
                 continue;
             };
             number = self.time.read().wall.max(number + 1); // no earlier process of this node had this number
             copies.start();
-            self.report(true);
+            let again = unfit.get(&holder).map(|_| why_nobody(&unfit));
+            self.report(copies, Some(again.unwrap_or_else(|| format!("the copy is on its way to `{holder}`"))));
             tracing::info!(holder, "copying the sessions of this node");
             match self.copy(copies, &holder, number).await {
                 Ended::Missing => drop(unfit.remove(&holder)),
@@ -88,11 +94,11 @@ impl Sender {
                     unfit.remove(&holder);
                     tracing::warn!(holder, "the node that held the copy of this node's sessions is down");
                 }
-                Ended::Unfit => {
+                Ended::Unfit(why) => {
                     copies.stop();
-                    tracing::warn!(holder, "a node takes no copy of this node's sessions");
+                    tracing::warn!(holder, why, "a node takes no copy of this node's sessions");
                     let pause = unfit.get(&holder).map_or(*UNFIT.start(), |known| (known.pause * 2).min(*UNFIT.end()));
-                    unfit.insert(holder, Unfit { until: Instant::now() + pause, pause });
+                    unfit.insert(holder, Unfit { until: Instant::now() + pause, pause, why });
                 }
             }
         }
@@ -106,13 +112,15 @@ impl Sender {
         claims.deputy().filter(is_fit).or_else(|| Elsewhere::others(&*claims).into_iter().find(is_fit))
     }
 
-    /// Raises an alarm if the sessions are without a copy for long. A cluster of one node needs none.
-    fn report(&self, is_missing: bool) {
-        let is_missing = is_missing && self.cluster.members().len() > 1;
-        let what = "no other node has a copy of this node's sessions: if this node is lost, they are lost too. Check that another \
-                    node is up, runs this version, has `persistence.copies = 1`, and has free space on its disk";
-        let found = Found::warning("no_copy", "sessions", what.to_owned(), "brokerctl cluster status").after(LONG);
-        self.alarms.report("copies", if is_missing { vec![found] } else { Vec::new() }, std::time::Instant::now());
+    /// Says why the sessions have no copy, and raises an alarm if that lasts. A cluster of one node needs none.
+    fn report(&self, copies: &Outgoing, why: Option<String>) {
+        let why = why.filter(|_| self.cluster.members().len() > 1);
+        let alarm = |why| {
+            let what = format!("no other node has a copy of this node's sessions, so they end if it is lost: {why}");
+            Found::warning("no_copy", "sessions", what, "brokerctl cluster status").after(LONG)
+        };
+        self.alarms.report("copies", why.iter().map(alarm).collect(), std::time::Instant::now());
+        copies.explain(why.unwrap_or_default());
     }
 
     async fn copy(&self, copies: &Outgoing, holder: &str, number: u64) -> Ended {
@@ -138,10 +146,12 @@ impl Sender {
                 sleep_until(begun + GATHERING).await;
             }
             if piece.is_whole {
-                self.report(false);
+                self.report(copies, None);
                 let members =
                     self.cluster.members().into_iter().filter(|member| !member.is_self && member.name != holder);
-                members.for_each(|member| drop(telling.spawn(is_elsewhere(self.cluster.clone(), member.name))));
+                members.for_each(|member| {
+                    drop(telling.spawn(crate::boxed(is_elsewhere(self.cluster.clone(), member.name))))
+                });
             }
         }
     }
@@ -184,7 +194,7 @@ impl Sender {
             let asked = Instant::now();
             let answer = self.cluster.send_copy(holder, part.clone(), PATIENCE).await;
             match answer.ok().and_then(|answer| CopyTaken::decode(answer).ok()) {
-                Some(CopyTaken { full: true, .. }) => return Err(Ended::Unfit),
+                Some(CopyTaken { full: true, .. }) => return Err(Ended::Unfit(FULL)),
                 Some(CopyTaken { missing: true, .. }) => return Err(Ended::Missing),
                 Some(taken) => return Ok(taken.up_to),
                 None => {}
@@ -192,12 +202,20 @@ impl Sender {
             if self.is_gone(holder) {
                 return Err(Ended::Gone);
             }
-            let most = if asked.elapsed() < PATIENCE / 2 { REFUSING } else { BUSY };
+            let (most, why) = if asked.elapsed() < PATIENCE / 2 { (REFUSING, REFUSES) } else { (BUSY, IS_SILENT) };
             if piece.at == 0 && begun.elapsed() > most {
-                return Err(Ended::Unfit);
+                return Err(Ended::Unfit(why));
             }
             sleep(GAP).await;
         }
+    }
+}
+
+/// Names the first of the nodes that take no copy.
+fn why_nobody(unfit: &HashMap<String, Unfit>) -> String {
+    match unfit.iter().min_by_key(|(node, _)| *node) {
+        Some((node, Unfit { why, .. })) => format!("`{node}` {why}"),
+        None => "no other node is up: start one".to_owned(),
     }
 }
 

@@ -8,6 +8,7 @@ use store::{Claim, Settings, Store};
 
 use super::*;
 use crate::broker::expiry::tests::leave;
+use crate::metrics::Metrics;
 use crate::registry::{Boxed, Owned};
 
 #[derive(Default)]
@@ -42,7 +43,7 @@ fn keeper(nodes: &'static [&'static str]) -> (Keeper, tempfile::TempDir) {
 pub(in crate::broker::copies) fn keeper_beside(others: Heard) -> (Keeper, tempfile::TempDir) {
     let directory = tempfile::tempdir().unwrap();
     let settings = DiskSettings { reserve: 0, ..DiskSettings::new(directory.path().join("copies")) };
-    (Keeper::new(settings, Box::new(others)), directory)
+    (Keeper::new(settings, Box::new(others), Metrics::default().block()), directory)
 }
 
 /// The store of a node with one session, which has this epoch.
@@ -54,7 +55,8 @@ pub(in crate::broker::copies) async fn owner(client_id: &str, epoch: u64) -> Sto
     store
 }
 
-pub(in crate::broker::copies) async fn copy(keeper: &Keeper, node: &str, store: &Store, number: u64) {
+/// Returns the length of the stream.
+pub(in crate::broker::copies) async fn copy(keeper: &Keeper, node: &str, store: &Store, number: u64) -> u64 {
     let copies = store.copies().unwrap();
     copies.start();
     loop {
@@ -64,7 +66,7 @@ pub(in crate::broker::copies) async fn copy(keeper: &Keeper, node: &str, store: 
         let taken = keeper.take_part(node, &part).unwrap();
         copies.acked(taken.up_to);
         if whole {
-            return;
+            return taken.up_to;
         }
     }
 }
@@ -84,6 +86,18 @@ async fn a_copy_counts_until_the_next_one_is_whole() {
     store.claim(claim).await.unwrap();
     copy(&keeper, "n1", &store, 3).await;
     assert_eq!(epoch(&keeper, "panel"), Some(3));
+}
+
+#[tokio::test]
+async fn unreadable_copy_is_dropped_and_sent_anew() {
+    let (keeper, _directory) = keeper(&[]);
+    let store = owner("panel", 2).await;
+    let at = copy(&keeper, "n1", &store, 1).await;
+    let junk = CopyPart { copy: 1, at, rows: vec![0xff; 9].into(), ends: true, ..CopyPart::default() };
+    assert!(matches!(keeper.take_part("n1", &junk), Err(StoreError::Damaged(..))));
+    assert_eq!((epoch(&keeper, "panel"), keeper.counters.lock().get(Metric::CopiesDropped)), (None, 1));
+    copy(&keeper, "n1", &store, 2).await;
+    assert_eq!(epoch(&keeper, "panel"), Some(2));
 }
 
 #[tokio::test]

@@ -62,8 +62,12 @@ impl Held {
     /// Takes the next piece of the stream.
     ///
     /// # Errors
-    /// The piece is unreadable, or the disk failed.
+    /// The piece is unreadable, the disk failed, or only its reserve is free.
     pub fn take(&self, at: u64, rows: &[u8], ends: bool, is_whole: bool) -> Result<Taken, StoreError> {
+        if !self.0.store.engine.has_room() {
+            let why = "the disk has no room beside `persistence.disk.reserve`";
+            return Err(StoreError::ReadOnly(self.1.display().to_string(), why.to_owned()));
+        }
         self.0.take(at, rows, ends, is_whole)
     }
 

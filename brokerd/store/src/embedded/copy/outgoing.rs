@@ -82,6 +82,7 @@ pub struct Outgoing {
     /// Taken before `state`. Keeps replies in the order of their commits.
     replying: Mutex<()>,
     is_on: AtomicBool,
+    why_missing: Mutex<String>,
     changed: Notify,
     has_room: Notify,
     /// Wakes the committer, which reads the rows for a new copy.
@@ -100,6 +101,7 @@ impl Default for Outgoing {
             state: Mutex::new(State::new(Phase::Off, 0)),
             replying: Mutex::default(),
             is_on: AtomicBool::new(false),
+            why_missing: Mutex::default(),
             changed: Notify::new(),
             has_room: Notify::new(),
             wake: OnceLock::new(),
@@ -140,6 +142,16 @@ impl Outgoing {
             Phase::Whole if state.is_held => Progress::Whole,
             Phase::Reading(_) | Phase::Whole => Progress::Begun,
         }
+    }
+
+    /// Notes for operators why no node has a whole copy. Empty if one has, or if none is due.
+    pub fn explain(&self, why: String) {
+        *self.why_missing.lock() = why;
+    }
+
+    #[must_use]
+    pub fn why_missing(&self) -> String {
+        self.why_missing.lock().clone()
     }
 
     /// Waits for the next piece. For one caller at a time.
