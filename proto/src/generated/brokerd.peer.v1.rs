@@ -228,6 +228,20 @@ pub struct Pulse {
     pub probe: ::core::option::Option<Probe>,
     #[prost(message, optional, tag = "5")]
     pub head: ::core::option::Option<Head>,
+    /// The answer to `probe` may wait this long for the receiver's own next question.
+    #[prost(uint32, tag = "6")]
+    pub answer_within_ms: u32,
+    /// Comes with `probe`. It also says that the sender takes this in place of a RowsAck.
+    #[prost(message, optional, tag = "7")]
+    pub applied: ::core::option::Option<Applied>,
+}
+/// How far the sender has applied the routes of the receiver.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Applied {
+    #[prost(uint64, tag = "1")]
+    pub generation: u64,
+    #[prost(uint64, tag = "2")]
+    pub version: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Row {

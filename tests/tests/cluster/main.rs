@@ -11,6 +11,7 @@ mod drain;
 mod identities;
 mod kill_one_node;
 mod kill_wills;
+mod large;
 mod late_clock;
 mod old_wills;
 mod otel;

@@ -13,6 +13,8 @@ use super::member::{self, KEY_ROUTES, Members, RouteHead};
 
 /// Gossip only repeats what the links say sooner.
 const HEAD_GAP: Duration = Duration::from_secs(1);
+/// Each new head goes to every node, so larger clusters than this publish them much less often.
+const FEW: u32 = 8;
 const PUSH_GAP: Duration = Duration::from_millis(50);
 
 pub(super) struct Driver {
@@ -49,6 +51,8 @@ impl Driver {
                     Err(_) => return,
                 },
                 () = head.due() => {
+                    let members = u32::try_from(self.members.borrow().len()).unwrap_or(u32::MAX);
+                    head.gap = HEAD_GAP.saturating_mul((members / FEW).saturating_pow(2).max(1));
                     head.done();
                     self.publish_head().await;
                 }

@@ -2,6 +2,7 @@
 //! the sealed UDP socket. Reports what it hears, but does not decide which members are up.
 
 mod codec;
+mod datagrams;
 mod driver;
 pub(super) mod fuzz;
 mod greeting;

@@ -1,11 +1,11 @@
 //! Small messages to single nodes over gossip's socket, with its seal. Each may be lost. Does not interpret them.
 
 use std::net::SocketAddr;
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
-use tokio::net::UdpSocket;
 
+use super::datagrams::Datagrams;
 use super::seal::Sealer;
 
 /// The first byte. chitchat's own messages begin with the number of their version.
@@ -15,14 +15,14 @@ pub(super) const MARK: u8 = 0xff;
 type Handler = Box<dyn Fn(&[u8]) -> bool + Send + Sync>;
 
 pub(crate) struct Pulses {
-    pub(super) udp: UdpSocket,
+    pub(crate) socket: Arc<Datagrams>,
     pub(super) sealer: Mutex<Sealer>,
     handler: OnceLock<Handler>,
 }
 
 impl Pulses {
-    pub(super) const fn new(udp: UdpSocket, sealer: Sealer) -> Self {
-        Self { udp, sealer: Mutex::new(sealer), handler: OnceLock::new() }
+    pub(super) const fn new(socket: Arc<Datagrams>, sealer: Sealer) -> Self {
+        Self { socket, sealer: Mutex::new(sealer), handler: OnceLock::new() }
     }
 
     /// Sets the handler for messages of other nodes. It must not block.
@@ -39,7 +39,7 @@ impl Pulses {
         let (mut plain, mut sealed) = (Vec::with_capacity(1 + message.encoded_len()), Vec::new());
         plain.push(MARK);
         if message.encode(&mut plain).is_ok() && self.sealer.lock().seal(&plain, &mut sealed) {
-            self.udp.try_send_to(&sealed, to).ok();
+            self.socket.try_send(&sealed, to).ok();
         }
     }
 }

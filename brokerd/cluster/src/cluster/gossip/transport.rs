@@ -14,6 +14,7 @@ use tokio::net::UdpSocket;
 use tokio::sync::watch;
 
 use super::codec::{Codec, is_transient};
+use super::datagrams::{Datagrams, Inbox};
 use super::pulses::{MARK, Pulses};
 use super::seal::{MAX_DATAGRAM, OVERHEAD, Opener, Rejected, Sealer};
 use crate::cluster::quiet::Quiet;
@@ -33,9 +34,10 @@ impl SealedTransport {
         let sealer = sealer.context("the system provides no random numbers")?;
         let mut opener = Opener::default();
         opener.ignore_session(sealer.session());
-        let shared = Arc::new(Pulses::new(udp, sealer));
+        let shared = Arc::new(Pulses::new(Datagrams::new(udp)?, sealer));
         let socket = SealedSocket {
             shared: shared.clone(),
+            inbox: Inbox::new(shared.socket.clone()),
             codec: Codec::open().await.context("the gossip codec on loopback")?,
             ring,
             opener,
@@ -59,6 +61,7 @@ impl Transport for SealedTransport {
 
 struct SealedSocket {
     shared: Arc<Pulses>,
+    inbox: Inbox,
     codec: Codec,
     ring: watch::Receiver<Ring>,
     opener: Opener,
@@ -107,7 +110,7 @@ impl SealedSocket {
     }
 
     async fn take_datagram(&mut self) -> anyhow::Result<()> {
-        let (length, from) = match self.shared.udp.recv_from(&mut self.received).await {
+        let (length, from) = match self.inbox.recv(&mut self.received).await {
             Ok(received) => received,
             Err(error) if is_transient(&error) => return Ok(()),
             Err(error) => return Err(error).context("cannot receive gossip"),
@@ -134,7 +137,7 @@ impl SealedSocket {
 #[async_trait]
 impl Socket for SealedSocket {
     fn local_addr(&self) -> anyhow::Result<SocketAddr> {
-        Ok(self.shared.udp.local_addr()?)
+        Ok(self.shared.socket.local_addr()?)
     }
 
     async fn send(&mut self, to: SocketAddr, message: ChitchatEnvelope) -> anyhow::Result<SendOutcome> {
@@ -149,7 +152,7 @@ impl Socket for SealedSocket {
             return Ok(SendOutcome { num_bytes_sent: 0 });
         }
         // Treat an unreachable network like a lost datagram.
-        let sent = self.shared.udp.send_to(&self.sealed, to).await;
+        let sent = self.shared.socket.send(&self.sealed, to).await;
         let num_bytes_sent = sent.unwrap_or_else(|error| {
             tracing::debug!(%to, %error, "cannot send a gossip datagram");
             0

@@ -24,6 +24,7 @@ use crate::cluster::messages::held::Orphans;
 use crate::cluster::messages::hot::{Hot, Tally};
 use crate::cluster::messages::replica::Replica;
 use crate::cluster::quiet::Quiet;
+use crate::cluster::routes::asking::Asking;
 use crate::cluster::routes::barrier::Barrier;
 use crate::cluster::routes::peer_index::PeerIndex;
 use crate::cluster::routes::{Head, Routes};
@@ -74,6 +75,8 @@ pub(crate) struct Core {
     pub(crate) hot: Hot,
     pub(crate) barrier: Mutex<Barrier>,
     pub(crate) barrier_moved: Notify,
+    /// Wakes the task that asks for leases.
+    pub(crate) link_opened: Notify,
     pub(crate) awake: Awake,
     pub(crate) own: Mutex<Own>,
     pub(crate) peers: Mutex<BTreeMap<Arc<str>, Arc<Peer>>>,
@@ -130,6 +133,7 @@ impl Core {
             routes: Routes::new(),
             replica,
             barrier_moved: Notify::new(),
+            link_opened: Notify::new(),
             awake: Awake::default(),
             own: Mutex::new(own),
             peers: Mutex::default(),
@@ -471,6 +475,8 @@ impl Core {
         }
         let was_down = standing.down_since.take().is_some();
         drop(standing);
+        peer.asking.lock().due = Some(Instant::now());
+        self.link_opened.notify_one();
         peer.has_new_link.store(true, Ordering::Release);
         self.replica.wake.notify_one();
         if was_down {
@@ -484,6 +490,7 @@ impl Core {
     /// The pair of links to a peer is closed, or could not be opened. `is_refused` means that nobody listens at its
     /// address. `silence` is the time since its last frame.
     pub(crate) fn unlinked(&self, peer: &Peer, trouble: String, is_refused: bool, silence: Duration, now: Instant) {
+        *peer.asking.lock() = Asking::default();
         self.end_lease(peer);
         peer.pending_requests.disconnect();
         let mut standing = peer.standing.lock();

@@ -11,14 +11,17 @@ pub(crate) struct MemberList {
     /// Sorted by node and generation.
     rows: Arc<[MemberRow]>,
     hash: u64,
+    /// The place of the row that came first. A node names itself first, and most questions are about that row.
+    first: usize,
 }
 
 impl From<Vec<MemberRow>> for MemberList {
     fn from(mut rows: Vec<MemberRow>) -> Self {
+        let first = rows.iter().filter(|row| key(row) < key(&rows[0])).count();
         rows.sort_unstable_by(|one, other| key(one).cmp(&key(other)));
         let mut hasher = foldhash::fast::FixedState::default().build_hasher();
         rows.iter().for_each(|row| key(row).hash(&mut hasher));
-        Self { rows: rows.into(), hash: hasher.finish() }
+        Self { rows: rows.into(), hash: hasher.finish(), first }
     }
 }
 
@@ -45,8 +48,8 @@ impl MemberList {
     }
 
     fn row(&self, node: &str, generation: u64) -> Option<&MemberRow> {
-        let at = self.rows.binary_search_by(|row| key(row).cmp(&(node, generation))).ok()?;
-        self.rows.get(at)
+        let first = self.rows.get(self.first).filter(|row| key(row) == (node, generation));
+        first.or_else(|| self.rows.get(self.rows.binary_search_by(|row| key(row).cmp(&(node, generation))).ok()?))
     }
 }
 

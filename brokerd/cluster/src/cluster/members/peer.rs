@@ -13,6 +13,7 @@ use super::liveness::Standing;
 use crate::cluster::links::asks::PendingRequests;
 use crate::cluster::links::fence::Fence;
 use crate::cluster::messages::received::Received;
+use crate::cluster::routes::asking::Asking;
 use crate::cluster::routes::lease::Lease;
 use crate::cluster::routes::remote::Remote;
 use crate::router::PeerSlot;
@@ -25,6 +26,7 @@ pub(crate) struct Peer {
     pub(crate) remote: Mutex<Remote>,
     /// Until when this node may assume that `remote` is complete.
     pub(crate) lease: Mutex<Lease>,
+    pub(crate) asking: Mutex<Asking>,
     /// Message frames received from the peer.
     pub(crate) received: Mutex<Received>,
     pub(crate) pending_requests: PendingRequests,
@@ -71,6 +73,7 @@ impl Peer {
             standing: Mutex::new(standing),
             remote: Mutex::default(),
             lease: Mutex::default(),
+            asking: Mutex::default(),
             received: Mutex::default(),
             pending_requests: PendingRequests::default(),
             fence: Fence::default(),

@@ -17,7 +17,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use self::known_addresses::KnownPeers;
-use self::pace::{GAP, Pace};
+use self::pace::{Calm, GAP, Pace};
 use super::MemberState;
 use super::claims::Claims;
 use super::discovery::Outlook;
@@ -125,14 +125,18 @@ impl Overseer {
             self.publisher.head(head).await;
             self.looked_tx.send_modify(|looks| *looks += 1);
             let now = Instant::now();
-            let pause = pace.pause(self.is_settled(now), now);
-            self.core.awake.runs(self.core.time().0, pause);
-            tokio::select! {
-                () = tokio::time::sleep(pause) => {}
-                () = self.core.changed.notified() => {}
-                // If gossip has ended, its owner reports that.
-                Ok(()) = self.members.changed() => self.members.mark_changed(),
-                Some(_) = dialers.join_next() => {}
+            let calm = self.calm(now);
+            for _ in 0..calm.pauses(self.core.hot.up().len()) {
+                let pause = pace.pause(calm == Calm::Settled, Instant::now());
+                self.core.awake.runs(self.core.time().0, pause);
+                tokio::select! {
+                    () = tokio::time::sleep(pause) => if !pace.is_late(Instant::now()) { continue },
+                    () = self.core.changed.notified() => {}
+                    // If gossip has ended, its owner reports that.
+                    Ok(()) = self.members.changed() => self.members.mark_changed(),
+                    Some(_) = dialers.join_next() => {}
+                }
+                break;
             }
             let early = GAP.saturating_sub(now.elapsed());
             if !early.is_zero() {
@@ -154,21 +158,24 @@ impl Overseer {
         }
     }
 
-    /// Whether all members are up and linked, or were given up. Then only a change makes a difference.
-    fn is_settled(&self, now: Instant) -> bool {
+    fn calm(&self, now: Instant) -> Calm {
         let is_serving = {
             let own = self.core.own.lock();
             own.state == PublishedState::Ready && own.trouble.is_empty()
         };
         let grace = self.core.parts.settings.route_grace;
-        let is_quiet = |peer: &Arc<Peer>| {
+        let of_peer = |peer: &Arc<Peer>| {
             let standing = peer.standing.lock();
             match standing.down_since {
-                Some(since) => now.saturating_duration_since(since) > grace,
-                None => standing.gone_since.is_none() && standing.state(&peer.name) == MemberState::Up,
+                Some(since) if now.saturating_duration_since(since) > grace => Calm::Settled,
+                Some(_) => Calm::Waiting,
+                None if standing.gone_since.is_some() => Calm::Deciding,
+                None if standing.state(&peer.name) == MemberState::Up => Calm::Settled,
+                None => Calm::Waiting,
             }
         };
-        is_serving && self.core.all_peers().iter().all(is_quiet)
+        let own = if is_serving { Calm::Settled } else { Calm::Waiting };
+        self.core.all_peers().iter().map(of_peer).fold(own, Calm::min)
     }
 
     /// Updates the state of each member. Without `may_judge`, none goes down for its silence.

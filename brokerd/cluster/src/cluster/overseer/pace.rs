@@ -11,6 +11,26 @@ pub(super) const GAP: Duration = Duration::from_millis(10);
 /// A smaller delay is usual on a busy machine, and no verdict depends on it.
 const LATE: Duration = Duration::from_millis(200);
 
+/// A look costs more with each peer. So many peers add a pause between two looks.
+const PEERS: u32 = 16;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Calm {
+    /// A member has lost its links, and may be down soon.
+    Deciding,
+    /// A node joins, or a member is down and may return.
+    Waiting,
+    /// All members are up and linked, or were given up. Only a change makes a difference.
+    Settled,
+}
+
+impl Calm {
+    /// The number of pauses until the next look.
+    pub(super) fn pauses(self, peers: u32) -> u32 {
+        if self == Self::Deciding { 1 } else { 1 + peers / PEERS }
+    }
+}
+
 #[derive(Debug)]
 pub(super) struct Pace {
     due: Instant,
@@ -29,6 +49,10 @@ impl Pace {
         let pause = if is_settled { SETTLED } else { UNSETTLED };
         self.due = now + pause;
         pause
+    }
+
+    pub(super) fn is_late(&self, now: Instant) -> bool {
+        now.saturating_duration_since(self.due) >= LATE
     }
 
     /// Whether this node may declare others down. If it was late itself, their signs of life may wait unread, and they
@@ -72,6 +96,12 @@ mod tests {
         pace.pause(false, late);
         assert!(!pace.may_judge(late + ms(2_900)), "the others had less time than it was late");
         assert!(pace.may_judge(late + ms(3_000)));
+    }
+
+    #[test]
+    fn large_cluster_looks_less_often_unless_a_verdict_is_near() {
+        assert_eq!([2, 15, 57].map(|peers| Calm::Settled.pauses(peers)), [1, 1, 4]);
+        assert_eq!((Calm::Waiting.pauses(57), Calm::Deciding.pauses(57)), (4, 1));
     }
 
     #[test]

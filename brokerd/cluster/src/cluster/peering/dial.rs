@@ -3,12 +3,11 @@
 //! member is forgotten.
 
 use std::io;
-use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use proto::peer::{ForwardAck, Link, Members, Probe, Rows, RowsAck, frame::Body, refused::Reason};
+use proto::peer::{ForwardAck, Link, Members, Rows, RowsAck, frame::Body, refused::Reason};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
@@ -249,25 +248,11 @@ async fn write_control(
     mut writer: Writer,
     mut outbox_rx: mpsc::Receiver<Body>,
 ) -> io::Result<()> {
-    let settings = &core.parts.settings;
-    let longest = settings.peer_timeout.min(settings.claim_timeout) / 4; // the peer doubts this node after half of it
-    let mut next = pin!(tokio::time::sleep(Duration::ZERO));
     loop {
         tokio::select! {
-            () = &mut next => {
-                let (was_answered, id, pause) = {
-                    let mut lease = peer.lease.lock();
-                    (lease.is_answered(), lease.ask(Instant::now()), lease.pause(longest))
-                };
-                next.as_mut().reset(core.hot.together(Instant::now(), pause).into());
-                if was_answered && core.ask_in_datagram(peer, id) {
-                    continue;
-                }
-                writer.push(core.parts.clock.now(), Body::Probe(Probe { id, sent_ms: peer.pending_requests.sent_ms() }))?;
-            }
             () = peer.rows_applied.notified() => {
                 let applied = peer.remote.lock().applied();
-                if let Some(version) = applied {
+                if let Some(version) = applied.filter(|_| !core.keeps_ack_back(peer)) {
                     writer.push(core.parts.clock.now(), Body::RowsAck(RowsAck { version }))?;
                 }
             }

@@ -136,10 +136,11 @@ impl Forward for Core {
     }
 }
 
-/// Lets rows leave for the peers, and tells subscribers when all peers have them. Runs until it is dropped.
+/// Keeps routes in sync: lets rows leave for the peers, tells subscribers when all peers have them, and renews leases.
+/// Runs until it is dropped.
 pub(crate) async fn run(core: &Core) {
     let gap = || gather::gap(core.hot.up().len(), core.parts.settings.subscribe_timeout);
-    tokio::join!(core.routes.send_off(gap), run_barrier(core));
+    tokio::join!(core.routes.send_off(gap), run_barrier(core), super::pulse::run(core));
 }
 
 /// Settles tickets of the barrier when acknowledgements arrive or leases end.

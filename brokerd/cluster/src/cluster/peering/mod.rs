@@ -10,5 +10,6 @@ pub(super) mod pulse;
 pub(super) mod requests;
 pub(super) mod retained;
 pub(super) mod serve;
+mod silence;
 pub(super) mod stop;
 pub(super) mod ticket_keys;

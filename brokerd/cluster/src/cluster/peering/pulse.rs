@@ -1,51 +1,87 @@
-//! Questions about leases, and their answers, in datagrams. They cost a fraction of a frame on a link. A question that
-//! stays without an answer is asked again on the link, which also serves older nodes.
+//! Questions about leases, and their answers. One task asks all peers, usually in datagrams, which cost a fraction of a
+//! frame. A question that stays without an answer is asked again on the link, which also serves older nodes.
 
-use std::io;
-use std::pin::pin;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use prost::Message as _;
-use proto::peer::{Frame, Head, Probe, Pulse};
+use proto::peer::{Applied, Head, Probe, Pulse, RowsAck, frame::Body};
 
-use super::handshake::Reader;
 use super::{dial, serve};
 use crate::cluster::members::core::Core;
 use crate::cluster::members::peer::Peer;
+use crate::cluster::routes::gather;
+use crate::cluster::routes::lease::{Question, granted};
 
-/// After this node was late itself, signs of life may still be unread. It waits this much longer for them.
-const UNREAD: Duration = Duration::from_millis(100);
+/// With more peers than this, datagrams arrive so often that this node lets them gather before it reads them.
+const FEW: u32 = 12;
+/// They gather for this part of a lease.
+const GATHER: u32 = 20;
 
-impl Core {
-    /// The next frame on a control link. The link is lost if the peer gives no sign of life for `cluster.peer_timeout`, on
-    /// any link or in a datagram (cluster-traps 12).
-    pub(crate) async fn next_frame(&self, peer: &Peer, reader: &mut Reader) -> io::Result<Option<Frame>> {
-        let (began, patience) = (Instant::now(), self.parts.settings.peer_timeout);
-        let (mut next, mut is_over) = (pin!(reader.next()), false);
-        loop {
-            let silence = self.silence(peer).min(began.elapsed());
-            let was_over = std::mem::replace(&mut is_over, silence >= patience);
-            if was_over && is_over {
-                return Err(io::ErrorKind::TimedOut.into());
-            }
-            let wait = patience.saturating_sub(silence).max(UNREAD);
-            if let Ok(frame) = tokio::time::timeout(wait, &mut next).await {
-                return frame;
-            }
+/// Asks each linked peer when its question is due. Runs until it is dropped.
+pub(crate) async fn run(core: &Core) {
+    loop {
+        if let Some(pulses) = core.pulses.read().upgrade() {
+            let lease = granted(core.parts.settings.subscribe_timeout);
+            pulses.socket.gather_for(if core.hot.up().len() > FEW { lease / GATHER } else { Duration::ZERO });
+        }
+        let next = core.all_peers().iter().filter_map(|peer| core.ask_if_due(peer)).min();
+        match next {
+            Some(next) => drop(tokio::time::timeout_at(next.into(), core.link_opened.notified()).await),
+            None => core.link_opened.notified().await,
         }
     }
+}
 
-    /// Asks a peer in a datagram, if it takes them.
-    pub(crate) fn ask_in_datagram(&self, peer: &Peer, id: u64) -> bool {
-        peer.takes_pulses.load(Ordering::Relaxed) && self.send_pulse(peer, Some(Probe { id, sent_ms: 0 }), None)
+impl Core {
+    /// Returns when the next question is due. `None` without a link.
+    fn ask_if_due(&self, peer: &Peer) -> Option<Instant> {
+        let (now, due) = (Instant::now(), peer.asking.lock().due?);
+        if now < due {
+            return Some(due);
+        }
+        let settings = &self.parts.settings;
+        let longest = settings.peer_timeout.min(settings.claim_timeout) / 4; // the peer doubts this node after half of it
+        let Question { id, is_late, pause, answer_within } = peer.lease.lock().ask(now, longest);
+        let due = self.hot.together(now, pause);
+        let (unanswered, owes_ack) = {
+            let mut asking = peer.asking.lock();
+            asking.due = asking.due.map(|_| due);
+            (asking.unanswered.take(), std::mem::take(&mut asking.owes_ack))
+        };
+        let head = unanswered.map(|id| serve::head(self, peer, id));
+        let in_datagram = !is_late && peer.takes_pulses.load(Ordering::Relaxed);
+        let probe = in_datagram.then_some((id, answer_within));
+        let is_sent = (probe.is_some() || head.is_some()) && self.send_pulse(peer, probe, head);
+        if !(in_datagram && is_sent) {
+            peer.pending_requests.tell(Body::Probe(Probe { id, sent_ms: peer.pending_requests.sent_ms() }));
+            let applied = peer.remote.lock().applied();
+            if let Some(version) = applied.filter(|_| owes_ack) {
+                peer.pending_requests.tell(Body::RowsAck(RowsAck { version }));
+            }
+        }
+        Some(due)
     }
 
-    fn send_pulse(&self, peer: &Peer, probe: Option<Probe>, head: Option<Head>) -> bool {
+    /// Whether the acknowledgement of new rows leaves with the next question.
+    pub(crate) fn keeps_ack_back(&self, peer: &Peer) -> bool {
+        let gap = gather::gap(self.hot.up().len(), peer.lease.lock().length());
+        peer.asking.lock().keep_ack_back(gap, Instant::now())
+    }
+
+    fn send_pulse(&self, peer: &Peer, question: Option<(u64, Duration)>, head: Option<Head>) -> bool {
         let Some(pulses) = self.pulses.read().upgrade() else { return false };
-        let (address, generation) = (peer.standing.lock().address, self.generation());
+        let (address, theirs) = {
+            let standing = peer.standing.lock();
+            (standing.address, standing.generation)
+        };
+        // Read this after the generation, so that rows of the former one never count for the next.
+        let version = peer.remote.lock().applied().unwrap_or(0);
+        let (generation, applied) = (self.generation(), question.map(|_| Applied { generation: theirs, version }));
         let (node, hlc) = (self.parts.identity.node.clone(), self.parts.clock.now());
-        pulses.send(address, &Pulse { node, generation, hlc, probe, head });
+        let probe = question.map(|(id, _)| Probe { id, sent_ms: 0 });
+        let answer_within_ms = question.and_then(|(_, within)| within.as_millis().try_into().ok()).unwrap_or(0);
+        pulses.send(address, &Pulse { node, generation, hlc, probe, head, answer_within_ms, applied });
         true
     }
 
@@ -60,8 +96,15 @@ impl Core {
         if let Some(head) = &pulse.head {
             dial::lease_answered(self, &peer, head);
         }
-        if let Some(probe) = &pulse.probe {
-            self.send_pulse(&peer, None, Some(serve::head(self, &peer, probe.id)));
+        if let Some(Applied { version, .. }) = pulse.applied.filter(|applied| applied.generation == self.generation()) {
+            peer.asking.lock().takes_acks = true;
+            serve::rows_acknowledged(self, &peer, version);
+        }
+        let within = Duration::from_millis(pulse.answer_within_ms.into());
+        if let Some(Probe { id, .. }) = pulse.probe
+            && !peer.asking.lock().keep_back(id, within, Instant::now())
+        {
+            self.send_pulse(&peer, None, Some(serve::head(self, &peer, id)));
         }
         true
     }

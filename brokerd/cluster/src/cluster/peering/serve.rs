@@ -90,11 +90,7 @@ async fn read_control(
                 outbox.outbox_tx.try_send(Body::Head(head(core, peer, probe.id))).ok();
             }
             Some(Body::Pull(pull)) => start_feed(core, peer, &pull, outbox),
-            Some(Body::RowsAck(ack)) => {
-                let version = ack.version.min(core.routes.head().version);
-                core.barrier.lock().peer(peer.slot).acked(version);
-                core.barrier_moved.notify_one();
-            }
+            Some(Body::RowsAck(ack)) => rows_acknowledged(core, peer, ack.version),
             Some(Body::Request(mut request)) => {
                 let late = lateness.of(request.sent_ms, Instant::now());
                 request.deadline_ms = request.deadline_ms.saturating_sub(late);
@@ -126,6 +122,13 @@ pub(crate) fn head(core: &Core, peer: &Peer, id: u64) -> Head {
     let lease_ms = u32::try_from(lease.as_millis()).unwrap_or_default();
     let takes_pulses = core.pulses.read().strong_count() > 0;
     Head { id, generation: core.generation(), version: head.version, hash, lease_ms, takes_pulses }
+}
+
+pub(crate) fn rows_acknowledged(core: &Core, peer: &Peer, version: u64) {
+    let version = version.min(core.routes.head().version);
+    if core.barrier.lock().peer(peer.slot).acked(version) {
+        core.barrier_moved.notify_one();
+    }
 }
 
 fn start_feed(core: &Core, peer: &Peer, pull: &Pull, outbox: &ControlOutbox) {

@@ -13,7 +13,7 @@ const LONGEST: Duration = Duration::from_secs(2);
 pub(crate) const PROBE: Duration = Duration::from_millis(100);
 /// The longest. The questions are also signs of life.
 const SIGN: Duration = Duration::from_millis(500);
-/// After a late answer, this many questions follow each other quickly.
+/// After a late answer, this many questions follow each other more quickly.
 const HURRIED: u32 = 100;
 /// The answering side waits this much longer than the lease, because clocks run at slightly different rates.
 pub(crate) const MARGIN: Duration = Duration::from_millis(50);
@@ -24,6 +24,17 @@ const REMEMBERED: usize = 32;
 /// lease has ended.
 pub(crate) fn granted(subscribe_timeout: Duration) -> Duration {
     subscribe_timeout.saturating_sub(2 * MARGIN).clamp(LEASE, LONGEST)
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Question {
+    pub(crate) id: u64,
+    /// Whether the answer to an earlier question is overdue.
+    pub(crate) is_late: bool,
+    /// The time until the next question.
+    pub(crate) pause: Duration,
+    /// How long the peer may keep the answer back.
+    pub(crate) answer_within: Duration,
 }
 
 /// The asking side, for one session with a peer.
@@ -37,26 +48,29 @@ pub(crate) struct Lease {
     /// The duration of the last lease.
     length: Duration,
     hurried: u32,
+    /// Whether the peer may keep back its answer to the last question.
+    may_wait: bool,
 }
 
 impl Lease {
-    /// Whether the last question was answered.
-    pub(crate) fn is_answered(&self) -> bool {
-        self.asked.is_empty()
+    pub(crate) const fn length(&self) -> Duration {
+        self.length
     }
 
-    pub(crate) fn ask(&mut self, now: Instant) -> u64 {
-        self.hurried = if self.is_answered() { self.hurried.saturating_sub(1) } else { HURRIED };
+    /// Asks a question. The next one follows after `longest` at most.
+    pub(crate) fn ask(&mut self, now: Instant, longest: Duration) -> Question {
+        let is_late = self.asked.len() > usize::from(self.may_wait);
+        self.hurried = if is_late { HURRIED } else { self.hurried.saturating_sub(1) };
         self.next += 1;
         push(&mut self.asked, (self.next, now));
-        self.next
-    }
-
-    /// The time until the next question, at most `longest`. Two questions fit into a lease, so that one late answer does
-    /// not end it.
-    pub(crate) fn pause(&self, longest: Duration) -> Duration {
-        let is_quiet = self.hurried == 0 && self.until.is_some();
-        if is_quiet { (self.length / 2).min(SIGN).min(longest).max(PROBE) } else { PROBE }
+        // Two questions fit into a lease, so that one late answer does not end it. More than four would only add to the
+        // load that makes answers late.
+        let questions = if self.hurried == 0 && self.until.is_some() { 2 } else { 4 };
+        let pause = (self.length / questions).min(SIGN).min(longest).max(PROBE);
+        // A long lease has room for an answer that waits for a pause, and for another question after that.
+        self.may_wait = self.until.is_some() && self.length >= 4 * SIGN;
+        let answer_within = if self.may_wait { pause } else { Duration::ZERO };
+        Question { id: self.next, is_late, pause, answer_within }
     }
 
     /// Handles an answer: the peer was at `version` at some time after the question, and grants a lease of this `length`.
@@ -137,8 +151,11 @@ impl Answers {
         }
     }
 
-    pub(crate) fn acked(&mut self, version: u64) {
-        self.acked = self.acked.max(version);
+    /// Returns whether this is news.
+    pub(crate) fn acked(&mut self, version: u64) -> bool {
+        let before = self.acked;
+        self.acked = before.max(version);
+        version > before
     }
 
     /// Starts a new stream. The peer has only what it reports now.
@@ -172,10 +189,10 @@ mod tests {
     #[test]
     fn trap_1_lease_counts_from_the_question() {
         let (mut lease, start) = (Lease::default(), Instant::now());
-        let id = lease.ask(start);
+        let id = lease.ask(start, SIGN).id;
         assert_eq!(lease.answered(id, 5, LEASE, Some(5)), Some(start + LEASE));
         let (mut lease, _) = (Lease::default(), ());
-        let id = lease.ask(start);
+        let id = lease.ask(start, SIGN).id;
         assert_eq!(lease.answered(id, 6, LEASE, Some(5)), None, "version 6 is not applied");
         assert_eq!(lease.applied(None), None, "in the middle of a snapshot");
         assert_eq!(lease.applied(Some(6)), Some(start + LEASE), "the stamp stays that of the question");
@@ -185,10 +202,10 @@ mod tests {
     fn trap_1_an_answer_to_nothing_that_was_asked_gives_no_lease() {
         let (mut lease, start) = (Lease::default(), Instant::now());
         assert_eq!(lease.answered(7, 0, LEASE, Some(0)), None);
-        let id = lease.ask(start);
+        let id = lease.ask(start, SIGN).id;
         lease.end();
         assert_eq!(lease.answered(id, 0, LEASE, Some(0)), None, "it was asked in an earlier session");
-        let (first, second) = (lease.ask(start), lease.ask(start + ms(100)));
+        let (first, second) = (lease.ask(start, SIGN).id, lease.ask(start + ms(100), SIGN).id);
         lease.answered(second, 0, LEASE, Some(0));
         assert_eq!(
             lease.answered(first, 0, LEASE, Some(0)),
@@ -215,7 +232,7 @@ mod tests {
     #[test]
     fn a_lease_never_outlives_what_the_answering_side_waits_for() {
         let (mut lease, mut answers, asked) = (Lease::default(), Answers::new(LEASE), Instant::now());
-        let id = lease.ask(asked);
+        let id = lease.ask(asked, SIGN).id;
         let answered = asked + ms(120);
         answers.told(3, answered);
         let until = lease.answered(id, 3, LEASE, Some(3));
@@ -240,29 +257,39 @@ mod tests {
             assert_eq!(granted(ms(timeout)), ms(lease), "{timeout}");
         }
         let (mut lease, start) = (Lease::default(), Instant::now());
-        let id = lease.ask(start);
+        let id = lease.ask(start, SIGN).id;
         assert_eq!(lease.answered(id, 0, Duration::ZERO, Some(0)), Some(start + LEASE), "an older node names none");
-        let id = lease.ask(start);
+        let id = lease.ask(start, SIGN).id;
         assert_eq!(lease.answered(id, 0, ms(900), Some(0)), Some(start + ms(900)));
+    }
+
+    /// Asks, and returns the pause and how long the answer may wait, in milliseconds.
+    fn ask(lease: &mut Lease, length: Duration, is_answered: bool) -> (u128, u128, bool) {
+        let Question { id, is_late, pause, answer_within } = lease.ask(Instant::now(), Duration::from_secs(9));
+        if is_answered {
+            lease.answered(id, 0, length, Some(0));
+        }
+        (pause.as_millis(), answer_within.as_millis(), is_late)
     }
 
     #[test]
     fn questions_are_rare_while_answers_are_quick() {
-        let (mut lease, now) = (Lease::default(), Instant::now());
-        let long = Duration::from_secs(9);
-        assert_eq!(lease.pause(long), PROBE, "there is no lease yet");
-        let mut ask = |length, is_answered| {
-            let id = lease.ask(now);
-            let pause = lease.pause(long);
-            if is_answered {
-                lease.answered(id, 0, length, Some(0));
-            }
-            (pause, lease.pause(long), lease.pause(ms(150)))
-        };
-        assert_eq!(ask(LEASE, true), (PROBE, ms(200), ms(150)));
-        assert_eq!(ask(LONGEST, true), (ms(200), SIGN, ms(150)));
-        ask(LEASE, false);
-        let hurried = (0..1_000).take_while(|_| ask(LEASE, true).1 == PROBE).count();
-        assert_eq!(hurried, HURRIED as usize);
+        let mut lease = Lease::default();
+        assert_eq!(ask(&mut lease, LEASE, true), (100, 0, false), "there is no lease yet");
+        assert_eq!(ask(&mut lease, LEASE, false), (200, 0, false));
+        assert_eq!(ask(&mut lease, LEASE, true), (100, 0, true));
+        let hurried = (1..1_000).find(|_| ask(&mut lease, LEASE, true).0 != 100);
+        assert_eq!(hurried, Some(HURRIED));
+        assert_eq!(lease.ask(Instant::now(), ms(150)).pause, ms(150));
+    }
+
+    #[test]
+    fn late_peer_with_long_lease_gets_no_more_questions() {
+        let mut lease = Lease::default();
+        ask(&mut lease, LONGEST, true);
+        assert_eq!(ask(&mut lease, LONGEST, false), (500, 500, false));
+        assert_eq!(ask(&mut lease, LONGEST, false), (500, 500, false), "the answer may be on its way");
+        assert_eq!(ask(&mut lease, LONGEST, true), (500, 500, true));
+        assert_eq!(ask(&mut lease, LONGEST, true), (500, 500, false));
     }
 }

@@ -1,6 +1,7 @@
 //! This node's own route rows, with their version, digest and log of changes. Nothing else in the cluster writes them.
 //! Sends nothing itself: each peer's `Feed` reads from here.
 
+pub(super) mod asking;
 pub(super) mod barrier;
 mod exact;
 pub(super) mod gather;

@@ -91,7 +91,7 @@ async fn trap_1_sync_needs_rows_of_the_question() {
     peer.gone.cancel(); // nobody dials: only the frames below arrive
     let floods = || a.core.flood().contains(peer.slot);
     assert!(floods(), "from its hello on");
-    let id = peer.lease.lock().ask(Instant::now());
+    let id = peer.lease.lock().ask(Instant::now(), Duration::MAX).id;
     dial::lease_answered(&a.core, &peer, &answer(id, 5, 2, 1));
     assert!(floods(), "two rows are missing");
     dial::apply(&a.core, &peer, rows(0)).unwrap();
@@ -99,7 +99,7 @@ async fn trap_1_sync_needs_rows_of_the_question() {
     dial::apply(&a.core, &peer, rows(1)).unwrap();
     assert!(!floods(), "all that it was asked for is here");
     assert!(a.core.parts.index.holders("x").1.contains(peer.slot));
-    let ask = || peer.lease.lock().ask(Instant::now());
+    let ask = || peer.lease.lock().ask(Instant::now(), Duration::MAX).id;
     dial::lease_answered(&a.core, &peer, &answer(ask(), 5, 2, 1));
     assert!(floods(), "the digest differs");
     assert!(dial::apply(&a.core, &peer, rows(7)).is_ok(), "passed over: a snapshot was asked for");

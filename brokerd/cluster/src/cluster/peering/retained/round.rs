@@ -25,7 +25,9 @@ use crate::retain::{BUCKETS, Buckets, Change, Head, Stamp, What};
 
 /// The time until the next comparison with a peer after a success.
 const PERIOD: Duration = Duration::from_secs(10);
-/// The same after a failure.
+/// The shortest time between two such comparisons, so that their cost does not grow with the cluster.
+const GAP: Duration = Duration::from_secs(1);
+/// The time until the next comparison after a failure.
 const RETRY: Duration = Duration::from_secs(1);
 const PATIENCE: Duration = Duration::from_secs(2);
 /// A full node stops a comparison after fetching this many messages of known topics without having room for them.
@@ -56,14 +58,18 @@ pub(crate) async fn run(core: Arc<Core>) {
             if !is_linked || !(is_due || is_new) {
                 continue;
             }
-            let pause = match round(&core, &peer).await {
-                Ok(()) => PERIOD,
+            let next = match round(&core, &peer).await {
+                Ok(()) => {
+                    let (now, others) = (Instant::now(), due.iter().filter(|(name, _)| **name != peer.name));
+                    let after_all = others.map(|(_, at)| *at + GAP).max().unwrap_or(now);
+                    after_all.min(now + GAP * up.len()).max(now + PERIOD)
+                }
                 Err(error) => {
                     tracing::debug!(peer = %peer.name, "cannot compare retained messages: {error}");
-                    RETRY
+                    Instant::now() + RETRY
                 }
             };
-            due.insert(peer.name.clone(), Instant::now() + pause);
+            due.insert(peer.name.clone(), next);
         }
         let next = due.values().min().copied();
         let pause = next.map_or(PERIOD, |at| at.saturating_duration_since(Instant::now()));
@@ -102,8 +108,9 @@ pub(crate) async fn round(core: &Core, peer: &Peer) -> Result<(), RoundError> {
         let agreement = Agreement { serial: (round.lacking - 1).min(serial), at: state.now };
         replica.agreed(&peer.name, agreement, state.since, state.horizon);
     }
-    peer.is_compared.store(true, Ordering::Release);
-    core.changed.notify_one();
+    if !peer.is_compared.swap(true, Ordering::AcqRel) {
+        core.changed.notify_one();
+    }
     Ok(())
 }
 

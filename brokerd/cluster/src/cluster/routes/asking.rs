@@ -1,0 +1,73 @@
+//! When this node asks a peer for a lease next. An answer and an acknowledgement of rows can share the datagram of that
+//! question. Reads no clock.
+
+use std::time::{Duration, Instant};
+
+#[derive(Debug, Default)]
+pub(crate) struct Asking {
+    /// `None` without a link.
+    pub(crate) due: Option<Instant>,
+    /// The peer's question whose answer leaves then.
+    pub(crate) unanswered: Option<u64>,
+    /// Whether an acknowledgement of rows leaves then.
+    pub(crate) owes_ack: bool,
+    /// Whether the peer takes acknowledgements in datagrams.
+    pub(crate) takes_acks: bool,
+    rows_came: Option<Instant>,
+}
+
+impl Asking {
+    /// Keeps the answer to a question back if this node asks `within` that time anyway. Returns whether it does.
+    pub(crate) fn keep_back(&mut self, id: u64, within: Duration, now: Instant) -> bool {
+        let is_soon = self.is_due(within, now);
+        if is_soon {
+            self.unanswered = Some(id);
+        }
+        is_soon
+    }
+
+    /// The same for the acknowledgement of rows, if the peer lets them gather for `gap`. Its subscribers wait already then.
+    /// Rows that come alone are acknowledged at once.
+    pub(crate) fn keep_ack_back(&mut self, gap: Duration, now: Instant) -> bool {
+        let is_stream = self.rows_came.replace(now).is_some_and(|last| now.saturating_duration_since(last) < 2 * gap);
+        self.owes_ack = self.takes_acks && is_stream && self.is_due(gap, now);
+        self.owes_ack
+    }
+
+    fn is_due(&self, within: Duration, now: Instant) -> bool {
+        !within.is_zero() && self.due.is_some_and(|due| due.saturating_duration_since(now) <= within)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn answer_waits_only_as_long_as_the_peer_allows() {
+        let (now, pause) = (Instant::now(), Duration::from_millis(500));
+        assert!(!Asking::default().keep_back(1, pause, now), "nothing leaves without a link");
+        let mut asking = Asking { due: Some(now + pause), ..Asking::default() };
+        assert!(!asking.keep_back(2, pause / 2, now));
+        assert!(!asking.keep_back(3, Duration::ZERO, now + pause), "an older node allows no wait");
+        assert_eq!(asking.unanswered, None);
+        assert!(asking.keep_back(4, pause, now));
+        assert_eq!(asking.unanswered, Some(4));
+    }
+
+    #[test]
+    fn only_a_stream_of_rows_is_acknowledged_late() {
+        let (start, gap) = (Instant::now(), Duration::from_millis(400));
+        let waits = |takes_acks, gap, gaps_until_due, times: [u32; 3]| {
+            let mut asking = Asking { takes_acks, ..Asking::default() };
+            times.map(|gaps| {
+                asking.due = Some(start + gap * (gaps + gaps_until_due));
+                asking.keep_ack_back(gap, start + gap * gaps)
+            })
+        };
+        assert_eq!(waits(true, gap, 1, [0, 1, 5]), [false, true, false]);
+        assert_eq!(waits(true, gap, 2, [0, 1, 2]), [false; 3], "the next datagram leaves too late");
+        assert_eq!(waits(false, gap, 1, [0, 1, 2]), [false; 3], "an older node");
+        assert_eq!(waits(true, Duration::ZERO, 0, [0; 3]), [false; 3], "a small cluster");
+    }
+}
