@@ -178,6 +178,16 @@ fn judge_refuses_two_copies_in_a_group() {
 }
 
 #[test]
+fn qos_2_may_end_with_a_member_that_has_just_left() {
+    let members = || Tale::of(&[0, 1, 1]).subscribes(0, "$share/g/a").subscribes(1, "$share/g/a");
+    let lost =
+        |millis, qos| broken(&members().then(Event::Leaving(1)).later(millis).publishes(2, 1, qos).acknowledged(1));
+    assert_eq!(lost(0, 2), []);
+    assert_eq!(lost(0, 1), [Promise::Shared]);
+    assert_eq!(lost(1_000, 2), [Promise::Shared]);
+}
+
+#[test]
 fn what_comes_unasked_is_refused() {
     let tale = Tale::of(&[0, 1]).publishes(1, 1, 0).comes(0, 1, 0, false);
     assert_eq!(broken(&tale), [Promise::Unsuback]);
