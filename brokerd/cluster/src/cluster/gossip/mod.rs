@@ -11,6 +11,7 @@ mod pulses;
 mod seal;
 #[cfg(test)]
 mod tests;
+mod thinning;
 mod transport;
 
 use std::net::SocketAddr;
@@ -98,7 +99,7 @@ impl Gossip {
             keys: known,
             ..
         } = settings;
-        let sealed = transport::SealedTransport::new(socket, ring.clone(), counters).await;
+        let sealed = transport::SealedTransport::new(socket, ring.clone(), counters, interval).await;
         let (transport, pulses) = sealed.map_err(GossipError)?;
         let head = RouteHead { generation, ..RouteHead::default() };
         let keys = [
@@ -148,6 +149,7 @@ impl Gossip {
         let (unusable_tx, unusable) = watch::channel(member::Unusable::new());
         let mut driver = driver::Driver {
             chitchat: chitchat.clone(),
+            pulses: pulses.clone(),
             changed,
             push: push.clone(),
             head: head_rx,
@@ -193,6 +195,7 @@ impl Gossip {
 
     /// Gossips with an address now, whether it belongs to a member or not.
     pub async fn contact(&self, address: SocketAddr) {
+        self.pulses.thinning.lock().push(std::time::Instant::now());
         // Fails only if chitchat's task has ended, which `failed` reports.
         let _ = self.chitchat.gossip(address);
     }

@@ -7,6 +7,7 @@ use parking_lot::Mutex;
 
 use super::datagrams::Datagrams;
 use super::seal::Sealer;
+use super::thinning::Thinning;
 
 /// The first byte. chitchat's own messages begin with the number of their version.
 pub(super) const MARK: u8 = 0xff;
@@ -17,12 +18,13 @@ type Handler = Box<dyn Fn(&[u8]) -> bool + Send + Sync>;
 pub(crate) struct Pulses {
     pub(crate) socket: Arc<Datagrams>,
     pub(super) sealer: Mutex<Sealer>,
+    pub(super) thinning: Mutex<Thinning>,
     handler: OnceLock<Handler>,
 }
 
 impl Pulses {
-    pub(super) const fn new(socket: Arc<Datagrams>, sealer: Sealer) -> Self {
-        Self { socket, sealer: Mutex::new(sealer), handler: OnceLock::new() }
+    pub(super) const fn new(socket: Arc<Datagrams>, sealer: Sealer, thinning: Thinning) -> Self {
+        Self { socket, sealer: Mutex::new(sealer), thinning: Mutex::new(thinning), handler: OnceLock::new() }
     }
 
     /// Sets the handler for messages of other nodes. It must not block.

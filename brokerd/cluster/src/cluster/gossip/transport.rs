@@ -3,12 +3,12 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use async_trait::async_trait;
-use chitchat::ChitchatEnvelope;
 use chitchat::transport::{RecvOutcome, SendOutcome, Socket, Transport};
+use chitchat::{ChitchatEnvelope, ChitchatMessage};
 use parking_lot::Mutex;
 use tokio::net::UdpSocket;
 use tokio::sync::watch;
@@ -17,6 +17,7 @@ use super::codec::{Codec, is_transient};
 use super::datagrams::{Datagrams, Inbox};
 use super::pulses::{MARK, Pulses};
 use super::seal::{MAX_DATAGRAM, OVERHEAD, Opener, Rejected, Sealer};
+use super::thinning::Thinning;
 use crate::cluster::quiet::Quiet;
 use crate::cluster::secret::Ring;
 use crate::metrics::{Counters, Metric};
@@ -29,12 +30,13 @@ impl SealedTransport {
         udp: UdpSocket,
         ring: watch::Receiver<Ring>,
         counters: Arc<Counters>,
+        interval: Duration,
     ) -> anyhow::Result<(Self, Arc<Pulses>)> {
         let sealer = Sealer::new(ring.borrow().current(), wall_seconds());
         let sealer = sealer.context("the system provides no random numbers")?;
         let mut opener = Opener::default();
         opener.ignore_session(sealer.session());
-        let shared = Arc::new(Pulses::new(Datagrams::new(udp)?, sealer));
+        let shared = Arc::new(Pulses::new(Datagrams::new(udp)?, sealer, Thinning::new(interval)));
         let socket = SealedSocket {
             shared: shared.clone(),
             inbox: Inbox::new(shared.socket.clone()),
@@ -142,6 +144,10 @@ impl Socket for SealedSocket {
 
     async fn send(&mut self, to: SocketAddr, message: ChitchatEnvelope) -> anyhow::Result<SendOutcome> {
         self.renew();
+        let begins = matches!(message.message, ChitchatMessage::Syn { .. });
+        if begins && !self.shared.thinning.lock().allows(to, Instant::now()) {
+            return Ok(SendOutcome { num_bytes_sent: 0 });
+        }
         let Some(plain) = self.codec.encode(message).await? else {
             return Ok(SendOutcome { num_bytes_sent: 0 });
         };
