@@ -65,8 +65,11 @@ impl Claims {
     async fn announce(self: &Arc<Self>, peer: &str, what: &Announcement) -> Result<(), Stopped> {
         // Without workers this node owns nothing yet, and must not report a complete announcement.
         self.owners.get().ok_or(Stopped::Silent)?;
-        // The first page is empty. It checks whether the peer still has the announcement for `base`.
-        self.announce_page(peer, what, Vec::new()).await?;
+        // An empty page asks since when the peer listens. After a mere change of the view, that is known. All peers then
+        // order their pages at the same moment, and share one pass.
+        if what.base.is_none() {
+            self.announce_page(peer, what, Vec::new()).await?;
+        }
         let (pages, mut pages_rx) = mpsc::channel(1);
         let order = Order { peer: peer.to_owned(), view: what.view.clone(), base: what.base.clone(), pages };
         self.scans.send(order).await.map_err(|_| Stopped::Silent)?;

@@ -59,7 +59,8 @@ impl Claims {
     /// Sends a request even if the link is closed at the moment. Waits briefly for the link to reopen, and until
     /// `until` for an answer.
     pub(super) async fn ask_soon(&self, node: &str, what: &request::What, until: Instant) -> Option<reply::What> {
-        self.ask_once_open(node, what, until, until.min(Instant::now() + REOPENS)).await
+        let reopens = if self.peers.has_ended(node) { Duration::ZERO } else { REOPENS };
+        self.ask_once_open(node, what, until, until.min(Instant::now() + reopens)).await
     }
 
     /// The same, with a separate deadline for the link. A refusal is final.
