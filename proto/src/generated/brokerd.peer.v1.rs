@@ -92,6 +92,9 @@ pub struct Welcome {
     /// The version that is spoken on this link. 0: the sender knows of one alone.
     #[prost(uint32, tag = "6")]
     pub protocol: u32,
+    /// The sender reads `flooded_ids` of a Message.
+    #[prost(bool, tag = "7")]
+    pub takes_ids: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Refused {
@@ -429,6 +432,9 @@ pub struct Message {
     /// How often it has found no member where it was sent.
     #[prost(uint32, tag = "17")]
     pub hops: u32,
+    /// Replaces `flooded` if the receiver takes it: the 64 bit FNV-1a of each name.
+    #[prost(fixed64, repeated, tag = "18")]
+    pub flooded_ids: ::prost::alloc::vec::Vec<u64>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ForwardAck {

@@ -24,8 +24,7 @@ async fn subscribe_and_publish(pair: usize, here: SocketAddr, there: SocketAddr)
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn suback_holds_on_many_nodes() {
-    let adjust =
-        |node: tests::node::NodeOptions| node.set("cluster.subscribe_timeout", "2500ms").set("node.workers", "1");
+    let adjust = |node: tests::node::NodeOptions| node.set("node.workers", "1");
     let cluster = Cluster::start_with(NODES, adjust).await;
     let mqtt = |node: usize| cluster.nodes[node].mqtt();
     all_of((0..PAIRS).map(|pair| subscribe_and_publish(pair, mqtt(pair % 3), mqtt(3 + pair % (NODES - 3))))).await;

@@ -149,6 +149,8 @@ pub struct Share {
     /// The peers that get this message by flooding, including the receiver. They settle among themselves who serves the
     /// groups that the publisher's node does not know.
     pub flooded: PeerSet,
+    /// Whether the peer gets this message only by flooding. It is unlikely to have a subscriber.
+    pub is_guess: bool,
     /// See [`publisher_key`]; 0 if unknown.
     pub key: u64,
     /// Whether the peer's plain subscribers already have the message.

@@ -1,8 +1,16 @@
 //! The time in which this node ran. While it stood still, because its machine was busy or it was suspended, frames of the
-//! others waited unread. That time is no silence of theirs.
+//! others waited unread. That time is no silence of theirs. And a node that was late a moment ago expects the others to
+//! be late too, because they may share its machine or its load.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
+
+/// A smaller delay is usual.
+const USUAL: u64 = 50;
+/// Another node may be so many times as late as this one.
+const TIMES: u64 = 8;
+/// How long a delay counts.
+const REMEMBERED: u64 = 10_000;
 
 /// All times are milliseconds on one clock. Only one thread changes this.
 #[derive(Debug, Default)]
@@ -11,6 +19,9 @@ pub(crate) struct Awake {
     due: AtomicU64,
     /// How long it has stood still so far.
     asleep: AtomicU64,
+    /// The longest recent delay, and until when it counts.
+    worst: AtomicU64,
+    worst_until: AtomicU64,
 }
 
 impl Awake {
@@ -18,8 +29,26 @@ impl Awake {
     pub(crate) fn runs(&self, now: u64, pause: Duration) {
         let late = now.saturating_sub(self.due.load(Ordering::Relaxed));
         self.asleep.fetch_add(late, Ordering::Relaxed);
+        if self.delay(now) > self.recent(now) {
+            self.worst.store(late, Ordering::Relaxed);
+            self.worst_until.store(now.saturating_add(REMEMBERED), Ordering::Relaxed);
+        }
         let pause = u64::try_from(pause.as_millis()).unwrap_or(u64::MAX);
         self.due.store(now.saturating_add(pause), Ordering::Relaxed);
+    }
+
+    /// The additional time for silent peers, `most` at most. Zero unless this node was late recently.
+    pub(crate) fn grace(&self, now: u64, most: Duration) -> Duration {
+        Duration::from_millis(self.delay(now).max(self.recent(now)).saturating_mul(TIMES)).min(most)
+    }
+
+    fn delay(&self, now: u64) -> u64 {
+        let due = self.due.load(Ordering::Relaxed);
+        Some(now.saturating_sub(due)).filter(|late| due > 0 && *late > USUAL).unwrap_or(0)
+    }
+
+    fn recent(&self, now: u64) -> u64 {
+        if now < self.worst_until.load(Ordering::Relaxed) { self.worst.load(Ordering::Relaxed) } else { 0 }
     }
 
     /// The time `now` on a clock that stands still with this node.
@@ -44,5 +73,17 @@ mod tests {
         assert_eq!(awake.time(9_000) - began, 100);
         awake.runs(9_050, pause);
         assert_eq!(awake.time(9_060) - began, 160, "it ran earlier than planned");
+    }
+
+    #[test]
+    fn late_node_gives_others_more_time_for_a_while() {
+        let (awake, ms) = (Awake::default(), Duration::from_millis);
+        let grace = |now| awake.grace(now, ms(5_000)).as_millis();
+        awake.runs(1_000, ms(500));
+        assert_eq!(grace(1_550), 0, "neither the start nor a usual delay counts");
+        assert_eq!(grace(1_700), 1_600, "it is late right now");
+        awake.runs(1_700, ms(60_000));
+        assert_eq!([grace(11_699), grace(11_700)], [1_600, 0]);
+        assert_eq!(grace(3_600_000), 5_000, "it was suspended");
     }
 }

@@ -26,6 +26,7 @@ use crate::cluster::messages::replica::Replica;
 use crate::cluster::quiet::Quiet;
 use crate::cluster::routes::asking::Asking;
 use crate::cluster::routes::barrier::Barrier;
+use crate::cluster::routes::lease::granted;
 use crate::cluster::routes::peer_index::PeerIndex;
 use crate::cluster::routes::{Head, Routes};
 use crate::config;
@@ -73,6 +74,8 @@ pub(crate) struct Core {
     /// The retained messages of all nodes.
     pub(crate) replica: Replica,
     pub(crate) hot: Hot,
+    /// The duration of the leases that this node grants.
+    pub(crate) lease: Duration,
     pub(crate) barrier: Mutex<Barrier>,
     pub(crate) barrier_moved: Notify,
     /// Wakes the task that asks for leases.
@@ -126,9 +129,11 @@ impl Core {
             shut_out: None,
             since: wall_millis(),
         };
+        let lease = granted(parts.settings.subscribe_timeout, parts.settings.peer_timeout);
         Self {
             hot: Hot::new(Instant::now(), parts.settings.peer_queue),
-            barrier: Mutex::new(Barrier::new(parts.settings.subscribe_timeout)),
+            barrier: Mutex::new(Barrier::new(parts.settings.subscribe_timeout, lease)),
+            lease,
             parts,
             routes: Routes::new(),
             replica,
@@ -168,10 +173,6 @@ impl Core {
     pub(crate) fn names(&self, slots: PeerSet) -> Vec<String> {
         let peers = self.peers.lock();
         peers.values().filter(|peer| slots.contains(peer.slot)).map(|peer| peer.name.to_string()).collect()
-    }
-    pub(crate) fn slots(&self, names: &[String]) -> Vec<(PeerSlot, Arc<str>)> {
-        let peers = self.peers.lock();
-        names.iter().filter_map(|name| peers.get(&**name)).map(|peer| (peer.slot, peer.name.clone())).collect()
     }
     pub(crate) fn all_peers(&self) -> Vec<Arc<Peer>> {
         self.peers.lock().values().cloned().collect()
@@ -324,6 +325,7 @@ impl Core {
             return Err(Refusal(Reason::Full, why));
         };
         let peer = Arc::new(Peer::new(name, slot, Standing::new(generation, address, now)));
+        self.hot.flood.name(slot, name);
         peers.insert(peer.name.clone(), peer.clone());
         Ok(peer)
     }
@@ -503,6 +505,9 @@ impl Core {
         standing.trouble = if has_stopped { "it was stopped".to_owned() } else { trouble };
         standing.refused_since = if is_refused { standing.refused_since.or(Some(now)) } else { None };
         drop(standing);
+        if is_refused && peer.has_hung_up.load(Ordering::Relaxed) {
+            self.forget_answers(peer); // its lease has ended with its process
+        }
         self.changed.notify_one();
     }
 

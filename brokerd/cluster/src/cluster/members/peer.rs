@@ -36,6 +36,10 @@ pub(crate) struct Peer {
     /// Routes of the peer were applied. Wakes the task that acknowledges them.
     pub(crate) rows_applied: Notify,
     pub(crate) redial: Notify,
+    /// The peer has been silent for almost `cluster.peer_timeout`. Wakes the readers of its control links.
+    pub(crate) fell_silent: Notify,
+    /// Whether the peer itself has closed the last control link that it dialed. A network cut does not do that.
+    pub(crate) has_hung_up: AtomicBool,
     /// Ends the pair of links that this node dialed. Each pair has a new token.
     pub(crate) pair: Mutex<CancellationToken>,
     /// When the last frame or datagram of the peer arrived, on the clock for message expiry. 0 means never.
@@ -80,6 +84,8 @@ impl Peer {
             carried_out: Notify::new(),
             rows_applied: Notify::new(),
             redial: Notify::new(),
+            fell_silent: Notify::new(),
+            has_hung_up: AtomicBool::new(false),
             pair: Mutex::default(),
             heard: AtomicU64::new(0),
             is_ahead: AtomicBool::new(false),

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use super::flood::Flood;
 use super::queue::Queue;
 use super::shared_set::SharedSet;
 use crate::cluster::links::Outlet;
@@ -37,6 +38,7 @@ pub(crate) struct Hot {
     /// Those that are down and may return with their sessions: what matches is kept for them.
     away: SharedSet,
     congested: SharedSet,
+    pub(crate) flood: Flood,
     /// Until when this node is in sync with each peer, in nanoseconds after `started`.
     leases: [AtomicU64; PeerSet::CAPACITY],
     queues: [Mutex<Queue>; PeerSet::CAPACITY],
@@ -53,6 +55,7 @@ impl Hot {
             held: SharedSet::default(),
             away: SharedSet::default(),
             congested: SharedSet::default(),
+            flood: Flood::default(),
             leases: std::array::from_fn(|_| AtomicU64::new(0)),
             queues: std::array::from_fn(|_| Mutex::new(Queue::new(bound))),
             queued: std::array::from_fn(|_| Notify::new()),

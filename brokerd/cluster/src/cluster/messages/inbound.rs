@@ -28,8 +28,8 @@ pub(crate) enum BadMessage {
     TooLarge(usize),
 }
 
-/// Encodes messages for a frame. Copies their bytes once, into a shared allocation.
-pub(crate) fn encode(messages: &[Outbound], now: Time, names: impl Fn(PeerSet) -> Vec<String>) -> Vec<peer::Message> {
+/// Encodes messages for a frame. Copies their bytes once, into a shared allocation. Does not list flooded peers.
+pub(crate) fn encode(messages: &[Outbound], now: Time) -> Vec<peer::Message> {
     let parts =
         |message: &SharedMessage| [message.topic_bytes().len(), message.properties().len(), message.payload().len()];
     let mut arena = BytesMut::with_capacity(messages.iter().flat_map(|outbound| parts(&outbound.message)).sum());
@@ -57,7 +57,8 @@ pub(crate) fn encode(messages: &[Outbound], now: Time, names: impl Fn(PeerSet) -
             served_groups: texts(&share.served),
             epoch: 0,
             serve_groups: texts(&share.serve),
-            flooded: if share.flooded.is_empty() { Vec::new() } else { names(share.flooded) },
+            flooded: Vec::new(),
+            flooded_ids: Vec::new(),
             publisher_key: share.key,
             only_groups: share.only_groups,
             hops: u32::from(share.hops),
@@ -101,19 +102,20 @@ pub(crate) struct Here<'a> {
 }
 
 /// The shared groups that this node must serve. These are the groups that the sender names. For a flooded message, they
-/// include unnamed groups that fall to this node. `slots` finds peers by name.
+/// include unnamed groups that fall to this node. `rivals` finds the other flooded peers.
 fn groups(
     incoming: &Incoming<'_>,
     here: &Here<'_>,
-    slots: &impl Fn(&[String]) -> Vec<(PeerSlot, Arc<str>)>,
+    rivals: &impl Fn(&peer::Message) -> Vec<(PeerSlot, Arc<str>)>,
 ) -> Vec<Arc<str>> {
     let (sent, topic) = (incoming.sent, incoming.message.topic());
     let matches = |text: &&String| topic::parse_share(text).is_some_and(|(_, filter)| topic::matches(filter, topic));
     let mut groups: Vec<Arc<str>> =
         sent.serve_groups.iter().filter(matches).map(|text| Arc::from(text.as_str())).collect();
-    if !sent.flooded.is_empty() && !here.index.groups().is_empty() {
+    let is_flooded = !sent.flooded.is_empty() || !sent.flooded_ids.is_empty();
+    if is_flooded && !here.index.groups().is_empty() {
         let is_named = |text: &str| sent.serve_groups.iter().chain(&sent.served_groups).any(|named| named == text);
-        groups.append(&mut here.index.groups().unserved(topic, here.own, &slots(&sent.flooded), is_named));
+        groups.append(&mut here.index.groups().unserved(topic, here.own, &rivals(sent), is_named));
     }
     groups
 }
@@ -136,7 +138,7 @@ fn for_group(incoming: &Incoming<'_>, index: &Index, group: Arc<str>) -> (u16, D
 pub(crate) fn deliver(
     messages: &[Incoming<'_>],
     here: &Here<'_>,
-    slots: impl Fn(&[String]) -> Vec<(PeerSlot, Arc<str>)>,
+    rivals: impl Fn(&peer::Message) -> Vec<(PeerSlot, Arc<str>)>,
     done: &Arc<OnDelivered>,
 ) {
     let Here { index, mailboxes, .. } = here;
@@ -144,7 +146,7 @@ pub(crate) fn deliver(
     let mut found = Matches::default();
     for incoming in messages {
         let message = &incoming.message;
-        for group in groups(incoming, here, &slots) {
+        for group in groups(incoming, here, &rivals) {
             let (worker, delivery) = for_group(incoming, index, group);
             if let Some(batch) = batches.get_mut(usize::from(worker)) {
                 batch.push(delivery);
@@ -186,7 +188,7 @@ mod tests {
         let outbound =
             |message: &SharedMessage| Outbound { message: message.clone(), ticket: None, share: None, retained_at };
         let messages: Vec<Outbound> = messages.iter().map(outbound).collect();
-        encode(&messages, now, |_| Vec::new()).pop().unwrap()
+        encode(&messages, now).pop().unwrap()
     }
 
     #[test]

@@ -2,6 +2,7 @@
 //! link.
 
 mod away;
+pub(super) mod flood;
 pub(super) mod held;
 pub(super) mod hot;
 pub(super) mod inbound;

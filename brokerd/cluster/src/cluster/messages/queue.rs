@@ -93,6 +93,11 @@ impl Queue {
         self.away.is_some() || self.bytes < self.bound / 2
     }
 
+    /// Whether further messages would not fit into the next frame, or would hold up publishers.
+    pub(crate) fn fills_a_frame(&self) -> bool {
+        self.waiting.len() >= FRAME_MESSAGES || self.bytes >= FRAME_BYTES.min(self.bound / 2)
+    }
+
     pub(crate) const fn is_empty(&self) -> bool {
         self.bytes == 0
     }

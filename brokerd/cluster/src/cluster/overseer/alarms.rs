@@ -47,6 +47,11 @@ impl Core {
         let settled = settings.down_after.max(gossip::detection(settings.gossip_interval));
         let patience = Patience { silence: settings.peer_timeout, settled };
         let mut found = found(&seen, now, patience, settings.down_after);
+        // A node that is late cannot tell whether the others are silent or late too.
+        let has_ended = |name: &str| seen.iter().any(|seen| seen.name == name && seen.standing.has_ended());
+        for found in found.iter_mut().filter(|found| !has_ended(&found.subject)) {
+            found.patience += 2 * self.grace();
+        }
         if !own.trouble.is_empty() {
             let is_disowned = standings.iter().any(|standing| standing.disowns.is_some());
             // A node with a new address counts as another node until its old links time out.

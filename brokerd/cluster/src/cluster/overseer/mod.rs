@@ -17,7 +17,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use self::known_addresses::KnownPeers;
-use self::pace::{Calm, GAP, Pace};
+use self::pace::{Calm, Pace};
 use super::MemberState;
 use super::claims::Claims;
 use super::discovery::Outlook;
@@ -110,7 +110,8 @@ impl Overseer {
             self.known_peers.look(&self.core.all_peers());
             self.check_ready(Instant::now());
             self.core.report_alarms(Instant::now());
-            self.tell();
+            pace.set_strain(self.core.peers.lock().len(), self.core.grace());
+            self.tell(&mut pace);
             for peer in self.core.all_peers() {
                 if !peer.gone.is_cancelled() && !peer.is_dialed.swap(true, Ordering::AcqRel) {
                     dialers.spawn(crate::boxed(dial::keep(self.core.clone(), peer)));
@@ -138,7 +139,7 @@ impl Overseer {
                 }
                 break;
             }
-            let early = GAP.saturating_sub(now.elapsed());
+            let early = pace.gap().saturating_sub(now.elapsed());
             if !early.is_zero() {
                 tokio::time::sleep(early).await;
             }
@@ -214,7 +215,10 @@ impl Overseer {
         }
         let Some(down_since) = standing.down_since else {
             let has_stopped = standing.has_stopped(&peer.name);
-            if has_stopped || (may_judge && standing.is_lost(now, settings.peer_timeout, settings.down_after)) {
+            let is_excused = |since| !standing.has_ended() && now.saturating_duration_since(since) < core.grace();
+            let may_judge = may_judge && !standing.gone_since.is_some_and(is_excused);
+            let down_after = settings.down_after + if standing.was_synced { Duration::ZERO } else { core.grace() };
+            if has_stopped || (may_judge && standing.is_lost(now, settings.peer_timeout, down_after)) {
                 tracing::warn!(peer = %peer.name, has_stopped, "is down");
                 core.parts.tally.add(Metric::PeerDown, 1);
                 peer.standing.lock().down_since = Some(now);
@@ -348,7 +352,7 @@ impl Overseer {
         std::iter::once(self.core.parts.identity.node.clone()).chain(names).collect()
     }
 
-    fn tell(&self) {
+    fn tell(&self, pace: &mut Pace) {
         let own = self.core.own.lock().clone();
         let mut rows = vec![MemberRow {
             node: self.core.parts.identity.node.clone(),
@@ -378,7 +382,7 @@ impl Overseer {
             });
         }
         self.core.list_tx.send_if_modified(|list| {
-            let is_new = **list != rows;
+            let is_new = **list != rows && (list.first() != rows.first() || pace.may_list(Instant::now()));
             if is_new {
                 *list = Arc::new(rows);
             }

@@ -2,12 +2,16 @@
 
 use std::time::{Duration, Instant};
 
+use crate::cluster::routes::gather;
+
 /// The time between two looks while a member is missing or a rule is about to apply.
 const UNSETTLED: Duration = Duration::from_millis(100);
 /// The same in a quiet cluster, where a change causes a look at once.
 const SETTLED: Duration = Duration::from_millis(500);
 /// Changes within this time cause one look, so that many changes do not fill the thread.
-pub(super) const GAP: Duration = Duration::from_millis(10);
+const GAP: Duration = Duration::from_millis(10);
+/// The same while this node is late. Peers must still learn of a stop in time.
+const BUSY_GAP: Duration = Duration::from_millis(250);
 /// A smaller delay is usual on a busy machine, and no verdict depends on it.
 const LATE: Duration = Duration::from_millis(200);
 
@@ -37,11 +41,34 @@ pub(super) struct Pace {
     /// The longest time to wait for the others.
     longest: Duration,
     excused_until: Option<Instant>,
+    /// See [`Pace::set_strain`].
+    strain: Duration,
+    listed: Instant,
 }
 
 impl Pace {
     pub(super) const fn new(now: Instant, longest: Duration) -> Self {
-        Self { due: now, longest, excused_until: None }
+        Self { due: now, longest, excused_until: None, strain: Duration::ZERO, listed: now }
+    }
+
+    /// In a large cluster, a node that is late lets changes gather. Each new list of members goes to all peers and causes a
+    /// look at each of them. That would keep a busy machine busy. `grace` is [`crate::cluster::members::awake::Awake::grace`].
+    pub(super) fn set_strain(&mut self, peers: usize, grace: Duration) {
+        self.strain = if gather::is_large(peers.try_into().unwrap_or(u32::MAX)) { grace } else { Duration::ZERO };
+    }
+
+    /// The shortest time between two looks.
+    pub(super) fn gap(&self) -> Duration {
+        (self.strain / 8).clamp(GAP, BUSY_GAP)
+    }
+
+    /// Whether a change of other members may be sent now.
+    pub(super) fn may_list(&mut self, now: Instant) -> bool {
+        let is_due = now.saturating_duration_since(self.listed) >= self.strain;
+        if is_due {
+            self.listed = now;
+        }
+        is_due
     }
 
     /// How long to wait for a change before the next look.
@@ -102,6 +129,18 @@ mod tests {
     fn large_cluster_looks_less_often_unless_a_verdict_is_near() {
         assert_eq!([2, 15, 57].map(|peers| Calm::Settled.pauses(peers)), [1, 1, 4]);
         assert_eq!((Calm::Waiting.pauses(57), Calm::Deciding.pauses(57)), (4, 1));
+    }
+
+    #[test]
+    fn late_node_of_large_cluster_lets_changes_gather() {
+        let lists = |peers, grace| {
+            let start = Instant::now();
+            let mut pace = Pace::new(start, LONGEST);
+            pace.set_strain(peers, ms(grace));
+            ((1..=100).filter(|look| pace.may_list(start + ms(100) * *look)).count(), pace.gap())
+        };
+        assert_eq!([lists(2, 5_000), lists(99, 0)], [(100, GAP); 2]);
+        assert_eq!([lists(99, 1_000), lists(99, 5_000)], [(10, ms(125)), (2, BUSY_GAP)]);
     }
 
     #[test]

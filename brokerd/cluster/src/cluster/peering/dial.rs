@@ -45,7 +45,7 @@ pub(crate) async fn keep(core: Arc<Core>, peer: Arc<Peer>) {
         // An open link times out after `peer_timeout` without a frame. A live peer needs some time to open a new one.
         let settings = &core.parts.settings;
         let most = settings.peer_timeout.min(settings.down_after / 2);
-        let silence = if is(io::ErrorKind::TimedOut) { most } else { Duration::ZERO };
+        let silence = if is(io::ErrorKind::TimedOut) { most + core.grace() } else { Duration::ZERO };
         core.unlinked(&peer, format!("the link is closed: {ended}"), is_refused, silence, Instant::now());
         {
             let mut standing = peer.standing.lock();
@@ -129,6 +129,7 @@ async fn open(core: &Core, peer: &Peer) -> Result<(Dialed, Dialed), HandshakeErr
             "it has restarted in the meantime".to_owned(),
         )));
     }
+    core.hot.flood.takes_ids(peer.slot, messages.welcome.takes_ids);
     core.hot.with_queue(peer.slot, |queue| queue.resume(messages.welcome.received));
     Ok((control, messages))
 }

@@ -34,8 +34,13 @@ impl Core {
         if is_relieved {
             self.parts.mailboxes.uncongested();
         }
-        let Some(Batch { number, ack, messages, is_last }) = batch else { return Ok(true) };
-        let messages = inbound::encode(&messages, self.time(), |flooded| self.names(flooded));
+        let Some(Batch { number, ack, messages: queued, is_last }) = batch else { return Ok(true) };
+        let mut messages = inbound::encode(&queued, self.time());
+        for (message, Outbound { share, .. }) in messages.iter_mut().zip(&queued) {
+            if let Some(share) = share.as_ref().filter(|share| !share.flooded.is_empty()) {
+                self.list_flooded(peer, share.flooded, message);
+            }
+        }
         writer.push(self.parts.clock.now(), Body::Forward(proto::peer::Forward { number, ack, messages }))?;
         Ok(is_last)
     }
@@ -103,7 +108,7 @@ impl Forward for Core {
     }
 
     fn forward(&self, peer: PeerSlot, batch: &mut Vec<Outbound>) {
-        let count = batch.len() as u64;
+        let (count, mut may_gather) = (batch.len() as u64, self.may_gather(batch));
         // Check under the queue's lock whether the peer is up. Once a peer is down, its queue was released or is kept.
         let (mut released, mut kept) = (Released::default(), 0);
         let (dropped, _) = self.hot.with_queue(peer, |queue| {
@@ -111,7 +116,9 @@ impl Forward for Core {
             if !is_up && !self.parts.sessions_move {
                 kept = queue.keep(batch, &mut released);
             }
-            is_up.then(|| queue.push(batch))
+            let dropped = is_up.then(|| queue.push(batch));
+            may_gather &= !queue.fills_a_frame();
+            dropped
         });
         let Some(dropped) = dropped else {
             if self.parts.sessions_move {
@@ -122,7 +129,9 @@ impl Forward for Core {
         };
         self.parts.tally.add(Metric::DroppedPeerQueueFull, dropped);
         self.parts.tally.add(Metric::MessagesForward, count - dropped);
-        if !self.hot.outlet(peer).send_now(|writer| self.write_next(peer, writer)) {
+        if may_gather {
+            self.let_gather(peer);
+        } else if !self.hot.outlet(peer).send_now(|writer| self.write_next(peer, writer)) {
             self.hot.queued(peer).notify_one();
         }
     }
@@ -139,8 +148,13 @@ impl Forward for Core {
 /// Keeps routes in sync: lets rows leave for the peers, tells subscribers when all peers have them, and renews leases.
 /// Runs until it is dropped.
 pub(crate) async fn run(core: &Core) {
-    let gap = || gather::gap(core.hot.up().len(), core.parts.settings.subscribe_timeout);
-    tokio::join!(core.routes.send_off(gap), run_barrier(core), super::pulse::run(core));
+    // Rows leave together with the answers about leases. A peer needs both to renew its lease.
+    let longest = core.lease.min(core.parts.settings.subscribe_timeout);
+    let pause = || {
+        let (gap, now) = (gather::gap(core.hot.up().len(), longest), Instant::now());
+        if gap.is_zero() { gap } else { core.hot.together(now, gap) - now }
+    };
+    tokio::join!(core.routes.send_off(pause), run_barrier(core), super::pulse::run(core));
 }
 
 /// Settles tickets of the barrier when acknowledgements arrive or leases end.

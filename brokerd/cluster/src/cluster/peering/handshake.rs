@@ -200,6 +200,7 @@ async fn admit_unhurried(core: &Core, socket: TcpStream) -> Result<Option<Admitt
         proof: proof.into(),
         received,
         protocol: hello.protocol.min(core.parts.settings.protocol),
+        takes_ids: true,
     };
     writer.send(core.parts.clock.now(), Body::Welcome(welcome)).await?;
     let Some((peer, permit)) = entered else {

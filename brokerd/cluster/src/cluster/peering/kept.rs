@@ -81,7 +81,7 @@ impl Core {
         };
         let page: Vec<Outbound> = kept.iter().take_while(has_room).cloned().map(outbound).collect();
         let more = page.len() < kept.len();
-        let messages = inbound::encode(&page, self.time(), |_| Vec::new());
+        let messages = inbound::encode(&page, self.time());
         KeptMessages { messages, more }.encode_to_vec().into()
     }
 

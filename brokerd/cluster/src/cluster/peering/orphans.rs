@@ -203,7 +203,7 @@ impl Core {
         if plain.is_empty() {
             return true;
         }
-        let messages = inbound::encode(&plain, self.time(), |_| Vec::new());
+        let messages = inbound::encode(&plain, self.time());
         let body = Bytes::from(Forward { messages, ..Forward::default() }.encode_to_vec());
         let own: Vec<SharedMessage> = plain.into_iter().map(|outbound| outbound.message).collect();
         // Ask twice. The second wave finds a session that moved between two nodes during the first. Sessions detect

@@ -7,36 +7,38 @@ use std::time::{Duration, Instant};
 use prost::Message as _;
 use proto::peer::{Applied, Head, Probe, Pulse, RowsAck, frame::Body};
 
-use super::{dial, serve};
+use super::{dial, serve, silence};
 use crate::cluster::members::core::Core;
 use crate::cluster::members::peer::Peer;
 use crate::cluster::routes::gather;
-use crate::cluster::routes::lease::{Question, granted};
+use crate::cluster::routes::lease::Question;
 
-/// With more peers than this, datagrams arrive so often that this node lets them gather before it reads them.
-const FEW: u32 = 12;
-/// They gather for this part of a lease.
+/// In a large cluster, datagrams gather for this part of a lease before this node reads them.
 const GATHER: u32 = 20;
 
-/// Asks each linked peer when its question is due. Runs until it is dropped.
+/// Asks each linked peer when its question is due, and looks for silent ones. Runs until it is dropped.
 pub(crate) async fn run(core: &Core) {
     loop {
         if let Some(pulses) = core.pulses.read().upgrade() {
-            let lease = granted(core.parts.settings.subscribe_timeout);
-            pulses.socket.gather_for(if core.hot.up().len() > FEW { lease / GATHER } else { Duration::ZERO });
+            pulses.socket.gather_for(if gather::is_large(core.hot.up().len()) {
+                core.lease / GATHER
+            } else {
+                Duration::ZERO
+            });
         }
-        let next = core.all_peers().iter().filter_map(|peer| core.ask_if_due(peer)).min();
-        match next {
-            Some(next) => drop(tokio::time::timeout_at(next.into(), core.link_opened.notified()).await),
-            None => core.link_opened.notified().await,
-        }
+        let (now, peers) = (Instant::now(), core.all_peers());
+        peers.iter().for_each(|peer| core.wake_if_silent(peer));
+        let look = core.hot.together(now, silence::LOOK);
+        let next = peers.iter().filter_map(|peer| core.ask_if_due(peer, now)).fold(look, Instant::min);
+        drop(peers);
+        tokio::time::timeout_at(next.into(), core.link_opened.notified()).await.ok();
     }
 }
 
 impl Core {
     /// Returns when the next question is due. `None` without a link.
-    fn ask_if_due(&self, peer: &Peer) -> Option<Instant> {
-        let (now, due) = (Instant::now(), peer.asking.lock().due?);
+    fn ask_if_due(&self, peer: &Peer, now: Instant) -> Option<Instant> {
+        let due = peer.asking.lock().due?;
         if now < due {
             return Some(due);
         }
@@ -60,6 +62,7 @@ impl Core {
                 peer.pending_requests.tell(Body::RowsAck(RowsAck { version }));
             }
         }
+        self.send_gathered(peer.slot);
         Some(due)
     }
 

@@ -4,6 +4,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use parking_lot::Mutex;
@@ -23,7 +24,6 @@ use crate::cluster::messages::inbound;
 use crate::cluster::messages::inbound::{BadMessage, Here, Incoming};
 use crate::cluster::messages::replica;
 use crate::cluster::routes::Feed;
-use crate::cluster::routes::lease::granted;
 use crate::metrics::Metric;
 use crate::router::OnDelivered;
 
@@ -63,10 +63,15 @@ struct ControlOutbox {
 async fn control(core: &Arc<Core>, peer: &Arc<Peer>, reader: Reader, writer: Writer) -> io::Result<()> {
     let (outbox_tx, outbox_rx) = mpsc::channel(OUTBOX);
     let outbox = ControlOutbox { feed: Mutex::default(), pulled: Notify::new(), outbox_tx };
-    tokio::select! {
+    peer.has_hung_up.store(false, Ordering::Relaxed);
+    let ended = tokio::select! {
+        biased; // a write to a closed link would hide why it has ended
         ended = read_control(core, peer, reader, &outbox) => ended,
         ended = write_control(core, peer, writer, &outbox, outbox_rx) => ended,
-    }
+    };
+    let has_hung_up = ended.as_ref().err().is_none_or(|error| error.kind() == io::ErrorKind::UnexpectedEof);
+    peer.has_hung_up.store(has_hung_up, Ordering::Relaxed);
+    ended
 }
 
 /// Reads requests.
@@ -118,8 +123,7 @@ pub(crate) fn head(core: &Core, peer: &Peer, id: u64) -> Head {
         head
     };
     let hash = head.hash.to_be_bytes().to_vec().into();
-    let lease = granted(core.parts.settings.subscribe_timeout);
-    let lease_ms = u32::try_from(lease.as_millis()).unwrap_or_default();
+    let lease_ms = u32::try_from(core.lease.as_millis()).unwrap_or_default();
     let takes_pulses = core.pulses.read().strong_count() > 0;
     Head { id, generation: core.generation(), version: head.version, hash, lease_ms, takes_pulses }
 }
@@ -279,7 +283,7 @@ fn receive(core: &Core, peer: &Arc<Peer>, generation: u64, forward: &Forward) {
     let retained = retained.map(|incoming| replica::change(&incoming.message, incoming.sent.stamp));
     core.replica.take(retained, Some(done.clone()));
     let here = Here { index: &core.parts.index, mailboxes: &*core.parts.mailboxes, own: &core.parts.identity.node };
-    inbound::deliver(&messages, &here, |names| core.slots(names), &done);
+    inbound::deliver(&messages, &here, |sent| core.also_flooded(sent), &done);
 }
 
 /// Whether this node has already seen a will (cluster-traps 13). Its own node may have seemed dead, and sent it too.

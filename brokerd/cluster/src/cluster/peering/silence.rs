@@ -1,4 +1,4 @@
-//! Ends control links whose peer is silent.
+//! Ends control links whose peer is silent. One task watches all peers, so that a link needs no timer while its peer talks.
 
 use std::io;
 use std::pin::pin;
@@ -12,26 +12,39 @@ use crate::cluster::members::peer::Peer;
 
 /// After this node was late itself, signs of life may still be unread. It waits this much longer for them.
 const UNREAD: Duration = Duration::from_millis(100);
-/// The time between two common moments.
-const COMMON: Duration = Duration::from_millis(500);
+/// The longest time between two calls of [`Core::wake_if_silent`].
+pub(super) const LOOK: Duration = Duration::from_millis(500);
 
 impl Core {
+    /// How much longer than usual a peer may be silent, because this node is late itself.
+    pub(crate) fn grace(&self) -> Duration {
+        self.awake.grace(self.time().0, self.parts.settings.down_after)
+    }
+
+    pub(super) fn wake_if_silent(&self, peer: &Peer) {
+        if self.silence(peer) + LOOK >= self.parts.settings.peer_timeout {
+            peer.fell_silent.notify_waiters();
+        }
+    }
+
     /// The next frame on a control link. The link is lost if the peer gives no sign of life for `cluster.peer_timeout`, on
     /// any link or in a datagram (cluster-traps 12).
     pub(crate) async fn next_frame(&self, peer: &Peer, reader: &mut Reader) -> io::Result<Option<Frame>> {
-        let (began, patience) = (Instant::now(), self.parts.settings.peer_timeout);
+        let (began, timeout) = (Instant::now(), self.parts.settings.peer_timeout);
         let (mut next, mut is_over) = (pin!(reader.next()), false);
         loop {
             let silence = self.silence(peer).min(began.elapsed());
+            let patience = if silence >= timeout { timeout + self.grace() } else { timeout };
             let was_over = std::mem::replace(&mut is_over, silence >= patience);
             if was_over && is_over {
                 return Err(io::ErrorKind::TimedOut.into());
             }
-            let (now, left) = (Instant::now(), patience.saturating_sub(silence).max(UNREAD));
-            // An earlier look does no harm, and at a common moment it wakes this node once for all links.
-            let look = if left > COMMON { self.hot.together(now + (left - COMMON), COMMON) } else { now + left };
-            if let Ok(frame) = tokio::time::timeout_at(look.into(), &mut next).await {
-                return frame;
+            let left = patience.saturating_sub(silence).max(UNREAD);
+            tokio::select! {
+                biased;
+                frame = &mut next => return frame,
+                () = peer.fell_silent.notified(), if left > LOOK => {}
+                () = async { tokio::time::sleep(left).await }, if left <= LOOK => {}
             }
         }
     }

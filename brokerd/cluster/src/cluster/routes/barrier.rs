@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
-use super::lease::{Answers, granted};
+use super::lease::Answers;
 use crate::router::{Outcome, PeerSlot, Ticket};
 
 /// The waiting tickets, and what each peer was told and has acknowledged. Tickets wait at most `timeout`, and a session
@@ -12,6 +12,7 @@ use crate::router::{Outcome, PeerSlot, Ticket};
 #[derive(Debug)]
 pub(crate) struct Barrier {
     timeout: Duration,
+    lease: Duration,
     /// By slot, up to the highest one used.
     peers: Vec<Answers>,
     /// By version and number, because several tickets may wait for one version.
@@ -22,14 +23,14 @@ pub(crate) struct Barrier {
 }
 
 impl Barrier {
-    pub(crate) fn new(timeout: Duration) -> Self {
-        Self { timeout, peers: Vec::new(), waiting: BTreeMap::new(), deadlines: VecDeque::new(), next: 0 }
+    pub(crate) fn new(timeout: Duration, lease: Duration) -> Self {
+        Self { timeout, lease, peers: Vec::new(), waiting: BTreeMap::new(), deadlines: VecDeque::new(), next: 0 }
     }
 
     pub(crate) fn peer(&mut self, slot: PeerSlot) -> &mut Answers {
         let place = usize::from(slot.0);
         if place >= self.peers.len() {
-            self.peers.resize_with(place + 1, || Answers::new(granted(self.timeout)));
+            self.peers.resize_with(place + 1, || Answers::new(self.lease));
         }
         &mut self.peers[place]
     }
@@ -94,7 +95,7 @@ mod tests {
         Ticket { worker: 0, token }
     }
     fn barrier(now: Instant) -> Barrier {
-        let mut barrier = Barrier::new(Duration::from_millis(500));
+        let mut barrier = Barrier::new(Duration::from_millis(500), Duration::from_millis(400));
         for slot in [A, B] {
             barrier.peer(slot).told(9, now);
         }

@@ -4,29 +4,35 @@
 use std::time::Duration;
 
 use super::Routes;
-use super::lease::granted;
 
 /// Every row leaves at once if there are no more peers than this.
 const AT_ONCE: u32 = 8;
 /// Each further peer prolongs the gap between two departures by this.
 const EACH: Duration = Duration::from_millis(10);
 
-/// The time between two departures. It is short enough that a SUBACK does not exceed `cluster.subscribe_timeout`, and
-/// that a peer gets the rows of a lease before it needs the next one.
-pub(crate) fn gap(peers: u32, subscribe_timeout: Duration) -> Duration {
-    let longest = subscribe_timeout.min(granted(subscribe_timeout)) / 4;
-    EACH.saturating_mul(peers.saturating_sub(AT_ONCE)).min(longest)
+/// Whether work for all peers costs so much that it should gather.
+pub(crate) const fn is_large(peers: u32) -> bool {
+    peers > AT_ONCE
+}
+
+/// The time between two departures. It is short enough that a peer gets the rows of a lease before it needs the next
+/// one. It divides the time between two questions about a lease.
+pub(crate) fn gap(peers: u32, lease: Duration) -> Duration {
+    let longest = lease / 4;
+    let least = EACH.saturating_mul(peers.saturating_sub(AT_ONCE));
+    let Some(parts) = longest.as_nanos().checked_div(least.as_nanos()) else { return Duration::ZERO };
+    longest / u32::try_from(parts).unwrap_or(u32::MAX).max(1)
 }
 
 impl Routes {
-    /// Wakes the feeds for changes: at once after a gap without departures, otherwise when the gap has passed.
-    pub(crate) async fn send_off(&self, gap: impl Fn() -> Duration) {
+    /// Wakes the feeds for changes: at once after a gap without departures, otherwise after `pause`.
+    pub(crate) async fn send_off(&self, pause: impl Fn() -> Duration) {
         loop {
             self.changed.notified().await;
             self.departed_tx.send_replace(());
-            let gap = gap();
-            if !gap.is_zero() {
-                tokio::time::sleep(gap).await;
+            let pause = pause();
+            if !pause.is_zero() {
+                tokio::time::sleep(pause).await;
             }
         }
     }
@@ -41,11 +47,11 @@ mod tests {
     }
 
     #[test]
-    fn gap_grows_with_peers_up_to_part_of_the_timeout() {
-        for (peers, timeout, expected) in
-            [(2, 500, 0), (8, 500, 0), (9, 500, 10), (57, 500, 100), (57, 2_500, 490), (128, 60_000, 500), (57, 40, 10)]
+    fn gap_grows_with_peers_up_to_part_of_a_lease() {
+        for (peers, lease, expected) in
+            [(2, 400, 0), (8, 400, 0), (9, 400, 10), (57, 400, 100), (25, 2_000, 250), (57, 2_000, 500), (57, 0, 0)]
         {
-            assert_eq!(gap(peers, ms(timeout)), ms(expected), "{peers} peers, {timeout} ms");
+            assert_eq!(gap(peers, ms(lease)), ms(expected), "{peers} peers, {lease} ms");
         }
     }
 

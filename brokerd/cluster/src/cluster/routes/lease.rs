@@ -21,9 +21,10 @@ pub(crate) const MARGIN: Duration = Duration::from_millis(50);
 const REMEMBERED: usize = 32;
 
 /// The lease that a node grants if its SUBACKs wait for `subscribe_timeout` at most. A silent peer delays them until its
-/// lease has ended.
-pub(crate) fn granted(subscribe_timeout: Duration) -> Duration {
-    subscribe_timeout.saturating_sub(2 * MARGIN).clamp(LEASE, LONGEST)
+/// lease has ended. The lease also ends within `peer_timeout`, so that a suspended peer notices that it may have been
+/// given up.
+pub(crate) fn granted(subscribe_timeout: Duration, peer_timeout: Duration) -> Duration {
+    subscribe_timeout.saturating_sub(2 * MARGIN).min(peer_timeout).clamp(LEASE, LONGEST)
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -254,8 +255,9 @@ mod tests {
     #[test]
     fn subscribe_timeout_limits_leases() {
         for (timeout, lease) in [(0, 400), (500, 400), (1_000, 900), (2_500, 2_000)] {
-            assert_eq!(granted(ms(timeout)), ms(lease), "{timeout}");
+            assert_eq!(granted(ms(timeout), ms(5_000)), ms(lease), "{timeout}");
         }
+        assert_eq!(granted(ms(2_500), ms(1_000)), ms(1_000));
         let (mut lease, start) = (Lease::default(), Instant::now());
         let id = lease.ask(start, SIGN).id;
         assert_eq!(lease.answered(id, 0, Duration::ZERO, Some(0)), Some(start + LEASE), "an older node names none");

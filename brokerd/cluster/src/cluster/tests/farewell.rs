@@ -1,7 +1,7 @@
 //! An orderly stop of a node. Its peers do not wait for it, keep its routes, and use it again.
 
 use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use proto::peer::member_row::State;
 
@@ -42,6 +42,24 @@ async fn stopping_peer_is_down_at_once() {
     let version = a.subscribe("y", 1);
     assert!(a.core.when_live(version, Ticket { worker: 0, token: 9 }), "a SUBACK does not wait for it either");
     assert!(a.settled().iter().all(|(_, outcome)| *outcome == Outcome::Done));
+}
+
+#[tokio::test]
+async fn killed_peer_delays_no_suback() {
+    for has_hung_up in [true, false] {
+        let (a, b) = (patient("a", 1).await, patient("b", 1).await);
+        connect(&[&a, &b]).await;
+        let peer = a.peer(&b);
+        drop(b);
+        let has_ended = || peer.standing.lock().has_ended() && peer.has_hung_up.load(Ordering::Relaxed);
+        a.until("it has ended", has_ended).await;
+        // A firewall may refuse connections too. The peer then still believes its lease.
+        peer.has_hung_up.store(has_hung_up, Ordering::Relaxed);
+        let (now, never) = (Instant::now(), Instant::now() + Duration::from_secs(600));
+        a.core.barrier.lock().peer(peer.slot).told(0, never);
+        a.core.unlinked(&peer, String::new(), true, Duration::ZERO, now);
+        assert_eq!(a.core.when_live(a.subscribe("x", 1), Ticket { worker: 0, token: 9 }), has_hung_up);
+    }
 }
 
 #[tokio::test]

@@ -93,8 +93,18 @@ async fn a_peer_serves_the_groups_that_it_is_told_to_and_no_other() {
 
 #[tokio::test]
 async fn one_flooded_node_serves_a_group() {
+    for take_ids in [[true, true], [true, false], [false, true]] {
+        flood_two_members(take_ids).await;
+    }
+}
+
+/// Older nodes get names instead of ids.
+async fn flood_two_members(take_ids: [bool; 2]) {
     let (a, b, c) = (Node::start("a").await, Node::start("b").await, Node::start("c").await);
     connect(&[&a, &b, &c]).await;
+    for (node, is_so) in [&b, &c].into_iter().zip(take_ids) {
+        a.core.hot.flood.takes_ids(a.slot(node), is_so);
+    }
     b.join(GROUP, 1);
     c.join(GROUP, 1);
     let knows = |one: &Node, other: &Node| one.core.parts.index.holders(GROUP).1.contains(one.slot(other));

@@ -15,7 +15,7 @@ use crate::cluster::members::liveness::Sight;
 use crate::cluster::peering::dial;
 use crate::cluster::peering::handshake;
 use crate::cluster::peering::handshake::HandshakeError;
-use crate::cluster::routes::lease::{PROBE, granted};
+use crate::cluster::routes::lease::PROBE;
 use crate::router::{Forward, Outcome, Ticket};
 
 fn answer(id: u64, generation: u64, version: u64, hash: u128) -> proto::peer::Head {
@@ -146,7 +146,7 @@ async fn trap_1_lost_link_floods_until_lease_ends() {
     let began = Instant::now();
     if a.core.when_live(version, ticket(1)) {
         let since = cut.elapsed();
-        let lease = granted(a.core.parts.settings.subscribe_timeout);
+        let lease = a.core.lease;
         assert!(since > lease - 5 * PROBE, "{since:?} after its last answer, and b may still believe its lease");
     } else {
         a.until("the lease is over", || a.settled() == [(1, Outcome::Done)]).await;

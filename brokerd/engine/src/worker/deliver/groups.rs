@@ -141,7 +141,7 @@ impl Shard {
     }
 }
 
-/// Tells a peer which groups to serve. `plain` are the peers with plain subscribers. `flooded` are those that get all
+/// Tells a peer which groups to serve. `plain` are the peers with known plain subscribers. `flooded` are those that get all
 /// messages, because this node is not in sync with them.
 pub(crate) fn share(
     peer: PeerSlot,
@@ -157,5 +157,6 @@ pub(crate) fn share(
         return (!share.serve.is_empty()).then(|| Arc::new(share));
     }
     let served = chosen.iter().filter(|chosen| !is_its(chosen)).map(|chosen| chosen.group.clone()).collect();
-    Some(Arc::new(Share { serve, served, flooded, key, ..Share::default() }))
+    let is_guess = serve.is_empty() && !plain.contains(peer);
+    Some(Arc::new(Share { serve, served, flooded, is_guess, key, ..Share::default() }))
 }

@@ -127,8 +127,8 @@ impl Shard {
             Target::There(peer) => peers.with(peer),
             Target::Here(_) => peers,
         });
-        let plain = matches.remote.intersection(self.turn.up).union(self.turn.flood);
-        let peers = plain.union(with_members);
+        let plain = matches.remote.intersection(self.turn.up);
+        let peers = plain.union(self.turn.flood).union(with_members);
         let away = match message.qos {
             Qos::AtMostOnce => PeerSet::default(),
             _ => matches.remote.intersection(self.turn.away),

@@ -16,7 +16,7 @@ use crate::cluster::members::peer::Peer;
 use crate::cluster::messages::inbound;
 use crate::metrics::Metric;
 use crate::retain::{Buckets, List};
-use crate::router::{Forward, Outbound, PeerSet, Share};
+use crate::router::{Forward, Outbound, Share};
 
 /// An answer ends after this many bytes.
 pub(super) const ANSWER: usize = 256 << 10;
@@ -109,7 +109,7 @@ async fn messages(core: &Core, peer: &Peer, ask: RetainedFetch) -> Option<Retain
         answered += 1;
     }
     core.replica.tally.add(Metric::RetainedSent, count);
-    let messages = inbound::encode(&found, core.time(), |_: PeerSet| Vec::new());
+    let messages = inbound::encode(&found, core.time());
     (answered > 0).then_some(RetainedMessages { messages, answered })
 }
 
