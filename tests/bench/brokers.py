@@ -148,10 +148,9 @@ class Cluster:
         self.nodes = []
         try:
             self.add(settings)
-            for _ in range(1, size):
-                self.launch(settings)
-            for node in self.nodes[1:]:
-                node.wait_until_ready()
+            while len(self.nodes) < size:  # the handshakes of more nodes would keep a few cores busy for a minute
+                for node in [self.launch(settings) for _ in range(min(size - len(self.nodes), 10))]:
+                    node.wait_until_ready()
             self.wait_until_all_up()
         except BaseException:
             self.stop()
@@ -163,7 +162,9 @@ class Cluster:
 
     def launch(self, settings=None):
         seeds = [self.nodes[0].peers] if self.nodes else []
-        node = Node(f"n{len(self.nodes) + 1}", seeds, settings or {})
+        number = len(self.nodes) + 1
+        # The links of 100 nodes would use up the ports of one address.
+        node = Node(f"n{number}", seeds, {"cluster.bind": f"127.0.1.{number}:0", **(settings or {})})
         self.nodes.append(node)
         node.launch()
         return node

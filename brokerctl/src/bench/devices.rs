@@ -67,8 +67,8 @@ pub(crate) struct Devices {
     pub(crate) complete: Option<u64>,
     pub(crate) failed: u64,
     pub(crate) broken: u64,
-    /// The commands that arrived, by publisher and sequence number.
-    pub(crate) commands: HashSet<(u32, u32)>,
+    /// The commands that arrived, by their stamps. The time tells two runs of `bench pub` apart.
+    pub(crate) commands: HashSet<(u64, u32, u32)>,
     pub(crate) repeated: u64,
     pub(crate) suback: Durations,
     /// From the intended time of sending to the arrival.
@@ -169,7 +169,7 @@ impl Devices {
             }
             (3, _) => {
                 if let Some(stamp) = packet.publish(version).and_then(|publish| Stamp::read(publish.payload)) {
-                    if self.commands.insert((stamp.publisher, stamp.sequence)) {
+                    if self.commands.insert((stamp.time, stamp.publisher, stamp.sequence)) {
                         self.command.record(time.saturating_sub(stamp.time));
                     } else {
                         self.repeated += 1;

@@ -23,14 +23,14 @@ def down(scale):
 def idle(scale):
     """CPU of nodes that have nothing to do."""
     seconds = at_least(20, scale)
-    for size, timeout, aim in ((3, 500, 3), (10, 500, 4), (10, 2500, 4), (58, 2500, 5), (100, 2500, "")):
-        with Cluster(size, {"node.workers": 1, "cluster.subscribe_timeout": f"{timeout}ms"}) as cluster:
+    for size, aim in ((3, 3), (10, 4), (58, 5), (100, "")):
+        with Cluster(size, {"node.workers": 1}) as cluster:
             time.sleep(seconds)  # what a start leaves behind is over
             before = sum(node.cpu() for node in cluster.nodes)
             time.sleep(seconds)
             used = sum(node.cpu() for node in cluster.nodes) - before
             raised = len(cluster.nodes[0].ctl("alarms"))
-        yield f"idle node, {size} nodes, `subscribe_timeout` {timeout} ms: CPU, ms a second; alarms", \
+        yield f"idle node, {size} nodes: CPU, ms a second; alarms", \
             f"{used * 1000 / seconds / size:.1f}; {raised}", str(aim)
 
 
