@@ -141,6 +141,7 @@ impl Overseer {
             }
             let early = pace.gap().saturating_sub(now.elapsed());
             if !early.is_zero() {
+                self.core.awake.runs(self.core.time().0, early); // this wait is no delay
                 tokio::time::sleep(early).await;
             }
         }

@@ -130,7 +130,7 @@ impl Forward for Core {
         self.parts.tally.add(Metric::DroppedPeerQueueFull, dropped);
         self.parts.tally.add(Metric::MessagesForward, count - dropped);
         if may_gather {
-            self.let_gather(peer);
+            self.hot.flood.set_gathered(peer, true);
         } else if !self.hot.outlet(peer).send_now(|writer| self.write_next(peer, writer)) {
             self.hot.queued(peer).notify_one();
         }

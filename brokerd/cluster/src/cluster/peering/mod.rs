@@ -2,6 +2,7 @@
 
 pub(super) mod accept;
 pub(super) mod dial;
+mod flooding;
 pub(super) mod forward;
 pub(super) mod handshake;
 pub(super) mod kept;
