@@ -193,6 +193,22 @@ impl Raw {
         self.exchange(PublishOut::new(topic, payload, qos, id)).await;
     }
 
+    /// Publishes numbers at QoS 1. Several are in flight at a time, so that a slow disk does not sync for each.
+    pub async fn publish_numbers(&mut self, topic: &str, numbers: std::ops::Range<u32>) {
+        for some in numbers.collect::<Vec<_>>().chunks(25) {
+            let (mut ids, mut bytes) = (Vec::new(), Vec::new());
+            for number in some {
+                let id = self.new_id();
+                bytes.extend(PublishOut::new(topic, number.to_string().as_bytes(), 1, id).encode(self.version));
+                ids.push(id);
+            }
+            self.send(&bytes).await;
+            for id in ids {
+                self.wait_for("PUBACK", |packet| matches!(packet, Packet::Puback(found, _) if *found == id)).await;
+            }
+        }
+    }
+
     pub async fn publish_retained(&mut self, topic: &str, payload: &[u8], qos: u8) {
         let id = self.new_id();
         self.exchange(PublishOut::new(topic, payload, qos, id).retained()).await;

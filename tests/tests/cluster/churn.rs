@@ -85,7 +85,11 @@ async fn nothing_is_left_of_clients_that_came_and_went_on_three_nodes() {
     }
     // Nodes report an ended session again if its registrar was too busy to answer.
     eventually(3 * SOON, "every node counts what it counted at the start", async || {
-        let after = all_counts(&cluster).await;
+        let mut after = all_counts(&cluster).await;
+        // At the start, a node may not have closed the connection of `brokerctl` yet.
+        for (after, before) in after.iter_mut().zip(&before) {
+            after.entry("descriptors".to_owned()).and_modify(|open| *open = before["descriptors"].max(*open));
+        }
         if after == before { Ok(()) } else { Err(format!("{after:#?}\nat the start {before:#?}")) }
     })
     .await;

@@ -175,9 +175,7 @@ async fn nobody_waits_for_a_server_that_hangs() {
     let mut device = device(&node).await;
     device.publish("orders/a", b"0", 1).await;
     assert_eq!(payloads(&shop.messages().await), ["0"]);
-    for number in 1..2500 {
-        device.publish("orders/a", number.to_string().as_bytes(), 1).await;
-    }
+    device.publish_numbers("orders/a", 1..2500).await;
     assert_eq!(metric(&node, "delivery.publishers_waited").await, 0);
     assert_eq!(row(&node).await["state"], "up");
     shop.answer(200).await;

@@ -111,9 +111,7 @@ async fn nobody_waits_for_a_slow_bridge() {
     let node = Node::start(bridged(cloud.address(), SENSORS)).await;
     let mut visit = cloud.accept(&[]).await;
     let mut device = device(&node).await;
-    for number in 0..2500 {
-        device.publish("sensors/a", number.to_string().as_bytes(), 1).await;
-    }
+    device.publish_numbers("sensors/a", 0..2500).await;
     assert_eq!(metric(&node, "delivery.publishers_waited").await, 0);
     assert_eq!(row(&node).await["state"], "up");
     for number in 0..2500 {

@@ -3,11 +3,12 @@
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use proto::peer::member_row::State;
+use proto::peer::{Link, member_row::State};
 
 use super::super::MemberState;
 use super::super::members::list::list;
 use super::node::{Node, Plan, connect};
+use crate::cluster::peering::handshake;
 use crate::config;
 use crate::router::{Forward, Outcome, Ticket};
 
@@ -51,8 +52,7 @@ async fn killed_peer_delays_no_suback() {
         connect(&[&a, &b]).await;
         let peer = a.peer(&b);
         drop(b);
-        let has_ended = || peer.standing.lock().has_ended() && peer.has_hung_up.load(Ordering::Relaxed);
-        a.until("it has ended", has_ended).await;
+        a.until("it has ended", || peer.standing.lock().has_ended()).await;
         // A firewall may refuse connections too. The peer then still believes its lease.
         peer.has_hung_up.store(has_hung_up, Ordering::Relaxed);
         let (now, never) = (Instant::now(), Instant::now() + Duration::from_secs(600));
@@ -60,6 +60,16 @@ async fn killed_peer_delays_no_suback() {
         a.core.unlinked(&peer, String::new(), true, Duration::ZERO, now);
         assert_eq!(a.core.when_live(a.subscribe("x", 1), Ticket { worker: 0, token: 9 }), has_hung_up);
     }
+}
+
+#[tokio::test]
+async fn end_of_control_link_counts_as_hanging_up() {
+    let (a, b) = (patient("a", 1).await, patient("b", 1).await);
+    b.core.own.lock().has_left = true; // it opens no second link by itself
+    let mut link = handshake::dial(&b.core, a.address, Link::Control, 1).await.unwrap();
+    link.writer.close().await.unwrap();
+    while let Ok(Some(_)) = link.reader.next().await {}
+    assert!(a.peer(&b).has_hung_up.load(Ordering::Relaxed));
 }
 
 #[tokio::test]
