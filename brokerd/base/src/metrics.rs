@@ -186,6 +186,8 @@ metrics! {
     RowsSent = "cluster.rows.sent": "Route changes sent to other nodes",
     RowsReceived = "cluster.rows.received": "Route changes received from other nodes",
     Floods = "cluster.flooded": "Messages sent to nodes whose routes were not fully known",
+    LeaseProlonged = "cluster.lease.prolonged":
+        "Leases on its routes that this node prolonged because it was overloaded. SUBACK packets may wait longer then",
     PeerDown = "cluster.peer.down": "Times another node was declared down",
     PeerForgotten = "cluster.peer.forgotten": "Nodes removed with `brokerctl cluster force-leave`",
     LinkOpened = "cluster.link.opened": "Links to other nodes opened",

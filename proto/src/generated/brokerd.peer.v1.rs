@@ -214,6 +214,9 @@ pub struct Head {
     /// The sender also takes questions in datagrams.
     #[prost(bool, tag = "6")]
     pub takes_pulses: bool,
+    /// The lease lasts this much longer, because the sender is late. The receiver may ignore this.
+    #[prost(uint32, tag = "7")]
+    pub grace_ms: u32,
 }
 /// A question or its answer in a datagram. It costs less than a frame, and a lost one is asked again on the link.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -74,7 +74,7 @@ pub type OwnedPage = (Vec<Owned>, Option<u64>);
 
 /// What the workers need from the registry of the cluster. A single node uses [`OnlyHere`].
 pub trait Elsewhere: Send + Sync {
-    /// Claims an id. Always answers within `cluster.claim_timeout`. If the registrar is silent, this node grants the
+    /// Claims an id. Answers within `cluster.claim_timeout` and its grace. If the registrar is silent, this node grants the
     /// claim itself, unless the claim needs the registrar.
     fn claim(&self, claim: Claim) -> Boxed<'_, Result<Grant, Refusal>>;
     /// The session of the id ended on this node, or moved to another one, at this epoch. Its entry is deleted.

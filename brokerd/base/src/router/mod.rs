@@ -197,6 +197,10 @@ pub trait Forward: Send + Sync {
     /// The peers that are up but not in sync with this node at the moment: they get everything. This reads a clock, so
     /// call it once a turn, after the socket read that brought the PUBLISH.
     fn flood(&self) -> PeerSet;
+    /// Whether other nodes may have given this one up, as after a suspension. This reads a clock.
+    fn may_have_been_away(&self) -> bool {
+        !self.flood().is_empty()
+    }
     /// Queues a turn's messages for a peer, in order, and empties `batch`. Never blocks. If the peer's queue is full,
     /// QoS 0 is dropped and counted. QoS 1 and 2 are still accepted, and [`Forward::is_congested`] applies
     /// back-pressure.

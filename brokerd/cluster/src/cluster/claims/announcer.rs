@@ -250,7 +250,7 @@ impl Claims {
         for page in id_pages(&owned) {
             let is_last_word = !self.engine.lock().is_announcing(registrar);
             let release = request::What::Release(Release { owned: to_wire(page.to_vec()) });
-            let is_heard = self.ask(registrar, release, Instant::now() + self.timeout).await.is_some();
+            let is_heard = self.ask(registrar, release, Instant::now() + self.timeout()).await.is_some();
             if !(is_heard && is_last_word) {
                 break; // wait for a silent node once, not once per page
             }

@@ -1,5 +1,5 @@
 //! The claimant's side: asks the registrar of an id, and decides alone if the registrar is silent. Takes at most
-//! `cluster.claim_timeout`.
+//! `cluster.claim_timeout`, and longer while this node is late itself.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use crate::registry::{Claim, Epoch, Grant, Loss, Refusal};
 
 impl Claims {
     pub(super) async fn claim_here(self: Arc<Self>, mut claim: Claim) -> Result<Grant, Refusal> {
-        let until = Instant::now() + self.timeout;
+        let until = Instant::now() + self.timeout();
         let _pending = Pending::new(self.clone(), claim.client_id.clone());
         loop {
             let mut grant = self.claim_once(&claim, until).await?;

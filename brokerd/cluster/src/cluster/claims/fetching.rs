@@ -27,7 +27,7 @@ impl Claims {
             return Some(self.copies.get()?.fetched(fetch).await);
         }
         let (patience, reopens) =
-            if fetch.is_drained { (HAND_OVER, HAND_OVER) } else { (self.timeout, REOPENS_FOR_A_SESSION) };
+            if fetch.is_drained { (HAND_OVER, HAND_OVER) } else { (self.timeout(), REOPENS_FOR_A_SESSION) };
         let what = request::What::Fetch(to_wire(&fetch));
         let until = Instant::now() + patience;
         let reopened = until.min(Instant::now() + reopens);
@@ -42,7 +42,7 @@ impl Claims {
             return Some(self.copies.get()?.fetched_for_cut_off(fetch, heard).await);
         }
         let what = request::What::FetchCopy(pb::FetchCopy { fetch: Some(to_wire(&fetch)), heard });
-        match self.ask_any(&from, what, Instant::now() + self.timeout).await {
+        match self.ask_any(&from, what, Instant::now() + self.timeout()).await {
             Some(reply::What::Page(page)) => read(page),
             Some(_) => Some(Fetched::NotHere), // an older node, which has no copies
             None => None,

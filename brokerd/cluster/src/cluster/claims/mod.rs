@@ -58,6 +58,10 @@ pub trait Peers: Send + Sync {
     fn kept(&self, _node: String, _filters: Vec<String>) -> Boxed<'_, Vec<mqtt::message::SharedMessage>> {
         Box::pin(std::future::ready(Vec::new()))
     }
+    /// The additional time for answers, because this node is late itself.
+    fn strain(&self) -> Duration {
+        Duration::ZERO
+    }
     fn is_linked(&self, _node: &str) -> bool {
         true
     }
@@ -360,7 +364,7 @@ impl Claims {
         if registrar != self.node && !claim.redirected {
             return reply::What::Redirect(pb::Redirect { registrar: registrar.to_owned() });
         }
-        let patience = Duration::from_millis(u64::from(claim.patience_ms)).min(self.timeout);
+        let patience = Duration::from_millis(u64::from(claim.patience_ms)).min(self.timeout());
         let claim = Claim {
             client_id: Arc::from(claim.client_id),
             clean_start: claim.clean_start,
@@ -419,7 +423,7 @@ impl Claims {
             return true;
         }
         let Some(owners) = self.owners.get() else { return false };
-        timeout(self.timeout, owners.is_awaited(client_id)).await.unwrap_or(true)
+        timeout(self.timeout(), owners.is_awaited(client_id)).await.unwrap_or(true)
     }
 
     /// Whether a copy has a later session of a client than this node itself.
@@ -430,13 +434,13 @@ impl Claims {
 
     /// The session of a node that is gone, if this node has a copy of it.
     async fn found_copy(&self, client_id: &Arc<str>) -> Option<Found> {
-        let (epoch, holder) = timeout(self.timeout, self.copies.get()?.owned(client_id)).await.ok()??;
+        let (epoch, holder) = timeout(self.timeout(), self.copies.get()?.owned(client_id)).await.ok()??;
         Some(Found { owner: self.node.clone(), epoch, holder })
     }
 
     async fn found_here(&self, client_id: &Arc<str>) -> Option<Found> {
         let owners = self.owners.get()?;
-        let (epoch, holder) = timeout(self.timeout, owners.owned_one(client_id)).await.ok()??;
+        let (epoch, holder) = timeout(self.timeout(), owners.owned_one(client_id)).await.ok()??;
         Some(Found { owner: self.node.clone(), epoch, holder })
     }
 
@@ -464,6 +468,11 @@ impl Claims {
         if !is_known && let Some(found) = self.found_here(client_id).await {
             self.engine.lock().note_own(client_id, &found);
         }
+    }
+
+    /// The time for an answer. A claim that times out is sent to every node, which would keep a busy cluster busy.
+    fn timeout(&self) -> Duration {
+        self.timeout + self.peers.strain()
     }
 
     fn count(&self, metric: Metric) {

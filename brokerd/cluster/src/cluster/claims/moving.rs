@@ -73,7 +73,7 @@ impl Claims {
             return self.find(client_id.clone()).await.0.owner;
         }
         let lookup = request::What::Lookup(Lookup { client_id: client_id.to_string() });
-        match self.ask(&registrar, lookup, until.min(Instant::now() + self.timeout)).await {
+        match self.ask(&registrar, lookup, until.min(Instant::now() + self.timeout())).await {
             Some(reply::What::Found(FoundWire { owner, .. })) => owner,
             _ => String::new(),
         }
@@ -90,7 +90,7 @@ impl Claims {
         };
         for other in others {
             let asked = request::What::Adopted(pb::Adopted { node: node.to_owned() });
-            let answer = self.ask(&other, asked, Instant::now() + self.timeout).await;
+            let answer = self.ask(&other, asked, Instant::now() + self.timeout()).await;
             if matches!(answer, Some(reply::What::Done(pb::Done { held: 1 }))) {
                 return true;
             }
@@ -109,7 +109,7 @@ impl Claims {
         }
         for other in others {
             let asked = request::What::Adopted(pb::Adopted { node: node.to_owned() });
-            let answer = self.ask(&other, asked, Instant::now() + self.timeout).await;
+            let answer = self.ask(&other, asked, Instant::now() + self.timeout()).await;
             if !matches!(answer, Some(reply::What::Done(pb::Done { held: 1 }))) {
                 return false;
             }
@@ -155,7 +155,7 @@ impl Claims {
             let (claims, node) = (self.clone(), self.node.clone());
             // A silent or disconnected peer must not delay this longer. With a shared store, its remaining messages are
             // forwarded as they arrive.
-            let most = until.min(Instant::now() + self.timeout);
+            let most = until.min(Instant::now() + self.timeout());
             let drain = request::What::Drain(Drain { node });
             let drain = async move { claims.ask_once_open(&peer, &drain, most, most).await };
             drains.spawn_on(crate::boxed(drain), &self.runtime);

@@ -13,7 +13,7 @@ impl Claims {
     /// Asks every node for a later session than the one of `epoch`. `None` if one is silent, or about to have the session. The
     /// same if a node is down and may return: it may be serving the client.
     pub(super) async fn has_later_session(self: Arc<Self>, client_id: Arc<str>, epoch: Epoch) -> Option<bool> {
-        let until = Instant::now() + self.timeout;
+        let until = Instant::now() + self.timeout();
         let others: Vec<String> = self.engine.lock().others().map(str::to_owned).collect();
         let mut asked = JoinSet::new();
         for node in others {

@@ -233,7 +233,7 @@ impl Claims {
         answered_by: Instant,
     ) {
         let Ok(permit) = self.background.clone().try_acquire_owned() else { return };
-        let (claims, until) = (self.clone(), Instant::now() + self.timeout);
+        let (claims, until) = (self.clone(), Instant::now() + self.timeout());
         let told = self.runtime.spawn(crate::boxed(async move {
             let _permit = permit;
             claims.tell(&losers, &client_id, loss, until).await;
@@ -274,7 +274,7 @@ impl Claims {
                 gap = (gap * 2).min(*RETRY_GAPS.end());
                 let Some(claims) = claims.upgrade() else { return };
                 let is_settled = !claims.engine.lock().is_told(&lost.owner);
-                if is_settled || claims.tell_one(&lost, Instant::now() + claims.timeout).await.is_some() {
+                if is_settled || claims.tell_one(&lost, Instant::now() + claims.timeout()).await.is_some() {
                     return;
                 }
             }
@@ -293,7 +293,7 @@ impl Claims {
 
     pub(super) async fn tell_all(self: &Arc<Self>, lost: Vec<Lost>) {
         for lost in lost {
-            if self.tell_one(&lost, Instant::now() + self.timeout).await.is_none() {
+            if self.tell_one(&lost, Instant::now() + self.timeout()).await.is_none() {
                 self.tell_later(lost);
             }
         }

@@ -60,7 +60,7 @@ impl Claims {
     }
 
     async fn entrust_page(self: &Arc<Self>, executor: &str, page: &[LastWill]) {
-        let until = Instant::now() + self.timeout.min(AT_ONCE);
+        let until = Instant::now() + self.timeout().min(AT_ONCE);
         self.entrust_to(executor, page, until).await;
     }
 
@@ -103,7 +103,7 @@ impl Claims {
         let mut told = 0;
         for page in id_pages(withdrawn) {
             let what = self.entrustment(&[], page.to_vec());
-            if self.ask_any(executor, what, Instant::now() + self.timeout).await.is_none() {
+            if self.ask_any(executor, what, Instant::now() + self.timeout()).await.is_none() {
                 break;
             }
             told += page.len();
@@ -116,7 +116,7 @@ impl Claims {
         let others: Vec<String> = self.engine.lock().others().map(str::to_owned).collect();
         let all = Entrust { withdraws_all: true, ..Entrust::default() };
         for other in others {
-            let until = Instant::now() + self.timeout;
+            let until = Instant::now() + self.timeout();
             let _ = self.ask_any(&other, request::What::Entrust(all.clone()), until).await; // silent: it may send them
         }
     }

@@ -30,6 +30,8 @@ pub(super) struct Driver {
     pub(super) interval: Duration,
     pub(super) keys: Arc<AtomicU64>,
     pub(super) greetings: Greetings,
+    /// The checksum of the last view.
+    pub(super) seen: Option<u64>,
 }
 
 impl Driver {
@@ -72,8 +74,12 @@ impl Driver {
     }
 
     pub(super) async fn refresh(&mut self) {
-        let look = |chitchat: &mut chitchat::Chitchat| (member::view(chitchat), member::keys(chitchat));
-        let ((members, unusable), keys) = self.chitchat.with_chitchat(look).await;
+        let seen = &mut self.seen;
+        let look = |chitchat: &mut chitchat::Chitchat| {
+            let checksum = member::checksum(chitchat);
+            (seen.replace(checksum) != Some(checksum)).then(|| (member::view(chitchat), member::keys(chitchat)))
+        };
+        let Some(((members, unusable), keys)) = self.chitchat.with_chitchat(look).await else { return };
         self.keys.store(keys, Ordering::Relaxed);
         if *self.unusable.borrow() != unusable {
             for (name, why) in &unusable {

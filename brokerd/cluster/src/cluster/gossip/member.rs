@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::hash::{BuildHasher, Hash, Hasher};
 use std::net::SocketAddr;
 use std::str::FromStr;
 use std::sync::Arc;
@@ -98,15 +99,27 @@ pub type Members = Arc<BTreeMap<String, GossipMember>>;
 /// Nodes that publish invalid data, by name, with the reason.
 pub(super) type Unusable = BTreeMap<String, String>;
 
+/// chitchat lists its live nodes once a round. This is the condition for that list: two heartbeats, and no death since.
+fn is_alive(chitchat: &Chitchat, id: &ChitchatId) -> bool {
+    id == chitchat.self_chitchat_id() || chitchat.failure_detection_timeout(id).is_some()
+}
+
+/// Changes whenever [`view`] does, and costs much less.
+pub(super) fn checksum(chitchat: &Chitchat) -> u64 {
+    let mut hasher = foldhash::quality::FixedState::default().build_hasher();
+    for (id, state) in chitchat.node_states() {
+        (id, state.monotonic_property(), is_alive(chitchat, id)).hash(&mut hasher);
+    }
+    hasher.finish()
+}
+
 pub(super) fn view(chitchat: &Chitchat) -> (BTreeMap<String, GossipMember>, Unusable) {
-    // chitchat lists its live nodes once a round. This is the condition for that list: two heartbeats, and no death since.
-    let is_alive = |id| id == chitchat.self_chitchat_id() || chitchat.failure_detection_timeout(id).is_some();
     let (mut members, mut unusable) = (BTreeMap::<String, GossipMember>::new(), Unusable::new());
     for (id, state) in chitchat.node_states() {
         if state.num_key_values() == 0 {
             continue;
         }
-        match read(id, state, is_alive(id)) {
+        match read(id, state, is_alive(chitchat, id)) {
             Ok(member) => {
                 let is_newer = members.get(&member.name).is_none_or(|known| known.generation < member.generation);
                 if is_newer {

@@ -158,6 +158,7 @@ impl Gossip {
             interval,
             keys,
             greetings: greeting::Greetings::default(),
+            seen: None,
         };
         driver.refresh().await;
         let mut tasks = JoinSet::new();
@@ -262,10 +263,10 @@ fn phi(interval: Duration) -> f64 {
     SILENCE.div_duration_f64(interval).clamp(8.0, PHI)
 }
 
-/// Gossip detects a death within this time. It usually takes half of it, because nodes hear from each other more than once
-/// in an interval.
-pub(super) fn detection(interval: Duration) -> Duration {
-    interval.mul_f64(phi(interval))
+/// Gossip detects a death within this time. In a larger cluster, heartbeats pass through more nodes. They arrive later and
+/// less often, and the last one keeps spreading after the death.
+pub(super) fn detection(interval: Duration, nodes: usize) -> Duration {
+    interval.mul_f64(phi(interval)) * nodes.max(4).ilog2() / 2
 }
 
 fn chitchat_config(settings: &GossipSettings) -> ChitchatConfig {

@@ -159,7 +159,8 @@ async fn new_nodes_meet_before_next_round() {
 
 #[test]
 fn long_intervals_detect_deaths_sooner() {
-    let after = |millis| detection(Duration::from_millis(millis)).as_secs_f64();
+    assert_eq!([7, 8, 58, 100].map(|nodes| detection(Duration::from_secs(1), nodes).as_secs()), [12, 18, 30, 36]);
+    let after = |millis| detection(Duration::from_millis(millis), 3).as_secs_f64();
     assert_eq!([250, 1_000, 10_000].map(after), [5.0, 12.0, 80.0]);
 }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 /// A smaller delay is usual.
 const USUAL: u64 = 50;
 /// Another node may be so many times as late as this one.
-const TIMES: u64 = 8;
+const TIMES: u32 = 8;
 /// How long a delay counts.
 const REMEMBERED: u64 = 10_000;
 
@@ -39,7 +39,12 @@ impl Awake {
 
     /// The additional time for silent peers, `most` at most. Zero unless this node was late recently.
     pub(crate) fn grace(&self, now: u64, most: Duration) -> Duration {
-        Duration::from_millis(self.delay(now).max(self.recent(now)).saturating_mul(TIMES)).min(most)
+        self.worst(now).saturating_mul(TIMES).min(most)
+    }
+
+    /// The longest recent delay, including the present one.
+    pub(crate) fn worst(&self, now: u64) -> Duration {
+        Duration::from_millis(self.delay(now).max(self.recent(now)))
     }
 
     fn delay(&self, now: u64) -> u64 {

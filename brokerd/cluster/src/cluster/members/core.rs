@@ -1,4 +1,4 @@
-//! State shared by the cluster's tasks and the workers, and how members enter and leave it. Performs no I/O.
+//! State shared by the cluster's tasks and the workers. Performs no I/O.
 //! Lock order: a peer's locks, the table of peers, the barrier and the route table are never held together. There are
 //! two exceptions. The head of the route table is read under the barrier, and a link's outlet is locked before any of
 //! them.
@@ -15,7 +15,6 @@ use tokio::sync::{Notify, watch};
 
 use super::awake::Awake;
 use super::handlers::Handlers;
-use super::liveness::Standing;
 use super::peer::Peer;
 use crate::alarms::Board;
 use crate::cluster::gossip::{PublishedState, Pulses};
@@ -32,7 +31,7 @@ use crate::cluster::routes::{Head, Routes};
 use crate::config;
 use crate::metrics::Metric;
 use crate::registry::Clock;
-use crate::router::{Index, Mailboxes, PeerSet, PeerSlot};
+use crate::router::{Index, Mailboxes, PeerSet};
 use crate::tickets::Tickets;
 use crate::time::{NodeClock, wall_millis};
 
@@ -102,7 +101,7 @@ pub(crate) struct Core {
     /// Whether another node may have sessions of one that returns.
     pub(crate) sessions_are_copied: AtomicBool,
     session: AtomicU64,
-    said_full: Quiet,
+    pub(super) said_full: Quiet,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -207,79 +206,6 @@ impl Core {
         }
     }
 
-    /// Handles the hello of an authenticated node. This node floods it until both are in sync.
-    pub(crate) fn meet(&self, visitor: &Visitor, now: Instant) -> Result<Arc<Peer>, Refusal> {
-        let mut peer = self.find_or_make(&visitor.name, visitor.generation, visitor.address, now)?;
-        self.refuse_same_name(visitor, now)?;
-        let (mut known, is_over) = {
-            let standing = peer.standing.lock();
-            let is_gone = |since| now.saturating_duration_since(since) >= self.parts.settings.route_grace;
-            (standing.generation, standing.gone_since.is_some_and(is_gone) && standing.address != visitor.address)
-        };
-        if visitor.generation < known && is_over {
-            // This was another node of the same name, and it will not return. Generations are comparable only on one
-            // machine.
-            self.forget(&peer);
-            peer = self.find_or_make(&visitor.name, visitor.generation, visitor.address, now)?;
-            known = visitor.generation;
-        }
-        if visitor.generation < known {
-            let why =
-                format!("generation {} of it is already known, and this one is older: {}", known, visitor.generation);
-            return Err(Refusal(Reason::OldGeneration, why));
-        }
-        if visitor.generation > known {
-            self.renew(&peer, visitor.generation, visitor.address, now);
-        }
-        let is_new = {
-            let mut standing = peer.standing.lock();
-            if standing.is_leaving(&peer.name) {
-                return Err(Refusal(
-                    Reason::Left,
-                    "it has left the cluster; it can rejoin with a new generation".to_owned(),
-                ));
-            }
-            standing.address = visitor.address;
-            standing.version.clone_from(&visitor.version);
-            if standing.gone_since.is_some() {
-                peer.redial.notify_one(); // the node is there: skip the rest of the pause
-            }
-            !std::mem::replace(&mut standing.is_proven, true)
-        };
-        if is_new {
-            let was_held = self.hot.held().contains(peer.slot);
-            let may_move = self.parts.sessions_move || self.sessions_are_copied.load(Ordering::Relaxed);
-            if may_move && peer.remote.lock().len() > 0 {
-                self.hot.with_queue(peer.slot, |queue| queue.doubt(true));
-                peer.is_returned.store(true, Ordering::Release);
-            }
-            self.hot.set_held(peer.slot, false);
-            self.rejoin(&peer);
-            if was_held {
-                self.orphan_queue(&peer); // other nodes may have some of its sessions by now
-            }
-            tracing::info!(peer = %peer.name, generation = visitor.generation, address = %visitor.address, "connected to a peer");
-        }
-        self.changed.notify_one();
-        Ok(peer)
-    }
-
-    /// Refuses a second live node of the same name. The node with a link stays. If the higher generation won, a copied
-    /// machine would cut off the one that serves.
-    pub(crate) fn refuse_same_name(&self, visitor: &Visitor, now: Instant) -> Result<(), Refusal> {
-        let Some(peer) = self.peer(&visitor.name) else { return Ok(()) };
-        let mut standing = peer.standing.lock();
-        let patience = self.parts.settings.peer_timeout;
-        if !standing.is_apart_from(&peer.name, (visitor.generation, visitor.address), now, patience) {
-            return Ok(());
-        }
-        standing.namesake = Some((visitor.address, now));
-        let (name, address) = (&peer.name, standing.address);
-        let why =
-            format!("the name `{name}` is in use by another live node at {address}: change `node.name` of one of them");
-        Err(Refusal(Reason::Namesake, why))
-    }
-
     pub(crate) fn refused_by(&self) -> Option<Refusal> {
         self.seeds_said.lock().clone().and_then(Result::err)
     }
@@ -293,146 +219,6 @@ impl Core {
             _ => return Ok(()),
         };
         Err(Refusal(Reason::Left, why.to_owned()))
-    }
-
-    /// Finds a member by name, or creates it with a free slot.
-    pub(crate) fn find_or_make(
-        &self,
-        name: &str,
-        generation: u64,
-        address: SocketAddr,
-        now: Instant,
-    ) -> Result<Arc<Peer>, Refusal> {
-        if name == self.parts.identity.node {
-            return Err(Refusal(Reason::SameName, format!("both nodes are named `{name}`: change `node.name` of one")));
-        }
-        self.takes_part()?;
-        if let Some(peer) = self.peer(name) {
-            let is_over = peer.gone.is_cancelled() && peer.standing.lock().generation < generation;
-            if !is_over {
-                return Ok(peer);
-            }
-            self.forget(&peer); // the member left and is returning
-        }
-        let mut peers = self.peers.lock();
-        let taken = peers.values().fold(PeerSet::default(), |taken, peer| taken.with(peer.slot));
-        let free = (0..PeerSet::CAPACITY as u8).map(PeerSlot).find(|slot| !taken.contains(*slot));
-        let Some(slot) = free else {
-            let why = format!("a node can have at most {} peers, and `{name}` would exceed that", PeerSet::CAPACITY);
-            if self.said_full.allows(now) {
-                tracing::error!("{why}");
-            }
-            return Err(Refusal(Reason::Full, why));
-        };
-        let peer = Arc::new(Peer::new(name, slot, Standing::new(generation, address, now)));
-        self.hot.flood.name(slot, name);
-        peers.insert(peer.name.clone(), peer.clone());
-        Ok(peer)
-    }
-
-    /// Discards everything known about the previous generation of a peer.
-    ///
-    /// With a shared store, the peer's sessions survive there. Messages for them are held until the new process is met.
-    /// The old generation's routes select these messages until the new snapshot replaces them.
-    pub(crate) fn renew(&self, peer: &Peer, generation: u64, address: SocketAddr, now: Instant) {
-        let is_up = self.hot.up().contains(peer.slot);
-        if self.parts.sessions_move && (is_up || peer.remote.lock().len() > 0) {
-            self.hot.set_held(peer.slot, is_up);
-            self.end_lease(peer);
-            peer.remote.lock().distrust();
-            self.orphan_queue(peer);
-        } else if self.sessions_survive.load(Ordering::Relaxed) && peer.remote.lock().len() > 0 {
-            self.part(peer);
-            peer.remote.lock().distrust();
-        } else {
-            self.drop_peer(peer);
-            self.clear_rows(peer);
-        }
-        peer.fence.close_before(generation);
-        peer.is_compared.store(false, Ordering::Release);
-        peer.pair.lock().cancel();
-        *peer.standing.lock() = Standing::new(generation, address, now);
-        peer.redial.notify_one();
-    }
-
-    /// A peer is down and may return with its sessions: this node keeps what matches its rows, and nobody waits for it.
-    pub(crate) fn part(&self, peer: &Peer) {
-        self.end_lease(peer);
-        let (released, is_relieved) = self.hot.with_queue(peer.slot, |queue| {
-            self.hot.set_up(peer.slot, false);
-            self.hot.set_away(peer.slot, true);
-            queue.part(self.parts.settings.away_queue)
-        });
-        self.give_back(released);
-        if is_relieved {
-            self.parts.mailboxes.uncongested();
-        }
-    }
-
-    /// The opposite: from now on publishers wait for it again.
-    fn rejoin(&self, peer: &Peer) {
-        self.hot.with_queue(peer.slot, |queue| {
-            self.hot.set_up(peer.slot, true);
-            self.hot.set_away(peer.slot, false);
-            queue.come_back(self.sessions_are_copied.load(Ordering::Relaxed));
-        });
-    }
-
-    /// Masks a peer. It gets no further messages, and publishers stop waiting for it.
-    pub(crate) fn drop_peer(&self, peer: &Peer) {
-        self.hot.set_up(peer.slot, false);
-        self.hot.set_held(peer.slot, false);
-        self.hot.set_away(peer.slot, false);
-        self.end_lease(peer);
-        if self.parts.sessions_move {
-            return self.orphan_queue(peer);
-        }
-        let (released, is_relieved) = self.hot.with_queue(peer.slot, crate::cluster::messages::queue::Queue::release);
-        self.give_back(released);
-        if is_relieved {
-            self.parts.mailboxes.uncongested();
-        }
-    }
-
-    /// Other nodes have the sessions of a peer that was expected back, and get what was kept for it.
-    pub(crate) fn release_kept_messages(&self, peer: &Peer) {
-        self.orphan_queue(peer);
-        self.clear_rows(peer);
-    }
-
-    /// Whether a peer is down and not expected back soon: nothing listens at its address, or it has been silent for
-    /// `cluster.route_grace`. Always false while another node reaches it.
-    pub(crate) fn is_over(&self, node: &str) -> bool {
-        let Some(peer) = self.peer(node) else { return true };
-        let settings = &self.parts.settings;
-        let (is_silent, generation) = {
-            let standing = peer.standing.lock();
-            let lasts = |since: Option<Instant>, most| since.is_some_and(|since| since.elapsed() >= most);
-            let has_ended = standing.has_stopped(&peer.name) || lasts(standing.refused_since, settings.down_after);
-            let is_silent = has_ended || lasts(standing.down_since, settings.route_grace);
-            (is_silent && standing.down_since.is_some(), standing.generation)
-        };
-        let reaches_it = |other: &Arc<Peer>| {
-            let standing = other.standing.lock();
-            other.name != peer.name && standing.gone_since.is_none() && standing.list.has(node, generation)
-        };
-        is_silent && !self.all_peers().iter().any(reaches_it)
-    }
-
-    /// Keeps the queue of a peer until other nodes have its sessions.
-    fn orphan_queue(&self, peer: &Peer) {
-        let mut orphans = self.orphans.lock(); // a message is always in one of the two
-        let (left, is_relieved) = self.hot.with_queue(peer.slot, |queue| {
-            self.hot.set_away(peer.slot, false);
-            queue.take()
-        });
-        if !left.is_empty() {
-            orphans.entry(peer.name.clone()).or_default().messages.extend(left);
-        }
-        drop(orphans);
-        if is_relieved {
-            self.parts.mailboxes.uncongested();
-        }
     }
 
     pub(crate) fn clear_rows(&self, peer: &Peer) {
@@ -449,17 +235,6 @@ impl Core {
     pub(crate) fn end_lease(&self, peer: &Peer) {
         peer.lease.lock().end();
         self.hot.set_lease(peer.slot, None);
-    }
-
-    pub(crate) fn forget(&self, peer: &Peer) {
-        peer.gone.cancel();
-        self.drop_peer(peer);
-        self.clear_rows(peer);
-        peer.fence.close_before(u64::MAX);
-        self.hot.outlet(peer.slot).close(); // the next peer in this slot opens its own
-        self.hot.with_queue(peer.slot, |queue| queue.doubt(false));
-        self.peers.lock().remove(&peer.name);
-        self.forget_answers(peer); // the next peer in this slot must not inherit them
     }
 
     /// Forgets which routes a peer knows, so that no SUBACK waits for it.
@@ -532,42 +307,5 @@ impl Core {
         tracing::warn!(peer = %peer.name, ?applied, theirs = ?head, "its routes here differ from its own: requesting \
                                                                      all of them");
         true
-    }
-
-    pub(crate) fn sighted(&self, member: &crate::cluster::gossip::GossipMember, now: Instant) {
-        let is_news = member.alive && member.state != PublishedState::Leaving;
-        let known = self.peer(&member.name);
-        if known.is_none() && !is_news {
-            return;
-        }
-        let Ok(peer) = self.find_or_make(&member.name, member.generation, member.address, now) else {
-            return;
-        };
-        let (known, is_another) = {
-            let standing = peer.standing.lock();
-            let patience = self.parts.settings.peer_timeout;
-            let is_apart = standing.is_apart_from(&peer.name, (member.generation, member.address), now, patience);
-            let was_elsewhere = !member.alive && member.address != standing.address;
-            (standing.generation, is_apart || (was_elsewhere && member.generation != standing.generation))
-        };
-        if member.generation < known || is_another {
-            return; // from an earlier generation, or from another node of the same name
-        }
-        if member.generation > known && member.alive {
-            self.renew(&peer, member.generation, member.address, now);
-        }
-        if member.generation >= known {
-            let mut standing = peer.standing.lock();
-            standing.see(member.alive);
-            standing.published = Some(member.state);
-            standing.address = member.address;
-            standing.version.clone_from(&member.version);
-            standing.secrets.clone_from(&member.secrets);
-        }
-        let head = Head { version: member.head.version, hash: member.head.hash };
-        let is_linked = peer.standing.lock().gone_since.is_none();
-        if is_linked && self.needs_snapshot(&peer, member.head.generation, head, now) {
-            peer.pending_requests.tell(peer.pull(true));
-        }
     }
 }

@@ -2,8 +2,11 @@
 
 pub(super) mod awake;
 pub(super) mod core;
+mod grace;
 pub(super) mod handlers;
 pub(super) mod list;
 pub(super) mod liveness;
+mod meeting;
+mod parting;
 pub(super) mod peer;
 pub(super) mod ready;

@@ -44,7 +44,7 @@ impl Core {
             })
             .collect();
         let settings = &self.parts.settings;
-        let settled = settings.down_after.max(gossip::detection(settings.gossip_interval));
+        let settled = settings.down_after.max(gossip::detection(settings.gossip_interval, peers.len() + 1));
         let patience = Patience { silence: settings.peer_timeout, settled };
         let mut found = found(&seen, now, patience, settings.down_after);
         // A node that is late cannot tell whether the others are silent or late too.

@@ -35,6 +35,12 @@ impl KnownPeers {
     }
 
     fn see(&mut self, peers: &[(Arc<str>, MemberState, SocketAddr)]) {
+        let is_same = |((name, address), (peer, state, now)): ((&Arc<str>, &SocketAddr), &(Arc<str>, _, _))| {
+            name == peer && address == now && *state == MemberState::Up
+        };
+        if self.met.len() == peers.len() && self.met.iter().zip(peers).all(is_same) {
+            return;
+        }
         for (name, state, address) in peers {
             match state {
                 MemberState::Up => drop(self.met.insert(name.clone(), *address)),

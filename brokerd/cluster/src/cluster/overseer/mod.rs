@@ -110,7 +110,7 @@ impl Overseer {
             self.known_peers.look(&self.core.all_peers());
             self.check_ready(Instant::now());
             self.core.report_alarms(Instant::now());
-            pace.set_strain(self.core.peers.lock().len(), self.core.grace());
+            pace.set_strain(self.core.strain());
             self.tell(&mut pace);
             for peer in self.core.all_peers() {
                 if !peer.gone.is_cancelled() && !peer.is_dialed.swap(true, Ordering::AcqRel) {
@@ -267,8 +267,10 @@ impl Overseer {
         let missing = if self.was_complete { None } else { self.core.missing(now) };
         let is_routed = missing.as_ref().is_some_and(BTreeSet::is_empty);
         self.was_complete |= is_routed && self.registry.is_in_sync() && self.core.has_compared();
-        let is_late = now.saturating_duration_since(self.began) >= self.core.parts.settings.join_timeout;
         let settings = &self.core.parts.settings;
+        let is_starting = !*self.ready_tx.borrow();
+        let patience = settings.join_timeout + if is_starting { self.core.strain() } else { Duration::ZERO };
+        let is_late = now.saturating_duration_since(self.began) >= patience;
         let has_links = self.core.all_peers().iter().any(|peer| peer.standing.lock().gone_since.is_none());
         let disowned = self.disowned();
         let is_disowned = disowned.is_some();
@@ -294,7 +296,7 @@ impl Overseer {
             }
             // A node that has just moved is refused until its old links time out.
             let is_hopeless = is_late && now.saturating_duration_since(self.began) >= settings.peer_timeout * 2;
-            if is_hopeless && !*self.ready_tx.borrow() {
+            if is_hopeless && is_starting {
                 self.failed_tx.send_replace(Some(own.trouble.clone()));
             }
         } else if own.state == PublishedState::Joining && (self.was_complete || is_late || !self.has_seeds) {

@@ -2,8 +2,6 @@
 
 use std::time::{Duration, Instant};
 
-use crate::cluster::routes::gather;
-
 /// The time between two looks while a member is missing or a rule is about to apply.
 const UNSETTLED: Duration = Duration::from_millis(100);
 /// The same in a quiet cluster, where a change causes a look at once.
@@ -52,9 +50,9 @@ impl Pace {
     }
 
     /// In a large cluster, a node that is late lets changes gather. Each new list of members goes to all peers and causes a
-    /// look at each of them. That would keep a busy machine busy. `grace` is [`crate::cluster::members::awake::Awake::grace`].
-    pub(super) fn set_strain(&mut self, peers: usize, grace: Duration) {
-        self.strain = if gather::is_large(peers.try_into().unwrap_or(u32::MAX)) { grace } else { Duration::ZERO };
+    /// look at each of them. That would keep a busy machine busy.
+    pub(super) const fn set_strain(&mut self, strain: Duration) {
+        self.strain = strain;
     }
 
     /// The shortest time between two looks.
@@ -133,14 +131,14 @@ mod tests {
 
     #[test]
     fn late_node_of_large_cluster_lets_changes_gather() {
-        let lists = |peers, grace| {
+        let lists = |strain| {
             let start = Instant::now();
             let mut pace = Pace::new(start, LONGEST);
-            pace.set_strain(peers, ms(grace));
+            pace.set_strain(ms(strain));
             ((1..=100).filter(|look| pace.may_list(start + ms(100) * *look)).count(), pace.gap())
         };
-        assert_eq!([lists(2, 5_000), lists(99, 0)], [(100, GAP); 2]);
-        assert_eq!([lists(99, 1_000), lists(99, 5_000)], [(10, ms(125)), (2, BUSY_GAP)]);
+        assert_eq!(lists(0), (100, GAP));
+        assert_eq!([lists(1_000), lists(5_000)], [(10, ms(125)), (2, BUSY_GAP)]);
     }
 
     #[test]

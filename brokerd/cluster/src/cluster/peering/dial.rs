@@ -221,8 +221,9 @@ pub(crate) fn lease_answered(core: &Core, peer: &Peer, answer: &proto::peer::Hea
     }
     let applied = peer.remote.lock().applied();
     let length = Duration::from_millis(answer.lease_ms.into());
+    let grace = Duration::from_millis(answer.grace_ms.into()).min(core.longest_grace_of_lease());
     peer.takes_pulses.store(answer.takes_pulses, Ordering::Relaxed);
-    let until = peer.lease.lock().answered(answer.id, head.version, length, applied);
+    let until = peer.lease.lock().answered(answer.id, head.version, length, grace, applied);
     synced(core, peer, until);
 }
 

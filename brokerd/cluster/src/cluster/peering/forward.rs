@@ -107,6 +107,10 @@ impl Forward for Core {
         synced.fold(up, PeerSet::without)
     }
 
+    fn may_have_been_away(&self) -> bool {
+        !self.flood().is_empty() || self.was_suspended()
+    }
+
     fn forward(&self, peer: PeerSlot, batch: &mut Vec<Outbound>) {
         let (count, mut may_gather) = (batch.len() as u64, self.may_gather(batch));
         // Check under the queue's lock whether the peer is up. Once a peer is down, its queue was released or is kept.

@@ -68,6 +68,10 @@ impl claims::Peers for ClaimLinks {
         })
     }
 
+    fn strain(&self) -> Duration {
+        self.0.upgrade().map_or(Duration::ZERO, |core| core.strain())
+    }
+
     fn is_linked(&self, node: &str) -> bool {
         let peer = self.0.upgrade().and_then(|core| core.peer(node));
         peer.is_some_and(|peer| peer.standing.lock().gone_since.is_none())

@@ -116,16 +116,18 @@ pub(crate) fn head(core: &Core, peer: &Peer, id: u64) -> Head {
     if !core.parts.mailboxes.is_open() {
         return Head { id, hash: vec![0; 16].into(), ..Head::default() };
     }
+    let grace = core.grace_of_lease();
     let head = {
         let mut barrier = core.barrier.lock();
         let head = core.routes.head();
-        barrier.peer(peer.slot).told(head.version, Instant::now());
+        barrier.told(peer.slot, head.version, grace, Instant::now());
         head
     };
     let hash = head.hash.to_be_bytes().to_vec().into();
-    let lease_ms = u32::try_from(core.lease.as_millis()).unwrap_or_default();
+    let [lease_ms, grace_ms] = [core.lease, grace].map(|time| u32::try_from(time.as_millis()).unwrap_or_default());
+    core.parts.tally.add(Metric::LeaseProlonged, u64::from(grace_ms > 0));
     let takes_pulses = core.pulses.read().strong_count() > 0;
-    Head { id, generation: core.generation(), version: head.version, hash, lease_ms, takes_pulses }
+    Head { id, generation: core.generation(), version: head.version, hash, lease_ms, takes_pulses, grace_ms }
 }
 
 pub(crate) fn rows_acknowledged(core: &Core, peer: &Peer, version: u64) {

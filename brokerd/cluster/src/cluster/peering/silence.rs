@@ -16,11 +16,6 @@ const UNREAD: Duration = Duration::from_millis(100);
 pub(super) const LOOK: Duration = Duration::from_millis(500);
 
 impl Core {
-    /// How much longer than usual a peer may be silent, because this node is late itself.
-    pub(crate) fn grace(&self) -> Duration {
-        self.awake.grace(self.time().0, self.parts.settings.down_after)
-    }
-
     pub(super) fn wake_if_silent(&self, peer: &Peer) {
         if self.silence(peer) + LOOK >= self.parts.settings.peer_timeout {
             peer.fell_silent.notify_waiters();

@@ -7,12 +7,14 @@ use std::time::{Duration, Instant};
 use super::lease::Answers;
 use crate::router::{Outcome, PeerSlot, Ticket};
 
-/// The waiting tickets, and what each peer was told and has acknowledged. Tickets wait at most `timeout`, and a session
-/// has one SUBACK waiting for each SUBSCRIBE.
+/// The waiting tickets, and what each peer was told and has acknowledged. Tickets wait at most `timeout` and the grace
+/// of a lease. A session has one SUBACK waiting for each SUBSCRIBE.
 #[derive(Debug)]
 pub(crate) struct Barrier {
     timeout: Duration,
     lease: Duration,
+    /// No ticket times out before this, because a peer may hold a lease with a grace.
+    earliest: Option<Instant>,
     /// By slot, up to the highest one used.
     peers: Vec<Answers>,
     /// By version and number, because several tickets may wait for one version.
@@ -24,7 +26,16 @@ pub(crate) struct Barrier {
 
 impl Barrier {
     pub(crate) fn new(timeout: Duration, lease: Duration) -> Self {
-        Self { timeout, lease, peers: Vec::new(), waiting: BTreeMap::new(), deadlines: VecDeque::new(), next: 0 }
+        let (peers, waiting, deadlines) = (Vec::new(), BTreeMap::new(), VecDeque::new());
+        Self { timeout, lease, earliest: None, peers, waiting, deadlines, next: 0 }
+    }
+
+    /// A peer gets a lease for a version.
+    pub(crate) fn told(&mut self, slot: PeerSlot, version: u64, grace: Duration, now: Instant) {
+        self.peer(slot).told(version, grace, now);
+        if !grace.is_zero() {
+            self.earliest = self.earliest.max(Some(now + self.timeout + grace));
+        }
     }
 
     pub(crate) fn peer(&mut self, slot: PeerSlot) -> &mut Answers {
@@ -43,7 +54,7 @@ impl Barrier {
         let key = (version, self.next);
         self.next += 1;
         self.waiting.insert(key, ticket);
-        self.deadlines.push_back((now + self.timeout, key));
+        self.deadlines.push_back(((now + self.timeout).max(self.earliest.unwrap_or(now)), key));
         false
     }
 
@@ -97,7 +108,7 @@ mod tests {
     fn barrier(now: Instant) -> Barrier {
         let mut barrier = Barrier::new(Duration::from_millis(500), Duration::from_millis(400));
         for slot in [A, B] {
-            barrier.peer(slot).told(9, now);
+            barrier.told(slot, 9, Duration::ZERO, now);
         }
         barrier
     }
@@ -139,12 +150,22 @@ mod tests {
     }
 
     #[test]
+    fn ticket_outwaits_a_lease_with_grace() {
+        let (now, ms) = (Instant::now(), Duration::from_millis);
+        let mut barrier = barrier(now);
+        barrier.told(A, 9, ms(3_000), now);
+        assert!(!barrier.when_live(10, ticket(1), now));
+        assert_eq!(barrier.settle(now + ms(3_449)).0, []);
+        assert_eq!(barrier.settle(now + ms(3_450)).0, [(ticket(1), Outcome::Done)]);
+    }
+
+    #[test]
     fn unacknowledged_row_times_out() {
         let now = Instant::now();
         let mut barrier = barrier(now);
         assert!(!barrier.when_live(10, ticket(1), now));
         let later = now + Duration::from_millis(500);
-        barrier.peer(A).told(9, later);
+        barrier.told(A, 9, Duration::ZERO, later);
         assert_eq!(barrier.settle(later).0, [(ticket(1), Outcome::TimedOut)]);
     }
 }

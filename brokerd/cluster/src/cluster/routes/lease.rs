@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 /// The duration of the shortest lease, counted from the question.
 pub(crate) const LEASE: Duration = Duration::from_millis(400);
 /// That of the longest. A longer one would not save much.
-const LONGEST: Duration = Duration::from_secs(2);
+pub(crate) const LONGEST: Duration = Duration::from_secs(2);
 /// The shortest time between two questions.
 pub(crate) const PROBE: Duration = Duration::from_millis(100);
 /// The longest. The questions are also signs of life.
@@ -60,7 +60,9 @@ impl Lease {
 
     /// Asks a question. The next one follows after `longest` at most.
     pub(crate) fn ask(&mut self, now: Instant, longest: Duration) -> Question {
-        let is_late = self.asked.len() > usize::from(self.may_wait);
+        // A busy peer that has added a grace to the lease needs no reminder yet.
+        let has_grace = self.until.is_some_and(|until| until > now + self.length);
+        let is_late = !has_grace && self.asked.len() > usize::from(self.may_wait);
         self.hurried = if is_late { HURRIED } else { self.hurried.saturating_sub(1) };
         self.next += 1;
         push(&mut self.asked, (self.next, now));
@@ -74,13 +76,14 @@ impl Lease {
         Question { id: self.next, is_late, pause, answer_within }
     }
 
-    /// Handles an answer: the peer was at `version` at some time after the question, and grants a lease of this `length`.
-    /// `applied` is the version that this node has applied completely.
+    /// Handles an answer: the peer was at `version` at some time after the question, and grants a lease of `length` plus
+    /// `grace`. `applied` is the version that this node has applied completely.
     pub(crate) fn answered(
         &mut self,
         id: u64,
         version: u64,
         length: Duration,
+        grace: Duration,
         applied: Option<u64>,
     ) -> Option<Instant> {
         self.length = if length.is_zero() { LEASE } else { length.min(LONGEST) };
@@ -90,7 +93,7 @@ impl Lease {
             }
             self.asked.pop_front();
             if asked == id {
-                push(&mut self.ahead, (version, stamp + self.length));
+                push(&mut self.ahead, (version, stamp + self.length + grace));
             }
         }
         self.applied(applied)
@@ -99,7 +102,6 @@ impl Lease {
     /// Renews the lease from answers whose rows have now been applied.
     pub(crate) fn applied(&mut self, applied: Option<u64>) -> Option<Instant> {
         let applied = applied?;
-        // Versions and times increase together.
         while let Some((_, until)) = self.ahead.pop_front_if(|(version, _)| *version <= applied) {
             self.until = self.until.max(Some(until));
         }
@@ -127,7 +129,7 @@ pub(crate) struct Answers {
     /// The duration of the leases that this node grants.
     lease: Duration,
     acked: u64,
-    /// Increasing versions, each with the last time it was told.
+    /// Increasing versions, each with the end of the last lease for it. These times increase too.
     told: VecDeque<(u64, Instant)>,
 }
 
@@ -141,14 +143,15 @@ impl Answers {
         *self = Self::new(self.lease);
     }
 
-    pub(crate) fn told(&mut self, version: u64, now: Instant) {
+    pub(crate) fn told(&mut self, version: u64, grace: Duration, now: Instant) {
         self.forget(now);
         let is_full = self.told.len() == REMEMBERED;
+        let until = (now + self.lease + grace + MARGIN).max(self.told.back().map_or(now, |(_, until)| *until));
         match self.told.back_mut() {
             // When the list is full, the last entry takes this time and keeps its lower version. That only prolongs the
             // wait.
-            Some((last, at)) if *last >= version || is_full => *at = now,
-            _ => self.told.push_back((version, now)),
+            Some((last, end)) if *last >= version || is_full => *end = until,
+            _ => self.told.push_back((version, until)),
         }
     }
 
@@ -169,19 +172,20 @@ impl Answers {
         self.forget(now);
         match self.told.front() {
             None => (u64::MAX, None),
-            Some((version, at)) => ((*version).max(self.acked), Some(*at + self.lease + MARGIN)),
+            Some((version, until)) => ((*version).max(self.acked), Some(*until)),
         }
     }
 
     fn forget(&mut self, now: Instant) {
-        let lasts = self.lease + MARGIN;
-        while self.told.pop_front_if(|(_, at)| *at + lasts <= now).is_some() {}
+        while self.told.pop_front_if(|(_, until)| *until <= now).is_some() {}
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    const NONE: Duration = Duration::ZERO;
 
     fn ms(millis: u64) -> Duration {
         Duration::from_millis(millis)
@@ -191,10 +195,10 @@ mod tests {
     fn trap_1_lease_counts_from_the_question() {
         let (mut lease, start) = (Lease::default(), Instant::now());
         let id = lease.ask(start, SIGN).id;
-        assert_eq!(lease.answered(id, 5, LEASE, Some(5)), Some(start + LEASE));
+        assert_eq!(lease.answered(id, 5, LEASE, NONE, Some(5)), Some(start + LEASE));
         let (mut lease, _) = (Lease::default(), ());
         let id = lease.ask(start, SIGN).id;
-        assert_eq!(lease.answered(id, 6, LEASE, Some(5)), None, "version 6 is not applied");
+        assert_eq!(lease.answered(id, 6, LEASE, NONE, Some(5)), None, "version 6 is not applied");
         assert_eq!(lease.applied(None), None, "in the middle of a snapshot");
         assert_eq!(lease.applied(Some(6)), Some(start + LEASE), "the stamp stays that of the question");
     }
@@ -202,14 +206,14 @@ mod tests {
     #[test]
     fn trap_1_an_answer_to_nothing_that_was_asked_gives_no_lease() {
         let (mut lease, start) = (Lease::default(), Instant::now());
-        assert_eq!(lease.answered(7, 0, LEASE, Some(0)), None);
+        assert_eq!(lease.answered(7, 0, LEASE, NONE, Some(0)), None);
         let id = lease.ask(start, SIGN).id;
         lease.end();
-        assert_eq!(lease.answered(id, 0, LEASE, Some(0)), None, "it was asked in an earlier session");
+        assert_eq!(lease.answered(id, 0, LEASE, NONE, Some(0)), None, "it was asked in an earlier session");
         let (first, second) = (lease.ask(start, SIGN).id, lease.ask(start + ms(100), SIGN).id);
-        lease.answered(second, 0, LEASE, Some(0));
+        lease.answered(second, 0, LEASE, NONE, Some(0));
         assert_eq!(
-            lease.answered(first, 0, LEASE, Some(0)),
+            lease.answered(first, 0, LEASE, NONE, Some(0)),
             Some(start + ms(100) + LEASE),
             "a late answer shortens nothing"
         );
@@ -219,9 +223,9 @@ mod tests {
     fn trap_1_version_is_live_after_ack_or_lease() {
         let (mut answers, start) = (Answers::new(LEASE), Instant::now());
         assert_eq!(answers.live(start), (u64::MAX, None), "it never had a lease, so it floods");
-        answers.told(9, start);
-        answers.told(9, start + ms(100));
-        answers.told(12, start + ms(200));
+        answers.told(9, NONE, start);
+        answers.told(9, NONE, start + ms(100));
+        answers.told(12, NONE, start + ms(200));
         let end = start + ms(100) + LEASE + MARGIN;
         assert_eq!(answers.live(start + ms(300)), (9, Some(end)), "10 must wait");
         answers.acked(10);
@@ -235,8 +239,8 @@ mod tests {
         let (mut lease, mut answers, asked) = (Lease::default(), Answers::new(LEASE), Instant::now());
         let id = lease.ask(asked, SIGN).id;
         let answered = asked + ms(120);
-        answers.told(3, answered);
-        let until = lease.answered(id, 3, LEASE, Some(3));
+        answers.told(3, NONE, answered);
+        let until = lease.answered(id, 3, LEASE, NONE, Some(3));
         let (_, free) = answers.live(answered);
         assert!(until < free, "{until:?} {free:?}");
     }
@@ -245,7 +249,7 @@ mod tests {
     fn the_history_is_bounded_and_errs_on_the_side_of_waiting() {
         let (mut answers, start) = (Answers::new(LEASE), Instant::now());
         for version in 0..1_000 {
-            answers.told(version, start + Duration::from_micros(version));
+            answers.told(version, NONE, start + Duration::from_micros(version));
         }
         assert_eq!(answers.told.len(), REMEMBERED);
         let late = start + LEASE + MARGIN + Duration::from_micros(998);
@@ -260,16 +264,20 @@ mod tests {
         assert_eq!(granted(ms(2_500), ms(1_000)), ms(1_000));
         let (mut lease, start) = (Lease::default(), Instant::now());
         let id = lease.ask(start, SIGN).id;
-        assert_eq!(lease.answered(id, 0, Duration::ZERO, Some(0)), Some(start + LEASE), "an older node names none");
+        assert_eq!(
+            lease.answered(id, 0, Duration::ZERO, NONE, Some(0)),
+            Some(start + LEASE),
+            "an older node names none"
+        );
         let id = lease.ask(start, SIGN).id;
-        assert_eq!(lease.answered(id, 0, ms(900), Some(0)), Some(start + ms(900)));
+        assert_eq!(lease.answered(id, 0, ms(900), NONE, Some(0)), Some(start + ms(900)));
     }
 
     /// Asks, and returns the pause and how long the answer may wait, in milliseconds.
     fn ask(lease: &mut Lease, length: Duration, is_answered: bool) -> (u128, u128, bool) {
         let Question { id, is_late, pause, answer_within } = lease.ask(Instant::now(), Duration::from_secs(9));
         if is_answered {
-            lease.answered(id, 0, length, Some(0));
+            lease.answered(id, 0, length, NONE, Some(0));
         }
         (pause.as_millis(), answer_within.as_millis(), is_late)
     }
@@ -293,5 +301,17 @@ mod tests {
         assert_eq!(ask(&mut lease, LONGEST, false), (500, 500, false), "the answer may be on its way");
         assert_eq!(ask(&mut lease, LONGEST, true), (500, 500, true));
         assert_eq!(ask(&mut lease, LONGEST, true), (500, 500, false));
+    }
+
+    #[test]
+    fn grace_prolongs_lease_on_both_sides() {
+        let (mut lease, mut answers, start) = (Lease::default(), Answers::new(LONGEST), Instant::now());
+        let id = lease.ask(start, SIGN).id;
+        answers.told(3, ms(1_200), start);
+        assert_eq!(lease.answered(id, 3, LONGEST, ms(1_200), Some(3)), Some(start + ms(3_200)));
+        answers.told(3, NONE, start + ms(500));
+        assert_eq!(answers.live(start + ms(3_200)).0, 3, "a later, shorter lease does not end the long one");
+        let is_late = [100, 600, 1_100, 1_600].map(|at| lease.ask(start + ms(at), SIGN).is_late);
+        assert_eq!(is_late, [false, false, false, true]);
     }
 }

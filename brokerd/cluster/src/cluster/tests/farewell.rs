@@ -56,7 +56,7 @@ async fn killed_peer_delays_no_suback() {
         // A firewall may refuse connections too. The peer then still believes its lease.
         peer.has_hung_up.store(has_hung_up, Ordering::Relaxed);
         let (now, never) = (Instant::now(), Instant::now() + Duration::from_secs(600));
-        a.core.barrier.lock().peer(peer.slot).told(0, never);
+        a.core.barrier.lock().told(peer.slot, 0, Duration::ZERO, never);
         a.core.unlinked(&peer, String::new(), true, Duration::ZERO, now);
         assert_eq!(a.core.when_live(a.subscribe("x", 1), Ticket { worker: 0, token: 9 }), has_hung_up);
     }

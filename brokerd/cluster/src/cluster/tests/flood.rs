@@ -1,11 +1,13 @@
 //! Flooding in a large cluster. Each test has one thread, so nothing else runs between two of its awaits.
 
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use mqtt::{Message, Qos};
 
 use super::node::{Node, connect};
 use crate::cluster::messages::queue::Queue;
+use crate::cluster::peering::serve;
 use crate::router::{Forward, Outbound, PeerSet, Share, Ticket};
 
 async fn cluster(size: usize) -> Vec<Node> {
@@ -47,4 +49,34 @@ async fn flooded_copies_gather_and_arrive_in_order() {
 async fn small_cluster_floods_at_once() {
     let nodes = cluster(3).await;
     assert!(flood(&nodes[0], &nodes[1], 1, true));
+}
+
+/// Lets a node believe that it has stood still for a second.
+fn stall(node: &Node) {
+    let now = node.core.time().0;
+    node.core.awake.runs(now + 1, Duration::ZERO);
+    node.core.awake.runs(now + 1_001, Duration::ZERO);
+}
+
+#[tokio::test]
+async fn late_node_of_large_cluster_grants_longer_leases() {
+    let nodes = cluster(10).await;
+    let [a, b, ..] = &nodes[..] else { unreachable!() };
+    let has_long_lease = || {
+        stall(a);
+        b.core.hot.is_in_sync(b.slot(a), Instant::now() + a.core.lease)
+    };
+    b.until("its lease has a grace", has_long_lease).await;
+    assert_eq!(a.core.strain(), a.core.parts.settings.down_after);
+    assert!(a.count("cluster.lease.prolonged") > 0);
+    assert!(a.core.was_suspended(), "it must not take its own leases for a sign that all is well");
+}
+
+#[tokio::test]
+async fn late_node_of_small_cluster_grants_usual_leases() {
+    let nodes = cluster(3).await;
+    stall(&nodes[0]);
+    assert_eq!(nodes[0].core.grace(), nodes[0].core.parts.settings.down_after);
+    assert_eq!(nodes[0].core.strain(), Duration::ZERO);
+    assert_eq!(serve::head(&nodes[0].core, &nodes[0].peer(&nodes[1]), 0).grace_ms, 0);
 }

@@ -104,7 +104,7 @@ impl Shard {
     /// Publishes the will of a lost connection. If this node is not in sync with all others, it may have been
     /// suspended. Its client may then have reconnected elsewhere, so the node asks first.
     pub(crate) fn send_own_will(&mut self, client_id: &Arc<str>, identity: &Identity, epoch: Epoch, will: Message) {
-        if self.is_stopping || !self.may_have_been_away() {
+        if self.is_stopping || !self.shared.forward.may_have_been_away() {
             return self.send_will(client_id, identity, epoch, will);
         }
         self.decide_will(client_id, false); // the will of an earlier connection is void by now
@@ -121,11 +121,6 @@ impl Shard {
             };
             boxes.of(worker).post(Mail::Ask(Box::new(decide)));
         })));
-    }
-
-    /// Whether this node is out of sync with another one, as after a suspension.
-    pub(crate) fn may_have_been_away(&self) -> bool {
-        !self.shared.forward.flood().is_empty() // reads the current state, because the turn may have begun earlier
     }
 
     /// Publishes or withdraws a will after other nodes were asked about its client.

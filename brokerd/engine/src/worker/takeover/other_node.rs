@@ -43,7 +43,7 @@ impl Shard {
     /// have been out of contact.
     fn is_late(&self, loss: Loss) -> bool {
         let age = self.shared.hybrid.now().saturating_sub(loss.epoch.0);
-        age > LATE && (!loss.is_awaited || self.may_have_been_away())
+        age > LATE && (!loss.is_awaited || self.shared.forward.may_have_been_away())
     }
 
     fn let_go_to(&mut self, client_id: &str, loss: Loss, done: &Arc<oneshot::Sender<()>>) {

@@ -138,6 +138,17 @@ async fn a_silent_registrar_is_done_without_counted_and_told_later() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn late_node_waits_longer_for_a_registrar() {
+    let names = ["a", "b", "c"];
+    let sim = Sim::of(&names).await;
+    *sim.net.strain.lock() = 4 * TIMEOUT;
+    sim.cut_off("b");
+    let start = Instant::now();
+    sim.claim("a", &id_of(&names, "b", &names, "b")).await;
+    assert!((4 * TIMEOUT..=5 * TIMEOUT).contains(&start.elapsed()), "{:?}", start.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_loser_that_was_out_of_reach_is_told_when_it_is_back() {
     let names = ["a", "b", "c"];
     let sim = Sim::of(&names).await;

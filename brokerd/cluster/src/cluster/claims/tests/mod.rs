@@ -115,6 +115,7 @@ struct Net {
     /// Sizes of the announced pages, with their receivers.
     pages: Mutex<Vec<(String, usize)>>,
     too_long: AtomicUsize,
+    strain: Mutex<Duration>,
 }
 
 impl Net {
@@ -150,6 +151,10 @@ struct Links {
 }
 
 impl Peers for Links {
+    fn strain(&self) -> Duration {
+        *self.net.strain.lock()
+    }
+
     fn may_return(&self) -> bool {
         self.net.cut.lock().iter().any(|(from, _)| *from == self.from)
     }

@@ -26,7 +26,7 @@ use crate::retain::{BUCKETS, Buckets, Change, Head, Stamp, What};
 /// The time until the next comparison with a peer after a success.
 const PERIOD: Duration = Duration::from_secs(10);
 /// The shortest time between two such comparisons, so that their cost does not grow with the cluster.
-const GAP: Duration = Duration::from_secs(1);
+const GAP: Duration = Duration::from_millis(2_500);
 /// The time until the next comparison after a failure.
 const RETRY: Duration = Duration::from_secs(1);
 const PATIENCE: Duration = Duration::from_secs(2);
