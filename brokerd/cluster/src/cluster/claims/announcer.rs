@@ -1,6 +1,7 @@
 //! Reports to registrars which sessions this node owns, and which have ended.
 
 use std::collections::VecDeque;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -140,10 +141,17 @@ impl Claims {
     }
 
     /// Drops rows that belong to other registrars, one shard at a time, once every owner has announced to those
-    /// registrars.
+    /// registrars. A busy node does this later, and once for all announcements until then.
     pub(super) fn spawn_sweep(self: &Arc<Self>) {
-        let claims = Arc::downgrade(self);
+        if self.is_sweep_due.swap(true, Ordering::Relaxed) {
+            return;
+        }
+        let (claims, strain) = (Arc::downgrade(self), self.peers.strain());
         self.runtime.spawn(crate::boxed(async move {
+            if !strain.is_zero() {
+                sleep(strain).await;
+            }
+            claims.upgrade().inspect(|claims| claims.is_sweep_due.store(false, Ordering::Relaxed));
             for shard in 0..SHARDS {
                 let Some(claims) = claims.upgrade() else { return };
                 claims.engine.lock().sweep(shard);

@@ -24,6 +24,7 @@ mod view;
 mod wills;
 pub(super) mod wire;
 
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
@@ -108,6 +109,7 @@ pub struct Claims {
     /// The last connection of each client that had an event, and whether it has ended.
     seen_events: Mutex<Recent<u64, (Epoch, bool)>>,
     will_news: Arc<Notify>,
+    is_sweep_due: AtomicBool,
     background: Arc<Semaphore>,
     /// Limits log lines about a node with a wrong clock. Its requests are refused, and its answers ignored, at every
     /// CONNECT.
@@ -140,6 +142,7 @@ impl Claims {
             seen_wills: Mutex::new(Recent::new()),
             seen_events: Mutex::new(Recent::new()),
             will_news: Arc::default(),
+            is_sweep_due: AtomicBool::new(false),
             background: Arc::new(Semaphore::new(MAX_BACKGROUND)),
             said_refused: Quiet::default(),
             said_unused: Quiet::default(),

@@ -5,6 +5,7 @@ use std::sync::{Arc, Weak};
 
 use hashbrown::HashMap;
 use tokio::sync::mpsc;
+use tokio::time::{Instant, timeout_at};
 
 use super::Claims;
 use super::send_wills::LARGEST;
@@ -74,18 +75,29 @@ impl Item for LastWill {
 }
 
 /// Serves orders until the `Claims` end. Orders that arrive during a pass share the next one.
+///
+/// Each timeout makes a node repeat an announcement. If each repetition took a long pass of its own, a busy node would cause
+/// ever more timeouts. Such a node therefore lets repetitions gather. A change of the view does not wait.
 pub(super) async fn run(claims: Weak<Claims>, mut orders_rx: mpsc::Receiver<Order>) {
-    let mut waiting = Vec::new();
+    let (mut waiting, mut rested) = (Vec::new(), Instant::now());
     while orders_rx.recv_many(&mut waiting, PeerSet::CAPACITY).await > 0 {
+        while Instant::now() < rested && waiting.iter().all(|order| order.base.is_none()) {
+            if timeout_at(rested, orders_rx.recv_many(&mut waiting, PeerSet::CAPACITY)).await == Ok(0) {
+                return;
+            }
+        }
         let Some(claims) = claims.upgrade() else { return };
         let view = claims.engine.lock().view();
         let orders = waiting.drain(..).filter(|order| order.view == view);
         let orders = orders.map(|order| (order.peer.clone(), order)).collect();
-        let mut pass = Pass { claims: &claims, view, orders };
+        let mut pass = Pass { claims: &claims, view, orders, read: 0 };
         if pass.distribute::<Owned>().await.is_some() && pass.distribute::<LastWill>().await.is_some() {
             for order in pass.orders.values() {
                 order.pages.send(Page::End).await.ok();
             }
+        }
+        if pass.read > PAGE {
+            rested = Instant::now() + claims.peers.strain();
         }
     }
 }
@@ -94,6 +106,8 @@ struct Pass<'c> {
     claims: &'c Claims,
     view: Arc<View>,
     orders: HashMap<String, Order>,
+    /// The number of sessions and wills so far.
+    read: usize,
 }
 
 impl Pass<'_> {
@@ -108,6 +122,7 @@ impl Pass<'_> {
             }
             let (items, next) = T::read(&*owners, at).await;
             cursor = next;
+            self.read += items.len();
             for item in items {
                 let Some(peer) = item.receiver(&self.view, node) else { continue };
                 let Some(order) = self.orders.get(peer) else { continue };

@@ -22,7 +22,11 @@ impl View {
     }
 
     pub(super) fn contains(&self, name: &str) -> bool {
-        self.nodes.binary_search_by(|(node, _)| node.as_str().cmp(name)).is_ok()
+        self.place(name).is_some()
+    }
+
+    fn place(&self, name: &str) -> Option<usize> {
+        self.nodes.binary_search_by(|(node, _)| node.as_str().cmp(name)).ok()
     }
 
     pub(super) fn names(&self) -> impl Iterator<Item = &str> {
@@ -31,18 +35,22 @@ impl View {
 
     /// The node with the highest rendezvous hash. Of equal hashes, the last name wins.
     pub(super) fn registrar(&self, client_id: &str) -> &str {
-        self.highest(client_id, |_| true).unwrap_or_default()
+        self.highest(client_id, None).unwrap_or_default()
     }
 
     /// The node that sends a client's will or last event if `owner` fails. It is then also the registrar of the client.
     pub(super) fn executor(&self, owner: &str, client_id: &str) -> Option<&str> {
-        self.highest(client_of(client_id), |name| name != owner)
+        self.highest(client_of(client_id), self.place(owner))
     }
 
-    fn highest(&self, client_id: &str, may_be: impl Fn(&str) -> bool) -> Option<&str> {
-        let id = fnv(FNV_OFFSET, client_id.as_bytes());
-        let nodes = self.nodes.iter().filter(|(name, _)| may_be(name));
-        nodes.max_by_key(|(_, node)| mix(node ^ id)).map(|(name, _)| name.as_str())
+    /// A change of the view runs this for every session, so the loop has no branch that depends on a hash.
+    fn highest(&self, client_id: &str, except: Option<usize>) -> Option<&str> {
+        let (id, mut best) = (fnv(FNV_OFFSET, client_id.as_bytes()), (0, usize::MAX));
+        for (place, (_, node)) in self.nodes.iter().enumerate().filter(|(place, _)| Some(*place) != except) {
+            let hash = mix(node ^ id);
+            best = std::hint::select_unpredictable(hash >= best.0, (hash, place), best);
+        }
+        self.nodes.get(best.1).map(|(name, _)| name.as_str())
     }
 }
 

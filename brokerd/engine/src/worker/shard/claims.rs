@@ -2,7 +2,7 @@
 //! exists here. That news is kept until then. The size is bounded by concurrent CONNECTs and adoptions.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use hashbrown::HashMap;
 use mqtt::session::Negotiated;
@@ -107,8 +107,9 @@ impl Shard {
 
 /// The owner of a session, as other nodes identify it.
 pub(crate) fn holder_of(principal: &Principal) -> Holder {
+    static ANONYMOUS: LazyLock<Holder> = LazyLock::new(|| Holder::of("anonymous"));
     match principal {
-        Principal::Anonymous => Holder::of("anonymous"),
+        Principal::Anonymous => *ANONYMOUS,
         Principal::User(name) => Holder::of(&format!("user/{name}")),
     }
 }

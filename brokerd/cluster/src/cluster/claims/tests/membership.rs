@@ -219,3 +219,22 @@ async fn a_session_is_not_taken_back_during_a_cut() {
     sim.nodes["a"].claims.on_view(vec!["a".into(), "c".into()]);
     assert_eq!(has_later().await, None);
 }
+
+#[tokio::test(start_paused = true)]
+async fn busy_node_repeats_announcements_in_shared_passes() {
+    for (strain, expected) in [(0, 4), (5, 2)] {
+        let sim = Sim::of(&["a", "b", "c", "d", "e"]).await;
+        let a = &sim.nodes["a"];
+        a.sessions.0.lock().extend((0..1_500).map(|number| (format!("device-{number}").into(), Epoch(1))));
+        *sim.net.strain.lock() = Duration::from_secs(strain);
+        let before = a.sessions.6.load(Ordering::Relaxed);
+        for peer in ["b", "c", "d", "e"] {
+            assert!(a.claims.engine.lock().distrust(peer));
+            a.claims.spawn_announcer(peer.to_owned(), Duration::ZERO);
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
+        sim.settled().await;
+        assert_eq!(a.sessions.6.load(Ordering::Relaxed) - before, expected, "passes");
+        assert!(a.claims.engine.lock().is_known());
+    }
+}
