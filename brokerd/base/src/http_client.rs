@@ -61,7 +61,7 @@ pub struct Question<'a> {
     pub trust: Option<Arc<ClientConfig>>,
     /// The largest answer, in bytes; 0 is 4 MiB.
     pub largest: usize,
-    /// Whether the name may only resolve to addresses that [`is_service`] accepts.
+    /// Whether the name may only resolve to addresses that `is_service` accepts.
     pub is_guarded: bool,
     /// Connections to reuse. If one has broken, the request is repeated on a new one, so the service may see it twice.
     pub kept: Option<&'a Kept>,

@@ -150,7 +150,7 @@ impl Shard {
 }
 
 impl Workers {
-    /// Another node is linked again: see [`rejoin`].
+    /// Another node is linked again: see the function `rejoin` of this file.
     pub fn rejoin(&self, node: &Arc<str>, was_cut_off: bool) {
         self.boxes.iter().for_each(|mailbox| mailbox.post(Mail::Rejoin(node.clone(), was_cut_off)));
     }
