@@ -133,6 +133,13 @@ metrics! {
     SessionMoved = "session.moved": "Sessions moved to another node with their clients",
     SessionFollowed = "session.followed": "Sessions received from another node with their clients",
     TakeoverFailed = "session.takeover.failed": "Sessions that another node did not hand over completely or in time",
+    DuplicateFilterFull = "session.duplicate_filter.full":
+        "Messages that a moved session could not record, and may therefore get twice",
+    LateMessagesMissed = "session.late_messages.missed":
+        "Moved sessions that cannot fetch the last messages from their previous node, because too many wait for that",
+    NoQuorumRefused = "session.no_quorum.refused":
+        "Clients refused because their persistent session may be on a node that cannot be reached",
+    PauseClosed = "client.closed_after_pause": "Connections closed unread because this node was suspended",
     SessionFenced = "session.fenced": "Sessions ended because the store assigns them to another node",
     MessagesRelayed = "messages.relayed": "Messages passed on to the node that now has the session",
     SessionTakenover = "session.takenover": "Connections closed because their client id connected again",

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use hashbrown::HashSet;
 use mqtt::session::CopyId;
 
+use super::seen::Seen;
 use super::watermarks::Marks;
 
 #[derive(Debug)]
@@ -14,7 +14,7 @@ pub(crate) struct Arrival {
     /// The number of subscriptions that moved with the session. Other nodes may forward messages only for these,
     /// because they did not know later ones.
     pub(crate) serials: u32,
-    pub(crate) seen: HashSet<CopyId, foldhash::fast::RandomState>,
+    pub(crate) seen: Seen,
     /// What the session had received on its previous node.
     pub(crate) marks: Marks,
     /// The session's own node, if that is gone and other nodes may keep messages for it that the session lacks.
@@ -30,6 +30,8 @@ pub(crate) struct Arrival {
 impl Arrival {
     pub(crate) fn has_read(&mut self, queued: Vec<CopyId>) {
         self.is_read = true;
-        self.seen.extend(queued);
+        for copy in queued {
+            self.seen.note(copy); // a full filter is counted with the next delivery
+        }
     }
 }

@@ -12,6 +12,7 @@ pub(super) mod offline;
 pub(super) mod partials;
 pub(super) mod paused;
 pub(super) mod replays;
+pub(super) mod seen;
 pub(super) mod table;
 pub(super) mod timers;
 pub(super) mod watermarks;

@@ -6,12 +6,22 @@ use mqtt::MessageId;
 
 use crate::registry::is_sent_once;
 
-/// Maximum number of entries. Nodes that leave do not remove theirs. At the limit all are forgotten, and a duplicate
-/// may be delivered.
-const MOST: usize = 1_024;
+/// Every restart of a node adds entries. At the limit, the worker that has been silent longest gives way. Its process
+/// has ended, unless the cluster has more workers than this.
+const MAX_WORKERS: usize = 4_096;
 
 #[derive(Debug, Default)]
-pub(crate) struct Marks(HashMap<(u64, u16), u64, foldhash::fast::RandomState>);
+pub(crate) struct Marks {
+    of_workers: HashMap<(u64, u16), Mark, foldhash::fast::RandomState>,
+    notes: u64,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Mark {
+    last: u64,
+    /// The value of `notes` at the last message.
+    noted: u64,
+}
 
 impl Marks {
     /// Notes a received message. Wills and delayed messages are skipped, because they are outside the order.
@@ -20,20 +30,22 @@ impl Marks {
             return;
         }
         let worker = (id.origin, id.worker);
-        if self.0.len() >= MOST && !self.0.contains_key(&worker) {
-            self.0.clear();
+        if self.of_workers.len() >= MAX_WORKERS && !self.of_workers.contains_key(&worker) {
+            let oldest = self.of_workers.values().map(|mark| mark.noted).min();
+            self.of_workers.retain(|_, mark| Some(mark.noted) != oldest);
         }
-        let last = self.0.entry(worker).or_default();
-        *last = id.sequence.max(*last);
+        self.notes += 1;
+        let mark = self.of_workers.entry(worker).or_default();
+        *mark = Mark { last: id.sequence.max(mark.last), noted: self.notes };
     }
 
     pub(crate) fn has(&self, id: MessageId) -> bool {
-        let last = || self.0.get(&(id.origin, id.worker));
-        !self.0.is_empty() && id.sequence != 0 && !is_sent_once(id) && last().is_some_and(|last| id.sequence <= *last)
+        let is_covered = || self.of_workers.get(&(id.origin, id.worker)).is_some_and(|mark| id.sequence <= mark.last);
+        !self.of_workers.is_empty() && id.sequence != 0 && !is_sent_once(id) && is_covered()
     }
 
     pub(crate) fn all(&self) -> impl Iterator<Item = MessageId> {
-        self.0.iter().map(|((origin, worker), last)| MessageId { origin: *origin, worker: *worker, sequence: *last })
+        self.of_workers.iter().map(|(&(origin, worker), mark)| MessageId { origin, worker, sequence: mark.last })
     }
 }
 
@@ -50,10 +62,12 @@ mod tests {
         assert!(!marks.has(id(1, 0, 6)) && !marks.has(id(2, 0, 1)) && !marks.has(id(1, 0, 0)));
         let mut copy = Marks::default();
         marks.all().for_each(|id| copy.hear(id));
-        assert_eq!(copy.0, marks.0);
-        for origin in 0..=MOST as u64 {
+        assert!(copy.has(id(1, 0, 5)) && copy.has(id(1, 1, 9)) && !copy.has(id(1, 0, 6)));
+        for origin in 0..MAX_WORKERS as u64 {
             marks.hear(id(origin, 7, 1));
+            marks.hear(id(1, 1, 9));
         }
-        assert!(marks.0.len() <= MOST);
+        assert_eq!(marks.all().count(), MAX_WORKERS);
+        assert!(marks.has(id(1, 1, 9)) && !marks.has(id(1, 0, 5)), "only silent workers give way");
     }
 }

@@ -1,16 +1,15 @@
 //! Filters duplicates for sessions that have moved here from another node, because messages may reach them by two
 //! paths.
 
-use hashbrown::HashSet;
 use mqtt::MessageId;
 use mqtt::session::CopyId;
 
 use super::Shard;
+use crate::metrics::Metric;
 use crate::router;
 use crate::worker::sessions::arrival::Arrival;
+use crate::worker::sessions::seen::{Noted, Seen};
 use crate::worker::sessions::watermarks::Marks;
-
-const MOST_SEEN: usize = 16_384;
 
 impl Shard {
     pub(crate) fn arrived(&mut self, slot: u32, after: u64, is_collecting: bool) {
@@ -19,7 +18,7 @@ impl Shard {
         let arrival = Arrival {
             after,
             serials,
-            seen: HashSet::default(),
+            seen: Seen::default(),
             marks: Marks::default(),
             lacking: None,
             caught_up: Marks::default(),
@@ -101,9 +100,8 @@ impl Shard {
 
     fn came_before(&mut self, slot: u32, copy: CopyId) -> bool {
         let Some(arrival) = self.arrival_mut(slot).filter(|_| copy.0.sequence != 0) else { return false };
-        if arrival.seen.len() >= MOST_SEEN {
-            arrival.seen.clear(); // a duplicate may follow, as at-least-once delivery allows
-        }
-        !arrival.seen.insert(copy)
+        let noted = arrival.seen.note(copy);
+        self.counters.add(Metric::DuplicateFilterFull, u64::from(noted == Noted::Unrecorded));
+        noted == Noted::Duplicate
     }
 }

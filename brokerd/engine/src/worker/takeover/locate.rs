@@ -139,7 +139,9 @@ impl Taking {
         let mut shard = self.shard.borrow_mut();
         let unfinished = &mut shard.claims.takeovers.unfinished;
         if unfinished.len() >= MOST_UNFINISHED {
-            unfinished.clear(); // their clients begin anew, or another node finds the sessions
+            // The registrar still knows the claims of these clients, so their next attempts search all nodes.
+            let oldest = unfinished.values().map(|one| one.since).min();
+            unfinished.retain(|_, one| Some(one.since) != oldest);
         }
         unfinished.insert(self.client_id.clone(), transfer);
     }

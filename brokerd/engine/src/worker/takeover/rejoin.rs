@@ -9,6 +9,7 @@ use tokio::time::{Instant, sleep};
 
 use super::fetch::{LONGEST, Taking, TransferResult};
 use super::left_behind::NO_MESSAGE;
+use crate::metrics::Metric;
 use crate::registry::{Epoch, Fetch};
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;
@@ -24,7 +25,7 @@ const PATIENCE: Duration = Duration::from_secs(30);
 /// The pause before a busy node is asked again.
 const PAUSE: Duration = Duration::from_secs(1);
 /// The most sessions of a worker that are remembered. Others miss those messages.
-const MOST: usize = 100_000;
+const MAX_APART: usize = 100_000;
 
 /// The node is linked again, or is no longer a member. With `was_cut_off`, its process is still the one that had the sessions.
 /// Otherwise, this node still has to tell it that they live on here, or it would report their messages as lost.
@@ -94,9 +95,13 @@ impl Shard {
     /// `node` still has messages for a session of this node, after number `after`.
     pub(crate) fn is_apart(&mut self, client_id: &Arc<str>, node: Arc<str>, after: u64, copied: Option<Epoch>) {
         let apart = &mut self.claims.takeovers.apart;
-        if apart.len() < MOST {
+        if apart.len() < MAX_APART || apart.contains_key(client_id) {
             let one = Apart { node, after, copied, has_restarted: false, is_asked: false, since: Instant::now() };
             apart.insert(client_id.clone(), one);
+        } else {
+            self.counters.inc(Metric::LateMessagesMissed);
+            let limit = format!("a worker fetches late messages for at most {MAX_APART} sessions");
+            self.log_node_limit("moved sessions that wait for their previous node", &limit);
         }
     }
 
