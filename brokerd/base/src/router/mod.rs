@@ -155,6 +155,8 @@ pub struct Share {
     pub key: u64,
     /// Whether the peer's plain subscribers already have the message.
     pub only_groups: bool,
+    /// Whether the peer is down, and no live node has a member. The message then waits for the peer's sessions.
+    pub waits: bool,
     /// How often the message was sent to a node without finding a member there.
     pub hops: u8,
 }
@@ -193,6 +195,15 @@ pub trait Forward: Send + Sync {
     /// for that.
     fn away(&self) -> PeerSet {
         PeerSet::default()
+    }
+    /// The peers in [`Forward::away`] whose routes this node has never had. Every message at QoS 1 and 2 is kept for them.
+    fn unmet(&self) -> PeerSet {
+        PeerSet::default()
+    }
+    /// When this node was last suspended for so long that its clients may have taken their sessions to other nodes. 0
+    /// means never. Only a change of the value has a meaning. This may read a clock.
+    fn last_pause(&self) -> u64 {
+        0
     }
     /// The peers that are up but not in sync with this node at the moment: they get everything. This reads a clock, so
     /// call it once a turn, after the socket read that brought the PUBLISH.

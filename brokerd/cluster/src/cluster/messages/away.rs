@@ -73,7 +73,7 @@ impl Queue {
 /// highest QoS at which another member of a shared group may get the message.
 fn detach(mut outbound: Outbound, most: Qos, released: &mut Released) -> Option<Outbound> {
     let qos = outbound.message.qos;
-    if let Some(share) = outbound.share.clone().filter(|share| !share.serve.is_empty() && qos <= most) {
+    if let Some(share) = outbound.share.clone().filter(|share| !share.serve.is_empty() && !share.waits && qos <= most) {
         let served = share.served.iter().chain(&share.serve).cloned().collect(); // the peer must not serve them again
         let rest = Share { serve: Vec::new(), served, only_groups: false, ..(*share).clone() };
         let stays = !share.only_groups && qos != Qos::AtMostOnce;

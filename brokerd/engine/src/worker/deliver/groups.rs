@@ -16,8 +16,11 @@ use crate::router::{
 use crate::worker::shard::Shard;
 use crate::worker::shard::turn::Waiting;
 
-/// How many members may have left a group before a message is dropped. By then, every node knows the remaining ones.
-const MAX_HOPS: u8 = 4;
+/// After so many hops, a message stays with any member, even if another one is in a better state.
+const CHOOSY_HOPS: u8 = 4;
+/// Ends the search for a group whose last member has gone. Each hop follows a member that has moved or left, so a group
+/// with members needs far fewer.
+const MAX_HOPS: u8 = 32;
 
 impl Shard {
     /// Chooses a member of each matching group. Returns the publisher's key, which `known` may already contain.
@@ -59,6 +62,36 @@ impl Shard {
         }
     }
 
+    /// Keeps a message for the matching groups that have members only on nodes that are down, and adds those groups to
+    /// `served`. The members' sessions return with their node, or from its replica.
+    pub(crate) fn serve_members_of_away_peers(
+        &mut self,
+        message: &SharedMessage,
+        key: u64,
+        served: &mut Vec<Arc<str>>,
+    ) {
+        let mut chosen = Vec::new();
+        let terms = Terms { topic: message.topic(), key, peers: self.turn.away, here: false };
+        self.shared.index.groups().choose(&terms, &mut chosen);
+        for Chosen { group, target } in chosen {
+            if let Target::There(peer) = target
+                && !served.contains(&group)
+            {
+                served.push(group.clone());
+                self.keep_for_member(peer, message, ForGroup { group, key, hops: 0 });
+            }
+        }
+    }
+
+    fn keep_for_member(&mut self, peer: PeerSlot, message: &SharedMessage, for_group: ForGroup) {
+        let ForGroup { group, key, hops } = for_group;
+        let share = Share { serve: vec![group], key, hops, only_groups: true, waits: true, ..Share::default() };
+        let outbound =
+            Outbound { message: message.clone(), ticket: None, share: Some(Arc::new(share)), retained_at: 0 };
+        self.turn.send(peer, outbound);
+        self.flush_soon();
+    }
+
     /// Delivers to a member. Another member gets the message if this one has left, or if another is in a better state.
     pub(crate) fn deliver_to_member(
         &mut self,
@@ -74,8 +107,9 @@ impl Shard {
                     None => Some(Presence::Behind),
                     Some(_) => self.is_passed_over(member.session).then_some(Presence::Ready),
                 };
-                let is_others = for_group.hops < MAX_HOPS && better.is_some_and(|it| self.has(&for_group.group, it));
-                entry.session.is_subscribed(member.serial) && !is_others
+                let is_others = for_group.hops < CHOOSY_HOPS && better.is_some_and(|it| self.has(&for_group.group, it));
+                let has_left = entry.is_departing && self.claims.takeovers.is_told(entry.session.client_id());
+                entry.session.is_subscribed(member.serial) && !is_others && !has_left
             })
         };
         let Some(member) = member.filter(is_here) else {
@@ -109,7 +143,17 @@ impl Shard {
         let ForGroup { group, key, hops } = for_group;
         let terms =
             Terms { topic: message.topic(), key: *key, peers: self.shared.forward.up(), here: !self.is_stopping };
-        let target = self.shared.index.groups().choose_in(group, &terms);
+        let (groups, forward) = (self.shared.index.groups(), &self.shared.forward);
+        let target = groups.choose_in(group, &terms);
+        let away = Terms { peers: forward.away(), here: false, ..terms };
+        if target.is_none()
+            && message.qos != Qos::AtMostOnce
+            && let Some(Target::There(peer)) = groups.choose_in(group, &away)
+        {
+            return self.keep_for_member(peer, message, for_group.clone());
+        }
+        // A member may have moved to a peer whose latest routes have not arrived.
+        let target = target.or_else(|| forward.flood().iter().next().map(Target::There));
         let Some(target) = target.filter(|_| *hops < MAX_HOPS) else {
             self.counters.inc(Metric::MessagesDropped);
             self.counters.inc(Metric::DroppedNoSubscribers);

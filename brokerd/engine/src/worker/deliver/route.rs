@@ -129,11 +129,10 @@ impl Shard {
         });
         let plain = matches.remote.intersection(self.turn.up);
         let peers = plain.union(self.turn.flood).union(with_members);
-        let away = match message.qos {
-            Qos::AtMostOnce => PeerSet::default(),
-            _ => matches.remote.intersection(self.turn.away),
-        };
-        if matches.local.is_empty() && matches.shared.is_empty() && peers.union(away).is_empty() {
+        let is_kept = !self.turn.away.is_empty()
+            && message.qos != Qos::AtMostOnce
+            && self.keep_for_away_peers(message, &matches, retained_at, key, publisher);
+        if matches.local.is_empty() && matches.shared.is_empty() && peers.is_empty() && !is_kept {
             self.counters.inc(Metric::MessagesDropped);
             self.counters.inc(Metric::DroppedNoSubscribers);
         }
@@ -145,7 +144,7 @@ impl Shard {
         if let Some(message_trace) = message_trace {
             self.note_received(message_trace, message, from, &matches, peers);
         }
-        let is_all_here = peers.union(away).is_empty() && matches.shared.is_empty();
+        let is_all_here = peers.is_empty() && !is_kept && matches.shared.is_empty();
         let elsewhere = self.kept_elsewhere(&matches);
         if message.qos == Qos::ExactlyOnce {
             self.journal.begin_joint();
@@ -172,12 +171,8 @@ impl Shard {
             }
         }
         self.serve_members(message, &matches.shared, key, from, ticket);
-        if !peers.union(away).is_empty() {
+        if !peers.is_empty() {
             let told = publisher.map(|key| Arc::new(Share { key, ..Share::default() }));
-            for peer in away.iter() {
-                self.turn
-                    .send(peer, Outbound { message: message.clone(), ticket: None, share: told.clone(), retained_at });
-            }
             let share = |peer, flooded| share(peer, plain, flooded, &matches.shared, key).or_else(|| told.clone());
             self.hand_to_peers(message, retained_at, peers, ticket, from, share);
         }
@@ -187,6 +182,34 @@ impl Shard {
         }
         self.turn.matches = matches;
         Routed { ticket, is_all_here }
+    }
+
+    /// Keeps a message for the sessions of peers that are down. Returns whether there may be any.
+    #[cold]
+    fn keep_for_away_peers(
+        &mut self,
+        message: &SharedMessage,
+        matches: &Matches,
+        retained_at: u64,
+        key: u64,
+        publisher: Option<u64>,
+    ) -> bool {
+        let mut served: Vec<Arc<str>> = matches.shared.iter().map(|chosen| chosen.group.clone()).collect();
+        self.serve_members_of_away_peers(message, key, &mut served);
+        let has_members = served.len() > matches.shared.len();
+        let unmet = self.shared.forward.unmet().intersection(self.turn.away);
+        let peers = matches.remote.intersection(self.turn.away).union(unmet);
+        for peer in peers.iter() {
+            let share = match unmet.contains(peer) {
+                // Its groups are unknown here, as those of a flooded peer are.
+                true => Some(Share { served: served.clone(), flooded: unmet, key, ..Share::default() }),
+                false => publisher.map(|key| Share { key, ..Share::default() }),
+            };
+            let share = share.map(Arc::new);
+            self.turn.send(peer, Outbound { message: message.clone(), ticket: None, share, retained_at });
+            self.flush_soon();
+        }
+        has_members || !peers.is_empty()
     }
 
     /// Whether the acknowledgement needs a confirmation of this worker's own batch. An acknowledgement that leaves in

@@ -245,7 +245,7 @@ impl Shard {
         most
     }
 
-    pub(super) fn unindex(&self, slot: u32, filter: &Arc<str>) {
+    pub(crate) fn unindex(&self, slot: u32, filter: &Arc<str>) {
         if is_shared(filter) {
             let announce = |weight| self.shared.forward.group_changed(filter, weight);
             self.shared.index.groups().unsubscribe(filter, self.worker, slot, announce);

@@ -140,9 +140,28 @@ impl Shard {
         if entry.sid().is_none() {
             entry.session.unnumber();
         }
-        self.claims.takeovers.has_left(&self.sessions.client_id(slot));
+        let client_id = self.sessions.client_id(slot);
+        if self.claims.takeovers.is_told(&client_id) {
+            for granted in self.groups_of(slot) {
+                self.index(slot, &granted);
+            }
+            self.members_away(slot);
+        }
+        self.claims.takeovers.has_left(&client_id);
         self.arm(slot);
         true
+    }
+
+    fn groups_of(&self, slot: u32) -> Vec<Granted> {
+        self.sessions.at(slot).map(|entry| entry.session.shared_subscriptions().cloned().collect()).unwrap_or_default()
+    }
+
+    /// Withdraws a departing session from its shared groups. A plain subscriber gets later messages on both nodes, but
+    /// a group's message goes to one member only, and would be deleted with the session here.
+    pub(super) fn leave_groups(&self, slot: u32) {
+        for granted in self.groups_of(slot) {
+            self.unindex(slot, &granted.filter);
+        }
     }
 
     /// Deletes the outdated copy of a session that continued on another node and has ended.
@@ -169,6 +188,13 @@ impl Shard {
         let last = *last.get_or_insert(self.journal.last());
         let is_over = self.journal.has_answered(last);
         if is_over {
+            // The new owner took the session from a replica, and never fetched what the groups have sent here since.
+            let is_unfetched = !self.journal.moves.is_store_shared && !self.claims.takeovers.is_told(client_id);
+            if is_unfetched {
+                self.leave_groups(slot);
+                let left = self.reclaim(slot, self.groups_of(slot), false);
+                self.pass_on(slot, left);
+            }
             self.drop_moved(slot);
         }
         is_over

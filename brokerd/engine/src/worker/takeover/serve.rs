@@ -148,6 +148,9 @@ impl Shard {
         }
         self.depart(slot);
         let waited = self.claims.takeovers.asked(fetch, self.turn.now);
+        if fetch.is_drained {
+            self.leave_groups(slot); // this is the last fetch, and every node knows the member on its new node
+        }
         let clock = self.shared.clock();
         // A QoS 2 PUBLISH counts as received only after its routing.
         let is_owed = self.sessions.get(session).is_some_and(|entry| entry.session.owed() > 0);
