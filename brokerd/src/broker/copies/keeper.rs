@@ -10,7 +10,7 @@ use std::collections::HashMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -60,6 +60,8 @@ struct Reading {
     head: Arc<SessionHead>,
     /// Whether the reader cannot reach the session's own node.
     is_cut_off: bool,
+    /// For how long that node had been lost at the first page. All pieces of the record need the same value.
+    lost_for: Duration,
 }
 
 /// The copies of one node.
@@ -216,16 +218,19 @@ impl Keeper {
                 }
             };
             let (copy, head) = found.filter(|(_, head)| head.epoch < epoch.0)?;
-            Some(Reading { epoch, copy, head, is_cut_off: heard.is_some() })
+            let lost_for = self.others.lost_for(&copy.node);
+            Some(Reading { epoch, copy, head, is_cut_off: heard.is_some(), lost_for })
         };
         let Some(reading) = known.or_else(begin) else { return Fetched::NotHere };
         let mut all = self.reading.lock();
         if all.len() >= MOST_READ {
-            all.clear(); // they are found again
+            // Epochs are times. The oldest reader has most likely given up, and can find its session again.
+            let oldest = all.values().map(|one| one.epoch).min();
+            all.retain(|_, one| Some(one.epoch) != oldest);
         }
         all.insert(client_id.clone(), reading.clone());
         drop(all);
-        pages::read(&reading.copy, &reading.head, fetch).unwrap_or_else(|error| {
+        pages::read(&reading.copy, &reading.head, fetch, reading.lost_for).unwrap_or_else(|error| {
             tracing::error!(%error, client = &**client_id, "cannot read the copy of a session");
             Fetched::Busy
         })

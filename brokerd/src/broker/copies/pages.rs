@@ -1,7 +1,10 @@
 //! A session from a copy, in the pages in which nodes hand sessions over. The new node cannot tell the difference.
 
+use std::time::Duration;
+
 use bytes::Bytes;
-use store::{Body, Entry, SessionHead, StoreError, Stored, Waiting};
+use mqtt::session::Will;
+use store::{Body, Entry, SessionHead, SessionRecord, StoreError, Stored, Waiting};
 
 use super::keeper::Copy;
 use crate::registry::{Epoch, Fetch, Fetched, MovingMessage, MovingPage};
@@ -9,10 +12,11 @@ use crate::registry::{Epoch, Fetch, Fetched, MovingMessage, MovingPage};
 /// The most messages of a page.
 const PAGE: usize = 1024;
 
-pub(super) fn read(copy: &Copy, head: &SessionHead, fetch: &Fetch) -> Result<Fetched, StoreError> {
+/// `lost_for` is the time since this node lost its link to the copied node.
+pub(super) fn read(copy: &Copy, head: &SessionHead, fetch: &Fetch, lost_for: Duration) -> Result<Fetched, StoreError> {
     let mut page = MovingPage { wall: copy.wall(), ..MovingPage::default() };
     if fetch.is_head {
-        write_head(&copy.node, head, fetch.offset, &mut page);
+        write_head(&copy.node, head, fetch.offset, lost_for, &mut page);
         if page.record_missing > 0 {
             return Ok(Fetched::Page(Box::new(page)));
         }
@@ -44,11 +48,19 @@ pub(super) fn read(copy: &Copy, head: &SessionHead, fetch: &Fetch) -> Result<Fet
     Ok(Fetched::Page(Box::new(page)))
 }
 
-/// The session without its messages. Its will is not part of it: another node has that, and sends it.
-fn write_head(node: &str, head: &SessionHead, offset: usize, page: &mut MovingPage) {
+/// The will that moves with a session. The node that was entrusted with the will sends one without a delay. It drops a
+/// delayed one when the session gets a new owner, who then has to wait for the rest of the delay.
+fn will_of(record: &SessionRecord, lost_for: Duration) -> Option<Will> {
+    let will = record.will.clone().filter(|will| will.delay > 0)?;
+    let passed = if record.detached_at.is_none() { u32::try_from(lost_for.as_secs()).unwrap_or(u32::MAX) } else { 0 };
+    Some(Will { delay: will.delay.saturating_sub(passed), ..will })
+}
+
+/// The session without its messages.
+fn write_head(node: &str, head: &SessionHead, offset: usize, lost_for: Duration, page: &mut MovingPage) {
     let mut written = Vec::new();
     if let Some(record) = &head.record {
-        let record = store::SessionRecord { will: None, ..record.clone() };
+        let record = SessionRecord { will: will_of(record, lost_for), ..record.clone() };
         store::encode_session(&record, &mut written);
     }
     let rest = Bytes::from(written);

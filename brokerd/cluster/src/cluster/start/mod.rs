@@ -274,6 +274,13 @@ impl Cluster {
         self.shared.core.peer(node).is_some_and(|peer| peer.standing.lock().gone_since.is_none())
     }
 
+    /// The time since the links to a node closed. Zero while they are open.
+    #[must_use]
+    pub fn lost_for(&self, node: &str) -> Duration {
+        let since = self.shared.core.peer(node).and_then(|peer| peer.standing.lock().gone_since);
+        since.map_or(Duration::ZERO, |since| since.elapsed())
+    }
+
     /// Whether a node's process has ended. It may be starting again.
     #[must_use]
     pub fn has_ended(&self, node: &str) -> bool {

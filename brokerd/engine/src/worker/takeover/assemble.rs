@@ -28,7 +28,8 @@ pub(crate) struct Building<'a> {
     after: u64,
     marks: Marks,
     lacking: Option<Arc<str>>,
-    is_from_copy: bool,
+    /// The epoch in the replica, if the session comes from there.
+    copied: Option<Epoch>,
     /// The received part of a record or message that spans several pages.
     piece: Vec<u8>,
 }
@@ -52,7 +53,7 @@ impl<'a> Building<'a> {
             after: 0,
             marks: Marks::default(),
             lacking: None,
-            is_from_copy: false,
+            copied: None,
             piece: Vec::new(),
         }
     }
@@ -85,7 +86,7 @@ impl<'a> Building<'a> {
             ops = self.begin(&record, &page.received, clock).await?;
             page.marks.iter().for_each(|id| self.marks.hear(*id));
             self.lacking = (!page.lacking.is_empty()).then(|| page.lacking.as_str().into());
-            self.is_from_copy = page.marks.is_empty(); // an owner always has some
+            self.copied = page.marks.is_empty().then_some(page.epoch); // an owner always has marks
         }
         let Some(begun) = &mut self.begun else { return Err("its beginning is missing") };
         for message in page.messages {
@@ -165,7 +166,10 @@ impl<'a> Building<'a> {
         let detached_at = record.detached_at.unwrap_or_default();
         let (slot, version) = shard.settle_in(session, identity, sid, self.epoch, detached_at);
         shard.arrived(slot, self.after, true);
-        if let Some(node) = self.lacking.clone().filter(|_| self.is_from_copy) {
+        if let (Some(epoch), Some(entry)) = (self.copied, shard.sessions.at_mut(slot)) {
+            entry.will_epoch = epoch; // another node may have sent the will already, with this identity
+        }
+        if let Some(node) = self.lacking.clone().filter(|_| self.copied.is_some()) {
             shard.is_apart(&self.client_id, node, self.after, Some(self.epoch));
         }
         shard.trace_session(slot, "a session has arrived from another node");

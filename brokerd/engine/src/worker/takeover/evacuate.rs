@@ -63,6 +63,7 @@ async fn take_one(shard: &Handle, owned: Owned, session_expiry: u32, from: Sourc
     let slot = shard.sessions.find(&client_id); // without it, the first node takes the session back
     if let Some(slot) = slot {
         shard.unload(slot);
+        shard.will_waits(slot);
     }
     slot.is_some()
 }

@@ -1,12 +1,15 @@
 //! The other nodes, as a holder of copies sees them.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use crate::cluster::Cluster;
 use crate::registry::{Boxed, Elsewhere, Epoch, Owned};
 
 pub(in crate::broker::copies) trait Others: Send + Sync {
     fn hears(&self, node: &str) -> bool;
+    /// The time since the link to a node closed. Zero while it is open.
+    fn lost_for(&self, node: &str) -> Duration;
     fn names(&self) -> Vec<String>;
     /// Has one of them, or this node, take a session. False if it did not.
     fn give(&self, owned: Owned, expiry: u32) -> Boxed<'_, bool>;
@@ -17,6 +20,10 @@ pub(in crate::broker::copies) trait Others: Send + Sync {
 impl Others for Cluster {
     fn hears(&self, node: &str) -> bool {
         Self::hears(self, node)
+    }
+
+    fn lost_for(&self, node: &str) -> Duration {
+        Self::lost_for(self, node)
     }
 
     fn names(&self) -> Vec<String> {

@@ -23,6 +23,10 @@ impl Others for Heard {
         self.nodes.contains(&node)
     }
 
+    fn lost_for(&self, _: &str) -> Duration {
+        Duration::ZERO
+    }
+
     fn names(&self) -> Vec<String> {
         Vec::new()
     }

@@ -254,7 +254,8 @@ impl Engine {
         if clean_start {
             self.ends.note_clean(&claim.client_id, epoch);
         }
-        self.cancelled += u64::from(self.wills.claimed(&claim.client_id, epoch, clean_start));
+        // The will of an orphan is not cancelled: it moves to the new owner with the session.
+        self.cancelled += u64::from(self.wills.claimed(&claim.client_id, epoch, clean_start) && !claim.is_orphan);
         self.rows.set(&claim.client_id, &Ownership { owner, epoch, holder, expiry, clean_start });
     }
 
