@@ -22,6 +22,8 @@ pub(crate) struct Awake {
     /// The longest recent delay, and until when it counts.
     worst: AtomicU64,
     worst_until: AtomicU64,
+    /// When the last delay began that counts as a pause.
+    paused_at: AtomicU64,
 }
 
 impl Awake {
@@ -34,7 +36,22 @@ impl Awake {
             self.worst_until.store(now.saturating_add(REMEMBERED), Ordering::Relaxed);
         }
         let pause = u64::try_from(pause.as_millis()).unwrap_or(u64::MAX);
-        self.due.store(now.saturating_add(pause), Ordering::Relaxed);
+        self.due.store(now.saturating_add(pause), Ordering::Release);
+    }
+
+    /// Nobody calls [`Self::runs`] from now on, so the time until the next call is no delay.
+    pub(crate) fn rests(&self) {
+        self.due.store(0, Ordering::Relaxed);
+    }
+
+    /// When the last delay of at least `shortest` began, including the present one. 0 if there was none. Any thread may
+    /// ask. The thread that calls [`Self::runs`] must ask before each call, or the delay is not remembered.
+    pub(crate) fn last_pause(&self, now: u64, shortest: Duration) -> u64 {
+        let due = self.due.load(Ordering::Acquire);
+        if due > 0 && Duration::from_millis(now.saturating_sub(due)) >= shortest {
+            self.paused_at.fetch_max(due, Ordering::Relaxed);
+        }
+        self.paused_at.load(Ordering::Relaxed)
     }
 
     /// The additional time for silent peers, `most` at most. Zero unless this node was late recently.
@@ -78,6 +95,19 @@ mod tests {
         assert_eq!(awake.time(9_000) - began, 100);
         awake.runs(9_050, pause);
         assert_eq!(awake.time(9_060) - began, 160, "it ran earlier than planned");
+    }
+
+    #[test]
+    fn long_delay_is_one_pause_for_early_and_late_askers() {
+        let (awake, ms) = (Awake::default(), Duration::from_millis);
+        let pause = |now| awake.last_pause(now, ms(2_000));
+        assert_eq!(pause(9_000), 0, "the node has not started");
+        awake.runs(9_000, ms(500));
+        assert_eq!([pause(11_499), pause(11_500)], [0, 9_500]);
+        awake.runs(11_500, ms(500));
+        assert_eq!(pause(11_600), 9_500);
+        awake.rests();
+        assert_eq!(pause(60_000), 9_500, "a node that has left its cluster does not pause");
     }
 
     #[test]

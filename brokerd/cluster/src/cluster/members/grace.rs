@@ -1,5 +1,6 @@
 //! How much longer than usual a node waits for its peers while it is late itself. [`super::awake`] measures the delay.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::core::Core;
@@ -25,6 +26,22 @@ impl Core {
     pub(crate) fn longest_grace_of_lease(&self) -> Duration {
         let is_wanted = self.lease == lease::LONGEST && gather::is_large(self.hot.up().len());
         if is_wanted { self.parts.settings.down_after } else { Duration::ZERO }
+    }
+
+    /// To be called again after `pause` at the latest.
+    pub(crate) fn runs(&self, pause: Duration) {
+        self.last_pause();
+        self.awake.runs(self.time().0, pause);
+    }
+
+    /// See [`crate::router::Forward::last_pause`]. A replica serves a session as soon as the links to its node time out.
+    pub(crate) fn last_pause(&self) -> u64 {
+        if !self.sessions_are_copied.load(Ordering::Relaxed) {
+            return 0;
+        }
+        let has_peers = !self.hot.up().union(self.hot.away()).is_empty();
+        let shortest = self.parts.settings.peer_timeout + self.longest_grace_of_lease();
+        self.awake.last_pause(self.time().0, if has_peers { shortest } else { Duration::MAX })
     }
 
     /// Whether this node has just stood still. Its peers may have given it up, although their leases have not ended.

@@ -129,7 +129,7 @@ impl Overseer {
             let calm = self.calm(now);
             for _ in 0..calm.pauses(self.core.hot.up().len()) {
                 let pause = pace.pause(calm == Calm::Settled, Instant::now());
-                self.core.awake.runs(self.core.time().0, pause);
+                self.core.runs(pause);
                 tokio::select! {
                     () = tokio::time::sleep(pause) => if !pace.is_late(Instant::now()) { continue },
                     () = self.core.changed.notified() => {}
@@ -141,7 +141,7 @@ impl Overseer {
             }
             let early = pace.gap().saturating_sub(now.elapsed());
             if !early.is_zero() {
-                self.core.awake.runs(self.core.time().0, early); // this wait is no delay
+                self.core.runs(early); // this wait is no delay
                 tokio::time::sleep(early).await;
             }
         }

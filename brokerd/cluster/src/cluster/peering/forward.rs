@@ -96,6 +96,10 @@ impl Forward for Core {
         self.hot.away()
     }
 
+    fn last_pause(&self) -> u64 {
+        Self::last_pause(self)
+    }
+
     fn flood(&self) -> PeerSet {
         let up = self.hot.up();
         if up.is_empty() {

@@ -242,6 +242,7 @@ impl Cluster {
     async fn be_alone(&self, mut left: Membership) {
         let shared = &self.shared;
         left.tasks.shutdown().await;
+        shared.core.awake.rests();
         // The task that watched gossip has ended, so this is the last handle.
         if let Ok(gossip) = Arc::try_unwrap(left.gossip) {
             gossip.shutdown().await;

@@ -9,3 +9,4 @@ pub(super) mod publish;
 pub(super) mod quota;
 pub(super) mod read;
 pub(super) mod store_late;
+pub(super) mod suspended;

@@ -158,6 +158,7 @@ impl Shard {
     /// Processes the complete packets in `bytes`. `framing` counts the bytes of lower layers. Returns the length of the
     /// processed packets.
     pub(crate) fn packets(&mut self, slot: u32, bytes: &[u8], framing: usize) -> usize {
+        self.close_all_after_pause();
         let limits = self.limits_of(slot);
         let (mut used, published) = (0, self.counters.get(Metric::PublishReceived));
         while let Some(entry) = self.sessions.at(slot) {

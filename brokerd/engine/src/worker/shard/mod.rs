@@ -149,6 +149,8 @@ pub(super) struct Settings {
     pub(super) connect_timeout: Duration,
     /// How long copies of a message are told apart after a session has arrived.
     pub(super) arrival: Duration,
+    /// Whether other nodes can serve this node's sessions from a replica.
+    pub(super) has_replicas: bool,
     pub(super) max_offline_sessions: usize,
     /// How many milliseconds publishers wait for a slow consumer.
     pub(super) queue_wait: u64,

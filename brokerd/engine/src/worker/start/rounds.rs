@@ -44,6 +44,7 @@ pub(crate) fn go(shard: &Handle, mailbox: &Mailbox, sockets: &mut Sockets, life:
 impl Shard {
     /// Runs one round. Returns how long the worker may sleep.
     fn go_round(&mut self, sockets: &Sockets) -> Duration {
+        self.close_all_after_pause();
         for (slot, ready) in sockets.ready() {
             self.socket_is_ready(slot, ready);
         }
