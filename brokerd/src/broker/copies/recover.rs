@@ -13,10 +13,12 @@ use tokio::time::{Instant, sleep, timeout_at};
 use crate::broker::Foundation;
 use crate::broker::keep::drop_session;
 use crate::cluster::{AskError, Cluster, MemberState};
-use crate::config::Config;
+use crate::config::{Config, Discovery};
 
 /// How long to look for a copy, and to wait for each further answer.
 const PATIENCE: Duration = Duration::from_secs(5);
+/// A node without any address waits so long for former peers, which dial it once a second.
+const REDIAL_TIME: Duration = Duration::from_millis(1500);
 const GAP: Duration = Duration::from_millis(20);
 /// Exists while this node takes its sessions back. A node that is killed meanwhile starts again from the beginning.
 const MARK: &str = "recovering";
@@ -26,13 +28,15 @@ pub(in crate::broker) async fn recover(config: &Config, base: &Foundation, clust
     let Some(store) = base.store.clone() else { return Ok(()) };
     let mark = base.data.path().join(MARK);
     let has_sessions = !store.scan_sessions(None, 1, false).await?.items.is_empty();
-    let (seeds, data) = (&config.cluster.seeds, &base.data);
-    let is_first = seeds.is_empty() && data.seeds().is_empty() && data.peers().is_empty();
-    if (has_sessions && !mark.exists()) || is_first {
+    if has_sessions && !mark.exists() {
         return Ok(());
     }
+    let (settings, data) = (&config.cluster, &base.data);
+    let has_addresses = !settings.seeds.is_empty() || !data.seeds().is_empty() || !data.peers().is_empty();
+    let searches = has_addresses || !matches!(settings.discovery, Discovery::Static);
+    let first_contact = if searches { PATIENCE.max(settings.join_timeout) } else { REDIAL_TIME };
     base.sign.is_not_ready("looking for a copy of its sessions");
-    let Some((holder, first)) = latest(cluster, &base.name).await else { return Ok(()) };
+    let Some((holder, first)) = latest(cluster, &base.name, first_contact).await else { return Ok(()) };
     tracing::info!(holder, "this node has no sessions: taking them back from their copy");
     std::fs::write(&mark, [])?;
     let taken = take_all(&store, cluster, &holder, first).await?;
@@ -42,14 +46,19 @@ pub(in crate::broker) async fn recover(config: &Config, base: &Foundation, clust
     Ok(())
 }
 
-/// The holder of the latest copy, with its first rows. Asks every node that any other one sees.
-async fn latest(cluster: &Cluster, name: &str) -> Option<(String, CopyBack)> {
-    let until = Instant::now() + PATIENCE;
+/// The holder of the latest copy, with its first rows. Asks every node that any other one sees. Gives up if no other
+/// node shows up within `first_contact`.
+async fn latest(cluster: &Cluster, name: &str, first_contact: Duration) -> Option<(String, CopyBack)> {
+    let mut until = Instant::now() + first_contact;
     let (mut latest, mut asked, mut others) = (None::<(String, CopyBack)>, HashSet::new(), HashSet::new());
     while (others.is_empty() || !others.is_subset(&asked)) && Instant::now() < until {
         let members = cluster.members().into_iter();
         let live = members.filter(|member| !member.is_self && member.state != MemberState::Down);
+        let was_alone = others.is_empty();
         others.extend(live.map(|member| member.name));
+        if was_alone && !others.is_empty() {
+            until = Instant::now() + PATIENCE;
+        }
         let next = others.iter().find(|node| !asked.contains(*node) && cluster.hears(node)).cloned();
         let Some(node) = next else {
             sleep(GAP).await; // until its link opens
