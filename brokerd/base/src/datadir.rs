@@ -7,6 +7,7 @@ mod beside;
 
 use std::fs::{DirBuilder, File, OpenOptions, Permissions};
 use std::io::{self, Read, Write};
+use std::net::SocketAddr;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
@@ -25,6 +26,8 @@ const CALENDAR: &str = "calendar";
 const RETAINED: &str = "retained";
 const SEEDS: &str = "seeds";
 const PEERS: &str = "peers";
+/// See [`DataDir::members`].
+const MEMBERS: &str = "members";
 /// The most seeds to remember, without the oldest ones; and the most peers.
 const MOST_SEEDS: usize = 64;
 /// A host name of 253 bytes, with its port.
@@ -76,6 +79,7 @@ struct State {
     retained: Option<(u64, u64)>,
     seeds: Vec<String>,
     peers: Vec<String>,
+    members: Vec<(String, SocketAddr)>,
 }
 
 impl DataDir {
@@ -94,6 +98,7 @@ impl DataDir {
             retained: dir.read(RETAINED, pair)?,
             seeds: dir.read(SEEDS, seeds)?.unwrap_or_default(),
             peers: dir.read(PEERS, seeds)?.unwrap_or_default(),
+            members: dir.read(MEMBERS, members)?.unwrap_or_default(),
         };
         *dir.state.lock() = state;
         Ok(dir)
@@ -213,9 +218,25 @@ impl DataDir {
         Ok(())
     }
 
+    /// The names and addresses of the other nodes that may have sessions.
+    pub fn members(&self) -> Vec<(String, SocketAddr)> {
+        self.state.lock().members.clone()
+    }
+
+    pub fn remember_members(&self, members: &[(String, SocketAddr)]) -> Result<(), Error> {
+        let mut state = self.state.lock();
+        if state.members != members {
+            let lines: Vec<String> = members.iter().map(|(name, address)| format!("{name} {address}\n")).collect();
+            self.write(MEMBERS, &lines.concat())?;
+            state.members = members.to_vec();
+        }
+        Ok(())
+    }
+
     /// For `brokerctl cluster leave`. At the next start, the node looks only for the configured nodes.
     pub fn forget_cluster(&self) -> Result<(), Error> {
         self.remember_peers(&[])?;
+        self.remember_members(&[])?;
         let mut state = self.state.lock();
         self.write(SEEDS, "")?;
         state.seeds.clear();
@@ -326,6 +347,14 @@ fn seeds(text: &str) -> Option<Vec<String>> {
     }
     let lines = text.strip_suffix('\n')?.split('\n');
     lines.map(|line| is_seed(line).then(|| line.to_owned())).collect()
+}
+
+fn members(text: &str) -> Option<Vec<(String, SocketAddr)>> {
+    let member = |line: &str| {
+        let (name, address) = line.split_once(' ').filter(|(name, _)| !name.is_empty())?;
+        Some((name.to_owned(), address.parse().ok()?))
+    };
+    text.lines().map(member).collect()
 }
 
 /// Checks only the format. Whether the name resolves is known when the node connects.

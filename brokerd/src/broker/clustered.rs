@@ -39,6 +39,10 @@ pub(super) async fn start(config: &Config, base: &Foundation, has_retained: bool
     if base.store.is_some() {
         cluster.sessions_survive();
     }
+    if base.keeps_for_itself() {
+        let data = base.data.clone();
+        cluster.remember_members(data.members(), move |members| said(data.remember_members(members))).await;
+    }
     cluster.claims().serve(Arc::new(base.workers.clone()));
     Ok(cluster)
 }

@@ -8,8 +8,9 @@ use crate::registry::Elsewhere;
 impl Broker {
     /// Drains clients and their sessions to other nodes, if there are any, within `limit`.
     pub async fn drain_before_stop(&self, limit: Duration) {
-        let others = self.cluster.as_ref().map_or_else(Vec::new, |cluster| Elsewhere::others(&*cluster.claims()));
-        if limit.is_zero() || others.is_empty() || self.drain.complete_within(limit).await {
+        let Some(cluster) = &self.cluster else { return };
+        let is_alone = Elsewhere::is_alone(&*cluster.claims());
+        if limit.is_zero() || is_alone || self.drain.complete_within(limit).await || cluster.successors().is_empty() {
             return;
         }
         tracing::warn!(
@@ -35,6 +36,11 @@ impl Broker {
                 tracing::warn!(%error, "the store lacks the last changes");
             }
             if let Some(cluster) = &self.cluster {
+                if let Some(store) = self.store.as_ref().filter(|store| !store.caps().is_shared)
+                    && store.scan_sessions(None, 1, false).await.is_ok_and(|page| page.items.is_empty())
+                {
+                    cluster.set_empty();
+                }
                 cluster.stop().await;
             }
             self.admin.stop().await;

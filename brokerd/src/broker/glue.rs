@@ -16,7 +16,7 @@ use crate::config::Config;
 use crate::drain::{Drain, DrainParts, HandOver};
 use crate::limits;
 use crate::listener::{Listener, Listeners, State};
-use crate::registry::{Boxed, Elsewhere};
+use crate::registry::Boxed;
 use crate::sys::{Figures, Sources, Sys, heap};
 use crate::worker::Workers;
 
@@ -133,7 +133,10 @@ struct Peers {
 
 impl HandOver for Peers {
     fn others(&self) -> Vec<String> {
-        Elsewhere::others(&*self.cluster.claims())
+        self.cluster.successors()
+    }
+    fn set_draining(&self, is_draining: bool) {
+        self.cluster.set_draining(is_draining);
     }
     fn hand_over(&self, client_id: Arc<str>, to: String) -> Boxed<'static, bool> {
         let workers = self.workers.clone();

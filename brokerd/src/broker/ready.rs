@@ -73,8 +73,8 @@ impl Watched {
         let is_alone = self.cluster.as_ref().is_none_or(|cluster| Elsewhere::is_alone(&*cluster.claims()));
         let copies = self.store.as_ref().and_then(|store| store.copies());
         let longest = match copies.map_or(Progress::Whole, |copies| copies.progress()) {
-            Progress::None => LONGEST_SEARCH,
-            Progress::Begun => LONGEST_COPY,
+            Progress::Begun if copies.is_some_and(|copies| copies.is_accepted()) => LONGEST_COPY,
+            Progress::None | Progress::Begun => LONGEST_SEARCH,
             Progress::Whole => Duration::ZERO,
         };
         let awaits = !is_alone && self.since.elapsed() < longest;
@@ -105,6 +105,9 @@ impl Subject for Watched {
         }
         if let Some(why) = self.cluster.as_ref().and_then(Cluster::shut_out) {
             return Some(format!("not in the cluster: {why}"));
+        }
+        if self.cluster.as_ref().is_some_and(Cluster::is_minority) {
+            return Some("no quorum: most nodes of the cluster do not answer".to_owned());
         }
         if let Some(State::Down(why)) = self.store.as_ref().map(|store| store.stats().state) {
             return Some(format!("store down: {why}"));

@@ -19,7 +19,10 @@ pub use order::Order;
 
 /// Transfers sessions without a connection to other nodes, after the last client has left.
 pub trait HandOver: Send + Sync {
+    /// The live nodes that take sessions.
     fn others(&self) -> Vec<String>;
+    /// Tells the other nodes whether this one takes their sessions.
+    fn set_draining(&self, _is_draining: bool) {}
     /// Returns whether the node has taken the session.
     fn hand_over(&self, client_id: Arc<str>, to: String) -> Boxed<'static, bool>;
 }
@@ -232,6 +235,9 @@ impl Drain {
             progress.phase = phase;
             progress.since = wall_millis();
             self.0.phase_changed.notify_waiters();
+            if let Some(sessions) = &self.0.parts.sessions {
+                sessions.set_draining(matches!(phase, Phase::Waiting | Phase::Moving | Phase::Drained));
+            }
         }
     }
 }

@@ -10,8 +10,11 @@ use super::{Drain, HandOver, Order, Phase};
 use crate::worker::Places;
 
 const TICK: Duration = Duration::from_millis(100);
-/// The interval once all clients have gone. A client whose CONNECT was in progress may still appear.
+/// The interval once all clients have gone. The sessions of a failed node may still arrive, and other nodes may return.
 const WATCH: Duration = Duration::from_secs(1);
+/// New owners confirm a session within milliseconds. After this time, one of them has failed.
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 const PAGE: usize = 1000;
 const AT_A_TIME: usize = 64;
 const ATTEMPTS: u32 = 5;
@@ -46,18 +49,26 @@ impl Drain {
             let Ok((next, sent)) = sending.await else { return }; // a panic there was reported where it happened
             places = next;
             let moved = self.progress().moved;
-            let connected = self.0.parts.workers.count().await.connected;
+            // Keep this order: a CONNECT that ends in between has become a connection.
+            let has_arriving = self.0.parts.workers.has_arriving().await;
+            let count = self.0.parts.workers.count().await;
+            let connected = count.connected;
             if order.clients > 0 {
                 if moved >= order.clients || connected == 0 {
                     tracing::info!(moved, "moved some clients to other nodes");
                     self.enter(Phase::Off);
                     return;
                 }
-            } else if connected == 0 && (sent > 0 || self.progress().phase != Phase::Drained) {
+            } else if connected > 0 || has_arriving {
+                continue;
+            } else if sent > 0 || self.progress().phase != Phase::Drained {
                 tracing::info!(moved, "moved all clients to other nodes");
                 self.hand_sessions_over(&order).await;
                 self.enter(Phase::Drained);
                 ticks = tokio::time::interval_at(tokio::time::Instant::now() + WATCH, WATCH);
+                ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+            } else if let Some(sessions) = self.0.parts.sessions.as_deref().filter(|_| count.total > 0) {
+                self.hand_over_once(sessions, &order).await;
             }
         }
     }
@@ -66,16 +77,21 @@ impl Drain {
     /// been slow. Others stay here for their clients to return.
     async fn hand_sessions_over(&self, order: &Order) {
         let Some(sessions) = &self.0.parts.sessions else { return };
-        for _ in 0..ATTEMPTS {
+        for attempt in 0..ATTEMPTS {
             if self.hand_over_once(&**sessions, order).await == 0 {
                 break;
             }
-            tokio::time::sleep(WATCH).await;
+            tokio::time::sleep(TICK * (1 << attempt)).await;
+        }
+        // A session that is still stored here would return at the next start, and its queue would be reported as lost.
+        let until = tokio::time::Instant::now() + CONFIRM_TIMEOUT;
+        while self.0.parts.workers.has_departing().await && tokio::time::Instant::now() < until {
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         tracing::info!(handed_over = self.progress().handed_over, "transferred sessions without a connection");
     }
 
-    /// Tries each session once. Returns how many were refused.
+    /// Tries each session once, as long as a node takes sessions. Returns how many were refused.
     async fn hand_over_once(&self, sessions: &dyn HandOver, order: &Order) -> u64 {
         let mut allowance = Allowance::new(self.progress().rate);
         let mut ticks = tokio::time::interval(TICK);
@@ -87,6 +103,9 @@ impl Drain {
             while page.peek().is_some() {
                 ticks.tick().await;
                 let others = sessions.others();
+                if others.is_empty() {
+                    return 0;
+                }
                 for client_id in page.by_ref().take(allowance.next()) {
                     if on_their_way.len() >= AT_A_TIME {
                         left += self.handed_over(on_their_way.join_next().await);

@@ -307,6 +307,15 @@ pub struct MemberRow {
     pub state: i32,
     #[prost(string, tag = "4")]
     pub address: ::prost::alloc::string::String,
+    /// The rest is told of the sender alone. A node that may have sessions is missing from the sender's list.
+    #[prost(bool, tag = "5")]
+    pub misses_member: bool,
+    /// The sender moves its sessions to other nodes, and takes none from them.
+    #[prost(bool, tag = "6")]
+    pub is_draining: bool,
+    /// The sender has stopped, and no session has stayed with it.
+    #[prost(bool, tag = "7")]
+    pub is_empty: bool,
 }
 /// Nested message and enum types in `MemberRow`.
 pub mod member_row {

@@ -132,6 +132,10 @@ pub trait Elsewhere: Send + Sync {
     fn others(&self) -> Vec<String> {
         Vec::new()
     }
+    /// Always complete without replicas.
+    fn quorum(&self) -> Quorum {
+        Quorum::Complete
+    }
     /// Messages that nodes keep for one that is gone, as far as these filters match them.
     fn kept(&self, _node: String, _filters: Vec<String>) -> Boxed<'_, Vec<mqtt::message::SharedMessage>> {
         Box::pin(std::future::ready(Vec::new()))
@@ -329,12 +333,14 @@ pub mod hlc;
 mod holder;
 mod last_will;
 mod presence;
+mod quorum;
 
 pub use copies::Copies;
 pub use hlc::Clock;
 pub use holder::Holder;
 pub use last_will::{LastWill, WillPage, delayed_id, delaying, is_sent_once, is_will, kept_will_id, will_id};
 pub use presence::{ClientEvent, client_of, event_id, event_order, held_event};
+pub use quorum::Quorum;
 
 /// The registry of a single node, which grants every claim itself.
 #[derive(Debug)]

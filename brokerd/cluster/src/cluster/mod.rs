@@ -19,6 +19,7 @@ mod start;
 mod tests;
 pub mod versions;
 
+pub use members::roster::Members;
 pub use messages::replica::RetainedParts;
 pub use overseer::known_addresses::Remember;
 pub use routes::sum::RouteSum;

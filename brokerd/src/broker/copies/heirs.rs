@@ -98,10 +98,11 @@ impl Heirs {
         });
     }
 
-    /// Messages that a node got when it returned may be for sessions that other nodes took meanwhile.
+    /// Messages that a node got when it returned may be for sessions that other nodes took meanwhile. So may those that
+    /// were kept for a node that is no longer a member.
     async fn rematch_returned(&self) {
         for node in self.cluster.orphaned() {
-            if self.cluster.hears(&node) {
+            if self.cluster.hears(&node) || self.cluster.generation(&node).is_none() {
                 self.cluster.rematch(&node).await;
             }
         }
@@ -110,6 +111,10 @@ impl Heirs {
     /// Does this node's part for a node that is gone. True once there is nothing more to do.
     async fn settle(&self, node: &str, gone: &mut Gone) -> bool {
         let claims = self.cluster.claims();
+        if !self.cluster.may_fail_over(node) {
+            *gone = Gone::default();
+            return false;
+        }
         if !gone.is_given {
             let copies = self.keeper.of_silent_nodes();
             if let Some((_, copy)) = copies.into_iter().find(|(of, _)| of == node) {
@@ -123,14 +128,15 @@ impl Heirs {
         if gone.is_given {
             claims.set_adopted(node);
         }
-        if claims.is_any_adopted(node).await {
+        let has_moved = claims.is_any_adopted(node).await;
+        if has_moved {
             self.cluster.rematch(&Arc::from(node)).await;
         } else if gone.since.elapsed() < LONGEST && !Elsewhere::is_alone(&*claims) {
             return false; // another node may still be giving the sessions away
         } else {
             tracing::warn!(node, "no node has a copy of the sessions of a failed node: they return with it");
         }
-        claims.copies_are_over(node);
+        self.cluster.end_failover(node, has_moved);
         gone.is_settled = !gone.is_given; // who has given its sessions away says so as long as others may ask
         true
     }

@@ -2,6 +2,7 @@
 //! up, because every new copy sends everything again.
 
 use std::collections::HashMap;
+use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +16,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use crate::alarms::{Board, Found};
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, Member};
 use crate::registry::Elsewhere;
 use crate::time::NodeClock;
 
@@ -104,12 +105,17 @@ impl Sender {
         }
     }
 
-    /// The node that is to hold the copy: the same one each time, unless it is unfit.
+    /// The node that is to hold the copy: the same one each time, unless it is unfit. A node with this node's IP
+    /// address would fail with the same machine, and comes last.
     fn holder(&self, unfit: &HashMap<String, Unfit>) -> Option<String> {
         let (claims, now) = (self.cluster.claims(), Instant::now());
         let is_fit =
             |node: &String| unfit.get(node).is_none_or(|known| known.until <= now) && !self.cluster.has_ended(node);
-        claims.deputy().filter(is_fit).or_else(|| Elsewhere::others(&*claims).into_iter().find(is_fit))
+        let members = self.cluster.members();
+        let ip = |member: &Member| member.address.parse::<SocketAddr>().ok().map(|address| address.ip());
+        let own = members.iter().find(|member| member.is_self).and_then(ip);
+        let is_beside = |node: &String| members.iter().any(|member| member.name == *node && ip(member) == own);
+        claims.deputy().into_iter().chain(Elsewhere::others(&*claims)).filter(is_fit).min_by_key(is_beside)
     }
 
     /// Says why the sessions have no copy, and raises an alarm if that lasts. A cluster of one node needs none.

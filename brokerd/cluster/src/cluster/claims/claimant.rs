@@ -8,10 +8,18 @@ use tokio::time::Instant;
 
 use super::Claims;
 use crate::metrics::Metric;
-use crate::registry::{Claim, Epoch, Grant, Loss, Refusal};
+use crate::registry::{Claim, Elsewhere, Epoch, Grant, Loss, Quorum, Refusal};
 
 impl Claims {
     pub(super) async fn claim_here(self: Arc<Self>, mut claim: Claim) -> Result<Grant, Refusal> {
+        let quorum = self.quorum();
+        let resumes = !claim.clean_start && !claim.needs_registrar;
+        if quorum == Quorum::Minority && resumes && claim.known > Epoch(0) {
+            // The majority may have taken the session from its replica. With a new epoch, this one would replace it.
+            return Ok(Grant { epoch: Epoch(claim.known.0.saturating_add(1)), previous: None });
+        }
+        // A registrar knows nothing about the sessions of a missing node that was their registrar itself.
+        let may_be_unknown = quorum > Quorum::Complete && resumes && claim.known == Epoch(0);
         let until = Instant::now() + self.timeout();
         let _pending = Pending::new(self.clone(), claim.client_id.clone());
         loop {
@@ -31,7 +39,7 @@ impl Claims {
                 if let Some(copies) = self.copies.get().filter(|_| grant.previous.is_none()) {
                     if claim.clean_start {
                         copies.let_go(&claim.client_id);
-                    } else if had_owner || self.found_copy(&claim.client_id).await.is_some() {
+                    } else if had_owner || may_be_unknown || self.found_copy(&claim.client_id).await.is_some() {
                         grant.previous = Some(self.node.clone()); // the claimant also asks all others
                     }
                 }

@@ -134,6 +134,7 @@ impl Claims {
         let until = Instant::now() + GIVING;
         let is_taken = match self.owners.get() {
             Some(owners) if orphan => timeout_at(until, owners.inherited(owned, session_expiry, from.to_owned())).await,
+            Some(_) if self.peers.is_draining() => Ok(false),
             Some(owners) => timeout_at(until, owners.taken(owned, session_expiry, from.to_owned())).await,
             None => Ok(false),
         };

@@ -44,7 +44,7 @@ use super::quiet::Quiet;
 use crate::metrics::{Counters, Metric};
 use crate::registry::{
     Boxed, Claim, Clock, Copies, Elsewhere, Epoch, Fetch, Fetched, Grant, Holder, LastWill, Loss, Owned, Owners,
-    Refusal, Relayed,
+    Quorum, Refusal, Relayed,
 };
 use crate::router::PeerSet;
 
@@ -65,6 +65,14 @@ pub trait Peers: Send + Sync {
     }
     fn is_linked(&self, _node: &str) -> bool {
         true
+    }
+    /// The quorum of the linked nodes for which `is_in_view` holds.
+    fn quorum(&self, _is_in_view: &dyn Fn(&str) -> bool) -> Quorum {
+        Quorum::Complete
+    }
+    /// Whether this node moves its sessions to others.
+    fn is_draining(&self) -> bool {
+        false
     }
     /// Whether a node's process has ended: its links are closed, and its address refuses connections.
     fn has_ended(&self, _node: &str) -> bool {
@@ -563,6 +571,15 @@ impl Elsewhere for Claims {
 
     fn others(&self) -> Vec<String> {
         self.engine.lock().others().map(str::to_owned).collect()
+    }
+
+    fn quorum(&self) -> Quorum {
+        if self.copies.get().is_none() {
+            return Quorum::Complete;
+        }
+        // Claims and searches ask only the nodes of the view, which follows the links a moment later.
+        let view = self.engine.lock().view();
+        self.peers.quorum(&|name| view.contains(name))
     }
 
     fn kept(&self, node: String, filters: Vec<String>) -> Boxed<'_, Vec<mqtt::message::SharedMessage>> {

@@ -42,6 +42,7 @@ impl Awake {
     /// Nobody calls [`Self::runs`] from now on, so the time until the next call is no delay.
     pub(crate) fn rests(&self) {
         self.due.store(0, Ordering::Relaxed);
+        self.asleep.store(0, Ordering::Relaxed);
     }
 
     /// When the last delay of at least `shortest` began, including the present one. 0 if there was none. Any thread may

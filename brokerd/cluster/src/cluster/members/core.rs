@@ -16,6 +16,7 @@ use tokio::sync::{Notify, watch};
 use super::awake::Awake;
 use super::handlers::Handlers;
 use super::peer::Peer;
+use super::roster::Roster;
 use crate::alarms::Board;
 use crate::cluster::gossip::{PublishedState, Pulses};
 use crate::cluster::links::identity::Identity;
@@ -44,6 +45,10 @@ pub(crate) struct Own {
     pub(crate) has_left: bool,
     /// The process is stopping. Peers are told, and new ones are refused.
     pub(crate) has_stopped: bool,
+    /// The node moves its sessions to other nodes, and takes none from them.
+    pub(crate) is_draining: bool,
+    /// The stopping node has no sessions left, so its peers need not count on its return.
+    pub(crate) is_empty: bool,
     pub(crate) trouble: String,
     /// Why this node must not get clients: the cluster that it should join refuses it.
     pub(crate) shut_out: Option<String>,
@@ -82,6 +87,8 @@ pub(crate) struct Core {
     pub(crate) awake: Awake,
     pub(crate) own: Mutex<Own>,
     pub(crate) peers: Mutex<BTreeMap<Arc<str>, Arc<Peer>>>,
+    /// `None` unless each node stores its own sessions.
+    pub(crate) roster: Mutex<Option<Roster>>,
     pub(crate) changed: Notify,
     /// The live members, as this node lists them for its peers.
     pub(crate) list_tx: watch::Sender<Arc<Vec<MemberRow>>>,
@@ -124,6 +131,8 @@ impl Core {
             state: PublishedState::Joining,
             has_left: false,
             has_stopped: false,
+            is_draining: false,
+            is_empty: false,
             trouble: String::new(),
             shut_out: None,
             since: wall_millis(),
@@ -141,6 +150,7 @@ impl Core {
             awake: Awake::default(),
             own: Mutex::new(own),
             peers: Mutex::default(),
+            roster: Mutex::default(),
             changed: Notify::new(),
             list_tx: watch::Sender::default(),
             outlived_tx: watch::Sender::default(),

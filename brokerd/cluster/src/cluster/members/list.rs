@@ -47,7 +47,7 @@ impl MemberList {
         State::try_from(self.row(node, generation)?.state).ok()
     }
 
-    fn row(&self, node: &str, generation: u64) -> Option<&MemberRow> {
+    pub(crate) fn row(&self, node: &str, generation: u64) -> Option<&MemberRow> {
         let first = self.rows.get(self.first).filter(|row| key(row) == (node, generation));
         first.or_else(|| self.rows.get(self.rows.binary_search_by(|row| key(row).cmp(&(node, generation))).ok()?))
     }

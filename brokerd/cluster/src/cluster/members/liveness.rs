@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use proto::peer::{member_row::State as Told, refused::Reason};
+use proto::peer::{MemberRow, member_row::State as Told, refused::Reason};
 
 use super::list::MemberList;
 use crate::cluster::MemberState;
@@ -167,6 +167,11 @@ impl Standing {
     /// Whether the member has announced an orderly stop. This generation sends nothing more.
     pub(crate) fn has_stopped(&self, name: &str) -> bool {
         self.told(name, self.generation) == Some(Told::Stopped)
+    }
+
+    /// What the member says about itself in its list.
+    pub(crate) fn own_row(&self, name: &str) -> Option<&MemberRow> {
+        self.list.row(name, self.generation)
     }
 
     /// The member's own list entry for a node and generation.

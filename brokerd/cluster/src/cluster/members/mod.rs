@@ -10,3 +10,4 @@ mod meeting;
 mod parting;
 pub(super) mod peer;
 pub(super) mod ready;
+pub(super) mod roster;

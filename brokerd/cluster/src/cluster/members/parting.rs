@@ -15,13 +15,13 @@ impl Core {
     /// With a shared store, the peer's sessions survive there. Messages for them are held until the new process is met.
     /// The old generation's routes select these messages until the new snapshot replaces them.
     pub(crate) fn renew(&self, peer: &Peer, generation: u64, address: SocketAddr, now: Instant) {
-        let is_up = self.hot.up().contains(peer.slot);
+        let (is_up, is_unmet) = (self.hot.up().contains(peer.slot), self.hot.unmet().contains(peer.slot));
         if self.parts.sessions_move && (is_up || peer.remote.lock().len() > 0) {
             self.hot.set_held(peer.slot, is_up);
             self.end_lease(peer);
             peer.remote.lock().distrust();
             self.orphan_queue(peer);
-        } else if self.sessions_survive.load(Ordering::Relaxed) && peer.remote.lock().len() > 0 {
+        } else if self.sessions_survive.load(Ordering::Relaxed) && (is_unmet || peer.remote.lock().len() > 0) {
             self.part(peer);
             peer.remote.lock().distrust();
         } else {

@@ -10,6 +10,7 @@ use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 use super::liveness::Standing;
+use super::roster::Role;
 use crate::cluster::links::asks::PendingRequests;
 use crate::cluster::links::fence::Fence;
 use crate::cluster::messages::received::Received;
@@ -23,6 +24,8 @@ pub(crate) struct Peer {
     pub(crate) name: Arc<str>,
     pub(crate) slot: PeerSlot,
     pub(crate) standing: Mutex<Standing>,
+    /// Unlike its standing, this outlasts a restart of the peer.
+    pub(crate) role: Mutex<Role>,
     pub(crate) remote: Mutex<Remote>,
     /// Until when this node may assume that `remote` is complete.
     pub(crate) lease: Mutex<Lease>,
@@ -75,6 +78,7 @@ impl Peer {
             name: name.into(),
             slot,
             standing: Mutex::new(standing),
+            role: Mutex::default(),
             remote: Mutex::default(),
             lease: Mutex::default(),
             asking: Mutex::default(),

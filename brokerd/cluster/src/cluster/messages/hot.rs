@@ -37,6 +37,8 @@ pub(crate) struct Hot {
     held: SharedSet,
     /// Those that are down and may return with their sessions: what matches is kept for them.
     away: SharedSet,
+    /// Those in `away` whose routes this process has never had.
+    unmet: SharedSet,
     congested: SharedSet,
     pub(crate) flood: Flood,
     /// Until when this node is in sync with each peer, in nanoseconds after `started`.
@@ -54,6 +56,7 @@ impl Hot {
             up: SharedSet::default(),
             held: SharedSet::default(),
             away: SharedSet::default(),
+            unmet: SharedSet::default(),
             congested: SharedSet::default(),
             flood: Flood::default(),
             leases: std::array::from_fn(|_| AtomicU64::new(0)),
@@ -82,6 +85,17 @@ impl Hot {
     }
     pub(crate) fn set_away(&self, slot: PeerSlot, is_away: bool) {
         self.away.set(slot, is_away);
+        if !is_away {
+            self.unmet.set(slot, false);
+        }
+    }
+
+    pub(crate) fn unmet(&self) -> PeerSet {
+        self.unmet.get()
+    }
+    /// Lasts as long as the peer is away.
+    pub(crate) fn set_unmet(&self, slot: PeerSlot) {
+        self.unmet.set(slot, true);
     }
 
     /// Marks a peer as in sync until a deadline. `None` ends this at once.

@@ -6,6 +6,7 @@ mod absent;
 pub(super) mod alarms;
 pub(super) mod known_addresses;
 mod pace;
+mod quorum;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -29,7 +30,7 @@ use crate::cluster::members::ready;
 use crate::cluster::members::ready::PeerSight;
 use crate::cluster::peering::dial;
 use crate::metrics::Metric;
-use crate::registry::Boxed;
+use crate::registry::{Boxed, Quorum};
 use crate::time::wall_millis;
 
 /// How long to list a member that has left.
@@ -108,8 +109,10 @@ impl Overseer {
                 self.registry.on_view(live);
             }
             self.known_peers.look(&self.core.all_peers());
+            self.core.review_roster();
             self.check_ready(Instant::now());
             self.core.report_alarms(Instant::now());
+            self.core.report_quorum(Instant::now());
             pace.set_strain(self.core.strain());
             self.tell(&mut pace);
             for peer in self.core.all_peers() {
@@ -242,6 +245,11 @@ impl Overseer {
         if now.saturating_duration_since(down_since) < grace {
             return;
         }
+        // A minority that forgot the others would take itself for the cluster.
+        let must_count = peer.is_counted() && core.linked_quorum() == Quorum::Minority;
+        if !must_count {
+            peer.release();
+        }
         if core.hot.held().contains(peer.slot) || is_away {
             core.drop_peer(peer);
             core.give_up(&peer.name);
@@ -250,13 +258,13 @@ impl Overseer {
             core.clear_rows(peer);
         }
         let is_known = self.members.borrow().contains_key(&*peer.name);
-        if !is_known {
+        if !is_known && !must_count {
             core.forget(peer);
         }
     }
 
-    /// Decides whether this node is ready. Without seeds, it is ready at once. Otherwise it waits until no member is
-    /// missing, or until `cluster.join_timeout` with an alarm. It is never ready while a member has a link to another
+    /// Decides whether this node is ready. Without seeds, it is ready at once. Otherwise it waits until no listed or
+    /// remembered member is missing, or until `cluster.join_timeout` with an alarm. It is never ready while a member has a link to another
     /// node with its name. A starting node then gives up. A node that has served before continues while anyone has
     /// links to it.
     fn check_ready(&mut self, now: Instant) {
@@ -265,7 +273,7 @@ impl Overseer {
         }
         let shut_out = self.shut_out(now);
         let missing = if self.was_complete { None } else { self.core.missing(now) };
-        let is_routed = missing.as_ref().is_some_and(BTreeSet::is_empty);
+        let is_routed = missing.as_ref().is_some_and(BTreeSet::is_empty) && !self.core.awaits_members();
         self.was_complete |= is_routed && self.registry.is_in_sync() && self.core.has_compared();
         let settings = &self.core.parts.settings;
         let is_starting = !*self.ready_tx.borrow();
@@ -303,6 +311,7 @@ impl Overseer {
             own.state = PublishedState::Ready;
             own.since = wall_millis();
             drop(own);
+            self.core.stop_awaiting(now);
             self.ready_tx.send_replace(true);
         }
     }
@@ -368,20 +377,28 @@ impl Overseer {
             }
             .into(),
             address: own.address.to_string(),
+            misses_member: self.core.awaits_members(),
+            is_draining: own.is_draining,
+            is_empty: own.is_empty && own.has_stopped,
         }];
         for peer in self.core.all_peers() {
+            let is_counted = peer.is_counted();
             let standing = peer.standing.lock();
             // List only members that this node has met. A node known only from gossip may no longer exist.
             let state = match standing.state(&peer.name) {
                 MemberState::Joining if standing.is_proven => Told::Joining,
                 MemberState::Up => Told::Up,
-                MemberState::Joining | MemberState::Leaving | MemberState::Down => continue,
+                MemberState::Joining | MemberState::Leaving | MemberState::Down => {
+                    rows[0].misses_member |= is_counted;
+                    continue;
+                }
             };
             rows.push(MemberRow {
                 node: peer.name.to_string(),
                 generation: standing.generation,
                 state: state.into(),
                 address: standing.address.to_string(),
+                ..MemberRow::default()
             });
         }
         self.core.list_tx.send_if_modified(|list| {

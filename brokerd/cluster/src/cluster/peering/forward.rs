@@ -96,6 +96,10 @@ impl Forward for Core {
         self.hot.away()
     }
 
+    fn unmet(&self) -> PeerSet {
+        self.hot.unmet()
+    }
+
     fn last_pause(&self) -> u64 {
         Self::last_pause(self)
     }

@@ -12,8 +12,9 @@ use crate::cluster::claims;
 use crate::cluster::links::asks::Kind;
 use crate::cluster::members::core::Core;
 use crate::cluster::members::handlers::Handlers;
+use crate::cluster::members::liveness::Standing;
 use crate::cluster::members::peer::Peer;
-use crate::registry::Boxed;
+use crate::registry::{Boxed, Quorum};
 
 /// Answers a request within its deadline. Refuses it if its kind has no handler, the deadline passes, or the answer is
 /// too long for a link.
@@ -75,6 +76,15 @@ impl claims::Peers for ClaimLinks {
     fn is_linked(&self, node: &str) -> bool {
         let peer = self.0.upgrade().and_then(|core| core.peer(node));
         peer.is_some_and(|peer| peer.standing.lock().gone_since.is_none())
+    }
+
+    fn quorum(&self, is_in_view: &dyn Fn(&str) -> bool) -> Quorum {
+        let is_reached = |name: &str, standing: &Standing| standing.gone_since.is_none() && is_in_view(name);
+        self.0.upgrade().map_or(Quorum::Complete, |core| core.quorum(is_reached))
+    }
+
+    fn is_draining(&self) -> bool {
+        self.0.upgrade().is_some_and(|core| core.own.lock().is_draining)
     }
 
     fn has_ended(&self, node: &str) -> bool {

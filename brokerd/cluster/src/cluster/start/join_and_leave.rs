@@ -221,6 +221,7 @@ impl Cluster {
         tokio::time::sleep(EXCHANGE.min(shared.core.parts.settings.gossip_interval * 2)).await;
         left.gossip.withdraw().await;
         self.be_alone(left).await;
+        shared.core.review_roster();
         (shared.remember_seeds)(&[]);
     }
 

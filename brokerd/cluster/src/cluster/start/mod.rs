@@ -4,6 +4,7 @@
 pub(super) mod join_and_leave;
 pub(super) mod list;
 pub(super) mod repair;
+mod roster;
 
 use std::io;
 use std::net::SocketAddr;

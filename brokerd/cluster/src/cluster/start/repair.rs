@@ -6,6 +6,7 @@ use std::sync::Arc;
 use super::Cluster;
 use crate::cluster::members::core::Core;
 use crate::cluster::members::peer::Peer;
+use crate::cluster::members::roster::Role;
 use crate::cluster::routes::sum::RouteSum;
 use crate::cluster::{ForgetError, MemberState};
 use crate::metrics::Metric;
@@ -22,15 +23,16 @@ impl Cluster {
         if standing.state(&peer.name) != MemberState::Down || standing.may_live() {
             return Err(ForgetError::NotDown);
         }
-        if core.hot.held().contains(peer.slot) || self.shared.claims.awaits_copies_of(name) {
+        let awaits_failover = self.shared.claims.awaits_copies_of(name);
+        // A minority begins no failover by itself, so the operator would wait for ever.
+        if core.hot.held().contains(peer.slot) || (awaits_failover && self.may_fail_over(name)) {
             return Err(ForgetError::HasSessions);
         }
-        if !is_trial {
-            core.forget(&peer);
-            core.give_up(&peer.name);
-            core.parts.tally.add(Metric::PeerForgotten, 1);
+        if !is_trial && awaits_failover {
+            *peer.role.lock() = Role::Removed;
             core.changed.notify_one();
-            tracing::warn!(peer = %peer.name, "forgot a peer on request of an operator");
+        } else if !is_trial {
+            core.remove(&peer);
         }
         Ok(())
     }
@@ -78,6 +80,15 @@ impl Cluster {
 }
 
 impl Core {
+    /// Forgets a member on request of an operator.
+    pub(super) fn remove(&self, peer: &Peer) {
+        self.forget(peer);
+        self.give_up(&peer.name);
+        self.parts.tally.add(Metric::PeerForgotten, 1);
+        self.changed.notify_one();
+        tracing::warn!(peer = %peer.name, "forgot a peer on request of an operator");
+    }
+
     pub(crate) fn held(&self, peer: &Peer) -> RouteSum {
         let exact = peer.remote.lock().exact_in_index(&self.index_of(peer));
         RouteSum::of(&self.parts.index.remote_texts(peer.slot)).and(exact)

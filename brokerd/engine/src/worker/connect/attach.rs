@@ -36,7 +36,9 @@ pub(crate) async fn attach(shard: Handle, transport: Transport, client: Client) 
     let caller = || Caller::of(&connected, &client_id, negotiated.username.as_deref());
     let denied = || Caller { cause: Some(ANOTHERS), ..caller() };
     // Check before claiming: a refused client must not take the id from its owner.
-    let refusal = shard.borrow().refusal(&client_id, &identity);
+    let unavailable =
+        || Some((ReasonCode::ServerUnavailable, Some(shard.borrow().unavailability(&negotiated, &connected)?)));
+    let refusal = shard.borrow().refusal(&client_id, &identity).or_else(unavailable);
     if let Some((reason, cause)) = refusal {
         return refuse(&shard, transport, recipient, Caller { cause, ..caller() }, &reason.into()).await;
     }

@@ -68,6 +68,10 @@ impl PendingClaims {
         self.ids.contains_key(client_id)
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.open.is_empty()
+    }
+
     /// Whether another node has got the id since this epoch.
     pub(crate) fn is_superseded(&self, client_id: &str, epoch: Epoch) -> bool {
         self.ids.get(client_id).is_some_and(|pending| pending.superseded > epoch)

@@ -9,6 +9,7 @@ use crate::listener::{Connected, Listener};
 
 pub(crate) const REFUSED: &str = "a client is refused";
 
+pub(crate) const OUT_OF_REACH: &str = "its session may be on a node that this one does not reach";
 pub(crate) const ANOTHERS: &str = "another user has a session of this client id";
 
 #[derive(Clone, Copy)]

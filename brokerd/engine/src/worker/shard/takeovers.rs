@@ -173,6 +173,10 @@ impl Takeovers {
         self.leaving.get(client_id)?.asked.map(|asked| Duration::from_millis(now.since(asked)))
     }
 
+    pub(crate) fn has_leaving(&self) -> bool {
+        !self.leaving.is_empty()
+    }
+
     pub(crate) fn has_left(&mut self, client_id: &str) {
         self.leaving.remove(client_id);
     }

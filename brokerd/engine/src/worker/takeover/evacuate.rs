@@ -106,6 +106,25 @@ impl Workers {
         }
     }
 
+    /// Whether a session is about to begin or arrive on this node.
+    pub async fn has_arriving(&self) -> bool {
+        self.any(|shard| !shard.claims.pending.is_empty() || !shard.claims.adopting.is_empty()).await
+    }
+
+    /// Whether this node still stores a session that another node has claimed.
+    pub async fn has_departing(&self) -> bool {
+        self.any(|shard| shard.claims.takeovers.has_leaving()).await
+    }
+
+    async fn any(&self, question: fn(&mut Shard) -> bool) -> bool {
+        for worker in 0..self.boxes.iter().len() {
+            if self.ask(u16::try_from(worker).unwrap_or(0), question).await == Some(true) {
+                return true;
+            }
+        }
+        false
+    }
+
     /// A page of client ids without a connection, for [`Self::give`].
     pub async fn offline(&self, from: Option<Cursor>, limit: usize) -> Page<Arc<str>> {
         let row = |entry: &Entry, _: &Shared, rows: &mut Vec<_>| {

@@ -4,13 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use store::Store;
+use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use super::assemble::Building;
 use super::left_behind::LeftBehind;
 use super::rejoin::rejoin;
 use super::shared_store::known_everywhere;
-use crate::registry::{Epoch, Fetch, Fetched, MovingPage};
+use crate::registry::{Epoch, Fetch, Fetched, MovingPage, Quorum};
 use crate::worker::shard::Shard;
 use crate::worker::shard::handle::Handle;
 
@@ -27,6 +28,8 @@ pub(super) enum TransferResult {
     Late,
     /// The session exists, but its transfer did not end in time.
     Unfinished,
+    /// The session, or its latest state, may be on a node that this one does not reach.
+    OutOfReach,
 }
 
 pub(crate) struct Taking {
@@ -69,6 +72,10 @@ impl Taking {
                     building.give_up();
                     return taken;
                 }
+                if is_copy(&page) && self.quorum() == Quorum::Minority {
+                    building.give_up();
+                    return TransferResult::OutOfReach;
+                }
                 left = self.left_behind(node, &page, until).await; // before its place in the store is used again
                 if page.lacking == node {
                     page.lacking.clear(); // this session has everything now
@@ -99,9 +106,8 @@ impl Taking {
     /// If a page begins a copy whose owner this node reaches, takes the session from the owner. The holder is cut off from the
     /// owner, so its copy may lack the latest changes.
     async fn take_original(&self, page: &MovingPage, until: Instant) -> Option<TransferResult> {
-        let is_copy = page.marks.is_empty() && !page.lacking.is_empty();
         let owner =
-            Some(&*page.lacking).filter(|owner| is_copy && self.shard.borrow().shared.elsewhere.hears(owner))?;
+            Some(&*page.lacking).filter(|owner| is_copy(page) && self.shard.borrow().shared.elsewhere.hears(owner))?;
         let head = Fetch { is_head: true, ..self.first(0) };
         match self.page(owner, head, until).await {
             Err(TransferResult::Gone) => None, // it has lost its data
@@ -115,6 +121,26 @@ impl Taking {
         if let Some(node) = apart.get(&self.client_id).map(|apart| apart.node.clone()) {
             drop(tokio::task::spawn_local(rejoin(self.shard.clone(), node, true)));
         }
+    }
+
+    pub(super) fn quorum(&self) -> Quorum {
+        self.shard.borrow().shared.elsewhere.quorum()
+    }
+
+    /// Asks all these nodes at the same time. Returns their answers in the same order.
+    pub(super) async fn ask_each<T: 'static, F: Future<Output = T> + 'static>(
+        &self,
+        nodes: &[String],
+        ask: impl Fn(Self, String) -> F,
+    ) -> Vec<(String, T)> {
+        let mut asked = JoinSet::new();
+        for (place, node) in nodes.iter().enumerate() {
+            let answer = ask(Self::of(&self.shard, &self.client_id, self.epoch), node.clone());
+            asked.spawn_local(async move { (place, answer.await) });
+        }
+        let mut answers = asked.join_all().await;
+        answers.sort_unstable_by_key(|(place, _)| *place);
+        nodes.iter().cloned().zip(answers.into_iter().map(|(_, answer)| answer)).collect()
     }
 
     pub(super) fn first(&self, after: u64) -> Fetch {
@@ -140,6 +166,11 @@ impl Taking {
         }
         Err(late)
     }
+}
+
+/// Whether the first page of a session comes from a replica.
+const fn is_copy(page: &MovingPage) -> bool {
+    page.marks.is_empty() && !page.lacking.is_empty()
 }
 
 impl Shard {

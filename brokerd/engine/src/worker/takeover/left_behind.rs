@@ -75,17 +75,23 @@ impl Taking {
     }
 
     async fn read_left_elsewhere(&self, owner: &str, epoch: Epoch, left: &mut LeftBehind, until: Instant) {
-        let elsewhere = self.shard.borrow().shared.elsewhere.clone();
-        for node in elsewhere.others().into_iter().filter(|node| *node != owner) {
-            // Without messages, to find out whether its part is outdated.
-            let asked = Fetch { epoch, ..self.first(NO_MESSAGE) };
-            while self.page(&node, asked.clone(), until).await.is_ok() {
+        let mut others = self.shard.borrow().shared.elsewhere.others();
+        others.retain(|node| node != owner);
+        let ask = |taking: Self, node: String| async move { taking.has_part(&node, epoch, until).await };
+        for (node, mut has_part) in self.ask_each(&others, ask).await {
+            while has_part {
                 if self.read_left(Some(&node), epoch, &mut left.pages, until).await {
                     left.nodes.push(node);
                     break;
                 }
+                has_part = self.has_part(&node, epoch, until).await;
             }
         }
+    }
+
+    /// Asks without messages, to find out whether the node has a part that is not outdated.
+    async fn has_part(&self, node: &str, epoch: Epoch, until: Instant) -> bool {
+        self.page(node, Fetch { epoch, ..self.first(NO_MESSAGE) }, until).await.is_ok()
     }
 
     /// False if a page is missing.

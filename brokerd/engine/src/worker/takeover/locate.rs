@@ -12,8 +12,9 @@ use super::catch_up::catch_up;
 use super::fetch::{GAP, LONGEST, Taking, TransferResult};
 use super::resume;
 use crate::metrics::Metric;
-use crate::registry::{Epoch, Fetch, Fetched, Grant};
+use crate::registry::{Epoch, Fetch, Fetched, Grant, Quorum};
 use crate::worker::shard::handle::Handle;
+use crate::worker::shard::refusals::OUT_OF_REACH;
 use crate::worker::shard::takeovers::Unfinished;
 
 /// How long a client is refused while its session's node does not answer. Then it gets a new session.
@@ -21,8 +22,13 @@ const RETURNING: Duration = Duration::from_secs(15);
 /// The most unfinished transfers to remember. Their clients try again.
 const MOST_UNFINISHED: usize = 1024;
 
-/// A node is still receiving the session, or is too busy to answer.
-struct Busy;
+/// The result of asking all nodes for a session.
+enum Search {
+    Found(String),
+    Nowhere,
+    /// A node is still receiving the session, or is too busy to answer.
+    Busy,
+}
 
 /// Prepares the session for a CONNECT by moving it here if necessary. Returns the same as [`resume::ready`].
 ///
@@ -34,7 +40,7 @@ pub(crate) async fn ready(
     negotiated: &Negotiated,
     grant: &Grant,
 ) -> Result<Option<Sid>, StoreError> {
-    if !negotiated.clean_start {
+    if !negotiated.clean_start && !negotiated.is_assigned {
         let taking = Taking::of(shard, &negotiated.client_id, grant.epoch);
         let until = Instant::now() + LONGEST;
         taking.run(grant.previous.as_deref()).await?;
@@ -102,6 +108,10 @@ impl Taking {
             TransferResult::Gone => {
                 self.shard.borrow_mut().drop_copy(&self.client_id);
                 return Ok(());
+            }
+            TransferResult::OutOfReach => {
+                self.shard.borrow().counters.inc(Metric::NoQuorumRefused);
+                return Err(StoreError::Unavailable(OUT_OF_REACH.into()));
             }
             TransferResult::Late | TransferResult::Unfinished => {
                 self.shard.borrow().counters.inc(Metric::TakeoverFailed);
@@ -186,59 +196,64 @@ impl Taking {
 
     /// Takes the latest session that any other node has. Returns `outcome` if there is none.
     async fn look_elsewhere(&self, previous: &str, outcome: TransferResult, until: Instant) -> TransferResult {
-        let node = loop {
-            let found = self.latest_elsewhere(previous).await;
-            match found {
-                Ok(Some(node)) => break node,
-                Ok(None) => return outcome,
-                Err(Busy) if Instant::now() >= until => return TransferResult::Unfinished,
-                Err(Busy) => sleep(GAP).await,
+        let (found, before) = loop {
+            let before = self.quorum();
+            match self.latest_elsewhere(previous).await {
+                Search::Found(node) => break (self.bring(&node, until).await, before),
+                Search::Nowhere => break (TransferResult::Gone, before),
+                Search::Busy if Instant::now() >= until => return TransferResult::Unfinished,
+                Search::Busy => sleep(GAP).await,
             }
         };
-        match self.bring(&node, until).await {
-            found @ (TransferResult::Here | TransferResult::Unfinished) => found,
-            TransferResult::Gone | TransferResult::Late => outcome,
+        let is_proven = before.max(self.quorum()) < Quorum::Incomplete;
+        match found {
+            TransferResult::Here | TransferResult::Unfinished => found,
+            _ if outcome == TransferResult::Here => outcome,
+            TransferResult::Gone | TransferResult::Late if is_proven => outcome,
+            _ => TransferResult::OutOfReach,
         }
     }
 
     /// The node with the latest session, or with the latest copy of one whose node does not answer.
-    async fn latest_elsewhere(&self, previous: &str) -> Result<Option<String>, Busy> {
+    async fn latest_elsewhere(&self, previous: &str) -> Search {
         let elsewhere = self.shard.borrow().shared.elsewhere.clone();
         let head = Fetch { is_head: true, ..self.first(0) };
         let (own, mut others) = (elsewhere.own_copies(), elsewhere.others());
-        let (mut latest, mut heard) = (None::<(Epoch, String)>, Vec::new());
-        let (mut is_busy, mut is_late) = (false, false);
-        let mut take = |fetched: Option<Fetched>, node: &str| {
-            match fetched {
-                Some(Fetched::Page(page)) if latest.as_ref().is_none_or(|(epoch, _)| *epoch < page.epoch) => {
-                    latest = Some((page.epoch, node.to_owned()));
-                }
-                Some(Fetched::Busy) => is_busy = true,
-                Some(_) => {}
-                None => {
-                    is_late |= own.is_some() && elsewhere.hears(node); // it may have the latest copy
-                    return false;
-                }
-            }
-            true
-        };
         others.extend(own.clone());
-        for node in &others {
-            if take(elsewhere.fetch(node.clone(), head.clone()).await, node) {
-                heard.push(node.clone());
-            }
-        }
+        let fetch = |_, node| {
+            let (elsewhere, head) = (elsewhere.clone(), head.clone());
+            async move { elsewhere.fetch(node, head).await }
+        };
+        let mut answers = self.ask_each(&others, fetch).await;
+        let heard: Vec<String> =
+            answers.iter().filter(|(_, fetched)| fetched.is_some()).map(|(node, _)| node.clone()).collect();
         // Its own name stands for a node that this one does not see at all.
         if own.is_some() && (heard.len() < others.len() || own.as_deref() == Some(previous)) {
-            for node in &heard {
-                take(elsewhere.fetch_copy(node.clone(), head.clone(), heard.clone()).await, node);
+            // A node that has offered a copy does not hear its owner. One that does has the later copy, and comes first.
+            let has_offered =
+                |node: &String| answers.iter().any(|it| it.0 == *node && matches!(it.1, Some(Fetched::Page(_))));
+            let asked: Vec<String> = heard.iter().filter(|node| !has_offered(node)).cloned().collect();
+            let fetch_copy = |_, node| {
+                let (elsewhere, head, heard) = (elsewhere.clone(), head.clone(), heard.clone());
+                async move { elsewhere.fetch_copy(node, head, heard).await }
+            };
+            answers.splice(..0, self.ask_each(&asked, fetch_copy).await);
+        }
+        let (mut latest, mut is_busy) = (None::<(Epoch, String)>, false);
+        for (node, fetched) in answers {
+            match fetched {
+                Some(Fetched::Page(page)) if latest.as_ref().is_none_or(|(epoch, _)| *epoch < page.epoch) => {
+                    latest = Some((page.epoch, node));
+                }
+                Some(Fetched::Busy) => is_busy = true,
+                None if own.is_some() && elsewhere.hears(&node) => return Search::Busy, // it may have the latest copy
+                Some(_) | None => {}
             }
         }
         match latest {
-            _ if is_late => Err(Busy),
-            Some((_, node)) => Ok(Some(node)),
-            None if is_busy => Err(Busy),
-            None => Ok(None),
+            Some((_, node)) => Search::Found(node),
+            None if is_busy => Search::Busy,
+            None => Search::Nowhere,
         }
     }
 }

@@ -144,6 +144,12 @@ impl Outgoing {
         }
     }
 
+    /// Whether the holder has confirmed a part of this copy. A node that takes no copies never does.
+    #[must_use]
+    pub fn is_accepted(&self) -> bool {
+        self.state.lock().acked > 0
+    }
+
     /// Notes for operators why no node has a whole copy. Empty if one has, or if none is due.
     pub fn explain(&self, why: String) {
         *self.why_missing.lock() = why;
