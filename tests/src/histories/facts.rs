@@ -9,6 +9,7 @@ use super::record::{At, Event, Inner};
 
 /// A shorter fault cannot have made a node declare another one down.
 pub(super) const SHORT: Duration = Duration::from_millis(600);
+const MOMENT: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Debug)]
 pub(super) struct Sub {
@@ -64,12 +65,13 @@ pub(super) struct Facts {
     /// CONNACKs: the connection, Session Present, and the expected value, if that is certain.
     pub(super) greetings: Vec<(usize, bool, Option<bool>)>,
     pub(super) deaths: Vec<(At, usize)>,
+    pub(super) has_replicas: bool,
     partitions: Vec<Partition>,
 }
 
 impl Facts {
     pub(super) fn of(record: &Inner, abilities: Abilities) -> Self {
-        let mut facts = Self { record: record.clone(), ..Self::default() };
+        let mut facts = Self { record: record.clone(), has_replicas: abilities.copied.is_some(), ..Self::default() };
         facts.find_partitions();
         let mut current: HashMap<usize, usize> = HashMap::new();
         for (at, (_, event)) in record.events.iter().enumerate() {
@@ -119,6 +121,23 @@ impl Facts {
     /// Whether all nodes could reach each other all that time, except for moments.
     pub(super) fn was_whole(&self, from: At, until: At) -> bool {
         !self.partitions.iter().any(|partition| partition.from <= until && from <= partition.until)
+    }
+
+    /// Whether the faults came one at a time, and each partition separated exactly one node from all others.
+    pub(super) fn has_only_single_faults(&self) -> bool {
+        let nodes = self.record.conns.iter().map(|conn| conn.node + 1).max().unwrap_or_default();
+        self.partitions.iter().all(|one| {
+            let together: Vec<&Partition> = self.partitions.iter().filter(|other| other.until == one.until).collect();
+            let is_isolated = |node| together.iter().all(|other| other.pair.0 == node || other.pair.1 == node);
+            // The steps of a story strike the links of an isolated node without a pause.
+            let is_sudden = together.iter().all(|other| self.time(other.from).abs_diff(self.time(one.from)) < MOMENT);
+            let has_death = self.deaths.iter().any(|(at, _)| *at < one.until);
+            together.len() + 1 == nodes && (0..nodes).any(is_isolated) && is_sudden && !has_death
+        })
+    }
+
+    fn time(&self, at: At) -> Duration {
+        self.record.events[at].0
     }
 
     fn take(&mut self, at: At, event: &Event, current: &mut HashMap<usize, usize>, abilities: Abilities) {

@@ -23,12 +23,17 @@ pub enum FaultLevel {
     Calm,
     /// Links are cut, silent or slow. Nodes stall, are killed and return.
     Storm,
+    /// One node is separated from all others, while clients with persistent sessions change nodes.
+    Roaming,
 }
 
 /// The same seed always gives the same story.
 #[must_use]
 pub fn generate(seed: u64, nodes: usize, fault_level: FaultLevel) -> Story {
     let mut chance = Seeded::from(seed);
+    if fault_level == FaultLevel::Roaming {
+        return Story { seed, nodes, steps: roaming(&mut chance, nodes) };
+    }
     let mut scene = Scene { nodes, fault_level, connected: [false; CLIENTS], dead: None, hurt: 0 };
     let count = 12 + chance.below(20);
     let (mut steps, epilogue) = sights(&mut Seeded::from(!seed), nodes);
@@ -39,6 +44,40 @@ pub fn generate(seed: u64, nodes: usize, fault_level: FaultLevel) -> Story {
     }
     steps.extend(epilogue);
     Story { seed, nodes, steps }
+}
+
+/// Three clients move before, during and after a partition. A publisher on each node stays there.
+fn roaming(chance: &mut Seeded, nodes: usize) -> Vec<Step> {
+    const ROAMERS: usize = 3;
+    let resume = |chance: &mut Seeded, client| Step::Connect {
+        client,
+        node: chance.below(nodes),
+        is_v5: chance.below(3) > 0,
+        is_kept: true,
+    };
+    let roam = |chance: &mut Seeded| {
+        let (roamer, client) = (chance.below(ROAMERS), ROAMERS + chance.below(nodes));
+        let (topic, qos) = ((*chance.pick(&TOPICS)).into(), 1 + chance.below(2) as u8);
+        match chance.below(10) {
+            0..=2 => resume(chance, roamer),
+            3..=4 => Step::Leave(roamer),
+            _ => Step::Publish { client, topic, qos, is_retained: false, is_awaited: true },
+        }
+    };
+    let publisher = |node| Step::Connect { client: ROAMERS + node, node, is_v5: true, is_kept: false };
+    let mut steps: Vec<Step> = (0..nodes).map(publisher).collect();
+    for client in 0..ROAMERS {
+        let filter = *chance.pick(&["#", "a/#", "$share/g/#"]);
+        steps.extend([resume(chance, client), Step::Subscribe(client, filter.into(), 1 + chance.below(2) as u8)]);
+    }
+    steps.extend((0..8).map(|_| roam(chance)));
+    steps.push(Step::Stall(chance.below(nodes)));
+    steps.extend((0..chance.below(3)).map(|_| roam(chance)));
+    steps.push(Step::Outlast);
+    steps.extend((0..12).map(|_| roam(chance)));
+    steps.push(Step::Settle);
+    steps.extend((0..4).map(|_| roam(chance)));
+    steps
 }
 
 /// Provokes moments that chance alone would rarely cause, with clients of its own on distant nodes. A client looks on

@@ -198,10 +198,14 @@ impl Stage<'_> {
         self.struck.is_empty() && self.dead.is_empty() && self.look(AGREEMENT, are_copied).await.is_ok()
     }
 
-    /// Connects a client. If the broker cannot serve it yet, the client tries again.
+    /// Connects a client. If the broker cannot serve it yet, the client tries again. With replicas, a node may refuse
+    /// it as long as a partition lasts, so the story goes on without it.
     async fn connect(&mut self, client: usize, node: usize, is_v5: bool, is_kept: bool) {
         let until = tokio::time::Instant::now() + AGREEMENT;
         while !self.connect_once(client, node, is_v5, is_kept).await {
+            if self.abilities.copied.is_some() && !self.struck.is_empty() {
+                return self.replaced.extend(self.clients.remove(&client));
+            }
             if tokio::time::Instant::now() > until {
                 return self.unanswered(format!("n{node} refused c{client} for {AGREEMENT:?}"));
             }

@@ -30,15 +30,15 @@ pub struct Broken {
 #[derive(Clone, Copy, Debug)]
 pub struct Promises {
     has_many_nodes: bool,
-    is_once_due: bool,
     has_copies: bool,
+    has_outages: bool,
 }
 
 impl Promises {
     /// For one node whose store outlives its process: no exceptions.
     #[must_use]
     pub const fn of_one_node() -> Self {
-        Self { has_many_nodes: false, is_once_due: true, has_copies: false }
+        Self { has_many_nodes: false, has_copies: false, has_outages: false }
     }
 
     /// For several nodes with a common store. A message is in flight from its first PUBLISH to its acknowledgement.
@@ -48,13 +48,14 @@ impl Promises {
     /// kill and the recovery may arrive after messages that its publisher sent before the acknowledgement.
     #[must_use]
     pub const fn of_many_nodes() -> Self {
-        Self { has_many_nodes: true, is_once_due: true, has_copies: false }
+        Self { has_many_nodes: true, has_copies: false, has_outages: false }
     }
 
-    /// Counts and prints second copies at QoS 2 instead of rejecting them.
+    /// For a database that fails. It may store a message without an answer, so a QoS 2 message that its publisher had to
+    /// repeat may arrive twice.
     #[must_use]
-    pub const fn counting_second_copies(self) -> Self {
-        Self { is_once_due: false, ..self }
+    pub const fn with_outages(self) -> Self {
+        Self { has_outages: true, ..self }
     }
 
     /// For nodes with copies on other nodes. A publisher gets its acknowledgement before other nodes have the sessions of a killed one.
@@ -89,12 +90,7 @@ impl Promises {
     /// Panics with the details if a promise is broken.
     pub fn hold(self, history: &History) {
         println!("{}", history.summary());
-        let mut broken = self.judge(history);
-        if !self.is_once_due {
-            let all = broken.len();
-            broken.retain(|one| one.promise != Promise::OnceAtQos2);
-            println!("{} second copies at QoS 2", all - broken.len());
-        }
+        let broken = self.judge(history);
         let kinds: BTreeMap<Promise, usize> = broken.iter().fold(BTreeMap::new(), |mut kinds, one| {
             *kinds.entry(one.promise).or_default() += 1;
             kinds
@@ -116,7 +112,9 @@ impl Promises {
         }
         let is_excused = |message: &Message| {
             let published = history.publications.get(message);
-            self.has_many_nodes && published.is_some_and(|published| history.was_struck(published))
+            published.is_some_and(|published| {
+                self.has_many_nodes && history.was_struck(published) || self.has_outages && published.is_resent
+            })
         };
         let twice = counts.into_iter().filter(|((_, message), times)| times.len() > 1 && !is_excused(message));
         let twice = twice.map(|((_, message), times)| {
@@ -184,19 +182,21 @@ impl History {
             let due = self.publications.iter().filter(move |(message, published)| {
                 let is_due =
                     published.acknowledged.is_some() && !had.contains(message) && receiver.is_to_get(published);
-                is_due && !self.was_severed(message.publisher.into(), index, published)
+                is_due && !self.was_unknown(message.publisher.into(), index, published)
             });
             due.map(|(message, published)| (&*receiver.name, message, published))
         })
     }
 
-    /// Whether the message was in flight while the nodes of its publisher and receiver could not reach each other.
-    fn was_severed(&self, publisher: usize, receiver: usize, published: &Publication) -> bool {
+    /// Whether the message was in flight during a partition, and the publisher's node could not know the subscription.
+    /// It keeps messages only for the subscriptions from before the partition.
+    fn was_unknown(&self, publisher: usize, receiver: usize, published: &Publication) -> bool {
         let end = published.acknowledged.unwrap_or(Moment::MAX);
         self.homes > 0
             && self.severances.iter().any(|one| {
                 let is_between = one.pairs.contains(&(publisher % self.homes, receiver % self.homes));
-                is_between && one.begun <= end && one.ended.is_none_or(|ended| published.sent <= ended)
+                let is_during = one.begun <= end && one.ended.is_none_or(|ended| published.sent <= ended);
+                is_between && is_during && !self.receivers[receiver].has_subscribed(published, one.begun)
             })
     }
 
@@ -227,8 +227,12 @@ impl History {
 impl Receiver {
     /// Whether a subscription began before the message and has not been left.
     fn is_to_get(&self, published: &Publication) -> bool {
+        self.has_subscribed(published, published.sent)
+    }
+
+    fn has_subscribed(&self, published: &Publication, before: Moment) -> bool {
         self.subscriptions.iter().any(|subscription| {
-            let stands = subscription.begun.is_some_and(|begun| begun < published.sent) && subscription.left.is_none();
+            let stands = subscription.begun.is_some_and(|begun| begun < before) && subscription.left.is_none();
             stands && matches(&subscription.filter, &published.topic)
         })
     }

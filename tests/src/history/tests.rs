@@ -57,16 +57,17 @@ fn lost_acked_message_is_refused() {
 }
 
 #[test]
-fn loss_between_severed_nodes_is_accepted() {
+fn partition_excuses_only_subscriptions_that_began_in_it() {
     let mut history = history(3);
     history.homes = 2;
-    let mut severed = |pair| {
+    let mut severed = |pair, begun| {
         let pairs = BTreeSet::from([pair]);
-        history.severances = vec![Severance { begun: at(20), ended: Some(at(29)), pairs }];
+        history.severances = vec![Severance { begun: at(begun), ended: Some(at(29)), pairs }];
         (broken(Promises::of_one_node(), &history).len(), history.missing().count())
     };
-    assert_eq!(severed((1, 0)), (2, 2), "publisher 1 and receiver 0: of three messages the second is excused");
-    assert_eq!(severed((0, 1)), (3, 3), "others were severed");
+    assert_eq!(severed((1, 0), 0), (1, 1), "publisher 1 and receiver 0: of three messages only the last is due");
+    assert_eq!(severed((1, 0), 20), (3, 3), "the publisher's node knew the subscription");
+    assert_eq!(severed((0, 1), 0), (3, 3), "others were severed");
 }
 
 #[test]

@@ -55,7 +55,7 @@ async fn play_all(nodes: usize, seeds: Vec<u64>, abilities: Abilities) -> Vec<St
     let mut runner = StoryRunner::open(nodes, abilities).await;
     let mut failures = vec![];
     for seed in seeds {
-        let story = generate(seed, nodes, fault_level(seed));
+        let story = generate(seed, nodes, fault_level(seed, abilities));
         let broken = tokio::time::timeout(LONGEST, runner.play(&story, abilities)).await;
         let broken = broken.unwrap_or_else(|_| panic!("seed {seed} hangs:\n{story}"));
         if broken.is_empty() {
@@ -74,9 +74,13 @@ async fn play_all(nodes: usize, seeds: Vec<u64>, abilities: Abilities) -> Vec<St
     failures
 }
 
-/// Every other seed gives a storm. `BROKERD_HISTORIES_STORM` is 1 for storms only, and 0 for none.
-fn fault_level(seed: u64) -> FaultLevel {
+/// Every other seed gives a storm. With replicas, clients roam through a partition in every third of those.
+/// `BROKERD_HISTORIES_STORM` is 1 for storms only, 0 for none, and `roaming` for such partitions only.
+fn fault_level(seed: u64, abilities: Abilities) -> FaultLevel {
     let asked = std::env::var("BROKERD_HISTORIES_STORM").unwrap_or_default();
+    if abilities.copied.is_some() && (asked == "roaming" || asked != "0" && seed.is_multiple_of(6)) {
+        return FaultLevel::Roaming;
+    }
     let is_storm = asked == "1" || asked != "0" && seed.is_multiple_of(2);
     if is_storm { FaultLevel::Storm } else { FaultLevel::Calm }
 }

@@ -223,3 +223,40 @@ async fn trap_14_short_cut_keeps_group_messages() {
     }
     assert_eq!(tally(&got), once_each(300));
 }
+
+/// Jobs reach the old node of the worker until the publishers' nodes have learned that it has left there.
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn only_member_gets_every_job_while_it_changes_nodes() {
+    const MOVES: usize = 12;
+    let sandbox = Sandbox::start_with(3, &["persistence.queue_depth=1000000"]).await;
+    for (one, other) in [(0, 1), (1, 2), (0, 2)] {
+        sandbox.slow_down(one, other, std::time::Duration::from_millis(5));
+    }
+    let mut worker = sandbox.begin(0, "worker").await;
+    worker.subscribe("$share/g/jobs", 1).await;
+    let (stop, mut publishing) = (tokio_util::sync::CancellationToken::new(), vec![]);
+    for node in 0..3 {
+        let (mut office, stop) = (sandbox.begin(node, &format!("office{node}")).await, stop.clone());
+        publishing.push(tokio::spawn(async move {
+            let mut jobs = vec![];
+            while !stop.is_cancelled() {
+                jobs.push(format!("{node}-{}", jobs.len()));
+                office.publish("jobs", jobs[jobs.len() - 1].as_bytes(), 1).await;
+            }
+            jobs
+        }));
+    }
+    // The worker acknowledges nothing while it moves, so its last connection gets every job.
+    for number in 1..=MOVES {
+        worker.abandon();
+        worker = sandbox.take_up(number % 3, "worker").await;
+    }
+    stop.cancel();
+    let mut due = std::collections::HashSet::new();
+    for jobs in publishing {
+        due.extend(jobs.await.unwrap());
+    }
+    while !due.is_empty() {
+        due.remove(worker.receive().await.text());
+    }
+}

@@ -56,9 +56,7 @@ async fn one_round(mut store: Replicated, chance: &mut Seeded) {
         is_ready(health).await;
         println!("{:?}: it goes on, {} acknowledged", world.moment(), world.count());
     }
-    // The previous server may have stored messages without answering. Refused publishers repeat these, so they arrive
-    // twice at QoS 2.
-    load.finish(&world, Promises::of_one_node().counting_second_copies()).await;
+    load.finish(&world, Promises::of_one_node().with_outages()).await;
     let log = node.log();
     assert!(log.contains("the store is now another server") && !log.contains("not found in the store"), "{log}");
 }
@@ -113,7 +111,7 @@ async fn all_nodes_of_a_cluster_follow_a_replica_that_took_over() {
         println!("round {round}: the primary of before {demoted:?}, from {before:?} to {:?}", world.moment());
         world.acknowledgements(500).await;
         world.mended();
-        load.finish(&world, Promises::of_many_nodes().counting_second_copies()).await;
+        load.finish(&world, Promises::of_many_nodes().with_outages()).await;
         for node in &cluster.nodes {
             assert!(!node.log().contains("not found in the store"), "{}", node.log());
         }

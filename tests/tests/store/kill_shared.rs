@@ -75,8 +75,7 @@ async fn rounds_on(backend: Backend) {
         world.mended();
     }
     println!("killed in turn: {killed:?}; {adopted} sessions adopted");
-    // QoS 2 messages may still arrive twice if an exchange between two nodes is interrupted: see docs/delivery.md.
-    let promises = Promises::of_many_nodes().counting_second_copies();
+    let promises = Promises::of_many_nodes();
     load.finish(&world, if server.is_shared() { promises } else { promises.with_copies() }).await;
 }
 

@@ -46,13 +46,13 @@ pub(super) async fn leave(cluster: &Cluster, client: &str) {
     away.disconnect().await;
 }
 
-async fn publish(client: &mut Raw, numbers: std::ops::Range<u32>) {
+pub(super) async fn publish(client: &mut Raw, numbers: std::ops::Range<u32>) {
     for number in numbers {
         client.publish("t/x", number.to_string().as_bytes(), 1 + (number % 2) as u8).await;
     }
 }
 
-async fn assert_has(cluster: &Cluster, node: usize, client: &str, count: usize) {
+pub(super) async fn assert_has(cluster: &Cluster, node: usize, client: &str, count: usize) {
     let connect = Connect::v5(client).persistent();
     let (back, connack) = Raw::connect_with_answer(cluster.nodes[node].mqtt(), &connect).await;
     assert!(connack.session_present, "`{client}` has its session");

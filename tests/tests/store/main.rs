@@ -13,6 +13,8 @@ mod kill_sink;
 mod late;
 mod lost_node;
 mod outage;
+mod quorum;
 mod refused;
 mod released;
+mod replicas;
 mod trouble;

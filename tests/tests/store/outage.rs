@@ -102,9 +102,7 @@ async fn outages_of(backend: Backend) {
         wait_for_state(&node, "ok").await;
         world.acknowledgements(500).await;
     }
-    // The server may have stored messages without answering. Refused publishers repeat these, so they arrive twice at
-    // QoS 2.
-    load.finish(&world, Promises::of_one_node().counting_second_copies()).await;
+    load.finish(&world, Promises::of_one_node().with_outages()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -9,7 +9,8 @@ use tokio::net::TcpStream;
 use super::super::client::{Client, named};
 use super::super::facts::{Facts, Session};
 use super::super::promises::{
-    Broken, Expected, Promise, RetainedSet, Told, disagreement, due, of_retained, overtaken_events, untold, wrong,
+    Broken, Expected, Promise, RetainedSet, Told, disagreement, due, of_retained, overtaken_events,
+    returned_to_minority, untold, wrong,
 };
 use super::super::record::{At, Conn, Event, Record};
 use super::super::views::View;
@@ -48,11 +49,12 @@ impl Stage<'_> {
         Facts::of(&self.record.so_far(), self.abilities)
     }
 
-    /// Reconnects absent clients with kept sessions, which then receive their queued messages.
+    /// Reconnects absent clients with kept sessions, which then receive their queued messages. So does a client
+    /// that the end of a partition may disconnect.
     async fn come_back(&mut self) {
-        let waiting = self.facts().sessions.into_iter().filter(|session| session.ended.is_none() && session.is_kept);
-        for session in waiting {
-            if !self.clients.contains_key(&session.client) {
+        let facts = self.facts();
+        for session in facts.sessions.iter().filter(|session| session.ended.is_none() && session.is_kept) {
+            if self.clients.get(&session.client).is_none_or(|client| returned_to_minority(&facts, client.conn)) {
                 self.connect(session.client, session.node, true, true).await;
             }
         }

@@ -1,12 +1,13 @@
 //! An acknowledged message of QoS 1 or 2 reaches every session that was subscribed before it was sent. This includes
 //! sessions that unsubscribed after the acknowledgement.
 //!
-//! Excused: sessions that ended or unsubscribed before, and those without a connection at the end. Also nodes that
-//! could not reach each other for long at the time.
+//! Excused: sessions that ended or unsubscribed before, and those without a connection at the end. Across a long
+//! partition, a message is due only to a session that stayed on its node, had subscribed before the partition, and has
+//! not unsubscribed, if no node died. `roaming` checks sessions that move.
 
 use std::collections::HashSet;
 
-use super::super::facts::{Facts, Publication, Session, matches, shared};
+use super::super::facts::{Facts, Publication, Session, Sub, matches, shared};
 use super::super::record::{At, Event};
 
 pub(super) fn missing(facts: &Facts) -> Vec<String> {
@@ -67,9 +68,17 @@ fn is_due(facts: &Facts, session: &Session, publication: &Publication) -> bool {
     let subscribed = session.subs.iter().any(|sub| {
         // A session that unsubscribes after the acknowledgement already has the message.
         let stands = sub.begun.is_some_and(|begun| begun < publication.sent) && sub.left.is_none_or(|left| left > at);
-        stands && sub.qos > 0 && shared(&sub.filter).is_none() && matches(&sub.filter, &publication.topic)
+        let is_reached = is_near(facts, session, publication, at) || is_kept_for(facts, session, sub, publication);
+        stands && is_reached && sub.qos > 0 && shared(&sub.filter).is_none() && matches(&sub.filter, &publication.topic)
     });
-    code < 0x80 && publication.qos > 0 && subscribed && is_near(facts, session, publication, at)
+    code < 0x80 && publication.qos > 0 && subscribed
+}
+
+/// Whether the publisher's node keeps the message until a partition ends.
+fn is_kept_for(facts: &Facts, session: &Session, sub: &Sub, publication: &Publication) -> bool {
+    let has_stayed = session.conns.iter().all(|conn| facts.record.conns[*conn].node == session.node);
+    let is_known = sub.begun.is_some_and(|begun| facts.were_together(session.node, publication.node, sub.asked, begun));
+    has_stayed && is_known && sub.left.is_none() && facts.deaths.is_empty()
 }
 
 fn is_near(facts: &Facts, session: &Session, publication: &Publication, until: At) -> bool {

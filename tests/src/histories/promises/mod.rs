@@ -7,13 +7,14 @@ mod order;
 mod owner;
 mod presence;
 mod retained;
+mod roaming;
 mod routes;
 mod shared;
 #[cfg(test)]
 mod tests;
 mod unsuback;
 
-pub(super) use owner::untold;
+pub(super) use owner::{returned_to_minority, untold};
 pub(super) use presence::{Told, overtaken as overtaken_events};
 pub(super) use retained::RetainedSet;
 pub(super) use routes::{Expected, disagreement};
@@ -51,7 +52,8 @@ pub struct Broken {
 
 /// Everything that must arrive and has not arrived yet.
 pub(super) fn due(facts: &Facts) -> Vec<Broken> {
-    let missing = acknowledged::missing(facts).into_iter().map(|what| Broken { promise: Promise::Acknowledged, what });
+    let missing = acknowledged::missing(facts).into_iter().chain(roaming::missing(facts));
+    let missing = missing.map(|what| Broken { promise: Promise::Acknowledged, what });
     let unserved = shared::unserved(facts).into_iter().map(|what| Broken { promise: Promise::Shared, what });
     let open = owner::still_open(facts).into_iter().map(|what| Broken { promise: Promise::Owner, what });
     let silent = acknowledged::unanswered(facts).into_iter().map(|what| Broken { promise: Promise::Answered, what });
@@ -62,10 +64,11 @@ type Find = fn(&Facts) -> Vec<String>;
 
 /// Everything that must never happen.
 pub(super) fn wrong(facts: &Facts) -> Vec<Broken> {
-    let kinds: [(Promise, Find); 5] = [
+    let kinds: [(Promise, Find); 6] = [
         (Promise::Once, once::twice),
         (Promise::Order, order::overtaken),
         (Promise::Owner, owner::ousted),
+        (Promise::Owner, roaming::forgotten),
         (Promise::Shared, shared::doubled),
         (Promise::Unsuback, unsuback::unasked),
     ];

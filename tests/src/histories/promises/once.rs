@@ -1,6 +1,7 @@
 //! A session receives a message once, and once more for each of its shared subscriptions. At QoS 1, repetitions with
 //! DUP are allowed, because the receiver can recognize them. Excused: copies of retained messages, and one more copy if the
-//! receiver's node died before the publisher had its acknowledgement.
+//! receiver's node died before the publisher had its acknowledgement. With replicas, also one more for a
+//! client that changed sides during a partition.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -32,7 +33,8 @@ pub(super) fn twice(facts: &Facts) -> Vec<String> {
         let is_in_flight = |at: &At| (publication.sent..acknowledged).contains(at);
         let has_died = facts.deaths.iter().any(|(at, node)| nodes.contains(node) && is_in_flight(at));
         let (count, allowed) = (nodes.len(), groups.len() + usize::from(is_plain));
-        if count > allowed.max(1) + usize::from(has_died) {
+        let has_changed_sides = facts.has_replicas && session.is_murky;
+        if count > allowed.max(1) + usize::from(has_died || has_changed_sides) {
             found.push(format!("message {number} to {} came {count} times to c{}", publication.topic, session.client));
         }
     }

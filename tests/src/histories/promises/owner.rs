@@ -2,7 +2,8 @@
 //! one is not. A kept session is there when its client returns, and a clean start finds none.
 //!
 //! Excused: Session Present, if nodes could not reach each other since the session began. Also a connection whose
-//! successor's node died before it could notify the previous node.
+//! successor's node died before it could notify the previous node. With replicas, `roaming` checks Session Present
+//! after partitions, and a client that has changed sides may be disconnected once more from a node of the minority.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
@@ -45,7 +46,8 @@ pub(super) fn ousted(facts: &Facts) -> Vec<String> {
             }
             Event::Closed { conn, code } => {
                 let (client, node) = (facts.record.conns[*conn].client, facts.record.conns[*conn].node);
-                if last.get(&client) == Some(conn) && !left.contains(conn) && !dead.contains(conn) {
+                let is_excused = returned_to_minority(facts, *conn);
+                if last.get(&client) == Some(conn) && !left.contains(conn) && !dead.contains(conn) && !is_excused {
                     found
                         .push(format!("c{client} was closed on n{node} (reason {code:02x?}), and no other has its id"));
                 }
@@ -86,6 +88,13 @@ fn died_untold(facts: &Facts, before: usize, later: usize) -> bool {
     let begun = begin(facts, later);
     let was_alone = is_sudden && facts.was_struck(other.node, begun, at);
     one.node != other.node && (was_alone || !facts.were_together(one.node, other.node, begun, at))
+}
+
+/// Whether a client resumed a session during a partition, after it had tried the other side.
+pub(in super::super) fn returned_to_minority(facts: &Facts, conn: usize) -> bool {
+    let (now, at) = (&facts.record.conns[conn], begin(facts, conn));
+    let mut earlier = facts.record.conns[..conn].iter().filter(|one| one.client == now.client);
+    facts.has_replicas && now.is_kept && earlier.any(|one| !facts.were_together(one.node, now.node, at, at))
 }
 
 fn begin(facts: &Facts, conn: usize) -> usize {

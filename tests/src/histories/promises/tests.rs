@@ -102,9 +102,11 @@ fn judge_knows_when_a_client_unsubscribed() {
 }
 
 #[test]
-fn judge_excuses_losses_of_long_faults() {
+fn long_fault_excuses_only_subscriptions_that_began_in_it() {
     let lost = |tale: Tale| tale.publishes(1, 1, 1).acknowledged(1);
-    let cut = |millis| Tale::of(&[0, 1]).subscribes(0, "#").then(Event::Struck(0, 1)).later(millis);
+    let cut = |millis| Tale::of(&[0, 1]).then(Event::Struck(0, 1)).subscribes(0, "#").later(millis);
+    let known = Tale::of(&[0, 1]).subscribes(0, "#").then(Event::Struck(0, 1)).later(2_000);
+    assert_eq!(broken(&lost(known)), [Promise::Acknowledged]);
     assert_eq!(broken(&lost(cut(2_000))), []);
     assert_eq!(broken(&lost(cut(2_000)).then(Event::Healed).then(Event::Settled)), []);
     assert_eq!(broken(&lost(cut(2_000).then(Event::Healed).then(Event::Settled))), [Promise::Acknowledged]);
@@ -217,4 +219,32 @@ fn judge_refuses_foreign_routes() {
     assert_eq!(disagreement(&expected, &[view("s1", 0), view("s0", 0)], &[0, 0]), None);
     let told = disagreement(&expected, &[view("s1", 1), view("s0", 0)], &[0, 0]).unwrap();
     assert!(told.contains("n0 matches with"), "{told}");
+}
+
+/// Client 0 subscribes on n0 and leaves. A message is acknowledged. Then the client resumes on n2, which is isolated.
+fn roams(filter: &str, struck: &[(usize, usize)], is_present: bool) -> Tale {
+    let mut tale = Tale::of(&[0, 0, 2]);
+    tale.0.conns[0].is_kept = true;
+    tale = tale.subscribes(0, filter).then(Event::Leaving(0)).publishes(1, 1, 1).acknowledged(1);
+    tale = struck.iter().fold(tale, |tale, (one, other)| tale.then(Event::Struck(*one, *other))).later(5_000);
+    tale.0.conns.push(Conn { client: 0, node: 2, life: 0, is_kept: true });
+    tale.then(Event::Connecting(3))
+        .then(Event::Connected { conn: 3, is_present })
+        .then(Event::Healed)
+        .then(Event::Settled)
+}
+
+#[test]
+fn with_replicas_only_a_partial_partition_excuses_a_lost_session() {
+    let broken = |tale: Tale| {
+        let facts = Facts::of(&tale.0, Abilities::with_copies("disk"));
+        due(&facts).into_iter().chain(wrong(&facts)).map(|broken| broken.promise).collect::<Vec<_>>()
+    };
+    let isolated = [(0, 2), (1, 2)];
+    for filter in ["a", "$share/g/a"] {
+        assert_eq!(broken(roams(filter, &isolated, false)), [Promise::Acknowledged, Promise::Owner]);
+        assert_eq!(broken(roams(filter, &isolated, true)), [Promise::Acknowledged]);
+        assert_eq!(broken(roams(filter, &isolated, true).comes(3, 1, 1, false)), []);
+        assert_eq!(broken(roams(filter, &isolated[..1], false)), []);
+    }
 }

@@ -1,0 +1,97 @@
+//! A client that always resumes its session keeps it, wherever it connects. Its subscriptions get every acknowledged
+//! message, and so does a shared group of such clients. This holds without faults. With replicas, it also holds if one
+//! node at a time is killed, or is separated from all others.
+//!
+//! Excused: a session that began during a partition, and a subscription that began during one.
+
+use std::collections::{BTreeMap, HashSet};
+
+use super::super::facts::{Facts, Publication, Session, Sub, matches, shared};
+use super::super::record::Event;
+use super::acknowledged::{had, is_connected};
+
+/// The sessions of one client since its last clean start. [`Facts`] has several if it changed sides in a partition.
+struct Life<'a>(Vec<&'a Session>);
+
+impl Life<'_> {
+    fn subs(&self) -> impl Iterator<Item = &Sub> {
+        self.0.iter().flat_map(|session| &session.subs)
+    }
+
+    /// Whether a subscription to this filter was confirmed to all nodes before the message, and has stayed as it was.
+    fn awaits(&self, facts: &Facts, filter: &str, publication: &Publication) -> bool {
+        let of_filter = || self.subs().filter(|sub| sub.filter == filter);
+        let is_known = |sub: &Sub| sub.begun.is_some_and(|at| at < publication.sent && facts.was_whole(sub.asked, at));
+        let mut events = facts.record.events.iter();
+        let has_left = events.any(|(_, event)| {
+            matches!(event, Event::Unsubscribing { conn, filter: left }
+                if left == filter && self.0.iter().any(|session| session.conns.contains(conn)))
+        });
+        of_filter().any(is_known) && of_filter().all(|sub| sub.qos > 0) && !has_left
+    }
+}
+
+/// Empty if the faults of the story excuse everything.
+fn lives(facts: &Facts) -> BTreeMap<usize, Life<'_>> {
+    let mut lives: BTreeMap<usize, Life<'_>> = BTreeMap::new();
+    let is_calm = facts.deaths.is_empty() && facts.was_whole(0, usize::MAX);
+    if is_calm || facts.has_replicas && facts.has_only_single_faults() {
+        for session in &facts.sessions {
+            match lives.get_mut(&session.client) {
+                _ if !session.is_kept => drop(lives.remove(&session.client)),
+                Some(life) => life.0.push(session),
+                None if facts.was_whole(session.begun, session.begun) => {
+                    lives.insert(session.client, Life(vec![session]));
+                }
+                None => {}
+            }
+        }
+    }
+    lives
+}
+
+/// Clients that got an empty session in place of theirs.
+pub(super) fn forgotten(facts: &Facts) -> Vec<String> {
+    let later = lives(facts).into_values().flat_map(|life| life.0.into_iter().skip(1));
+    let empty = later.filter(|session| !session.is_murky);
+    empty.map(|session| format!("c{} got an empty session on n{}", session.client, session.node)).collect()
+}
+
+pub(super) fn missing(facts: &Facts) -> Vec<String> {
+    let mut lives = lives(facts);
+    lives.retain(|_, life| life.0.last().is_some_and(|last| last.ended.is_none() && is_connected(facts, last)));
+    let got = |sessions: &[&Session]| sessions.iter().flat_map(|session| had(facts, session)).collect::<HashSet<_>>();
+    let is_acknowledged = |one: &&Publication| one.qos > 0 && one.acknowledged.is_some_and(|(_, code)| code < 0x80);
+    let mut found = vec![];
+    for (client, life) in &lives {
+        for filter in life.subs().map(|sub| sub.filter.as_str()).collect::<HashSet<_>>() {
+            let mut receivers = life.0.clone();
+            if shared(filter).is_some() {
+                receivers =
+                    facts.sessions.iter().filter(|one| one.subs.iter().any(|sub| sub.filter == filter)).collect();
+                // A member that has left or ended may have taken messages with it.
+                let life_of = |member: &Session| {
+                    lives.get(&member.client).filter(|life| life.0.iter().any(|one| std::ptr::eq(*one, member)))
+                };
+                let Some(members) = receivers.iter().map(|one| life_of(one)).collect::<Option<Vec<_>>>() else {
+                    continue;
+                };
+                let is_unsteady = |sub: &Sub| sub.filter == filter && (sub.left.is_some() || sub.qos == 0);
+                if members.iter().flat_map(|life| life.subs()).any(is_unsteady) {
+                    continue;
+                }
+                receivers = members.iter().flat_map(|life| life.0.iter().copied()).collect();
+            }
+            let got = got(&receivers);
+            let due = facts
+                .publications
+                .iter()
+                .filter(is_acknowledged)
+                .filter(|one| !one.is_empty && matches(filter, &one.topic) && life.awaits(facts, filter, one));
+            found.extend(due.filter(|one| !got.contains(&one.number)).map(|one| {
+                format!("message {}, acknowledged on n{}, never came for {filter} of c{client}", one.number, one.node)
+            }));
+        }
+    }
+    found
+}

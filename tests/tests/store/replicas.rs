@@ -1,0 +1,133 @@
+//! What one failed, suspended or stopping node must not lose or repeat in a cluster with replicas.
+
+use tests::cluster::{Cluster, metric, wait_for_states};
+use tests::node::NodeOptions;
+use tests::packet::{Connect, PublishOut, Version, Will, property_four};
+use tests::raw::Raw;
+use tests::read::Packet;
+use tests::wait::eventually;
+
+use super::lost_node::{PATIENCE, assert_has, has_copies, leave, publish, start, start_patient};
+
+async fn connect(cluster: &Cluster, node: usize, connect: &Connect) -> Raw {
+    Raw::connect(cluster.nodes[node].mqtt(), connect).await.patient(PATIENCE)
+}
+
+/// The first jobs are on their way to the node when it dies. The later ones find no live member.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_member_of_a_group_gets_all_jobs_after_its_node_is_killed() {
+    let mut cluster = start("1").await;
+    let mut worker = connect(&cluster, 1, &Connect::v5("worker").persistent()).await;
+    worker.subscribe("$share/g/t/+", 2).await;
+    let mut pump = connect(&cluster, 0, &Connect::v5("pump")).await;
+    cluster.nodes[1].stop();
+    for number in 0..10_u16 {
+        let payload = number.to_string();
+        let job = PublishOut::new("t/x", payload.as_bytes(), 2, 100 + number);
+        pump.send(&job.encode(Version::V5)).await;
+    }
+    eventually(PATIENCE, "the jobs are on their way", async || {
+        let forwarded = metric(&cluster.nodes[0], "messages.forward").await;
+        if forwarded >= 10 { Ok(()) } else { Err(forwarded.to_string()) }
+    })
+    .await;
+    cluster.nodes[1].kill9();
+    for _ in 0..10 {
+        assert!(matches!(pump.expect().await, Packet::Pubrec(_, 0)));
+    }
+    publish(&mut pump, 10..20).await;
+    assert_has(&cluster, 2, "worker", 20).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn group_of_a_node_without_replica_gets_its_jobs_when_the_node_returns() {
+    let mut cluster = start("0").await;
+    connect(&cluster, 1, &Connect::v5("worker").persistent()).await.subscribe("$share/g/t/+", 2).await;
+    cluster.nodes[1].kill9();
+    wait_for_states(&cluster.nodes[0], &[("n2", "down")]).await;
+    publish(&mut connect(&cluster, 0, &Connect::v5("pump")).await, 0..10).await;
+    cluster.nodes[1].restart().await;
+    assert_has(&cluster, 1, "worker", 10).await;
+}
+
+/// The sessions get new owners while their wills wait. Only the client that returns cancels its will.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn delayed_wills_outlast_the_failover_of_their_sessions() {
+    let mut cluster = start("1").await;
+    let mut watcher = connect(&cluster, 0, &Connect::v5("watcher")).await;
+    watcher.subscribe("will/#", 2).await;
+    let mut devices = vec![];
+    // The last delay is longer, so that a cancelled or repeated will would come before that will.
+    for (name, delay) in [("a", 8), ("b", 8), ("c", 8), ("returns", 8), ("last", 11)] {
+        let mut will = Will::new(&format!("will/{name}"), name);
+        will.properties = property_four(0x18, delay);
+        devices.push(connect(&cluster, 1, &Connect::v5(name).persistent().will(will)).await);
+    }
+    cluster.nodes[1].kill9();
+    wait_for_states(&cluster.nodes[2], &[("n2", "down")]).await;
+    let _returned = connect(&cluster, 2, &Connect::v5("returns").persistent()).await;
+    let mut wills = vec![];
+    for _ in 0..4 {
+        wills.push(watcher.receive().await.topic);
+    }
+    wills[..3].sort();
+    assert_eq!(wills, ["will/a", "will/b", "will/c", "will/last"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn suspended_node_does_not_publish_what_waited_in_its_sockets() {
+    let cluster = start_patient("1", "4s").await;
+    let mut old = connect(&cluster, 1, &Connect::v5("controller")).await;
+    cluster.nodes[1].stop();
+    let stale = PublishOut::new("valve", b"open", 1, 1).retained();
+    old.send(&stale.encode(Version::V5)).await;
+    wait_for_states(&cluster.nodes[0], &[("n2", "down")]).await;
+    let mut new = connect(&cluster, 0, &Connect::v5("another controller")).await;
+    new.publish_retained("valve", b"closed", 1).await;
+    cluster.nodes[1].cont();
+    assert_eq!(old.expect_close().await, Some(0x89));
+    cluster.wait_until_all_up().await;
+    assert_eq!(metric(&cluster.nodes[1], "client.closed_after_pause").await, 1);
+    assert_eq!(metric(&cluster.nodes[1], "messages.received").await, 0);
+    new.subscribe("valve", 1).await;
+    assert_eq!(new.receive().await.text(), "closed");
+}
+
+/// The first node has no seeds, so only the others know where to look.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn node_without_data_and_seeds_takes_its_sessions_back() {
+    let mut cluster = start_patient("1", "60s").await;
+    let mut away = connect(&cluster, 0, &Connect::v5("away").persistent()).await;
+    away.subscribe("t/+", 2).await;
+    away.disconnect().await;
+    publish(&mut connect(&cluster, 1, &Connect::v5("pump")).await, 0..10).await;
+    cluster.nodes[0].kill9();
+    std::fs::remove_dir_all(cluster.nodes[0].data_dir()).unwrap();
+    cluster.nodes[0].restart().await;
+    assert_has(&cluster, 2, "away", 10).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn stopped_node_has_deleted_the_sessions_that_it_handed_over() {
+    let mut cluster = Cluster::start_with(2, |node: NodeOptions| node.set("persistence.backend", "disk")).await;
+    has_copies(&cluster, "1").await;
+    for number in 0..20 {
+        leave(&cluster, &format!("away{number}")).await;
+    }
+    cluster.nodes[1].terminate().await;
+    cluster.nodes[1].restart().await;
+    assert_eq!(metric(&cluster.nodes[1], "session.restored").await, 0);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn drained_node_refuses_a_late_connect() {
+    let cluster = start("1").await;
+    leave(&cluster, "late").await;
+    let mut slow = Raw::open(cluster.nodes[0].mqtt(), Version::V5).await;
+    // The listener accepts in order, so it has accepted the slow client when this one is served.
+    connect(&cluster, 0, &Connect::v5("quick")).await.disconnect().await;
+    cluster.nodes[0].ctl().run(&["node", "drain"]).await.ok();
+    slow.send(&Connect::v5("late").persistent().encode()).await;
+    assert!(matches!(slow.expect().await, Packet::Connack(connack) if connack.code == 0x88));
+    assert_eq!(metric(&cluster.nodes[0], "session.followed").await, 0);
+}
