@@ -38,6 +38,7 @@ enum What {
     /// - `clock`: the clock of a node is wrong
     /// - `protocol`: two nodes have no version of the peer protocol in common
     /// - `store_down`, `store_full`: the store of sessions has failed or is full
+    /// - `no_quorum`: a node refuses persistent sessions because other nodes are missing
     /// - `no_copy`: no other node has a copy of a node's sessions
     /// - `overload`: a node uses more memory than it should
     /// - `descriptors`: too many files and connections are open
