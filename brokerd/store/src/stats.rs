@@ -6,7 +6,7 @@ pub const SYNC_BOUNDS_MICROS: [u64; 12] =
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct BackendStats {
-    /// Bytes on disk; 0 if unknown.
+    /// Bytes on disk, measured once a second; 0 if unknown.
     pub disk_bytes: u64,
     /// The number of shared messages, as far as they have been counted.
     pub shared_messages: u64,

@@ -76,10 +76,6 @@ impl<E: Engine> Backend for Embedded<E> {
     }
 
     fn stats(&self) -> BackendStats {
-        BackendStats {
-            disk_bytes: self.engine.disk_bytes(),
-            shared_messages: self.shared.load(Relaxed),
-            corrupt: self.corrupt.load(Relaxed),
-        }
+        BackendStats { disk_bytes: 0, shared_messages: self.shared.load(Relaxed), corrupt: self.corrupt.load(Relaxed) }
     }
 }

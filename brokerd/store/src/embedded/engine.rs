@@ -23,7 +23,7 @@ pub(crate) trait Engine: std::fmt::Debug + Send + Sync + 'static {
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError>;
     fn scan(&self, table: Table, range: Range<'_>, visit: Visit<'_>) -> Result<(), StoreError>;
     fn last_key(&self, table: Table) -> Result<Option<Vec<u8>>, StoreError>;
-    /// Frees the space of removed rows if that pays.
+    /// Frees the space of removed rows if that pays. Runs after every commit, so it must usually cost no system call.
     fn tidy(&self);
     /// Reads some rows for a new copy on another node. Returns whether more can be read now.
     fn copy_some(&self) -> Result<bool, StoreError> {
@@ -34,6 +34,4 @@ pub(crate) trait Engine: std::fmt::Debug + Send + Sync + 'static {
         None
     }
     fn has_room(&self) -> bool;
-    /// Must return at once, whatever the disk does.
-    fn disk_bytes(&self) -> u64;
 }

@@ -70,10 +70,6 @@ impl Engine for Memory {
     fn has_room(&self) -> bool {
         true
     }
-
-    fn disk_bytes(&self) -> u64 {
-        0
-    }
 }
 
 /// `BTreeMap` panics with such a range.

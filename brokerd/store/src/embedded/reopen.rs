@@ -11,6 +11,7 @@ use parking_lot::{Mutex, RwLock};
 
 use super::copy::{Outgoing, Teed};
 use super::disk::room::Room;
+use super::disk::size::DirectorySize;
 use super::disk::{Disk, DiskSettings};
 use super::live::Live;
 use super::{DISK, Embedded};
@@ -24,6 +25,7 @@ use crate::stats::BackendStats;
 pub(super) struct Reopening {
     settings: DiskSettings,
     room: Arc<Room>,
+    size: DirectorySize,
     /// `None` if the engine failed and is not open again yet. The write lock is held while it opens, which takes as
     /// long as reading the journal.
     store: RwLock<Option<Embedded<Teed<Disk>>>>,
@@ -37,7 +39,9 @@ impl Reopening {
         let room = Arc::new(Room::new(settings.directory.clone(), settings.reserve));
         let copies = Arc::default();
         let store = RwLock::new(Some(open(settings, &room, &copies, false)?));
-        Ok(Self { settings: settings.clone(), room, store, stats: Mutex::default(), copies })
+        let size = DirectorySize::start(settings.directory.clone())
+            .map_err(|error| StoreError::Open(settings.directory.display().to_string(), error.to_string()))?;
+        Ok(Self { settings: settings.clone(), room, size, store, stats: Mutex::default(), copies })
     }
 
     fn read<T>(&self, ask: impl FnOnce(&Embedded<Teed<Disk>>) -> Result<T, StoreError>) -> Result<T, StoreError> {
@@ -154,6 +158,6 @@ impl Backend for Reopening {
         if let Some(Some(store)) = self.store.try_read().as_deref() {
             *last = store.stats();
         }
-        *last
+        BackendStats { disk_bytes: self.size.bytes(), ..*last }
     }
 }

@@ -158,9 +158,6 @@ impl Engine for Busy {
     fn has_room(&self) -> bool {
         true
     }
-    fn disk_bytes(&self) -> u64 {
-        0
-    }
 }
 
 #[test]

@@ -1,5 +1,7 @@
+use std::io::Read;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use mqtt::{Message, PacketId, Qos};
 use store::{Batch, Body, Claim, Delayed, DiskSettings, Entry, Op, Outcome, Settings, Sid, State, Store, StoreError};
@@ -82,6 +84,30 @@ async fn without_room_nothing_new_is_taken_and_all_else_is() {
     assert_eq!(backend.scan_delayed(None, 10).await.unwrap().items, [delayed()], "its entry was refused");
     let store = Store::embedded(backend, Settings::default()).unwrap();
     assert_eq!(store.state(), State::Full);
+}
+
+/// The engine writes and deletes files between commits, so the size must not depend on a commit.
+#[tokio::test]
+async fn size_on_disk_follows_the_files_without_a_commit() {
+    const FILE_BYTES: u64 = 1 << 20;
+    let directory = tempfile::tempdir().unwrap();
+    let store = store::disk(&settings(directory.path())).unwrap();
+    let wait_for_size = async |is_expected: fn(u64) -> bool| {
+        let deadline = Instant::now() + Duration::from_secs(30);
+        while !is_expected(store.stats().disk_bytes) {
+            assert!(Instant::now() < deadline, "the size stays at {}", store.stats().disk_bytes);
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    assert!((1..FILE_BYTES).contains(&store.stats().disk_bytes), "the size is known from the start");
+
+    // A file system may compress repeated bytes.
+    let mut random = std::fs::File::open("/dev/urandom").unwrap().take(FILE_BYTES);
+    let file = directory.path().join("keyspaces/file");
+    std::io::copy(&mut random, &mut std::fs::File::create(&file).unwrap()).unwrap();
+    wait_for_size(|bytes| bytes > FILE_BYTES).await;
+    std::fs::remove_file(file).unwrap();
+    wait_for_size(|bytes| bytes < FILE_BYTES).await;
 }
 
 #[tokio::test]

@@ -52,9 +52,6 @@ impl Engine for Failing {
     fn has_room(&self) -> bool {
         self.engine.has_room()
     }
-    fn disk_bytes(&self) -> u64 {
-        self.engine.disk_bytes()
-    }
 }
 
 /// The holder already has the change that failed here.

@@ -75,10 +75,6 @@ impl<E: Engine> Engine for Teed<E> {
         self.engine.has_room()
     }
 
-    fn disk_bytes(&self) -> u64 {
-        self.engine.disk_bytes()
-    }
-
     fn copies(&self) -> Option<&Arc<Outgoing>> {
         Some(&self.copies)
     }

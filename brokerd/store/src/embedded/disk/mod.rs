@@ -7,12 +7,13 @@ mod mark;
 mod open;
 mod renew;
 pub(super) mod room;
+pub(super) mod size;
 
 use std::fs::File;
 use std::ops::{Bound, ControlFlow};
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 
 use fjall::{Database, Keyspace, OwnedWriteBatch as WriteBatch, PersistMode};
 
@@ -55,8 +56,6 @@ pub(super) struct Disk {
     is_dead: AtomicBool,
     /// The number of journals at the last check.
     journals: AtomicUsize,
-    /// The size after the last change.
-    bytes: AtomicU64,
     /// Dropped last, because then another store may open the directory.
     _lock: File,
 }
@@ -91,10 +90,6 @@ impl Disk {
                 }
             }
         }
-    }
-
-    fn measure(&self) {
-        self.bytes.store(self.room.taken(), Relaxed);
     }
 
     /// Disables the store after a failed write, because the state of the engine is unknown.
@@ -169,14 +164,9 @@ impl Engine for Disk {
     fn tidy(&self) {
         self.compaction.start_if_worth_it(self.table(Table::Queue), self.table(Table::Sessions), &self.room);
         self.let_journals_go();
-        self.measure();
     }
 
     fn has_room(&self) -> bool {
         self.room.is_there()
-    }
-
-    fn disk_bytes(&self) -> u64 {
-        self.bytes.load(Relaxed)
     }
 }

@@ -50,7 +50,7 @@ impl Disk {
         let Ok(tables) = tables.try_into() else {
             return Err(StoreError::Open(directory.display().to_string(), "tables are missing".into()));
         };
-        let disk = Self {
+        Ok(Self {
             database,
             tables,
             mark,
@@ -58,11 +58,8 @@ impl Disk {
             compaction: Compaction::default(),
             is_dead: false.into(),
             journals: 1.into(),
-            bytes: 0.into(),
             _lock: lock,
-        };
-        disk.measure();
-        Ok(disk)
+        })
     }
 }
 

@@ -1,9 +1,7 @@
 //! Checks free space after every commit. The engine fails if a write finds no space. So the store counts as full while
 //! there is still room for changes that free space.
 
-use std::fs::DirEntry;
-use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 #[derive(Debug)]
@@ -30,20 +28,6 @@ impl Room {
     /// The bytes that a compaction may write. It may use half of the reserve.
     pub(super) fn to_make_room(&self) -> u64 {
         self.free().map_or(0, |free| free.saturating_sub(self.reserve / 2))
-    }
-
-    /// The bytes that the store takes on the disk. A new journal takes less than its length.
-    pub(super) fn taken(&self) -> u64 {
-        fn of(directory: &Path) -> u64 {
-            let Ok(files) = std::fs::read_dir(directory) else { return 0 };
-            let size = |file: DirEntry| match file.metadata() {
-                Ok(what) if what.is_dir() => of(&file.path()),
-                Ok(what) => what.blocks() * 512,
-                Err(_) => 0, // deleted meanwhile
-            };
-            files.flatten().map(size).sum()
-        }
-        of(&self.directory)
     }
 
     fn free(&self) -> Option<u64> {
