@@ -7,10 +7,13 @@ use std::time::{SystemTime, UNIX_EPOCH};
 pub struct Seeded(u64);
 
 impl Seeded {
-    /// Takes the seed from `BROKERD_TEST_SEED`, or chooses a new one. Prints it, so that a failure can be repeated.
+    /// Takes the seed from `BROKERD_TEST_SEED`, which `tests/run` sets. Under plain `cargo test`, chooses a new one.
+    /// Prints it, so that a failure can be repeated.
     #[must_use]
     pub fn announce(subject: &str) -> Self {
-        let chosen = std::env::var("BROKERD_TEST_SEED").ok().and_then(|text| text.parse().ok());
+        let chosen = std::env::var("BROKERD_TEST_SEED").ok();
+        let chosen =
+            chosen.map(|text| text.parse().unwrap_or_else(|_| panic!("BROKERD_TEST_SEED={text} is no number")));
         let seed = chosen.unwrap_or_else(|| {
             let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
             now.as_nanos() as u64

@@ -1,6 +1,6 @@
 //! Kills `disk` with SIGKILL at random moments. Acknowledged batches must exist, each batch must be complete or
-//! missing, and the order must hold. `STORE_KILL_ROUNDS` sets the number of rounds (default 10), and `STORE_KILL_SEED`
-//! the random seed.
+//! missing, and the order must hold. `STORE_KILL_ROUNDS` sets the number of rounds (default 10), and
+//! `BROKERD_TEST_SEED` the random seed.
 #![allow(clippy::unwrap_used, clippy::expect_used, missing_docs)]
 
 use std::io::{BufRead, BufReader, Write};
@@ -176,9 +176,9 @@ async fn verify(directory: &Path, story: &str) -> u64 {
 #[tokio::test]
 async fn nothing_acknowledged_is_missing_after_kill_9() {
     let number = |name: &str, default| std::env::var(name).map_or(default, |text| text.parse().unwrap());
-    let (rounds, seed) = (number("STORE_KILL_ROUNDS", 10), number("STORE_KILL_SEED", 20_261_122));
+    let (rounds, seed) = (number("STORE_KILL_ROUNDS", 10), number("BROKERD_TEST_SEED", 20_261_122));
     let directory = tempfile::tempdir().unwrap();
-    let mut random = Random(seed);
+    let mut random = Random(seed.max(1)); // 0 would yield only zeros
     let mut last = 0;
     for n in 0..rounds {
         round(directory.path(), last + 1, &mut random);

@@ -1,6 +1,6 @@
 //! Decodes mutants of the corpus. The decoder must not panic or read too far, and its results must be consistent.
 //!
-//! `MQTT_MUTANTS` sets the number of mutants, `MQTT_SEED` the seed.
+//! `MQTT_MUTANTS` sets the number of mutants, `BROKERD_TEST_SEED` the seed.
 
 use mqtt::Version;
 use mqtt::codec::{Framed, Property, ack, check_forwardable, decode, decode_connect, forwardable, frame};
@@ -153,7 +153,9 @@ fn write(version: Version, frame: &[u8], packet: &Packet<'_>) -> Option<Vec<u8>>
             let Ok(Packet::Ack(again)) = decode(version, &out, &LIMITS) else { panic!("{out:02x?}") };
             assert_eq!((again.kind, again.packet_id, again.reason), (from.kind, from.packet_id, from.reason));
             // Longer forms have properties or optional fields. 3.1 has a DUP flag that we do not keep.
-            return (out.len() == frame.len() && frame[0] & 0b1000 == 0).then_some(out);
+            // Our own Reason String may happen to be as long as the properties of the frame.
+            let is_shortest = out.len() == frame.len() && from.properties.as_bytes().is_empty();
+            return (is_shortest && frame[0] & 0b1000 == 0).then_some(out);
         }
         _ => return None,
     }
@@ -221,7 +223,7 @@ fn from_environment(name: &str, default: u64) -> u64 {
 #[test]
 fn mutants_agree_with_mqttbytes() {
     let count = from_environment("MQTT_MUTANTS", 1_000_000) as usize;
-    let seed = from_environment("MQTT_SEED", 0x9E37_79B9_7F4A_7C15).max(1);
+    let seed = from_environment("BROKERD_TEST_SEED", 0x9E37_79B9_7F4A_7C15).max(1);
     let counts = run(seed, count);
     println!("seed {seed}: {counts:?}");
     // The test proves nothing if all mutants fail, or all pass.
