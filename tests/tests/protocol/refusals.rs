@@ -1,12 +1,14 @@
 //! Each refused client has one log line with everything that is known. A client of 3.x receives at most a number.
 
+use std::net::SocketAddr;
+
 use tests::node::{Node, NodeOptions};
 use tests::packet::{Connect, frame};
 use tests::raw::Raw;
 use tests::users::Files;
 use tests::wait::{SOON, eventually, soon};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
+use tokio::net::{TcpSocket, TcpStream};
 
 use super::parting::UPGRADE;
 
@@ -23,9 +25,20 @@ async fn line(node: &Node, parts: &[&str]) -> String {
     found.remove(0)
 }
 
+/// The start of the addresses of [`connect_as`].
+const OWN: &str = "127.0.1.";
+
+/// Each client has an IP address of its own. A port does not identify it: the kernel may give the same one to several
+/// connections. Clients of other tests may also knock, if the node got the former port of their broker.
+async fn connect_as(client: usize, address: SocketAddr) -> TcpStream {
+    let socket = TcpSocket::new_v4().unwrap();
+    socket.bind(format!("{OWN}{client}:0").parse().unwrap()).unwrap();
+    socket.connect(address).await.unwrap()
+}
+
 /// Sends bytes, and reads to the end. Returns the local address.
-async fn say(address: std::net::SocketAddr, bytes: &[u8]) -> String {
-    let mut stream = TcpStream::connect(address).await.unwrap();
+async fn say(client: usize, address: SocketAddr, bytes: &[u8]) -> String {
+    let mut stream = connect_as(client, address).await;
     stream.write_all(bytes).await.unwrap();
     let _ = soon("the end", stream.read_to_end(&mut Vec::new())).await;
     stream.local_addr().unwrap().to_string()
@@ -73,7 +86,7 @@ async fn failed_handshakes_are_logged() {
     let get = b"GET / HTTP/1.1\r\nHost: x\r\n\r\n";
     let malformed = frame(0x10, b"\0\x04MQTT\x04\x42\0\0\0\x05gauge\0\x01p"); // a password without a user name
     let text = [UPGRADE, b"\x81\x82\0\0\0\0\x10\0"].concat(); // like a page that sends a string
-    for (listener, bytes, parts) in [
+    let cases = [
         ("tcp:default", &get[..], &["the first packet is not CONNECT", "the client uses HTTP"][..]),
         ("tcp:default", b"\x16\x03\x01\x02\0", &["the client uses TLS"]),
         ("tcp:default", &malformed, &["client=\"gauge\"", "password without a user name"]),
@@ -84,15 +97,16 @@ async fn failed_handshakes_are_logged() {
             &["WebSocket upgrade: MQTT is served at the path `/mqtt`"],
         ),
         ("ws:default", &text, &["WebSocket text frame"]),
-    ] {
-        let peer = say(node.listener(listener), bytes).await;
+    ];
+    for (client, (listener, bytes, parts)) in (1..).zip(cases) {
+        let peer = say(client, node.listener(listener), bytes).await;
         line(&node, &[&[&*peer, listener, "refused"], parts].concat()).await;
     }
     // A port scan is not a client.
-    drop(TcpStream::connect(node.listener("tls:default")).await.unwrap());
-    let last = say(node.mqtt(), get).await;
+    drop(connect_as(7, node.listener("tls:default")).await);
+    let last = say(8, node.mqtt(), get).await;
     line(&node, &[&last]).await;
-    assert_eq!(node.log().matches("a client is refused").count(), 7, "{}", node.log());
+    assert_eq!(node.log().matches(OWN).count(), 7, "{}", node.log());
 }
 
 #[tokio::test]
@@ -100,7 +114,7 @@ async fn whoever_knocks_for_ever_does_not_fill_the_log() {
     let node = Node::start(NodeOptions::alone("n1")).await;
     let knocks = 400;
     for _ in 0..knocks {
-        say(node.mqtt(), b"GET / HTTP/1.1\r\n\r\n").await;
+        say(1, node.mqtt(), b"GET / HTTP/1.1\r\n\r\n").await;
     }
     let lines = node.log().matches("a client is refused").count();
     assert!((100..knocks / 2).contains(&lines), "{lines} lines for {knocks} knocks");
