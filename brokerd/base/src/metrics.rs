@@ -115,6 +115,10 @@ metrics! {
         "Deliveries skipped because the publisher itself subscribed with No Local",
     DeliveryDroppedTooLarge = "delivery.dropped.too_large":
         "Deliveries dropped because the client does not accept packets of that size",
+    DeliveryDroppedControlCharacter = "delivery.dropped.control_character":
+        "Deliveries dropped because the topic has a control character: see `mqtt.forward_control_characters`",
+    DeliveryPropertiesOmitted = "delivery.properties_omitted":
+        "Deliveries without the properties that have a control character: see `mqtt.forward_control_characters`",
     DeliveryDroppedQos0 = "delivery.dropped.qos0_msg": "QoS 0 deliveries dropped because the client was absent or slow",
     DeliveryDroppedQueueFull = "delivery.dropped.queue_full":
         "Deliveries dropped because the queue of an absent or slow client was full",

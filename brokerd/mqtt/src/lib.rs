@@ -14,6 +14,7 @@ pub mod topic;
 pub mod trie;
 
 mod places;
+mod text;
 mod types;
 
 pub use message::{Message, MessageId};

@@ -2,7 +2,13 @@
 
 use std::sync::Arc;
 
-use crate::{Qos, Time};
+use crate::{Qos, Time, codec, text};
+
+/// The length of the properties needs only 28 bits. Two of the others mark control characters, so that a delivery tests
+/// one word and a message does not grow.
+const LENGTH: u32 = (1 << 28) - 1;
+const CONTROL_IN_TOPIC: u32 = 1 << 31;
+const CONTROL_IN_PROPERTIES: u32 = 1 << 30;
 
 /// Identifies a message across the cluster. Frames, queues and stores keep the identity, to detect duplicates.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -27,6 +33,7 @@ pub struct Message {
     /// The expiry time on the clock of this process. The 5.0 Message Expiry Interval counts from the arrival.
     pub expires_at: Option<Time>,
     topic_len: u16,
+    /// See [`LENGTH`].
     properties_len: u32,
     bytes: Vec<u8>,
 }
@@ -51,8 +58,23 @@ impl Message {
         bytes.extend_from_slice(&topic.as_bytes()[..usize::from(topic_len)]);
         bytes.extend_from_slice(properties);
         bytes.extend_from_slice(payload);
-        let properties_len = u32::try_from(properties.len()).unwrap_or(0);
+        let mut properties_len = u32::try_from(properties.len()).unwrap_or(0) & LENGTH;
+        if text::has_control_character(topic) {
+            properties_len |= CONTROL_IN_TOPIC;
+        }
+        if !properties.is_empty() && codec::has_control_character(properties) {
+            properties_len |= CONTROL_IN_PROPERTIES;
+        }
         *self = Self { topic_len, properties_len, bytes, ..Self::default() };
+    }
+
+    /// Whether the topic or a property has a character that some clients refuse: see [`text`].
+    pub(crate) const fn has_control_character(&self) -> bool {
+        self.properties_len > LENGTH
+    }
+
+    pub(crate) const fn has_control_character_in_topic(&self) -> bool {
+        self.properties_len & CONTROL_IN_TOPIC != 0
     }
 
     pub(crate) const fn capacity(&self) -> usize {
@@ -69,13 +91,13 @@ impl Message {
     #[must_use]
     pub fn properties(&self) -> &[u8] {
         let start = usize::from(self.topic_len);
-        &self.bytes[start..start + self.properties_len as usize]
+        &self.bytes[start..start + (self.properties_len & LENGTH) as usize]
     }
 
     /// The payload.
     #[must_use]
     pub fn payload(&self) -> &[u8] {
-        &self.bytes[usize::from(self.topic_len) + self.properties_len as usize..]
+        &self.bytes[usize::from(self.topic_len) + (self.properties_len & LENGTH) as usize..]
     }
 
     /// The topic as bytes, without a UTF-8 check, for the encoder.

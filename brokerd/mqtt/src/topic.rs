@@ -1,10 +1,14 @@
 //! Topic names and filters as text: their syntax (section 4.7), shared subscriptions, and a simple definition of
 //! matching. The trie stores filters, and its tests compare it with `matches`.
 
+use std::borrow::Cow;
+use std::sync::Arc;
+
 /// The longest UTF-8 string that MQTT can carry (section 1.5.4).
 pub const MAX_TEXT: usize = 65_535;
 
 const SHARE: &str = "$share/";
+const QUEUE: &str = "$queue/";
 const EXCLUSIVE: &str = "$exclusive/";
 const DELAYED: &str = "$delayed/";
 
@@ -54,6 +58,45 @@ pub fn parse_share(filter: &str) -> Option<(&str, &str)> {
     let group_scan = scan(group.as_bytes());
     let valid = !group.is_empty() && !group_scan.wildcard && !group_scan.nul && valid_plain_filter(inner);
     valid.then_some((group, inner))
+}
+
+/// Whether `filter` begins with `$queue/`, even if it is malformed.
+#[must_use]
+pub fn is_queue(filter: &str) -> bool {
+    filter.starts_with(QUEUE)
+}
+
+/// Converts a valid `$queue/filter` to `$share/$queue/filter`, which is its meaning in EMQX. Returns any other filter
+/// unchanged. Sessions keep the long form, so that the router, stores and older nodes need to know only `$share/`.
+#[must_use]
+pub fn expand_queue(filter: &str) -> Cow<'_, str> {
+    let is_valid = |inner: &str| !is_shared(inner) && !is_queue(inner) && valid_plain_filter(inner);
+    if filter.strip_prefix(QUEUE).is_some_and(is_valid) && SHARE.len() + filter.len() <= MAX_TEXT {
+        return Cow::Owned(format!("{SHARE}{filter}"));
+    }
+    Cow::Borrowed(filter)
+}
+
+/// The reverse of [`expand_queue`], for people.
+#[must_use]
+pub fn abbreviate_queue(filter: &str) -> &str {
+    filter.strip_prefix(SHARE).filter(|rest| is_queue(rest)).unwrap_or(filter)
+}
+
+/// Like [`abbreviate_queue`], but shares any other filter instead of copying it.
+#[must_use]
+pub fn abbreviated(filter: &Arc<str>) -> Arc<str> {
+    let short = abbreviate_queue(filter);
+    if short.len() == filter.len() { filter.clone() } else { short.into() }
+}
+
+/// Like [`parse_share`], for a filter as a client writes it. `$queue/filter` has the group `$queue`.
+#[must_use]
+pub fn parse_share_or_queue(filter: &str) -> Option<(&str, &str)> {
+    match filter.strip_prefix(QUEUE) {
+        Some(inner) => valid_plain_filter(inner).then_some((QUEUE.trim_end_matches('/'), inner)),
+        None => parse_share(filter),
+    }
 }
 
 /// Whether `filter` begins with `$exclusive/`, even if it is malformed.

@@ -189,10 +189,10 @@ impl Local for LocalParts {
         Box::pin(self.workers.kick(client_id))
     }
     fn filters(&self) -> Vec<Arc<str>> {
-        self.index.local_filters()
+        self.index.local_filters().iter().map(mqtt::topic::abbreviated).collect()
     }
     fn subscribers(&self, filter: &str) -> usize {
-        self.index.holders(filter).0
+        self.index.holders(&mqtt::topic::expand_queue(filter)).0
     }
     fn filter_counts(&self) -> (u64, u64) {
         let counts = self.index.counts();

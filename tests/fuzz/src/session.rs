@@ -56,6 +56,7 @@ fn limits() -> SessionLimits {
         max_subscription_bytes: usize::MAX,
         capabilities: Capabilities::default(),
         auth_timeout: 3_000,
+        forward_control_characters: true,
     }
 }
 

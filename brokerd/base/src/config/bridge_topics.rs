@@ -46,6 +46,9 @@ impl BridgeTopic {
         }
         let pattern = word(0).unwrap_or_default();
         let [here, there] = [3, 4].map(|at| Side::new(word(at).unwrap_or_default(), pattern));
+        if goes_out && topic::is_queue(&[word(3).unwrap_or_default(), pattern].concat()) {
+            return Err("`$queue/` begins a special subscription, which bridges do not support".into());
+        }
         Ok(Self { goes_out, comes_in, qos, here: here?, there: there? })
     }
 }
@@ -139,6 +142,7 @@ mod tests {
             ("a out 1 b/# c", "contains a wildcard"),
             ("a out 1 b c d", "at most five words"),
             ("$share/g/a", "special subscription"),
+            ("$queue/a", "special subscription"),
             ("topic a/# out", "remove the word"),
             (r#"a out 1 "b"#, "has no end"),
         ] {

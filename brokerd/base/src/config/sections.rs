@@ -201,6 +201,7 @@ fn mqtt(r: &mut Reader) -> Mqtt {
             })
             .unwrap_or_default(),
         deny_action: r.text("mqtt.deny_action", "ignore or disconnect", deny_action).unwrap_or(DenyAction::Ignore),
+        forward_control_characters: r.boolean("mqtt.forward_control_characters", false),
         shared_subscription: r.boolean("mqtt.shared_subscription", true),
         shared_strategy: r
             .text("mqtt.shared_strategy", SHARED_STRATEGIES, strategy)

@@ -147,6 +147,7 @@ pub struct Mqtt {
     /// Response Information of the CONNACK; empty is none.
     pub response_information: String,
     pub deny_action: DenyAction,
+    pub forward_control_characters: bool,
     pub shared_subscription: bool,
     pub shared_strategy: SharedStrategy,
     pub exclusive_subscription: bool,

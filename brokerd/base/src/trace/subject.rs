@@ -19,7 +19,7 @@ impl Subject {
         match kind {
             "client" => Ok(Self::Client(value.into())),
             "user" => Ok(Self::User(value.into())),
-            "topic" if mqtt::topic::valid_filter(value) && !mqtt::topic::is_shared(value) => {
+            "topic" if mqtt::topic::valid_filter(value) && mqtt::topic::parse_share_or_queue(value).is_none() => {
                 Ok(Self::Topic(value.into()))
             }
             "topic" => Err(format!("`{value}` is no topic filter: one is as in plant/1/temp, plant/+/temp or plant/#")),

@@ -6,7 +6,7 @@ use std::borrow::Cow;
 use super::wire::Reader;
 use super::{Limits, Violation};
 use crate::packet::Properties;
-use crate::topic;
+use crate::{text, topic};
 
 /// A property that a client may send, in the order of table 2-4.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -202,7 +202,28 @@ impl<'a> Properties<'a> {
 /// others.
 #[must_use]
 pub fn forwardable(properties: Properties<'_>) -> Cow<'_, [u8]> {
-    let all = properties.as_bytes();
+    select(properties.as_bytes(), is_forwarded)
+}
+
+/// Whether the text of a property has a character that some clients refuse.
+pub(crate) fn has_control_character(properties: &[u8]) -> bool {
+    Properties(properties).iter().any(|property| !is_printable(&property))
+}
+
+/// Omits the properties with such a character.
+pub(crate) fn without_control_characters(properties: &[u8]) -> Cow<'_, [u8]> {
+    select(properties, is_printable)
+}
+
+fn is_printable(property: &Property<'_>) -> bool {
+    match property {
+        Property::ContentType(value) | Property::ResponseTopic(value) => !text::has_control_character(value),
+        Property::User(name, value) => !text::has_control_character(name) && !text::has_control_character(value),
+        _ => true,
+    }
+}
+
+fn select(all: &[u8], is_wanted: impl Fn(&Property<'_>) -> bool) -> Cow<'_, [u8]> {
     let mut section = Section::over(all, Allowed::ANY_FROM_CLIENT);
     let mut kept = Cow::Borrowed(&all[..0]);
     let mut kept_to = 0;
@@ -211,7 +232,7 @@ pub fn forwardable(properties: Properties<'_>) -> Cow<'_, [u8]> {
         let Ok(Some(property)) = section.next() else {
             return kept;
         };
-        if !is_forwarded(&property) {
+        if !is_wanted(&property) {
             continue;
         }
         let to = all.len() - section.reader.rest().len();

@@ -29,7 +29,7 @@ pub(crate) fn subscribe<'a>(version: Version, body: &'a [u8], limits: &Limits) -
         let filter = reader.topic_filter(limits)?;
         let options = options(version, reader.byte()?)?;
         // [MQTT-3.8.3-4]
-        if options.no_local && topic::parse_share(filter).is_some() {
+        if options.no_local && topic::parse_share_or_queue(filter).is_some() {
             return Err(Violation::NoLocalOnShared);
         }
     }

@@ -94,7 +94,7 @@ impl<'a> Reader<'a> {
         if !topic::valid_filter(filter) {
             return Err(Violation::FilterInvalid);
         }
-        let levels = topic::levels(topic::parse_share(filter).map_or(filter, |(_, inner)| inner));
+        let levels = topic::levels(topic::parse_share_or_queue(filter).map_or(filter, |(_, inner)| inner));
         if filter.len() > limits.max_filter_len || levels > limits.max_topic_levels {
             return Err(Violation::FilterTooLong);
         }

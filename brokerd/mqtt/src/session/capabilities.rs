@@ -15,7 +15,7 @@ pub struct Capabilities {
     pub wildcards: bool,
     /// Subscription Identifiers Available.
     pub subscription_ids: bool,
-    /// Shared Subscription Available: `$share/group/filter`.
+    /// Shared Subscription Available: `$share/group/filter` and `$queue/filter`.
     pub shared: bool,
     /// Whether clients may subscribe to `$exclusive/filter`, which is not part of MQTT.
     pub exclusive: bool,
@@ -54,6 +54,9 @@ impl Capabilities {
         }
         if topic::is_shared(filter) && !self.shared {
             return Err(ReasonCode::SharedSubscriptionsNotSupported);
+        }
+        if topic::is_queue(filter) {
+            return Err(ReasonCode::TopicFilterInvalid); // a valid one was expanded
         }
         // Refused as in EMQX. As a plain filter, a disabled or malformed `$exclusive/` would never match anything.
         let plain = topic::parse_share(filter).map_or(filter, |(_, inner)| inner);

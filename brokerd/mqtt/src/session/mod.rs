@@ -72,6 +72,9 @@ pub struct SessionLimits {
     pub capabilities: Capabilities,
     /// The time limit for a re-authentication in milliseconds.
     pub auth_timeout: u64,
+    /// Whether all clients receive topics and properties with control characters. Otherwise only those do that have such
+    /// a character in a filter.
+    pub forward_control_characters: bool,
 }
 
 /// The session of one client.
@@ -118,6 +121,7 @@ impl Session {
         self.will = negotiated.will.take().map(Box::new);
         self.connection = Some(Box::new(Connection::new(negotiated, now)));
         self.subscriptions.unanswered = 0;
+        self.allow_control_characters(limits.forward_control_characters);
         self.inbound.attach();
         self.outbound.restart(&limits.queue.priorities);
         self.pump(limits, now, out);
@@ -170,6 +174,7 @@ impl Session {
 
     /// Answers a SUBSCRIBE whose subscriptions are now active.
     pub fn suback(&mut self, id: PacketId, codes: &[ReasonCode], out: &mut Outputs) {
+        self.allow_control_characters(false);
         if let Some(connection) = &self.connection {
             let unanswered = &mut self.subscriptions.unanswered;
             *unanswered = unanswered.saturating_sub(1);

@@ -125,6 +125,7 @@ mod tests {
             max_subscription_bytes: usize::MAX,
             capabilities: crate::session::Capabilities::default(),
             auth_timeout: 0,
+            forward_control_characters: false,
         }
     }
 

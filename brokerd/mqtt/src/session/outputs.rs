@@ -112,6 +112,10 @@ pub struct Tally {
     pub too_large: u64,
     /// Messages dropped because they expired.
     pub expired: u64,
+    /// Messages dropped because their topic has a control character.
+    pub control_character: u64,
+    /// Messages sent without the properties that have a control character.
+    pub properties_omitted: u64,
 }
 
 impl Tally {
@@ -124,6 +128,6 @@ impl Tally {
     /// All dropped messages.
     #[must_use]
     pub const fn all_dropped(&self) -> u64 {
-        self.queue_full + self.qos0_away + self.too_large + self.expired
+        self.queue_full + self.qos0_away + self.too_large + self.expired + self.control_character
     }
 }

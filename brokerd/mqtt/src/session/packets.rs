@@ -104,7 +104,7 @@ impl Session {
 /// Gives a 3.x bridge the options that 5.0 has for bridges. Without them, two brokers would send each other the same
 /// message forever. A shared subscription must not have No Local [MQTT-3.8.3-4].
 pub(super) fn of_bridge(mut subscription: Subscription<'_>) -> Subscription<'_> {
-    subscription.options.no_local = !topic::is_shared(subscription.filter);
+    subscription.options.no_local = topic::parse_share_or_queue(subscription.filter).is_none();
     subscription.options.retain_as_published = true;
     subscription
 }

@@ -5,7 +5,7 @@ use super::connection::Connection;
 use super::{Delivery, Large, Outputs};
 use crate::codec::{self, PublishOut, Recipient};
 use crate::packet::AckKind;
-use crate::{PacketId, Qos, ReasonCode, Time};
+use crate::{PacketId, Qos, ReasonCode, Time, Version};
 
 /// From this size on, payloads are not copied for each client. A payload of 1 MB for a thousand clients would take 1
 /// GB.
@@ -17,9 +17,27 @@ pub(super) fn release(id: PacketId, reason: ReasonCode, to: Recipient, out: &mut
     out.promises = true;
 }
 
-/// Returns false if the message exceeds the client's limit. It is then dropped and counts as acknowledged
-/// [MQTT-3.1.2-25].
+/// Returns false if the message exceeds the client's limit [MQTT-3.1.2-25], or if its topic could make the client
+/// disconnect. It is then dropped and counts as acknowledged.
 pub(super) fn send(
+    delivery: &Delivery,
+    packet_id: Option<PacketId>,
+    dup: bool,
+    connection: &mut Connection,
+    now: Time,
+    out: &mut Outputs,
+) -> bool {
+    let message = &delivery.message;
+    if message.has_control_character() && !connection.accepts_control_characters {
+        return send_printable(delivery, packet_id, dup, connection, now, out);
+    }
+    send_with(message.properties(), delivery, packet_id, dup, connection, now, out)
+}
+
+// Inlined, so that the usual delivery has no additional call.
+#[inline(always)]
+fn send_with(
+    properties: &[u8],
     delivery: &Delivery,
     packet_id: Option<PacketId>,
     dup: bool,
@@ -30,7 +48,7 @@ pub(super) fn send(
     let message = &delivery.message;
     let publish = PublishOut {
         topic: message.topic_bytes(),
-        properties: message.properties(),
+        properties,
         payload: message.payload(),
         qos: delivery.qos,
         dup,
@@ -52,6 +70,27 @@ pub(super) fn send(
     out.tally.payload_sent += message.payload().len() as u64;
     out.promises |= delivery.qos == Qos::ExactlyOnce;
     true
+}
+
+/// Sends a message without the properties that have control characters. Drops it if its topic has one.
+#[cold]
+#[inline(never)]
+fn send_printable(
+    delivery: &Delivery,
+    packet_id: Option<PacketId>,
+    dup: bool,
+    connection: &mut Connection,
+    now: Time,
+    out: &mut Outputs,
+) -> bool {
+    if delivery.message.has_control_character_in_topic() {
+        out.tally.control_character += 1;
+        return false;
+    }
+    let properties = codec::without_control_characters(delivery.message.properties());
+    let is_sent = send_with(&properties, delivery, packet_id, dup, connection, now, out);
+    out.tally.properties_omitted += u64::from(is_sent && connection.version == Version::V5);
+    is_sent
 }
 
 /// Writes a PUBLISH with the shortest form of its topic, if it fits the client's limit. Assigns no alias that would

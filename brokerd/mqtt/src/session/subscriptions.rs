@@ -1,17 +1,18 @@
 //! The subscriptions of a client. The index, not this module, matches topics.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use super::SessionLimits;
 use super::standing::{Standing, cost};
 use crate::ReasonCode;
 use crate::packet::{Subscription, SubscriptionOptions};
-use crate::topic;
+use crate::{text, topic};
 
 /// An active subscription.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Granted {
-    /// The filter as the client wrote it.
+    /// The filter as the client wrote it, but with `$queue/` expanded: see [`topic::expand_queue`].
     pub filter: Arc<str>,
     /// The granted options.
     pub options: SubscriptionOptions,
@@ -71,6 +72,8 @@ pub(super) struct Subscriptions {
     of_others: u32,
     /// SUBSCRIBE packets of this connection without a SUBACK.
     pub(super) unanswered: u32,
+    /// Whether a filter has had a control character. The client's library then accepts them.
+    pub(super) has_control_character: bool,
 }
 
 impl super::Session {
@@ -80,7 +83,16 @@ impl super::Session {
         asked: impl Iterator<Item = Subscription<'a>>,
         limits: &SessionLimits,
     ) -> Vec<Requested> {
-        self.subscriptions.request(asked, 0, limits)
+        let requested = self.subscriptions.request(asked, 0, limits);
+        self.allow_control_characters(false);
+        requested
+    }
+
+    /// Lets the connection receive control characters if the server forwards them, or the client has used one itself.
+    pub(super) fn allow_control_characters(&mut self, is_forwarded: bool) {
+        if let Some(connection) = &mut self.connection {
+            connection.accepts_control_characters |= is_forwarded || self.subscriptions.has_control_character;
+        }
     }
 
     /// Ends all subscriptions of a finished session. The caller removes them from the index.
@@ -93,14 +105,23 @@ impl Subscriptions {
     pub(super) const fn new(incarnation: u32) -> Self {
         // The golden ratio spreads the first serials of consecutive sessions evenly.
         let first_serial = incarnation.wrapping_mul(0x9E37_79B1);
-        Self { standing: Standing::Few(Vec::new()), first_serial, serials: 0, of_others: 0, unanswered: 0 }
+        let standing = Standing::Few(Vec::new());
+        Self { standing, first_serial, serials: 0, of_others: 0, unanswered: 0, has_control_character: false }
     }
 
     /// Restores subscriptions. New serials follow the old ones, so that each remains unique.
     pub(super) fn restore(mut granted: Vec<Granted>, first_serial: u32, serials: u32) -> Self {
         granted.sort_unstable_by_key(|one| one.serial.wrapping_sub(first_serial));
         let mut restored = Self { first_serial, serials, ..Self::new(0) };
-        granted.into_iter().for_each(|one| restored.insert(one));
+        for mut one in granted {
+            // Earlier versions stored `$queue/filter` as a plain filter, perhaps beside its long form.
+            if let Cow::Owned(expanded) = topic::expand_queue(&one.filter) {
+                (one.filter, one.options.no_local) = (expanded.into(), false);
+            }
+            if !one.is_shared() || restored.standing.find(&one.filter).is_none() {
+                restored.insert(one);
+            }
+        }
         restored
     }
 
@@ -111,12 +132,13 @@ impl Subscriptions {
         id: u32,
         limits: &SessionLimits,
     ) -> Vec<Requested> {
-        let settle = |mut asked: Subscription<'_>| match limits.capabilities.check_filter(asked.filter, id) {
-            Ok(()) => {
-                asked.options.qos = asked.options.qos.min(limits.capabilities.max_qos); // [MQTT-3.2.2-10]
-                self.settle(&asked, id, limits)
+        let settle = |Subscription { filter, mut options }| {
+            let filter = &*topic::expand_queue(filter);
+            if let Err(reason) = limits.capabilities.check_filter(filter, id) {
+                return Requested { outcome: Err(reason), is_new: false };
             }
-            Err(reason) => Requested { outcome: Err(reason), is_new: false },
+            options.qos = options.qos.min(limits.capabilities.max_qos); // [MQTT-3.2.2-10]
+            self.settle(&Subscription { filter, options }, id, limits)
         };
         filters.map(settle).collect()
     }
@@ -154,6 +176,7 @@ impl Subscriptions {
 
     fn insert(&mut self, granted: Granted) {
         self.of_others += u32::from(granted.concerns_others());
+        self.has_control_character |= text::has_control_character(&granted.filter);
         self.standing.push(granted);
     }
 
@@ -165,7 +188,7 @@ impl Subscriptions {
     }
 
     pub(super) fn remove(&mut self, filter: &str) -> Option<Granted> {
-        let gone = self.standing.remove(self.standing.find(filter)?)?;
+        let gone = self.standing.remove(self.standing.find(&topic::expand_queue(filter))?)?;
         self.of_others -= u32::from(gone.concerns_others());
         Some(gone)
     }
@@ -193,4 +216,16 @@ impl Subscriptions {
     pub(super) fn iter(&self) -> impl Iterator<Item = &Granted> {
         self.standing.iter()
     }
+}
+
+#[test]
+fn queue_filters_of_earlier_versions_become_shared() {
+    let options = SubscriptionOptions { no_local: true, ..SubscriptionOptions::default() };
+    let stored = ["$queue/a", "$share/$queue/a", "$queue/b/#", "$queue/"].into_iter().zip(1..);
+    let stored = stored.map(|(filter, serial)| Granted { filter: filter.into(), options, id: 0, serial });
+    let mut restored = Subscriptions::restore(stored.collect(), 0, 4);
+    let shared: Vec<_> = restored.of_others().map(|one| (&*one.filter, one.serial, one.options.no_local)).collect();
+    assert_eq!(shared, [("$share/$queue/a", 1, false), ("$share/$queue/b/#", 3, false)]);
+    assert!(["$queue/a", "$queue/b/#", "$queue/"].iter().all(|filter| restored.remove(filter).is_some()));
+    assert_eq!(restored.len(), 0);
 }

@@ -57,7 +57,7 @@ pub(super) fn row<'a>(subscription: &'a Subscription, node: &'a str) -> Row<'a> 
 
 /// Splits a shared subscription into group and filter. Others have no group.
 fn taken_apart(subscription: &str) -> (Option<&str>, &str) {
-    match subscription.strip_prefix("$share/").and_then(|rest| rest.split_once('/')) {
+    match topic::parse_share_or_queue(subscription) {
         Some((group, filter)) => (Some(group), filter),
         None => (None, subscription.strip_prefix("$exclusive/").unwrap_or(subscription)),
     }
@@ -84,6 +84,8 @@ fn match_topic_selects_as_in_emqx() {
         ("$share/g/t/1", "$share/g/t/#", true),
         ("$share/g/t/1", "$share/h/t/#", false),
         ("t/1", "$share/g/t/#", true),
+        ("$queue/t/1", "t/#", true),
+        ("$queue/t/1", "$share/g/t/#", false),
     ] {
         assert_eq!(is_within(subscription, filter), is_selected, "{subscription} in {filter}");
     }

@@ -39,6 +39,6 @@ function answer(data, number) {
     h('td', { class: 'wide' }, foreign(it.topic)), h('td', null, `QoS ${it.qos}`), h('td', null, it.node)));
   const heads = ['Client id', 'Subscription', 'Maximum QoS', 'Node'].map((name) => h('th', { scope: 'col' }, name));
   const rest = number > data.length && h('p', { class: 'note' }, `Only the first ${data.length} are shown.`);
-  const shared = data.some((it) => it.topic.startsWith('$share/')) && h('p', { class: 'note' }, 'In a shared subscription ($share), each message goes to one member.');
+  const shared = data.some((it) => /^\$(share|queue)\//.test(it.topic)) && h('p', { class: 'note' }, 'In a shared subscription, each message goes to one member.');
   return [title, h('div', { class: 'scroll' }, h('table', { class: 'cards' }, h('thead', null, h('tr', null, heads)), h('tbody', null, rows))), shared, rest].filter((it) => it instanceof Node);
 }

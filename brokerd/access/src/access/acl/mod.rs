@@ -157,7 +157,7 @@ fn about<'a>(action: Action<'a>) -> &'a str {
     match action {
         Action::Publish(topic) => topic,
         Action::Subscribe(filter) | Action::Receive(filter) => {
-            mqtt::topic::parse_share(filter).map_or(filter, |(_, inner)| inner)
+            mqtt::topic::parse_share_or_queue(filter).map_or(filter, |(_, inner)| inner)
         }
     }
 }

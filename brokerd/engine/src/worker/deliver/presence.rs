@@ -76,7 +76,7 @@ impl Shard {
         let mut bytes = 0;
         for filter in filters {
             bytes += filter.len();
-            event.filters.push(filter.to_string());
+            event.filters.push(mqtt::topic::abbreviate_queue(filter).to_owned());
             if bytes >= FILTERS {
                 self.tell_event(slot, &event);
                 event.filters.clear();

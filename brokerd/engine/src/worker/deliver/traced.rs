@@ -156,6 +156,7 @@ impl Shard {
             ("queue_full", is.queue_full > was.queue_full),
             ("qos0_msg", is.qos0_away > was.qos0_away),
             ("too_large", is.too_large > was.too_large),
+            ("control_character", is.control_character > was.control_character),
             ("expired", is.expired > was.expired),
         ];
         let reason = dropped.iter().find(|(_, is_so)| *is_so).map(|(reason, _)| *reason);

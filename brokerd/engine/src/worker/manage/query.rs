@@ -221,7 +221,7 @@ pub(super) fn client_view(entry: &Entry, shared: &Shared) -> ClientView {
 pub(super) fn subscription_views(entry: &Entry) -> impl Iterator<Item = SubscriptionView> + '_ {
     entry.session.subscriptions().map(|granted| SubscriptionView {
         client_id: entry.session.client_id().clone(),
-        filter: granted.filter.clone(),
+        filter: mqtt::topic::abbreviated(&granted.filter),
         qos: granted.options.qos as u8,
         no_local: granted.options.no_local,
         retain_handling: granted.options.retain_handling as u8,

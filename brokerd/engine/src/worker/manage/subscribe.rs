@@ -53,6 +53,7 @@ impl Workers {
 impl Shard {
     fn subscribed(&self, slot: u32, filter: &str) -> Option<Granted> {
         let entry = self.sessions.at(slot)?;
+        let filter = topic::expand_queue(filter);
         entry.session.subscriptions().find(|granted| *granted.filter == *filter).cloned()
     }
 }

@@ -79,7 +79,7 @@ fn of_names(packet: &[u8], version: Option<Version>, limits: &Limits) -> Option<
 }
 
 fn of_name(what: &str, name: &str, (key, longest): (&str, usize), limits: &Limits) -> Option<String> {
-    let levels = topic::levels(topic::parse_share(name).map_or(name, |(_, inner)| inner));
+    let levels = topic::levels(topic::parse_share_or_queue(name).map_or(name, |(_, inner)| inner));
     if name.len() > longest {
         return Some(allows(&format!("{what} of {} bytes", name.len()), key, longest as u64));
     }

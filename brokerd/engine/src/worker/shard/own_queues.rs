@@ -51,7 +51,8 @@ impl OwnQueues {
             let SessionLimits { queue, capabilities, .. } = limits(bytes, refuses);
             let queue = QueueLimits { qos0: true, slow_qos0: true, ..queue };
             let capabilities = Capabilities { subscription_ids: true, ..capabilities };
-            SessionLimits { queue, capabilities, ..of_clients.clone() }
+            // Databases and HTTP servers accept any text, and a bridge to a broker reports what that broker refuses.
+            SessionLimits { queue, capabilities, forward_control_characters: true, ..of_clients.clone() }
         };
         let bridges = config.bridges.iter();
         let bridges = bridges.map(|bridge| (bridge.session(), of_bridge(bridge.queue_bytes, bridge.refuses)));

@@ -66,8 +66,8 @@ impl Rewrite {
 
     /// The new filter, or `None` if it does not change. Prefixes for shared and exclusive subscriptions stay.
     pub(crate) fn filter(&self, filter: &str, who: Who<'_>) -> Option<String> {
-        let new = match (topic::parse_share(filter), topic::parse_exclusive(filter)) {
-            (Some((group, inner)), _) => format!("$share/{group}/{}", apply(&self.subscribe, inner, who)?),
+        let new = match (topic::parse_share_or_queue(filter), topic::parse_exclusive(filter)) {
+            (Some((_, inner)), _) => [filter.strip_suffix(inner)?, &apply(&self.subscribe, inner, who)?].concat(),
             (None, Some(inner)) => topic::exclusive(&apply(&self.subscribe, inner, who)?),
             (None, None) => apply(&self.subscribe, filter, who)?,
         };
@@ -156,6 +156,7 @@ mod tests {
         }
         assert_eq!(rewrite.filter("x/y/+", ANN).as_deref(), Some("z/y/+"));
         assert_eq!(rewrite.filter("$share/g/x/y/#", ANN).as_deref(), Some("$share/g/z/y/#"));
+        assert_eq!(rewrite.filter("$queue/x/y/#", ANN).as_deref(), Some("$queue/z/y/#"));
         assert_eq!(rewrite.filter("$exclusive/x/y/1", ANN).as_deref(), Some("$exclusive/z/y/1"));
         assert_eq!(rewrite.filter("x/+", ANN), None, "w/+s is no filter");
         assert_eq!(rewrite.name("", ANN), None, "an alias alone");

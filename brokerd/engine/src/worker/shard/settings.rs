@@ -45,6 +45,7 @@ pub(crate) fn settings(config: &Config, queue_troubles: Arc<QueueTroubles>) -> S
         max_subscriptions: mqtt.max_subscriptions,
         max_subscription_bytes: mqtt.max_subscription_bytes,
         capabilities,
+        forward_control_characters: mqtt.forward_control_characters,
         auth_timeout: u64::try_from(mqtt.connect_timeout.as_millis()).unwrap_or(u64::MAX),
     };
     let own_queues = OwnQueues::new(config, &session, queue_troubles);

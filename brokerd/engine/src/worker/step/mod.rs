@@ -97,6 +97,10 @@ impl Shard {
         counters.add(Metric::DeliveryDroppedQos0, tally.qos0_away);
         counters.add(Metric::DeliveryDroppedTooLarge, tally.too_large);
         counters.add(Metric::DeliveryDroppedExpired, tally.expired);
+        if tally.control_character + tally.properties_omitted > 0 {
+            counters.add(Metric::DeliveryDroppedControlCharacter, tally.control_character);
+            counters.add(Metric::DeliveryPropertiesOmitted, tally.properties_omitted);
+        }
         if let Some(session) = self.turn.loser.take() {
             self.report_lost_messages(session);
         }

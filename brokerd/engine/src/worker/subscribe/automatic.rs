@@ -23,7 +23,7 @@ impl Shard {
         // Skip invalid filters, and No Local on shared subscriptions, which is a protocol error.
         let filters: Vec<_> = filled
             .filter(|(filter, options)| {
-                topic::valid_filter(filter) && !(options.no_local && topic::parse_share(filter).is_some())
+                topic::valid_filter(filter) && !(options.no_local && topic::parse_share_or_queue(filter).is_some())
             })
             .collect();
         let asked = filters.iter().map(|(filter, options)| Subscription { filter, options: *options });

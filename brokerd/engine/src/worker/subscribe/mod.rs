@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use mqtt::packet::SubscriptionOptions;
 use mqtt::session::{Granted, Long, Requested};
-use mqtt::topic::{is_shared, parse_exclusive};
+use mqtt::topic::{abbreviate_queue, is_shared, parse_exclusive};
 use mqtt::{PacketId, ReasonCode, RetainHandling};
 
 use super::shard::{Entry, Shard};
@@ -116,7 +116,7 @@ impl Shard {
         let present = self.sessions.at(slot).and_then(|entry| entry.session.subscription(asked.serial));
         let granted = present.cloned().ok_or(ReasonCode::UnspecifiedError)?;
         let refusal = if !self.may(slot, Action::Subscribe(granted.plain())) {
-            self.report_denied(slot, Action::Subscribe(granted.plain()));
+            self.report_denied(slot, Action::Subscribe(abbreviate_queue(granted.plain())));
             Some((ReasonCode::NotAuthorized, Metric::SubscribeAuthError))
         } else if one.is_new && self.shared.overload.sheds(Step::Publishers) {
             Some((ReasonCode::QuotaExceeded, Metric::SubscriptionsShed))
@@ -126,7 +126,7 @@ impl Shard {
         if let Some((reason, metric)) = refusal {
             self.counters.inc(metric);
             if reason == ReasonCode::NotAuthorized {
-                self.log_denied(slot, "subscribe", &granted.filter);
+                self.log_denied(slot, "subscribe", abbreviate_queue(&granted.filter));
             }
             if let Some(entry) = self.sessions.at_mut(slot) {
                 entry.session.forget_subscription(&granted.filter);
