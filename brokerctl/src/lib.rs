@@ -8,6 +8,7 @@ mod command;
 mod csv;
 mod encrypted;
 mod failure;
+mod guesses;
 mod lists;
 mod moving;
 mod output;
@@ -47,11 +48,12 @@ pub async fn run(args: impl IntoIterator<Item = OsString>, streams: &mut Streams
     let args: Vec<OsString> = args.into_iter().collect();
     let Args { global, command } = match Args::try_parse_from(&args) {
         Ok(args) => args,
-        Err(error) => {
+        Err(mut error) => {
             if let Some(instead) = command::words::instead(&error, &args) {
                 let _ = writeln!(streams.err, "brokerctl: {instead}");
                 return 2;
             }
+            guesses::keep_similar(&mut error);
             let (to, code) = if error.use_stderr() { (&mut *streams.err, 2) } else { (&mut *streams.out, 0) };
             let _ = write!(to, "{}", error.render()).and_then(|()| to.flush());
             return code;

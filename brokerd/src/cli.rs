@@ -5,6 +5,7 @@ use std::io::Write;
 use std::ops::ControlFlow;
 use std::path::PathBuf;
 
+use clap::error::{ContextKind, ContextValue};
 use clap::{ArgAction, Parser};
 
 use crate::access::Access;
@@ -17,11 +18,10 @@ const EXAMPLES: &str = "\
 Examples:
   brokerd
       Serve MQTT on 127.0.0.1:1883, for this machine only
-  brokerd --config /etc/brokerd.toml --check-config
+  brokerd --config /etc/brokerd/brokerd.toml --check-config
       Report all errors of a configuration, and exit
-  brokerd --node-name b2 --seed 10.0.0.1:7946 --set cluster.secret_file=/etc/brokerd/cluster.secret \\
-          --set cluster.bind=10.0.0.2:7946
-      Join the cluster of 10.0.0.1
+  brokerd -c /etc/brokerd/brokerd.toml --node-name b2 --seed 10.0.0.1
+      Join the cluster of 10.0.0.1; the file has cluster.bind and the secret
 
 Exit codes: 0 normal stop, 1 failure or invalid configuration, 2 wrong usage.";
 
@@ -30,13 +30,13 @@ Exit codes: 0 normal stop, 1 failure or invalid configuration, 2 wrong usage.";
 #[command(name = "brokerd", version, about, after_help = EXAMPLES)]
 pub struct Cli {
     /// Read the configuration from this file
-    #[arg(long, value_name = "FILE")]
+    #[arg(short, long, value_name = "FILE")]
     pub config: Option<PathBuf>,
     /// Name of this node in the cluster [default: the host name]
     #[arg(long, value_name = "NAME")]
     pub node_name: Option<String>,
-    /// Address of a cluster member to join through; may be repeated
-    #[arg(long = "seed", value_name = "HOST:PORT")]
+    /// Address of a cluster member to join through; may be repeated [default port: 7946]
+    #[arg(long = "seed", value_name = "HOST[:PORT]")]
     pub seeds: Vec<String>,
     /// Set a configuration key, overriding file and environment; may be repeated
     #[arg(long, value_name = "KEY=VALUE")]
@@ -50,6 +50,12 @@ pub struct Cli {
 }
 
 impl Cli {
+    /// Parses the command line, or ends the process.
+    #[must_use]
+    pub fn from_command_line() -> Self {
+        Self::try_parse().unwrap_or_else(|error| without_wild_guess(error).exit())
+    }
+
     /// Combines flags, environment and file into the configuration.
     ///
     /// # Errors
@@ -117,6 +123,18 @@ impl Cli {
     }
 }
 
+/// clap suggests flags that share only some letters with the unknown one.
+fn without_wild_guess(mut error: clap::Error) -> clap::Error {
+    if let (Some(ContextValue::String(typed)), Some(ContextValue::String(guess))) =
+        (error.get(ContextKind::InvalidArg), error.get(ContextKind::SuggestedArg))
+        && proto::similar::distance(typed, guess).is_none()
+    {
+        error.remove(ContextKind::SuggestedArg);
+        error.remove(ContextKind::Usage); // it contains the guess too
+    }
+    error
+}
+
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used, clippy::expect_used)]
@@ -138,6 +156,29 @@ mod tests {
         Cli::command().debug_assert();
         let help = Cli::command().render_long_help().to_string();
         assert!(help.contains("--check-config") && help.contains("Join the cluster of 10.0.0.1"), "{help}");
+    }
+
+    #[test]
+    fn examples_fit_a_terminal_and_parse() {
+        assert!(EXAMPLES.lines().all(|line| line.len() <= 80));
+        for example in EXAMPLES.lines().filter(|line| line.starts_with("  brokerd")) {
+            Cli::try_parse_from(example.split_whitespace()).unwrap();
+        }
+    }
+
+    #[test]
+    fn seed_has_a_default_port() {
+        let seeds = ["b1", "127.0.0.2", "::1", "[::1]", "b2:7000"].map(|seed| ["--seed", seed]).concat();
+        let (flow, _, err) = run(&[&seeds[..], &["--set", "cluster.secret=0123456789abcdef0123456789abcdef"]].concat());
+        let ControlFlow::Continue(config) = flow else { panic!("{err}") };
+        assert_eq!(config.cluster.seeds, ["b1:7946", "127.0.0.2:7946", "[::1]:7946", "[::1]:7946", "b2:7000"]);
+    }
+
+    #[test]
+    fn only_similar_flags_are_suggested() {
+        let said = |flag| without_wild_guess(Cli::try_parse_from(["brokerd", flag]).unwrap_err()).to_string();
+        assert!(said("--confg").contains("'--config'"));
+        assert!(!said("--server").contains("similar"), "{}", said("--server"));
     }
 
     #[test]

@@ -5,7 +5,6 @@ use std::ops::ControlFlow;
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use clap::Parser;
 use rustix::fs::Mode;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio_util::sync::CancellationToken;
@@ -24,7 +23,7 @@ const NOT_RELOADED: &str = "serving clients, but the last reload failed in part:
 
 #[must_use]
 pub fn run() -> ExitCode {
-    let cli = Cli::parse();
+    let cli = Cli::from_command_line();
     // Only this user may read files that the node creates, even in a directory open to others.
     rustix::process::umask(Mode::RWXG | Mode::RWXO);
     let environment = std::env::vars_os().collect();

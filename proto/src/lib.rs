@@ -38,4 +38,5 @@ pub mod identities {
 pub mod otlp {
     include!("generated/opentelemetry.proto.v1.rs");
 }
+pub mod similar;
 pub mod time;

@@ -50,18 +50,15 @@ impl<R> List<R> {
     /// Finds a column by name, ignoring case.
     ///
     /// # Errors
-    /// Names the most similar column, and lists all columns.
+    /// Names a similar column, and lists all columns.
     pub fn column(&self, name: &str) -> Result<&'static Column<R>, String> {
         let found = self.columns.iter().find(|column| column.name.eq_ignore_ascii_case(name));
         found.ok_or_else(|| {
             let name = name.to_ascii_lowercase();
             let names: Vec<&str> = self.columns.iter().map(|column| column.name).collect();
-            let likeness = |known: &&str| {
-                let similar = strsim::normalized_damerau_levenshtein(&name, known);
-                if !name.is_empty() && known.contains(&name) { 1.0 + similar } else { similar }
-            };
-            let nearest = names.iter().copied().max_by(|a, b| likeness(a).total_cmp(&likeness(b)));
-            let guess = nearest.filter(|known| likeness(known) > 0.5).map(|known| format!("did you mean `{known}`? "));
+            let containing = || names.iter().copied().find(|known| name.len() >= 4 && known.contains(&name));
+            let guess = crate::similar::nearest(&name, names.iter().copied()).or_else(containing);
+            let guess = guess.map(|known| format!("did you mean `{known}`? "));
             format!("no column is called `{name}`: {}there are {}", guess.unwrap_or_default(), names.join(", "))
         })
     }

@@ -113,7 +113,7 @@ pub fn has_foreign_value(topic: &str) -> bool {
 }
 
 /// Whether a text can be a seed. The name is resolved at each attempt, not here.
-pub(super) fn is_host_and_port(text: &str) -> bool {
+fn is_host_and_port(text: &str) -> bool {
     if let Ok(address) = text.parse::<SocketAddr>() {
         return address.port() != 0 && !address.ip().is_unspecified();
     }
@@ -123,4 +123,12 @@ pub(super) fn is_host_and_port(text: &str) -> bool {
     let fits = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
     let host_fits = (1..=253).contains(&host.len()) && host.bytes().all(fits);
     host_fits && port.parse::<u16>().is_ok_and(|port| port != 0)
+}
+
+/// A seed as `HOST:PORT`. The default port is that of `cluster.bind`, as in `brokerctl cluster join`.
+pub(super) fn seed_address(text: &str) -> Option<String> {
+    // A number alone is a port without its host.
+    let has_host = !text.bytes().all(|byte| byte.is_ascii_digit());
+    let forms = [text.to_owned(), format!("{text}:7946"), format!("[{text}]:7946")];
+    forms.into_iter().find(|form| has_host && is_host_and_port(form))
 }

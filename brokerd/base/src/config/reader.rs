@@ -1,6 +1,7 @@
 //! Takes values from the merged layers, key by key, and checks types and ranges. The keys that exist are those that
 //! were read.
 
+mod guess;
 mod refusing;
 
 pub(super) use refusing::shown;

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use super::listen::Listen;
-use super::notation::{address, is_host_and_port, is_name, is_path, loopback, parse_duration, secret};
+use super::notation::{address, is_name, is_path, loopback, parse_duration, secret, seed_address};
 use super::reader::Reader;
 use super::{
     Admin, Auth, AutoSubscribe, Backend, Cluster, Commit, Config, DefaultPriority, DenyAction, Disk, Endpoint,
@@ -317,7 +317,7 @@ fn sys(r: &mut Reader) -> Sys {
 
 fn cluster(r: &mut Reader) -> Cluster {
     let longest_wait = secs(60);
-    let seed = "a list of HOST:PORT, as in [\"10.0.0.1:7946\", \"10.0.0.2:7946\"]";
+    let seed = "a list of HOST:PORT or HOST, as in [\"10.0.0.1:7946\", \"10.0.0.2\"]";
     let peer_address = "an IP address that peers can reach and a port, as in 10.0.0.1:7946";
     let reachable = |it: &SocketAddr| it.port() != 0 && !it.ip().is_unspecified();
     Cluster {
@@ -326,7 +326,7 @@ fn cluster(r: &mut Reader) -> Cluster {
             .unwrap_or_else(|| "brokerd".into()),
         bind: r.text("cluster.bind", ADDRESS, address).unwrap_or(loopback(7946)),
         advertise: r.text("cluster.advertise", peer_address, |text| address(text).filter(reachable)),
-        seeds: r.list("cluster.seeds", seed, |text| is_host_and_port(text).then(|| text.to_owned())),
+        seeds: r.list("cluster.seeds", seed, seed_address),
         discovery: discovery::read(r),
         secret: r.text("cluster.secret", "a text of 16 bytes or more", secret),
         accept_secrets: r.list("cluster.accept_secrets", "a list of at most 3 texts of 16 bytes or more", secret),

@@ -1,9 +1,9 @@
-//! Reports problems of keys, and guesses what was meant. Decides which values may be shown.
+//! Reports problems of keys. Decides which values may be shown.
 
 use std::ffi::OsString;
 use std::path::Path;
 
-use super::Reader;
+use super::{Reader, guess};
 use crate::config::layers::{self, Entry};
 use crate::config::problem::without_password;
 use crate::config::{Problem, Source};
@@ -13,10 +13,6 @@ pub(in crate::config) type Reserved = fn(&str) -> Option<&'static str>;
 
 /// The most unknown keys to list one by one.
 const LISTED: usize = 50;
-/// A longer key is not a typo, and the time of the comparison grows with its length.
-const LONGEST_GUESSED: usize = 100;
-/// The least similarity for a guess, from 0 to 1.
-const ALIKE: f64 = 0.6;
 
 impl Reader {
     pub(in crate::config) fn refuse(&mut self, key: &str, why: impl Into<String>) {
@@ -69,19 +65,13 @@ impl Reader {
         if let Some(reserved) = reserved(key) {
             return format!(": {reserved}");
         }
-        if key.len() > LONGEST_GUESSED {
-            return String::new();
-        }
-        let likeness = |known: &String| (strsim::normalized_damerau_levenshtein(key, known), known.clone());
-        let guess = self.known.keys().map(likeness).max_by(|a, b| a.0.total_cmp(&b.0));
-        // The key may be in the wrong section, such as `seeds` at the top of the file.
-        let last = |key: &str| key.rsplit('.').next().unwrap_or_default().to_owned();
-        let moved = self.known.keys().filter(|known| last(known) == last(key)).min_by_key(|known| known.len());
-        let guess = guess.filter(|(alike, _)| *alike >= ALIKE).map(|(_, known)| known).or_else(|| moved.cloned());
-        match (guess, source) {
-            (Some(known), Source::Environment(_)) => format!(": did you mean {}?", layers::variable_of(&known)),
+        match (guess::key(key, self.known.keys().map(String::as_str)), source) {
+            (Some(known), Source::Environment(_)) => format!(": did you mean {}?", layers::variable_of(known)),
             (Some(known), _) => format!(": did you mean {known}?"),
-            (None, _) => String::new(),
+            (None, _) => {
+                let keys = self.known.iter().filter(|(_, allowed)| !allowed.is_empty());
+                guess::siblings(key, keys.map(|(key, _)| key.as_str())).unwrap_or_default()
+            }
         }
     }
 

@@ -50,7 +50,7 @@ fn wrong_types_and_ranges_name_what_is_allowed() {
         ("listeners.tcp.default.bind=1883", "an IP address"),
         ("cluster.advertise=0.0.0.0:7946", "that peers can reach"),
         ("cluster.advertise=10.0.0.1:0", "that peers can reach"),
-        ("cluster.seeds=a", "a list of HOST:PORT"),
+        ("cluster.seeds=a:", "a list of HOST:PORT"),
         ("cluster.seeds=a:0", "a list of HOST:PORT"),
         ("cluster.seeds=[1]", "a list of HOST:PORT"),
         ("log.filter=info,=[", "a filter as in info"),
