@@ -9,6 +9,11 @@
 #   kubectl rollout status statefulset brokerd
 #   kubectl exec brokerd-0 -- brokerctl users add dev-1        # prints the secret of the new user
 #
+# After scaling in, remove each former pod from the cluster. Otherwise the alarm member_down begins ten minutes later. If the pod
+# could not hand over all its sessions, backups fail until then, and this command gives up those that have no replica:
+#
+#   kubectl exec brokerd-0 -- brokerctl cluster force-leave brokerd-3
+#
 # Clients connect to the service "brokerd-mqtt". docs/clustering.md explains discovery, config/brokerd.toml every key.
 
 # The nodes find each other by this name.

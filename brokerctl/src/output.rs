@@ -5,10 +5,15 @@ use std::io::Write;
 use serde::Serialize;
 
 use crate::failure::Failure;
-use crate::text::{escaped, printable};
+use crate::text::{escaped, printable, wrapped};
 
 pub(crate) fn json(out: &mut dyn Write, value: &impl Serialize) -> Result<(), Failure> {
     Ok(writeln!(out, "{}", escaped(&serde_json::to_string_pretty(value)?))?)
+}
+
+/// Prints text in lines of 80 columns.
+pub(crate) fn paragraph(out: &mut dyn Write, text: &str) -> Result<(), Failure> {
+    Ok(wrapped(&printable(text), 80).into_iter().try_for_each(|line| writeln!(out, "{line}"))?)
 }
 
 pub(crate) fn pairs<'a>(

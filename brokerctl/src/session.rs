@@ -1,6 +1,8 @@
 use std::io::Write;
 
 use crate::args::Global;
+use crate::table::{self, Layout};
+use crate::terminal;
 
 /// What every command gets: the general options, and where its output goes.
 pub(crate) struct Session<'a> {
@@ -10,4 +12,16 @@ pub(crate) struct Session<'a> {
     /// Messages.
     pub(crate) err: &'a mut dyn Write,
     pub(crate) is_terminal: bool,
+}
+
+impl Session<'_> {
+    /// Tables fit a terminal, and are complete in a pipe or a file.
+    pub(crate) fn layout(&self) -> Layout {
+        Layout { has_header: !self.global.no_headers, width: self.is_terminal.then(|| terminal::size().0) }
+    }
+
+    pub(crate) fn table(&mut self, columns: &[&str]) -> table::Writer<'_> {
+        let layout = self.layout();
+        table::Writer::new(self.out, columns, layout)
+    }
 }

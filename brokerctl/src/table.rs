@@ -16,10 +16,17 @@ const GAP: usize = 2;
 /// Columns are never narrowed below this width.
 const LEAST: usize = 8;
 
-/// The maximum width of a table, and the columns that remain if not all of them fit.
-pub(crate) struct Room {
-    pub(crate) width: usize,
-    pub(crate) first: Vec<String>,
+/// How to print tables.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Layout {
+    pub(crate) has_header: bool,
+    /// The maximum width. `None` prints everything in full, as scripts need it.
+    pub(crate) width: Option<usize>,
+}
+
+#[cfg(test)]
+impl Layout {
+    pub(crate) const FULL: Self = Self { has_header: true, width: None };
 }
 
 /// Prints a table. Columns are as wide as their widest cell so far.
@@ -27,22 +34,28 @@ pub(crate) struct Writer<'a> {
     out: &'a mut dyn Write,
     columns: Vec<String>,
     header_is_due: bool,
-    room: Option<Room>,
+    width: Option<usize>,
+    /// The columns that remain if not all of them fit.
+    essential: Vec<String>,
     /// The visible columns, chosen with the first rows.
     shown: Option<Vec<usize>>,
     widths: Vec<usize>,
+    /// The width below which each column is never narrowed.
+    least: Vec<usize>,
     rows: Vec<Vec<String>>,
 }
 
 impl<'a> Writer<'a> {
-    pub(crate) fn new(out: &'a mut dyn Write, columns: &[&str], has_header: bool) -> Self {
-        let (columns, widths): (Vec<_>, _) =
-            (columns.iter().map(|name| (*name).to_owned()).collect(), vec![0; columns.len()]);
-        Self { out, columns, header_is_due: has_header, room: None, shown: None, widths, rows: Vec::new() }
+    pub(crate) fn new(out: &'a mut dyn Write, columns: &[&str], Layout { has_header, width }: Layout) -> Self {
+        let (widths, least) = (vec![0; columns.len()], columns.iter().map(|name| name.len().max(LEAST)).collect());
+        let columns: Vec<String> = columns.iter().map(|name| (*name).to_owned()).collect();
+        let (essential, rows) = (columns.clone(), Vec::new());
+        Self { out, columns, header_is_due: has_header, width, essential, shown: None, widths, least, rows }
     }
 
-    pub(crate) fn within(self, room: Option<Room>) -> Self {
-        Self { room, ..self }
+    /// Keeps only these columns if not all fit.
+    pub(crate) fn keeping(self, columns: &[&str]) -> Self {
+        Self { essential: columns.iter().map(|name| name.to_uppercase()).collect(), ..self }
     }
 
     pub(crate) fn push(&mut self, mut cells: Vec<String>) -> Result<(), Failure> {
@@ -69,6 +82,9 @@ impl<'a> Writer<'a> {
             for (width, cell) in self.widths.iter_mut().zip(row) {
                 *width = width_of(cell).max(*width);
             }
+            for (least, cell) in self.least.iter_mut().zip(row).filter(|(_, cell)| is_number_or_time(cell)) {
+                *least = cell.len().max(*least);
+            }
         }
         self.fit();
         let shown = self.shown.clone().unwrap_or_else(|| (0..self.widths.len()).collect());
@@ -93,21 +109,32 @@ impl<'a> Writer<'a> {
 
     /// Omits columns if not all fit, then narrows the widest ones.
     fn fit(&mut self) {
-        let Some(Room { width: room, first }) = &self.room else { return };
-        let (columns, widths) = (&self.columns, &mut self.widths);
+        let Some(room) = self.width else { return };
+        let (columns, least, widths) = (&self.columns, &self.least, &mut self.widths);
         let total = |shown: &[usize], widths: &[usize]| shown.iter().map(|at| widths[*at] + GAP).sum::<usize>() - GAP;
         let shown = self.shown.get_or_insert_with(|| {
-            let all: Vec<usize> = (0..columns.len()).collect();
-            let is_first = |at: &usize| first.contains(&columns[*at]);
-            if total(&all, widths) <= *room { all } else { all.into_iter().filter(is_first).collect() }
+            let mut shown: Vec<usize> = (0..columns.len()).collect();
+            if total(&shown, widths) > room {
+                shown.retain(|at| self.essential.contains(&columns[*at]));
+            }
+            let narrowest: Vec<usize> = widths.iter().zip(least).map(|(width, least)| *width.min(least)).collect();
+            while shown.len() > 1 && total(&shown, &narrowest) > room {
+                shown.pop();
+            }
+            shown
         });
-        while total(shown, widths) > *room {
-            // Columns of numbers are as wide as their headers, and stay so.
-            let can_give = |at: &usize| widths[*at] > columns[*at].len().max(LEAST);
+        while total(shown, widths) > room {
+            let can_give = |at: &usize| widths[*at] > least[*at];
             let Some(widest) = shown.iter().copied().filter(can_give).max_by_key(|at| widths[*at]) else { return };
             widths[widest] -= 1;
         }
     }
+}
+
+/// A part of such a cell is worthless, or looks like another value.
+fn is_number_or_time(cell: &str) -> bool {
+    let has_only = |others: &[u8]| cell.bytes().all(|byte| byte.is_ascii_digit() || others.contains(&byte));
+    (cell.len() <= 20 && has_only(b"")) || (cell.len() == 24 && cell.ends_with('Z') && has_only(b"-T:.Z"))
 }
 
 fn width_of(cell: &str) -> usize {
@@ -151,13 +178,28 @@ mod tests {
     #[test]
     fn later_chunks_keep_the_columns_of_the_first() {
         let mut out = Vec::new();
-        let mut writer = Writer::new(&mut out, &["CLIENTID", "NODE"], true);
+        let mut writer = Writer::new(&mut out, &["CLIENTID", "NODE"], Layout::FULL);
         writer.push(vec!["a-long-client-id".into(), "n1".into()]).unwrap();
         writer.flush().unwrap();
         writer.push(vec!["b\n".into(), "n2".into()]).unwrap();
         writer.flush().unwrap();
         let text = String::from_utf8(out).unwrap();
         assert_eq!(text, "CLIENTID          NODE\na-long-client-id  n1\nb\\u{a}            n2\n");
+    }
+
+    #[test]
+    fn times_and_numbers_are_never_cut() {
+        let table = |width| {
+            let (mut out, layout) = (Vec::new(), Layout { has_header: false, width: Some(width) });
+            let mut writer = Writer::new(&mut out, &["AT", "BYTES", "WHAT"], layout);
+            writer
+                .push(["2000-03-01T00:00:00.000Z", "123456789012", "a long description"].map(Into::into).into())
+                .unwrap();
+            writer.flush().unwrap();
+            String::from_utf8(out).unwrap()
+        };
+        assert_eq!(table(49), "2000-03-01T00:00:00.000Z  123456789012  a lo…tion\n");
+        assert_eq!(table(40), "2000-03-01T00:00:00.000Z  123456789012\n", "the last column gives way");
     }
 
     #[test]
@@ -170,7 +212,7 @@ mod tests {
     #[test]
     fn a_table_of_nothing_prints_nothing() {
         let mut out = Vec::new();
-        Writer::new(&mut out, &["CLIENTID"], true).flush().unwrap();
+        Writer::new(&mut out, &["CLIENTID"], Layout::FULL).flush().unwrap();
         assert!(out.is_empty());
     }
 
@@ -178,8 +220,9 @@ mod tests {
     fn columns_and_then_letters_give_way_where_there_is_no_room() {
         let table = |width, id: &str| {
             let mut out = Vec::new();
-            let room = Room { width, first: vec!["CLIENTID".into(), "NODE".into()] };
-            let mut writer = Writer::new(&mut out, &["CLIENTID", "USERNAME", "NODE"], true).within(Some(room));
+            let layout = Layout { width: Some(width), ..Layout::FULL };
+            let mut writer =
+                Writer::new(&mut out, &["CLIENTID", "USERNAME", "NODE"], layout).keeping(&["CLIENTID", "NODE"]);
             writer.push(vec![id.into(), "ann".into(), "n1".into()]).unwrap();
             writer.flush().unwrap();
             String::from_utf8(out).unwrap()

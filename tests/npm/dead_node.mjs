@@ -26,12 +26,12 @@ await page.evaluate(() => {
     }));
     stream.onmessage({ data: JSON.stringify({ ...look, nodes, alarms }) });
   };
-  const next = 'brokerctl cluster force-leave b2';
+  const next = 'brokerctl cluster status';
   const alarm = { nodes: ['b1'], name: 'member_down', subject: 'b2', what: '`b2` is down', since: look.at, severity: 'critical', next };
   show({ b1: 1000, b2: 1200, b3: 50 }, []);
   show({ b1: 1000, b2: null, b3: 50 }, [alarm]);
   show({ b1: 1700, b2: null, b3: 450 }, [alarm]);
 });
 await page.getByText('b2 had 1,200 clients. Since then, the other nodes have gained 1,100.').waitFor();
-await page.getByText('First, start b2 again. Only if it is gone for good: brokerctl cluster force-leave b2').waitFor();
+await page.getByText('Next: brokerctl cluster status').waitFor();
 await browser.close();

@@ -177,7 +177,8 @@ impl Admins {
             Self::Passwd { name, secret, stdin } => {
                 let hash = Password::of(secret, stdin).hash(&name, session.err)?;
                 let new = AdminOrder { what: What::Edit.into(), name: name.clone(), about: None };
-                order(session, name, Question::Login(LoginOrder { order: Some(new), hash }), "changed").await
+                order(session, name, Question::Login(LoginOrder { order: Some(new), hash }), "changed the password")
+                    .await
             }
             Self::Delete { name, .. } => {
                 let end = AdminOrder { what: What::Delete.into(), name: name.clone(), about: None };

@@ -8,6 +8,7 @@ use proto::admin::node_answer::Answer;
 use proto::admin::node_question::Question;
 use proto::lists::BANS;
 
+use super::names::require_tenant;
 use super::users::changes;
 use crate::api::Api;
 use crate::args::lasting;
@@ -114,6 +115,10 @@ impl Banned {
             Self::Delete(whom) => (BanOrder { is_lifted: true, ..whom.order() }, "ban lifted"),
         };
         let mut api = Api::connect(&session.global).await?;
+        // A ban in a mistyped tenant would refuse nobody. The node itself refuses a tenant for an address.
+        if !order.is_lifted && order.kind != "ip" {
+            require_tenant(&mut api, &order.tenant).await?;
+        }
         let question = if order.tenant.is_empty() { Question::Ban } else { Question::BanOfTenant };
         match api.ask_here(question(order)).await? {
             Answer::IdentitiesChanged(changed) => changes::tell(session, &changed, done),

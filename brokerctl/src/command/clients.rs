@@ -14,7 +14,7 @@ use crate::failure::Failure;
 use crate::lists::{self, Selection, Wanted};
 use crate::output::json;
 use crate::session::Session;
-use crate::table;
+use crate::table::{self, Layout};
 use crate::text::printable;
 
 /// List, show, count and disconnect clients
@@ -137,16 +137,15 @@ async fn count(session: &mut Session<'_>) -> Result<(), Failure> {
         counts.connected += connected;
         counts.nodes.insert(node.clone(), NodeCount { total, connected });
     }
-    let has_header = !session.global.no_headers;
-    render_counts(&counts, session.global.output, has_header, session.out)?;
+    render_counts(&counts, session.global.output, session.layout(), session.out)?;
     gathered.complete()
 }
 
-fn render_counts(counts: &Counts, format: Format, has_header: bool, out: &mut dyn Write) -> Result<(), Failure> {
+fn render_counts(counts: &Counts, format: Format, layout: Layout, out: &mut dyn Write) -> Result<(), Failure> {
     if format == Format::Json {
         return json(out, counts);
     }
-    let mut table = table::Writer::new(out, &["NODE", "TOTAL", "CONNECTED"], has_header);
+    let mut table = table::Writer::new(out, &["NODE", "TOTAL", "CONNECTED"], layout);
     for (node, count) in &counts.nodes {
         table.push(vec![node.clone(), count.total.to_string(), count.connected.to_string()])?;
     }

@@ -13,7 +13,6 @@ use crate::failure::Failure;
 use crate::lists::{self, Selection, Wanted};
 use crate::output::json;
 use crate::session::Session;
-use crate::table;
 
 /// Show and compare the configuration of running nodes
 ///
@@ -54,9 +53,13 @@ impl Conf {
         session.global.limit.get_or_insert(0);
         match self {
             Self::Show { section, selection } => {
+                let missing = section
+                    .as_ref()
+                    .filter(|_| !selection.is_filtered())
+                    .map(|section| format!("no key begins with `{section}`: `brokerctl conf show` lists all keys"));
                 let selection =
                     section.into_iter().fold(selection, |all, section| all.and(&format!("key='{section}*'")));
-                lists::list(session, Wanted { page: Some(0), ..all }, &selection).await
+                lists::list(session, Wanted { page: Some(0), missing, ..all }, &selection).await
             }
             Self::Get { key } => {
                 let missing = Some(format!("no node has the key `{key}`: `brokerctl conf show` lists all keys"));
@@ -102,7 +105,7 @@ async fn diff(session: &mut Session<'_>) -> Result<(), Failure> {
     if session.global.output == Format::Json {
         json(session.out, &rows)?;
     } else {
-        let mut table = table::Writer::new(session.out, &["KEY", "NODE", "VALUE"], !session.global.no_headers);
+        let mut table = session.table(&["KEY", "NODE", "VALUE"]);
         for Difference { key, node, value } in rows {
             table.push(vec![key, node, value.unwrap_or_else(|| "-".into())])?;
         }

@@ -1,7 +1,7 @@
 //! `brokerctl doctor`: current and imminent problems of nodes and their machines. Nodes check themselves; brokerctl
 //! compares their clocks and routes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 
 use proto::admin::node_answer::Answer;
@@ -15,7 +15,7 @@ use super::status::typed;
 use crate::api::{Api, Scope};
 use crate::args::Format;
 use crate::failure::Failure;
-use crate::output::json;
+use crate::output::{json, paragraph};
 use crate::session::Session;
 use crate::text::{printable, wrapped};
 
@@ -24,7 +24,8 @@ const APART: u64 = 1_000;
 
 /// Check every node in depth, and show how to fix each problem
 ///
-/// Checks the kernel, memory, clocks, certificates, secrets, versions, routes and the store.
+/// Checks the kernel, memory, clocks, certificates, secrets, versions, routes and the store,
+/// including the settings of Redis, PostgreSQL or MySQL. The last lines say what was checked.
 ///
 /// The exit code is 0 if all nodes answered, even if they found problems. With --check, it is 8 for
 /// warnings and 9 for critical problems.
@@ -64,14 +65,20 @@ impl Doctor {
             std::mem::take(&mut gathered.answers).into_iter().filter_map(found).collect();
         let mut rows = rows(&nodes);
         rows.extend(clocks(&nodes, took));
+        let mut checked = checked(&nodes);
         if nodes.len() > 1 {
-            rows.extend(disagreeing(&mut api).await);
+            checked.push("clocks");
+            if let Ok(row) = disagreeing(&mut api).await {
+                rows.extend(row);
+                checked.push("routes");
+            }
         }
         rows.sort_by(|a, b| (&a.severity, &a.check).cmp(&(&b.severity, &b.check)));
         match session.global.output {
             Format::Json => json(session.out, &rows)?,
-            Format::Table => render(&rows, nodes.len(), session.out)?,
+            Format::Table => render(&rows, &checked, nodes.len(), session.out)?,
         }
+        gathered.print_absent(session.err)?;
         gathered.complete()?;
         match rows.first().map(|worst| worst.severity.as_str()) {
             Some("critical") if self.check => Err(Failure::Critical),
@@ -79,6 +86,13 @@ impl Doctor {
             _ => Ok(()),
         }
     }
+}
+
+/// What any node has checked, in the order of the nodes' answers.
+fn checked(nodes: &[(String, Findings)]) -> Vec<&str> {
+    let mut seen = BTreeSet::new();
+    let all = nodes.iter().flat_map(|(_, findings)| &findings.checked);
+    all.map(String::as_str).filter(|check| seen.insert(*check)).collect()
 }
 
 /// Merges identical findings of several nodes.
@@ -116,35 +130,34 @@ fn clocks(nodes: &[(String, Findings)], took: u64) -> Option<Row> {
     })
 }
 
-async fn disagreeing(api: &mut Api) -> Option<Row> {
+async fn disagreeing(api: &mut Api) -> Result<Option<Row>, Failure> {
     let named = api.narrow(None);
     let wrong = routes::disagreements(api).await;
     api.narrow(named);
-    let wrong = wrong.ok().filter(|wrong| !wrong.is_empty())?;
+    let wrong = wrong?;
     let each: Vec<String> = wrong.iter().map(|(owner, node)| format!("{node} of {owner}")).collect();
-    Some(Row {
+    Ok((!wrong.is_empty()).then(|| Row {
         check: "routes".into(),
         severity: "critical".into(),
         what: format!("nodes have wrong routes: {}", each.join(", ")),
         why: "messages do not reach subscribers on other nodes".into(),
         next: "brokerctl routes check --fix".into(),
         nodes: wrong.into_iter().map(|(_, node)| node).collect(),
-    })
+    }))
 }
 
-fn render(rows: &[Row], nodes: usize, out: &mut dyn Write) -> Result<(), Failure> {
+fn render(rows: &[Row], checked: &[&str], nodes: usize, out: &mut dyn Write) -> Result<(), Failure> {
     let nodes = if nodes == 1 { "1 node".to_owned() } else { format!("{nodes} nodes") };
-    if rows.is_empty() {
-        return Ok(writeln!(out, "no problems on {nodes}")?);
-    }
     for Row { check, severity, what, why, next, nodes } in rows {
-        writeln!(out, "{}: {} on {}", severity.to_uppercase(), printable(check), printable(&nodes.join(", ")))?;
+        paragraph(out, &format!("{}: {check} on {}", severity.to_uppercase(), nodes.join(", ")))?;
         for line in [what, why].into_iter().filter(|text| !text.is_empty()).flat_map(|it| wrapped(&printable(it), 76)) {
             writeln!(out, "  {line}")?;
         }
         writeln!(out, "  -> {}\n", printable(&typed(next, nodes)))?;
     }
-    Ok(writeln!(out, "{nodes} looked at")?)
+    if rows.is_empty() { writeln!(out, "no problems on {nodes}") } else { writeln!(out, "{nodes} looked at") }?;
+    // Nodes of earlier versions do not say what they check.
+    if checked.is_empty() { Ok(()) } else { paragraph(out, &format!("checked: {}", checked.join(", "))) }
 }
 
 #[cfg(test)]
@@ -160,19 +173,22 @@ mod tests {
             why: "clients are turned away".into(),
             next: "sudo sysctl -w net.core.somaxconn=4096".into(),
         };
-        ["n1", "n2"].map(|node| (node.to_owned(), Findings { rows: vec![finding.clone()], now: 5_000 })).into()
+        let findings =
+            Findings { rows: vec![finding], now: 5_000, checked: vec!["alarms".into(), "open files".into()] };
+        ["n1", "n2"].map(|node| (node.to_owned(), findings.clone())).into()
     }
 
     #[test]
     fn a_finding_of_two_nodes_is_said_once_with_what_mends_it() {
         let mut out = Vec::new();
-        render(&rows(&nodes()), 2, &mut out).unwrap();
+        render(&rows(&nodes()), &checked(&nodes()), 2, &mut out).unwrap();
         let expected = "WARNING: somaxconn on n1, n2
   net.core.somaxconn is 128
   clients are turned away
   -> on n1, n2: sudo sysctl -w net.core.somaxconn=4096
 
 2 nodes looked at
+checked: alarms, open files
 ";
         assert_eq!(String::from_utf8(out).unwrap(), expected);
     }

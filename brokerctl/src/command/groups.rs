@@ -7,6 +7,7 @@ use proto::admin::node_question::Question;
 use proto::admin::{Identities, IdentityAbout, IdentityOrder, IdentityQuestion};
 use serde::Serialize;
 
+use super::names;
 use super::users::changes::{self, Whose};
 use super::users::rates::Rates;
 use crate::api::Api;
@@ -15,7 +16,6 @@ use crate::failure::Failure;
 use crate::output::json;
 use crate::rules;
 use crate::session::Session;
-use crate::table;
 
 /// Manage groups of users and their access rules
 #[derive(Debug, Subcommand)]
@@ -24,7 +24,7 @@ use crate::table;
   brokerctl users add sensor-17 --group sensors
   brokerctl users edit sensor-18 --group sensors")]
 pub(crate) enum Groups {
-    /// Create a group, or replace its rules
+    /// Create a group, or replace its rules, label and rates
     ///
     /// The file has the format of `auth.acl_file`. That file is checked first, then the rules of
     /// the user's groups in their order. The first matching rule decides; if none matches, access
@@ -132,13 +132,16 @@ async fn list(session: &mut Session<'_>, tenant: String) -> Result<(), Failure> 
             break;
         }
     }
+    if groups.is_empty() {
+        names::require_tenant(&mut api, &tenant).await?;
+    }
     if session.global.output == Format::Json {
         return json(session.out, &groups);
     }
     if groups.is_empty() {
         writeln!(session.err, "no groups: `brokerctl groups set NAME FILE` creates one")?;
     }
-    let mut table = table::Writer::new(session.out, &["NAME", "RULES", "LABEL"], !session.global.no_headers);
+    let mut table = session.table(&["NAME", "RULES", "LABEL"]);
     for group in groups {
         table.push(vec![group.name, group.rules.len().to_string(), group.label])?;
     }
@@ -148,8 +151,9 @@ async fn list(session: &mut Session<'_>, tenant: String) -> Result<(), Failure> 
 async fn show(session: &mut Session<'_>, name: String, tenant: String) -> Result<(), Failure> {
     let mut api = Api::connect(&session.global).await?;
     let (rows, _) =
-        page(&mut api, IdentityQuestion { name: name.clone(), tenant, ..IdentityQuestion::default() }).await?;
-    let group = rows.into_iter().next().ok_or_else(|| Failure::NotFound(format!("there is no group `{name}`")))?;
+        page(&mut api, IdentityQuestion { name: name.clone(), tenant: tenant.clone(), ..IdentityQuestion::default() })
+            .await?;
+    let Some(group) = rows.into_iter().next() else { return Err(names::unknown_group(&mut api, &tenant, &name).await) };
     if session.global.output == Format::Json {
         return json(session.out, &group);
     }

@@ -176,6 +176,9 @@ impl LogLevel {
         if changes {
             gathered.print_absent(session.err)?;
         }
-        gathered.agreed()
+        gathered.agreed().map_err(|failure| match failure {
+            Failure::Failed(why) if why.starts_with("there is no room") => Failure::NotFound(why),
+            other => other,
+        })
     }
 }

@@ -21,6 +21,7 @@ mod groups;
 mod listeners;
 mod log;
 mod migrate;
+mod names;
 mod node;
 mod passwd;
 mod rebalance;

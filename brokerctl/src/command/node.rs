@@ -9,7 +9,6 @@ use crate::failure::Failure;
 use crate::moving::{self, DrainRow, Sights};
 use crate::output::json;
 use crate::session::Session;
-use crate::table;
 use crate::text::printable;
 
 /// Drain a node for maintenance, or make nodes log more
@@ -114,6 +113,7 @@ pub(crate) async fn drain(
         references: moving::references(&others),
         clients: 0,
         is_for_good,
+        is_rebalance: false,
         heirs: others.iter().map(|(name, _)| name.clone()).collect(),
     };
     let begun = moving::order(api, &node, order).await?;
@@ -128,7 +128,7 @@ fn print(session: &mut Session<'_>, node: &str, drain: Drain) -> Result<(), Fail
     if session.global.output == Format::Json {
         return json(session.out, &row);
     }
-    let mut table = table::Writer::new(session.out, DrainRow::COLUMNS, !session.global.no_headers);
+    let mut table = session.table(DrainRow::COLUMNS);
     table.push(row.cells())?;
     table.flush()
 }

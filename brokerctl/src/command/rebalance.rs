@@ -15,7 +15,6 @@ use crate::failure::Failure;
 use crate::moving::{self, DrainRow, Sights};
 use crate::output::json;
 use crate::session::Session;
-use crate::table;
 use crate::text::printable;
 use plan::{Move, Thresholds, names};
 
@@ -103,7 +102,7 @@ fn print_plan(session: &mut Session<'_>, moves: &[Move], started: bool) -> Resul
     if moves.is_empty() {
         return Ok(writeln!(session.out, "no node has too many clients")?);
     }
-    let mut table = table::Writer::new(session.out, &["FROM", "TO", "CLIENTS"], !session.global.no_headers);
+    let mut table = session.table(&["FROM", "TO", "CLIENTS"]);
     for one in moves {
         table.push(vec![one.from.clone(), one.to.clone(), one.clients.to_string()])?;
     }
@@ -138,8 +137,7 @@ async fn start(
             rate: rate.unwrap_or(0),
             references: moving::references(&sights.others(from, &to)?),
             clients: own().map(|one| one.clients).sum(),
-            is_for_good: false,
-            heirs: Vec::new(),
+            ..DrainOrder::default()
         };
         if let Err(failure) = moving::order(api, from, order).await {
             // If one part fails, stop all: a partial plan creates another imbalance.
@@ -166,7 +164,7 @@ fn status(session: &mut Session<'_>, sights: &Sights) -> Result<(), Failure> {
     if session.global.output == Format::Json {
         return json(session.out, &rows);
     }
-    let mut table = table::Writer::new(session.out, DrainRow::COLUMNS, !session.global.no_headers);
+    let mut table = session.table(DrainRow::COLUMNS);
     for row in rows {
         table.push(row.cells())?;
     }
@@ -194,7 +192,7 @@ async fn stop(session: &mut Session<'_>, api: &mut Api, sights: &Sights) -> Resu
 async fn stop_all(api: &mut Api, nodes: &[&str]) -> (Vec<String>, Vec<(String, Failure)>) {
     let (mut stopped, mut failed) = (Vec::new(), Vec::new());
     for node in nodes {
-        let order = DrainOrder { what: What::Stop.into(), ..DrainOrder::default() };
+        let order = DrainOrder { what: What::Stop.into(), is_rebalance: true, ..DrainOrder::default() };
         match moving::order(api, node, order).await {
             Ok(_) => stopped.push((*node).to_owned()),
             Err(why) => failed.push(((*node).to_owned(), why)),

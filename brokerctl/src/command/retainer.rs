@@ -14,7 +14,7 @@ use crate::failure::Failure;
 use crate::lists::{self, Selection, Wanted};
 use crate::output::json;
 use crate::session::Session;
-use crate::table;
+use crate::table::{self, Layout};
 
 /// List and remove retained messages
 #[derive(Debug, Subcommand)]
@@ -47,6 +47,8 @@ pub(crate) enum Retainer {
         selection: Selection,
     },
     /// Remove retained messages from every node and its store
+    ///
+    /// The exit code is 4 if a topic without wildcards has no retained message.
     #[command(after_help = "Examples:
   brokerctl retainer clean 'plant/#'
   brokerctl retainer clean")]
@@ -61,7 +63,7 @@ impl Retainer {
         match self {
             Self::Info => info(session).await,
             Self::Topics { topic_filter, size, selection } => {
-                let mut wanted = Wanted::all(&RETAINED, Question::Retained);
+                let mut wanted = Wanted { is_replicated: true, ..Wanted::all(&RETAINED, Question::Retained) };
                 match (topic_filter, size) {
                     (Some(start), Some(size)) => {
                         let start = start.parse().ok().filter(|start: &u64| *start > 0);
@@ -107,16 +109,16 @@ async fn info(session: &mut Session<'_>) -> Result<(), Failure> {
             refused: of.refused,
         });
     }
-    render_info(&rows, session.global.output, !session.global.no_headers, session.out)?;
+    render_info(&rows, session.global.output, session.layout(), session.out)?;
     gathered.complete()
 }
 
-fn render_info(rows: &[InfoRow], format: Format, has_header: bool, out: &mut dyn Write) -> Result<(), Failure> {
+fn render_info(rows: &[InfoRow], format: Format, layout: Layout, out: &mut dyn Write) -> Result<(), Failure> {
     if format == Format::Json {
         return json(out, &rows);
     }
     let columns = &["NODE", "MESSAGES", "BYTES", "MAX_MESSAGES", "MAX_BYTES", "REFUSED"];
-    let mut table = table::Writer::new(out, columns, has_header);
+    let mut table = table::Writer::new(out, columns, layout);
     for row in rows {
         let numbers = [row.messages, row.bytes, row.max_messages, row.max_bytes, row.refused];
         table.push(std::iter::once(row.node.clone()).chain(numbers.map(|number| number.to_string())).collect())?;
@@ -137,6 +139,7 @@ async fn clean(session: &mut Session<'_>, filter: Option<String>) -> Result<(), 
         return Err(Failure::Usage(why.into()));
     }
     let mut api = Api::connect(&session.global).await?;
+    let topic = filter.clone().filter(|filter| mqtt::topic::valid_name(filter));
     let list = ListQuestion { only: filter, ..ListQuestion::default() };
     let gathered = api.ask_all(Scope::Cluster, Question::RetainerClean(list)).await?;
     let mut document = CleanedDocument::default();
@@ -150,6 +153,11 @@ async fn clean(session: &mut Session<'_>, filter: Option<String>) -> Result<(), 
     }
     // Each node deletes its own copy of the same messages.
     document.removed = document.nodes.values().copied().max().unwrap_or_default();
+    if let Some(topic) = topic.filter(|_| document.removed == 0 && trouble.is_empty()) {
+        return Err(
+            gathered.not_found(format!("no message is retained for `{topic}`: see `brokerctl retainer topics`"))
+        );
+    }
     match session.global.output {
         Format::Json => json(session.out, &document)?,
         Format::Table if document.removed == 1 => writeln!(session.out, "removed 1 retained message")?,
@@ -178,7 +186,7 @@ mod tests {
             refused: 0,
         };
         let mut out = Vec::new();
-        render_info(&[of("n1"), of("n2")], Format::Table, true, &mut out).unwrap();
+        render_info(&[of("n1"), of("n2")], Format::Table, Layout::FULL, &mut out).unwrap();
         let expected = "\
 NODE  MESSAGES  BYTES  MAX_MESSAGES  MAX_BYTES   REFUSED
 n1    3         700    1000000       1073741824  0

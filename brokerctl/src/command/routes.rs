@@ -17,7 +17,6 @@ use crate::failure::Failure;
 use crate::lists::{self, Selection};
 use crate::output::json;
 use crate::session::Session;
-use crate::table;
 
 /// Route changes arrive within this time. A difference that lasts longer is an error.
 const SETTLE: Duration = Duration::from_secs(1);
@@ -212,7 +211,7 @@ fn print(session: &mut Session<'_>, report: &Report) -> Result<(), Failure> {
     if report.differences.is_empty() {
         return Ok(writeln!(session.out, "{}", agreement(report))?);
     }
-    let mut table = table::Writer::new(session.out, &["OWNER", "NODE", "WHAT", "TOPIC"], !session.global.no_headers);
+    let mut table = session.table(&["OWNER", "NODE", "WHAT", "TOPIC"]);
     for one in &report.differences {
         table.push(vec![one.owner.clone(), one.node.clone(), one.what.to_owned(), one.topic.clone()])?;
     }

@@ -5,6 +5,7 @@ mod add;
 mod bulk;
 pub(super) mod changes;
 mod edit;
+mod edited;
 mod import;
 mod list;
 mod many;

@@ -28,11 +28,13 @@ pub(crate) struct Wanted<R: 'static> {
     pub(crate) none: Option<&'static str>,
     /// For a page of one node's list, in that node's order: the number of rows before it.
     pub(crate) page: Option<u64>,
+    /// Whether every node has the same rows, so that only one is asked.
+    pub(crate) is_replicated: bool,
 }
 
 impl<R> Wanted<R> {
     pub(crate) const fn all(list: &'static List<R>, question: fn(ListQuestion) -> Question) -> Self {
-        Self { list, question, only: None, missing: None, none: None, page: None }
+        Self { list, question, only: None, missing: None, none: None, page: None, is_replicated: false }
     }
 }
 
@@ -56,7 +58,7 @@ pub(super) async fn print<R: Rows>(
     // A node of an earlier version does not filter, so the wanted rows may be its last.
     let asked = if select.is_some() { 0 } else { asked };
     let question = (wanted.question)(ListQuestion { only: wanted.only.clone(), select, ..ListQuestion::default() });
-    let scope = if wanted.page.is_some() { Scope::Here } else { Scope::Cluster };
+    let scope = if wanted.page.is_some() || wanted.is_replicated { Scope::Here } else { Scope::Cluster };
     let has_clients = plan.list.columns.iter().any(|column| column.name == "clientid");
     let moves = if has_clients && scope == Scope::Cluster { moves(&mut api).await? } else { None };
     let mut answers = api.ask(scope, question.clone(), asked).await?;

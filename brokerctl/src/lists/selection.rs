@@ -32,6 +32,10 @@ impl Selection {
         self
     }
 
+    pub(crate) const fn is_filtered(&self) -> bool {
+        !self.filter.is_empty()
+    }
+
     pub(crate) fn or_by(mut self, column: &str) -> Self {
         self.sort.get_or_insert_with(|| column.to_owned());
         self

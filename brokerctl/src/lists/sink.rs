@@ -10,8 +10,7 @@ use crate::csv;
 use crate::failure::Failure;
 use crate::output::{json, pairs};
 use crate::session::Session;
-use crate::table::{self, Room};
-use crate::terminal;
+use crate::table::{self, Layout};
 use crate::text::escaped;
 
 pub(super) struct Sink<'a, R: 'static> {
@@ -32,7 +31,7 @@ impl<'a, R> Sink<'a, R> {
         list: &'static List<R>,
         chosen: &[&'static Column<R>],
     ) -> Result<Self, Failure> {
-        let (has_header, is_chosen) = (!session.global.no_headers, !chosen.is_empty());
+        let (layout, is_chosen) = (session.layout(), !chosen.is_empty());
         let is_table = session.global.output == Format::Table && !session.global.csv;
         let columns: Vec<_> = match (is_chosen, is_table) {
             (true, _) => chosen.to_vec(),
@@ -44,12 +43,10 @@ impl<'a, R> Sink<'a, R> {
             let headers: Vec<String> = columns.iter().map(|column| column.name.to_uppercase()).collect();
             let headers: Vec<&str> = headers.iter().map(String::as_str).collect();
             // Requested columns are printed in full.
-            let width = if session.is_terminal && !is_chosen { Some(terminal::size().0) } else { None };
-            let room =
-                width.map(|width| Room { width, first: list.narrow.iter().map(|name| name.to_uppercase()).collect() });
-            To::Table(table::Writer::new(out, &headers, has_header).within(room))
+            let layout = Layout { width: layout.width.filter(|_| !is_chosen), ..layout };
+            To::Table(table::Writer::new(out, &headers, layout).keeping(list.narrow))
         } else if session.global.csv {
-            To::Csv { out, header_is_due: has_header }
+            To::Csv { out, header_is_due: layout.has_header }
         } else {
             To::Json { out, is_first: true }
         };

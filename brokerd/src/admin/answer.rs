@@ -164,6 +164,7 @@ impl ThisNode {
             route_version: (0, 0),
             reason: String::new(),
             since: self.started_at(),
+            is_empty: false,
             link: None,
         }
     }

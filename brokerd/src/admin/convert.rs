@@ -102,6 +102,7 @@ pub(super) fn member(member: Member) -> wire::Member {
         version: member.version,
         secrets: member.secrets,
         is_self: member.is_self,
+        is_empty: member.is_empty,
         routes: member.routes,
         route_version: member.route_version.0,
         route_version_known: member.route_version.1,

@@ -109,7 +109,7 @@ async fn check(table: &Identities, order: &IdentityOrder) -> Result<Option<Proof
         let is_there =
             |name: &String| Key::of_tenant(Kind::Group, &order.tenant, name).is_ok_and(|key| table.get(&key).is_some());
         if let Some(name) = about.groups.iter().find(|name| !name.is_empty() && !is_there(name)) {
-            return Err(format!("there is no group `{name}`: create it with `brokerctl groups set {name}`"));
+            return Err(format!("there is no group `{name}`: check the name with `brokerctl groups list`"));
         }
     }
     let texts = order.about.iter().map(|about| &about.label).chain([&order.label]);

@@ -82,7 +82,7 @@ fn checked(table: &Identities, kind: Kind, asked: &IdentityImport, row: &Importe
             .filter(|name| !name.is_empty())
             .find(|name| !asked.groups.contains(name) && !is_there(name))
         {
-            return Err(format!("there is no group `{name}`: create it with `brokerctl groups set {name}`"));
+            return Err(format!("there is no group `{name}`: check the name with `brokerctl groups list`"));
         }
         if let Some(what) = files::hidden(&about.label) {
             return Err(format!("the label contains {what}"));

@@ -12,7 +12,7 @@ use super::answer::{refusal, whole};
 use super::topics::Topics;
 use crate::alarms::{Alarm, Board};
 use crate::cluster::{Cluster, ForgetError};
-use crate::doctor::Finding;
+use crate::doctor::{Finding, Report};
 use crate::drain::{Drain, Order};
 use crate::registry::Boxed;
 use crate::router::Index;
@@ -23,7 +23,7 @@ use crate::worker::Workers;
 pub type ReloadSecrets = Box<dyn Fn() -> Boxed<'static, Result<String, String>> + Send + Sync>;
 
 /// Examines the node and its machine. May block briefly.
-pub type Doctor = Box<dyn Fn() -> Vec<Finding> + Send + Sync>;
+pub type Doctor = Box<dyn Fn() -> Boxed<'static, Report> + Send + Sync>;
 
 pub struct Outside {
     pub drain: Drain,
@@ -39,7 +39,7 @@ pub struct Outside {
     pub doctor: Doctor,
 }
 
-fn findings(findings: Vec<Finding>) -> wire::Findings {
+fn findings(Report { findings, checked }: Report) -> wire::Findings {
     let row = |finding: Finding| wire::Finding {
         check: finding.check.into(),
         severity: finding.severity.name().into(),
@@ -47,7 +47,8 @@ fn findings(findings: Vec<Finding>) -> wire::Findings {
         why: finding.why,
         next: finding.next,
     };
-    wire::Findings { rows: findings.into_iter().map(row).collect(), now: wall_millis() }
+    let checked = checked.into_iter().map(Into::into).collect();
+    wire::Findings { rows: findings.into_iter().map(row).collect(), now: wall_millis(), checked }
 }
 
 fn alarms(alarms: Vec<Alarm>) -> wire::Alarms {
@@ -74,7 +75,7 @@ impl Outside {
             Question::Forget(forget) => self.forget(&forget),
             Question::Alarms(_) => whole(Answer::Alarms(self.active_alarms())),
             Question::PastAlarms(_) => whole(Answer::Alarms(alarms(self.alarms.past()))),
-            Question::Doctor(_) => whole(Answer::Findings(findings((self.doctor)()))),
+            Question::Doctor(_) => whole(Answer::Findings(findings((self.doctor)().await))),
             Question::RouteSums(_) => self.route_sums().await,
             Question::RoutesOf(list) => self.routes_of(&list).await,
             Question::RoutesFix(owner) => self.fix(owner).await,

@@ -58,6 +58,8 @@ pub(super) fn of(question: &Question) -> (Need, Option<Change>) {
             Need::Operate,
             match order.what() {
                 DrainWhat::Status => None,
+                DrainWhat::Start if order.clients > 0 => Some(("rebalance start", nothing())),
+                DrainWhat::Stop if order.is_rebalance => Some(("rebalance stop", nothing())),
                 DrainWhat::Start => Some(("node drain", nothing())),
                 DrainWhat::Stop => Some(("node undrain", nothing())),
             },
@@ -239,6 +241,14 @@ mod tests {
             |what: DrainWhat| of(&Question::Drain(wire::DrainOrder { what: what.into(), ..Default::default() })).1;
         assert_eq!(drain(DrainWhat::Status), None);
         assert_eq!(drain(DrainWhat::Start), Some(("node drain", String::new())));
+        let rebalance = |what: DrainWhat| {
+            let order = wire::DrainOrder { what: what.into(), clients: 9, is_rebalance: true, ..Default::default() };
+            of(&Question::Drain(order)).1.map(|(action, _)| action)
+        };
+        assert_eq!(
+            [DrainWhat::Start, DrainWhat::Stop].map(rebalance),
+            [Some("rebalance start"), Some("rebalance stop")]
+        );
         let names = ["a", "b", "c"].map(str::to_owned).to_vec();
         let order = wire::IdentityOrder { what: IdentityWhat::Disable.into(), names, ..Default::default() };
         assert_eq!(identity(&order), Some(("users disable", "a and 2 more".to_owned())));

@@ -1,20 +1,26 @@
 //! Collects data for `doctor` and the findings from alarms.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use store::{Commit, Store};
+use store::{Commit, State, Store};
 
 use super::Foundation;
 use crate::alarms::{Alarm, Board};
 use crate::cluster::{Cluster, MemberState};
 use crate::config::{Backend, Config};
-use crate::doctor::{self, Finding, Machine, Mate, Needs};
+use crate::doctor::{self, Finding, Machine, Mate, Needs, Report};
 use crate::limits;
+
+/// Shorter than the time for which brokerctl waits by default.
+const SERVER_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) struct Checkup {
     needs: Needs,
     alarms: Arc<Board>,
     store: Option<Arc<Store>>,
+    /// The address of the store's server, if it has one.
+    server: Option<String>,
     cluster: Option<Cluster>,
 }
 
@@ -30,22 +36,28 @@ impl Checkup {
             reserve: persistence.disk.reserve.unwrap_or_else(|| limits::room_to_leave(directory)),
             place: directory.display().to_string(),
         };
-        Self { needs, alarms: base.alarms.clone(), store: base.store.clone(), cluster: cluster.cloned() }
+        let server = match persistence.backend {
+            Backend::Memory | Backend::Disk => None,
+            Backend::Redis => Some(persistence.redis.address.clone()),
+            Backend::Postgres => Some(persistence.postgres.address.clone()),
+            Backend::Mysql => Some(persistence.mysql.address.clone()),
+        };
+        Self { needs, alarms: base.alarms.clone(), store: base.store.clone(), server, cluster: cluster.cloned() }
     }
 
     /// Logs problems of the machine at the start.
     pub(super) fn warn(&self) {
-        for Finding { check, what, why, next, .. } in self.machine() {
+        for Finding { check, what, why, next, .. } in self.machine().findings(&self.needs) {
             tracing::warn!(check, next, "{what}: {why}");
         }
     }
 
-    fn machine(&self) -> Vec<Finding> {
-        Machine::here(self.needs.place.as_ref()).findings(&self.needs)
+    fn machine(&self) -> Machine {
+        Machine::here(self.needs.place.as_ref())
     }
 
     /// All current and expected problems. May block briefly.
-    pub(super) fn look(&self) -> Vec<Finding> {
+    pub(super) async fn look(self: Arc<Self>) -> Report {
         let alarm = |Alarm { name, severity, what, next, .. }: Alarm| Finding {
             check: name,
             severity,
@@ -54,18 +66,32 @@ impl Checkup {
             next,
         };
         let mut found: Vec<Finding> = self.alarms.active().into_iter().map(alarm).collect();
-        found.extend(self.machine());
+        let machine = self.machine();
+        found.extend(machine.findings(&self.needs));
+        let mut checked = [vec!["alarms", "certificates"], machine.checked(&self.needs)].concat();
         if let Some(store) = &self.store {
             let (caps, stats) = (store.caps(), store.stats());
             let mean = stats.commit_micros_sum.checked_div(stats.commits).unwrap_or(0);
             found.extend(doctor::latency(caps.name, mean, caps.is_shared));
             found.extend(doctor::promise(if store.commit() == Commit::None { "none" } else { "" }));
+            checked.extend(["commit latency", "persistence.commit"]);
+            // A server that is down has an alarm.
+            if let Some(address) = self.server.as_ref().filter(|_| !matches!(stats.state, State::Down(_))) {
+                found.extend(doctor::server_settings(caps.name, address, unsafe_settings(store).await));
+                checked.push("durability settings of the store's server");
+            }
         }
         if let Some(cluster) = &self.cluster {
             let up = cluster.members().into_iter().filter(|member| member.state == MemberState::Up);
             let infos = up.map(|it| Mate { name: it.name, version: it.version, secrets: it.secrets });
             found.extend(doctor::members(&infos.collect::<Vec<_>>()));
+            checked.extend(["versions", "cluster secrets"]);
         }
-        found
+        Report { findings: found, checked }
     }
+}
+
+async fn unsafe_settings(store: &Store) -> Result<Vec<String>, String> {
+    let answer = tokio::time::timeout(SERVER_TIMEOUT, store.unsafe_settings()).await;
+    answer.map_err(|_| format!("no answer within {SERVER_TIMEOUT:?}"))?.map_err(|error| error.to_string())
 }

@@ -28,6 +28,7 @@ impl Broker {
         let phases = async {
             self.listeners.close().await;
             self.tasks.wait().await;
+            let has_no_sessions = self.workers.count().await.total == 0;
             self.workers.stop().await;
             if let Some(store) = &self.store
                 && let Err(error) = keep::flush(store).await
@@ -35,6 +36,9 @@ impl Broker {
                 tracing::warn!(%error, "the store lacks the last changes");
             }
             if let Some(cluster) = &self.cluster {
+                if has_no_sessions && self.workers.delayed() == 0 {
+                    cluster.note_empty();
+                }
                 cluster.stop().await;
             }
             self.admin.stop().await;

@@ -177,7 +177,7 @@ pub(super) fn outside(config: &Config, base: &Foundation, cluster: Option<&Clust
         node: base.name.clone(),
         reload_secrets: Box::new(move || Box::pin(reload_secrets(ours.clone(), reread.clone()))),
         listing: admin::Listing::default(),
-        doctor: Box::new(move || look.look()),
+        doctor: Box::new(move || Box::pin(look.clone().look())),
     }
 }
 

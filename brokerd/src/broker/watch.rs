@@ -21,6 +21,9 @@ pub(super) const LOOK: Duration = Duration::from_secs(1);
 /// Alarms about events in bursts end after this time without one.
 const CALM: Duration = Duration::from_secs(10);
 
+/// Shows where the store is.
+const SHOW_STORE: &str = "brokerctl conf show persistence";
+
 /// Reads the memory use in bytes, if it is known.
 pub type Gauge = Box<dyn Fn() -> Option<u64> + Send + Sync>;
 
@@ -37,13 +40,14 @@ fn trouble(store: &Store, place: &Path) -> Option<Found> {
         State::Ok => None,
         State::Full => {
             let (cure, next) = if is_shared {
-                ("Give its server more space".to_owned(), "brokerctl doctor".to_owned())
+                let cure = "Give its server more space, but do not let it evict data";
+                (cure.to_owned(), SHOW_STORE.to_owned())
             } else {
                 let place = place.display().to_string();
                 (format!("Free some space on the disk of {place}"), named("df -h", &place, "df -h"))
             };
             let what = format!(
-                "the store {name} is full: QoS 1 and 2 messages for absent clients are refused. {cure}. The store then \
+                "the store {name} is full: QoS 1 and 2 messages for offline clients are refused. {cure}. The store then \
                  resumes by itself"
             );
             Some(Found::critical("store_full", name, what, next))
@@ -51,9 +55,9 @@ fn trouble(store: &Store, place: &Path) -> Option<Found> {
         State::Down(why) => {
             let what = format!(
                 "the store {name} is down: {why}. Clients with a session are refused, and so are messages that must be \
-                 stored. Repair the store or the connection to it"
+                 stored. Repair the store or the connection to it. The node then resumes by itself"
             );
-            Some(Found::critical("store_down", name, what, "brokerctl doctor"))
+            Some(Found::critical("store_down", name, what, SHOW_STORE))
         }
     }
 }
@@ -116,13 +120,14 @@ pub(super) async fn queues(workers: Workers, alarms: Arc<Board>, stop: Cancellat
             let name = session.trim_start_matches("$bridge/");
             let what = format!(
                 "messages wait for the bridge {name}, but this node has no section [bridges.{name}]. Add the section, \
-                 or delete the messages with their session"
+                 and restart the node. If the bridge is gone for good, `brokerctl sessions delete` deletes its session \
+                 with these messages"
             );
             Found::warning(
                 "bridge_unknown",
                 name,
                 what,
-                named("brokerctl sessions delete", &session, "brokerctl sessions"),
+                named("brokerctl sessions show", &session, "brokerctl sessions list"),
             )
         };
         let found = workers.unknown_bridges().await.into_iter().map(alarm).collect();

@@ -77,6 +77,22 @@ impl Machine {
         }
     }
 
+    /// The checks of [`Self::findings`] for which this machine has the numbers.
+    #[must_use]
+    pub fn checked(&self, needs: &Needs) -> Vec<&'static str> {
+        let is_on_disk = needs.store_memory.is_some();
+        let checks = [
+            ("open files", self.files),
+            ("net.core.somaxconn", self.somaxconn),
+            ("net.ipv4.tcp_max_syn_backlog", self.syn_backlog),
+            ("net.ipv4.ip_local_port_range", self.ports),
+            ("memory limits", self.memory.filter(|_| is_on_disk || needs.max_memory.is_some())),
+            ("vm.max_map_count", self.maps.filter(|_| is_on_disk)),
+            ("free disk space", self.room.filter(|_| is_on_disk)),
+        ];
+        checks.into_iter().filter(|(_, number)| number.is_some()).map(|(name, _)| name).collect()
+    }
+
     #[must_use]
     pub fn findings(&self, needs: &Needs) -> Vec<Finding> {
         let below = |there: Option<u64>, needed: u64| there.filter(|there| *there < needed);
@@ -110,7 +126,8 @@ impl Machine {
         if let Some(ports) = below(self.ports, PORTS) {
             let what = format!("net.ipv4.ip_local_port_range has only {ports} ports");
             let why = "a proxy or a store on this machine cannot have more connections than that";
-            let next = "sudo sysctl -w net.ipv4.ip_local_port_range='15000 60999'";
+            // The kernel's default. A wider range would include the ports of listeners, such as 18083.
+            let next = "sudo sysctl -w net.ipv4.ip_local_port_range='32768 60999'";
             found.push(Finding::warning("port_range", what, why, next));
         }
         found.extend(self.memory_findings(needs));
@@ -185,6 +202,7 @@ mod tests {
     fn sufficient_or_unknown_limits_give_no_finding() {
         assert_eq!(enough().findings(&needs()), []);
         assert_eq!(Machine::default().findings(&needs()), []);
+        assert_eq!((enough().checked(&needs()).len(), Machine::default().checked(&needs()).len()), (7, 0));
     }
 
     #[test]

@@ -20,7 +20,8 @@ pub fn members(infos: &[Mate]) -> Vec<Finding> {
         Finding::warning("versions", format!("members run different versions: {each}"), why, "brokerctl cluster status")
     });
     let secrets = by(infos, |info| &info.secrets).map(|each| {
-        let why = "once the old secret is removed, members that have only that one are refused";
+        let why = "once the old secret is removed, members that have only that one are refused. Give all members the same \
+                   secrets, with the old one in a second line, before you reload them";
         let what = format!("members have different cluster secrets (shown by id): {each}");
         Finding::warning("secrets", what, why, "brokerctl cluster secrets reload")
     });

@@ -2,11 +2,20 @@
 
 mod machine;
 mod members;
+mod server;
 
 pub use machine::{Machine, Needs, load, max_files};
 pub use members::{Mate, members};
+pub use server::server_settings;
 
 use crate::alarms::Severity;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Report {
+    pub findings: Vec<Finding>,
+    /// What was checked, in words.
+    pub checked: Vec<&'static str>,
+}
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {

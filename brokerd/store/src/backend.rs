@@ -218,6 +218,12 @@ pub trait Backend: std::fmt::Debug + Send + Sync + 'static {
     /// Does a limited amount of background work. Returns whether more is left.
     async fn maintain(&self) -> Result<bool, StoreError>;
 
+    /// Asks the server for its settings that may lose acknowledged changes. Each text begins with `NAME is VALUE`, unless
+    /// the setting cannot be read.
+    async fn unsafe_settings(&self) -> Result<Vec<String>, StoreError> {
+        Ok(Vec::new())
+    }
+
     /// Whether the store is full. Must return at once, because workers call it.
     fn is_full(&self) -> bool {
         false

@@ -753,6 +753,9 @@ pub struct DrainOrder {
     /// Members that sessions without a connection are handed to; none is all others.
     #[prost(string, repeated, tag = "6")]
     pub heirs: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// With STOP: the order ends a rebalance. Only the audit log uses this.
+    #[prost(bool, tag = "7")]
+    pub is_rebalance: bool,
 }
 /// Nested message and enum types in `DrainOrder`.
 pub mod drain_order {
@@ -1439,6 +1442,9 @@ pub struct Findings {
     /// The wall clock, milliseconds since 1970.
     #[prost(uint64, tag = "2")]
     pub now: u64,
+    /// What the node has checked, in words. Empty from older nodes.
+    #[prost(string, repeated, tag = "3")]
+    pub checked: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Finding {
@@ -1657,6 +1663,9 @@ pub struct Member {
     /// Ids of the secrets that it holds, the one in use first. Empty: it does not say.
     #[prost(string, tag = "13")]
     pub secrets: ::prost::alloc::string::String,
+    /// It was stopped without sessions and delayed messages, so a backup does not need it.
+    #[prost(bool, tag = "14")]
+    pub is_empty: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Link {

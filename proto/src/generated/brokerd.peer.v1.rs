@@ -307,6 +307,9 @@ pub struct MemberRow {
     pub state: i32,
     #[prost(string, tag = "4")]
     pub address: ::prost::alloc::string::String,
+    /// With STATE_STOPPED: the node has no sessions and no delayed messages, so a backup does not need it.
+    #[prost(bool, tag = "15")]
+    pub is_empty: bool,
 }
 /// Nested message and enum types in `MemberRow`.
 pub mod member_row {

@@ -161,6 +161,26 @@ async fn a_member_that_was_forced_out_is_no_obstacle() {
     run(first, &["data", "export", &path]).await;
 }
 
+#[tokio::test]
+async fn stopped_node_stops_backups_only_if_it_kept_data() {
+    let mut cluster = Cluster::start_with(3, |options| options.set("persistence.backend", "disk")).await;
+    let directory = tempfile::tempdir().unwrap();
+    let path = |name: &str| directory.path().join(name).display().to_string();
+    Raw::connect(cluster.nodes[2].mqtt(), &Connect::v5("pump").persistent()).await.disconnect().await;
+    run(&cluster.nodes[2], &["node", "drain"]).await;
+    cluster.nodes[2].terminate().await;
+    wait_for_states(&cluster.nodes[0], &[("n3", "down")]).await;
+    let made = cluster.nodes[0].ctl().run(&["data", "export", &path("first")]).await;
+    assert!(made.code == 0 && made.stderr.contains("left out n3, which was stopped without"), "{made:?}");
+    assert!(std::fs::read(path("first")).unwrap().windows(4).any(|bytes| bytes == b"pump"));
+
+    Raw::connect(cluster.nodes[1].mqtt(), &Connect::v5("timer")).await.publish("$delayed/3600/t", b"x", 1).await;
+    cluster.nodes[1].terminate().await;
+    wait_for_states(&cluster.nodes[0], &[("n2", "down")]).await;
+    let refused = cluster.nodes[0].ctl().run(&["data", "export", &path("second")]).await;
+    assert!(refused.code == 3 && refused.stderr.contains("force-leave n2"), "{refused:?}");
+}
+
 fn exporting(node: &Node, to: &str, output: Stdio) -> Command {
     let mut command = Command::new(binaries::brokerctl());
     command.args(["--endpoint", &format!("unix:{}", node.admin_socket().display()), "data", "export", to]);

@@ -60,7 +60,7 @@ async fn bad_line_adds_nobody() {
     std::fs::write(file.path(), "ann\nbob\n").unwrap();
     let arguments = ["users", "add", "--group", "pumps", "--names", file.path().to_str().unwrap()];
     let refused = node.ctl().table(&arguments).await;
-    assert!(refused.stderr.starts_with("brokerctl: nobody was added: there is no group `pumps`"), "{refused:?}");
+    assert!(refused.code == 4 && refused.stderr.starts_with("brokerctl: there is no group `pumps`"), "{refused:?}");
     assert_eq!(node.ctl().run(&["users", "list"]).await.ok(), json!([]));
 }
 

@@ -185,13 +185,15 @@ async fn nodes_with_problems_are_named() {
     cluster.nodes[2].kill9();
     let first = &cluster.nodes[0];
     eventually(SOON, "one trouble, seen by two", async || {
-        let dead = named(first, "member_down", "n3", "brokerctl cluster force-leave n3").await;
+        let dead = named(first, "member_down", "n3", "brokerctl cluster status").await;
         if dead["nodes"] == serde_json::json!(["n1", "n2"]) { Ok(()) } else { Err(dead.to_string()) }
     })
     .await;
     checked(first, 9).await;
     let table = first.ctl().table(&["status"]).await.stdout;
-    assert!(table.starts_with("Node 'n1' ") && table.contains("  -> brokerctl cluster force-leave n3\n"), "{table}");
+    assert!(table.starts_with("Node 'n1' ") && !table.contains("-> brokerctl cluster force-leave"), "{table}");
+    assert!(table.replace("\n  ", " ").contains("start it again"), "{table}");
+    assert!(table.lines().all(|line| line.len() <= 80), "{table}");
 
     cluster.nodes[2].restart().await;
     wait_for_states(&cluster.nodes[0], &[("n3", "up")]).await;
@@ -285,7 +287,7 @@ async fn a_store_that_is_down_is_one_trouble_of_all_nodes() {
             client.send(&Connect::v5("kept").persistent().encode()).await;
         }
     };
-    let down = look(first, "store_down", "redis", "brokerctl doctor", kept).await;
+    let down = look(first, "store_down", "redis", "brokerctl conf show persistence", kept).await;
     assert_eq!(down["severity"], "critical");
     assert!(cause(first, "store_down").await["what"].as_str().unwrap().contains("redis"));
     server.start_again();

@@ -59,6 +59,8 @@ async fn dashboard_finds_users_and_replaces_secrets() {
     for name in (0..60).map(|number| format!("pump-{number:02}")).chain(["<img src=x onerror=alert(1)>".to_owned()]) {
         assert_eq!(api.call("POST", USERS, Some(json!({ "user_id": name }))).await.status, 201);
     }
+    let mistyped = api.call("POST", USERS, Some(json!({ "user_id": "fan", "groups": ["pmups"] }))).await;
+    assert_eq!((mistyped.status, &mistyped.json["message"]), (404, &json!("there is no group `pmups`")));
     node.ctl().run(&["admins", "add", "ann", "secret"]).await.ok();
     let link = node.ctl().run(&["dashboard"]).await.ok()["url"].as_str().unwrap().to_owned();
     tests::npm::run("users.mjs", &[&link]).await;

@@ -2,6 +2,7 @@
 //! fails.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
+mod doctor;
 mod failover;
 mod holders;
 mod kill_bridge;

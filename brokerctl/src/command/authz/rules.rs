@@ -11,12 +11,12 @@ use serde::Serialize;
 
 use crate::api::Api;
 use crate::args::Format;
+use crate::command::names;
 use crate::command::users::changes::{self, Whose};
 use crate::failure::Failure;
 use crate::output::json;
 use crate::rules;
 use crate::session::Session;
-use crate::table;
 use crate::text::printable;
 
 /// Table labels for the rules of client ids, of user names, and for those that apply to all clients.
@@ -169,6 +169,9 @@ async fn list(session: &mut Session<'_>, tenant: &str) -> Result<(), Failure> {
             }
         }
     }
+    if rows.is_empty() {
+        names::require_tenant(&mut api, tenant).await?;
+    }
     if session.global.output == Format::Json {
         let rows: Vec<_> = rows.iter().map(|(kind, row)| document(kind, row)).collect();
         return json(session.out, &rows);
@@ -176,7 +179,7 @@ async fn list(session: &mut Session<'_>, tenant: &str) -> Result<(), Failure> {
     if rows.is_empty() {
         writeln!(session.err, "no rules: `brokerctl authz rules client ID FILE` sets rules for a client id")?;
     }
-    let mut table = table::Writer::new(session.out, &["OF", "CLIENT ID", "RULES", "USER"], !session.global.no_headers);
+    let mut table = session.table(&["OF", "CLIENT ID", "RULES", "USER"]);
     for (kind, row) in &rows {
         let Document { client_id, user, rules, .. } = document(kind, row);
         let name = |name: Option<&str>| name.unwrap_or_default().to_owned();

@@ -109,10 +109,10 @@ fn counts_are_by_node_and_in_all() {
     counts.nodes.insert("n2".into(), NodeCount { total: 4, connected: 2 });
     counts.nodes.insert("n1".into(), NodeCount { total: 1, connected: 1 });
     let mut out = Vec::new();
-    render_counts(&counts, Format::Table, true, &mut out).unwrap();
+    render_counts(&counts, Format::Table, Layout::FULL, &mut out).unwrap();
     let table = "NODE  TOTAL  CONNECTED\nn1    1      1\nn2    4      2\nall   5      3\n";
     assert_eq!(String::from_utf8(std::mem::take(&mut out)).unwrap(), table);
-    render_counts(&counts, Format::Json, true, &mut out).unwrap();
+    render_counts(&counts, Format::Json, Layout::FULL, &mut out).unwrap();
     let expected = r#"{
   "total": 5,
   "connected": 3,

@@ -30,7 +30,8 @@ use crate::text::printable;
 pub(crate) enum Cluster {
     /// List all members, as one node sees them
     ///
-    /// The list includes members that are down.
+    /// The list includes members that are down. A narrow terminal omits some columns, such as the
+    /// ids of the secrets. A pipe or `-o json` gets all.
     #[command(after_help = "Examples:
   brokerctl cluster status
   brokerctl -o json cluster status --node n2")]
@@ -59,6 +60,10 @@ pub(crate) enum Cluster {
   brokerctl cluster leave --rate 100/s --to n2")]
     Leave(Leaving),
     /// Remove a member that is down for good
+    ///
+    /// If other nodes have a replica of its sessions, or share its store, the command first waits
+    /// until they have taken the sessions over. Other sessions of the member are given up, with
+    /// their messages and those that wait for it on other nodes.
     #[command(
         name = "force-leave",
         after_help = "Example:

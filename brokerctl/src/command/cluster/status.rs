@@ -14,7 +14,7 @@ use crate::failure::Failure;
 use crate::moving;
 use crate::output::json;
 use crate::session::Session;
-use crate::table;
+use crate::table::{self, Layout};
 
 /// The connected node reports the members. Members that do not answer are listed with fewer details.
 pub(super) async fn status(session: &mut Session<'_>) -> Result<(), Failure> {
@@ -43,7 +43,7 @@ pub(super) fn print(
     let mut nodes: Vec<MemberRow> =
         members.into_iter().map(|member| MemberRow::new(said.get(&member.name), member)).collect();
     nodes.sort_by(|a, b| a.name.cmp(&b.name));
-    render(Status { nodes, links }, session.global.output, !session.global.no_headers, session.out)
+    render(Status { nodes, links }, session.global.output, session.layout(), session.out)
 }
 
 #[derive(Debug, Serialize)]
@@ -145,7 +145,7 @@ fn links(sights: &[(String, Sight)]) -> Vec<LinkRow> {
 }
 
 /// The table lists links only if one is closed.
-fn render(status: Status, format: Format, has_header: bool, out: &mut dyn Write) -> Result<(), Failure> {
+fn render(status: Status, format: Format, layout: Layout, out: &mut dyn Write) -> Result<(), Failure> {
     if format == Format::Json {
         return json(out, &status);
     }
@@ -163,7 +163,8 @@ fn render(status: Status, format: Format, has_header: bool, out: &mut dyn Write)
         "SELF",
         "REASON",
     ];
-    let mut table = table::Writer::new(out, columns, has_header);
+    let essential = ["NAME", "STATE", "ADDRESS", "VERSION", "UPTIME", "CLIENTS", "SELF", "REASON"];
+    let mut table = table::Writer::new(out, columns, layout).keeping(&essential);
     let shown = |number: Option<u64>, unit: &str| number.map(|number| format!("{number}{unit}")).unwrap_or_default();
     for row in status.nodes {
         let is_self = if row.is_self { "*" } else { "" };
@@ -188,7 +189,7 @@ fn render(status: Status, format: Format, has_header: bool, out: &mut dyn Write)
         return Ok(());
     }
     writeln!(out)?;
-    let mut table = table::Writer::new(out, &["NO LINK FROM", "TO", "GOSSIP", "REASON"], has_header);
+    let mut table = table::Writer::new(out, &["NO LINK FROM", "TO", "GOSSIP", "REASON"], layout);
     for link in closed {
         table.push(vec![link.from, link.to, link.gossip, link.reason])?;
     }
@@ -215,6 +216,7 @@ mod tests {
             route_version: 9,
             route_version_known: 11,
             since: 1_684_736_435_155,
+            is_empty: false,
             reason: if state == "down" { "no frame for 5 s".into() } else { String::new() },
             link: (!is_self).then(|| Link { gossip: "dead".into(), ..Link::default() }),
         }
@@ -237,7 +239,7 @@ mod tests {
         let said: BTreeMap<String, Sight> = sights.into_iter().collect();
         let nodes = [member("n1", "up", true), member("n2", "down", false)];
         let nodes = nodes.map(|member| MemberRow::new(said.get(&member.name), member)).into();
-        render(Status { nodes, links }, format, true, &mut out).unwrap();
+        render(Status { nodes, links }, format, Layout::FULL, &mut out).unwrap();
         String::from_utf8(out).unwrap()
     }
 

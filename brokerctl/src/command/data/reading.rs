@@ -90,15 +90,19 @@ impl<'a> Reading<'a> {
         }
     }
 
-    /// The members to read. Fails if a member is down, because it has sessions too, unless `skip_down` is set.
+    /// The members to read. Fails if a member is down and may have sessions, unless `skip_down` is set.
     async fn there(&mut self, is_first: bool) -> Result<Vec<String>, Failure> {
         let is_there = |member: &Member| member.is_self || matches!(&*member.state, "up" | "leaving");
         let (there, absent): (Vec<_>, Vec<_>) = self.members().await?.into_iter().partition(is_there);
+        let (empty, absent): (Vec<_>, Vec<_>) = absent.into_iter().partition(|member| member.is_empty);
+        for member in empty.iter().filter(|_| is_first) {
+            writeln!(self.err, "left out {}, which was stopped without sessions", printable(&member.name))?;
+        }
         if !absent.is_empty() && !self.skip_down {
             let silent = absent.into_iter().map(|member| Silent {
                 reason: format!(
-                    "it is {}: start it. If it is gone for good, run `brokerctl cluster force-leave {}`, or leave out \
-                     its sessions with --skip-down",
+                    "it is {}: start it, or leave out its sessions with --skip-down. If it is gone for good, run \
+                     `brokerctl cluster force-leave {}`, which gives up its sessions that have no replica",
                     member.state, member.name
                 ),
                 node: member.name,

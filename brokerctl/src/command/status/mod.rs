@@ -17,7 +17,7 @@ use self::whole::{NodeRow, Whole};
 use crate::api::{Api, Scope};
 use crate::args::Format;
 use crate::failure::Failure;
-use crate::output::json;
+use crate::output::{json, paragraph};
 use crate::session::Session;
 use crate::text::printable;
 
@@ -54,7 +54,7 @@ impl Status {
                 if has_copy == Some(true) {
                     writeln!(session.out, "  another node has a copy of its sessions")?;
                 }
-                whole.render(info.now, !session.global.no_headers, session.out)?;
+                whole.render(info.now, session.layout(), session.out)?;
             }
         }
         match whole.severity() {
@@ -175,8 +175,8 @@ fn render_store(store: &Store, out: &mut dyn Write) -> Result<(), Failure> {
     }
     match store.state.as_str() {
         "ok" => {}
-        "full" => writeln!(out, "! the store is full: QoS 1 and 2 messages for disconnected clients are refused")?,
-        _ => writeln!(out, "! {}", printable(&store.reason))?,
+        "full" => writeln!(out, "! the store is full: QoS 1 and 2 messages for offline clients are refused")?,
+        _ => paragraph(out, &format!("! {}", store.reason))?,
     }
     Ok(())
 }

@@ -13,7 +13,8 @@ use super::troubles::{Trouble, troubles, typed};
 use crate::api::{Api, Scope};
 use crate::failure::Failure;
 use crate::moving;
-use crate::table;
+use crate::output::paragraph;
+use crate::table::{self, Layout};
 use crate::text::{printable, wrapped};
 use crate::time;
 
@@ -84,7 +85,7 @@ impl Whole {
         self.troubles.first().map_or("ok", |worst| &worst.severity)
     }
 
-    pub(crate) fn render(&self, now: u64, has_header: bool, out: &mut dyn Write) -> Result<(), Failure> {
+    pub(crate) fn render(&self, now: u64, layout: Layout, out: &mut dyn Write) -> Result<(), Failure> {
         for trouble in self.troubles.iter().take(SHOWN) {
             writeln!(out)?;
             let Trouble { severity, name, subject, what, since, next, nodes } = trouble;
@@ -92,7 +93,7 @@ impl Whole {
             let ago = time::span(now.saturating_sub(*since) / 1000);
             let since = time::rfc3339(*since);
             let line = format!("{}: {name} {subject}, since {since} ({ago}){seen}", severity.to_uppercase());
-            writeln!(out, "{}", printable(&line))?;
+            paragraph(out, &line)?;
             for line in wrapped(&printable(what), 76) {
                 writeln!(out, "  {line}")?;
             }
@@ -105,7 +106,7 @@ impl Whole {
             _ => writeln!(out)?,
         }
         let columns = &["NODE", "STATE", "VERSION", "UPTIME", "CLIENTS", "STORE", "ALARMS"];
-        let mut table = table::Writer::new(out, columns, has_header);
+        let mut table = table::Writer::new(out, columns, layout);
         for node in &self.nodes {
             table.push(node.cells())?;
         }
@@ -113,7 +114,7 @@ impl Whole {
         for node in &self.nodes {
             let Some(NoCopy { sessions, why }) = &node.no_copy else { continue };
             let text = format!("sessions of {} without a copy: {sessions}; {why}", node.name);
-            wrapped(&printable(&text), 80).into_iter().try_for_each(|line| writeln!(out, "{line}"))?;
+            paragraph(out, &text)?;
         }
         Ok(())
     }

@@ -15,6 +15,7 @@ use crate::args::{Format, duration};
 use crate::failure::Failure;
 use crate::output::json;
 use crate::session::Session;
+use crate::table::Layout;
 
 /// Time between the two samples from which rates are computed.
 const ONCE: Duration = Duration::from_secs(1);
@@ -55,18 +56,19 @@ impl Top {
         let picture = Picture::new(&before, &now, self.by);
         match session.global.output {
             Format::Json => json(session.out, &picture),
-            Format::Table => picture.draw(View::All, session.out),
+            Format::Table => picture.draw(View::All, Layout { has_header: true, ..session.layout() }, session.out),
         }
     }
 
     async fn live(mut self, session: &mut Session<'_>, api: &mut Api, mut before: Sample) -> Result<(), Failure> {
+        let layout = Layout { has_header: true, ..session.layout() };
         let mut terminal = Terminal::take(session.out)?;
         let (mut view, mut now) = (View::All, before.clone());
         let mut next = Instant::now() + ONCE;
         loop {
             let picture = Picture::new(&before, &now, self.by);
             let mut drawn = Vec::new();
-            picture.draw(view, &mut drawn)?;
+            picture.draw(view, layout, &mut drawn)?;
             writeln!(drawn, "\nsort: (w)aiting (d)ropped (i)n (o)ut   more: 1-9   back: space   (q)uit")?;
             terminal.show(&drawn)?;
             match timeout_at(next, terminal.key()).await {

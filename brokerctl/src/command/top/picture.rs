@@ -11,7 +11,7 @@ use crate::command::status::{Trouble, troubles, typed};
 use crate::failure::Failure;
 use crate::moving;
 use crate::output::pairs;
-use crate::table;
+use crate::table::{self, Layout};
 use crate::text::printable;
 use crate::time;
 
@@ -119,14 +119,14 @@ impl Picture {
         Self { nodes: nodes.collect(), alarms: troubles(&sights, &[], 0), clients }
     }
 
-    pub(super) fn draw(&self, view: View, out: &mut dyn Write) -> Result<(), Failure> {
+    pub(super) fn draw(&self, view: View, layout: Layout, out: &mut dyn Write) -> Result<(), Failure> {
         if let View::Client(at) = view
             && let Some(row) = self.clients.get(at)
         {
             return row.draw(out);
         }
         let mut nodes =
-            table::Writer::new(out, &["NODE", "STATE", "CLIENTS", "IN/s", "OUT/s", "DROPPED/s", "ALARMS"], true);
+            table::Writer::new(out, &["NODE", "STATE", "CLIENTS", "IN/s", "OUT/s", "DROPPED/s", "ALARMS"], layout);
         for row in &self.nodes {
             let figures = [row.clients, row.received, row.out, row.dropped, row.alarms as u64];
             let names = [row.node.clone(), row.state.clone()];
@@ -148,7 +148,7 @@ impl Picture {
         }
         writeln!(out)?;
         let columns = &["", "CLIENT", "NODE", "WAITING", "DROPPED/s", "IN/s", "OUT/s"];
-        let mut clients = table::Writer::new(out, columns, true);
+        let mut clients = table::Writer::new(out, columns, layout);
         for (at, row) in self.clients.iter().enumerate() {
             let names = [(at + 1).to_string(), short(&row.clientid).to_owned(), row.node.clone()];
             let figures = [row.waiting, row.dropped, row.received, row.out].map(|figure| figure.to_string());
@@ -223,7 +223,7 @@ mod tests {
         let now = Instant::now();
         let drawn = |by, view| {
             let mut out = Vec::new();
-            Picture::new(&sample(now, 10), &sample(now, 12), by).draw(view, &mut out).unwrap();
+            Picture::new(&sample(now, 10), &sample(now, 12), by).draw(view, Layout::FULL, &mut out).unwrap();
             String::from_utf8(out).unwrap()
         };
         let expected = "\

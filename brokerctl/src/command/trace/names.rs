@@ -7,7 +7,6 @@ use crate::args::Format;
 use crate::failure::Failure;
 use crate::output::json;
 use crate::session::Session;
-use crate::table;
 use crate::text::printable;
 use crate::time::rfc3339;
 
@@ -58,7 +57,7 @@ pub(super) fn print(session: &mut Session<'_>, rows: BTreeMap<String, TraceRow>)
     if rows.is_empty() {
         return Ok(writeln!(session.err, "no traces: `brokerctl trace client ID` traces a client")?);
     }
-    let mut table = table::Writer::new(session.out, COLUMNS, !session.global.no_headers);
+    let mut table = session.table(COLUMNS);
     for row in rows {
         let state = if row.running { "running" } else { "ended" };
         let (lines, lost) = (row.lines.to_string(), row.lost.to_string());

@@ -43,6 +43,8 @@ pub(crate) struct Rotate {
     at_latest: Option<Duration>,
     /// Rotate the secrets of all members of this group
     #[arg(long, requires = "secrets", conflicts_with_all = ["password", "stdin", "scram", "certificate", "public_key"])]
+    // An empty name, as from an unset variable, would select all users.
+    #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
     group: Option<String>,
     /// Users per second
     #[arg(long, value_name = "N", default_value_t = 200, value_parser = clap::value_parser!(u32).range(1..=5000))]
@@ -89,10 +91,11 @@ impl Rotate {
     }
 
     async fn all(&self, session: &mut Session<'_>, path: &Path) -> Result<(), Failure> {
-        let (mut file, rotation, done) = self.open(path)?;
         let mut api = Api::connect(&session.global).await?;
         let (group, tenant) = (self.group.clone().unwrap_or_default(), self.whose.tenant.clone());
         let list = list::List { group, tenant, ..list::List::default() };
+        list.require_names(&mut api).await?;
+        let (mut file, rotation, done) = self.open(path)?;
         let (mut after, mut count, mut failed, mut silent) = (String::new(), 0_usize, Vec::new(), BTreeMap::new());
         let each = usize::try_from((self.rate / 5).clamp(1, MOST)).unwrap_or(1);
         let mut turn = tokio::time::interval(TURN.max(Duration::from_secs(1) / self.rate));

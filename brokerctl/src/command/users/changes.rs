@@ -7,9 +7,10 @@ use proto::admin::node_question::Question;
 use proto::admin::{IdentitiesChanged, IdentityAbout, IdentityOrder, Silent};
 use serde::Serialize;
 
-use super::list;
+use super::{edited, list};
 use crate::api::Api;
 use crate::args::Format;
+use crate::command::names::{require_groups, require_tenant};
 use crate::failure::Failure;
 use crate::output::json;
 use crate::session::Session;
@@ -54,9 +55,13 @@ pub(super) async fn edit(
 ) -> Result<(), Failure> {
     let mut api = Api::connect(&session.global).await?;
     let one = list::one(&mut api, &name, &whose.tenant).await?;
-    let about = Some(change(one.about.unwrap_or_default()));
-    let edit = IdentityOrder { about, seen: one.edited, tenant: whose.tenant, ..new_order(What::Edit, name) };
-    order(session, edit).await
+    let before = one.about.unwrap_or_default();
+    let about = change(before.clone());
+    require_groups(&mut api, &whose.tenant, &about.groups).await?;
+    let done = format!("user {name}: {}", edited::differences(&before, &about));
+    let edit =
+        IdentityOrder { about: Some(about), seen: one.edited, tenant: whose.tenant, ..new_order(What::Edit, name) };
+    tell(session, &ask(&mut api, edit).await?, &done)
 }
 
 pub(super) async fn ask(api: &mut Api, order: IdentityOrder) -> Result<IdentitiesChanged, Failure> {
@@ -67,13 +72,16 @@ pub(super) async fn ask(api: &mut Api, order: IdentityOrder) -> Result<Identitie
 }
 
 pub(crate) async fn order(session: &mut Session<'_>, order: IdentityOrder) -> Result<(), Failure> {
-    let what = What::try_from(order.what).unwrap_or_default();
     let mut api = Api::connect(&session.global).await?;
-    let changed = ask(&mut api, order).await?;
-    tell(session, &changed, done(what))
+    require_groups(&mut api, &order.tenant, order.about.as_ref().map_or(&[], |about| &about.groups)).await?;
+    if order.what() == What::RevokeTokens {
+        require_tenant(&mut api, &order.tenant).await?; // the user need not exist, so nothing else would fail
+    }
+    let done = done(&order);
+    tell(session, &ask(&mut api, order).await?, &done)
 }
 
-/// Prints the result of a change of one name on each node. `done` is the word for success.
+/// Prints the result of a change of one name on each node. `done` describes the success.
 pub(crate) fn tell(session: &mut Session<'_>, changed: &IdentitiesChanged, done: &str) -> Result<(), Failure> {
     let row = changed.rows.first().ok_or_else(Failure::unexpected)?;
     if !row.why.is_empty() {
@@ -102,7 +110,7 @@ pub(crate) fn tell(session: &mut Session<'_>, changed: &IdentitiesChanged, done:
                 1 => ", 1 connection closed".to_owned(),
                 closed => format!(", {closed} connections closed"),
             };
-            writeln!(session.out, "{}: {done}{closed}", printable(&node.node))?;
+            writeln!(session.out, "{}: {}{closed}", printable(&node.node), printable(done))?;
         }
     }
     if !row.note.is_empty() {
@@ -123,8 +131,8 @@ pub(super) fn complete(changed: &IdentitiesChanged) -> Result<(), Failure> {
     if failed.is_empty() { Ok(()) } else { Err(Failure::Partial(failed)) }
 }
 
-const fn done(what: What) -> &'static str {
-    match what {
+fn done(order: &IdentityOrder) -> String {
+    let word = match order.what() {
         What::Add => "added",
         What::Rotate => "rotated",
         What::RollBack => "rolled back",
@@ -132,6 +140,7 @@ const fn done(what: What) -> &'static str {
         What::Disable => "disabled",
         What::Enable => "enabled",
         What::Delete => "deleted",
-        What::Edit | What::Nothing => "changed",
-    }
+        What::Edit | What::Nothing => return edited::rules_of(order),
+    };
+    word.to_owned()
 }

@@ -19,6 +19,7 @@ use serde::Serialize;
 use super::changes::{self, Whose};
 use crate::api::Api;
 use crate::args::Format;
+use crate::command::names::require_groups;
 use crate::failure::Failure;
 use crate::output::json;
 use crate::session::Session;
@@ -90,8 +91,10 @@ impl Import {
         }
         found.mistakes.extend(twice(&found.users));
         self.refuse(session, &found.mistakes, true)?;
-        let api = Api::connect(&session.global).await?;
+        let mut api = Api::connect(&session.global).await?;
         let coming: Vec<String> = found.groups.iter().map(|one| one.row.name.clone()).collect();
+        let existing: Vec<String> = self.groups.iter().filter(|group| !coming.contains(group)).cloned().collect();
+        require_groups(&mut api, &self.whose.tenant, &existing).await?;
         let tell = |rows: &[One], kind: &str, is_trial| {
             let rows = rows.iter().map(|one| one.row.clone()).collect();
             let (replaces, tenant) = (self.replace, self.whose.tenant.clone());

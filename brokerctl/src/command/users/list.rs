@@ -7,10 +7,11 @@ use serde::Serialize;
 
 use crate::api::Api;
 use crate::args::{Format, lasting};
+use crate::command::names;
 use crate::failure::Failure;
 use crate::output::{json, pairs};
 use crate::session::Session;
-use crate::table;
+use crate::table::{self, Layout};
 use crate::text::escaped;
 use crate::time::{millis, rfc3339};
 
@@ -145,15 +146,31 @@ impl List {
         ask(api, question).await
     }
 
+    /// Fails if the tenant or the group does not exist. A deleted group counts while it has members.
+    pub(super) async fn require_names(&self, api: &mut Api) -> Result<(), Failure> {
+        names::require_tenant(api, &self.tenant).await?;
+        let Err(unknown) = names::require_groups(api, &self.tenant, std::slice::from_ref(&self.group)).await else {
+            return Ok(());
+        };
+        let members = Self { group: self.group.clone(), tenant: self.tenant.clone(), ..Self::default() };
+        let mut page = members.page(api, String::new()).await?;
+        while page.rows.is_empty() && !page.next.is_empty() {
+            page = members.page(api, page.next).await?;
+        }
+        if page.rows.is_empty() { Err(unknown) } else { Ok(()) }
+    }
+
     pub(super) async fn run(self, session: &mut Session<'_>) -> Result<(), Failure> {
         let mut api = Api::connect(&session.global).await?;
+        self.require_names(&mut api).await?;
         let most = session.global.limit.filter(|limit| *limit > 0).unwrap_or(u64::MAX);
         let is_json = session.global.output == Format::Json;
         let columns = ["NAME", "GROUPS", "CREDENTIALS", "STATE", "LABEL"];
         let (mut shown, mut after) = (0, String::new());
         loop {
             let page = self.page(&mut api, after).await?;
-            let mut table = table::Writer::new(session.out, &columns, !session.global.no_headers && shown == 0);
+            let layout = Layout { has_header: !session.global.no_headers && shown == 0, ..session.layout() };
+            let mut table = table::Writer::new(session.out, &columns, layout);
             let mut lines = Vec::new();
             for one in &page.rows {
                 if shown == most {
@@ -228,7 +245,7 @@ pub(super) async fn show(session: &mut Session<'_>, name: &str, tenant: &str) ->
     writeln!(session.out)?;
     let time = |time: Option<u64>| time.map_or_else(|| "-".to_owned(), rfc3339);
     let columns = ["CREDENTIAL", "KIND", "STATE", "FIRST USED", "ENDS"];
-    let mut table = table::Writer::new(session.out, &columns, !session.global.no_headers);
+    let mut table = session.table(&columns);
     for one in &user.credentials {
         let words = [one.id, one.kind, one.state].map(str::to_owned);
         table.push(words.into_iter().chain([time(one.first_used), time(one.ends)]).collect())?;

@@ -14,6 +14,7 @@ use super::import::ask::{AT_A_TIME, ask_all, print_mistakes, print_some, twice};
 use super::import::found::One;
 use super::secrets::Secrets;
 use crate::api::Api;
+use crate::command::names::require_groups;
 use crate::failure::Failure;
 use crate::session::Session;
 
@@ -43,7 +44,8 @@ pub(super) async fn add(session: &mut Session<'_>, path: &Path, order: IdentityO
     if users.is_empty() {
         return Err(Failure::Usage(format!("{place} contains no names")));
     }
-    let api = Api::connect(global).await?;
+    let mut api = Api::connect(global).await?;
+    require_groups(&mut api, &order.tenant, order.about.as_ref().map_or(&[], |about| &about.groups)).await?;
     let order = IdentityOrder { source, ..order };
     let checked = ask_all(&api, &users, |users| trial(users, &order)).await?;
     if let Some(why) = common(&checked.mistakes, users.len()) {

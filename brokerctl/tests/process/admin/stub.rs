@@ -229,6 +229,7 @@ fn member(name: &str, state: MemberState) -> Member {
         route_version: (1, 1),
         reason: String::new(),
         since: 0,
+        is_empty: false,
         link: None,
         secrets: String::new(),
     }

@@ -23,6 +23,7 @@ mod identify;
 mod jwt;
 mod kept;
 mod latest;
+mod login_remedy;
 mod mechanism;
 mod pool;
 mod recent;

@@ -1,11 +1,8 @@
-//! Tells operators how to accept a refused client, or how to allow what it tried. Each suggestion fits the
-//! configuration of this node.
-
-use std::path::Path;
+//! Tells operators how to allow what a client tried. Each suggestion fits the configuration of this node.
 
 use super::authorize::Decided;
 use super::rights::Whose;
-use super::{Access, Action, Identity, Rules};
+use super::{Action, Identity, Rules};
 use crate::alarms::{named, quoted};
 use crate::identities::{self, plain};
 
@@ -17,7 +14,7 @@ pub struct Remedy {
 }
 
 impl Remedy {
-    fn new(what: impl Into<String>, next: impl Into<String>) -> Self {
+    pub(super) fn new(what: impl Into<String>, next: impl Into<String>) -> Self {
         Self { what: what.into(), next: next.into() }
     }
 }
@@ -37,7 +34,7 @@ fn parts(known: &str) -> (&str, &str) {
     known.split_once('\0').unwrap_or(("", known))
 }
 
-fn list(names: &[String]) -> String {
+pub(super) fn list(names: &[String]) -> String {
     names.iter().map(|name| format!("`{}`", plain(name))).collect::<Vec<_>>().join(", ")
 }
 
@@ -45,10 +42,14 @@ impl Rules {
     #[must_use]
     pub fn remedy(&self, client_id: &str, identity: &Identity, action: Action<'_>) -> Remedy {
         self.decide(client_id, identity, action, |decided| match decided {
+            Decided::Unmatched { .. } if identity.exceeds_claim(client_id, action) => Remedy::new(
+                "The `acl` of its token or of `auth.http` denies it, whatever the rules here allow: change it there.",
+                named("brokerctl clients show", client_id, "brokerctl clients list"),
+            ),
             Decided::By(whose, rule) => self.other_rule(client_id, identity, whose, rule.line()),
             Decided::Unmatched { .. } => self.new_rule(client_id, identity),
             Decided::System | Decided::Free => Remedy::new(
-                "Only the broker may publish below `$SYS`: change the client.",
+                "Only the broker may publish below `$SYS` and `$presence`: change the client.",
                 named("brokerctl clients show", client_id, "brokerctl clients list"),
             ),
         })
@@ -62,26 +63,26 @@ impl Rules {
                 "brokerctl auth reload",
             ),
             Some(Whose::Client) => Remedy::new(
-                format!("Rule {number} of its client id denies it: change the rules of the client id."),
+                format!("Rule {number} of its client id denies it: change the rules of the client id. {REPLACES}"),
                 with_file("brokerctl authz rules client", client_id),
             ),
             Some(Whose::UserName) => Remedy::new(
-                format!("Rule {number} of the user name `{user}` denies it: change the rules of the user name."),
+                format!(
+                    "Rule {number} of the user name `{user}` denies it: change the rules of the user name. {REPLACES}"
+                ),
                 with_file(&of_tenant("brokerctl authz rules user", tenant), user),
             ),
             Some(Whose::Everybody) => {
-                Remedy::new(format!("Rule {number} for all clients denies it: change those rules."), ALL)
+                Remedy::new(format!("Rule {number} for all clients denies it: change those rules. {REPLACES}"), ALL)
             }
             Some(Whose::Group(group)) => Remedy::new(
-                format!(
-                    "Rule {number} of group `{group}` denies it: change the rules of the group. `groups show` lists \
-                     them."
-                ),
+                format!("Rule {number} of group `{group}` denies it: change the rules of the group. {REPLACES_GROUP}"),
                 with_file(&of_tenant("brokerctl groups set", tenant), group),
             ),
             Some(Whose::Own) => Remedy::new(
                 format!(
-                    "Rule {number} of user `{user}` denies it: change the rules of the user. `users show` lists them."
+                    "Rule {number} of user `{user}` denies it: change the rules of the user. {REPLACES} \
+                     `users show` lists them."
                 ),
                 with_file(&of_tenant("brokerctl users rules", tenant), user),
             ),
@@ -103,10 +104,7 @@ impl Rules {
         if let Some(first) = groups.first() {
             let of = if groups.len() == 1 { "its group" } else { "its groups" };
             return Remedy::new(
-                format!(
-                    "No rule of {of} {} allows it: add one. `groups show` lists the existing rules.",
-                    list(&groups)
-                ),
+                format!("No rule of {of} {} allows it: add one. {REPLACES_GROUP}", list(&groups)),
                 with_file(&of_tenant("brokerctl groups set", tenant), first),
             );
         }
@@ -123,19 +121,22 @@ impl Rules {
             );
         }
         Remedy::new(
-            "No rule for its client id or for all clients allows it: add one.",
+            format!("No rule for its client id or for all clients allows it: add one. {REPLACES}"),
             with_file("brokerctl authz rules client", client_id),
         )
     }
 }
 
+const REPLACES: &str = "FILE replaces all these rules, so it must contain those that are to stay.";
+const REPLACES_GROUP: &str = "The command replaces all rules, the label and the rates of the group, for all its members. \
+                              `groups show` lists the rules that FILE must keep.";
 const ALL: &str = "brokerctl authz rules all FILE";
 
 fn known(identity: &Identity) -> &str {
     identity.principal.full_name().unwrap_or_default()
 }
 
-fn of_tenant(words: &str, tenant: &str) -> String {
+pub(super) fn of_tenant(words: &str, tenant: &str) -> String {
     match quoted(tenant).filter(|_| !tenant.is_empty()) {
         Some(tenant) => format!("{words} --tenant {tenant}"),
         None => words.to_owned(),
@@ -144,65 +145,4 @@ fn of_tenant(words: &str, tenant: &str) -> String {
 
 fn with_file(words: &str, name: &str) -> String {
     named(words, name, &format!("{words} NAME")) + " FILE"
-}
-
-impl Access {
-    /// How to accept clients whose name, password or certificate was refused. `tenant` is that of their listener.
-    #[must_use]
-    pub fn remedy(&self, tenant: &str, user: Option<&str>, client_id: &str) -> Remedy {
-        let rules = self.rules();
-        let name = identities::known_as(tenant, user.unwrap_or_default());
-        if tenant.is_empty() && rules.is_in_file(&name) {
-            return self.password_file("Give the client its password", &name);
-        }
-        let Some(table) = &rules.table else { return self.without_table(user) };
-        let Some(user) = user else {
-            return Remedy::new(
-                "Give each client a user name and a secret.",
-                of_tenant("brokerctl users add", tenant) + " NAME",
-            );
-        };
-        let Some(row) = table.rows.identity(&name) else {
-            let or_else = if rules.has_outsiders { ", or correct the token or password of the client" } else { "" };
-            return Remedy::new(
-                format!("This user does not exist: add it{or_else}."),
-                command("brokerctl users add", tenant, user),
-            );
-        };
-        if identities::is_disabled(&row) {
-            return Remedy::new("The user is disabled: enable it.", command("brokerctl users enable", tenant, user));
-        }
-        let ids = row.about.map(|about| about.client_ids).unwrap_or_default();
-        if !ids.is_empty() && !ids.iter().any(|id| id == client_id) {
-            return Remedy::new(
-                format!("The user is limited to the client id {}: change the client, or allow another id.", list(&ids)),
-                command("brokerctl users edit --client-id ID", tenant, user),
-            );
-        }
-        Remedy::new(
-            "Give the client its current secret or password, or create a new one.",
-            command("brokerctl users rotate", tenant, user),
-        )
-    }
-
-    fn without_table(&self, user: Option<&str>) -> Remedy {
-        if self.0.sources.passwords().is_some() {
-            return self
-                .password_file("Give the client an existing user name and its password", user.unwrap_or("NAME"));
-        }
-        let what = "Correct the password or token that the client sends: `auth.jwt` or `auth.http` checks it.";
-        let next = user.map_or_else(
-            || "brokerctl clients list".into(),
-            |user| named("brokerctl trace user", user, "brokerctl clients list"),
-        );
-        Remedy::new(what, next)
-    }
-
-    fn password_file(&self, what: &str, user: &str) -> Remedy {
-        let path = self.0.sources.passwords().map(Path::to_string_lossy).unwrap_or_default();
-        let passwd =
-            named(&named("brokerctl passwd", &path, "brokerctl passwd FILE"), user, "brokerctl passwd FILE NAME");
-        let what = format!("{what}, or set a new one with `{passwd}` and reload `auth.password_file`.");
-        Remedy::new(what, "brokerctl auth reload")
-    }
 }

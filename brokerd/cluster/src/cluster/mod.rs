@@ -53,6 +53,8 @@ pub struct Member {
     pub reason: String,
     /// When the member entered this state, in milliseconds since 1970.
     pub since: u64,
+    /// Whether the member was stopped without sessions and delayed messages.
+    pub is_empty: bool,
     /// The pair of links to the member. `None` for the node itself.
     pub link: Option<Link>,
 }

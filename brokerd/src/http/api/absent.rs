@@ -22,5 +22,8 @@ pub(super) fn unsupported(instead: &str) -> Refusal {
 }
 
 pub(super) async fn rules(_: &Node, _: &Call) -> Result<Answer, Refusal> {
-    Err(unsupported("there is no rule engine: subscribe with a client of your own, and forward its messages"))
+    Err(unsupported(
+        "there is no rule engine, and this API creates no bridges: add a section [bridges.NAME] to the configuration \
+         of each node. Bridges forward messages to MQTT brokers, HTTP servers, PostgreSQL and Kafka",
+    ))
 }

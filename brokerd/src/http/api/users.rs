@@ -182,6 +182,12 @@ pub(super) async fn order(
 ) -> Result<IdentityChanged, Refusal> {
     let mut order = IdentityOrder { what: what.into(), names: vec![name.to_owned()], ..IdentityOrder::default() };
     fill(&mut order);
+    for group in order.about.iter().flat_map(|about| &about.groups).filter(|group| !group.is_empty()) {
+        let question = IdentityQuestion { kind: "group".into(), name: group.clone(), ..IdentityQuestion::default() };
+        if look(node, question).await?.0.is_empty() {
+            return Err(Refusal::missing("NOT_FOUND", format!("there is no group `{}`", shown(group))));
+        }
+    }
     let said = node.order(Question::Identity(order), Whom::One(node.asker.name()))?.all().await?.pop();
     match said {
         Some((_, Said::IdentitiesChanged(mut changed))) if !changed.rows.is_empty() => Ok(changed.rows.remove(0)),

@@ -118,7 +118,7 @@ function alarms(look) {
     h('p', null, sentence(alarm.what)),
     h('span', { class: 'small since' }, `${lasted(look.at - alarm.since)}, reported by ${alarm.nodes.join(', ')}`),
     alarm.name === 'member_down' && dead.loss(alarm.subject, look),
-    alarm.next && h('p', { class: 'next small' }, alarm.next.includes('force-leave') ? `First, start ${alarm.subject} again. Only if it is gone for good: ` : 'Next: ', h('code', null, alarm.next))));
+    alarm.next && h('p', { class: 'next small' }, 'Next: ', h('code', null, alarm.next))));
   return h('ul', { class: 'alarms', 'aria-label': 'Alarms', hidden: !rows.length }, rows);
 }
 

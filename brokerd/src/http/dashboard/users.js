@@ -12,7 +12,7 @@ const LIMIT = 50;
 /** Groups that are offered and listed. */
 const MOST = 500;
 
-/** @typedef {{topic: string, permission: string, action: string}} Rule */
+/** @typedef {{topic: string, permission: string, action: string, only?: string}} Rule */
 /** @typedef {{group: string, rules: Rule[]}} Group */
 /** @typedef {{user_id: string, enable: boolean, groups: string[], unrestricted: boolean}} User */
 
@@ -84,10 +84,16 @@ function rules(body, groups, again) {
   h('label', null, 'Topic filter', h('input', { name: 'topic', required: true, placeholder: 'devices/${username}/#', autocomplete: 'off', autocapitalize: 'none', spellcheck: 'false' })),
   h('button', null, 'Allow'));
   const rows = groups.map((it) => h('tr', null, h('td', { class: 'wide' }, foreign(it.group)),
-    h('td', { class: 'small wide' }, it.rules.length ? it.rules.map((rule) => h('div', null, `${rule.permission} ${rule.action} `, foreign(rule.topic))) : 'no rules'),
+    h('td', { class: 'small wide' }, it.rules.length ? it.rules.map((rule) => h('div', null, foreign(line(rule)))) : 'no rules'),
     h('td', { class: 'acts' }, h('span', { class: 'row end' }, button('Delete', it.group, async () => {
       if (await confirm(`Delete the group ${it.group.slice(0, 80)}? Its members lose the rights that it gives them.`, 'Delete')) await then(body, () => call('DELETE', of(it.group)), again);
     }, true)))));
   return [h('section', { class: 'card' }, h('header', null, h('h2', null, some(groups.length, 'group'))), groups.length ? table(['Name', 'Rules (the first match applies)', 'Actions'], rows)
     : h('p', { class: 'note' }, 'No groups yet. A group defines what its members may do.')), allow];
+}
+
+/** For `brokerctl groups set`. @param {Rule} rule */
+function line({ permission, only = 'all', action, topic }) {
+  const filter = JSON.stringify(topic.replace(/\$\{(u|c)\w+\}/g, '%$1'));
+  return `${permission} ${only} ${action} ${filter.replace(/^"([\w/+#%-]+)"$/, '$1')}`;
 }

@@ -110,6 +110,12 @@ impl Store {
         self.reads.run(async move { backend.scan_delayed(after, limit).await }).await
     }
 
+    /// See [`Backend::unsafe_settings`].
+    pub async fn unsafe_settings(&self) -> Result<Vec<String>, StoreError> {
+        let backend = self.reader();
+        self.reads.run(async move { backend.unsafe_settings().await }).await
+    }
+
     fn reader(&self) -> Arc<dyn Backend> {
         self.backend.clone()
     }

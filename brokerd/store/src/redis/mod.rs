@@ -212,6 +212,10 @@ impl Backend for Server {
         self.sweep().await
     }
 
+    async fn unsafe_settings(&self) -> Result<Vec<String>, StoreError> {
+        self.again(async || promises::unsafe_settings(&self.reads, &self.reader().await?.open).await).await
+    }
+
     fn is_full(&self) -> bool {
         self.is_full.load(Relaxed)
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::Server;
-use super::link::Open;
+use super::link::{Link, Open};
 use crate::error::StoreError;
 
 /// The first major version with script flags.
@@ -20,15 +20,19 @@ type Settings = BTreeMap<String, String>;
 /// # Errors
 /// The server does not answer.
 pub(super) async fn check(server: &Server, open: &Open) -> Result<(), StoreError> {
-    let info: String = server.changes.one(open, redis::cmd("INFO")).await?;
-    let mut command = redis::cmd("CONFIG");
-    command.arg("GET").arg(FSYNC).arg(NOT_ON_REWRITE);
-    // The user may lack the right to read the configuration.
-    let settings: Option<Settings> = server.changes.one(open, command).await.ok();
-    for lack in lacks(&info, settings.as_ref()) {
+    for lack in unsafe_settings(&server.changes, open).await? {
         tracing::warn!(server = server.address, "redis: {lack}");
     }
     Ok(())
+}
+
+pub(super) async fn unsafe_settings(link: &Link, open: &Open) -> Result<Vec<String>, StoreError> {
+    let info: String = link.one(open, redis::cmd("INFO")).await?;
+    let mut command = redis::cmd("CONFIG");
+    command.arg("GET").arg(FSYNC).arg(NOT_ON_REWRITE);
+    // The user may lack the right to read the configuration.
+    let settings: Option<Settings> = link.one(open, command).await.ok();
+    Ok(lacks(&info, settings.as_ref()))
 }
 
 pub(super) fn number(info: &str, name: &str) -> Option<u64> {

@@ -81,6 +81,10 @@ impl<S: Server> Backend for Sql<S> {
         Ok(twice(|| self.maintain_some()).await?)
     }
 
+    async fn unsafe_settings(&self) -> Result<Vec<String>, StoreError> {
+        Ok(twice(|| self.pool.unsafe_settings()).await?)
+    }
+
     fn stats(&self) -> BackendStats {
         BackendStats { disk_bytes: 0, shared_messages: self.shared.load(Relaxed), corrupt: self.corrupt.load(Relaxed) }
     }

@@ -95,13 +95,26 @@ impl<S: Server> ConnectionPool<S> {
     }
 
     async fn greet(&self, link: &mut S::Link) -> Result<(), Fault> {
-        let lacks = link.run(&[Statement::Text(S::LACKS, Vec::new())]).await?;
-        for lack in lacks.iter().flat_map(|reply| &reply.rows).filter_map(|row| row.text(0)) {
-            let name = S::NAME;
-            tracing::warn!("{name}: {lack}: if the server fails, the last acknowledged changes may be lost");
+        for lack in lacks(&link.run(&[Statement::Text(S::LACKS, Vec::new())]).await?) {
+            tracing::warn!("{}: {lack}", S::NAME);
         }
         Ok(())
     }
+
+    pub(super) async fn unsafe_settings(&self) -> Result<Vec<String>, Fault> {
+        let mut reader = self.reader().await?;
+        let replies = reader.run(&[Statement::Text(S::LACKS, Vec::new())]).await?;
+        reader.done();
+        Ok(lacks(&replies))
+    }
+}
+
+/// Describes the rows of [`Server::LACKS`].
+fn lacks(replies: &[Reply]) -> Vec<String> {
+    let settings = replies.iter().flat_map(|reply| &reply.rows).filter_map(|row| row.text(0));
+    settings
+        .map(|setting| format!("{setting}: if the server fails, the last acknowledged changes may be lost"))
+        .collect()
 }
 
 /// Runs reads, and checks afterwards that the server still accepts changes. Otherwise its data may be old.

@@ -51,7 +51,7 @@ async fn without_a_group_it_may_do_nothing() {
     ctl(&node, "users edit dev-2 --no-group").await;
     assert_eq!((client.subscribe("d/dev-2/cmd", 1).await, client.subscribe("#", 1).await), (0x87, 0x87));
     let unknown = node.ctl().run(&["users", "edit", "dev-2", "--group", "pumps"]).await;
-    assert!(unknown.code == 1 && unknown.stderr.contains("brokerctl groups set pumps"), "{unknown:?}");
+    assert!(unknown.code == 4 && unknown.stderr.contains("no group `pumps`"), "{unknown:?}");
 }
 
 /// With `auth.unrestricted_users`, a node creates the same rows as the previous release.

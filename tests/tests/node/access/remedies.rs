@@ -3,8 +3,9 @@
 
 use serde_json::Value;
 use tests::node::{Node, NodeOptions};
-use tests::packet::{Connect, PublishOut, Version};
+use tests::packet::{Connect, PublishOut, Version, Will};
 use tests::raw::Raw;
+use tests::tokens::Tokens;
 use tests::wait::{SOON, eventually};
 
 async fn told(node: &Node, name: &str, subject: &str) -> (String, String) {
@@ -50,7 +51,40 @@ async fn remedy_names_user_and_group() {
         let (what, command) = told(&node, name, subject).await;
         assert_eq!(command, next, "{what}");
         assert!(!what.contains("_file"), "{what}");
+        assert_eq!(next.ends_with("FILE"), what.contains("replaces all rules"), "{what}");
     }
     let explained = node.ctl().run(&["authz", "explain", "pump-1", "publish", "plant/1"]).await.ok();
     assert_eq!(explained["next"], "brokerctl groups set pumps FILE", "{explained}");
+}
+
+#[tokio::test]
+async fn remedy_fits_the_cause_of_a_refused_login() {
+    let tokens = Tokens::default();
+    let options = tokens.trusted_by(NodeOptions::alone("n1")).set("auth.sources", "identities,jwt");
+    let node = Node::start(options).await;
+    let add = async |words: &[&str]| {
+        node.ctl().run(&[&["users", "add"], words].concat()).await.ok()["secret"].as_str().unwrap().to_owned()
+    };
+    let (fan, meter) = (add(&["fan"]).await, add(&["meter", "--client-id", "m1", "--client-id", "m2"]).await);
+    add(&["shadowed"]).await;
+    let forged = format!("{}AAAA", tokens.of("pump", None));
+    for _ in 0..5 {
+        for connect in [
+            Connect::v5("p").login("pump", &forged),
+            Connect::v5("s").login("shadowed", &tokens.of("shadowed", None)),
+            Connect::v5("f").login("fan", &fan).will(Will::new("forbidden", "gone")),
+            Connect::v5("m3").login("meter", &meter),
+        ] {
+            assert_ne!(Raw::try_connect(node.mqtt(), &connect).await.1.code, 0);
+        }
+    }
+    for (user, cause, next) in [
+        ("pump", "a valid token", "brokerctl trace user pump"),
+        ("shadowed", "a user name that is not in the table", "brokerctl users show shadowed"),
+        ("fan", "its will", "brokerctl trace client f"),
+        ("meter", "ids that you leave out are refused", "brokerctl users show meter"),
+    ] {
+        let (what, command) = told(&node, "login", user).await;
+        assert!(what.contains(cause) && command == next, "{what} -> {command}");
+    }
 }

@@ -133,7 +133,7 @@ async fn changed_group_applies_at_once() {
     let files = Files::new(&[], "allow all all plant/#\n");
     let rules = files.rules().display().to_string();
     let refused = node.ctl().run(&["users", "add", "meter", "--group", "meters"]).await;
-    assert!(refused.code == 1 && refused.stderr.contains("brokerctl groups set meters"), "{}", refused.stderr);
+    assert!(refused.code == 4 && refused.stderr.contains("no group `meters`"), "{}", refused.stderr);
     node.ctl().run(&["groups", "set", "meters", &rules]).await.ok();
     let secret = text(&ctl(&node, "users add meter --group meters --client-id m1").await, "secret");
     let of_all = files.rules().with_extension("all");

@@ -156,7 +156,8 @@ async fn queue_without_a_section_stays_and_is_reported() {
         alarm.map(|alarm| alarm["next"].as_str().unwrap().to_owned()).ok_or_else(|| alarms.to_string())
     })
     .await;
-    assert_eq!(command, "brokerctl sessions delete '$bridge/cloud'");
+    assert_eq!(command, "brokerctl sessions show '$bridge/cloud'", "the next command deletes nothing");
+    node.ctl().run(&["sessions", "show", "$bridge/cloud"]).await.ok();
     node.ctl().run(&["sessions", "delete", "$bridge/cloud"]).await.ok();
     eventually(SOON, "the alarm ends", async || {
         let alarms = node.ctl().run(&["alarms"]).await.ok().to_string();

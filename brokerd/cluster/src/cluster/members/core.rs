@@ -44,6 +44,8 @@ pub(crate) struct Own {
     pub(crate) has_left: bool,
     /// The process is stopping. Peers are told, and new ones are refused.
     pub(crate) has_stopped: bool,
+    /// The node stops without sessions and delayed messages.
+    pub(crate) is_empty: bool,
     pub(crate) trouble: String,
     /// Why this node must not get clients: the cluster that it should join refuses it.
     pub(crate) shut_out: Option<String>,
@@ -124,6 +126,7 @@ impl Core {
             state: PublishedState::Joining,
             has_left: false,
             has_stopped: false,
+            is_empty: false,
             trouble: String::new(),
             shut_out: None,
             since: wall_millis(),

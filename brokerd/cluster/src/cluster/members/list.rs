@@ -47,6 +47,10 @@ impl MemberList {
         State::try_from(self.row(node, generation)?.state).ok()
     }
 
+    pub(crate) fn has_stopped_empty(&self, node: &str, generation: u64) -> bool {
+        self.row(node, generation).is_some_and(|row| row.state() == State::Stopped && row.is_empty)
+    }
+
     fn row(&self, node: &str, generation: u64) -> Option<&MemberRow> {
         let first = self.rows.get(self.first).filter(|row| key(row) == (node, generation));
         first.or_else(|| self.rows.get(self.rows.binary_search_by(|row| key(row).cmp(&(node, generation))).ok()?))

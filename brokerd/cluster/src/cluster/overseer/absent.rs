@@ -55,22 +55,19 @@ pub(super) fn alarm(
 }
 
 fn stopped(name: &str, standing: &Standing) -> Found {
-    let address = standing.address.ip();
-    let what = format!(
-        "`{name}` was stopped and has not returned. Start it on {address}. If it is gone for good, remove it from the \
-         cluster"
-    );
-    Found::critical("member_down", name, what, forget(name)).after(STOPPED)
+    let (address, removal) = (standing.address.ip(), removal(name));
+    let what = format!("`{name}` was stopped and has not returned. Start it on {address}.{removal}");
+    Found::critical("member_down", name, what, LOOK).after(STOPPED)
 }
 
 fn ended(name: &str, standing: &Standing) -> Found {
     let address = standing.address;
+    let removal = if standing.sight == Sight::Alive { String::new() } else { removal(name) };
     let what = format!(
-        "`{name}` is down: nothing listens at {address}. Look for the reason in its log there, and start it again. If \
-         it is gone for good, remove it from the cluster"
+        "`{name}` is down: nothing listens at {address}. Look for the reason in its log there, and start it \
+         again.{removal}"
     );
-    let next = if standing.sight == Sight::Alive { LOOK.to_owned() } else { forget(name) };
-    Found::critical("member_down", name, what, next)
+    Found::critical("member_down", name, what, LOOK)
 }
 
 /// The member does not even refuse connections, so nobody can know from here whether it is alive.
@@ -112,7 +109,7 @@ fn objected(name: &str, standing: &Standing, objection: Objection, patience: Pat
         Reason::Secret | Reason::Cluster => {
             let what = format!(
                 "`{name}` at {address} is alive but cannot join: its cluster secret or its `cluster.name` differs. \
-                 Give it those of this cluster. Then reload the secret there, or restart it for a new name"
+                 Give it those of this cluster. Then reload the secret on `{name}` itself, or restart it for a new name"
             );
             Found::critical(STRANGER, name, what, "brokerctl cluster secrets reload")
         }
@@ -131,8 +128,10 @@ fn objected(name: &str, standing: &Standing, objection: Objection, patience: Pat
     Some(found.after(patience.silence))
 }
 
-fn forget(name: &str) -> String {
-    named("brokerctl cluster force-leave", name, LOOK)
+/// This is never the next command, because it can lose sessions that a restart brings back.
+fn removal(name: &str) -> String {
+    let command = named("brokerctl cluster force-leave", name, "brokerctl cluster force-leave NAME");
+    format!(" Only if it is gone for good, run `{command}`, which gives up its sessions that have no replica.")
 }
 
 #[cfg(test)]
@@ -143,8 +142,9 @@ mod tests {
 
     const PATIENCE: Patience = Patience { silence: Duration::from_secs(2), settled: Duration::from_secs(10) };
 
-    /// The alarm for a member that was up, so many seconds after its links closed.
-    fn said(after: u64, change: impl FnOnce(&mut Standing, Instant)) -> Option<(&'static str, String)> {
+    /// The alarm for a member that was up, so many seconds after its links closed, and whether it mentions
+    /// `force-leave`.
+    fn said(after: u64, change: impl FnOnce(&mut Standing, Instant)) -> Option<(&'static str, bool)> {
         let gone = Instant::now();
         let now = gone + Duration::from_secs(after);
         let mut standing = Standing::new(1, SocketAddr::from(([127, 0, 0, 1], 1)), gone);
@@ -154,7 +154,9 @@ mod tests {
         if standing.is_lost(now, PATIENCE.silence, Duration::from_secs(5)) {
             standing.down_since = Some(now);
         }
-        alarm("c", &standing, false, now, PATIENCE).map(|found| (found.name, found.next))
+        let found = alarm("c", &standing, false, now, PATIENCE)?;
+        assert!(!found.next.contains("force-leave"), "{found:?}");
+        Some((found.name, found.what.contains("force-leave c")))
     }
 
     #[test]
@@ -162,16 +164,16 @@ mod tests {
         let killed =
             |after, sight| said(after, |standing, gone| (standing.refused_since, standing.sight) = (Some(gone), sight));
         assert_eq!(killed(1, Sight::Alive), None, "it may be starting again");
-        let look = Some(("member_down", LOOK.to_owned()));
+        let look = Some(("member_down", false));
         assert_eq!(killed(3, Sight::Alive), look, "gossip has not noticed yet");
         assert_eq!(killed(12, Sight::Alive), look);
-        assert_eq!(killed(12, Sight::Dead), Some(("member_down", "brokerctl cluster force-leave c".to_owned())));
+        assert_eq!(killed(12, Sight::Dead), Some(("member_down", true)));
         assert_eq!(killed(20, Sight::Alive).map(|it| it.0), Some("partition"), "a firewall refuses for it");
     }
 
     #[test]
     fn a_member_that_may_be_alive_is_never_to_be_forgotten() {
-        let look = |name| Some((name, LOOK.to_owned()));
+        let look = |name| Some((name, false));
         assert_eq!(said(7, |_, _| {}), None, "gossip has not noticed a death yet, if it is one");
         assert_eq!(said(12, |_, _| {}), look("partition"), "UDP reaches it, and TCP does not");
         assert_eq!(said(7, |standing, _| standing.sight = Sight::Dead), look("member_down"), "silent");
@@ -180,10 +182,7 @@ mod tests {
                 let found = said(60, |standing, _| {
                     (standing.sight, standing.objection) = (Sight::Dead, Some(Objection { reason, is_theirs }));
                 });
-                assert!(
-                    found.is_none_or(|(name, next)| name != "member_down" && !next.contains("force-leave")),
-                    "{reason:?}"
-                );
+                assert!(found.is_none_or(|(name, removes)| name != "member_down" && !removes), "{reason:?}");
             }
         }
     }

@@ -84,8 +84,8 @@ impl Core {
         let last = *self.stranger.lock();
         let (from, _) = last.filter(|(_, at)| now.saturating_duration_since(*at) < KNOCKS)?;
         let what = format!(
-            "a node at {from} is refused: its cluster secret differs. Give it the secret of this cluster, then reload \
-             the secret there"
+            "a node at {from} is refused: its cluster secret differs. If it is one of your nodes, give it the secret of \
+             this cluster, and reload the secret on that node itself. Otherwise, block its address"
         );
         Some(Found::warning(STRANGER, &from.to_string(), what, "brokerctl cluster secrets reload"))
     }
@@ -109,7 +109,7 @@ fn found(peers: &[Seen<'_>], now: Instant, patience: Patience, dispute: Duration
         if let Some((refused, _)) = standing.namesake {
             let what = format!(
                 "two nodes are named `{name}`: the one at {} is a member, the one at {refused} is refused. Change the \
-                 `node.name` of one of them",
+                 `node.name` of the refused one, because the sessions of the member belong to its name",
                 standing.address
             );
             found.push(Found::critical("same_name", name, what, LOOK).after(patience.silence));
@@ -164,9 +164,10 @@ fn doubted(node: &str, seconds: i64) -> Found {
 /// This node serves without the others. `reason` is why they refuse it, if they do.
 fn alone(node: &str, trouble: String, reason: Option<Reason>) -> Found {
     let (cure, next) = match reason {
-        Some(Reason::Secret) => {
-            (". Give it the secret of the cluster, then reload the secret", "brokerctl cluster secrets reload")
-        }
+        Some(Reason::Secret) => (
+            ". Give it the secret of the cluster, then reload the secret on this node",
+            "brokerctl cluster secrets reload",
+        ),
         Some(Reason::Clock) => (". Correct the clock, for example with NTP", "timedatectl status"),
         _ => ("", LOOK),
     };

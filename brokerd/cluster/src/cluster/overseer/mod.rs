@@ -368,6 +368,7 @@ impl Overseer {
             }
             .into(),
             address: own.address.to_string(),
+            is_empty: own.is_empty,
         }];
         for peer in self.core.all_peers() {
             let standing = peer.standing.lock();
@@ -382,6 +383,7 @@ impl Overseer {
                 generation: standing.generation,
                 state: state.into(),
                 address: standing.address.to_string(),
+                is_empty: false,
             });
         }
         self.core.list_tx.send_if_modified(|list| {

@@ -32,6 +32,7 @@ impl Cluster {
             route_version: (head.version, head.version),
             reason: own.trouble,
             since: own.since,
+            is_empty: false,
             link: None,
         }];
         members.extend(core.all_peers().iter().map(|peer| core.member(peer)));
@@ -89,6 +90,7 @@ impl Core {
             state: standing.state(&peer.name),
             address: standing.address.to_string(),
             is_self: false,
+            is_empty: standing.list.has_stopped_empty(&peer.name, standing.generation),
             routes: rows,
             route_version: (head.version, head.version.max(standing.newest)),
             reason: standing.trouble,

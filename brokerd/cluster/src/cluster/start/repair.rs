@@ -35,6 +35,11 @@ impl Cluster {
         Ok(())
     }
 
+    /// Call this before [`Self::stop`] if the node has no sessions and no delayed messages. Backups then go on without it.
+    pub fn note_empty(&self) {
+        self.shared.core.own.lock().is_empty = true;
+    }
+
     #[must_use]
     pub fn announced(&self) -> RouteSum {
         RouteSum { routes: self.shared.core.routes.len() as u64, hash: self.shared.core.routes.head().hash }

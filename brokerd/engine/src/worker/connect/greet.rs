@@ -21,7 +21,7 @@ use crate::worker::shard::handle::Handle;
 use crate::worker::shard::limit_texts;
 use crate::worker::shard::mailbox::Mail;
 use crate::worker::shard::new_connections::{Accepted, Client, Handover};
-use crate::worker::shard::refusals::{Caller, REFUSED};
+use crate::worker::shard::refusals::{Caller, REFUSED, WILL_DENIED};
 use crate::worker::shard::rewrite::Who;
 
 const TO_PAUSE: &str = "too many wrong passwords: it must wait for up to 30 s";
@@ -261,7 +261,7 @@ fn admit(
         let action = Action::Publish(will.message.topic());
         let is_allowed = shard.count_decision(shard.rules.authorize(&negotiated.client_id, &identity, action));
         if !is_allowed && !shard.drop_notice(connected, negotiated) {
-            let text = "not authorized to publish the will".into();
+            let text = WILL_DENIED.into();
             return Err(Some(Refusal { reason: ReasonCode::NotAuthorized, text, cause: None }));
         }
     }

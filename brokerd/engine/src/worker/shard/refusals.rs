@@ -10,6 +10,7 @@ use crate::listener::{Connected, Listener};
 pub(crate) const REFUSED: &str = "a client is refused";
 
 pub(crate) const ANOTHERS: &str = "another user has a session of this client id";
+pub(crate) const WILL_DENIED: &str = "not authorized to publish the will";
 
 #[derive(Clone, Copy)]
 pub(crate) struct Caller<'a> {

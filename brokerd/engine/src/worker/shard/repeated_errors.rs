@@ -9,7 +9,7 @@ use crate::access::{Action, Remedy};
 use crate::alarms::{Repeated, named};
 use crate::listener::Connected;
 use crate::worker::sessions::table::SessionHandle;
-use crate::worker::shard::refusals::{ANOTHERS, Caller};
+use crate::worker::shard::refusals::{ANOTHERS, Caller, WILL_DENIED};
 
 const SHOWN: usize = 100;
 
@@ -26,7 +26,7 @@ fn show(client_id: &str) -> String {
 impl Shard {
     pub(crate) fn report_wrong_login(&self, caller: Caller<'_>, reason: &str) {
         let Caller { listener, peer, client, user, .. } = caller;
-        let (from, tenant) = (listener.peername(peer), &*listener.config.tenant);
+        let from = listener.peername(peer);
         let told = || {
             let client = client.unwrap_or_default();
             let shown = short(client);
@@ -34,11 +34,16 @@ impl Shard {
                 Some(user) => format!("clients of user `{}`", short(user)),
                 None => "clients without a user name".to_owned(),
             };
-            let (mend, next) = if reason == ANOTHERS {
-                ("Give each client its own id.".to_owned(), show(client))
-            } else {
-                let Remedy { what, next } = self.shared.access.remedy(tenant, user, client);
-                (what, next)
+            let (mend, next) = match reason {
+                ANOTHERS => ("Give each client its own id.".to_owned(), show(client)),
+                WILL_DENIED => (
+                    "Change the topic of its will, or allow it to publish there.".to_owned(),
+                    named("brokerctl trace client", client, "brokerctl clients list"),
+                ),
+                _ => {
+                    let Remedy { what, next } = self.shared.access.login_remedy(&listener.config, user, client);
+                    (what, next)
+                }
             };
             (format!("{who} are repeatedly refused: {reason}. The last one was `{shown}` from {from}. {mend}"), next)
         };
@@ -50,11 +55,16 @@ impl Shard {
         let address = connected.peer().ip().to_canonical().to_string();
         let told = || {
             let listener = connected.through().id();
-            let what = format!(
-                "clients at {address} are repeatedly refused by listener {listener}: {why}. Give them another \
-                 certificate, or add its authority to the listener's `client_ca`"
-            );
-            (what, "brokerctl tls reload".to_owned())
+            let why = why.to_string();
+            let (mend, next) = if why.contains("not in client_ca") {
+                let mend = "Give them a certificate of a CA in `client_ca`. Or add their CA to that file, which admits \
+                            all certificates of that CA, and reload it";
+                (mend, "brokerctl tls reload")
+            } else {
+                ("If these are your clients, give them a valid certificate", "brokerctl tls list")
+            };
+            let what = format!("clients at {address} are repeatedly refused by listener {listener}: {why}. {mend}");
+            (what, next.to_owned())
         };
         self.shared.repeats.note(Repeated::Certificate, &address, Instant::now(), told);
     }
@@ -101,7 +111,7 @@ impl Shard {
         let Some(entry) = self.sessions.get(session) else { return };
         let id = entry.session.client_id();
         let told = || {
-            let why = if entry.conn.is_some() { "reads too slowly" } else { "is absent" };
+            let why = if entry.conn.is_some() { "reads too slowly" } else { "is offline" };
             let limit = self.queue_limit(session.slot);
             let what = format!(
                 "client `{}` is losing messages: it {why}, and its queue is full ({limit}). Check the client, or raise \
@@ -123,7 +133,7 @@ impl Shard {
             let what = format!(
                 "client `{}` at {from} hardly reads: {waiting} messages wait for it, and the broker drops messages \
                  once its queue is full (persistence.queue_depth, queue_bytes). Check the client and its network, or \
-                 disconnect it with `brokerctl clients kick`",
+                 run `brokerctl clients kick`, which also deletes its session with these messages",
                 short(id)
             );
             (what, show(id))
@@ -163,7 +173,8 @@ impl Shard {
             let (from, listener) = entry.conn.as_ref().map(|conn| connected(&conn.connected)).unwrap_or_default();
             let what = format!(
                 "client `{}` at {from} sends faster than the broker reads from it. Limit such clients with \
-                 `messages_rate` of listener {listener}, or disconnect this one with `brokerctl clients kick`",
+                 `messages_rate` of listener {listener}, or disconnect this one with `brokerctl clients kick`, which \
+                 also deletes its session",
                 short(id)
             );
             (what, show(id))

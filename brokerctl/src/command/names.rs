@@ -1,0 +1,61 @@
+//! Checks that groups and tenants exist. Otherwise a mistyped name would select nobody, and look like a success.
+
+use proto::admin::node_answer::Answer;
+use proto::admin::node_question::Question;
+use proto::admin::{Identities, IdentityQuestion, Nothing};
+use proto::similar;
+
+use crate::api::Api;
+use crate::failure::Failure;
+
+async fn page(api: &mut Api, kind: &str, tenant: &str, question: IdentityQuestion) -> Result<Identities, Failure> {
+    let question = IdentityQuestion { kind: kind.into(), tenant: tenant.into(), ..question };
+    match api.ask_here(Question::Identities(question)).await? {
+        Answer::Identities(page) => Ok(page),
+        _ => Err(Failure::unexpected()),
+    }
+}
+
+/// Fails unless all these groups exist.
+pub(super) async fn require_groups(api: &mut Api, tenant: &str, groups: &[String]) -> Result<(), Failure> {
+    for name in groups.iter().filter(|name| !name.is_empty()) {
+        let question = IdentityQuestion { name: name.clone(), ..IdentityQuestion::default() };
+        if page(api, "group", tenant, question).await?.rows.is_empty() {
+            return Err(unknown_group(api, tenant, name).await);
+        }
+    }
+    Ok(())
+}
+
+/// The error for a group that does not exist. Looks for a similar name among the first thousand groups.
+pub(super) async fn unknown_group(api: &mut Api, tenant: &str, name: &str) -> Failure {
+    let groups = page(api, "group", tenant, IdentityQuestion::default()).await.unwrap_or_default().rows;
+    let of_tenant = if tenant.is_empty() { String::new() } else { format!(" in the tenant `{tenant}`") };
+    let advice = match similar::nearest(name, groups.iter().map(|group| group.name.as_str())) {
+        Some(guess) => format!("did you mean `{guess}`?"),
+        None => "`brokerctl groups list` shows all groups, and `brokerctl groups set` creates one".to_owned(),
+    };
+    Failure::NotFound(format!("there is no group `{name}`{of_tenant}: {advice}"))
+}
+
+/// Fails unless the tenant has a user, a group, rules, or a listener on any node.
+pub(super) async fn require_tenant(api: &mut Api, tenant: &str) -> Result<(), Failure> {
+    if tenant.is_empty() {
+        return Ok(());
+    }
+    for kind in ["identity", "group", "user"] {
+        if !page(api, kind, tenant, IdentityQuestion::default()).await?.rows.is_empty() {
+            return Ok(());
+        }
+    }
+    let gathered = api.gather_from_all(Question::Settings(Nothing {})).await?;
+    let settings = gathered.answers.iter().flat_map(|(_, answer)| match answer {
+        Answer::Settings(settings) => &settings.rows[..],
+        _ => &[],
+    });
+    let mut tenants = settings.filter(|setting| setting.key.ends_with(".tenant"));
+    if tenants.any(|setting| setting.value.trim_matches('"') == tenant) {
+        return Ok(());
+    }
+    Err(gathered.not_found(format!("there is no tenant `{tenant}`: no listener, user or group has it")))
+}
