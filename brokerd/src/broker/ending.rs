@@ -29,6 +29,7 @@ impl Broker {
         let phases = async {
             self.listeners.close().await;
             self.tasks.wait().await;
+            let has_no_sessions = self.workers.count().await.total == 0;
             self.workers.stop().await;
             if let Some(store) = &self.store
                 && let Err(error) = keep::flush(store).await
@@ -36,10 +37,8 @@ impl Broker {
                 tracing::warn!(%error, "the store lacks the last changes");
             }
             if let Some(cluster) = &self.cluster {
-                if let Some(store) = self.store.as_ref().filter(|store| !store.caps().is_shared)
-                    && store.scan_sessions(None, 1, false).await.is_ok_and(|page| page.items.is_empty())
-                {
-                    cluster.set_empty();
+                if has_no_sessions && self.workers.delayed() == 0 {
+                    cluster.note_empty();
                 }
                 cluster.stop().await;
             }

@@ -313,7 +313,7 @@ pub struct MemberRow {
     /// The sender moves its sessions to other nodes, and takes none from them.
     #[prost(bool, tag = "6")]
     pub is_draining: bool,
-    /// The sender has stopped, and no session has stayed with it.
+    /// The sender has stopped, and has neither sessions nor delayed messages.
     #[prost(bool, tag = "7")]
     pub is_empty: bool,
 }

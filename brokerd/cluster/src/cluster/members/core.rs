@@ -47,7 +47,7 @@ pub(crate) struct Own {
     pub(crate) has_stopped: bool,
     /// The node moves its sessions to other nodes, and takes none from them.
     pub(crate) is_draining: bool,
-    /// The stopping node has no sessions left, so its peers need not count on its return.
+    /// The stopping node has no sessions and no delayed messages, so neither its peers nor a backup need it.
     pub(crate) is_empty: bool,
     pub(crate) trouble: String,
     /// Why this node must not get clients: the cluster that it should join refuses it.

@@ -101,7 +101,7 @@ impl Core {
         for peer in &peers {
             let (state, is_linked, is_empty) = {
                 let standing = peer.standing.lock();
-                let is_empty = standing.own_row(&peer.name).is_some_and(|row| row.is_empty);
+                let is_empty = standing.list.has_stopped_empty(&peer.name, standing.generation);
                 (standing.state(&peer.name), standing.gone_since.is_none(), is_empty)
             };
             if is_empty || state == MemberState::Leaving {

@@ -379,7 +379,7 @@ impl Overseer {
             address: own.address.to_string(),
             misses_member: self.core.awaits_members(),
             is_draining: own.is_draining,
-            is_empty: own.is_empty && own.has_stopped,
+            is_empty: own.is_empty,
         }];
         for peer in self.core.all_peers() {
             let is_counted = peer.is_counted();

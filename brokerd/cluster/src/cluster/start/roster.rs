@@ -64,9 +64,4 @@ impl Cluster {
         };
         Elsewhere::others(&*self.shared.claims).into_iter().filter(|name| !is_draining(name)).collect()
     }
-
-    /// Says that this node is about to stop without any session.
-    pub fn set_empty(&self) {
-        self.shared.core.own.lock().is_empty = true;
-    }
 }
