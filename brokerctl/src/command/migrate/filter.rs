@@ -10,19 +10,23 @@ pub(super) fn allowed(topic: &str, is_pattern: bool) -> Option<String> {
 /// The filter for a rule that denies something. It may match more topics than mosquitto's, because a client id with `/`
 /// has several levels there.
 pub(super) fn denied(topic: &str) -> String {
-    if is_shared(topic) {
-        return topic.to_owned();
-    }
-    let mut levels: Vec<&str> = topic.split('/').take_while(|level| is_literal(level)).collect();
+    let levels = topic.split('/').take_while(|level| is_literal(level) && !is_shared(topic));
+    let mut levels: Vec<&str> = levels.collect();
     if levels.len() < topic.split('/').count() {
         levels.push("#");
     }
     levels.join("/")
 }
 
-/// mosquitto and brokerd compare the filter of a shared subscription without its group.
+/// brokerd checks a shared subscription by its filter, without the prefix and the group.
 pub(super) fn is_shared(topic: &str) -> bool {
-    topic.starts_with("$share/")
+    topic.starts_with("$share/") || topic.starts_with("$queue/")
+}
+
+/// The first level of a topic, if `#` does not match it and a rule can name it.
+pub(super) fn system_level(topic: &str) -> Option<&str> {
+    let level = topic.split('/').next().filter(|level| level.starts_with('$'))?;
+    (is_literal(level) && !level.contains(['+', '#']) && !is_shared(&format!("{level}/"))).then_some(level)
 }
 
 pub(super) fn quoted(word: &str) -> String {

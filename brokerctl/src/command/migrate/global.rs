@@ -12,20 +12,45 @@ const LARGEST_PACKET: u64 = 268_435_460;
 const USUAL_PACKET: u64 = 8 << 20;
 /// brokerd has no lower limit for packets.
 const SMALLEST_LIMIT: u64 = 256;
-const FOREVER: u64 = 4_294_967_295;
+/// The default of mosquitto 2.1.
+const PACKET_OF_2_1: u64 = 2_000_000;
+pub(super) const FOREVER: u64 = 4_294_967_295;
+/// brokerd's largest limits, which stand for no limit.
+pub(super) const MAX_COUNT: u64 = 1_000_000_000;
+const MAX_BYTES: u64 = 1 << 40;
+const MAX_TABLES: usize = 256;
 
-#[derive(Debug, Default)]
+/// brokerd's limits that neither mosquitto nor EMQX has by default: the section, the key and its default.
+const OWN_LIMITS: [(&str, &str, &str); 5] = [
+    ("persistence", "max_offline_sessions", "1000000"),
+    ("persistence", "max_retained", "1000000"),
+    ("persistence", "max_retained_bytes", "1GiB"),
+    ("mqtt", "max_delayed", "100000"),
+    ("node", "max_memory", "80 % of the memory"),
+];
+
+#[derive(Clone, Debug, Default)]
 pub(super) struct Global {
     /// Values in TOML, by section and key.
     keys: BTreeMap<(&'static str, &'static str), String>,
+    /// Lists of tables, in TOML.
+    tables: String,
     largest_packet: Option<u64>,
     level: Level,
 }
 
 impl Global {
-    /// mosquitto's defaults, where brokerd's would be stricter.
-    pub(super) fn of_mosquitto() -> Self {
+    /// By default, mosquitto and EMQX limit only the number of queued messages.
+    pub(super) fn without_byte_limit() -> Self {
         let mut global = Self::default();
+        global.set("persistence", "queue_bytes", "\"1TiB\"");
+        global
+    }
+
+    /// mosquitto's defaults, where brokerd's differ.
+    pub(super) fn of_mosquitto() -> Self {
+        let mut global = Self::without_byte_limit();
+        global.set("persistence", "when_full", "\"drop_newest\"");
         global.set("mqtt", "max_packet_size", USUAL_PACKET);
         global.set("mqtt", "session_expiry", FOREVER);
         global
@@ -33,6 +58,30 @@ impl Global {
 
     pub(super) fn set(&mut self, section: &'static str, key: &'static str, value: impl ToString) {
         self.keys.insert((section, key), value.to_string());
+    }
+
+    pub(super) fn set_some(&mut self, section: &'static str, key: &'static str, value: Option<impl ToString>) {
+        if let Some(value) = value {
+            self.set(section, key, value);
+        }
+    }
+
+    pub(super) fn get(&self, section: &'static str, key: &'static str) -> Option<u64> {
+        self.keys.get(&(section, key))?.parse().ok()
+    }
+
+    /// Adds all tables of a list, or none. Returns whether it added them.
+    pub(super) fn add_tables(&mut self, name: &str, tables: Option<Vec<String>>) -> bool {
+        let Some(tables) = tables.filter(|tables| tables.len() <= MAX_TABLES) else { return false };
+        self.tables.extend(tables.iter().map(|table| format!("\n[[{name}]]\n{table}")));
+        true
+    }
+
+    /// Names the limits on stored messages that the other broker does not have.
+    pub(super) fn own_limits(&self) -> String {
+        let unset = OWN_LIMITS.iter().filter(|(section, key, _)| !self.keys.contains_key(&(section, key)));
+        let limits: Vec<_> = unset.map(|(section, key, default)| format!("`{section}.{key}` ({default})")).collect();
+        format!("brokerd has further limits: {}", limits.join(", "))
     }
 
     /// `None` if this is a setting of another kind.
@@ -59,6 +108,7 @@ impl Global {
             | "max_queued_messages"
             | "max_qos"
             | "max_topic_alias"
+            | "max_topic_alias_broker"
             | "memory_limit"
             | "sys_interval" => {
                 let Ok(number) = word.parse() else { return Some(wrong(name, "is not a number")) };
@@ -76,21 +126,30 @@ impl Global {
             "max_packet_size" | "message_size_limit" => return self.packet(name, number.min(LARGEST_PACKET)),
             "max_inflight_messages" => self.set("mqtt", "max_inflight", or(65_535).min(65_535)),
             "max_keepalive" => self.set("mqtt", "max_keep_alive", number.min(65_535)),
-            "max_queued_bytes" => self.set("persistence", "queue_bytes", or(1 << 40).clamp(1024, 1 << 40)),
-            "max_queued_messages" => self.set("persistence", "queue_depth", or(1_000_000_000).min(1_000_000_000)),
-            "memory_limit" => self.set("node", "max_memory", number.min(1 << 40)),
+            "max_queued_bytes" if number == 0 => self.set("persistence", "queue_bytes", MAX_BYTES),
+            "max_queued_bytes" => {
+                self.set("persistence", "queue_bytes", number.clamp(1024, MAX_BYTES));
+                let why = "brokerd also counts topics and its own overhead, so a queue holds fewer messages";
+                return Effect::Note(format!("`{name}`: {why}"));
+            }
+            "max_queued_messages" => self.set("persistence", "queue_depth", or(MAX_COUNT).min(MAX_COUNT)),
+            "memory_limit" => self.set("node", "max_memory", number.min(MAX_BYTES)),
             "sys_interval" => self.set("sys", "interval", format!("\"{}s\"", number.min(86_400))),
             // These apply to one listener in mosquitto.
             "max_qos" => return self.least(name, "max_qos", number.min(2), 2),
+            "max_topic_alias_broker" => return self.least(name, "topic_alias_out", number.min(65_535), 65_535),
             _ => return self.least(name, "topic_alias_maximum", number.min(65_535), 65_535),
         }
         Effect::Same
     }
 
-    /// A difference that no line of the configuration shows.
-    pub(super) fn default_limit(&self) -> Option<&'static str> {
-        let why =
-            "without `max_packet_size`, mosquitto accepts packets of 256 MiB. brokerd.toml sets the limit to 8 MiB";
+    /// Applies the default for packets, and names a difference that no line of the configuration shows.
+    pub(super) fn default_limit(&mut self, is_2_1: bool) -> Option<&'static str> {
+        if self.largest_packet.is_none() && is_2_1 {
+            self.packet("max_packet_size", PACKET_OF_2_1);
+        }
+        let why = "without `max_packet_size`, mosquitto 2.0 accepts packets of 256 MiB, and mosquitto 2.1 of 2 MB. \
+                   brokerd.toml sets the limit to 8 MiB";
         self.largest_packet.is_none().then_some(why)
     }
 
@@ -109,7 +168,7 @@ impl Global {
     }
 
     fn least(&mut self, name: &str, key: &'static str, number: u64, most: u64) -> Effect {
-        let before = self.keys.get(&("mqtt", key)).and_then(|value| value.parse().ok()).unwrap_or(most);
+        let before = self.get("mqtt", key).unwrap_or(most);
         self.set("mqtt", key, number.min(before));
         Effect::Note(format!("`{name}`: `mqtt.{key}` applies to all listeners"))
     }
@@ -143,7 +202,7 @@ impl Global {
             }
             text += &format!("{key} = {value}\n");
         }
-        text
+        text + &self.tables
     }
 }
 
@@ -181,7 +240,7 @@ mod tests {
         }
         let expected = "\n[log]\nfilter = \"info\"\n\n[mqtt]\nmax_inflight = 65535\nmax_packet_size = 5000\n\
                         max_session_expiry = 5184000\nsession_expiry = 5184000\n\n[persistence]\nbackend = \"disk\"\n\
-                        queue_depth = 1000000000\n";
+                        queue_bytes = \"1TiB\"\nqueue_depth = 1000000000\nwhen_full = \"drop_newest\"\n";
         assert_eq!(global.sections(), expected);
     }
 

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use files::Others;
 
+use super::paths::Paths;
 use super::report::Place;
 use crate::failure::Failure;
 
@@ -37,8 +38,8 @@ pub(super) struct Named {
 }
 
 impl Named {
-    pub(super) fn of(line: &Line, main: &Path) -> Self {
-        let path = beside(main, &line.value);
+    pub(super) fn of(line: &Line, paths: &Paths) -> Self {
+        let path = paths.find(&line.value);
         Self { path: std::path::absolute(&path).unwrap_or(path), place: line.place.clone() }
     }
 }
@@ -47,16 +48,11 @@ pub(super) fn first_word(value: &str) -> &str {
     value.split_whitespace().next().filter(|word| !word.starts_with('#')).unwrap_or_default()
 }
 
-/// A relative path is relative to the configuration file.
-pub(super) fn beside(main: &Path, path: &str) -> PathBuf {
-    main.parent().unwrap_or(Path::new("")).join(path)
-}
-
 pub(super) fn read_text(path: &Path) -> Result<String, String> {
     files::read_text(path, LARGEST, Others::ReadAndWrite)
 }
 
-pub(super) fn read(main: &Path) -> Result<Vec<Line>, Failure> {
+pub(super) fn read(main: &Path, paths: &Paths) -> Result<Vec<Line>, Failure> {
     let text = read_text(main).map_err(|why| Failure::Usage(format!("`{}` {why}", main.display())))?;
     let (mut all, mut source) = (Vec::new(), 0);
     for line in of_file(&text, main, 0) {
@@ -64,7 +60,7 @@ pub(super) fn read(main: &Path) -> Result<Vec<Line>, Failure> {
             all.push(line);
             continue;
         }
-        let dir = beside(main, &line.value);
+        let dir = paths.find(&line.value);
         let failed =
             |path: &Path, why: String| Line { unreadable: Some(format!("`{}` {why}", path.display())), ..line.clone() };
         let files = match included(&dir) {
@@ -123,6 +119,7 @@ fn in_order(one: &str, other: &str) -> Ordering {
 mod tests {
     #![allow(clippy::unwrap_used)]
 
+    use super::super::paths::Mappings;
     use super::*;
 
     fn names(lines: &[Line]) -> Vec<(&str, &str)> {
@@ -150,7 +147,7 @@ mod tests {
         std::fs::create_dir(sub.join("z.conf")).unwrap();
         let main = dir.path().join("m.conf");
         std::fs::write(&main, "include_dir conf[1].d\ninclude_dir gone\nuser last").unwrap();
-        let lines = read(&main).unwrap();
+        let lines = read(&main, &Paths::new(&main, Mappings::default(), "/mosquitto/config")).unwrap();
         let values: Vec<&str> = lines.iter().map(|line| &*line.value).collect();
         assert_eq!(values, ["00", "01", "A", "a", "B", "b", "conf[1].d", "gone", "last"]);
         assert!(lines[6].unreadable.as_ref().unwrap().ends_with("is not a regular file"));

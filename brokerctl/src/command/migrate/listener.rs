@@ -1,12 +1,12 @@
 //! One listener of mosquitto, and whether brokerd can restrict it in the same way.
 
 use std::net::{IpAddr, Ipv6Addr};
-use std::path::Path;
 
 use files::pem;
 
 use super::global::{boolean, wrong};
 use super::lines::{Line, Named, first_word};
+use super::paths::Paths;
 use super::report::{Effect, Place, Remark, Report};
 use super::security::Security;
 
@@ -27,15 +27,22 @@ pub(super) struct Listener {
     pub(super) certificate: Option<Named>,
     pub(super) key: Option<Named>,
     pub(super) ca: Option<Named>,
-    pub(super) requires_certificate: Option<Place>,
+    /// The setting that makes the listener ask for client certificates.
+    pub(super) checks_certificate: Option<Place>,
+    pub(super) requires_certificate: bool,
+    /// `listener_allow_anonymous`, which overrides `allow_anonymous`.
+    pub(super) allow_anonymous: Option<bool>,
+    /// Further keys of brokerd, with their values in TOML.
+    pub(super) keys: Vec<(&'static str, String)>,
 }
 
 impl Listener {
-    pub(super) const SETTINGS: [&str; 9] = [
+    pub(super) const SETTINGS: [&str; 10] = [
         "cafile",
         "capath",
         "certfile",
         "keyfile",
+        "listener_allow_anonymous",
         "max_connections",
         "protocol",
         "require_certificate",
@@ -69,7 +76,7 @@ impl Listener {
         let is_loopback = |it: &Self| matches!(it.address.as_deref(), Some("localhost" | "127.0.0.1" | "::1"));
         let is_either = |is: fn(&Self) -> bool| is(self) || is(other);
         let is_same = self.address == other.address
-            || is_either(|it| it.address.as_deref().is_none_or(|it| it == "0.0.0.0"))
+            || is_either(|it| it.address.as_deref().is_none_or(|it| it == "0.0.0.0" || it == "::"))
             || (is_either(|it| it.address.as_deref() == Some("localhost")) && is_loopback(self) && is_loopback(other));
         self.port == other.port && is_same
     }
@@ -79,14 +86,22 @@ impl Listener {
         report.lose(place, reason);
     }
 
+    pub(super) fn close_for(&mut self, report: &mut Report, reasons: &[Remark]) {
+        reasons.iter().for_each(|remark| self.close(report, &remark.place, &remark.reason));
+    }
+
     /// Applies one of [`Self::SETTINGS`].
-    pub(super) fn apply(&mut self, line: &Line, main: &Path) -> Effect {
+    pub(super) fn apply(&mut self, line: &Line, paths: &Paths) -> Effect {
         let (name, word) = (&*line.name, line.word());
         match name {
-            "cafile" => self.ca = Some(Named::of(line, main)),
-            "certfile" => self.certificate = Some(Named::of(line, main)),
-            "keyfile" => self.key = Some(Named::of(line, main)),
+            "cafile" => self.ca = Some(Named::of(line, paths)),
+            "certfile" => self.certificate = Some(Named::of(line, paths)),
+            "keyfile" => self.key = Some(Named::of(line, paths)),
             "capath" => return Effect::Note("`capath`: brokerd reads authorities only from one file".into()),
+            "listener_allow_anonymous" => match boolean(word) {
+                Some(is_on) => self.allow_anonymous = Some(is_on),
+                None => return wrong(name, "is neither true nor false"),
+            },
             "max_connections" if word == "-1" => self.max_connections = 0,
             "max_connections" => match word.parse() {
                 Ok(number) => self.max_connections = number,
@@ -102,7 +117,10 @@ impl Listener {
                 _ => return wrong(name, "brokerd has no such protocol"),
             },
             "require_certificate" => match boolean(word) {
-                Some(is_on) => self.requires_certificate = is_on.then(|| line.place.clone()),
+                Some(is_on) => {
+                    self.requires_certificate = is_on;
+                    self.checks_certificate = is_on.then(|| line.place.clone());
+                }
                 None => return wrong(name, "is neither true nor false"),
             },
             "socket_domain" if word == "ipv4" => self.is_ipv4_only = true,
@@ -134,6 +152,10 @@ impl Listener {
     pub(super) fn check_tls(&mut self, report: &mut Report) {
         if let Some((place, why)) = self.trouble_with_tls() {
             self.close(report, &place, &why);
+        } else if let Some(place) = &self.checks_certificate {
+            let why = "brokerd refuses client certificates of X.509 version 1, which OpenSSL before 3.2 creates if a \
+                       request has no extensions. Replace them before clients move";
+            report.note(place, why);
         }
     }
 
@@ -154,7 +176,7 @@ impl Listener {
                 return Some((one.place.clone(), "TLS needs both `certfile` and `keyfile`".into()));
             }
         }
-        let place = self.requires_certificate.as_ref()?;
+        let place = self.checks_certificate.as_ref()?;
         match &self.ca {
             _ if !self.has_tls() => Some((place.clone(), "`require_certificate`: has no effect without TLS".into())),
             None => Some((place.clone(), "`require_certificate`: needs the authorities in a `cafile`".into())),

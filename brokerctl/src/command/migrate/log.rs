@@ -6,7 +6,7 @@ use super::report::Effect;
 const LEVELS: [&str; 4] = ["\"error\"", "\"warn\"", "\"info\"", "\"debug\""];
 
 /// The most verbose level that a `log_type` names.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Level(usize);
 
 impl Level {
@@ -27,8 +27,11 @@ impl Level {
 }
 
 pub(super) fn log_dest(word: &str) -> Effect {
-    if word == "stderr" {
-        return Effect::Same;
+    match word {
+        "stderr" => Effect::Same,
+        "topic" => Effect::Lost("`log_dest`: brokerd does not publish its log".into()),
+        _ => {
+            Effect::Note("`log_dest`: brokerd logs only to standard error, which the service manager can store".into())
+        }
     }
-    Effect::Lost("`log_dest`: brokerd logs only to standard error, which the service manager can store".into())
 }

@@ -1,7 +1,7 @@
 //! `brokerctl migrate`: writes the files of brokerd from those of another broker. It needs no running broker.
 //!
-//! The result never gives a client more rights than it had. A restriction that brokerd does not support closes its
-//! listener.
+//! The result never gives a client more permissions than it had. A setting that is neither translated nor known to be
+//! harmless closes its listeners.
 
 mod acl;
 mod directory;
@@ -14,7 +14,9 @@ mod log;
 mod mosquitto;
 mod outcome;
 mod passwords;
+mod paths;
 mod plan;
+mod plugins;
 mod render;
 mod report;
 mod rules;

@@ -1,32 +1,40 @@
 //! `brokerctl migrate mosquitto`
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use super::acl::Acl;
 use super::directory::Directory;
 use super::lines::{self, read_text};
 use super::outcome::Outcome;
 use super::passwords::{self, Passwords};
+use super::paths::{Mappings, Paths, shell_word};
 use super::plan::Plan;
+use super::render::PASSWORDS;
+use super::report::Place;
 use super::rules;
 use crate::failure::Failure;
 use crate::session::Session;
 
+const MOVED: &str = "If the path is one of a container, use --map-path";
+
 /// Write a configuration, users and rules from mosquitto.conf
 ///
 /// The new directory gets the files brokerd.toml, passwords and acl.conf. Clients keep their
-/// passwords and rights, and never get more. If brokerd does not support a restriction, the listener
-/// stays closed: it is a comment in brokerd.toml, with the reason.
+/// passwords and permissions, and never get more. A setting that is neither translated nor known to
+/// be harmless closes its listeners: they are comments in brokerd.toml, with the reason.
 ///
 /// The command lists every line that it could not carry over. In this case, the exit code is 8.
 /// Bridges, stored sessions and messages are not migrated: docs/bridges.md translates bridges.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   brokerctl migrate mosquitto /etc/mosquitto/mosquitto.conf --to brokerd
+  brokerctl migrate mosquitto m.conf --map-path /mosquitto=/srv/mq --to brokerd
   brokerd --config brokerd/brokerd.toml --check-config")]
 pub(crate) struct Mosquitto {
     /// Configuration of mosquitto. Included files are read too
     file: PathBuf,
+    #[command(flatten)]
+    mappings: Mappings,
     /// New directory for the result
     #[arg(long, value_name = "DIR")]
     to: PathBuf,
@@ -35,9 +43,11 @@ pub(crate) struct Mosquitto {
 impl Mosquitto {
     pub(super) fn run(self, session: &mut Session<'_>) -> Result<(), Failure> {
         let directory = Directory::check(&self.to)?;
-        let lines = lines::read(&self.file)?;
-        let mut plan = Plan::of(&lines, &self.file)?;
-        let passwords = read_passwords(&mut plan);
+        let paths = Paths::new(&self.file, self.mappings, "/mosquitto/config");
+        let lines = lines::read(&self.file, &paths)?;
+        let mut plan = Plan::of(&lines, &self.file, &paths)?;
+        paths.report_guesses(&Place { file: self.file.display().to_string(), line: 1 }, &mut plan.report);
+        let passwords = read_passwords(&mut plan, &directory.path);
         let rules = read_rules(&mut plan, passwords.as_ref());
         let files = lines.into_iter().map(|line| line.place.file).collect();
         Outcome { program: "mosquitto", main: self.file, files, plan, passwords, rules }.write(&directory, session)
@@ -45,15 +55,16 @@ impl Mosquitto {
 }
 
 /// `None` if brokerd needs no password file, because everybody may do everything.
-fn read_passwords(plan: &mut Plan) -> Option<Passwords> {
+fn read_passwords(plan: &mut Plan, dir: &Path) -> Option<Passwords> {
+    let add = format!("`brokerctl passwd {} NAME`", shell_word(&dir.join(PASSWORDS)));
     if plan.security.import.is_some() {
         return None;
     }
     if let Some(file) = &plan.security.passwords {
         return Some(match read_text(&file.path) {
-            Ok(text) => passwords::read(&text, &file.path.display().to_string(), &mut plan.report),
+            Ok(text) => passwords::read(&text, &file.path.display().to_string(), &add, &mut plan.report),
             Err(why) => {
-                plan.report.lose(&file.place, format!("`password_file`: the file {why}. Nobody can log in"));
+                plan.report.lose(&file.place, format!("`password_file`: the file {why}. Nobody can log in. {MOVED}"));
                 Passwords::default()
             }
         });
@@ -71,8 +82,8 @@ fn read_passwords(plan: &mut Plan) -> Option<Passwords> {
     let is_for_everybody = plan.open().count() > 0 && plan.open().all(|it| it.security.allows_anonymous());
     if let Some(rules) = plan.security.rules.as_ref().filter(|_| is_for_everybody) {
         let why = "`acl_file`: without a `password_file`, mosquitto accepts every user name. brokerd accepts only \
-                   clients without one, until you add users with `brokerctl passwd`";
-        plan.report.lose(&rules.place, why);
+                   clients without one, until you add users with";
+        plan.report.lose(&rules.place, format!("{why} {add}"));
     }
     (!is_for_everybody || plan.security.rules.is_some()).then(Passwords::default)
 }
@@ -90,7 +101,7 @@ fn read_rules(plan: &mut Plan, passwords: Option<&Passwords>) -> Option<(String,
             Acl::default()
         }
         Err(why) => {
-            report.lose(&file.place, format!("`acl_file`: the file {why}. brokerd denies everything"));
+            report.lose(&file.place, format!("`acl_file`: the file {why}. brokerd denies everything. {MOVED}"));
             Acl::default()
         }
     };

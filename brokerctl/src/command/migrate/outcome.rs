@@ -2,13 +2,14 @@
 
 use std::path::{Path, PathBuf};
 
+use ring::rand::{SecureRandom, SystemRandom};
 use serde::Serialize;
 
 use super::directory::Directory;
 use super::passwords::Passwords;
 use super::plan::Plan;
-use super::render::{PASSWORDS, RULES, Written};
-use super::report::{Remark, Report};
+use super::render::{PASSWORDS, RULES, SECRET, Written};
+use super::report::{Place, Remark, Report};
 use crate::args::Format;
 use crate::failure::Failure;
 use crate::output::json;
@@ -46,14 +47,21 @@ impl Outcome {
         if let Some((text, _)) = &self.rules {
             directory.write(RULES, text, 0o640)?;
         }
+        if self.plan.has_cluster {
+            directory.write(SECRET, &new_secret()?, 0o600)?;
+        }
         directory.write(CONFIG, &config, 0o644)?;
 
+        let top = Place { file: self.main.display().to_string(), line: 1 };
+        self.plan.report.note(&top, self.plan.global.own_limits());
+        let listeners = Listeners { open: self.plan.open().count(), all: self.plan.listeners.len() };
         self.files.dedup();
         let report = self.plan.report.sorted(&self.files);
         let document = Document {
             directory: &directory.path,
             users: self.passwords.map(|it| it.users.len()),
             rules: self.rules.map(|(_, count)| count),
+            listeners,
             report: &report,
         };
         match session.global.output {
@@ -64,11 +72,26 @@ impl Outcome {
     }
 }
 
+fn new_secret() -> Result<String, Failure> {
+    let mut bytes = [0; 32];
+    SystemRandom::new()
+        .fill(&mut bytes)
+        .map_err(|_| Failure::Failed("cannot get random bytes from the system".into()))?;
+    Ok(bytes.iter().map(|byte| format!("{byte:02x}")).chain(["\n".to_owned()]).collect())
+}
+
+#[derive(Serialize)]
+struct Listeners {
+    open: usize,
+    all: usize,
+}
+
 #[derive(Serialize)]
 struct Document<'a> {
     directory: &'a Path,
     users: Option<usize>,
     rules: Option<usize>,
+    listeners: Listeners,
     #[serde(flatten)]
     report: &'a Report,
 }
@@ -78,17 +101,22 @@ impl Document<'_> {
         let dir = self.directory.display().to_string();
         let dir = printable(&dir);
         writeln!(session.out, "{dir}/{CONFIG}")?;
+        let Listeners { open, all } = self.listeners;
         for (count, name, what) in [(self.users, PASSWORDS, "users"), (self.rules, RULES, "rules")] {
             if let Some(count) = count {
                 writeln!(session.out, "{dir}/{name}: {count} {what}")?;
             }
+        }
+        if open < all {
+            writeln!(session.out, "Closed listeners: {} of {all}. {CONFIG} names the reasons.", all - open)?;
         }
         let mut list = |title: &str, remarks: &[Remark]| -> Result<(), Failure> {
             if !remarks.is_empty() {
                 writeln!(session.out, "\n{title}:")?;
             }
             for Remark { place, reason } in remarks {
-                writeln!(session.out, "{}:{}: {}", printable(&place.file), place.line, printable(reason))?;
+                let line = if place.line == 0 { String::new() } else { format!(":{}", place.line) };
+                writeln!(session.out, "{}{line}: {}", printable(&place.file), printable(reason))?;
             }
             Ok(())
         };

@@ -25,7 +25,8 @@ pub(super) struct Passwords {
     pub(super) users: Vec<String>,
 }
 
-pub(super) fn read(text: &str, file: &str, report: &mut Report) -> Passwords {
+/// `add` is the command that adds a user.
+pub(super) fn read(text: &str, file: &str, add: &str, report: &mut Report) -> Passwords {
     let mut found = Passwords::default();
     let pairs = || files::lines(text).map(|(line, text)| (line, text.split_once(':').unwrap_or((text, ""))));
     let mut times: HashMap<&str, usize> = HashMap::new();
@@ -43,8 +44,7 @@ pub(super) fn read(text: &str, file: &str, report: &mut Report) -> Passwords {
             found.users.push(name.to_owned());
             continue;
         };
-        let add = "The user was left out: add it with `brokerctl passwd`";
-        report.lose(&Place { file: file.to_owned(), line }, format!("{why}. {add}"));
+        report.lose(&Place { file: file.to_owned(), line }, format!("{why}. The user was left out: add it with {add}"));
     }
     found
 }
@@ -84,7 +84,7 @@ fn invalid_lines_are_left_out_and_not_shown() {
     let (six, seven) = (hash("6", 64), hash("7$101", 64));
     let text = format!("# x\nann:{seven}\nbob : {six} \neve:hunter2\ntwo:{six}\ntwo:{seven}\nhunter2\n'q':{six}\n");
     let mut report = Report::default();
-    let found = read(&text, "pw", &mut report);
+    let found = read(&text, "pw", "a command", &mut report);
     assert_eq!(found.text, format!("ann:{seven}\nbob:{six}\n"));
     let lines: Vec<usize> = report.lost.iter().map(|it| it.place.line).collect();
     assert_eq!(lines, [4, 5, 6, 7, 8]);

@@ -6,10 +6,12 @@ use std::path::Path;
 use super::global::{Global, boolean};
 use super::lines::Line;
 use super::listener::Listener;
+use super::paths::Paths;
+use super::plugins::{Plugins, Users};
 use super::report::{Effect, Place, Remark, Report};
 use super::security::Security;
 use super::settle::settle;
-use super::unsupported::{Scope, unsupported};
+use super::unsupported::{SINCE_2_1, Scope, unsupported};
 use crate::failure::Failure;
 
 pub(super) struct Plan {
@@ -17,14 +19,18 @@ pub(super) struct Plan {
     pub(super) global: Global,
     /// The settings for all open listeners.
     pub(super) security: Security,
+    /// Whether the node joins a cluster, and so needs a secret.
+    pub(super) has_cluster: bool,
     pub(super) report: Report,
 }
 
 impl Plan {
-    pub(super) fn of(lines: &[Line], main: &Path) -> Result<Self, Failure> {
+    pub(super) fn of(lines: &[Line], main: &Path, paths: &Paths) -> Result<Self, Failure> {
         let switch = lines.iter().rfind(|line| line.name == "per_listener_settings");
         let mut reader = Reader {
             main,
+            paths,
+            plugins: Plugins::default(),
             has_own_settings: switch.and_then(|line| boolean(line.word())) == Some(true),
             default: None,
             opens_default: false,
@@ -43,7 +49,7 @@ impl Plan {
                 main.display(),
                 line.place.line
             ))),
-            _ => Ok(reader.finish()),
+            _ => Ok(reader.finish(lines.iter().any(|line| SINCE_2_1.contains(&&*line.name)))),
         }
     }
 
@@ -54,6 +60,8 @@ impl Plan {
 
 struct Reader<'m> {
     main: &'m Path,
+    paths: &'m Paths,
+    plugins: Plugins,
     /// `per_listener_settings`
     has_own_settings: bool,
     /// The listener for settings above the first `listener`.
@@ -78,16 +86,15 @@ impl Reader<'_> {
         let effect = self.effect(line);
         let is_known = effect.is_some();
         let (scope, effect) = effect.unwrap_or_else(|| {
-            let has_listener = self.current.contains_key(&line.source);
-            let why = "mosquitto 2.0 has no such setting, so this line may be a restriction";
-            (if has_listener { Scope::Listener } else { Scope::Everything }, Effect::Closes(why.into()))
+            let why = "mosquitto 2.1 has no such setting, so this line may restrict any listener";
+            (Scope::Everything, Effect::Closes(why.into()))
         });
         self.record(line, scope, effect);
         is_known
     }
 
     fn effect(&mut self, line: &Line) -> Option<(Scope, Effect)> {
-        let (name, main) = (&*line.name, self.main);
+        let (name, paths) = (&*line.name, self.paths);
         if line.value.starts_with('=') {
             return None; // `KEY = VALUE` belongs to another program
         }
@@ -95,11 +102,13 @@ impl Reader<'_> {
             let why = format!("`include_dir`: {why}. It may contain restrictions");
             return Some((Scope::Everything, Effect::Closes(why)));
         }
-        if let Some(effect) = self.place(line).or_else(|| self.global.apply(name, &line.value)) {
+        if let Some(effect) =
+            self.place(line).or_else(|| self.plugin(line)).or_else(|| self.global.apply(name, &line.value))
+        {
             return Some((Scope::Everything, effect));
         }
         if Listener::SETTINGS.contains(&name) {
-            return Some((Scope::Listener, self.listener(line).apply(line, main)));
+            return Some((Scope::Listener, self.listener(line).apply(line, paths)));
         }
         let secured = self.secure(line).map(|effect| (Scope::Security, effect));
         secured.or_else(|| unsupported(name, &line.value))
@@ -124,7 +133,7 @@ impl Reader<'_> {
             "include_dir" => {
                 return Some(Effect::Note("`include_dir`: mosquitto reads it only in the main file".into()));
             }
-            "max_connections" if line.word() == "-1" => {}
+            "max_connections" if line.word() == "-1" && !self.current.contains_key(&line.source) => {}
             "per_listener_settings" if boolean(line.word()).is_none() => {
                 return Some(super::global::wrong("per_listener_settings", "is neither true nor false"));
             }
@@ -138,26 +147,51 @@ impl Reader<'_> {
         if !Security::SETTINGS.contains(&&*line.name) {
             return None;
         }
-        let main = self.main;
-        let of_all = !self.has_own_settings || line.name == "global_plugin";
-        if of_all { self.security.apply(line, main) } else { self.listener(line).security.apply(line, main) }
+        let paths = self.paths;
+        let security = if self.has_own_settings { &mut self.listener(line).security } else { &mut self.security };
+        Some(security.apply(line, paths))
     }
 
-    fn default(&mut self, line: &Line) -> &mut Listener {
+    fn plugin(&mut self, line: &Line) -> Option<Effect> {
+        let users = match &*line.name {
+            "auth_plugin" | "plugin" if self.has_own_settings => Users::Some(vec![self.listener_at(line)]),
+            "auth_plugin" | "plugin" | "global_plugin" => Users::All,
+            "plugin_load" => Users::Some(Vec::new()),
+            "plugin_use" => {
+                let at = self.listener_at(line);
+                return Some(self.plugins.attach(line, at));
+            }
+            name => {
+                let option = name.strip_prefix("plugin_opt_").or_else(|| name.strip_prefix("auth_opt_"))?;
+                return Some(self.plugins.configure(option, line, self.paths));
+            }
+        };
+        self.plugins.load(line, users);
+        Some(Effect::Same)
+    }
+
+    fn default_at(&mut self, line: &Line) -> usize {
         let next = self.listeners.len();
         let at = *self.default.get_or_insert(next);
         if at == next {
             self.listeners.push(Listener { place: line.place.clone(), port: 1883, ..Listener::default() });
         }
+        at
+    }
+
+    fn default(&mut self, line: &Line) -> &mut Listener {
+        let at = self.default_at(line);
         &mut self.listeners[at]
     }
 
-    /// The listener to which this line belongs.
+    /// The number of the listener to which this line belongs.
+    fn listener_at(&mut self, line: &Line) -> usize {
+        self.current.get(&line.source).copied().unwrap_or_else(|| self.default_at(line))
+    }
+
     fn listener(&mut self, line: &Line) -> &mut Listener {
-        match self.current.get(&line.source).copied() {
-            Some(at) => &mut self.listeners[at],
-            None => self.default(line),
-        }
+        let at = self.listener_at(line);
+        &mut self.listeners[at]
     }
 
     fn record(&mut self, line: &Line, scope: Scope, effect: Effect) {
@@ -177,22 +211,25 @@ impl Reader<'_> {
         }
     }
 
-    fn finish(mut self) -> Plan {
+    fn finish(mut self, is_2_1: bool) -> Plan {
         if self.is_local {
             self.serve_this_machine();
         }
-        if let Some(why) = self.global.default_limit() {
+        if let Some(why) = self.global.default_limit(is_2_1) {
             self.report.note(&self.top(), why);
+        }
+        if self.plugins.stores_sessions() {
+            self.global.set("persistence", "backend", "\"disk\"");
         }
         for at in 0..self.listeners.len() {
             let (before, rest) = self.listeners.split_at_mut(at);
             let Some(listener) = rest.first_mut() else { continue };
             if !self.has_own_settings {
                 listener.security = self.security.clone();
-            } else if self.security.import.is_some() {
-                listener.security.import.clone_from(&self.security.import);
             }
-            listener.security.allow_anonymous.get_or_insert(self.is_local);
+            self.plugins.apply(at, listener, &mut self.report);
+            let general = listener.security.allow_anonymous.unwrap_or(self.is_local);
+            listener.security.allow_anonymous = Some(listener.allow_anonymous.unwrap_or(general));
             listener.closed.extend(self.closed.iter().cloned());
             listener.check(&mut self.report);
             if before.iter().any(|other| other.closed.is_empty() && other.takes_place_of(listener)) {
@@ -207,7 +244,7 @@ impl Reader<'_> {
             self.listeners[at].close(&mut self.report, &place, why);
         }
         let security = settle(&mut self.listeners, &mut self.report);
-        Plan { listeners: self.listeners, global: self.global, security, report: self.report }
+        Plan { listeners: self.listeners, global: self.global, security, has_cluster: false, report: self.report }
     }
 
     /// The place for remarks about missing lines.

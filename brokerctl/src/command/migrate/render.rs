@@ -10,6 +10,7 @@ use crate::failure::Failure;
 /// The names of the files beside `brokerd.toml`.
 pub(super) const PASSWORDS: &str = "passwords";
 pub(super) const RULES: &str = "acl.conf";
+pub(super) const SECRET: &str = "cluster.secret";
 /// The longest path of a Unix socket.
 const LONGEST_SOCKET: usize = 107;
 
@@ -52,7 +53,11 @@ impl Written<'_> {
         if !auth.is_empty() {
             text += &format!("\n[auth]\n{auth}");
         }
-        Ok(text + &plan.global.sections())
+        let mut global = plan.global.clone();
+        if plan.has_cluster {
+            global.set("cluster", "secret_file", path(&self.dir.join(SECRET))?);
+        }
+        Ok(text + &global.sections())
     }
 
     fn listener(&self, listener: &Listener, names: &mut HashSet<String>) -> Result<String, Failure> {
@@ -70,9 +75,9 @@ impl Written<'_> {
         let mut text = format!("[listeners.{name}]\n");
         if listener.is_socket() {
             let socket = listener.address.as_deref().unwrap_or_default();
-            text += &format!("socket = {}\nmode = \"0600\"\n", quoted(socket));
+            text += &format!("socket = {}\nmode = \"0600\"\n", toml_string(socket));
         } else {
-            text += &format!("bind = {}\n", quoted(&self.bind(listener)));
+            text += &format!("bind = {}\n", toml_string(&self.bind(listener)));
         }
         text += &format!("allow_anonymous = {}\n", listener.security.allows_anonymous());
         if listener.security.import.is_some() {
@@ -81,13 +86,17 @@ impl Written<'_> {
         if listener.max_connections > 0 {
             text += &format!("max_connections = {}\n", listener.max_connections.min(1_000_000_000));
         }
+        for (key, value) in &listener.keys {
+            text += &format!("{key} = {value}\n");
+        }
         for (key, file) in [("certificate", &listener.certificate), ("key", &listener.key)] {
             if let Some(file) = file {
                 text += &format!("{key} = {}\n", path(&file.path)?);
             }
         }
-        if let Some(ca) = listener.ca.as_ref().filter(|_| listener.requires_certificate.is_some()) {
-            text += &format!("client_ca = {}\nrequire_client_certificate = true\n", path(&ca.path)?);
+        if let Some(ca) = listener.ca.as_ref().filter(|_| listener.checks_certificate.is_some()) {
+            let is_required = listener.requires_certificate;
+            text += &format!("client_ca = {}\nrequire_client_certificate = {is_required}\n", path(&ca.path)?);
         }
         if listener.closed.is_empty() {
             return Ok(format!("\n{text}"));
@@ -95,7 +104,8 @@ impl Written<'_> {
         let mut closed = String::from("\n# This listener is not open:\n");
         for remark in &listener.closed {
             let (place, reason) = (&remark.place, remark.reason.escape_debug());
-            closed += &format!("#   {}, line {}: {reason}\n", place.file.escape_debug(), place.line);
+            let line = if place.line == 0 { String::new() } else { format!(", line {}", place.line) };
+            closed += &format!("#   {}{line}: {reason}\n", place.file.escape_debug());
         }
         Ok(text.lines().fold(closed, |all, line| format!("{all}# {line}\n")))
     }
@@ -125,11 +135,14 @@ impl Written<'_> {
 
 fn path(path: &Path) -> Result<String, Failure> {
     let text = path.to_str().ok_or_else(|| Failure::Usage(format!("`{}` is not UTF-8", path.display())))?;
-    Ok(quoted(text))
+    Ok(toml_string(text))
 }
 
-/// A string in TOML.
-fn quoted(text: &str) -> String {
+pub(super) fn toml_list(texts: &[impl AsRef<str>]) -> String {
+    format!("[{}]", texts.iter().map(|text| toml_string(text.as_ref())).collect::<Vec<_>>().join(", "))
+}
+
+pub(super) fn toml_string(text: &str) -> String {
     let mut quoted = String::from("\"");
     for c in text.chars() {
         match c {

@@ -1,21 +1,38 @@
 //! Collects the lines that brokerd cannot follow, or follows in another way. Never contains the value of a setting,
 //! because it may be a secret.
 
+use std::collections::HashSet;
+
 use serde::Serialize;
 
+use crate::failure::Failure;
+
 /// A line of a file.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize)]
 pub(super) struct Place {
     pub(super) file: String,
-    /// Counted from 1.
+    /// Counted from 1. It is 0 for an environment variable, whose name is in `file`.
     pub(super) line: usize,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize)]
 pub(super) struct Remark {
     #[serde(flatten)]
     pub(super) place: Place,
     pub(super) reason: String,
+}
+
+impl Remark {
+    pub(super) fn at(place: &Place, reason: impl Into<String>) -> Self {
+        Self { place: place.clone(), reason: reason.into() }
+    }
+}
+
+/// A line that makes the input unusable.
+impl From<Remark> for Failure {
+    fn from(Remark { place: Place { file, line }, reason }: Remark) -> Self {
+        Self::Usage(if line == 0 { format!("`{file}`: {reason}") } else { format!("`{file}` line {line}: {reason}") })
+    }
 }
 
 #[derive(Debug, Default, Serialize)]
@@ -28,16 +45,19 @@ pub(super) struct Report {
 
 impl Report {
     pub(super) fn lose(&mut self, place: &Place, reason: impl Into<String>) {
-        self.lost.push(Remark { place: place.clone(), reason: reason.into() });
+        self.lost.push(Remark::at(place, reason));
     }
 
     pub(super) fn note(&mut self, place: &Place, reason: impl Into<String>) {
-        self.notes.push(Remark { place: place.clone(), reason: reason.into() });
+        self.notes.push(Remark::at(place, reason));
     }
 
-    /// Sorts by line within each file. The files keep this order, and others follow.
+    /// Sorts by line within each file. The files keep this order, and others follow. A setting that affects
+    /// several listeners is listed once.
     pub(super) fn sorted(mut self, files: &[String]) -> Self {
         for remarks in [&mut self.lost, &mut self.notes] {
+            let mut seen = HashSet::new();
+            remarks.retain(|remark| seen.insert(remark.clone()));
             remarks.sort_by_cached_key(|Remark { place, .. }| {
                 let position = files.iter().position(|file| *file == place.file);
                 (position.unwrap_or(usize::MAX), place.file.clone(), place.line)

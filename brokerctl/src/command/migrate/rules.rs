@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use super::acl::{Access, Acl, Rule};
-use super::filter::{allowed, denied, is_shared, quoted};
+use super::filter::{allowed, denied, is_shared, quoted, system_level};
 use super::report::Report;
 
 /// brokerd reads files of up to 16 MiB.
@@ -91,15 +91,14 @@ fn is_dangerous(name: &str) -> bool {
 
 /// Filters that together match all topics of these rules.
 fn everything<'r>(rules: impl Iterator<Item = &'r Rule>) -> String {
-    let first = rules.filter_map(|rule| rule.topic.split('/').next()).filter(|level| level.starts_with('$'));
-    let systems: BTreeSet<&str> = first.collect();
+    let systems: BTreeSet<&str> = rules.filter_map(|rule| system_level(&rule.topic)).collect();
     systems.iter().fold("#".to_owned(), |all, level| format!("{all} {}", quoted(&format!("{level}/#"))))
 }
 
 fn remark(rule: &Rule, report: &mut Report) {
     let is_denial = rule.access == Access::Deny;
     if is_shared(&rule.topic) {
-        report.lose(&rule.place, "brokerd checks shared subscriptions without `$share/GROUP/`");
+        report.lose(&rule.place, "brokerd checks shared subscriptions without `$share/GROUP/` or `$queue/`");
     } else if is_denial && denied(&rule.topic) != rule.topic {
         let why = "brokerd cannot deny this placeholder alone. It denies everything from this level on";
         report.lose(&rule.place, why);

@@ -1,9 +1,10 @@
 //! The settings that mosquitto has once, or for each listener with `per_listener_settings`.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use super::global::{boolean, wrong};
-use super::lines::{Line, Named, beside};
+use super::lines::{Line, Named};
+use super::paths::{Paths, shell_word};
 use super::report::{Effect, Place, Report};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -22,38 +23,21 @@ pub(super) struct Import {
 }
 
 impl Security {
-    pub(super) const SETTINGS: [&str; 8] = [
-        "acl_file",
-        "allow_anonymous",
-        "auth_opt_config_file",
-        "auth_plugin",
-        "global_plugin",
-        "password_file",
-        "plugin",
-        "plugin_opt_config_file",
-    ];
+    pub(super) const SETTINGS: [&str; 3] = ["acl_file", "allow_anonymous", "password_file"];
 
-    /// Applies one of [`Self::SETTINGS`]. `None` if it belongs to an unknown plugin.
-    pub(super) fn apply(&mut self, line: &Line, main: &Path) -> Option<Effect> {
-        let is_plugin = matches!(&*line.name, "auth_plugin" | "global_plugin" | "plugin");
+    /// Applies one of [`Self::SETTINGS`].
+    pub(super) fn apply(&mut self, line: &Line, paths: &Paths) -> Effect {
         match &*line.name {
-            "allow_anonymous" => {
+            "password_file" => self.passwords = Some(Named::of(line, paths)),
+            "acl_file" => self.rules = Some(Named::of(line, paths)),
+            name => {
                 self.allow_anonymous = boolean(line.word());
                 if self.allow_anonymous.is_none() {
-                    return Some(wrong("allow_anonymous", "is neither true nor false"));
+                    return wrong(name, "is neither true nor false");
                 }
             }
-            "password_file" => self.passwords = Some(Named::of(line, main)),
-            "acl_file" => self.rules = Some(Named::of(line, main)),
-            _ if is_plugin && line.value.contains("dynamic_security") => {
-                self.import = Some(Import { place: line.place.clone(), file: None });
-            }
-            "plugin_opt_config_file" | "auth_opt_config_file" => {
-                self.import.as_mut()?.file = Some(beside(main, &line.value));
-            }
-            _ => return None,
         }
-        Some(Effect::Same)
+        Effect::Same
     }
 
     pub(super) fn allows_anonymous(&self) -> bool {
@@ -62,7 +46,7 @@ impl Security {
 
     pub(super) fn report_import(&self, report: &mut Report) {
         let Some(plugin) = &self.import else { return };
-        let file = plugin.file.as_ref().map_or_else(|| "FILE".into(), |file| file.display().to_string());
+        let file = plugin.file.as_ref().map_or_else(|| "FILE".into(), |file| shell_word(file));
         let why = format!("`plugin`: start brokerd, then import the plugin's users: `brokerctl users import {file}`");
         report.lose(&plugin.place, why);
         if let Some(passwords) = &self.passwords {

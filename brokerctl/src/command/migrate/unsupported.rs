@@ -12,8 +12,6 @@ pub(super) enum Scope {
     Security,
 }
 
-const PLUGIN: &str = "brokerd does not load plugins, and this one may refuse clients";
-
 const BRIDGE: [&str; 26] = [
     "address",
     "addresses",
@@ -43,6 +41,23 @@ const BRIDGE: [&str; 26] = [
     "cleanstart",
 ];
 
+/// Settings that only mosquitto 2.1 has.
+pub(super) const SINCE_2_1: [&str; 13] = [
+    "accept_protocol_versions",
+    "disable_client_cert_date_checks",
+    "enable_control_api",
+    "enable_proxy_protocol",
+    "global_max_clients",
+    "global_max_connections",
+    "global_plugin",
+    "listener_allow_anonymous",
+    "listener_auto_id_prefix",
+    "max_topic_alias_broker",
+    "plugin_load",
+    "plugin_use",
+    "websockets_origin",
+];
+
 /// `None` if mosquitto does not have such a setting either.
 pub(super) fn unsupported(name: &str, value: &str) -> Option<(Scope, Effect)> {
     let word = first_word(value);
@@ -56,7 +71,10 @@ pub(super) fn unsupported(name: &str, value: &str) -> Option<(Scope, Effect)> {
         "connection" => lost("write the bridge as a section [bridges.NAME]: docs/bridges.md translates each setting"),
         _ if BRIDGE.contains(&name) || name.starts_with("bridge_") => lost("belongs to a bridge"),
 
-        "accept_protocol_versions" => of_listener("brokerd always accepts MQTT 3.1, 3.1.1 and 5"),
+        "accept_protocol_versions" => unless(
+            ["3", "4", "5"].iter().all(|version| value.split([',', ' ']).any(|it| it == *version)),
+            of_listener("brokerd always accepts MQTT 3.1, 3.1.1 and 5"),
+        ),
         "bind_interface" => of_listener("brokerd binds to an address: set `bind` to the address of the interface"),
         "ciphers" | "ciphers_tls1.3" => of_listener("the ciphers of brokerd are fixed"),
         "crlfile" => of_listener("brokerd does not read revocation lists, so revoked certificates would be accepted"),
@@ -72,8 +90,11 @@ pub(super) fn unsupported(name: &str, value: &str) -> Option<(Scope, Effect)> {
             ),
         ),
         "use_username_as_clientid" => unless(is_off, of_listener("brokerd does not tie client ids to user names")),
-        "enable_proxy_protocol" | "proxy_protocol_v2_require_tls" => {
+        "enable_proxy_protocol" => {
             of_listener("set `proxy_protocol = true`, and name the load balancers in `proxy_protocol_from`")
+        }
+        "proxy_protocol_v2_require_tls" => {
+            unless(is_off, of_listener("brokerd does not check how clients reach a proxy"))
         }
         "websockets_origin" => of_listener("list these web pages in `origins`"),
 
@@ -82,25 +103,26 @@ pub(super) fn unsupported(name: &str, value: &str) -> Option<(Scope, Effect)> {
         }
         "clientid_prefixes" => closes(Scope::Everything, "brokerd cannot restrict the beginning of client ids"),
         "global_max_clients" | "global_max_connections" => {
-            closes(Scope::Everything, "set `max_connections` for each listener")
+            unless(word == "-1", closes(Scope::Everything, "set `max_connections` for each listener"))
         }
-        "global_plugin" => closes(Scope::Everything, PLUGIN),
-        "auth_plugin" | "plugin" | "plugin_load" | "plugin_use" => closes(Scope::Security, PLUGIN),
-        "auth_plugin_deny_special_chars" => lost("belongs to a plugin"),
-        _ if name.starts_with("auth_opt_") || name.starts_with("plugin_opt_") => {
-            (Scope::Everything, Effect::Lost("this option belongs to a plugin".into()))
+        "upgrade_outgoing_qos" => {
+            unless(is_off, closes(Scope::Everything, "brokerd never raises the QoS of a message"))
         }
 
-        "auto_id_prefix" => lost("brokerd chooses the client ids of clients without one"),
-        "check_retain_source" => unless(is_off, lost("brokerd also delivers retained messages of former publishers")),
+        "auth_plugin_deny_special_chars" => unless(is_on, lost("belongs to a plugin")),
+        "auto_id_prefix" | "listener_auto_id_prefix" => {
+            unless(word == "auto-", lost("brokerd chooses the client ids of clients without one"))
+        }
+        "disable_client_cert_date_checks" => unless(is_off, lost("brokerd refuses expired certificates")),
+        "enable_control_api" => unless(is_off, lost("brokerd has brokerctl and the HTTP API instead")),
         "http_dir" => lost("brokerd serves no files"),
         "max_inflight_bytes" => unless(word == "0", lost("brokerd limits only the number of these messages")),
         "psk_file" => lost("brokerd does not support pre-shared keys"),
-        "retain_expiry_interval" => lost("brokerd keeps retained messages until their publisher deletes them"),
-        "upgrade_outgoing_qos" => unless(is_off, lost("brokerd never raises the QoS of a message")),
 
         "allow_duplicate_messages" => note("brokerd decides this itself"),
         "autosave_interval" | "autosave_on_changes" => note("brokerd writes each change at once"),
+        "check_retain_source" => unless(is_off, note("brokerd also delivers retained messages of former publishers")),
+        "retain_expiry_interval" => note("brokerd removes expired messages itself"),
         "connection_messages" => note("`log.filter` sets the level of the log"),
         "dhparamfile" => note("brokerd needs no such parameters"),
         "log_facility" | "log_timestamp" | "log_timestamp_format" => note("brokerd logs to standard error"),

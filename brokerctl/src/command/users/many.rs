@@ -19,6 +19,8 @@ use crate::session::Session;
 
 /// Bytes of a list, enough for millions of names.
 const LARGEST: u64 = 64 << 20;
+const QUOTES: [char; 5] = ['"', '\'', '“', '„', '‘'];
+const HEADER: &str = "looks like the header of a column: delete the line, or move it down if it is a user";
 
 pub(super) async fn add(session: &mut Session<'_>, path: &Path, order: IdentityOrder) -> Result<(), Failure> {
     let is_stdin = path.as_os_str() == "-";
@@ -80,17 +82,36 @@ pub(super) async fn add(session: &mut Session<'_>, path: &Path, order: IdentityO
 /// One user per line, and the lines that are probably not a name.
 fn read(text: &str) -> (Vec<One>, Vec<String>) {
     let (mut users, mut mistakes) = (Vec::new(), Vec::new());
-    for (line, name) in files::lines(text) {
+    for (at, (line, text)) in files::lines(text).enumerate() {
         let place = format!("line {line}");
-        if name.contains([',', ';', '\t']) {
-            mistakes.push(format!("{place}: has several columns: write only a name"));
-        } else if name.contains(":$") {
-            mistakes.push(format!("{place}: has a password: use `brokerctl users import`"));
-        } else {
-            users.push(One::new(place, ImportedIdentity { name: name.into(), ..ImportedIdentity::default() }));
+        match name(text).and_then(|name| if at == 0 && is_header(&name) { Err(HEADER) } else { Ok(name) }) {
+            Ok(name) => users.push(One::new(place, ImportedIdentity { name, ..ImportedIdentity::default() })),
+            Err(why) => mistakes.push(format!("{place}: {why}")),
         }
     }
     (users, mistakes)
+}
+
+/// Removes the quotes of CSV.
+fn name(line: &str) -> Result<String, &'static str> {
+    let inner = line.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
+    let name = match inner.filter(|inner| !inner.replace("\"\"", "").contains('"')) {
+        Some(inner) => inner.replace("\"\"", "\"").trim().to_owned(),
+        None if line.contains([',', ';', '\t']) => return Err("has several columns: write only a name"),
+        None if line.starts_with(QUOTES) || line.starts_with("=\"") => {
+            return Err("begins with a quote: write only a name");
+        }
+        None => line.to_owned(),
+    };
+    if name.contains(":$") { Err("has a password: use `brokerctl users import`") } else { Ok(name) }
+}
+
+fn is_header(name: &str) -> bool {
+    let word: String = name.to_lowercase().chars().filter(|c| !" _-".contains(*c)).collect();
+    let word = word.strip_suffix('s').unwrap_or(&word);
+    let subject = ["name", "id"].iter().find_map(|end| word.strip_suffix(end));
+    matches!(subject, Some("" | "client" | "device" | "login" | "user"))
+        || matches!(word, "client" | "device" | "login" | "user")
 }
 
 fn trial(users: &[One], order: &IdentityOrder) -> IdentityImport {
@@ -150,6 +171,21 @@ fn why(failure: &Failure) -> String {
     match failure {
         Failure::Closed => "the reader of the output closed it".into(),
         other => other.to_string(),
+    }
+}
+
+#[test]
+fn quotes_and_headers_do_not_become_names() {
+    let (users, mistakes) = read("\"User name\"\n\"a\"\n\"b, \"\"c\"\"\"\nname\n\"d\",\"e\"\n'f'\n\"g\n5\" pipe");
+    assert_eq!(users.iter().map(|one| &*one.row.name).collect::<Vec<_>>(), ["a", "b, \"c\"", "name", "5\" pipe"]);
+    let expected = ["line 1: looks like", "line 5: has several", "line 6: begins with", "line 7: begins with"];
+    assert!(
+        mistakes.len() == 4 && mistakes.iter().zip(expected).all(|(it, start)| it.starts_with(start)),
+        "{mistakes:?}"
+    );
+    for (first, is_user) in [("name", false), ("client_id", false), ("Devices", false), ("user1", true), ("sid", true)]
+    {
+        assert_eq!(read(first).1.is_empty(), is_user, "{first}");
     }
 }
 

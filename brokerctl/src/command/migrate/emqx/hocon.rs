@@ -1,36 +1,80 @@
-//! Reads HOCON, the format of EMQX's configuration. Refuses what it does not understand.
+//! Reads EMQX's dialect of HOCON. Refuses what it does not understand. Errors never contain text of the file.
 
-use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
 
-use super::super::report::Place;
+use super::super::lines::read_text;
+use super::super::paths::Paths;
+use super::super::report::{Place, Remark};
 use super::node::{Node, Value};
 
-const DEEPEST: usize = 32;
+const MAX_DEPTH: usize = 32;
+const MAX_INCLUDES: usize = 256;
+/// Values that substitutions may copy. A few lines could otherwise fill the memory.
+const MAX_COPIES: usize = 20_000;
 
-/// The error contains the line and the reason, but no text of the file.
-pub(super) fn parse(text: &str, file: &str) -> Result<Node, (usize, &'static str)> {
-    let mut reader = Reader { rest: text, line: 1, file, depth: 0 };
-    reader.skip(true);
-    let has_braces = reader.take("{");
-    let node = reader.object(has_braces);
-    reader.skip(true);
-    match node {
-        Ok(node) if reader.rest.is_empty() => Ok(node),
-        Ok(_) => Err((reader.line, "unexpected text after the last brace")),
-        Err(why) => Err((reader.line, why)),
+/// The settings of several files. Later files take precedence.
+pub(super) struct Document<'p> {
+    root: Node,
+    paths: &'p Paths,
+    /// Where `include` looks after the directory of its own file.
+    include_dir: PathBuf,
+    includes: usize,
+    copies: usize,
+    /// The keys of each substitution, with the value that it got.
+    substitutions: Vec<(Vec<String>, Node)>,
+    /// Included files that cannot be read.
+    pub(super) missing: Vec<Remark>,
+}
+
+impl<'p> Document<'p> {
+    pub(super) fn new(top: &Place, paths: &'p Paths, include_dir: PathBuf) -> Self {
+        let root = Node::empty(top);
+        Self { root, paths, include_dir, includes: 0, copies: 0, substitutions: Vec::new(), missing: Vec::new() }
+    }
+
+    pub(super) fn add(&mut self, text: &str, file: &Path) -> Result<(), Remark> {
+        Reader { rest: text, line: 1, file, depth: 0, document: self }.file(None)
+    }
+
+    /// Reads a text that consists of one value.
+    pub(super) fn value(&mut self, text: &str, place: &Place) -> Option<Node> {
+        let mut reader =
+            Reader { rest: text, line: place.line, file: Path::new(&place.file), depth: 0, document: self };
+        let node = reader.value(false).ok()?;
+        reader.skip(true);
+        reader.rest.is_empty().then_some(node)
+    }
+
+    /// A substitution got the value that its setting had at that line. EMQX takes the last value.
+    pub(super) fn finish(self) -> Result<Node, Remark> {
+        for (keys, copy) in &self.substitutions {
+            if !self.lookup(keys).is_some_and(|last| last.has_value_of(copy)) {
+                return Err(Remark::at(&copy.place, "the substituted setting changes later: write the value instead"));
+            }
+        }
+        Ok(self.root)
+    }
+
+    fn lookup(&self, keys: &[String]) -> Option<&Node> {
+        keys.iter().try_fold(&self.root, |node, key| node.field(key))
     }
 }
 
-struct Reader<'t> {
+struct Reader<'t, 'd, 'p> {
     rest: &'t str,
     line: usize,
-    file: &'t str,
+    file: &'t Path,
     depth: usize,
+    document: &'d mut Document<'p>,
 }
 
-impl<'t> Reader<'t> {
+impl<'t> Reader<'t, '_, '_> {
     fn place(&self) -> Place {
-        Place { file: self.file.to_owned(), line: self.line }
+        Place { file: self.file.display().to_string(), line: self.line }
+    }
+
+    fn error(&self, why: &str) -> Remark {
+        Remark::at(&self.place(), why)
     }
 
     fn advance(&mut self, bytes: usize) -> &'t str {
@@ -38,6 +82,10 @@ impl<'t> Reader<'t> {
         self.line += taken.matches('\n').count();
         self.rest = rest;
         taken
+    }
+
+    fn advance_while(&mut self, fits: impl Fn(char) -> bool) -> &'t str {
+        self.advance(self.rest.find(|c| !fits(c)).unwrap_or(self.rest.len()))
     }
 
     fn take(&mut self, mark: &str) -> bool {
@@ -51,48 +99,89 @@ impl<'t> Reader<'t> {
     /// Skips spaces and comments, and also line ends and commas if `all`.
     fn skip(&mut self, all: bool) {
         loop {
-            let is_blank = |c: char| c.is_whitespace() && (all || c != '\n') || (all && c == ',');
-            let blanks = self.rest.find(|c| !is_blank(c)).unwrap_or(self.rest.len());
-            self.advance(blanks);
+            self.advance_while(|c| c.is_whitespace() && (all || c != '\n') || (all && c == ','));
             if !(self.rest.starts_with('#') || self.rest.starts_with("//")) {
                 return;
             }
-            self.advance(self.rest.find('\n').unwrap_or(self.rest.len()));
+            self.advance_while(|c| c != '\n');
         }
     }
 
-    fn object(&mut self, has_braces: bool) -> Result<Node, &'static str> {
-        let mut object = Node { place: self.place(), ..Node::empty() };
+    /// Adds the fields of a file to `object`, or else to the root.
+    fn file(&mut self, object: Option<&mut Node>) -> Result<(), Remark> {
+        self.skip(true);
+        let has_braces = self.take("{");
+        self.fields(has_braces, object)?;
+        self.skip(true);
+        if self.rest.is_empty() { Ok(()) } else { Err(self.error("unexpected text after the last brace")) }
+    }
+
+    fn fields(&mut self, has_braces: bool, mut object: Option<&mut Node>) -> Result<(), Remark> {
         loop {
             self.skip(true);
             if has_braces && self.take("}") {
-                return Ok(object);
+                return Ok(());
             }
             if self.rest.is_empty() {
-                return if has_braces { Err("a closing brace is missing") } else { Ok(object) };
+                return if has_braces { Err(self.error("a closing brace is missing")) } else { Ok(()) };
             }
             let place = self.place();
             let keys = self.keys()?;
-            self.skip(false);
-            if !(self.take("=") || self.take(":") || self.rest.starts_with('{')) {
-                return Err("expected `KEY = VALUE`. If this is an `include`, name that file as an argument");
-            }
             self.skip(true);
-            let value = self.value()?;
-            let field = keys.into_iter().rev().fold(value, |value, key| {
-                let fields = BTreeMap::from([(key, value)]);
-                Node { place: place.clone(), value: Value::Object(fields) }
-            });
-            object.merge(field);
+            if self.take("=") || self.take(":") || self.rest.starts_with('{') {
+                self.skip(true);
+                self.depth += keys.len();
+                let field = Node::new(place.clone(), self.value(false)?.value).below(&keys);
+                self.depth -= keys.len();
+                let merged = object.as_deref_mut().unwrap_or(&mut self.document.root).merge(field);
+                merged.map_err(|why| Remark::at(&place, why))?;
+            } else if keys == ["include"] {
+                self.include(object.as_deref_mut())?;
+            } else {
+                return Err(Remark::at(&place, "expected `KEY = VALUE`"));
+            }
         }
     }
 
-    fn keys(&mut self) -> Result<Vec<String>, &'static str> {
+    fn include(&mut self, object: Option<&mut Node>) -> Result<(), Remark> {
+        let is_required = self.take("required(");
+        let name = if self.rest.starts_with('"') { self.quoted()? } else { String::new() };
+        if name.is_empty() || is_required && !self.take(")") {
+            return Err(self.error("expected `include \"FILE\"`"));
+        }
+        self.document.includes += 1;
+        if self.document.includes > MAX_INCLUDES || self.depth > MAX_DEPTH {
+            return Err(self.error("too many files are included. Does a file include itself?"));
+        }
+        let file = if name.starts_with('/') {
+            self.document.paths.find(&name)
+        } else {
+            let (beside, other) = (self.file.with_file_name(&name), self.document.include_dir.join(&name));
+            if !beside.exists() && other.exists() { other } else { beside }
+        };
+        match read_text(&file) {
+            Ok(text) => {
+                let depth = self.depth + 1;
+                Reader { rest: &text, line: 1, file: &file, depth, document: self.document }.file(object)
+            }
+            Err(why) => {
+                let missing = self.error(&format!("`include`: {} {why}. It may contain restrictions", file.display()));
+                self.document.missing.push(missing);
+                Ok(())
+            }
+        }
+    }
+
+    fn keys(&mut self) -> Result<Vec<String>, Remark> {
         let mut keys = Vec::new();
         loop {
-            let key = if self.rest.starts_with('"') { self.quoted()? } else { self.plain_key() };
+            let key = if self.rest.starts_with('"') {
+                self.quoted()?
+            } else {
+                self.advance_while(|c| c.is_alphanumeric() || "_-@$/%|".contains(c)).to_owned()
+            };
             if key.is_empty() {
-                return Err("expected a key");
+                return Err(self.error("expected a key"));
             }
             keys.push(key);
             if !self.take(".") {
@@ -101,66 +190,124 @@ impl<'t> Reader<'t> {
         }
     }
 
-    fn plain_key(&mut self) -> String {
-        let is_part = |c: char| c.is_alphanumeric() || "_-@$/".contains(c);
-        self.advance(self.rest.find(|c| !is_part(c)).unwrap_or(self.rest.len())).to_owned()
+    /// Whether the next field begins here. EMQX needs no separator between fields.
+    fn is_at_key(&mut self) -> bool {
+        let start = (self.rest, self.line);
+        let is_key = !self.rest.starts_with("${")
+            && self.keys().is_ok()
+            && self.rest.trim_start_matches([' ', '\t']).starts_with(['=', ':', '{']);
+        (self.rest, self.line) = start;
+        is_key
     }
 
-    fn value(&mut self) -> Result<Node, &'static str> {
-        let place = self.place();
-        self.depth += 1;
-        if self.depth > DEEPEST {
-            return Err("too many levels");
+    /// Joins the parts of a value. They end with their line.
+    fn value(&mut self, is_in_list: bool) -> Result<Node, Remark> {
+        if self.depth > MAX_DEPTH {
+            return Err(self.error("too many levels"));
         }
-        let value = if self.take("{") {
-            self.object(true)?.value
-        } else if self.take("[") {
-            let mut items = Vec::new();
-            loop {
-                self.skip(true);
-                if self.take("]") {
-                    break Value::List(items);
+        let mut node = self.part()?;
+        loop {
+            self.skip(false);
+            let is_complete = if is_in_list { node.text().is_none() } else { self.is_at_key() };
+            if is_complete || self.rest.is_empty() || self.rest.starts_with(['\n', ',', '}', ']']) {
+                return Ok(node);
+            }
+            let part = self.part()?;
+            match (&mut node.value, part.value) {
+                (Value::Text(text), Value::Text(more)) => *text += &more,
+                (Value::List(items), Value::List(more)) => items.extend(more),
+                (Value::Object(_), more @ Value::Object(_)) => {
+                    node.merge(Node::new(part.place, more)).map_err(|why| self.error(why))?;
                 }
-                items.push(self.value()?);
+                _ => return Err(self.error("the value consists of parts that do not fit together")),
             }
-        } else if self.rest.starts_with('"') {
-            Value::Text(self.quoted()?)
-        } else {
-            let end = self.rest.find(['\n', ',', '}', ']', '#', '"', '{', '[']).unwrap_or(self.rest.len());
-            if self.rest.get(..end).is_some_and(|text| text.ends_with('$')) {
-                return Err("variables are not supported: write the value instead");
-            }
-            let text = self.advance(end).trim();
-            if text.is_empty() || text.contains('=') {
-                return Err("the value is missing");
-            }
-            Value::Text(text.to_owned())
-        };
-        self.depth -= 1;
-        self.skip(false);
-        if !(self.rest.is_empty() || self.rest.starts_with(['\n', ',', '}', ']'])) {
-            return Err("the value consists of several parts");
         }
-        Ok(Node { place, value })
     }
 
-    fn quoted(&mut self) -> Result<String, &'static str> {
-        const OPEN: &str = "a closing quote is missing";
-        if self.take("\"\"\"") {
-            let end = self.rest.find("\"\"\"").ok_or(OPEN)?;
-            let text = self.advance(end).to_owned();
-            self.advance(3);
-            return Ok(text);
+    fn part(&mut self) -> Result<Node, Remark> {
+        let mut node = Node::empty(&self.place());
+        if self.take("{") {
+            self.fields(true, Some(&mut node))?;
+        } else if self.take("[") {
+            node.value = Value::List(self.list()?);
+        } else if self.take("${") {
+            node.value = self.substitute()?;
+        } else if self.rest.starts_with('"') {
+            node.value = Value::Text(self.quoted()?);
+        } else {
+            let ends = |(at, c): &(usize, char)| {
+                c.is_whitespace()
+                    || ",{}[]#\"=".contains(*c)
+                    || ["//", "${"].iter().any(|it| self.rest[*at..].starts_with(it))
+            };
+            let end = self.rest.char_indices().find(ends).map_or(self.rest.len(), |(at, _)| at);
+            node.value = match self.advance(end) {
+                text if text.is_empty() || self.rest.trim_start_matches([' ', '\t']).starts_with('=') => {
+                    return Err(self.error("the value is missing"));
+                }
+                "null" => Value::Null,
+                text => Value::Text(text.to_owned()),
+            };
         }
-        let mut is_escaped = false;
-        let end = self.rest.char_indices().skip(1).find(|(_, c)| {
-            let is_end = *c == '"' && !is_escaped;
-            is_escaped = *c == '\\' && !is_escaped;
-            is_end
-        });
-        let (end, _) = end.ok_or(OPEN)?;
-        let text = self.advance(end + 1);
-        serde_json::from_str(text).map_err(|_| "the text in quotes is invalid")
+        Ok(node)
+    }
+
+    fn list(&mut self) -> Result<Vec<Node>, Remark> {
+        let mut items = Vec::new();
+        self.depth += 1;
+        loop {
+            self.skip(true);
+            if self.take("]") {
+                self.depth -= 1;
+                return Ok(items);
+            }
+            items.push(self.value(true)?);
+        }
+    }
+
+    fn substitute(&mut self) -> Result<Value, Remark> {
+        self.take("?");
+        let keys = self.keys()?;
+        let found = if self.take("}") { self.document.lookup(&keys) } else { None };
+        let why = "the substitution names no setting of an earlier section: write the value instead";
+        let copy = Node::new(self.place(), found.ok_or_else(|| self.error(why))?.value.clone());
+        self.document.copies += copy.size() + copy.text().map_or(0, str::len) / 64;
+        if self.document.copies > MAX_COPIES {
+            return Err(self.error("the substitutions copy too many values"));
+        }
+        self.document.substitutions.push((keys, copy.clone()));
+        Ok(copy.value)
+    }
+
+    fn quoted(&mut self) -> Result<String, Remark> {
+        let open = self.error("a closing quote is missing");
+        if self.take("\"\"\"") {
+            let end = self.rest.find("\"\"\"").ok_or(open)?;
+            let text = self.advance(end);
+            // `"""~` begins an indented text, and `~"""` ends it.
+            let text = text.strip_prefix("~\n").map_or(text, |text| text.trim_end_matches('~').trim());
+            return Ok(format!("{text}{}", &self.advance_while(|c| c == '"')[3..]));
+        }
+        let (mut text, mut chars) = (String::new(), self.rest.char_indices().skip(1));
+        while let Some((at, c)) = chars.next() {
+            match c {
+                '"' => {
+                    self.advance(at + 1);
+                    return Ok(text);
+                }
+                '\n' => break,
+                '\\' => match chars.next().map_or('\n', |(_, c)| c) {
+                    '\n' => break,
+                    'n' => text.push('\n'),
+                    'r' => text.push('\r'),
+                    't' => text.push('\t'),
+                    c @ ('"' | '\\') => text.push(c),
+                    c => text.extend(['\\', c]),
+                },
+                c => text.push(c),
+            }
+        }
+        Err(open)
     }
 }
 
@@ -168,36 +315,77 @@ impl<'t> Reader<'t> {
 mod tests {
     #![allow(clippy::unwrap_used)]
 
+    use super::super::super::paths::Mappings;
     use super::*;
 
+    fn parse(files: &[&str]) -> Result<Node, Remark> {
+        let paths = Paths::new(Path::new("f"), Mappings::default(), "/opt/emqx/etc");
+        let mut document = Document::new(&Place::default(), &paths, PathBuf::new());
+        files.iter().try_for_each(|text| document.add(text, Path::new("f")))?;
+        document.finish()
+    }
+
+    fn show(node: &Node) -> String {
+        let fields = node.children().into_iter().map(|(key, node)| format!("{key}:{}", show(node)));
+        match &node.value {
+            Value::Text(text) => text.clone(),
+            Value::Null => "-".into(),
+            Value::List(_) => format!("[{}]", fields.collect::<Vec<_>>().join(" ")),
+            Value::Object(_) => format!("{{{}}}", fields.collect::<Vec<_>>().join(" ")),
+        }
+    }
+
     #[test]
-    fn both_notations_are_merged() {
-        let text = "# x\nlisteners.tcp.default {\n  bind = \"0.0.0.0:1883\" // y\n  max_connections = infinity }\n\
-                    listeners.tcp.default.bind = 1884, a: [\n {type = file}, two words ]\nb = \"\"\"q\"q\"\"\"\nc = \"\"\n";
-        let node = parse(text, "f").unwrap();
-        let text = |path: &str| node.get(path).unwrap().text().to_owned();
-        assert_eq!(text("listeners.tcp.default.bind"), "1884");
-        assert_eq!(text("listeners.tcp.default.max_connections"), "infinity");
-        assert_eq!((text("b"), text("c")), ("q\"q".into(), String::new()));
-        assert_eq!(node.get("listeners.tcp.default.bind").unwrap().place.line, 5);
-        let items = node.get("a").unwrap().items();
-        assert_eq!((items[0].get("type").unwrap().text(), items[1].text()), ("file", "two words"));
+    fn notations_mean_the_same_as_in_emqx() {
+        for (files, expected) in [
+            (&["a.b = 1 // x\na { c: \"//\" } # y"][..], "{a:{b:1 c://}}"),
+            (&["a = true// x"], "{a:true}"),
+            (&["a = 1 b = x c { d = 2 } e: \"f\" \"g\" = 3"], "{a:1 b:x c:{d:2} e:f g:3}"),
+            (&["{ \"a\"\n{ b = [x, y\n z] } }"], "{a:{b:[1:x 2:y 3:z]}}"),
+            (&["a = [{x = 1}, {x = 2}]", "a.2.y = 3, a.3 {x = 4}"], "{a:[1:{x:1} 2:{x:2 y:3} 3:{x:4}]}"),
+            (&["a = [{x = 1}]", "a = [{y = 2}]"], "{a:[1:{y:2}]}"),
+            (&["a = [{x = 1}]", "a {}"], "{a:[1:{x:1}]}"),
+            (&["a = [{x = 1}]", "a {y = 2}"], "{a:{y:2}}"),
+            (&["a.x = 1", "a = null, a.y = 2"], "{a:{y:2}}"),
+            (&["a {x = 1}", "b = ${a} {y = ${a.x}\"s\"}"], "{a:{x:1} b:{x:1 y:1s}}"),
+            (&["a = \"\"\"q\"q\"\"\"\"\nb = \"\\d\\\"\", c = \"\""], "{a:q\"q\" b:\\d\" c:}"),
+            (&["a = \"\"\"~\n  x\n~\"\"\""], "{a:x}"),
+        ] {
+            assert_eq!(show(&parse(files).unwrap()), expected, "{files:?}");
+        }
+    }
+
+    #[test]
+    fn numbered_elements_are_in_numeric_order() {
+        let text: String = (1..=11).map(|number| format!("a.{number} = {number}\n")).collect();
+        let node = parse(&[&text, "b.2 = x"]).unwrap();
+        assert_eq!(node.get("a").unwrap().words().unwrap()[8..], ["9", "10", "11"]);
+        assert_eq!(node.get("a.11").unwrap().place.line, 11);
+        assert!(node.get("b").unwrap().items().is_none());
     }
 
     #[test]
     fn errors_have_a_line() {
         for (text, line) in [
-            ("a = 1\ninclude \"x\"", 2),
+            ("a = 1\ninclude x", 2),
             ("a {\nb = 1\n", 3),
-            ("a = \"b", 1),
-            ("\na = \"b\" c", 2),
+            ("a = \"b\nc = \"d\"", 1),
+            ("\na = \"b\" [c]", 2),
             ("}", 1),
             ("a = ${B}", 1),
+            ("a = ${?B}", 1),
+            ("a = 1\nb = ${a}\na = 2", 2),
+            ("a = [1]\na.3 = 1", 2),
+            ("a = [1]\na.0 = 1", 2),
             ("a =\nb = 1", 2),
             ("a =", 1),
+            ("a += 1", 1),
         ] {
-            assert_eq!(parse(text, "f").unwrap_err().0, line, "{text}");
+            assert_eq!(parse(&[text]).unwrap_err().place.line, line, "{text}");
         }
-        assert!(parse(&"a={".repeat(99), "f").is_err());
+        let doubling: String = (1..60).map(|it| format!("a{it} = [${{a{0}}}, ${{a{0}}}]\n", it - 1)).collect();
+        for text in ["a={".repeat(9999), "a=".to_owned() + &"[".repeat(9999), "a.".repeat(9999) + "a=1", doubling] {
+            assert!(parse(&["a0 = 1", &text]).is_err());
+        }
     }
 }

@@ -1,198 +1,190 @@
-//! `listeners` of EMQX. A listener with a setting that brokerd does not know stays closed.
+//! `listeners` of EMQX.
 
-use std::path::Path;
+use std::net::IpAddr;
 
 use super::super::lines::Named;
 use super::super::listener::Listener;
-use super::super::report::{Place, Report};
+use super::super::render::{toml_list, toml_string};
+use super::super::report::Report;
 use super::super::security::Security;
-use super::node::Node;
+use super::access::Authentication;
+use super::node::{Node, Value};
+use super::sources::resolve;
+use super::values::{boolean, number, rate};
+use super::{Context, leftovers};
 
 /// EMQX has these listeners even if the configuration does not mention them.
-const DEFAULTS: [(&str, u16); 4] = [("tcp", 1883), ("ssl", 8883), ("ws", 8083), ("wss", 8084)];
+const KINDS: [(&str, u16); 4] = [("tcp", 1883), ("ssl", 8883), ("ws", 8083), ("wss", 8084)];
 
-/// Settings that neither restrict clients nor change the protocol.
-const NEEDLESS: [&str; 22] = [
-    "acceptors",
-    "enable",
-    "enabled",
-    "ssl_options.client_renegotiation",
-    "ssl_options.depth",
-    "ssl_options.dhfile",
-    "ssl_options.gc_after_handshake",
-    "ssl_options.handshake_timeout",
-    "ssl_options.hibernate_after",
-    "ssl_options.honor_cipher_order",
-    "ssl_options.log_level",
-    "ssl_options.reuse_sessions",
-    "ssl_options.secure_renegotiate",
-    "websocket.compress",
-    "websocket.deflate_opts",
-    "websocket.fail_if_no_subprotocol",
-    "websocket.idle_timeout",
-    "websocket.max_frame_size",
-    "websocket.mqtt_piggyback",
-    "websocket.proxy_address_header",
-    "websocket.proxy_port_header",
-    "websocket.supported_subprotocols",
+/// The keys in EMQX and in brokerd, and brokerd's maximum.
+const RATES: [(&str, &str, u64); 3] = [
+    ("max_conn_rate", "max_connect_rate", 1_000_000),
+    ("messages_rate", "messages_rate", 1_000_000_000),
+    ("bytes_rate", "bytes_rate", 1 << 40),
 ];
 
-/// Settings with the value that restricts nobody.
-const HARMLESS: [(&str, &str); 13] = [
-    ("enable_authn", "true"),
-    ("enable_authn", "quick_deny_anonymous"),
-    ("max_connections", "infinity"),
-    ("mountpoint", ""),
-    ("proxy_protocol", "false"),
-    ("ssl_options.enable_crl_check", "false"),
-    ("ssl_options.fail_if_no_peer_cert", "false"),
-    ("ssl_options.password", ""),
-    ("ssl_options.verify", "verify_none"),
-    ("ssl_options.verify", "verify_peer"),
-    ("websocket.check_origin_enable", "false"),
-    ("websocket.mqtt_path", "/mqtt"),
-    ("zone", "default"),
-];
-
-pub(super) struct Context<'a> {
-    /// `etc` of EMQX.
-    pub(super) dir: &'a Path,
-    /// The settings for all listeners.
-    pub(super) security: &'a Security,
-    pub(super) place: Place,
+pub(super) struct Reader<'a> {
+    pub(super) config: &'a Node,
+    pub(super) context: &'a Context<'a>,
+    pub(super) authentication: &'a Authentication,
 }
 
-pub(super) fn read(config: &Node, context: &Context<'_>, report: &mut Report) -> Vec<Listener> {
-    let mut all = Vec::new();
-    for (kind, port) in DEFAULTS {
-        let named = config.get(&format!("listeners.{kind}"));
-        if named.and_then(|named| named.get("default")).is_none() {
+impl Reader<'_> {
+    /// Returns each listener with the name of its zone.
+    pub(super) fn read(&self, report: &mut Report) -> Vec<(Listener, String)> {
+        let (mut all, mut implicit) = (Vec::new(), Vec::new());
+        for (kind, port) in KINDS {
+            let named = self.config.get(&format!("listeners.{kind}")).filter(|it| it.is_object());
+            let named = named.map(Node::children).unwrap_or_default();
+            for (name, node) in &named {
+                let is_deleted = matches!(node.value, Value::Null) || node.text() == Some("marked_for_deletion");
+                let switches = ["enable", "enabled"].map(|key| node.read(key, boolean));
+                if !is_deleted && !switches.contains(&Some(false)) {
+                    all.push(self.listener(kind, name, port, node, report));
+                }
+                node.consume();
+            }
+            if !named.iter().any(|(name, _)| name == "default") {
+                implicit.push((kind, port));
+            }
+        }
+        for (kind, port) in implicit {
             if matches!(kind, "ssl" | "wss") {
                 let why = format!("EMQX also opens port {port}, with a certificate for tests. brokerd does not");
-                report.note(&context.place, why);
+                report.note(&self.config.place, why);
             } else {
-                all.push(listener(
-                    kind,
-                    port,
-                    &Node { place: context.place.clone(), ..Node::empty() },
-                    context,
-                    report,
-                ));
+                all.push(self.listener(kind, "default", port, &Node::empty(&self.config.place), report));
             }
         }
-        for (name, node) in named.into_iter().flat_map(Node::fields) {
-            // A deleted listener has a text as its value.
-            let is_on = |key| node.get(key).is_none_or(|it| it.text() == "true");
-            if node.text().is_empty() && is_on("enable") && is_on("enabled") {
-                let port = if name == "default" { port } else { 0 };
-                all.push(listener(kind, port, node, context, report));
+        // Also after a closed listener, whose clients would otherwise reach this one without their restrictions.
+        for at in 1..all.len() {
+            let (before, rest) = all.split_at_mut(at);
+            let Some((listener, _)) = rest.first_mut() else { continue };
+            if before.iter().any(|(other, _)| other.takes_place_of(listener)) {
+                let place = listener.place.clone();
+                listener.close(report, &place, "another listener has this port");
+            }
+        }
+        all
+    }
+
+    fn listener(&self, kind: &str, name: &str, port: u16, node: &Node, report: &mut Report) -> (Listener, String) {
+        let is_websocket = kind.starts_with("ws");
+        let mut listener =
+            Listener { place: node.place.clone(), is_websocket, is_ipv4_only: true, ..Listener::default() };
+        let (address, port) = node.read("bind", bind).unwrap_or((None, port));
+        listener.port = port;
+        match address {
+            Some(address) => listener.address = Some(address.to_string()),
+            None => self.default_address(&mut listener, report),
+        }
+        let limit = |text| if text == "infinity" { Some(0) } else { number(1..=u64::MAX)(text) };
+        listener.max_connections = node.read("max_connections", limit).unwrap_or_default();
+        for (from, to, max) in RATES {
+            listener
+                .keys
+                .extend(node.read(from, rate).filter(|rate| *rate > 0).map(|it| (to, it.min(max).to_string())));
+        }
+        self.authenticate(&mut listener, node, report);
+        if is_websocket {
+            websocket(&mut listener, node);
+        }
+        if matches!(kind, "ssl" | "wss") {
+            self.tls(&mut listener, node, report);
+        }
+        let zone = node.read("zone", Some).unwrap_or("default").to_owned();
+        let unsupported = leftovers::judge(node, &["listeners", kind, name], report);
+        listener.close_for(report, &unsupported);
+        (listener, zone)
+    }
+
+    fn default_address(&self, listener: &mut Listener, report: &mut Report) {
+        const KEY: &str = "node.default_listener_address";
+        let of_profile = if self.context.is_hardened { "loopback" } else { "all" };
+        match self.config.get(KEY).map_or(Some(of_profile), Node::text) {
+            Some("all") => {}
+            Some("loopback") => listener.address = Some("127.0.0.1".into()),
+            Some(address) if address.parse::<IpAddr>().is_ok() => listener.address = Some(address.into()),
+            _ => {
+                let why = format!("`{KEY}`: brokerd binds to IP addresses, not to host names");
+                listener.close(report, self.config.place_of(KEY), &why);
             }
         }
     }
-    for (kind, node) in config.get("listeners").into_iter().flat_map(Node::fields) {
-        if !DEFAULTS.iter().any(|(known, _)| *known == kind) {
-            report.lose(&node.place, "brokerd has no such listeners");
+
+    fn authenticate(&self, listener: &mut Listener, node: &Node, report: &mut Report) {
+        let Authentication { import, closed, .. } = self.authentication;
+        let mode = node.choice("enable_authn", &["true", "false", "quick_deny_anonymous"]).unwrap_or("true");
+        let has_authenticator = import.is_some() || !closed.is_empty();
+        let is_public = mode == "false" || mode == "true" && !has_authenticator && !self.context.is_hardened;
+        let import = import.clone().filter(|_| !is_public);
+        listener.security = Security { allow_anonymous: Some(is_public), import, ..Security::default() };
+        let place = node.place_of("enable_authn");
+        if is_public && self.authentication.import.is_some() {
+            let why = "`enable_authn`: EMQX accepts every user name here. brokerd checks the password of a client that \
+                       sends one";
+            report.lose(place, why);
+        } else if !is_public && has_authenticator {
+            listener.close_for(report, closed);
+        } else if !is_public {
+            let why = "EMQX refuses anonymous clients here, but has no authenticator. brokerd needs users for that";
+            listener.close(report, place, why);
         }
     }
-    for at in 1..all.len() {
-        let (before, rest) = all.split_at_mut(at);
-        let Some(listener) = rest.first_mut() else { continue };
-        if before.iter().any(|other: &Listener| other.closed.is_empty() && other.takes_place_of(listener)) {
-            let place = listener.place.clone();
-            listener.close(report, &place, "another listener has this port");
+
+    fn tls(&self, listener: &mut Listener, node: &Node, report: &mut Report) {
+        let file = |key: &str, default: &str| {
+            let key = format!("ssl_options.{key}");
+            let path = resolve(node.read(&key, Some).unwrap_or(default), self.context.paths);
+            Some(Named { path, place: node.place_of(&key).clone() })
+        };
+        listener.certificate = file("certfile", "etc/certs/cert.pem");
+        listener.key = file("keyfile", "etc/certs/key.pem");
+        listener.ca = file("cacertfile", "etc/certs/cacert.pem");
+        if node.choice("ssl_options.verify", &["verify_none", "verify_peer"]) == Some("verify_peer") {
+            listener.checks_certificate = Some(node.place_of("ssl_options.verify").clone());
+            listener.requires_certificate = node.read("ssl_options.fail_if_no_peer_cert", boolean) == Some(true);
+        } else {
+            node.choice("ssl_options.fail_if_no_peer_cert", &["false"]);
+            node.ignore("ssl_options.depth");
         }
+        // brokerd cannot refuse TLS 1.2.
+        if node.get("ssl_options.versions").and_then(Node::words).is_some_and(|all| all.contains(&"tlsv1.2")) {
+            node.ignore("ssl_options.versions");
+        }
+        listener.check_tls(report);
     }
-    all
 }
 
-fn listener(kind: &str, port: u16, node: &Node, context: &Context<'_>, report: &mut Report) -> Listener {
-    let mut listener = Listener {
-        place: node.place.clone(),
-        port,
-        security: context.security.clone(),
-        is_websocket: kind.starts_with("ws"),
-        is_ipv4_only: true,
-        ..Listener::default()
+/// `1883`, `:1883`, `127.0.0.1:1883`, `[::1]:1883` or `::1:1883`
+fn bind(text: &str) -> Option<(Option<IpAddr>, u16)> {
+    let (address, port) = text.trim().rsplit_once(':').unwrap_or(("", text.trim()));
+    let address = if address.is_empty() { None } else { Some(address.trim_matches(['[', ']']).parse().ok()?) };
+    Some((address, port.parse().ok().filter(|port| *port > 0)?))
+}
+
+fn websocket(listener: &mut Listener, node: &Node) {
+    const ORIGINS: &str = "websocket.check_origins";
+    let is_path =
+        |path: &&str| path.starts_with('/') && path.chars().all(|c| c.is_ascii_alphanumeric() || "/._-~".contains(c));
+    let path = node.read("websocket.mqtt_path", |path| Some(path).filter(is_path));
+    listener.keys.extend(path.filter(|path| *path != "/mqtt").map(|path| ("path", toml_string(path))));
+    if node.read("websocket.check_origin_enable", boolean) != Some(true) {
+        node.ignore(ORIGINS);
+        node.ignore("websocket.allow_origin_absence");
+        return;
+    }
+    let is_origin = |origin: &&str| {
+        let host = ["http://", "https://"].iter().find_map(|scheme| origin.strip_prefix(scheme));
+        host.is_some_and(|host| {
+            !host.is_empty() && host.chars().all(|c| c.is_ascii_alphanumeric() || ".-:[]".contains(c))
+        })
     };
-    let mut leaves = Vec::new();
-    collect(node, "", &mut leaves);
-    for (path, leaf) in &leaves {
-        set(&mut listener, path, leaf, context.dir, report);
+    let origins =
+        node.get(ORIGINS).map_or_else(|| Some(vec!["http://localhost:18083", "http://127.0.0.1:18083"]), Node::words);
+    // An empty list would allow all pages.
+    if let Some(origins) = origins.filter(|origins| !origins.is_empty() && origins.iter().all(is_origin)) {
+        node.ignore(ORIGINS);
+        listener.keys.push(("origins", toml_list(&origins)));
     }
-    let is = |path: &str, value: &str| node.get(path).is_some_and(|it| it.text() == value);
-    let required = node.get("ssl_options.fail_if_no_peer_cert").filter(|it| it.text() == "true");
-    match required {
-        Some(required) if is("ssl_options.verify", "verify_peer") => {
-            listener.requires_certificate = Some(required.place.clone());
-        }
-        Some(required) => listener.close(report, &required.place, "needs `verify = verify_peer`"),
-        None => {}
-    }
-    let place = listener.place.clone();
-    if listener.port == 0 {
-        listener.close(report, &place, "the port is missing");
-    }
-    if matches!(kind, "ssl" | "wss") && !listener.has_tls() {
-        listener.close(report, &place, "the certificate is missing");
-    }
-    listener.check_tls(report);
-    listener
-}
-
-/// Collects the settings below a node, with their paths.
-fn collect<'n>(node: &'n Node, path: &str, to: &mut Vec<(String, &'n Node)>) {
-    for (key, field) in node.fields() {
-        let path = if path.is_empty() { key.to_owned() } else { format!("{path}.{key}") };
-        if field.fields().next().is_some() { collect(field, &path, to) } else { to.push((path, field)) }
-    }
-}
-
-fn set(listener: &mut Listener, path: &str, node: &Node, dir: &Path, report: &mut Report) {
-    let value = node.text();
-    let file = || Some(Named { path: resolve(value, dir), place: node.place.clone() });
-    let words: Vec<&str> = node.items().into_iter().map(Node::text).collect();
-    let is_harmless = match path {
-        "bind" => {
-            let (address, port) = value.rsplit_once(':').unwrap_or(("", value));
-            let address = address.trim_matches(['[', ']']);
-            listener.port = port.parse().unwrap_or_default();
-            listener.address = (!address.is_empty()).then(|| address.to_owned());
-            address.is_empty() || address.parse::<std::net::IpAddr>().is_ok()
-        }
-        "max_connections" if value != "infinity" => value.parse().is_ok_and(|number| {
-            listener.max_connections = number;
-            number > 0
-        }),
-        "ssl_options.certfile" => {
-            listener.certificate = file();
-            true
-        }
-        "ssl_options.keyfile" => {
-            listener.key = file();
-            true
-        }
-        "ssl_options.cacertfile" => {
-            listener.ca = file();
-            true
-        }
-        "ssl_options.fail_if_no_peer_cert" if value == "true" => true,
-        "ssl_options.versions" => words.contains(&"tlsv1.2"),
-        "ssl_options.ciphers" => words.is_empty() && value.is_empty(),
-        "access_rules" => words == ["allow all"],
-        _ => path.starts_with("tcp_options.") || NEEDLESS.contains(&path) || HARMLESS.contains(&(path, value)),
-    };
-    if !is_harmless {
-        let why = "brokerd does not support this setting, or not with this value";
-        listener.close(report, &node.place, &format!("`{path}`: {why}"));
-    }
-}
-
-/// EMQX replaces the variable with its directory `etc`. Relative paths begin above it.
-pub(super) fn resolve(path: &str, dir: &Path) -> std::path::PathBuf {
-    let inner = ["${EMQX_ETC_DIR}/", "$EMQX_ETC_DIR/", "etc/"].iter().find_map(|start| path.strip_prefix(start));
-    let path = match inner {
-        Some(inner) => dir.join(inner),
-        None => dir.join("..").join(path),
-    };
-    std::path::absolute(&path).unwrap_or(path)
 }

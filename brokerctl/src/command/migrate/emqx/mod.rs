@@ -1,126 +1,145 @@
-//! `brokerctl migrate emqx`, for EMQX 5
+//! `brokerctl migrate emqx`, for EMQX 5 and 6
+//!
+//! Each translation consumes the settings that it understands. [`leftovers`] judges all others.
 
 mod access;
+mod cluster;
+mod environment;
+mod features;
 mod hocon;
+mod known;
+mod leftovers;
 mod listeners;
 mod mqtt;
 mod node;
 mod rules;
+mod sources;
 mod term;
+mod values;
 mod who;
+mod zones;
 
 use std::path::{Path, PathBuf};
 
-use self::hocon::parse;
 use self::node::Node;
+use self::sources::{Loaded, Sources};
 use super::directory::Directory;
 use super::global::Global;
-use super::lines::read_text;
 use super::outcome::Outcome;
+use super::paths::{Mappings, Paths};
 use super::plan::Plan;
-use super::report::{Place, Remark, Report};
+use super::report::{Place, Report};
+use super::security::Security;
 use crate::failure::Failure;
 use crate::session::Session;
 
-/// Sections that brokerd does not need, or configures in another way.
-const OTHERS: [&str; 13] = [
-    "api_key",
-    "cluster",
-    "dashboard",
-    "license",
-    "log",
-    "node",
-    "opentelemetry",
-    "prometheus",
-    "rpc",
-    "sys_topics",
-    "sysmon",
-    "telemetry",
-    "durable_sessions",
+/// Settings that EMQX 5 does not have.
+const SINCE_EMQX_6: [&str; 5] = [
+    "authorization.include_mountpoint",
+    "flapping_detect.by_clientid",
+    "mqtt.namespace_as_mountpoint",
+    "node.default_listener_address",
+    "security_profile",
 ];
-const READ: [&str; 4] = ["authentication", "authorization", "listeners", "mqtt"];
 
-/// Write a configuration and rules from EMQX 5
+/// Write a configuration and rules from EMQX 5 or 6
 ///
-/// Name emqx.conf first, then data/configs/cluster.hocon, where EMQX stores the settings of its
-/// dashboard, and then base.hocon if it exists. Environment variables are not read.
+/// Name emqx.conf and data/configs/cluster.hocon, where EMQX stores the settings of its dashboard.
+/// The command also reads base.hocon and emqx.env beside emqx.conf, included files, and its own
+/// EMQX_ environment variables. All of them take precedence as in EMQX.
 ///
-/// Clients never get more rights than in EMQX. A listener with a restriction that brokerd does not
-/// support stays closed: it is a comment in brokerd.toml, with the reason.
+/// Clients never get more permissions than in EMQX. A setting that is neither translated nor known
+/// to be harmless closes its listeners: they are comments in brokerd.toml, with the reason.
 ///
 /// The command lists every setting that it could not carry over. In this case, the exit code is 8.
 /// Import the users afterwards with `brokerctl users import`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   brokerctl migrate emqx /etc/emqx/emqx.conf cluster.hocon --to brokerd
-  brokerctl migrate emqx emqx.conf --complete --acl acl.conf --to brokerd")]
+  brokerctl migrate emqx emqx.conf --complete --acl acl.conf --to brokerd
+  brokerctl migrate emqx emqx.conf cluster.hocon --env values.yaml --to brokerd")]
 pub(crate) struct Emqx {
-    /// Configuration files of EMQX. The first one takes precedence
+    /// Configuration files of EMQX. Of files with other names than EMQX's, the first takes precedence
     #[arg(required = true, value_name = "FILE")]
     files: Vec<PathBuf>,
-    /// EMQX has no other configuration file. Without this flag, a single file opens no listener
+    /// EMQX has no cluster.hocon. Without this flag or that file, no listener is opened
     #[arg(long)]
     complete: bool,
     /// File with the access rules [default: the one that the configuration names]
     #[arg(long, value_name = "FILE")]
     acl: Option<PathBuf>,
+    /// File with EMQX's environment variables, as NAME=VALUE or NAME: VALUE; may be repeated
+    #[arg(long, value_name = "FILE")]
+    env: Vec<PathBuf>,
+    /// Major version of EMQX [default: where their defaults differ, the stricter one]
+    #[arg(long, value_enum, value_name = "VERSION")]
+    emqx_version: Option<Version>,
+    #[command(flatten)]
+    mappings: Mappings,
     /// New directory for the result
     #[arg(long, value_name = "DIR")]
     to: PathBuf,
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+enum Version {
+    #[value(name = "5")]
+    Five,
+    #[value(name = "6")]
+    Six,
+}
+
+/// What all translations need besides the settings.
+struct Context<'a> {
+    paths: &'a Paths,
+    version: Option<Version>,
+    /// Whether `EMQX_SECURITY_PROFILE` is `hardened`, which has stricter defaults.
+    is_hardened: bool,
+}
+
 impl Emqx {
     pub(super) fn run(self, session: &mut Session<'_>) -> Result<(), Failure> {
         let directory = Directory::check(&self.to)?;
-        let mut config = Node::empty();
-        for file in self.files.iter().rev() {
-            config.merge(read(file)?);
-        }
-        let main = self.files.first().cloned().unwrap_or_default();
-        if !READ.iter().chain(&OTHERS).any(|section| config.get(section).is_some()) {
+        let main = sources::main_file(&self.files);
+        let paths = Paths::new(&main, self.mappings, "/opt/emqx/etc");
+        let (top, mut report) = (Place { file: main.display().to_string(), line: 1 }, Report::default());
+        let sources =
+            Sources { named: &self.files, variables: &self.env, is_complete: self.complete, paths: &paths, top: &top };
+        let Loaded { config, files, gaps } = sources.load(&mut report)?;
+        if !config.children().iter().any(|(name, _)| leftovers::is_root(name)) {
             let why = "is not a configuration of EMQX: it has none of its sections";
             return Err(Failure::Usage(format!("`{}` {why}", main.display())));
         }
-        let etc = main.parent().unwrap_or(Path::new(""));
-        let (mut report, mut global, mut closed) = (Report::default(), Global::default(), Vec::new());
-        for (name, section) in config.fields().filter(|(name, _)| !READ.contains(name)) {
-            if OTHERS.contains(&name) {
-                report.note(&section.place, format!("`{name}`: brokerd has its own settings for this"));
-            } else {
-                report.lose(&section.place, format!("`{name}`: this section is not migrated"));
-            }
-        }
-        let top = Place { file: main.display().to_string(), line: 1 };
-        let mut close = |place: &Place, reason: &str| {
-            closed.push(Remark { place: place.clone(), reason: reason.to_owned() });
+        let is_newer = SINCE_EMQX_6.iter().any(|key| config.get(key).is_some());
+        let context = Context {
+            paths: &paths,
+            version: if is_newer { Some(Version::Six) } else { self.emqx_version },
+            is_hardened: config.choice("security_profile", &["", "legacy", "hardened"]) == Some("hardened"),
         };
-        for (name, node) in mqtt::read(&config, &mut global, &mut report) {
-            let why = "brokerd does not support this setting, or not with this value";
-            close(&node.place, &format!("`mqtt.{name}`: {why}"));
-        }
-        if self.files.len() == 1 && !self.complete {
-            let why =
-                "data/configs/cluster.hocon may contain restrictions: name it too, or give --complete if EMQX has none";
-            close(&top, why);
-        }
-        if config.get("authorization.deny_action").is_some_and(|it| it.text() == "disconnect") {
-            global.set("mqtt", "deny_action", "\"disconnect\"");
-        }
-        let security = access::authentication(&config, &mut report, &mut close);
-        let rules = access::rules(&config, self.acl.as_deref(), etc, &top, &security, &mut report);
-
-        let context = listeners::Context { dir: etc, security: &security, place: top };
-        let mut listeners = listeners::read(&config, &context, &mut report);
-        closed.iter().for_each(|remark| report.lose(&remark.place, &*remark.reason));
-        listeners.iter_mut().for_each(|listener| listener.closed.extend(closed.iter().cloned()));
-        let files = self.files.iter().map(|file| file.display().to_string()).collect();
-        let plan = Plan { listeners, global, security, report };
+        let (mut plan, rules) = translate(&config, self.acl.as_deref(), &context, report);
+        plan.report.lost.extend(gaps.iter().cloned());
+        plan.listeners.iter_mut().for_each(|listener| listener.closed.extend(gaps.iter().cloned()));
+        paths.report_guesses(&top, &mut plan.report);
         Outcome { program: "emqx", main, files, plan, passwords: None, rules: Some(rules) }.write(&directory, session)
     }
 }
 
-fn read(file: &Path) -> Result<Node, Failure> {
-    let name = file.display();
-    let text = read_text(file).map_err(|why| Failure::Usage(format!("`{name}` {why}")))?;
-    parse(&text, &name.to_string()).map_err(|(line, why)| Failure::Usage(format!("`{name}` line {line}: {why}")))
+/// Also returns the text of the ACL file, and the number of rules.
+fn translate(config: &Node, acl: Option<&Path>, context: &Context<'_>, mut report: Report) -> (Plan, (String, usize)) {
+    let authentication = access::authentication(config, context, &mut report);
+    let rules = access::rules(config, acl, authentication.has_user_names, context, &mut report);
+    let mut listeners = listeners::Reader { config, context, authentication: &authentication }.read(&mut report);
+    let mut common = Global::without_byte_limit();
+    let has_cluster = cluster::read(config, &mut common, &mut report);
+    let mut global = zones::settle(config, &mut listeners, &common, authentication.import.is_some(), &mut report);
+    if rules.denies_delayed {
+        global.set("mqtt", "max_delayed", 0);
+    }
+    let listeners: Vec<_> = listeners.into_iter().map(|(listener, _)| listener).collect();
+    for listener in listeners.iter().filter(|it| it.is_websocket && it.closed.is_empty() && rules.has_addresses()) {
+        let why = "brokerd ignores X-Forwarded-For. Behind an HTTP proxy, rules for addresses see the proxy's address";
+        report.note(&listener.place, why);
+    }
+    let security = Security { import: authentication.import, ..Security::default() };
+    (Plan { listeners, global, security, has_cluster, report }, rules.file())
 }

@@ -1,123 +1,95 @@
-//! `mqtt` of EMQX. The defaults of both brokers are the same, with few exceptions.
+//! `mqtt` of EMQX: the limits of the protocol, and the queues.
 
-use super::super::global::Global;
+use super::super::global::{FOREVER, Global, MAX_COUNT};
+use super::super::render::toml_string;
 use super::super::report::Report;
 use super::node::Node;
+use super::values::{boolean, bytes, duration, limit, milliseconds, number};
 
-/// Settings that would restrict clients, with the value that does not.
-const RESTRICTS: [(&str, &str); 5] = [
-    ("clientid_override", ""),
-    ("peer_cert_as_clientid", "disabled"),
-    ("peer_cert_as_username", "disabled"),
-    ("use_username_as_clientid", "false"),
-    ("namespace_as_mountpoint", "false"),
+/// Whole numbers: the keys in EMQX and in brokerd, and the allowed range.
+const NUMBERS: [(&str, &str, u64, u64); 5] = [
+    ("mqtt.max_clientid_len", "max_client_id_len", 23, 65_535),
+    ("mqtt.max_inflight", "max_inflight", 1, 65_535),
+    ("mqtt.max_qos_allowed", "max_qos", 0, 2),
+    ("mqtt.max_topic_alias", "topic_alias_maximum", 0, 65_535),
+    ("mqtt.max_topic_levels", "max_topic_levels", 1, 65_535),
 ];
 
-/// Settings that restrict nobody.
-const OTHERS: [&str; 17] = [
-    "await_rel_timeout",
-    "client_attrs_init",
-    "idle_timeout",
-    "ignore_loop_deliver",
-    "keepalive_backoff",
-    "keepalive_check_interval",
-    "keepalive_multiplier",
-    "max_awaiting_rel",
-    "message_expiry_interval",
-    "mqueue_default_priority",
-    "mqueue_priorities",
-    "response_information",
-    "retry_interval",
-    "server_keepalive",
-    "shared_subscription_strategy",
-    "strict_mode",
-    "upgrade_qos",
-];
+/// These have the same names in brokerd.
+const SWITCHES: [&str; 4] =
+    ["exclusive_subscription", "retain_available", "shared_subscription", "wildcard_subscription"];
 
-/// Whole numbers: the names in EMQX and brokerd, and the allowed range.
-const NUMBERS: [(&str, &str, &str, u64, u64); 7] = [
-    ("max_clientid_len", "mqtt", "max_client_id_len", 23, 65_535),
-    ("max_inflight", "mqtt", "max_inflight", 1, 65_535),
-    ("max_mqueue_len", "persistence", "queue_depth", 1, 1_000_000_000),
-    ("max_qos_allowed", "mqtt", "max_qos", 0, 2),
-    ("max_subscriptions", "mqtt", "max_subscriptions", 1, 1_000_000_000),
-    ("max_topic_alias", "mqtt", "topic_alias_maximum", 0, 65_535),
-    ("max_topic_levels", "mqtt", "max_topic_levels", 1, 65_535),
-];
+const STRATEGIES: [&str; 7] =
+    ["hash_clientid", "hash_topic", "local", "random", "round_robin", "round_robin_per_group", "sticky"];
 
-const SWITCHES: [(&str, &str, &str); 5] = [
-    ("exclusive_subscription", "mqtt", "exclusive_subscription"),
-    ("mqueue_store_qos0", "persistence", "queue_qos0"),
-    ("retain_available", "mqtt", "retain_available"),
-    ("shared_subscription", "mqtt", "shared_subscription"),
-    ("wildcard_subscription", "mqtt", "wildcard_subscription"),
-];
-
-/// Returns the restrictions that brokerd cannot keep.
-pub(super) fn read<'n>(config: &'n Node, global: &mut Global, report: &mut Report) -> Vec<(&'n str, &'n Node)> {
-    let mut broken = Vec::new();
-    global.set("persistence", "queue_qos0", true);
-    for (name, node) in config.get("mqtt").into_iter().flat_map(Node::fields) {
-        let value = node.text();
-        let is_kept = if let Some((_, section, key)) = SWITCHES.iter().find(|it| it.0 == name) {
-            let is_valid = matches!(value, "true" | "false");
-            if is_valid {
-                global.set(section, key, value);
-            }
-            is_valid
-        } else if let Some((_, section, key, least, most)) = NUMBERS.iter().find(|it| it.0 == name) {
-            let number = value.parse().ok().filter(|number| (least..=most).contains(&number));
-            if let Some(number) = number {
-                let number: u64 = number;
-                global.set(section, key, number);
-            }
-            number.is_some() || value == "infinity"
-        } else if name == "max_packet_size" {
-            let size = size(value).filter(|size| (256..=268_435_460).contains(size));
-            if let Some(size) = size {
-                global.set("mqtt", "max_packet_size", size);
-            }
-            size.is_some()
-        } else if name == "session_expiry_interval" {
-            let time = seconds(value);
-            if let Some(time) = time {
-                global.set("mqtt", "session_expiry", time);
-            }
-            time.is_some()
-        } else if OTHERS.contains(&name) {
-            report.lose(&node.place, format!("`mqtt.{name}`: this setting is not migrated"));
-            true
-        } else {
-            RESTRICTS.contains(&(name, value))
-        };
-        if !is_kept {
-            broken.push((name, node));
-        }
+pub(super) fn read(config: &Node, global: &mut Global, report: &mut Report) {
+    for key in SWITCHES {
+        global.set_some("mqtt", key, config.read(&format!("mqtt.{key}"), boolean));
     }
-    broken
+    for (from, to, min, max) in NUMBERS {
+        global.set_some("mqtt", to, config.read(from, number(min..=max)));
+    }
+    let subscriptions = config.read("mqtt.max_subscriptions", |text| limit(MAX_COUNT)(text).filter(|_| text != "0"));
+    global.set_some("mqtt", "max_subscriptions", subscriptions.filter(|count| *count < MAX_COUNT));
+    let strategy = config.choice("mqtt.shared_subscription_strategy", &STRATEGIES);
+    global.set_some("mqtt", "shared_strategy", strategy.map(|it| toml_string(it.trim_end_matches("_per_group"))));
+    let information = config.read("mqtt.response_information", |text| (text.len() <= 1024).then_some(text));
+    global.set_some("mqtt", "response_information", information.filter(|it| !it.is_empty()).map(toml_string));
+    let timeout = config
+        .read("mqtt.idle_timeout", |text| duration(100..=3_600_000)(if text == "infinity" { "1h" } else { text }));
+    global.set_some("mqtt", "connect_timeout", timeout);
+    packets(config, global);
+    expiry(config, global, report);
+    queues(config, global);
 }
 
-fn size(text: &str) -> Option<u64> {
-    let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
-    let (number, unit) = text.split_at(digits);
-    let factor = match unit.to_ascii_lowercase().as_str() {
-        "" | "b" => 1,
-        "kb" => 1 << 10,
-        "mb" => 1 << 20,
-        _ => return None,
-    };
-    number.parse::<u64>().ok()?.checked_mul(factor)
+fn packets(config: &Node, global: &mut Global) {
+    let size = |text| bytes(text).filter(|size| (256..=1 << 28).contains(size));
+    let packet = config.read("mqtt.max_packet_size", size);
+    global.set_some("mqtt", "max_packet_size", packet);
+    let packet = packet.unwrap_or(1 << 20);
+    global.set_some(
+        "mqtt",
+        "max_connect_size",
+        config.read("mqtt.max_connect_packet_size", size).map(|it| it.min(packet)),
+    );
+    // No payload is larger than its packet.
+    config.read("retainer.max_payload_size", |text| bytes(text).filter(|size| *size == 0 || *size >= packet));
 }
 
-fn seconds(text: &str) -> Option<u64> {
-    let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
-    let (number, unit) = text.split_at(digits);
-    let factor = match unit {
-        "s" => 1,
-        "m" => 60,
-        "h" => 3600,
-        "d" => 86_400,
-        _ => return None,
+fn expiry(config: &Node, global: &mut Global, report: &mut Report) {
+    let mut seconds = |key: &str| {
+        config.read(key, |text| {
+            if text.parse().is_ok_and(|number: u64| number > 0) {
+                report
+                    .note(config.place_of(key), format!("`{key}`: EMQX reads a number without a unit as milliseconds"));
+            }
+            if text == "infinity" { Some(FOREVER) } else { Some(milliseconds(text)?.div_ceil(1000).min(FOREVER)) }
+        })
     };
-    number.parse::<u64>().ok()?.checked_mul(factor).map(|time| time.min(4_294_967_295))
+    let (usual, max) = (seconds("mqtt.session_expiry_interval"), seconds("mqtt.max_session_expiry_interval"));
+    global.set_some("mqtt", "max_session_expiry", max);
+    global.set_some("mqtt", "session_expiry", usual.map(|usual| usual.min(max.unwrap_or(FOREVER))));
+    // EMQX applies the maximum only to MQTT 5 clients.
+    if max.is_some_and(|max| max < usual.unwrap_or(7200)) {
+        let why = "`mqtt.max_session_expiry_interval`: in brokerd, this also shortens the sessions of MQTT 3 clients";
+        report.lose(config.place_of("mqtt.max_session_expiry_interval"), why);
+    }
+}
+
+fn queues(config: &Node, global: &mut Global) {
+    global.set_some("persistence", "queue_depth", config.read("mqtt.max_mqueue_len", limit(MAX_COUNT)));
+    global.set("persistence", "queue_qos0", config.read("mqtt.mqueue_store_qos0", boolean).unwrap_or(true));
+    let default = config.choice("mqtt.mqueue_default_priority", &["lowest", "highest"]);
+    global.set_some("persistence", "default_priority", default.map(toml_string));
+    let Some(priorities) = config.get("mqtt.mqueue_priorities").filter(|it| it.is_object()) else { return };
+    // EMQX compares whole topics, and brokerd filters.
+    let table = |(topic, node): &(String, &Node)| {
+        let is_topic = mqtt::topic::valid_filter(topic) && !topic.contains(['+', '#']);
+        let priority = node.text().and_then(number(1..=255)).filter(|_| is_topic)?;
+        Some(format!("topic = {}\npriority = {priority}\n", toml_string(topic)))
+    };
+    if global.add_tables("queue_priority", priorities.children().iter().map(table).collect()) {
+        priorities.consume();
+    }
 }

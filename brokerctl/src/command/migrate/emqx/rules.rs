@@ -1,77 +1,203 @@
-//! Translates the rules of EMQX's `acl.conf`. Both brokers apply the first matching rule.
+//! Translates the rules of EMQX's `acl.conf`. Both brokers apply the first matching rule. Where brokerd cannot express a
+//! rule, it allows less or denies more.
 
 use std::collections::BTreeSet;
 
-use super::super::filter::{allowed, denied, quoted};
-use super::super::report::{Place, Report};
+use super::super::filter::{allowed, denied, quoted, system_level};
+use super::super::report::{Place, Remark, Report};
 use super::term::{Term, atom, parse};
-use super::who::subjects;
+use super::who::{Facts, subjects};
 
-pub(super) struct Settings {
-    /// Whether clients have user names, because EMQX checks them.
-    pub(super) has_users: bool,
-    /// `authorization.no_match`
-    pub(super) allows_rest: bool,
+/// What happens if no rule matches.
+pub(super) enum Rest {
+    Allowed,
+    Denied,
+    /// Neither `no_match` nor the version is known.
+    Unknown(Place),
+    /// Further rules decide, which cannot be read.
+    Unreadable(Remark),
 }
 
-/// Returns the text of the ACL file, and the number of rules.
-pub(super) fn write(text: &str, file: &str, settings: &Settings, report: &mut Report) -> (String, usize) {
-    let place = |line| Place { file: file.to_owned(), line };
-    let mut lines = Vec::new();
-    let terms = parse(text).unwrap_or_else(|line| {
-        report.lose(&place(line), "this is not a rule of EMQX, so brokerd denies everything");
-        vec![(line, Term::Tuple(vec![Term::Atom("deny".into()), Term::Atom("all".into())]))]
-    });
-    let everything = everything(&terms);
-    let mut is_complete = false;
-    for (line, term) in terms {
-        let rule = Rule::new(&term);
-        let allows = matches!(&rule, Some(rule) if rule.allows);
-        match rule.map(|rule| rule.lines(settings.has_users, &everything)) {
-            Some((translated, is_exact)) => {
-                lines.extend(translated);
-                if !is_exact {
-                    let left = "brokerd cannot express this rule exactly. Parts of it were left out";
-                    let more = "brokerd cannot express this rule exactly. It now denies more";
-                    report.lose(&place(line), if allows { left } else { more });
-                }
-            }
-            None => {
-                report.lose(&place(line), "brokerd does not know this rule, so it denies everything from here on");
-                lines.push(format!("deny all all {everything}"));
-                is_complete = true;
-            }
-        }
-        if is_complete {
-            break;
-        }
-    }
-    if !is_complete {
-        let verdict = if settings.allows_rest { "allow" } else { "deny" };
-        lines.push(format!("{verdict} all all {everything}"));
-    }
-    lines.dedup();
-    let count = lines.len();
-    let head = "# Rules from EMQX. The first matching rule decides. If none matches, access is denied.\n";
-    (lines.iter().fold(head.to_owned(), |text, line| text + line + "\n"), count)
+pub(super) struct Rules {
+    facts: Facts,
+    terms: Vec<(Place, Term)>,
+    /// The first levels that begin with `$` and occur in the rules.
+    systems: BTreeSet<String>,
+    lines: Vec<String>,
+    /// Whether a rule restricts `$delayed/`. brokerd checks such messages only by their final topic.
+    pub(super) denies_delayed: bool,
 }
 
-/// Filters for all topics, also for those that begin with `$` and occur in these rules.
-fn everything(terms: &[(usize, Term)]) -> String {
-    fn collect<'t>(term: &'t Term, to: &mut BTreeSet<&'t str>) {
-        match term {
-            Term::Text(text) if text.starts_with('$') && !text.starts_with("${") => {
-                to.extend(text.split('/').next().filter(|level| !matches!(*level, "$share")));
+impl Rules {
+    pub(super) fn new(has_user_names: bool, is_hardened: bool) -> Self {
+        let (facts, systems) = (Facts { has_user_names, is_hardened }, BTreeSet::from(["$SYS".to_owned()]));
+        Self { facts, terms: Vec::new(), systems, lines: Vec::new(), denies_delayed: false }
+    }
+
+    pub(super) fn add(&mut self, text: &str, file: &str) -> Result<(), Remark> {
+        let place = |line| Place { file: file.to_owned(), line };
+        let why = "this is not a rule of EMQX, so brokerd denies everything";
+        for (line, term) in parse(text).map_err(|line| Remark::at(&place(line), why))? {
+            let topics = Rule::new(&term).and_then(|rule| rule.topics).unwrap_or_default();
+            self.systems.extend(topics.iter().filter_map(|it| system_level(topic(it)?.0)).map(str::to_owned));
+            self.terms.push((place(line), term));
+        }
+        Ok(())
+    }
+
+    pub(super) fn finish(&mut self, mut rest: Rest, report: &mut Report) {
+        let mut is_decided = false;
+        for (place, term) in std::mem::take(&mut self.terms) {
+            let Some(rule) = Rule::new(&term) else {
+                let why = "brokerd does not know this rule, so it denies everything from here on";
+                rest = Rest::Unreadable(Remark::at(&place, why));
+                break;
+            };
+            let start = self.lines.len();
+            if !self.translate(&rule) {
+                let result = if rule.allows { "Parts of it were left out" } else { "It now denies more" };
+                report.lose(&place, format!("brokerd cannot express this rule exactly{}. {result}", self.hint(&term)));
             }
-            Term::List(terms) | Term::Tuple(terms) => terms.iter().for_each(|term| collect(term, to)),
-            Term::Atom(_) | Term::Text(_) => {}
+            let is_for_all = |action: &str| {
+                let starts = ["allow", "deny"].map(|verdict| format!("{verdict} all {action} \"#\""));
+                self.lines[start..].iter().any(|line| starts.iter().any(|it| line.starts_with(it)))
+            };
+            is_decided |= is_for_all("publish") && (is_for_all("subscribe") || is_for_all("subscribe-within"));
+        }
+        let verdict = if matches!(rest, Rest::Allowed) { "allow" } else { "deny" };
+        match rest {
+            Rest::Unknown(place) if !is_decided => {
+                let why = "`authorization.no_match` is not set. Its default is `allow` in EMQX 5 and `deny` in EMQX 6, so \
+                           brokerd denies what no rule allows. For EMQX 5, repeat the command with --emqx-version 5";
+                report.lose(&place, why);
+            }
+            Rest::Unreadable(remark) => report.lost.push(remark),
+            _ => {}
+        }
+        self.lines.push(format!("{verdict} all all {}", self.with_systems("#")));
+        self.lines.dedup();
+    }
+
+    pub(super) fn has_addresses(&self) -> bool {
+        self.lines.iter().any(|line| line.starts_with("allow ip ") || line.starts_with("deny ip "))
+    }
+
+    /// The text of the ACL file, and the number of rules.
+    pub(super) fn file(&self) -> (String, usize) {
+        let head = "# Rules from EMQX. The first matching rule decides. If none matches, access is denied.\n";
+        (self.lines.iter().fold(head.to_owned(), |text, line| text + line + "\n"), self.lines.len())
+    }
+
+    fn hint(&self, term: &Term) -> &'static str {
+        let is_about_users = term.any(&|term| match term {
+            Term::Atom(name) => name == "user" || name == "username",
+            Term::Text(text) => text.contains("${username}"),
+            _ => false,
+        });
+        if is_about_users && !self.facts.has_user_names {
+            ": it knows only user names that a password proves"
+        } else {
+            ""
         }
     }
-    let mut systems = BTreeSet::from(["$SYS"]);
-    terms.iter().for_each(|(_, term)| collect(term, &mut systems));
-    let is_valid = |filter: &String| denied(filter) == *filter && mqtt::topic::valid_filter(filter);
-    let filters = systems.iter().map(|level| format!("{level}/#")).filter(is_valid);
-    filters.fold("#".to_owned(), |all, filter| format!("{all} {}", quoted(&filter)))
+
+    /// In EMQX's rules, a wildcard also matches a first level that begins with `$`.
+    fn with_systems(&self, filter: &str) -> String {
+        let rest = if filter == "#" { Some("/#") } else { filter.strip_prefix('+') };
+        let others = rest.into_iter().flat_map(|rest| self.systems.iter().map(move |level| format!("{level}{rest}")));
+        others.fold(quoted(filter), |all, other| format!("{all} {}", quoted(&other)))
+    }
+
+    /// Adds the lines for a rule. Returns whether they mean exactly the same.
+    fn translate(&mut self, rule: &Rule<'_>) -> bool {
+        let (subjects, mut is_exact) = subjects(rule.who, rule.allows, self.facts);
+        let (action, has_details) = match rule.action {
+            Term::Tuple(parts) => (parts.first().and_then(atom), parts.get(1..) != Some(&[Term::List(Vec::new())])),
+            action => (atom(action), false),
+        };
+        let known = match action {
+            Some("publish") => Some((true, false)),
+            Some("subscribe") => Some((false, true)),
+            Some("all" | "pubsub" | "") => Some((true, true)),
+            _ => None,
+        };
+        if has_details || known.is_none() {
+            if rule.allows {
+                return false;
+            }
+            is_exact = false;
+        }
+        let (publishes, subscribes) = known.unwrap_or((true, true));
+        let mut filters = Vec::new();
+        for topic in rule.topics.unwrap_or(&[Term::Atom("all".into())]) {
+            let (publish, subscribe, is_same) =
+                if rule.allows { self.allowance(topic) } else { self.denial(topic, subscribes) };
+            filters.extend(publish.filter(|_| publishes).map(|filter| ("publish", filter)));
+            filters.extend(subscribe.filter(|_| subscribes));
+            is_exact &= is_same;
+        }
+        let verdict = if rule.allows { "allow" } else { "deny" };
+        for who in subjects {
+            self.lines.extend(filters.iter().map(|(action, filter)| format!("{verdict} {who} {action} {filter}")));
+        }
+        is_exact
+    }
+
+    fn allowance(&self, term: &Term) -> Filters {
+        if atom(term) == Some("all") {
+            return (Some(self.with_systems("#")), Some(("subscribe", self.with_systems("#"))), true);
+        }
+        // `%c` and `%u` are plain text in EMQX 5, and so are placeholders after `eq`.
+        let Some((text, is_literal)) = topic(term) else { return (None, None, false) };
+        let pattern = text.replace("${clientid}", "%c");
+        let pattern = if self.facts.has_user_names { pattern.replace("${username}", "%u") } else { pattern };
+        let filter = allowed(&pattern, !is_literal && !text.contains('%'));
+        let Some(filter) = filter.filter(|it| mqtt::topic::valid_filter(it)) else { return (None, None, false) };
+        let publish = (!is_literal || !filter.contains(['+', '#'])).then(|| quoted(&filter));
+        (publish, Some((if is_literal { "subscribe-exactly" } else { "subscribe" }, quoted(&filter))), true)
+    }
+
+    fn denial(&mut self, term: &Term, subscribes: bool) -> Filters {
+        let (text, is_literal) = topic(term).unwrap_or(("#", false));
+        let filter = Some(denied(without_prefix(text))).filter(|it| mqtt::topic::valid_filter(it));
+        let filter = filter.unwrap_or_else(|| "#".into());
+        let is_delayed = text.starts_with("$delayed");
+        self.denies_delayed |= is_delayed;
+        let is_same = filter == text && !is_delayed && (topic(term).is_some() || atom(term) == Some("all"));
+        if is_same && is_literal {
+            let publish = (!filter.contains(['+', '#'])).then(|| quoted(&filter));
+            return (publish, Some(("subscribe-exactly", quoted(&filter))), true);
+        }
+        // EMQX compares a subscription like a topic, so its `+` also matches `#`. `subscribe` covers that and more.
+        let is_within = is_same && !filter.contains('+');
+        let action = if is_within { "subscribe-within" } else { "subscribe" };
+        let filters = self.with_systems(&filter);
+        (Some(filters.clone()), Some((action, filters)), is_within || is_same && !subscribes)
+    }
+}
+
+/// The filters for publishing, the action and filters for subscribing, and whether they are exact.
+type Filters = (Option<String>, Option<(&'static str, String)>, bool);
+
+/// A topic of a rule, and whether it is compared literally.
+fn topic(term: &Term) -> Option<(&str, bool)> {
+    match term {
+        Term::Text(text) => Some(text.strip_prefix("eq ").map_or((text, false), |text| (text, true))),
+        Term::Tuple(parts) => match &parts[..] {
+            [Term::Atom(eq), Term::Text(text)] if eq == "eq" => Some((text, true)),
+            _ => None,
+        },
+        _ => None,
+    }
+}
+
+/// brokerd checks shared and exclusive subscriptions by their filter.
+fn without_prefix(topic: &str) -> &str {
+    match topic.split_once('/') {
+        Some(("$share", rest)) => rest.split_once('/').map_or("#", |(_, filter)| filter),
+        Some(("$queue" | "$exclusive", filter)) => filter,
+        _ => topic,
+    }
 }
 
 struct Rule<'t> {
@@ -89,7 +215,7 @@ impl<'t> Rule<'t> {
         let (allows, who, action, topics) = match &parts[..] {
             [allows, who] => (allows, who, ALL, None),
             [allows, who, action, Term::List(topics)] => (allows, who, action, Some(&topics[..])),
-            [allows, who, action, topic @ Term::Text(_)] => (allows, who, action, Some(std::slice::from_ref(topic))),
+            [allows, who, action, topic] => (allows, who, action, Some(std::slice::from_ref(topic))),
             _ => return None,
         };
         let allows = match atom(allows)? {
@@ -99,138 +225,77 @@ impl<'t> Rule<'t> {
         };
         Some(Self { allows, who, action, topics })
     }
-
-    /// The lines for brokerd, and whether they mean exactly the same.
-    fn lines(&self, has_users: bool, everything: &str) -> (Vec<String>, bool) {
-        let (mut subjects, mut is_exact) = match subjects(self.who, has_users) {
-            Some(subjects) => (subjects, true),
-            None if self.allows => return (Vec::new(), false),
-            None => (vec!["all".to_owned()], false),
-        };
-        let (action, has_details) = match self.action {
-            Term::Tuple(parts) => (parts.first().and_then(atom), true),
-            action => (atom(action), false),
-        };
-        let (publishes, subscribes) = match action {
-            Some("publish") => (true, false),
-            Some("subscribe") => (false, true),
-            Some("all" | "pubsub" | "") => (true, true),
-            _ => (!self.allows, !self.allows),
-        };
-        if has_details {
-            is_exact = false;
-            if self.allows {
-                subjects.clear();
-            }
-        }
-        let mut filters = Vec::new();
-        match self.topics {
-            None => filters.push(("all", everything.to_owned())),
-            Some(topics) => {
-                for topic in topics {
-                    is_exact &= self.filters(topic, publishes, subscribes, &mut filters);
-                }
-            }
-        }
-        let verdict = if self.allows { "allow" } else { "deny" };
-        let lines = subjects
-            .iter()
-            .flat_map(|who| filters.iter().map(move |(action, filter)| format!("{verdict} {who} {action} {filter}")));
-        (lines.collect(), is_exact)
-    }
-
-    /// Adds actions with their filters. Returns whether they mean exactly the same.
-    fn filters(&self, topic: &Term, publishes: bool, subscribes: bool, to: &mut Vec<(&'static str, String)>) -> bool {
-        let (topic, is_literal) = match topic {
-            Term::Text(topic) => (topic, false),
-            Term::Tuple(parts) => match &parts[..] {
-                [Term::Atom(eq), Term::Text(topic)] if eq == "eq" => (topic, true),
-                _ => (&"${unknown}".to_owned(), false),
-            },
-            _ => (&"${unknown}".to_owned(), false),
-        };
-        let topic = topic.replace("${username}", "%u").replace("${clientid}", "%c");
-        let same = allowed(&topic, true).filter(|topic| mqtt::topic::valid_filter(topic));
-        let is_plain = !topic.contains('%') && same.is_some();
-        if self.allows {
-            let Some(filter) = same.map(|filter| quoted(&filter)) else { return false };
-            if publishes && !(is_literal && topic.contains(['+', '#'])) {
-                to.push(("publish", filter.clone()));
-            }
-            if subscribes {
-                to.push((if is_literal { "subscribe-exactly" } else { "subscribe" }, filter));
-            }
-            return true;
-        }
-        let filter = Some(denied(&topic)).filter(|topic| mqtt::topic::valid_filter(topic));
-        let filter = quoted(&filter.unwrap_or_else(|| "#".into()));
-        if publishes && !(is_plain && is_literal && topic.contains(['+', '#'])) {
-            to.push(("publish", filter.clone()));
-        }
-        if subscribes {
-            // EMQX compares the filter of a subscription with that of the rule. brokerd compares wildcards differently.
-            let action = match () {
-                () if is_plain && is_literal => "subscribe-exactly",
-                () if is_plain && !topic.contains('+') => "subscribe-within",
-                () => "subscribe",
-            };
-            to.push((action, filter));
-        }
-        is_plain && (is_literal || !subscribes || !topic.contains('+'))
-    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn rules(text: &str, has_users: bool) -> (Vec<String>, Vec<usize>) {
-        let mut report = Report::default();
-        let (text, _) = write(text, "acl.conf", &Settings { has_users, allows_rest: false }, &mut report);
-        let lines = files::lines(&text).map(|(_, line)| line.to_owned()).collect();
-        (lines, report.lost.iter().map(|it| it.place.line).collect())
+    /// The lines without the last one, and the lines of the source that are reported.
+    fn rules(text: &str, has_user_names: bool) -> (Vec<String>, Vec<usize>) {
+        let (mut rules, mut report) = (Rules::new(has_user_names, false), Report::default());
+        let rest = rules.add(text, "acl.conf").map_or_else(Rest::Unreadable, |()| Rest::Denied);
+        rules.finish(rest, &mut report);
+        assert!(rules.lines.pop().is_some_and(|last| last.starts_with("deny all all \"#\" \"$SYS/#\"")));
+        (
+            rules.lines.iter().map(|it| it.replace('"', "")).collect(),
+            report.lost.iter().map(|it| it.place.line).collect(),
+        )
     }
 
     #[test]
     fn usual_rules_keep_their_meaning() {
-        let text = "{allow, {username, {re, \"^dashboard$\"}}, subscribe, [\"$SYS/#\"]}.\n\
-                    {allow, {ipaddr, \"10.0.0.0/8\"}, all, [\"a/${clientid}/#\"]}.\n\
-                    {deny, all, subscribe, [\"$SYS/#\", {eq, \"#\"}]}.\n{allow, all}.";
-        let expected = [
-            "allow user \"dashboard\" subscribe \"$SYS/#\"",
-            "allow ip 10.0.0.0/8 publish \"a/%c/#\"",
-            "allow ip 10.0.0.0/8 subscribe \"a/%c/#\"",
-            "deny all subscribe-within \"$SYS/#\"",
-            "deny all subscribe-exactly \"#\"",
-            "allow all all # \"$SYS/#\"",
-            "deny all all # \"$SYS/#\"",
-        ];
-        assert_eq!(rules(text, true), (expected.map(String::from).to_vec(), vec![]));
-        assert_eq!(rules(text, false).1, [1]);
-        let (lines, _) = rules("{deny, {user, \"x\"}}.\n{allow, all, all, [\"$x/a\"]}.", true);
-        assert_eq!(lines[0], "deny user \"x\" all # \"$SYS/#\" \"$x/#\"");
+        for (rule, expected) in [
+            (r##"{allow, {username, {re, "^a$"}}, subscribe, ["$SYS/#"]}"##, &["allow user a subscribe $SYS/#"][..]),
+            (
+                r##"{allow, {ipaddr, "127.0.0.1/8"}, publish, ["${clientid}/#"]}"##,
+                &["allow ip 127.0.0.0/8 publish %c/#"],
+            ),
+            (r##"{allow, {ipaddrs, ["::1/0"]}, publish, ["${username}"]}"##, &["allow ip ::/0 publish %u"]),
+            (r##"{deny, all, subscribe, ["a/#"]}"##, &["deny all subscribe-within a/#"]),
+            (
+                r##"{deny, all, all, [{eq, "#"}, "eq +/#"]}"##,
+                &["deny all subscribe-exactly #", "deny all subscribe-exactly +/#"],
+            ),
+            (r##"{deny, {client, "x"}, subscribe, ["#"]}"##, &["deny client x subscribe-within # $SYS/#"]),
+            (
+                r##"{deny, all, publish, ["+/a", "$x/b"]}"##,
+                &["deny all publish +/a $SYS/a $x/a", "deny all publish $x/b"],
+            ),
+            ("{allow, {security_profile, legacy}}", &["allow all publish # $SYS/#", "allow all subscribe # $SYS/#"]),
+            ("{allow, {security_profile, hardened}}", &[]),
+        ] {
+            let (lines, lost) = rules(&format!("{rule}."), true);
+            assert_eq!(lines, expected, "{rule}");
+            assert!(lost.is_empty(), "{rule}");
+        }
     }
 
     #[test]
     fn unknown_parts_allow_less_and_deny_more() {
         for (rule, expected) in [
-            ("{allow, {username, {re, \"^a.*$\"}}, all, [\"a\"]}", &[][..]),
-            ("{deny, {username, {re, \"^a.*$\"}}, publish, [\"a\"]}", &["deny all publish \"a\""]),
-            ("{deny, {user, \"x\"}, {publish, [{qos, 1}]}, [\"a\"]}", &["deny user \"x\" publish \"a\""]),
-            ("{allow, all, {publish, [{qos, 1}]}, [\"a\"]}", &[]),
-            ("{deny, all, publish, [\"a/${cn}\"]}", &["deny all publish \"a/#\""]),
-            ("{allow, all, publish, [\"a/${cn}\"]}", &[]),
-            ("{deny, all, subscribe, [\"a/+\"]}", &["deny all subscribe \"a/+\""]),
-            ("{maybe, all}", &["deny all all # \"$SYS/#\""]),
-            ("junk", &["deny all all # \"$SYS/#\""]),
+            (r#"{allow, {username, {re, "^a.*$"}}, all, ["a"]}"#, &[][..]),
+            (r#"{deny, {username, "a"}, publish, ["a"]}"#, &["deny all publish a"]),
+            (r#"{deny, {client, "x"}, {publish, [{qos, 1}]}, ["a"]}"#, &["deny client x publish a"]),
+            (r#"{allow, all, {publish, [{qos, 1}]}, ["a"]}"#, &[]),
+            (r#"{allow, all, shout, ["a"]}"#, &[]),
+            (r#"{deny, {'and', [{client, "x"}, {zone, "z"}]}, publish, ["a"]}"#, &["deny client x publish a"]),
+            (r#"{allow, {'and', [{client, "x"}, {ipaddr, "::1"}]}, publish, ["a"]}"#, &[]),
+            (r#"{allow, {'and', [{client, "x"}, {zone, "z"}]}, publish, ["a"]}"#, &[]),
+            (r#"{allow, {'or', [{client, "x"}, {zone, "z"}]}, publish, ["a"]}"#, &["allow client x publish a"]),
+            (r#"{deny, all, publish, ["a/${cn}"]}"#, &["deny all publish a/#"]),
+            (r#"{allow, all, all, ["a/${cn}", "${username}", "%c", "%u/${clientid}", {eq, "${clientid}"}]}"#, &[]),
+            (r#"{deny, all, subscribe, ["a/+"]}"#, &["deny all subscribe a/+"]),
+            (
+                r#"{deny, all, subscribe, ["$share/g/a", "$queue/b"]}"#,
+                &["deny all subscribe a", "deny all subscribe b"],
+            ),
+            ("{maybe, all}", &[]),
+            ("{junk", &[]),
         ] {
-            let (lines, lost) = rules(&format!("{rule}."), true);
-            let last = if rule.starts_with("{maybe") || rule == "junk" { lines.len() } else { lines.len() - 1 };
-            assert_eq!(
-                (&lines[..last], lost),
-                (&expected.iter().map(|&it| it.to_owned()).collect::<Vec<_>>()[..], vec![1]),
-                "{rule}"
-            );
+            let (lines, lost) = rules(&format!("{rule}."), false);
+            assert_eq!(lines, expected, "{rule}");
+            assert_eq!(lost, [1], "{rule}");
         }
     }
 }

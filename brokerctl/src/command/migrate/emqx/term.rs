@@ -11,6 +11,13 @@ pub(super) enum Term {
     Tuple(Vec<Self>),
 }
 
+impl Term {
+    /// Whether this term or one within it fits.
+    pub(super) fn any(&self, fits: &dyn Fn(&Self) -> bool) -> bool {
+        fits(self) || matches!(self, Self::List(all) | Self::Tuple(all) if all.iter().any(|term| term.any(fits)))
+    }
+}
+
 pub(super) fn atom(term: &Term) -> Option<&str> {
     if let Term::Atom(name) = term { Some(name) } else { None }
 }
@@ -18,10 +25,11 @@ pub(super) fn atom(term: &Term) -> Option<&str> {
 /// Returns the terms with their lines. The error contains the line, but no text of the file.
 pub(super) fn parse(text: &str) -> Result<Vec<(usize, Term)>, usize> {
     let mut reader = Reader { text, at: 0 };
-    let mut terms = Vec::new();
+    let (mut terms, mut line, mut counted) = (Vec::new(), 1, 0);
     loop {
         reader.skip();
-        let line = reader.line();
+        line += text[counted..reader.at].matches('\n').count();
+        counted = reader.at;
         if reader.rest().is_empty() {
             return Ok(terms);
         }
@@ -110,7 +118,7 @@ impl<'t> Reader<'t> {
         }
     }
 
-    /// Reads up to the closing quote. Only quotes and backslashes may be escaped.
+    /// Reads up to the closing quote. A backslash before a letter, a digit or `^` would begin a special character.
     fn until(&mut self, quote: char) -> Option<String> {
         let mut text = String::new();
         let mut chars = self.rest().char_indices();
@@ -120,7 +128,11 @@ impl<'t> Reader<'t> {
                 self.at += at + 1;
                 return Some(text);
             }
-            text.push(if c == '\\' { chars.next().map(|(_, c)| c).filter(|c| "\\\"'".contains(*c))? } else { c });
+            text.push(if c == '\\' {
+                chars.next().map(|(_, c)| c).filter(|c| c.is_ascii_punctuation() && *c != '^')?
+            } else {
+                c
+            });
         }
     }
 }

@@ -1,31 +1,55 @@
 //! The clients to whom a rule of EMQX applies.
 
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+
 use super::super::filter::quoted;
 use super::term::{Term, atom};
 
-/// Whom a rule is about, in brokerd's format. `None` if it cannot be expressed.
-pub(super) fn subjects(who: &Term, has_users: bool) -> Option<Vec<String>> {
+const ALL: &str = "all";
+
+/// What brokerd knows about a client.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Facts {
+    /// Whether clients have the user names that they have in EMQX.
+    pub(super) has_user_names: bool,
+    /// Whether EMQX's security profile is `hardened`.
+    pub(super) is_hardened: bool,
+}
+
+/// Whom a rule is about, in brokerd's format, and whether that is exact. If it is not, these are fewer clients for a
+/// rule that allows, and more for a rule that denies.
+pub(super) fn subjects(who: &Term, allows: bool, facts: Facts) -> (Vec<String>, bool) {
+    let unknown = || (if allows { Vec::new() } else { vec![ALL.to_owned()] }, false);
     let Term::Tuple(parts) = who else {
-        return (atom(who)? == "all").then(|| vec!["all".to_owned()]);
+        return if atom(who) == Some(ALL) { (vec![ALL.to_owned()], true) } else { unknown() };
     };
-    let [kind, value] = &parts[..] else { return None };
-    match (atom(kind)?, value) {
-        ("user" | "username", value) if has_users => Some(vec![format!("user {}", quoted(&name(value)?))]),
-        ("client" | "clientid", value) => Some(vec![format!("client {}", quoted(&name(value)?))]),
-        ("ipaddr", Term::Text(network)) => Some(vec![format!("ip {}", address(network)?)]),
-        ("ipaddrs", Term::List(networks)) => {
-            let each = |network: &Term| match network {
-                Term::Text(network) => Some(format!("ip {}", address(network)?)),
-                _ => None,
-            };
-            networks.iter().map(each).collect()
+    let [kind, value] = &parts[..] else { return unknown() };
+    let each =
+        |all: &[Term]| -> (Vec<Vec<String>>, Vec<bool>) { all.iter().map(|it| subjects(it, allows, facts)).unzip() };
+    let exact = match (atom(kind).unwrap_or_default(), value) {
+        ("user" | "username", value) if facts.has_user_names => name(value).map(|it| vec![format!("user {it}")]),
+        ("client" | "clientid", value) => name(value).map(|it| vec![format!("client {it}")]),
+        ("ipaddr", value) => network(value).map(|it| vec![it]),
+        ("ipaddrs", Term::List(all)) => all.iter().map(network).collect(),
+        ("security_profile", Term::Atom(name)) if name == "legacy" || name == "hardened" => {
+            Some(Vec::from_iter((facts.is_hardened == (name == "hardened")).then(|| ALL.to_owned())))
         }
         ("or", Term::List(all)) => {
-            let all: Option<Vec<Vec<String>>> = all.iter().map(|who| subjects(who, has_users)).collect();
-            all.map(|all| all.concat())
+            let (subjects, exact) = each(all);
+            return (subjects.concat(), !exact.contains(&false));
+        }
+        ("and", Term::List(all)) => {
+            // A rule of brokerd has only one condition.
+            let (mut conditions, exact) = each(all);
+            conditions.retain(|subjects| !subjects.iter().any(|it| it == ALL));
+            conditions.sort_by_key(Vec::len);
+            let is_single = conditions.len() < 2 || conditions.iter().any(Vec::is_empty);
+            let narrowest = conditions.into_iter().next().unwrap_or_else(|| vec![ALL.to_owned()]);
+            return if allows && !is_single { unknown() } else { (narrowest, is_single && !exact.contains(&false)) };
         }
         _ => None,
-    }
+    };
+    exact.map_or_else(unknown, |subjects| (subjects, true))
 }
 
 /// A name, or a regular expression that matches only one name.
@@ -41,11 +65,23 @@ fn name(term: &Term) -> Option<String> {
         },
         _ => return None,
     };
-    (!name.is_empty() && files::hidden(name).is_none()).then(|| name.to_owned())
+    (!name.is_empty() && files::hidden(name).is_none()).then(|| quoted(name))
 }
 
-fn address(network: &str) -> Option<&str> {
-    let (address, length) = network.split_once('/').unwrap_or((network, "0"));
-    let most = if address.parse::<std::net::IpAddr>().ok()?.is_ipv4() { 32 } else { 128 };
-    length.parse().is_ok_and(|length: u8| length <= most).then_some(network)
+/// EMQX ignores the host bits of a network, and brokerd refuses them.
+fn network(term: &Term) -> Option<String> {
+    let Term::Text(text) = term else { return None };
+    let Some((address, length)) = text.split_once('/') else {
+        return text.parse::<IpAddr>().ok().map(|address| format!("ip {address}"));
+    };
+    let length: u32 = length.parse().ok()?;
+    let first: IpAddr = match address.parse().ok()? {
+        IpAddr::V4(it) => {
+            Ipv4Addr::from(it.to_bits() & u32::MAX.checked_shl(32_u32.checked_sub(length)?).unwrap_or(0)).into()
+        }
+        IpAddr::V6(it) => {
+            Ipv6Addr::from(it.to_bits() & u128::MAX.checked_shl(128_u32.checked_sub(length)?).unwrap_or(0)).into()
+        }
+    };
+    Some(format!("ip {first}/{length}"))
 }

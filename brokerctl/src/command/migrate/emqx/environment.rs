@@ -1,0 +1,120 @@
+//! Settings in environment variables, such as `EMQX_MQTT__MAX_QOS_ALLOWED`. They override the files.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use super::super::report::{Place, Remark};
+use super::hocon::Document;
+use super::node::{Node, Value};
+
+const PREFIX: &str = "EMQX_";
+const MAX_KEYS: usize = 32;
+/// These names without `__` are read whatever their value. Others, such as `EMQX_HOST`, are for start scripts, unless
+/// their value is an object or a list.
+const ROOTS: [&str; 7] =
+    ["authentication", "authorization", "features", "listeners", "mqtt", "security_profile", "zones"];
+
+/// Values and their places by name, because EMQX applies variables in alphabetical order.
+#[derive(Debug, Default)]
+pub(super) struct Environment(BTreeMap<String, (String, Place)>);
+
+impl Environment {
+    pub(super) fn of_process() -> Self {
+        let all = std::env::vars_os().filter_map(|(name, value)| {
+            let name = name.into_string().ok().filter(|name| name.starts_with(PREFIX))?;
+            let place = Place { file: format!("${name}"), line: 0 };
+            Some((name, (value.to_string_lossy().into_owned(), place)))
+        });
+        Self(all.collect())
+    }
+
+    /// Reads `NAME=VALUE` as shells, Docker and systemd write it, and `NAME: VALUE` as Compose and Helm do.
+    pub(super) fn add(&mut self, text: &str, file: &Path) -> Result<(), Remark> {
+        let mut seen = BTreeMap::new();
+        for (line, text) in files::lines(text).filter(|(_, text)| text.contains(PREFIX)) {
+            let place = Place { file: file.display().to_string(), line };
+            let Some((name, value)) = assignment(text) else {
+                return Err(Remark::at(&place, "expected `EMQX_NAME=VALUE` or `EMQX_NAME: VALUE`, on one line"));
+            };
+            if seen.insert(name.clone(), value.clone()).is_some_and(|before| before != value) {
+                return Err(Remark::at(&place, "this variable has another value above: keep the lines of one node"));
+            }
+            self.0.insert(name, (value, place));
+        }
+        Ok(())
+    }
+
+    /// The variables as keys of the configuration, such as `mqtt.max_qos_allowed`.
+    pub(super) fn keys(&self) -> impl Iterator<Item = (String, &Place)> {
+        self.0.iter().map(|(name, (_, place))| (keys(name).join("."), place))
+    }
+
+    /// The settings with their keys. `document` only parses them.
+    pub(super) fn settings(&self, document: &mut Document<'_>) -> Vec<(Vec<String>, Node)> {
+        let setting = |(name, (text, place)): (&String, &(String, Place))| {
+            // EMQX takes a value that is not HOCON as a text.
+            let is_hocon = text.starts_with(['{', '[', '"']) || text == "null";
+            let parsed = is_hocon.then(|| document.value(text, place)).flatten();
+            let node = parsed.unwrap_or_else(|| Node::new(place.clone(), Value::Text(text.clone())));
+            let keys = keys(name);
+            let is_setting = match &keys[..] {
+                [] => false,
+                [root] => ROOTS.contains(&&**root) || text.starts_with(['{', '[']),
+                _ => true,
+            };
+            is_setting.then_some((keys, node))
+        };
+        self.0.iter().filter_map(setting).collect()
+    }
+}
+
+fn keys(name: &str) -> Vec<String> {
+    let name = name.strip_prefix(PREFIX).unwrap_or(name).to_lowercase();
+    name.splitn(MAX_KEYS, "__").filter(|key| !key.is_empty()).map(str::to_owned).collect()
+}
+
+fn assignment(line: &str) -> Option<(String, String)> {
+    let line =
+        ["export ", "- ", "Environment=", "ENV "].iter().find_map(|it| line.strip_prefix(it)).unwrap_or(line).trim();
+    let line = if line.starts_with(['"', '\'']) && line.contains('=') { unquoted(line)? } else { line.to_owned() };
+    let (name, value) = line.split_once(['=', ':'])?;
+    let name = name.trim().trim_matches('"');
+    let is_name = name.starts_with(PREFIX) && name.chars().all(|c| c.is_ascii_alphanumeric() || "_-".contains(c));
+    let value = value.trim();
+    // In YAML, such a value continues in the next lines.
+    let continues = line[..line.len() - value.len()].trim_end().ends_with(':')
+        && (value.is_empty() || value.starts_with(['|', '>']));
+    let value = unquoted(value).filter(|_| is_name && !continues && !value.contains(&format!(" {PREFIX}")))?;
+    Some((name.to_owned(), value))
+}
+
+/// Removes one pair of quotes, and a comment.
+fn unquoted(text: &str) -> Option<String> {
+    let (value, rest) = if let Some(inner) = text.strip_prefix('\'') {
+        inner.split_once('\'').map(|(value, rest)| (value.to_owned(), rest))?
+    } else if text.starts_with('"') {
+        let mut values = serde_json::Deserializer::from_str(text).into_iter::<String>();
+        (values.next()?.ok()?, text.get(values.byte_offset()..)?)
+    } else {
+        (text.split(" #").next()?.trim_end().to_owned(), "")
+    };
+    (rest.trim().is_empty() || rest.trim().starts_with('#')).then_some(value)
+}
+
+#[test]
+fn notations_of_shells_and_yaml() {
+    for line in [
+        "EMQX_A__B=[\"x\"]",
+        "export EMQX_A__B='[\"x\"]' # why",
+        "EMQX_A__B: \"[\\\"x\\\"]\"",
+        "- EMQX_A__B=[\"x\"] # why",
+        "- 'EMQX_A__B=[\"x\"]'",
+        "\"EMQX_A__B\": '[\"x\"]'",
+        "Environment=\"EMQX_A__B=[\\\"x\\\"]\"",
+    ] {
+        assert_eq!(assignment(line), Some(("EMQX_A__B".into(), "[\"x\"]".into())), "{line}");
+    }
+    for line in ["- name: EMQX_A__B", "EMQX_A__B: |", "EMQX_A:", "EMQX_A__B='[", "EMQX_A__B", "EMQX_A=1 EMQX_B=2"] {
+        assert_eq!(assignment(line), None, "{line}");
+    }
+}

@@ -1,0 +1,116 @@
+//! EMQX's smaller sections that have a counterpart in brokerd.
+
+use super::super::filter::allowed;
+use super::super::global::{Global, MAX_COUNT};
+use super::super::render::toml_string;
+use super::super::report::Report;
+use super::node::Node;
+use super::values::{boolean, duration, limit, number};
+
+/// `has_users` tells whether brokerd has its built-in user database, which also stores bans.
+pub(super) fn read(config: &Node, has_users: bool, global: &mut Global, report: &mut Report) {
+    const DENY: &str = "authorization.deny_action";
+    if config.choice(DENY, &["ignore", "disconnect"]) == Some("disconnect") {
+        global.set("mqtt", "deny_action", "\"disconnect\"");
+        let why = "brokerd disconnects only MQTT 3 publishers. Other clients get an error code";
+        report.note(config.place_of(DENY), format!("`{DENY}`: {why}"));
+    }
+    let retained = config.read("retainer.backend.max_retained_messages", limit(MAX_COUNT));
+    global.set_some("persistence", "max_retained", retained);
+    let delayed = config.read("delayed.max_delayed_messages", limit(MAX_COUNT));
+    global.set_some("mqtt", "max_delayed", config.choice("delayed.enable", &["false"]).map(|_| 0).or(delayed));
+    let interval = |text| if text == "disabled" { Some("\"0s\"".into()) } else { duration(100..=86_400_000)(text) };
+    global.set_some("sys", "interval", config.read("sys_topics.sys_msg_interval", interval));
+    if config.get("sys_topics.sys_event_messages").is_some() {
+        let why =
+            "`sys_topics.sys_event_messages`: brokerd publishes such events to other topics: see docs/presence.md";
+        report.note(config.place_of("sys_topics.sys_event_messages"), why);
+    }
+    storage(config, global, report);
+    flapping(config, has_users, global);
+    auto_subscribe(config, global, report);
+}
+
+fn storage(config: &Node, global: &mut Global, report: &mut Report) {
+    if config.choice("retainer.backend.storage_type", &["ram", "disc"]) == Some("disc") {
+        global.set("persistence", "backend", "\"disk\"");
+    }
+    if let Some(sessions) = config.get("durable_sessions").filter(|it| it.is_object()) {
+        let is_on = sessions.read("enable", boolean);
+        if is_on == Some(true) {
+            global.set("persistence", "backend", "\"disk\"");
+            global.set("persistence", "queue_depth", MAX_COUNT);
+            let why =
+                "`durable_sessions`: brokerd stores sessions on disk, and keeps messages until their session ends";
+            report.note(&sessions.place, why);
+        }
+        // The other settings tune EMQX's storage.
+        sessions.children().iter().filter(|(key, _)| key != "enable").for_each(|(_, node)| node.consume());
+    }
+    let Some(offline) = config.get("persistence.shared_sub_offline_msg") else { return };
+    let backend = offline.read("backend", |name| match name {
+        "memory" | "in_memory" | "ram" => Some("memory"),
+        "postgresql" | "pgsql" => Some("postgres"),
+        "disk" | "mysql" | "postgres" | "redis" => Some(name),
+        _ => None,
+    });
+    if let Some(backend) = backend.filter(|it| *it != "memory") {
+        global.set("persistence", "backend", toml_string(backend));
+        if backend != "disk" {
+            let why = format!("brokerd expects the server on this machine. Set another one in [persistence.{backend}]");
+            report.note(offline.place_of("backend"), format!("`backend`: {why}"));
+        }
+    }
+    if let Some(depth) = offline.read("queue_depth", limit(MAX_COUNT)) {
+        global.set("persistence", "queue_depth", depth.max(global.get("persistence", "queue_depth").unwrap_or(1000)));
+    }
+    let why = "`persistence.shared_sub_offline_msg`: in brokerd, the backend and the largest queue depth apply to all \
+               persistent sessions, not only to shared subscriptions";
+    report.note(&offline.place, why);
+}
+
+fn flapping(config: &Node, has_users: bool, global: &mut Global) {
+    const SECTION: &str = "auth.flapping_detect";
+    let Some(section) = config.get("flapping_detect") else { return };
+    // Since EMQX 6.3, `by_clientid` replaces the other keys.
+    let newer = section.get("by_clientid");
+    let has_switch = section.is("enable", "true") && !section.is("window_time", "disable");
+    let active = newer.map_or(has_switch.then_some(section), |newer| newer.is_object().then_some(newer));
+    if newer.is_some() || active.is_none() {
+        section.read("enable", boolean);
+        ["window_time", "max_count", "ban_time"].iter().for_each(|key| section.ignore(key));
+    }
+    let Some(active) = active.filter(|_| has_users) else { return };
+    active.read("enable", boolean);
+    if active.children().is_empty() {
+        active.consume();
+    }
+    global.set(SECTION, "enable", true);
+    global.set_some(SECTION, "window_time", active.read("window_time", duration(1000..=3_600_000)));
+    global.set_some(SECTION, "max_count", active.read("max_count", number(1..=1_000_000)));
+    global.set_some(SECTION, "ban_time", active.read("ban_time", duration(1000..=365 * 86_400_000)));
+}
+
+fn auto_subscribe(config: &Node, global: &mut Global, report: &mut Report) {
+    let Some(list) = config.get("auto_subscribe.topics") else { return };
+    let table = |node: &Node| {
+        let topic =
+            node.get("topic")?.text().filter(|topic| !topic.contains('%') && !topic.starts_with("$exclusive"))?;
+        let topic = allowed(&topic.replace("${clientid}", "%c"), true).filter(|it| mqtt::topic::valid_filter(it))?;
+        let option = |key, max| node.get(key).map_or(Some(0), |it| it.text().and_then(number(0..=max)));
+        let is_known = node.children().iter().all(|(key, _)| ["topic", "qos", "rh", "rap", "nl"].contains(&&**key));
+        is_known.then_some(format!(
+            "topic = {}\nqos = {}\nno_local = {}\nretain_as_published = {}\nretain_handling = {}\n",
+            toml_string(&topic),
+            option("qos", 2)?,
+            option("nl", 1)? == 1,
+            option("rap", 1)? == 1,
+            option("rh", 2)?
+        ))
+    };
+    let tables = list.items().filter(|it| !it.is_empty()).and_then(|items| items.into_iter().map(table).collect());
+    if global.add_tables("auto_subscribe", tables) {
+        list.consume();
+        report.note(&list.place, "`auto_subscribe`: brokerd applies the access rules to these subscriptions");
+    }
+}

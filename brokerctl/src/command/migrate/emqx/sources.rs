@@ -1,0 +1,202 @@
+//! Finds EMQX's files, and merges them and the environment in EMQX's order (`emqx_config:init_load`).
+
+use std::path::{Path, PathBuf};
+
+use super::super::lines::read_text;
+use super::super::paths::Paths;
+use super::super::report::{Place, Remark, Report};
+use super::environment::Environment;
+use super::hocon::Document;
+use super::node::Node;
+use crate::failure::Failure;
+
+/// Keys that only EMQX 4 has. Those that end with a dot are beginnings of keys.
+const OF_EMQX_4: &[&str] = &[
+    "acl_deny_action",
+    "acl_file",
+    "acl_nomatch",
+    "allow_anonymous",
+    "auth.client.",
+    "auth.mnesia.",
+    "auth.user.",
+    "broker.sys_interval",
+    "enable_acl_cache",
+    "flapping_detect_policy",
+    "listener.",
+    "loaded_plugins",
+    "log.to",
+    "mqtt.allow_anonymous",
+    "node.dist_listen_min",
+    "plugins.etc_dir",
+    "plugins.loaded_file",
+    "zone.",
+];
+
+/// Later layers take precedence. The environment comes after `Main`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Layer {
+    Base,
+    Cluster,
+    Main,
+    ClusterOverride,
+    LocalOverride,
+}
+
+const LAYERS: [(Layer, &str); 4] = [
+    (Layer::Base, "base.hocon"),
+    (Layer::Cluster, "cluster.hocon"),
+    (Layer::ClusterOverride, "cluster-override.conf"),
+    (Layer::LocalOverride, "local-override.conf"),
+];
+
+fn layer(file: &Path) -> Layer {
+    LAYERS.iter().find(|(_, name)| file.ends_with(name)).map_or(Layer::Main, |(layer, _)| *layer)
+}
+
+/// `emqx.conf`, whatever its name and position.
+pub(super) fn main_file(named: &[PathBuf]) -> PathBuf {
+    named.iter().find(|file| layer(file) == Layer::Main).or(named.first()).cloned().unwrap_or_default()
+}
+
+/// EMQX replaces the variable with its directory `etc`. Relative paths begin above it.
+pub(super) fn resolve(path: &str, paths: &Paths) -> PathBuf {
+    let inner = ["${EMQX_ETC_DIR}/", "$EMQX_ETC_DIR/", "etc/"].iter().find_map(|start| path.strip_prefix(start));
+    let path = inner.map_or_else(|| paths.find(Path::new("..").join(path)), |inner| paths.find(inner));
+    std::path::absolute(&path).unwrap_or(path)
+}
+
+pub(super) struct Sources<'a> {
+    pub(super) named: &'a [PathBuf],
+    pub(super) variables: &'a [PathBuf],
+    /// `--complete`
+    pub(super) is_complete: bool,
+    pub(super) paths: &'a Paths,
+    pub(super) top: &'a Place,
+}
+
+pub(super) struct Loaded {
+    pub(super) config: Node,
+    /// The files, the one with the highest precedence first.
+    pub(super) files: Vec<String>,
+    /// Why settings may be missing.
+    pub(super) gaps: Vec<Remark>,
+}
+
+impl Sources<'_> {
+    pub(super) fn load(&self, report: &mut Report) -> Result<Loaded, Failure> {
+        let environment = self.environment()?;
+        let mut files: Vec<PathBuf> = self.named.iter().rev().cloned().collect();
+        self.discover(&mut files, Layer::Base, &self.paths.find(""), report);
+        let configs = match files.iter().find(|file| !matches!(layer(file), Layer::Base | Layer::Main)) {
+            Some(file) => file.with_file_name(""),
+            None => {
+                // This attempt fails if a substitution needs cluster.hocon. The second one reports other errors.
+                let first = self.merge(&files, &environment, Path::new(""), &mut Report::default()).ok();
+                let data = first.as_ref().and_then(|it| it.config.get("node.data_dir")?.text());
+                resolve(data.unwrap_or("data"), self.paths).join("configs")
+            }
+        };
+        for layer in [Layer::Cluster, Layer::ClusterOverride, Layer::LocalOverride] {
+            self.discover(&mut files, layer, &configs, report);
+        }
+        let count = |wanted: &[Layer]| files.iter().filter(|file| wanted.contains(&layer(file))).count();
+        let (mains, saved) = (count(&[Layer::Main]), count(&[Layer::Cluster, Layer::ClusterOverride]));
+        let unused: &[Layer] =
+            if count(&[Layer::ClusterOverride]) > 0 { &[Layer::Base, Layer::Cluster] } else { &[Layer::LocalOverride] };
+        for file in files.extract_if(.., |file| unused.contains(&layer(file))) {
+            let why = "this file is not used: EMQX reads either base.hocon and cluster.hocon, or else, if \
+                       cluster-override.conf exists, the override files";
+            report.lose(&Place { file: file.display().to_string(), line: 1 }, why);
+        }
+        let mut loaded = self.merge(&files, &environment, &configs, report)?;
+        // A copy of cluster.hocon may have another name.
+        if !self.is_complete && (mains == 0 || mains + saved < 2) {
+            let file = if mains == 0 { "emqx.conf" } else { "data/configs/cluster.hocon" };
+            let why = format!("{file} may contain restrictions: name it too, or give --complete if EMQX has none");
+            loaded.gaps.push(Remark::at(self.top, why));
+        }
+        Ok(loaded)
+    }
+
+    fn discover(&self, files: &mut Vec<PathBuf>, wanted: Layer, dir: &Path, report: &mut Report) {
+        let found = LAYERS.iter().filter(|(layer, _)| *layer == wanted).map(|(_, name)| dir.join(name));
+        // A directory that cannot be entered may hide the file, so the attempt to read it must fail.
+        for file in found.filter(|file| file.try_exists().unwrap_or(true)) {
+            if !files.iter().any(|named| layer(named) == wanted) {
+                report.note(self.top, format!("{} was read too, because EMQX reads it", file.display()));
+                files.push(file);
+            }
+        }
+    }
+
+    fn environment(&self) -> Result<Environment, Failure> {
+        let mut environment = Environment::of_process();
+        // EMQX's start script reads this file last.
+        let own = Some(self.paths.find("emqx.env")).filter(|file| file.exists());
+        for file in self.variables.iter().chain(&own) {
+            environment.add(&read(file)?, file)?;
+        }
+        environment.keys().try_for_each(|(key, place)| refuse_emqx_4(&key, place))?;
+        Ok(environment)
+    }
+
+    fn merge(
+        &self,
+        files: &[PathBuf],
+        environment: &Environment,
+        configs: &Path,
+        report: &mut Report,
+    ) -> Result<Loaded, Failure> {
+        let mut files = files.to_vec();
+        files.sort_by_key(|file| layer(file));
+        let [mut lower, mut overrides] = [(); 2].map(|()| Document::new(self.top, self.paths, configs.to_owned()));
+        for file in &files {
+            let text = read(file)?;
+            for (line, text) in files::lines(&text) {
+                let Some((key, value)) = text.split_once('=') else { continue };
+                // In EMQX 4, this key names the method.
+                let is_method = key.trim() == "cluster.discovery" && !value.contains('{') && !value.trim().is_empty();
+                let place = Place { file: file.display().to_string(), line };
+                if is_method {
+                    Err(is_emqx_4("cluster.discovery", &place))
+                } else {
+                    refuse_emqx_4(key.trim(), &place)
+                }?;
+            }
+            if layer(file) > Layer::Main { &mut overrides } else { &mut lower }.add(&text, file)?;
+        }
+        let variables = environment.settings(&mut lower);
+        if variables.is_empty() {
+            let why = "no EMQX_ environment variables were found. If Docker, Helm or systemd sets some for EMQX, they \
+                       override these files: name a file with them in --env";
+            report.note(self.top, why);
+        }
+        let gaps = [lower.missing.clone(), overrides.missing.clone()].concat();
+        let mut config = lower.finish()?;
+        for (keys, node) in variables {
+            let place = node.place.clone();
+            if place.line == 0 {
+                report.note(&place, "this environment variable of brokerctl was applied");
+            }
+            config.put(&keys, node).map_err(|why| Remark::at(&place, why))?;
+        }
+        config.merge(overrides.finish()?).map_err(|why| Remark::at(self.top, why))?;
+        Ok(Loaded { config, files: files.iter().rev().map(|file| file.display().to_string()).collect(), gaps })
+    }
+}
+
+fn read(file: &Path) -> Result<String, Failure> {
+    read_text(file).map_err(|why| Failure::Usage(format!("`{}` {why}", file.display())))
+}
+
+fn refuse_emqx_4(key: &str, place: &Place) -> Result<(), Remark> {
+    let fits = |old: &&&str| key == **old || old.ends_with('.') && key.starts_with(**old);
+    OF_EMQX_4.iter().find(fits).map_or(Ok(()), |old| Err(is_emqx_4(old.trim_end_matches('.'), place)))
+}
+
+/// EMQX 4 keeps its authentication in plugins, and the list of active ones in its data directory.
+fn is_emqx_4(key: &str, place: &Place) -> Remark {
+    let why = "is a setting of EMQX 4, and only EMQX 5 and 6 are migrated. Write brokerd.toml by hand. \
+               docs/migration.md describes how to import the users and rules of EMQX 4";
+    Remark::at(place, format!("`{key}` {why}"))
+}

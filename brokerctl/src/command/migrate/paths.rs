@@ -1,0 +1,89 @@
+//! Finds the files that a configuration names, also if it was written for a container.
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+use super::report::{Place, Report};
+
+#[derive(Debug, Default, clap::Args)]
+pub(super) struct Mappings {
+    /// Read the files below FROM, a directory in a container, from TO; may be repeated
+    #[arg(long = "map-path", value_name = "FROM=TO", value_parser = mapping)]
+    all: Vec<(PathBuf, PathBuf)>,
+}
+
+fn mapping(text: &str) -> Result<(PathBuf, PathBuf), String> {
+    let pair = text.split_once('=').filter(|(from, to)| from.starts_with('/') && !to.is_empty());
+    let why = "expected an absolute path, `=` and a path of this machine, as in /mosquitto/config=/srv/mqtt";
+    pair.map(|(from, to)| (from.into(), to.into())).ok_or_else(|| why.to_owned())
+}
+
+#[derive(Debug)]
+pub(super) struct Paths {
+    /// The directory of the main file.
+    dir: PathBuf,
+    mappings: Mappings,
+    /// The directory of the main file in the official image.
+    in_image: &'static str,
+    /// Paths of the image, and where they were found instead.
+    guesses: RefCell<BTreeSet<(PathBuf, PathBuf)>>,
+}
+
+impl Paths {
+    pub(super) fn new(main: &Path, mappings: Mappings, in_image: &'static str) -> Self {
+        let dir = main.parent().unwrap_or(Path::new("")).to_owned();
+        Self { dir, mappings, in_image, guesses: RefCell::default() }
+    }
+
+    /// A relative path begins at the directory of the main file.
+    pub(super) fn find(&self, path: impl AsRef<Path>) -> PathBuf {
+        let path = path.as_ref();
+        let mapped = self.mappings.all.iter().filter_map(|(from, to)| Some((to, path.strip_prefix(from).ok()?)));
+        match mapped.min_by_key(|(_, rest)| rest.components().count()) {
+            Some((to, rest)) if rest.as_os_str().is_empty() => to.clone(),
+            Some((to, rest)) => to.join(rest),
+            None => self.guess(path).unwrap_or_else(|| self.dir.join(path)),
+        }
+    }
+
+    /// Volumes usually have the same layout as the image.
+    fn guess(&self, path: &Path) -> Option<PathBuf> {
+        let config = Path::new(self.in_image);
+        let found = match path.strip_prefix(config) {
+            Ok(rest) => self.dir.join(rest),
+            Err(_) => self.dir.join("..").join(path.strip_prefix(config.parent()?).ok()?),
+        };
+        if path.exists() || !found.exists() {
+            return None;
+        }
+        self.guesses.borrow_mut().insert((path.to_owned(), found.clone()));
+        Some(found)
+    }
+
+    pub(super) fn report_guesses(&self, top: &Place, report: &mut Report) {
+        for (path, found) in self.guesses.borrow().iter() {
+            let (path, found) = (path.display(), found.display());
+            report.note(top, format!("{path} is not on this machine, so {found} was used. --map-path changes this"));
+        }
+    }
+}
+
+/// A path as one word of a shell command.
+pub(super) fn shell_word(path: &Path) -> String {
+    let text = std::path::absolute(path).unwrap_or_else(|_| path.to_owned()).display().to_string();
+    let is_plain = text.chars().all(|c| c.is_ascii_alphanumeric() || "/._-+@".contains(c));
+    if is_plain { text } else { format!("'{}'", text.replace('\'', "'\\''")) }
+}
+
+#[test]
+fn longest_mapping_wins() {
+    let all = ["/m=/a", "/m/config=/b", "/m/pw=/c/users"].into_iter().filter_map(|it| mapping(it).ok()).collect();
+    let paths = Paths::new(Path::new("etc/m.conf"), Mappings { all }, "/m/config");
+    for (path, found) in [("/m/config/x", "/b/x"), ("/m/configs", "/a/configs"), ("/m/pw", "/c/users"), ("x", "etc/x")]
+    {
+        assert_eq!(paths.find(path).as_os_str(), found);
+    }
+    assert!(mapping("m=/a").is_err() && mapping("/m").is_err());
+    assert_eq!(shell_word(Path::new("/a b/it's")), "'/a b/it'\\''s'");
+}
