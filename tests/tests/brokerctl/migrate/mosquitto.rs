@@ -1,22 +1,15 @@
-//! `brokerctl migrate`: brokerd starts with the result, and clients have the rights that they had.
-
-use std::fs::File;
 use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Stdio;
 
-use tempfile::TempDir;
-use tests::ctl::{Answer, Ctl};
-use tests::packet::{Connect, PublishOut, Version};
+use tests::packet::{Connect, Version};
 use tests::raw::Raw;
 use tests::read::Packet;
-use tests::startup::Reported;
-use tests::{binaries, ports, wait};
-use tokio::io::{AsyncBufReadExt, BufReader};
+use tests::{ports, wait};
 use tokio::process::{Child, Command};
 
-const DENIED: u8 = 0x87;
+use super::{check, directory, lost, may_publish, migrate, recommended, shell, start, written};
 
 const RULES: &str = "topic read news/#
 topic readwrite lobby
@@ -36,58 +29,6 @@ pattern deny shared/x";
 
 const TOPICS: [&str; 10] =
     ["news/1", "lobby", "a/x", "a/secret", "a/b", "home/ann/1", "home/bob/1", "by/c1", "shared/x", "shared/y"];
-
-fn directory(files: &[(&str, &str)]) -> TempDir {
-    let dir = tempfile::tempdir().unwrap();
-    for (name, text) in files {
-        std::fs::write(dir.path().join(name), text).unwrap();
-    }
-    dir
-}
-
-/// Migrates `m.conf` to the directory `new`.
-async fn migrate(dir: &Path) -> Answer {
-    let at = |name: &str| dir.join(name).display().to_string();
-    Ctl::at(&format!("unix:{}", at("none"))).run(&["migrate", "mosquitto", &at("m.conf"), "--to", &at("new")]).await
-}
-
-/// Migrates these files of EMQX to the directory `new`.
-async fn migrate_emqx(dir: &Path, files: &[&str], is_complete: bool) -> Answer {
-    let at = |name: &str| dir.join(name).display().to_string();
-    let (files, new) = (files.iter().map(|name| at(name)).collect::<Vec<_>>(), at("new"));
-    let mut arguments = vec!["migrate", "emqx", "--to", &new];
-    arguments.extend(files.iter().map(String::as_str));
-    arguments.extend(is_complete.then_some("--complete"));
-    Ctl::at(&format!("unix:{}", at("none"))).run(&arguments).await
-}
-
-fn brokerd(dir: &Path) -> Command {
-    let mut command = Command::new(binaries::brokerd());
-    command.arg("--config").arg(dir.join("new/brokerd.toml"));
-    command.args(["--set", &format!("node.data_dir={}", dir.join("data").display())]);
-    command.args(["--set", &format!("admin.listen=unix:{}", dir.join("admin.sock").display())]);
-    command.stdin(Stdio::null()).kill_on_drop(true);
-    command
-}
-
-async fn check(dir: &Path) {
-    let output = wait::soon("the check ends", brokerd(dir).arg("--check-config").output()).await.unwrap();
-    let config = std::fs::read_to_string(dir.join("new/brokerd.toml")).unwrap();
-    assert!(output.status.success(), "{}\n{config}", String::from_utf8_lossy(&output.stderr));
-}
-
-async fn start(dir: &Path) -> (Child, Reported) {
-    let log = dir.join("log");
-    let mut command = brokerd(dir);
-    let mut child = command.stdout(Stdio::piped()).stderr(File::create(&log).unwrap()).spawn().unwrap();
-    let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
-    let mut reported = Reported::default();
-    while !reported.ready {
-        let line = wait::soon("brokerd is ready", lines.next_line()).await.unwrap();
-        reported.read(&line.unwrap_or_else(|| panic!("{}", std::fs::read_to_string(&log).unwrap())));
-    }
-    (child, reported)
-}
 
 async fn start_mosquitto(config: &Path, address: SocketAddr) -> Child {
     let mut command = Command::new("mosquitto");
@@ -110,12 +51,8 @@ async fn rights(broker: SocketAddr, user: Option<&str>) -> (Vec<&'static str>, V
     let mut client = Raw::connect(broker, &client(user)).await;
     let (mut writes, mut reads) = (Vec::new(), Vec::new());
     for topic in TOPICS {
-        let id = client.new_id();
-        client.send(&PublishOut::new(topic, b"x", 1, id).encode(Version::V5)).await;
-        match client.expect().await {
-            Packet::Puback(_, DENIED) => {}
-            Packet::Puback(..) => writes.push(topic),
-            other => panic!("{other:?}"),
+        if may_publish(&mut client, topic).await {
+            writes.push(topic);
         }
         if client.subscribe(topic, 0).await < 0x80 {
             // mosquitto accepts every subscription, and filters the messages.
@@ -197,11 +134,19 @@ async fn unsupported_restrictions_close_their_listener() {
 
 #[tokio::test]
 async fn every_result_is_valid() {
-    let rules = "topic read a/#\nuser b b\ntopic a/\u{a0}x\npattern deny x/%c\npattern dev-%c/#\ntopic read \"a\\b\"";
+    let rules = "topic read a/#\nuser b b\ntopic a/\u{a0}x\npattern deny x/%c\npattern dev-%c/#\ntopic read \"a\\b\"\n\
+                 pattern read $share/g/a\npattern read $%c/a\nuser a+\ntopic deny $queue/a";
     for (config, code, opens) in [
         ("", 0, true),
         ("pid_file /run/m.pid\npersistence true\nlog_type all\nmax_queued_bytes 5\nsys_interval 0", 0, true),
         ("allow_anonymous false", 0, true),
+        ("log_dest stdout\nlog_dest file /var/log/m.log\ncheck_retain_source true\nauto_id_prefix auto-", 0, true),
+        ("listener 1883\naccept_protocol_versions 3, 4,5\nglobal_max_clients -1\nenable_control_api false", 0, true),
+        ("listener 1883\nlistener 1884\nacl_fiel acl", 8, false),
+        ("listener 1883\nplugin /usr/lib/mosquitto_acl_file.so", 8, false),
+        ("listener 1883\nacl_file acl\nplugin /lib/mosquitto_acl_file.so\nplugin_opt_acl_file pw", 8, false),
+        ("plugin_load a /lib/other.so\nlistener 1883\nplugin_use a\nlistener 1884", 8, true),
+        ("listener 1883\nplugin_use gone", 8, false),
         ("acl_file acl", 8, true),
         ("acl_file gone\npassword_file gone", 8, true),
         ("listener 1883\nlistener 1883 localhost\nprotocol websockets", 8, true),
@@ -241,6 +186,7 @@ async fn certificates_stay_required() {
     let dir = directory(&[("m.conf", &config), ("c.pem", &made.cert.pem()), ("k.pem", &key)]);
     let migrated = migrate(dir.path()).await.ok();
     assert_eq!(migrated["lost"], serde_json::json!([]), "{migrated}");
+    assert!(migrated["notes"].to_string().contains("X.509 version 1"), "{migrated}");
     let (_brokerd, reported) = start(dir.path()).await;
     assert_eq!(reported.listeners, [(format!("tls:{}", address.port()), address)]);
     let mut command = Command::new("mosquitto_pub");
@@ -273,63 +219,70 @@ async fn other_files_are_refused() {
 }
 
 #[tokio::test]
-async fn emqx_users_have_their_rules() {
-    let (address, off) = (ports::free(), "enable = false");
+async fn version_2_1_in_a_container_keeps_its_permissions() {
+    let (public, private) = (ports::free(), ports::free());
+    let uses = "plugin_use users\nplugin_use rules";
     let config = format!(
-        "node.cookie = hunter2\nlisteners {{\n  tcp.default {{ bind = \"{address}\" }}\n  ws.default {{ {off} }}\n  \
-         ssl.default {{ {off} }}\n  wss.default {{ {off} }}\n}}\nauthorization {{ no_match = deny\n sources = [\n\
-         {{ type = file, path = \"${{EMQX_ETC_DIR}}/acl.conf\" }}]\n}}"
+        "allow_anonymous true\nplugin_load users /usr/lib/mosquitto_password_file.so\n\
+         plugin_opt_password_file /mosquitto/data/passwd\nplugin_load rules /usr/lib/mosquitto_acl_file.so\n\
+         plugin_opt_acl_file /secrets/acl\nlistener {} 127.0.0.1\n{uses}\nlistener {} 127.0.0.1\n\
+         listener_allow_anonymous false\n{uses}\n",
+        public.port(),
+        private.port()
     );
-    let saved = "authentication = [{ backend = built_in_database, mechanism = password_based }]";
-    let rules = "{deny, all, subscribe, [\"$SYS/#\", {eq, \"#\"}]}.\n{allow, {user, \"ann\"}, all, [\"a/#\"]}.\n\
-                 {allow, all, publish, [\"by/${username}\"]}.";
-    let users = "user_id,password,is_superuser\nann,secret,false\nbob,secret,false\n";
-    let dir = directory(&[("emqx.conf", &config), ("cluster.hocon", saved), ("acl.conf", rules), ("u.csv", users)]);
-    let migrated = migrate_emqx(dir.path(), &["emqx.conf", "cluster.hocon"], false).await;
-    assert_eq!((migrated.code, migrated.json["lost"].as_array().unwrap().len()), (8, 1), "{migrated:?}");
-    assert!(!format!("{migrated:?}").contains("hunter2"));
-    check(dir.path()).await;
-
-    let (_brokerd, reported) = start(dir.path()).await;
-    assert_eq!(reported.listeners, [(format!("tcp:{}", address.port()), address)]);
-    let ctl = Ctl::at(&format!("unix:{}", dir.path().join("admin.sock").display()));
-    ctl.run(&["users", "import", dir.path().join("u.csv").to_str().unwrap()]).await.ok();
-    assert_ne!(Raw::try_connect(address, &Connect::v5("c1")).await.1.code, 0);
-    for (user, codes) in [("ann", [0, DENIED, 0]), ("bob", [DENIED, DENIED, DENIED])] {
-        let mut client = Raw::connect(address, &Connect::v5("c1").login(user, "secret")).await;
-        assert_eq!([client.subscribe("a/x", 0).await, client.subscribe("#", 0).await], codes[..2], "{user}");
-        client.send(&PublishOut::new("by/ann", b"x", 1, 9).encode(Version::V5)).await;
-        assert_eq!(client.expect().await, Packet::Puback(9, codes[2]), "{user}");
-        client.disconnect().await;
+    let dir = directory(&[("config/m.conf", &config), ("mounted/acl", RULES), ("data/passwd", "")]);
+    let line = "mosquitto_passwd -b data/passwd ann secret && \
+                brokerctl -o json migrate mosquitto config/m.conf --map-path /secrets=mounted --to new";
+    assert_eq!(shell(dir.path(), line).await.ok()["users"], 1);
+    assert!(written(dir.path()).contains("max_packet_size = 2000000\n"));
+    let _brokerd = start(dir.path()).await;
+    assert_ne!(Raw::try_connect(private, &client(None)).await.1.code, 0);
+    for (address, user, expected) in [(public, None, [true, false]), (private, Some("ann"), [false, true])] {
+        let mut client = Raw::connect(address, &client(user)).await;
+        assert_eq!([may_publish(&mut client, "lobby").await, may_publish(&mut client, "a/x").await], expected);
     }
 }
 
 #[tokio::test]
-async fn every_result_from_emqx_is_valid() {
-    for (config, opens) in [
-        (
-            "authentication = []\nlisteners.tcp.default = marked_for_deletion\nlisteners.ws.default.enable = false",
-            false,
-        ),
-        ("authentication = []", true),
-        ("authentication = [{mechanism = jwt, secret = hunter2}]", false),
-        ("authentication = []\nlisteners.tcp.default.mountpoint = a\nlisteners.ws.default.enable = false", false),
-        ("authentication = []\nmqtt { max_packet_size = 2MB, max_qos_allowed = 1, retry_interval = 3s }", true),
-        ("authentication = []\nmqtt.use_username_as_clientid = true", false),
-        ("authentication = []\nauthorization.sources = [{type = redis, password = hunter2}]", true),
-    ] {
-        let dir = directory(&[("emqx.conf", config), ("acl.conf", "{deny, {user, \"x\"}, all, [\"a\"]}.")]);
-        let migrated = migrate_emqx(dir.path(), &["emqx.conf"], true).await;
-        assert_eq!(migrated.code, 8, "{config}: {migrated:?}");
-        assert!(!format!("{migrated:?}").contains("hunter2"), "{config}");
-        let written = std::fs::read_to_string(dir.path().join("new/brokerd.toml")).unwrap();
-        assert_eq!(!written.contains("listeners.unix.closed"), opens, "{config}:\n{written}");
-        check(dir.path()).await;
+async fn queue_keeps_as_many_large_messages_as_in_mosquitto() {
+    const DEPTH: u8 = 12;
+    let address = ports::free();
+    let config = format!("listener {} 127.0.0.1\nallow_anonymous true\nmax_queued_messages {DEPTH}", address.port());
+    let dir = directory(&[("m.conf", &config)]);
+    migrate(dir.path()).await.ok();
+    let _brokerd = start(dir.path()).await;
+    let archive = Connect::v311("archive").persistent();
+    let mut offline = Raw::connect(address, &archive).await;
+    offline.subscribe("a", 1).await;
+    offline.disconnect().await;
+    let mut publisher = Raw::connect(address, &Connect::v5("publisher")).await;
+    for number in 0..=DEPTH {
+        publisher.publish("a", &vec![number; 1 << 20], 1).await;
     }
-    let dir = directory(&[("emqx.conf", "authentication = []")]);
-    assert_eq!(migrate_emqx(dir.path(), &["emqx.conf"], false).await.code, 8);
-    assert!(std::fs::read_to_string(dir.path().join("new/brokerd.toml")).unwrap().contains("listeners.unix.closed"));
-    let dir = directory(&[("emqx.conf", "listener 1883\n"), ("other", "a = 1")]);
-    assert_eq!(migrate_emqx(dir.path(), &["emqx.conf"], true).await.code, 2);
-    assert_eq!(migrate_emqx(dir.path(), &["other"], true).await.code, 2);
+    // mosquitto drops the newest message.
+    let mut back = Raw::connect(address, &archive).await;
+    for number in 0..DEPTH {
+        assert_eq!(back.receive().await.payload[0], number);
+    }
+}
+
+#[tokio::test]
+async fn recommended_commands_work() {
+    let plugin = "plugin /usr/lib/mosquitto_dynamic_security.so\nplugin_opt_config_file ann's users.json";
+    for (setting, after) in [("password_file passwd", " --stdin <word && brokerctl auth reload"), (plugin, "")] {
+        let address = ports::free();
+        let config = format!("listener {} 127.0.0.1\n{setting}", address.port());
+        let dir = directory(&[("m.conf", &config), ("passwd", "ann:secret\n"), ("word", "secret\n"), ("hashed", "")]);
+        assert_eq!(shell(dir.path(), "mosquitto_passwd -b hashed ann secret").await.code, 0);
+        let hashed = std::fs::read_to_string(dir.path().join("hashed")).unwrap();
+        let [_, _, rounds, salt, hash] = hashed.trim().split('$').collect::<Vec<_>>()[..] else { panic!("{hashed}") };
+        let iterations: u32 = rounds.parse().unwrap();
+        let ann = serde_json::json!({"username": "ann", "password": hash, "salt": salt, "iterations": iterations});
+        std::fs::write(dir.path().join("ann's users.json"), serde_json::json!({"clients": [ann]}).to_string()).unwrap();
+        let migrated = migrate(dir.path()).await;
+        let _brokerd = start(dir.path()).await;
+        let ran = shell(dir.path(), &(recommended(&migrated).replace(" NAME", " ann") + after)).await;
+        assert_eq!(ran.code, 0, "{:?}: {ran:?}", lost(&migrated));
+        Raw::connect(address, &client(Some("ann"))).await;
+    }
 }
