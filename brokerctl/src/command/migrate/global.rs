@@ -21,11 +21,12 @@ const MAX_BYTES: u64 = 1 << 40;
 const MAX_TABLES: usize = 256;
 
 /// brokerd's limits that neither mosquitto nor EMQX has by default: the section, the key and its default.
-const OWN_LIMITS: [(&str, &str, &str); 5] = [
+const OWN_LIMITS: [(&str, &str, &str); 6] = [
     ("persistence", "max_offline_sessions", "1000000"),
     ("persistence", "max_retained", "1000000"),
     ("persistence", "max_retained_bytes", "1GiB"),
     ("mqtt", "max_delayed", "100000"),
+    ("mqtt", "max_delayed_bytes", "64MiB"),
     ("node", "max_memory", "80 % of the memory"),
 ];
 

@@ -224,14 +224,3 @@ async fn recommended_imports_work() {
         assert!(may_publish(&mut Raw::connect(address, &Connect::v5("ann").login("ann", "word")).await, "a").await);
     }
 }
-
-#[tokio::test]
-async fn denial_of_delayed_messages_stays() {
-    let address = ports::free();
-    let rules = "{deny, all, publish, [\"$delayed/#\"]}.\n{allow, all}.";
-    let dir = directory(&[("etc/emqx.conf", &one_listener(address)), ("etc/acl.conf", rules)]);
-    assert_eq!(shell(dir.path(), &format!("{MIGRATE} --complete")).await.code, 8);
-    let _brokerd = start(dir.path()).await;
-    let mut client = Raw::connect(address, &Connect::v5("c1")).await;
-    assert_eq!([may_publish(&mut client, "a").await, may_publish(&mut client, "$delayed/1/a").await], [true, false]);
-}

@@ -286,3 +286,30 @@ async fn recommended_commands_work() {
         Raw::connect(address, &client(Some("ann"))).await;
     }
 }
+
+#[tokio::test]
+async fn advice_for_certificate_names_works() {
+    let address = ports::free();
+    let made = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).unwrap();
+    let config = format!(
+        "listener {} 127.0.0.1\ncertfile FILE\nkeyfile k.pem\ncafile FILE\nrequire_certificate true\n\
+         use_identity_as_username true",
+        address.port()
+    );
+    let key = made.signing_key.serialize_pem();
+    let dir = directory(&[("m.conf", &config), ("FILE", &made.cert.pem()), ("k.pem", &key)]);
+    let migrated = migrate(dir.path()).await;
+    // The operator opens the listener, and sets the two keys that the remark names.
+    let path = dir.path().join("new/brokerd.toml");
+    let text = std::fs::read_to_string(&path).unwrap();
+    let listener =
+        text.lines().skip_while(|line| !line.starts_with("# [listeners.tls")).map_while(|it| it.strip_prefix("# "));
+    let listener = listener.collect::<Vec<_>>().join("\n");
+    std::fs::write(&path, format!("{listener}\nsources = [\"certificate\"]\n[auth]\nidentities = true")).unwrap();
+    let _brokerd = start(dir.path()).await;
+    let connect =
+        format!("mosquitto_pub -h localhost -p {} -t a -m b --cafile FILE --cert FILE --key k.pem", address.port());
+    assert_ne!(shell(dir.path(), &connect).await.code, 0);
+    let ran = shell(dir.path(), &format!("{} && {connect}", recommended(&migrated))).await;
+    assert_eq!(ran.code, 0, "{ran:?}");
+}

@@ -117,7 +117,7 @@ async fn setting_of_emqx_is_translated_or_closes_the_listener() {
         let dir = directory(&[
             ("etc/base.hocon", EMQX),
             ("etc/acl.conf", "{deny, all}."),
-            ("etc/emqx.conf", "include \"more.conf\""),
+            ("etc/emqx.conf", "include more.conf"),
             ("etc/more.conf", ""),
             (file, &text),
         ]);

@@ -29,7 +29,8 @@ impl Environment {
     }
 
     /// Reads `NAME=VALUE` as shells, Docker and systemd write it, and `NAME: VALUE` as Compose and Helm do.
-    pub(super) fn add(&mut self, text: &str, file: &Path) -> Result<(), Remark> {
+    /// Returns the number of variables.
+    pub(super) fn add(&mut self, text: &str, file: &Path) -> Result<usize, Remark> {
         let mut seen = BTreeMap::new();
         for (line, text) in files::lines(text).filter(|(_, text)| text.contains(PREFIX)) {
             let place = Place { file: file.display().to_string(), line };
@@ -41,7 +42,7 @@ impl Environment {
             }
             self.0.insert(name, (value, place));
         }
-        Ok(())
+        Ok(seen.len())
     }
 
     /// The variables as keys of the configuration, such as `mqtt.max_qos_allowed`.
@@ -98,7 +99,7 @@ fn unquoted(text: &str) -> Option<String> {
     } else {
         (text.split(" #").next()?.trim_end().to_owned(), "")
     };
-    (rest.trim().is_empty() || rest.trim().starts_with('#')).then_some(value)
+    (matches!(rest.trim(), "" | ",") || rest.trim().starts_with('#')).then_some(value)
 }
 
 #[test]
@@ -109,6 +110,7 @@ fn notations_of_shells_and_yaml() {
         "EMQX_A__B: \"[\\\"x\\\"]\"",
         "- EMQX_A__B=[\"x\"] # why",
         "- 'EMQX_A__B=[\"x\"]'",
+        "\"EMQX_A__B=[\\\"x\\\"]\",",
         "\"EMQX_A__B\": '[\"x\"]'",
         "Environment=\"EMQX_A__B=[\\\"x\\\"]\"",
     ] {

@@ -145,8 +145,9 @@ impl<'t> Reader<'t, '_, '_> {
 
     fn include(&mut self, object: Option<&mut Node>) -> Result<(), Remark> {
         let is_required = self.take("required(");
-        let name = if self.rest.starts_with('"') { self.quoted()? } else { String::new() };
-        if name.is_empty() || is_required && !self.take(")") {
+        let is_plain = |c: char| c.is_alphanumeric() || "._-".contains(c);
+        let name = if self.rest.starts_with('"') { self.quoted()? } else { self.advance_while(is_plain).to_owned() };
+        if name.is_empty() || is_required != self.take(")") || self.rest.starts_with(['(', '/']) {
             return Err(self.error("expected `include \"FILE\"`"));
         }
         self.document.includes += 1;
@@ -367,7 +368,7 @@ mod tests {
     #[test]
     fn errors_have_a_line() {
         for (text, line) in [
-            ("a = 1\ninclude x", 2),
+            ("a = 1\ninclude url(\"x\")", 2),
             ("a {\nb = 1\n", 3),
             ("a = \"b\nc = \"d\"", 1),
             ("\na = \"b\" [c]", 2),

@@ -62,6 +62,8 @@ pub(super) const INERT: &[&str] = &[
     "listeners.*.*.websocket.mqtt_piggyback",
     "listeners.*.*.websocket.proxy_port_header",
     "listeners.*.*.websocket.validate_utf8",
+    "mq.find_queue_retry_interval",
+    "mq.gc_interval",
     "mqtt.hibernate_after",
     "mqtt.keepalive_check_interval",
     "mqtt.min_heap_size",
@@ -82,7 +84,9 @@ pub(super) const INERT: &[&str] = &[
     "topic_metrics",
     "trace",
     // Only rules, actions and validations use these.
+    "ai",
     "connectors",
+    "rule_engine.ssrf",
     "schema_registry",
 ];
 
@@ -90,7 +94,6 @@ pub(super) const INERT: &[&str] = &[
 pub(super) const DEFAULTS: &[(&str, &[&str])] = &[
     ("auto_subscribe.topics", &[""]),
     ("broker.shared_dispatch_ack_enabled", &["false"]),
-    ("broker.shared_subscription_strategy", &["round_robin"]),
     ("delayed.enable", &["true"]),
     ("durable_sessions.enable", &["false"]),
     ("features", &["", "FULL"]),
@@ -113,10 +116,16 @@ pub(super) const DEFAULTS: &[(&str, &[&str])] = &[
     ("listeners.*.*.ssl_options.partial_chain", &["false"]),
     ("listeners.*.*.ssl_options.password", &[""]),
     ("listeners.*.*.ssl_options.user_lookup_fun", &["emqx_tls_psk:lookup"]),
+    ("listeners.*.*.ssl_options.verify_peer_ext_key_usage", &[""]),
     ("listeners.*.*.subscribes_rate", &["infinity"]),
     ("listeners.*.*.websocket.allow_origin_absence", &["true"]),
     ("listeners.*.*.websocket.max_frame_size", &["infinity"]),
     ("listeners.*.*.websocket.proxy_address_header", &["", "x-forwarded-for"]),
+    ("mq.auto_create.lastvalue", &["false"]),
+    ("mq.auto_create.regular", &["false"]),
+    ("mq.enable", &["auto", "false"]),
+    ("mq.max_queue_count", &["100"]),
+    ("mq.regular_queue_retention_period", &["7d"]),
     ("mqtt.client_attrs_init", &[""]),
     ("mqtt.clientid_override", &["disabled", ""]),
     ("mqtt.ignore_loop_deliver", &["false"]),

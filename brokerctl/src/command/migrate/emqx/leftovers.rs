@@ -12,7 +12,7 @@ const TRANSLATED: [&str; 6] = [
     "authorization.sources.*",
     "cluster.discovery.*",
     "listeners.*.*.*",
-    "persistence.*.*",
+    "persistence.shared_sub_offline_msg.*",
     "zones.*.*",
 ];
 

@@ -34,9 +34,10 @@ use crate::failure::Failure;
 use crate::session::Session;
 
 /// Settings that EMQX 5 does not have.
-const SINCE_EMQX_6: [&str; 5] = [
+const SINCE_EMQX_6: [&str; 6] = [
     "authorization.include_mountpoint",
     "flapping_detect.by_clientid",
+    "mq",
     "mqtt.namespace_as_mountpoint",
     "node.default_listener_address",
     "security_profile",
@@ -119,6 +120,8 @@ impl Emqx {
         let (mut plan, rules) = translate(&config, self.acl.as_deref(), &context, report);
         plan.report.lost.extend(gaps.iter().cloned());
         plan.listeners.iter_mut().for_each(|listener| listener.closed.extend(gaps.iter().cloned()));
+        plan.report
+            .note(&top, "bans are in EMQX's database and are not migrated: see \"Banned Clients\" in its dashboard");
         paths.report_guesses(&top, &mut plan.report);
         Outcome { program: "emqx", main, files, plan, passwords: None, rules: Some(rules) }.write(&directory, session)
     }
@@ -131,10 +134,7 @@ fn translate(config: &Node, acl: Option<&Path>, context: &Context<'_>, mut repor
     let mut listeners = listeners::Reader { config, context, authentication: &authentication }.read(&mut report);
     let mut common = Global::without_byte_limit();
     let has_cluster = cluster::read(config, &mut common, &mut report);
-    let mut global = zones::settle(config, &mut listeners, &common, authentication.import.is_some(), &mut report);
-    if rules.denies_delayed {
-        global.set("mqtt", "max_delayed", 0);
-    }
+    let global = zones::settle(config, &mut listeners, &common, authentication.import.is_some(), &mut report);
     let listeners: Vec<_> = listeners.into_iter().map(|(listener, _)| listener).collect();
     for listener in listeners.iter().filter(|it| it.is_websocket && it.closed.is_empty() && rules.has_addresses()) {
         let why = "brokerd ignores X-Forwarded-For. Behind an HTTP proxy, rules for addresses see the proxy's address";

@@ -31,7 +31,9 @@ pub(super) fn read(config: &Node, global: &mut Global, report: &mut Report) {
     }
     let subscriptions = config.read("mqtt.max_subscriptions", |text| limit(MAX_COUNT)(text).filter(|_| text != "0"));
     global.set_some("mqtt", "max_subscriptions", subscriptions.filter(|count| *count < MAX_COUNT));
-    let strategy = config.choice("mqtt.shared_subscription_strategy", &STRATEGIES);
+    // EMQX 5.0 has this key in another section.
+    let older = config.choice("broker.shared_subscription_strategy", &STRATEGIES);
+    let strategy = config.choice("mqtt.shared_subscription_strategy", &STRATEGIES).or(older);
     global.set_some("mqtt", "shared_strategy", strategy.map(|it| toml_string(it.trim_end_matches("_per_group"))));
     let information = config.read("mqtt.response_information", |text| (text.len() <= 1024).then_some(text));
     global.set_some("mqtt", "response_information", information.filter(|it| !it.is_empty()).map(toml_string));

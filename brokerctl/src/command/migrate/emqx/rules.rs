@@ -24,14 +24,12 @@ pub(super) struct Rules {
     /// The first levels that begin with `$` and occur in the rules.
     systems: BTreeSet<String>,
     lines: Vec<String>,
-    /// Whether a rule restricts `$delayed/`. brokerd checks such messages only by their final topic.
-    pub(super) denies_delayed: bool,
 }
 
 impl Rules {
     pub(super) fn new(has_user_names: bool, is_hardened: bool) -> Self {
         let (facts, systems) = (Facts { has_user_names, is_hardened }, BTreeSet::from(["$SYS".to_owned()]));
-        Self { facts, terms: Vec::new(), systems, lines: Vec::new(), denies_delayed: false }
+        Self { facts, terms: Vec::new(), systems, lines: Vec::new() }
     }
 
     pub(super) fn add(&mut self, text: &str, file: &str) -> Result<(), Remark> {
@@ -57,6 +55,11 @@ impl Rules {
             if !self.translate(&rule) {
                 let result = if rule.allows { "Parts of it were left out" } else { "It now denies more" };
                 report.lose(&place, format!("brokerd cannot express this rule exactly{}. {result}", self.hint(&term)));
+            }
+            if self.facts.is_hardened && self.lines[start..].iter().any(|it| it.contains("%c") || it.contains("%u")) {
+                let why = "if the value of a placeholder contains `/`, `+` or `#`, EMQX's hardened profile denies the \
+                           request. brokerd skips this rule, so a later one may allow it";
+                report.lose(&place, why);
             }
             let is_for_all = |action: &str| {
                 let starts = ["allow", "deny"].map(|verdict| format!("{verdict} all {action} \"#\""));
@@ -157,13 +160,11 @@ impl Rules {
         (publish, Some((if is_literal { "subscribe-exactly" } else { "subscribe" }, quoted(&filter))), true)
     }
 
-    fn denial(&mut self, term: &Term, subscribes: bool) -> Filters {
+    fn denial(&self, term: &Term, subscribes: bool) -> Filters {
         let (text, is_literal) = topic(term).unwrap_or(("#", false));
         let filter = Some(denied(without_prefix(text))).filter(|it| mqtt::topic::valid_filter(it));
         let filter = filter.unwrap_or_else(|| "#".into());
-        let is_delayed = text.starts_with("$delayed");
-        self.denies_delayed |= is_delayed;
-        let is_same = filter == text && !is_delayed && (topic(term).is_some() || atom(term) == Some("all"));
+        let is_same = filter == text && (topic(term).is_some() || atom(term) == Some("all"));
         if is_same && is_literal {
             let publish = (!filter.contains(['+', '#'])).then(|| quoted(&filter));
             return (publish, Some(("subscribe-exactly", quoted(&filter))), true);

@@ -134,7 +134,9 @@ impl Sources<'_> {
         // EMQX's start script reads this file last.
         let own = Some(self.paths.find("emqx.env")).filter(|file| file.exists());
         for file in self.variables.iter().chain(&own) {
-            environment.add(&read(file)?, file)?;
+            if environment.add(&read(file)?, file)? == 0 && self.variables.contains(file) {
+                return Err(Failure::Usage(format!("`{}` has no EMQX_ variables: leave out --env", file.display())));
+            }
         }
         environment.keys().try_for_each(|(key, place)| refuse_emqx_4(&key, place))?;
         Ok(environment)
@@ -196,7 +198,7 @@ fn refuse_emqx_4(key: &str, place: &Place) -> Result<(), Remark> {
 
 /// EMQX 4 keeps its authentication in plugins, and the list of active ones in its data directory.
 fn is_emqx_4(key: &str, place: &Place) -> Remark {
-    let why = "is a setting of EMQX 4, and only EMQX 5 and 6 are migrated. Write brokerd.toml by hand. \
-               docs/migration.md describes how to import the users and rules of EMQX 4";
+    let why = "is a setting of EMQX 4, which is not migrated: docs/migration.md describes how to import its users. If \
+               this is EMQX 5 or 6, delete the setting";
     Remark::at(place, format!("`{key}` {why}"))
 }
