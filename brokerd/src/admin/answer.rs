@@ -113,6 +113,13 @@ impl ThisNode {
         Self { outside: Some(outside), ..self }
     }
 
+    pub(super) async fn sessions_left_by_drain(&self) -> u64 {
+        match &self.outside {
+            Some(outside) => outside.drain.sessions_left().await,
+            None => 0,
+        }
+    }
+
     /// Follows the present wall clock, so that the difference is the uptime.
     fn started_at(&self) -> u64 {
         self.stored_data.as_ref().map_or(self.info.started_at, |stored_data| stored_data.time.started_at())

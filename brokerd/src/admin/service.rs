@@ -18,7 +18,7 @@ use super::import;
 use super::nodes::Nodes;
 use super::rights;
 use super::role::Need;
-use crate::cluster::JoinError;
+use crate::cluster::{JoinError, MemberState};
 
 /// Limit for unread pages. Until the caller reads them, no node is asked for more.
 const PAGES: usize = 2;
@@ -138,6 +138,14 @@ impl Service {
         let Some(nodes) = &self.nodes else {
             return Err(Status::failed_precondition("this node is not in a cluster"));
         };
+        let left = self.this.sessions_left_by_drain().await;
+        if left > 0 && nodes.members().iter().any(|member| !member.is_self && member.state == MemberState::Up) {
+            return Err(Status::failed_precondition(format!(
+                "{left} sessions have not moved to other nodes, and would miss their messages after a leave: try again \
+                 when `brokerctl node status` shows none. To leave with them, run `brokerctl node undrain` and \
+                 `brokerctl cluster leave --keep-clients`"
+            )));
+        }
         match tokio::time::timeout(JOIN_TIMEOUT, nodes.leave()).await {
             Ok(Ok(())) => Ok(LeaveReply {}),
             Ok(Err(why)) => Err(Status::failed_precondition(why)),

@@ -119,6 +119,25 @@ async fn stopped_node_has_deleted_the_sessions_that_it_handed_over() {
     assert_eq!(metric(&cluster.nodes[1], "session.restored").await, 0);
 }
 
+/// The only other node drains too, so it takes no session.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn node_leaves_only_when_its_sessions_have_moved() {
+    let cluster = Cluster::start_with(2, |node: NodeOptions| node.set("persistence.backend", "disk")).await;
+    leave(&cluster, "away").await;
+    let (other, leaving) = (cluster.nodes[0].ctl(), cluster.nodes[1].ctl());
+    other.run(&["node", "drain"]).await.ok();
+    leaving.run(&["node", "drain"]).await.ok();
+    let refused = leaving.run(&["cluster", "leave"]).await;
+    assert!(refused.code != 0 && refused.stderr.contains("1 sessions have not moved"), "{}", refused.stderr);
+    other.run(&["node", "undrain"]).await.ok();
+    eventually(PATIENCE, "the node leaves", async || {
+        let answer = leaving.run(&["cluster", "leave"]).await;
+        if answer.code == 0 { Ok(()) } else { Err(answer.stderr) }
+    })
+    .await;
+    assert_has(&cluster, 0, "away", 0).await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn drained_node_refuses_a_late_connect() {
     let cluster = start("1").await;
