@@ -19,7 +19,7 @@ use crate::session::Session;
 
 /// Bytes of a list, enough for millions of names.
 const LARGEST: u64 = 64 << 20;
-const QUOTES: [char; 5] = ['"', '\'', '“', '„', '‘'];
+const QUOTES: [char; 6] = ['"', '`', '\'', '“', '„', '‘'];
 const HEADER: &str = "looks like the header of a column: delete the line, or move it down if it is a user";
 
 pub(super) async fn add(session: &mut Session<'_>, path: &Path, order: IdentityOrder) -> Result<(), Failure> {

@@ -5,11 +5,12 @@ use std::path::Path;
 use super::super::lines::read_text;
 use super::super::report::{Place, Remark, Report};
 use super::super::security::Import;
+use super::context::{Context, Version};
+use super::leftovers;
 use super::node::Node;
 use super::rules::{Rest, Rules};
 use super::sources::resolve;
 use super::values::{boolean, number};
-use super::{Context, Version, leftovers};
 
 /// How EMQX identifies the clients of listeners with `enable_authn`.
 #[derive(Debug, Default)]

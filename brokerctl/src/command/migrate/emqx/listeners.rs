@@ -8,10 +8,11 @@ use super::super::render::{toml_list, toml_string};
 use super::super::report::Report;
 use super::super::security::Security;
 use super::access::Authentication;
+use super::context::Context;
+use super::leftovers;
 use super::node::{Node, Value};
 use super::sources::resolve;
 use super::values::{boolean, number, rate};
-use super::{Context, leftovers};
 
 /// EMQX has these listeners even if the configuration does not mention them.
 const KINDS: [(&str, u16); 4] = [("tcp", 1883), ("ssl", 8883), ("ws", 8083), ("wss", 8084)];

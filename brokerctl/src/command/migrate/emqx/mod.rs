@@ -4,6 +4,7 @@
 
 mod access;
 mod cluster;
+mod context;
 mod environment;
 mod features;
 mod hocon;
@@ -21,6 +22,7 @@ mod zones;
 
 use std::path::{Path, PathBuf};
 
+use self::context::{Context, Version};
 use self::node::Node;
 use self::sources::{Loaded, Sources};
 use super::directory::Directory;
@@ -80,22 +82,6 @@ pub(crate) struct Emqx {
     /// New directory for the result
     #[arg(long, value_name = "DIR")]
     to: PathBuf,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-enum Version {
-    #[value(name = "5")]
-    Five,
-    #[value(name = "6")]
-    Six,
-}
-
-/// What all translations need besides the settings.
-struct Context<'a> {
-    paths: &'a Paths,
-    version: Option<Version>,
-    /// Whether `EMQX_SECURITY_PROFILE` is `hardened`, which has stricter defaults.
-    is_hardened: bool,
 }
 
 impl Emqx {

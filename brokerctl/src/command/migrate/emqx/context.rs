@@ -1,0 +1,18 @@
+//! What is known about the installation of EMQX besides its settings.
+
+use super::super::paths::Paths;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub(super) enum Version {
+    #[value(name = "5")]
+    Five,
+    #[value(name = "6")]
+    Six,
+}
+
+pub(super) struct Context<'a> {
+    pub(super) paths: &'a Paths,
+    pub(super) version: Option<Version>,
+    /// Whether `EMQX_SECURITY_PROFILE` is `hardened`, which has stricter defaults.
+    pub(super) is_hardened: bool,
+}
