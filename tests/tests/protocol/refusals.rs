@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 
+use tests::cluster::metric;
 use tests::node::{Node, NodeOptions};
 use tests::packet::{Connect, frame};
 use tests::raw::Raw;
@@ -102,8 +103,15 @@ async fn failed_handshakes_are_logged() {
         let peer = say(client, node.listener(listener), bytes).await;
         line(&node, &[&[&*peer, listener, "refused"], parts].concat()).await;
     }
-    // A port scan is not a client.
-    drop(connect_as(7, node.listener("tls:default")).await);
+    // A port scan is not a client, even if the node tries to read before it ends.
+    let scan = connect_as(7, node.listener("tls:default")).await;
+    let failed = metric(&node, "listener.tls.failed").await;
+    drop(scan);
+    eventually(SOON, "the node notices the end", async || match metric(&node, "listener.tls.failed").await {
+        count if count > failed => Ok(()),
+        count => Err(count.to_string()),
+    })
+    .await;
     let last = say(8, node.mqtt(), get).await;
     line(&node, &[&last]).await;
     assert_eq!(node.log().matches(OWN).count(), 7, "{}", node.log());

@@ -150,6 +150,11 @@ impl Transport {
         self.of_tls(Tls::is_handshaking).unwrap_or(false)
     }
 
+    /// Whether the client has sent any TLS data. A socket may be reported as readable before that.
+    pub fn has_begun_handshake(&self) -> bool {
+        self.of_tls(Tls::has_begun).unwrap_or(false)
+    }
+
     pub fn is_resumed(&self) -> bool {
         self.of_tls(Tls::is_resumed).unwrap_or(false)
     }

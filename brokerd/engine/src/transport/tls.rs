@@ -45,6 +45,8 @@ pub(super) struct Tls {
     is_fed: bool,
     /// Whether the last read reached its limit. More data may be available, which epoll does not report again.
     is_full: bool,
+    /// Whether the client has sent anything.
+    has_begun: bool,
     has_ended: bool,
     /// After an error, the rustls state machine must not be used any more.
     is_broken: bool,
@@ -62,6 +64,7 @@ impl Tls {
             unsent: Vec::new(),
             is_fed,
             is_full: false,
+            has_begun: false,
             has_ended: false,
             is_broken: false,
         })
@@ -77,6 +80,10 @@ impl Tls {
 
     pub(super) fn is_handshaking(&self) -> bool {
         self.connection.is_handshaking()
+    }
+
+    pub(super) const fn has_begun(&self) -> bool {
+        self.has_begun
     }
 
     pub(super) fn held(&self) -> usize {
@@ -158,7 +165,7 @@ impl Tls {
             Err(error) if error.kind() == ErrorKind::WouldBlock && self.is_fed => 0,
             Err(error) => return Err(error),
         };
-        self.is_fed = false;
+        (self.is_fed, self.has_begun) = (false, true);
         let (used, given, outcome) = self.process(&mut scratch[..kept + read], out);
         self.partial.clear();
         self.partial.extend_from_slice(&scratch[used..kept + read]);

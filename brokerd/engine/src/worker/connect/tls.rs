@@ -19,7 +19,7 @@ pub(crate) async fn shake_hands(
     listener: &Listener,
     pre_connect_memory: &mut PreConnectMemory,
 ) -> Result<(), Option<io::Error>> {
-    let (mut has_waited, mut has_begun) = (false, false);
+    let mut has_waited = false;
     let shaken = async {
         while transport.is_handshaking() {
             transport.readable().await?;
@@ -30,7 +30,6 @@ pub(crate) async fn shake_hands(
             tokio::task::yield_now().await;
             transport.shake_hands()?;
             drop(place);
-            has_begun = true;
             pre_connect_memory.hold(transport.held());
             shard.borrow_mut().close_oldest_partials();
         }
@@ -48,7 +47,9 @@ pub(crate) async fn shake_hands(
     });
     shaken.map_err(|error| match error.kind() {
         ErrorKind::InvalidData | ErrorKind::PermissionDenied => Some(error),
-        _ if has_begun => Some(io::Error::other("it ended the handshake without giving a reason")),
+        _ if transport.has_begun_handshake() => {
+            Some(io::Error::other("it ended the handshake without giving a reason"))
+        }
         _ => None,
     })
 }
