@@ -8,24 +8,34 @@ pub(crate) fn has_control_character(text: &str) -> bool {
 }
 
 #[cold]
+#[inline(never)]
 fn has_any(text: &str) -> bool {
     let is_non_character = |code: u32| matches!(code, 0xFDD0..=0xFDEF) || code & 0xFFFE == 0xFFFE;
     text.chars().any(|c| c.is_control() || is_non_character(c.into()))
 }
 
-/// Reads eight bytes at a time, because every publication needs this check.
+/// Every publication needs this check, so it reads whole blocks, of which the last may overlap the others.
 #[inline]
 fn is_printable_ascii(bytes: &[u8]) -> bool {
-    const ONES: u64 = u64::from_le_bytes([1; 8]);
-    // A byte below 0x20 or above 0x7E gets its high bit set. Only such a byte can carry into its neighbour.
-    let outside = |word: &[u8; 8]| {
-        let word = u64::from_le_bytes(*word);
-        (word.wrapping_sub(ONES * 0x20) | word.wrapping_add(ONES)) & (ONES * 0x80)
-    };
-    match bytes.last_chunk() {
-        Some(last) => outside(last) == 0 && bytes.as_chunks().0.iter().all(|word| outside(word) == 0),
-        None => bytes.iter().all(|byte| matches!(byte, b' '..=b'~')),
+    match bytes.len() {
+        0..4 => bytes.iter().all(|byte| is_printable_block(&[*byte])),
+        4..8 => are_ends_printable::<4>(bytes),
+        8..16 => are_ends_printable::<8>(bytes),
+        16..=32 => are_ends_printable::<16>(bytes),
+        _ => are_ends_printable::<16>(bytes) && bytes[16..].as_chunks::<16>().0.iter().all(is_printable_block),
     }
+}
+
+#[inline]
+fn are_ends_printable<const N: usize>(bytes: &[u8]) -> bool {
+    let ends = bytes.first_chunk::<N>().zip(bytes.last_chunk::<N>());
+    ends.is_some_and(|(first, last)| is_printable_block(first) & is_printable_block(last))
+}
+
+/// Has no early exit, so that the compiler uses vector instructions.
+#[inline]
+fn is_printable_block<const N: usize>(block: &[u8; N]) -> bool {
+    !block.iter().fold(false, |found, byte| found | (byte.wrapping_sub(b' ') > b'~' - b' '))
 }
 
 #[cfg(test)]
@@ -44,7 +54,7 @@ mod tests {
     fn finds_them_at_every_position() {
         for c in ('\0'..='\u{100}').chain(['\u{FFFD}', '\u{FFFF}', '\u{10FFFF}']) {
             let expected = has_any(c.encode_utf8(&mut [0; 4]));
-            for (before, after) in (0..18).flat_map(|before| (0..10).map(move |after| (before, after))) {
+            for (before, after) in (0..36).flat_map(|before| (0..20).map(move |after| (before, after))) {
                 let text = format!("{}{c}{}", " ".repeat(before), "~".repeat(after));
                 assert_eq!(has_control_character(&text), expected, "{text:?}");
             }

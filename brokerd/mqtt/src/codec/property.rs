@@ -206,6 +206,7 @@ pub fn forwardable(properties: Properties<'_>) -> Cow<'_, [u8]> {
 }
 
 /// Whether the text of a property has a character that some clients refuse.
+#[inline(never)]
 pub(crate) fn has_control_character(properties: &[u8]) -> bool {
     Properties(properties).iter().any(|property| !is_printable(&property))
 }

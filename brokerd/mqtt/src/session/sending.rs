@@ -95,6 +95,7 @@ fn send_printable(
 
 /// Writes a PUBLISH with the shortest form of its topic, if it fits the client's limit. Assigns no alias that would
 /// make the packet too large. Leaves out a large payload.
+#[inline(always)]
 fn write(publish: PublishOut<'_>, is_large: bool, connection: &mut Connection, wire: &mut Vec<u8>) -> bool {
     let (version, limit) = (connection.version, connection.maximum_packet_size);
     let put = |publish: &PublishOut<'_>, wire: &mut Vec<u8>| {
