@@ -2,7 +2,7 @@
 //! (5.0 sections 1.5.4 and 5.4.9). libmosquitto does so, and meets the same message again after it reconnects.
 
 /// Whether `text` has a control character or a non-character.
-#[inline]
+#[inline(always)]
 pub(crate) fn has_control_character(text: &str) -> bool {
     !is_printable_ascii(text.as_bytes()) && has_any(text)
 }
@@ -15,7 +15,7 @@ fn has_any(text: &str) -> bool {
 }
 
 /// Every publication needs this check, so it reads whole blocks, of which the last may overlap the others.
-#[inline]
+#[inline(always)]
 fn is_printable_ascii(bytes: &[u8]) -> bool {
     match bytes.len() {
         0..4 => bytes.iter().all(|byte| is_printable_block(&[*byte])),

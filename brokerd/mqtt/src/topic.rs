@@ -184,10 +184,12 @@ pub(crate) fn scan(bytes: &[u8]) -> Scan {
         found.add(u64::from_le_bytes(word));
     }
     if !rest.is_empty() {
-        // Pad with a byte that `scan` does not search for.
-        let mut last = [b'a'; 8];
-        last[..rest.len()].copy_from_slice(rest);
-        found.add(u64::from_le_bytes(last));
+        // Pad with a byte that `scan` does not search for. Shifting is cheaper than a copy of variable length.
+        let (padding, bits) = (repeat(b'a'), 8 * rest.len());
+        found.add(match bytes.last_chunk() {
+            Some(&last) => u64::from_le_bytes(last) >> (64 - bits) | padding << bits,
+            None => rest.iter().fold(padding, |word, &byte| word << 8 | u64::from(byte)),
+        });
     }
     Scan { nul: found.nul != 0, wildcard: found.wildcard != 0, separators: found.separators as usize }
 }
@@ -204,7 +206,8 @@ impl Found {
         self.nul |= zero_bytes(word);
         // `#` and `+` differ only in bit 3. No other byte becomes `+` when this bit is set.
         self.wildcard |= zero_bytes((word | repeat(0x08)) ^ repeat(b'+'));
-        self.separators += zero_bytes(word ^ repeat(b'/')).count_ones();
+        // The product has the sum of all bytes in its highest one. Plain x86-64 has no instruction that counts bits.
+        self.separators += ((zero_bytes(word ^ repeat(b'/')) >> 7).wrapping_mul(repeat(1)) >> 56) as u32;
     }
 }
 
