@@ -22,7 +22,10 @@ async fn both_forms_are_one_group_across_nodes() {
     assert_eq!(got, ["0", "1", "2", "3"]);
     assert_eq!(two.unsubscribe("$queue/jobs/+").await, [0]);
     publisher.publish_numbers("jobs/1", 4..6).await;
-    assert_eq!([one.receive().await.text(), one.receive().await.text()], ["4", "5"]);
+    // UNSUBACK does not wait for other nodes, so a message may take a detour through the node of the former member.
+    let mut rest = [one.receive().await, one.receive().await].map(|message| message.text().to_owned());
+    rest.sort_unstable();
+    assert_eq!(rest, ["4", "5"]);
     two.expect_silence().await;
 }
 
