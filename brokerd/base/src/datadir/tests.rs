@@ -144,6 +144,20 @@ fn last_peers_are_remembered() {
 }
 
 #[test]
+fn members_are_remembered_until_a_leave() {
+    let parent = parent();
+    let reopened = || DataDir::open(parent.path()).unwrap();
+    assert_eq!(reopened().members(), [], "earlier releases wrote no such file");
+    let longest =
+        |n| (format!("{n:064}"), "[ffff:ffff:ffff:ffff:ffff:ffff:ffff:ffff%4294967295]:65535".parse().unwrap());
+    let members: Vec<_> = (0..128).map(longest).collect();
+    reopened().remember_members(&members).unwrap();
+    assert_eq!(reopened().members(), members);
+    reopened().forget_cluster().unwrap();
+    assert_eq!(reopened().members(), []);
+}
+
+#[test]
 fn what_is_no_seed_is_refused_and_does_not_reach_the_file() {
     let parent = parent();
     let dir = DataDir::open(parent.path()).unwrap();
@@ -166,6 +180,7 @@ fn files_that_make_no_sense_are_set_aside_and_the_node_starts() {
         ("seeds", b"\xff\xfe\n"),
         ("seeds", too_large.as_bytes()),
         ("peers", b"a:1\nb:"),
+        ("members", b"n1 127.0.0.1:1\nn2"),
     ] {
         std::fs::write(parent.path().join(name), text).unwrap();
         let dir = DataDir::open(parent.path()).unwrap();

@@ -23,7 +23,7 @@ impl Session {
             Packet::Subscribe(subscribe) => {
                 let count = subscribe.filters().count();
                 check_answer(connection.recipient(), count).map(|()| {
-                    self.subscriptions.unanswered += 1;
+                    self.subscriptions.unanswered = self.subscriptions.unanswered.saturating_add(1);
                     let id = subscribe.subscription_id;
                     // Exclusive filters of one packet must be claimed together.
                     if count > SHORT && !limits.capabilities.exclusive {

@@ -86,8 +86,7 @@ impl Session {
     #[must_use]
     pub fn owes_too_many(&self) -> bool {
         self.connection.as_ref().is_some_and(|connection| {
-            self.inbound.owed().max(self.subscriptions.unanswered as usize)
-                >= usize::from(connection.our_receive_maximum)
+            self.inbound.owed().max(self.subscriptions.unanswered.into()) >= usize::from(connection.our_receive_maximum)
         })
     }
 

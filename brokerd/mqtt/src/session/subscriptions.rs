@@ -71,7 +71,7 @@ pub(super) struct Subscriptions {
     /// How many subscriptions affect other clients.
     of_others: u32,
     /// SUBSCRIBE packets of this connection without a SUBACK.
-    pub(super) unanswered: u32,
+    pub(super) unanswered: u16,
     /// Whether a filter has had a control character. The client's library then accepts them.
     pub(super) has_control_character: bool,
 }

@@ -1,12 +1,13 @@
 //! A session receives a message once, and once more for each of its shared subscriptions. At QoS 1, repetitions with
 //! DUP are allowed, because the receiver can recognize them. Excused: copies of retained messages, and one more copy if the
 //! receiver's node died before the publisher had its acknowledgement. With replicas, also one more for a
-//! client that changed sides during a partition.
+//! client that changed nodes during a partition.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::super::facts::{Facts, Session, matches, shared};
 use super::super::record::{At, Event};
+use super::owner::begin;
 
 pub(super) fn twice(facts: &Facts) -> Vec<String> {
     let mut came: BTreeMap<(usize, usize), Vec<usize>> = BTreeMap::new();
@@ -33,10 +34,16 @@ pub(super) fn twice(facts: &Facts) -> Vec<String> {
         let is_in_flight = |at: &At| (publication.sent..acknowledged).contains(at);
         let has_died = facts.deaths.iter().any(|(at, node)| nodes.contains(node) && is_in_flight(at));
         let (count, allowed) = (nodes.len(), groups.len() + usize::from(is_plain));
-        let has_changed_sides = facts.has_replicas && session.is_murky;
-        if count > allowed.max(1) + usize::from(has_died || has_changed_sides) {
+        let has_roamed = facts.has_replicas && (session.is_murky || has_moved_in_partition(facts, session));
+        if count > allowed.max(1) + usize::from(has_died || has_roamed) {
             found.push(format!("message {number} to {} came {count} times to c{}", publication.topic, session.client));
         }
     }
     found
+}
+
+fn has_moved_in_partition(facts: &Facts, session: &Session) -> bool {
+    let moves =
+        session.conns.windows(2).filter(|two| facts.record.conns[two[0]].node != facts.record.conns[two[1]].node);
+    moves.map(|two| begin(facts, two[1])).any(|at| !facts.was_whole(at, at))
 }

@@ -97,7 +97,7 @@ pub(in super::super) fn returned_to_minority(facts: &Facts, conn: usize) -> bool
     facts.has_replicas && now.is_kept && earlier.any(|one| !facts.were_together(one.node, now.node, at, at))
 }
 
-fn begin(facts: &Facts, conn: usize) -> usize {
+pub(super) fn begin(facts: &Facts, conn: usize) -> usize {
     facts.record.events.iter().position(|(_, event)| *event == Event::Connecting(conn)).unwrap_or_default()
 }
 

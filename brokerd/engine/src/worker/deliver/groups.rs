@@ -62,23 +62,18 @@ impl Shard {
         }
     }
 
-    /// Keeps a message for the matching groups that have members only on nodes that are down, and adds those groups to
-    /// `served`. The members' sessions return with their node, or from its replica.
-    pub(crate) fn serve_members_of_away_peers(
-        &mut self,
-        message: &SharedMessage,
-        key: u64,
-        served: &mut Vec<Arc<str>>,
-    ) {
-        let mut chosen = Vec::new();
+    /// Keeps a message for the matching groups that have members only on nodes that are down. The members' sessions return
+    /// with their node, or from its replica. Adds these groups to `chosen`, so that no flooded peer serves them too.
+    pub(crate) fn serve_members_of_away_peers(&mut self, message: &SharedMessage, key: u64, chosen: &mut Vec<Chosen>) {
+        let mut away = Vec::new();
         let terms = Terms { topic: message.topic(), key, peers: self.turn.away, here: false };
-        self.shared.index.groups().choose(&terms, &mut chosen);
-        for Chosen { group, target } in chosen {
-            if let Target::There(peer) = target
-                && !served.contains(&group)
+        self.shared.index.groups().choose(&terms, &mut away);
+        for one in away {
+            if let Target::There(peer) = one.target
+                && chosen.iter().all(|other| other.group != one.group)
             {
-                served.push(group.clone());
-                self.keep_for_member(peer, message, ForGroup { group, key, hops: 0 });
+                self.keep_for_member(peer, message, ForGroup { group: one.group.clone(), key, hops: 0 });
+                chosen.push(one);
             }
         }
     }

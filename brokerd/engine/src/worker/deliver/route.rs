@@ -131,7 +131,7 @@ impl Shard {
         let peers = plain.union(self.turn.flood).union(with_members);
         let is_kept = !self.turn.away.is_empty()
             && message.qos != Qos::AtMostOnce
-            && self.keep_for_away_peers(message, &matches, retained_at, key, publisher);
+            && self.keep_for_away_peers(message, &mut matches, retained_at, key, publisher);
         if matches.local.is_empty() && matches.shared.is_empty() && peers.is_empty() && !is_kept {
             self.counters.inc(Metric::MessagesDropped);
             self.counters.inc(Metric::DroppedNoSubscribers);
@@ -184,32 +184,31 @@ impl Shard {
         Routed { ticket, is_all_here }
     }
 
-    /// Keeps a message for the sessions of peers that are down. Returns whether there may be any.
+    /// Keeps a message for the sessions of peers that are down. Returns whether they may have plain subscribers.
     #[cold]
     fn keep_for_away_peers(
         &mut self,
         message: &SharedMessage,
-        matches: &Matches,
+        matches: &mut Matches,
         retained_at: u64,
         key: u64,
         publisher: Option<u64>,
     ) -> bool {
-        let mut served: Vec<Arc<str>> = matches.shared.iter().map(|chosen| chosen.group.clone()).collect();
-        self.serve_members_of_away_peers(message, key, &mut served);
-        let has_members = served.len() > matches.shared.len();
+        self.serve_members_of_away_peers(message, key, &mut matches.shared);
+        let served = || matches.shared.iter().map(|chosen| chosen.group.clone()).collect();
         let unmet = self.shared.forward.unmet().intersection(self.turn.away);
         let peers = matches.remote.intersection(self.turn.away).union(unmet);
         for peer in peers.iter() {
             let share = match unmet.contains(peer) {
                 // Its groups are unknown here, as those of a flooded peer are.
-                true => Some(Share { served: served.clone(), flooded: unmet, key, ..Share::default() }),
+                true => Some(Share { served: served(), flooded: unmet, key, ..Share::default() }),
                 false => publisher.map(|key| Share { key, ..Share::default() }),
             };
             let share = share.map(Arc::new);
             self.turn.send(peer, Outbound { message: message.clone(), ticket: None, share, retained_at });
             self.flush_soon();
         }
-        has_members || !peers.is_empty()
+        !peers.is_empty()
     }
 
     /// Whether the acknowledgement needs a confirmation of this worker's own batch. An acknowledgement that leaves in
