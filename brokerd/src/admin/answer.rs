@@ -113,10 +113,10 @@ impl ThisNode {
         Self { outside: Some(outside), ..self }
     }
 
-    pub(super) async fn sessions_left_by_drain(&self) -> u64 {
+    pub(super) async fn left_by_drain(&self) -> (u64, usize) {
         match &self.outside {
-            Some(outside) => outside.drain.sessions_left().await,
-            None => 0,
+            Some(outside) => outside.drain.left_behind().await,
+            None => (0, 0),
         }
     }
 

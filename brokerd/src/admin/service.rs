@@ -138,12 +138,14 @@ impl Service {
         let Some(nodes) = &self.nodes else {
             return Err(Status::failed_precondition("this node is not in a cluster"));
         };
-        let left = self.this.sessions_left_by_drain().await;
-        if left > 0 && nodes.members().iter().any(|member| !member.is_self && member.state == MemberState::Up) {
+        let (sessions, delayed) = self.this.left_by_drain().await;
+        let has_others = nodes.members().iter().any(|member| !member.is_self && member.state == MemberState::Up);
+        if has_others && (sessions > 0 || delayed > 0) {
             return Err(Status::failed_precondition(format!(
-                "{left} sessions have not moved to other nodes, and would miss their messages after a leave: try again \
-                 when `brokerctl node status` shows none. To leave with them, run `brokerctl node undrain` and \
-                 `brokerctl cluster leave --keep-clients`"
+                "the cluster would lose what this node still has (sessions: {sessions}, delayed messages: {delayed}): \
+                 try again when the sessions have moved and the messages are published. With replicas, you can stop \
+                 this node and run `brokerctl cluster force-leave` on another one instead. To accept the loss, run \
+                 `brokerctl node undrain` and `brokerctl cluster leave --keep-clients`"
             )));
         }
         match tokio::time::timeout(JOIN_TIMEOUT, nodes.leave()).await {

@@ -115,10 +115,12 @@ impl Drain {
         }
     }
 
-    /// The sessions that a finished drain could not move to other nodes. Those in a shared store need not move.
-    pub async fn sessions_left(&self) -> u64 {
-        let was_to_move = self.0.parts.sessions.is_some() && self.progress().phase == Phase::Drained;
-        if was_to_move { self.0.parts.workers.count().await.total } else { 0 }
+    /// The sessions and the delayed messages that a finished drain has left on this node. Those in a shared store need
+    /// not move.
+    pub async fn left_behind(&self) -> (u64, usize) {
+        let DrainParts { workers, sessions, .. } = &self.0.parts;
+        let was_to_move = sessions.is_some() && self.progress().phase == Phase::Drained;
+        if was_to_move { (workers.count().await.total, workers.delayed()) } else { (0, 0) }
     }
 
     /// Starts a drain, or continues a running one with a new rate or destination.

@@ -74,6 +74,39 @@ async fn delayed_wills_outlast_the_failover_of_their_sessions() {
     assert_eq!(wills, ["will/a", "will/b", "will/c", "will/last"]);
 }
 
+/// The node resumes while its clients take their sessions from the replica, before it counts as down.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn clients_that_leave_a_suspended_node_get_what_was_on_its_way_there() {
+    let cluster = start_patient("1", "60s").await;
+    let clients: Vec<String> = (0..8).map(|number| format!("away{number}")).collect();
+    for client in &clients {
+        leave(&cluster, client).await;
+    }
+    let mut pump = connect(&cluster, 0, &Connect::v5("pump")).await;
+    cluster.nodes[1].stop();
+    pump.send(&PublishOut::new("t/x", b"0", 1, 1).encode(Version::V5)).await;
+    let mut moving = tokio::task::JoinSet::new();
+    for (number, client) in clients.iter().enumerate() {
+        let (address, connect) = (cluster.nodes[number % 2 * 2].mqtt(), Connect::v5(client).persistent());
+        moving.spawn(async move {
+            loop {
+                let mut raw = Raw::open(address, Version::V5).await.patient(PATIENCE);
+                raw.send(&connect.encode()).await;
+                if matches!(raw.expect().await, Packet::Connack(connack) if connack.code == 0) {
+                    return raw.receive().await.text().to_owned();
+                }
+            }
+        });
+    }
+    eventually(PATIENCE, "a session has arrived from the replica", async || {
+        let stats = cluster.nodes[0].ctl().run(&["broker", "stats", "--node", "n1"]).await.ok();
+        if stats["sessions.count"].as_u64() > Some(1) { Ok(()) } else { Err(stats.to_string()) }
+    })
+    .await;
+    cluster.nodes[1].cont();
+    assert_eq!(moving.join_all().await, ["0"; 8]);
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn suspended_node_does_not_publish_what_waited_in_its_sockets() {
     let cluster = start_patient("1", "4s").await;
@@ -124,18 +157,19 @@ async fn stopped_node_has_deleted_the_sessions_that_it_handed_over() {
 async fn node_leaves_only_when_its_sessions_have_moved() {
     let cluster = Cluster::start_with(2, |node: NodeOptions| node.set("persistence.backend", "disk")).await;
     leave(&cluster, "away").await;
+    connect(&cluster, 1, &Connect::v5("timer")).await.publish("$delayed/8/t/x", b"0", 1).await;
     let (other, leaving) = (cluster.nodes[0].ctl(), cluster.nodes[1].ctl());
     other.run(&["node", "drain"]).await.ok();
     leaving.run(&["node", "drain"]).await.ok();
     let refused = leaving.run(&["cluster", "leave"]).await;
-    assert!(refused.code != 0 && refused.stderr.contains("1 sessions have not moved"), "{}", refused.stderr);
+    assert!(refused.code != 0 && refused.stderr.contains("sessions: 1, delayed messages: 1"), "{}", refused.stderr);
     other.run(&["node", "undrain"]).await.ok();
     eventually(PATIENCE, "the node leaves", async || {
         let answer = leaving.run(&["cluster", "leave"]).await;
         if answer.code == 0 { Ok(()) } else { Err(answer.stderr) }
     })
     .await;
-    assert_has(&cluster, 0, "away", 0).await;
+    assert_has(&cluster, 0, "away", 1).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -13,6 +13,8 @@ use crate::worker::sessions::table::SessionHandle;
 
 /// A session that changes owners faster than they can fetch it has few of them.
 const MOST_TAKERS: usize = 8;
+/// No session has a message after this number. A request for those only looks at the session, and begins no transfer.
+pub(crate) const NO_MESSAGE: u64 = u64::MAX / 2;
 
 #[derive(Debug, Default)]
 pub(crate) struct Takeovers {
@@ -138,7 +140,8 @@ impl Takeovers {
     pub(crate) fn asked(&mut self, fetch: &Fetch, now: Time) -> u64 {
         let Some(leaving) = self.leaving.get_mut(&fetch.client_id) else { return 0 };
         leaving.asked = Some(now);
-        if !leaving.takers.contains(&fetch.epoch) {
+        // After a mere look, this session is no part of the later one. Its messages would arrive a second time.
+        if fetch.after != NO_MESSAGE && !leaving.takers.contains(&fetch.epoch) {
             leaving.takers.truncate(MOST_TAKERS - 1);
             leaving.takers.insert(0, fetch.epoch);
         }

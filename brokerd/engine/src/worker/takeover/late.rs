@@ -26,7 +26,10 @@ impl Taking {
         let mut holder = node.to_owned();
         let is_done = self.deliver_rest(&mut holder, session, &mut after, until, true).await.is_ok();
         let mut shard = self.shard.borrow_mut();
-        if !is_done {
+        // The owner of a replica has all of its messages and later ones. It is asked when it answers again.
+        let apart = shard.claims.takeovers.apart.get(&self.client_id);
+        let awaits_owner = apart.is_some_and(|apart| apart.copied == Some(self.epoch));
+        if !is_done && !awaits_owner {
             shard.counters.inc(Metric::TakeoverFailed);
             tracing::warn!(
                 client = &*self.client_id,

@@ -14,9 +14,7 @@ use crate::registry::{Epoch, Fetch, Fetched, MovingMessage, MovingPage};
 use crate::worker::journal::records;
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;
-
-/// No session has a message after this number.
-pub(super) const NO_MESSAGE: u64 = u64::MAX / 2;
+use crate::worker::shard::takeovers::NO_MESSAGE;
 
 #[derive(Default)]
 pub(super) struct LeftBehind {

@@ -15,10 +15,12 @@ use crate::metrics::Metric;
 use crate::registry::{Epoch, Fetch, Fetched, Grant, Quorum};
 use crate::worker::shard::handle::Handle;
 use crate::worker::shard::refusals::OUT_OF_REACH;
-use crate::worker::shard::takeovers::Unfinished;
+use crate::worker::shard::takeovers::{NO_MESSAGE, Unfinished};
 
 /// How long a client is refused while its session's node does not answer. Then it gets a new session.
 const RETURNING: Duration = Duration::from_secs(15);
+/// How often all nodes are asked, if the node that had the session does not deliver it.
+const MAX_SEARCHES: u8 = 3;
 /// The most unfinished transfers to remember. Their clients try again.
 const MOST_UNFINISHED: usize = 1024;
 
@@ -196,10 +198,15 @@ impl Taking {
 
     /// Takes the latest session that any other node has. Returns `outcome` if there is none.
     async fn look_elsewhere(&self, previous: &str, outcome: TransferResult, until: Instant) -> TransferResult {
+        let mut searches = 1..MAX_SEARCHES;
         let (found, before) = loop {
             let before = self.quorum();
             match self.latest_elsewhere(previous).await {
-                Search::Found(node) => break (self.bring(&node, until).await, before),
+                Search::Found(node) => match self.bring(&node, until).await {
+                    // The session has moved since the search, or its node has returned or failed.
+                    TransferResult::Gone | TransferResult::Late if searches.next().is_some() => {}
+                    found => break (found, before),
+                },
                 Search::Nowhere => break (TransferResult::Gone, before),
                 Search::Busy if Instant::now() >= until => return TransferResult::Unfinished,
                 Search::Busy => sleep(GAP).await,
@@ -217,7 +224,7 @@ impl Taking {
     /// The node with the latest session, or with the latest copy of one whose node does not answer.
     async fn latest_elsewhere(&self, previous: &str) -> Search {
         let elsewhere = self.shard.borrow().shared.elsewhere.clone();
-        let head = Fetch { is_head: true, ..self.first(0) };
+        let head = Fetch { is_head: true, ..self.first(NO_MESSAGE) };
         let (own, mut others) = (elsewhere.own_copies(), elsewhere.others());
         others.extend(own.clone());
         let fetch = |_, node| {
@@ -239,21 +246,18 @@ impl Taking {
             };
             answers.splice(..0, self.ask_each(&asked, fetch_copy).await);
         }
-        let (mut latest, mut is_busy) = (None::<(Epoch, String)>, false);
+        let mut latest = None::<(Epoch, String)>;
         for (node, fetched) in answers {
             match fetched {
                 Some(Fetched::Page(page)) if latest.as_ref().is_none_or(|(epoch, _)| *epoch < page.epoch) => {
                     latest = Some((page.epoch, node));
                 }
-                Some(Fetched::Busy) => is_busy = true,
-                None if own.is_some() && elsewhere.hears(&node) => return Search::Busy, // it may have the latest copy
+                // These nodes may have a later session than any that was found.
+                Some(Fetched::Busy) => return Search::Busy,
+                None if own.is_some() && elsewhere.hears(&node) => return Search::Busy,
                 Some(_) | None => {}
             }
         }
-        match latest {
-            Some((_, node)) => Search::Found(node),
-            None if is_busy => Search::Busy,
-            None => Search::Nowhere,
-        }
+        latest.map_or(Search::Nowhere, |(_, node)| Search::Found(node))
     }
 }

@@ -8,14 +8,13 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use super::fetch::{LONGEST, Taking, TransferResult};
-use super::left_behind::NO_MESSAGE;
 use crate::metrics::Metric;
 use crate::registry::{Epoch, Fetch};
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;
 use crate::worker::shard::handle::Handle;
 use crate::worker::shard::mailbox::Mail;
-use crate::worker::shard::takeovers::Apart;
+use crate::worker::shard::takeovers::{Apart, NO_MESSAGE};
 use crate::worker::shard::workers::Workers;
 
 /// The most sessions that are asked for at a time.
