@@ -19,7 +19,10 @@ pub use order::Order;
 
 /// Transfers sessions without a connection to other nodes, after the last client has left.
 pub trait HandOver: Send + Sync {
+    /// The live nodes that take sessions.
     fn others(&self) -> Vec<String>;
+    /// Tells the other nodes whether this one takes their sessions.
+    fn set_draining(&self, _is_draining: bool) {}
     /// Returns whether the node has taken the session.
     fn hand_over(&self, client_id: Arc<str>, to: String) -> Boxed<'static, bool>;
 }
@@ -110,6 +113,12 @@ impl Drain {
             Phase::Drained => Some("drained"),
             Phase::Shedding => Some("rebalancing"),
         }
+    }
+
+    /// The sessions that a finished drain could not move to other nodes. Those in a shared store need not move.
+    pub async fn sessions_left(&self) -> u64 {
+        let was_to_move = self.0.parts.sessions.is_some() && self.progress().phase == Phase::Drained;
+        if was_to_move { self.0.parts.workers.count().await.total } else { 0 }
     }
 
     /// Starts a drain, or continues a running one with a new rate or destination.
@@ -232,6 +241,9 @@ impl Drain {
             progress.phase = phase;
             progress.since = wall_millis();
             self.0.phase_changed.notify_waiters();
+            if let Some(sessions) = &self.0.parts.sessions {
+                sessions.set_draining(matches!(phase, Phase::Waiting | Phase::Moving | Phase::Drained));
+            }
         }
     }
 }

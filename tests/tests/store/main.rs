@@ -14,6 +14,8 @@ mod kill_sink;
 mod late;
 mod lost_node;
 mod outage;
+mod quorum;
 mod refused;
 mod released;
+mod replicas;
 mod trouble;

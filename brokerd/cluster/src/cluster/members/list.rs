@@ -51,7 +51,7 @@ impl MemberList {
         self.row(node, generation).is_some_and(|row| row.state() == State::Stopped && row.is_empty)
     }
 
-    fn row(&self, node: &str, generation: u64) -> Option<&MemberRow> {
+    pub(crate) fn row(&self, node: &str, generation: u64) -> Option<&MemberRow> {
         let first = self.rows.get(self.first).filter(|row| key(row) == (node, generation));
         first.or_else(|| self.rows.get(self.rows.binary_search_by(|row| key(row).cmp(&(node, generation))).ok()?))
     }

@@ -221,6 +221,7 @@ impl Cluster {
         tokio::time::sleep(EXCHANGE.min(shared.core.parts.settings.gossip_interval * 2)).await;
         left.gossip.withdraw().await;
         self.be_alone(left).await;
+        shared.core.review_roster();
         (shared.remember_seeds)(&[]);
     }
 
@@ -242,6 +243,7 @@ impl Cluster {
     async fn be_alone(&self, mut left: Membership) {
         let shared = &self.shared;
         left.tasks.shutdown().await;
+        shared.core.awake.rests();
         // The task that watched gossip has ended, so this is the last handle.
         if let Ok(gossip) = Arc::try_unwrap(left.gossip) {
             gossip.shutdown().await;

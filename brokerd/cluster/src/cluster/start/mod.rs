@@ -4,6 +4,7 @@
 pub(super) mod join_and_leave;
 pub(super) mod list;
 pub(super) mod repair;
+mod roster;
 
 use std::io;
 use std::net::SocketAddr;
@@ -272,6 +273,13 @@ impl Cluster {
     #[must_use]
     pub fn hears(&self, node: &str) -> bool {
         self.shared.core.peer(node).is_some_and(|peer| peer.standing.lock().gone_since.is_none())
+    }
+
+    /// The time since the links to a node closed. Zero while they are open.
+    #[must_use]
+    pub fn lost_for(&self, node: &str) -> Duration {
+        let since = self.shared.core.peer(node).and_then(|peer| peer.standing.lock().gone_since);
+        since.map_or(Duration::ZERO, |since| since.elapsed())
     }
 
     /// Whether a node's process has ended. It may be starting again.

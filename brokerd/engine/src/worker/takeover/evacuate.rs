@@ -63,6 +63,7 @@ async fn take_one(shard: &Handle, owned: Owned, session_expiry: u32, from: Sourc
     let slot = shard.sessions.find(&client_id); // without it, the first node takes the session back
     if let Some(slot) = slot {
         shard.unload(slot);
+        shard.will_waits(slot);
     }
     slot.is_some()
 }
@@ -103,6 +104,25 @@ impl Workers {
             Some((owned, session_expiry, elsewhere)) => elsewhere.give(owned, session_expiry, to.to_owned()).await,
             None => false,
         }
+    }
+
+    /// Whether a session is about to begin or arrive on this node.
+    pub async fn has_arriving(&self) -> bool {
+        self.any(|shard| !shard.claims.pending.is_empty() || !shard.claims.adopting.is_empty()).await
+    }
+
+    /// Whether this node still stores a session that another node has claimed.
+    pub async fn has_departing(&self) -> bool {
+        self.any(|shard| shard.claims.takeovers.has_leaving()).await
+    }
+
+    async fn any(&self, question: fn(&mut Shard) -> bool) -> bool {
+        for worker in 0..self.boxes.iter().len() {
+            if self.ask(u16::try_from(worker).unwrap_or(0), question).await == Some(true) {
+                return true;
+            }
+        }
+        false
     }
 
     /// A page of client ids without a connection, for [`Self::give`].
