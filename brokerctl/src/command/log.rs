@@ -1,4 +1,4 @@
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
@@ -141,6 +141,17 @@ struct More {
     until: u64,
 }
 
+/// The nodes, each with the subjects of its extra logging.
+fn logged(answers: &[(String, Answer)]) -> BTreeSet<(String, String)> {
+    let mut all = BTreeSet::new();
+    for (node, answer) in answers {
+        if let Answer::LogsMore(logs) = answer {
+            all.extend(logs.rows.iter().map(|row| (node.clone(), row.what.clone())));
+        }
+    }
+    all
+}
+
 impl LogLevel {
     pub(crate) async fn run(self, session: &mut Session<'_>) -> Result<(), Failure> {
         let Whose { room, client, user, address } = self.whose;
@@ -155,7 +166,18 @@ impl LogLevel {
         };
         let changes = !order.level.is_empty();
         let mut api = Api::connect(&session.global).await?;
+        let subject = format!("{} `{}`", order.kind, order.value);
+        // Nodes answer with what they still log, so only a comparison shows whether `off` has ended anything.
+        let before = if order.level == "off" && !order.kind.is_empty() {
+            Some(logged(&api.ask_all(Scope::Cluster, Question::LogMore(LogOrder::default())).await?.answers))
+        } else {
+            None
+        };
         let mut gathered = api.ask_all(Scope::Cluster, Question::LogMore(order)).await?;
+        if gathered.silent().is_empty() && before.is_some_and(|before| before.is_subset(&logged(&gathered.answers))) {
+            let list = "`brokerctl node log-level` shows the extra logging";
+            return Err(gathered.not_found(format!("no node logs the {subject}: {list}")));
+        }
         let mut nodes = BTreeMap::new();
         for (node, answer) in std::mem::take(&mut gathered.answers) {
             let Answer::LogsMore(logs) = answer else { return Err(Failure::unexpected()) };

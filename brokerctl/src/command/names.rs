@@ -1,8 +1,8 @@
-//! Checks that groups and tenants exist. Otherwise a mistyped name would select nobody, and look like a success.
+//! Checks that names exist. Otherwise a mistyped name would select nobody, and look like a success.
 
 use proto::admin::node_answer::Answer;
 use proto::admin::node_question::Question;
-use proto::admin::{Identities, IdentityQuestion, Nothing};
+use proto::admin::{Identities, IdentityQuestion, Nothing, Setting};
 use proto::similar;
 
 use crate::api::Api;
@@ -36,6 +36,22 @@ pub(super) async fn unknown_group(api: &mut Api, tenant: &str, name: &str) -> Fa
         None => "`brokerctl groups list` shows all groups, and `brokerctl groups set` creates one".to_owned(),
     };
     Failure::NotFound(format!("there is no group `{name}`{of_tenant}: {advice}"))
+}
+
+/// Fails if no token can have this name: it is not a user, and no node accepts tokens.
+pub(super) async fn require_token_user(api: &mut Api, tenant: &str, name: &str) -> Result<(), Failure> {
+    let question = IdentityQuestion { name: name.into(), ..IdentityQuestion::default() };
+    if !page(api, "identity", tenant, question).await?.rows.is_empty() {
+        return Ok(());
+    }
+    let gathered = api.gather_from_all(Question::Settings(Nothing {})).await?;
+    let is_key = |it: &Setting| matches!(&*it.key, "auth.jwt.keys" | "auth.jwt.secret_file") && it.source != "default";
+    let has_keys = |answer: &Answer| matches!(answer, Answer::Settings(settings) if settings.rows.iter().any(is_key));
+    // A silent node may accept tokens, and a revocation must not wait for it.
+    if !gathered.silent().is_empty() || gathered.answers.iter().any(|(_, answer)| has_keys(answer)) {
+        return Ok(());
+    }
+    Err(gathered.not_found(format!("there is no user `{name}`, and no node accepts tokens (`auth.jwt`)")))
 }
 
 /// Fails unless the tenant has a user, a group, rules, or a listener on any node.

@@ -124,7 +124,7 @@ pub(crate) enum Users {
     /// waits until its client returns with another credential.
     ///
     /// --tokens-before compares the time at which a token was issued (`iat`). Tokens without it
-    /// count as the oldest. The user need not be in the table.
+    /// count as the oldest. The user need not be in the table, if a node accepts tokens.
     #[command(after_help = "Examples:
   brokerctl users revoke sensor-17 k7f2q9xa
   brokerctl users revoke sensor-17 --all

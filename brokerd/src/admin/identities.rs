@@ -232,7 +232,10 @@ fn note(key: &Key, row: &Row) -> String {
         return String::new();
     }
     let next = command("brokerctl users edit --group GROUP", &key.tenant, &key.name);
-    format!("`{}` has no group, so it may do only what everybody may. To put it into one: {next}", key.name)
+    format!(
+        "`{}` has no group, so only rules for its name or for all clients apply. To put it into one: {next}",
+        key.name
+    )
 }
 
 fn credential(

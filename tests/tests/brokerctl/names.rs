@@ -14,12 +14,14 @@ fn with_users(options: NodeOptions) -> NodeOptions {
     options.set("auth.identities", "true").set("listeners.tcp.default.allow_anonymous", "true")
 }
 
-/// `nosuch` is the unknown name. `DIR` contains the files `names`, `users.csv` and `rules`.
+/// `nosuch` is the unknown name. `DIR` contains the files `names`, `users.csv`, `root.csv` and `rules`.
 const COMMANDS: &str = "\
 admins delete nosuch
 admins passwd nosuch a-long-password
 authz cache-clean node nosuch
+authz rules client nosuch /dev/null
 authz rules list --tenant nosuch
+authz rules user nosuch /dev/null
 banned add user ann --tenant nosuch
 banned delete client nosuch
 bridges skip nosuch
@@ -41,6 +43,7 @@ log set-level info --node nosuch
 node drain --node nosuch
 node drain --to nosuch
 node log-level debug --room nosuch
+node log-level off --client nosuch
 node status --node nosuch
 rebalance plan --nodes n1,nosuch
 retainer clean nosuch
@@ -65,12 +68,14 @@ users edit ann --group nosuch
 users edit nosuch --no-group
 users enable nosuch
 users import DIR/users.csv --group nosuch
+users import DIR/root.csv --superusers nosuch
 users limit nosuch
 users list --group nosuch
 users list --tenant nosuch
 users revoke ann nosuch
 users revoke ann --tokens-before now --tenant nosuch
 users revoke nosuch --all
+users revoke nosuch --tokens-before now
 users rollback nosuch
 users rotate --group nosuch --secrets DIR/secrets
 users rotate --group sensors --tenant nosuch --secrets DIR/secrets
@@ -85,8 +90,11 @@ async fn unknown_names_give_exit_code_4() {
     let path = directory.path().display().to_string();
     std::fs::write(format!("{path}/names"), "bob\ncid\n").unwrap();
     std::fs::write(format!("{path}/users.csv"), "user_id,password\nbob,a-long-password\n").unwrap();
+    std::fs::write(format!("{path}/root.csv"), "user_id,password,is_superuser\nroot,a-long-password,true\n").unwrap();
     std::fs::write(format!("{path}/rules"), "allow all all #\n").unwrap();
-    for line in ["groups set sensors", "users add ann"] {
+    let known =
+        ["users revoke ann --tokens-before now", "node log-level debug --client c", "node log-level off --client c"];
+    for line in ["groups set sensors", "users add ann"].into_iter().chain(known) {
         let done = table(node, line).await;
         assert_eq!(done.code, 0, "{done:?}");
     }

@@ -108,6 +108,15 @@ impl Rules {
         };
         let Some(file) = file else { return show(session, kind, name, tenant).await };
         let about = IdentityAbout { rules: rules::read(&file)?, ..IdentityAbout::default() };
+        if about.rules.is_empty() && kind != ALL {
+            let question =
+                IdentityQuestion { name: name.clone(), tenant: tenant.clone(), ..IdentityQuestion::default() };
+            let found = page(&mut Api::connect(&session.global).await?, kind, question).await?;
+            if found.rows.is_empty() {
+                let list = "`brokerctl authz rules list` shows the names that have rules";
+                return Err(Failure::NotFound(format!("{kind} `{name}` has no rules to remove: {list}")));
+            }
+        }
         let order = IdentityOrder {
             what: What::Edit.into(),
             kind: kind.into(),

@@ -71,6 +71,11 @@ impl Global {
         self.keys.get(&(section, key))?.parse().ok()
     }
 
+    /// Whether a setting makes brokerd ban clients. It stores bans in the built-in user database.
+    pub(super) fn has_bans(&self) -> bool {
+        self.keys.contains_key(&("auth.flapping_detect", "enable"))
+    }
+
     /// Adds all tables of a list, or none. Returns whether it added them.
     pub(super) fn add_tables(&mut self, name: &str, tables: Option<Vec<String>>) -> bool {
         let Some(tables) = tables.filter(|tables| tables.len() <= MAX_TABLES) else { return false };

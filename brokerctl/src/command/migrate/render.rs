@@ -47,7 +47,7 @@ impl Written<'_> {
         if self.has_rules {
             auth += &format!("acl_file = {}\n", path(&self.dir.join(RULES))?);
         }
-        if plan.security.import.is_some() {
+        if plan.security.import.is_some() || plan.global.has_bans() {
             auth += "identities = true\n";
         }
         if !auth.is_empty() {

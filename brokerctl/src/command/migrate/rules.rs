@@ -53,17 +53,26 @@ pub(super) fn write(acl: &Acl, users: &[String], has_anonymous: bool, report: &m
     for (name, rules) in &acl.users {
         lines.add_all(&format!("user {}", quoted(name)), rules);
     }
+    let grants = || acl.patterns.iter().filter(|rule| rule.access != Access::Deny);
+    if grants().next().is_some() {
+        lines.text += "\n# mosquitto applies no patterns to client ids and user names that contain + or #.\n";
+        for who in ["client-containing", "user-containing"] {
+            lines.add(&format!("deny {who} \"+#\" all {}", everything(grants())));
+        }
+    }
     let named: BTreeSet<&str> = users.iter().chain(acl.users.iter().map(|(name, _)| name)).map(|it| &**it).collect();
     let fits = named.len().saturating_mul(acl.patterns.len() + 1) <= MOST;
     if !acl.anonymous.is_empty() && has_anonymous && fits {
         lines.text += "\n# The rules below the next comment are only for clients without a user name. If you add a\n\
                        # user, add `deny user NAME all #` for it here.\n";
+        if let Some(pattern) = grants().next() {
+            let why = "in brokerd, a client id with `+` or `#` also loses the rules for clients without a user name";
+            report.note(&pattern.place, why);
+        }
         let rest = everything(acl.anonymous.iter().chain(&acl.patterns));
         for name in &named {
             let who = format!("user {}", quoted(name));
-            if !is_dangerous(name) {
-                lines.add_all(&who, &acl.patterns);
-            }
+            lines.add_all(&who, &acl.patterns);
             lines.add(&format!("deny {who} all {rest}"));
         }
         lines.text += "\n# Clients without a user name.\n";
@@ -74,19 +83,9 @@ pub(super) fn write(acl: &Acl, users: &[String], has_anonymous: bool, report: &m
             let why = format!("this rule for clients without a user name was left out, because {why}");
             if has_anonymous { report.lose(&rule.place, why) } else { report.note(&rule.place, why) }
         }
-        if !acl.patterns.is_empty() {
-            for name in named.iter().filter(|name| is_dangerous(name)) {
-                lines.add(&format!("deny user {} all {}", quoted(name), everything(acl.patterns.iter())));
-            }
-        }
     }
     lines.add_all("all", &acl.patterns);
     (lines.text, lines.count)
-}
-
-/// mosquitto applies no patterns to these names.
-fn is_dangerous(name: &str) -> bool {
-    name.contains(['+', '#'])
 }
 
 /// Filters that together match all topics of these rules.
@@ -134,7 +133,8 @@ mod tests {
         let expected = [
             "deny user \"ann\" all \"a/secret\"",
             "allow user \"ann\" all \"a/#\"",
-            "deny user \"b+b\" all #",
+            "deny client-containing \"+#\" all #",
+            "deny user-containing \"+#\" all #",
             "deny all all \"u/x\"",
             "allow all publish \"u/%u/#\"",
         ];
@@ -154,7 +154,7 @@ mod tests {
             "deny all all \"u/x\"",
             "allow all publish \"u/%u/#\"",
         ];
-        assert_eq!(lines[5..], expected);
+        assert_eq!(lines[7..], expected);
         assert!(report.lost.is_empty(), "{report:?}");
     }
 }

@@ -10,7 +10,7 @@ use serde::Serialize;
 use super::{edited, list};
 use crate::api::Api;
 use crate::args::Format;
-use crate::command::names::{require_groups, require_tenant};
+use crate::command::names::{require_groups, require_tenant, require_token_user};
 use crate::failure::Failure;
 use crate::output::json;
 use crate::session::Session;
@@ -76,6 +76,9 @@ pub(crate) async fn order(session: &mut Session<'_>, order: IdentityOrder) -> Re
     require_groups(&mut api, &order.tenant, order.about.as_ref().map_or(&[], |about| &about.groups)).await?;
     if order.what() == What::RevokeTokens {
         require_tenant(&mut api, &order.tenant).await?; // the user need not exist, so nothing else would fail
+        for name in &order.names {
+            require_token_user(&mut api, &order.tenant, name).await?;
+        }
     }
     let done = done(&order);
     tell(session, &ask(&mut api, order).await?, &done)

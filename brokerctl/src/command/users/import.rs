@@ -93,7 +93,11 @@ impl Import {
         self.refuse(session, &found.mistakes, true)?;
         let mut api = Api::connect(&session.global).await?;
         let coming: Vec<String> = found.groups.iter().map(|one| one.row.name.clone()).collect();
-        let existing: Vec<String> = self.groups.iter().filter(|group| !coming.contains(group)).cloned().collect();
+        let is_used = |group: &&String| {
+            found.users.iter().filter_map(|one| one.row.about.as_ref()).any(|about| about.groups.contains(group))
+        };
+        let named = self.groups.iter().chain(self.superusers.iter().filter(is_used));
+        let existing: Vec<String> = named.filter(|group| !coming.contains(group)).cloned().collect();
         require_groups(&mut api, &self.whose.tenant, &existing).await?;
         let tell = |rows: &[One], kind: &str, is_trial| {
             let rows = rows.iter().map(|one| one.row.clone()).collect();
@@ -119,7 +123,8 @@ impl Import {
         }
         self.report(session, &found, kept)?;
         if without_rights > 0 {
-            let what = "users have no group: only the rules for all clients apply. Import with --group, or run";
+            let what =
+                "users have no group: only rules for their names or for all clients apply. Import with --group, or run";
             writeln!(session.err, "{without_rights} {what}: brokerctl users edit --group GROUP NAME")?;
         }
         let nodes: Vec<Told> = nodes.into_values().collect();

@@ -73,7 +73,10 @@ pub(super) async fn add(session: &mut Session<'_>, path: &Path, order: IdentityO
     ended?;
     if without_group > 0 {
         let next = "brokerctl users edit --group GROUP NAME";
-        writeln!(err, "{without_group} users have no group: only the rules for all clients apply. Run: {next}")?;
+        writeln!(
+            err,
+            "{without_group} users have no group: only rules for their names or for all clients apply. Run: {next}"
+        )?;
     }
     if !failed.is_empty() {
         return Err(Failure::Failed(failed.join("; ")));

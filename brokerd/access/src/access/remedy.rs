@@ -59,7 +59,10 @@ impl Rules {
         let (tenant, user) = parts(known(identity));
         match whose {
             None => Remedy::new(
-                format!("Line {number} of `auth.acl_file` denies it: change that line, then reload the file."),
+                // Without the line, later rules might allow much more than this request.
+                format!(
+                    "Line {number} of `auth.acl_file` denies it: add an `allow` rule above that line, then reload the file."
+                ),
                 "brokerctl auth reload",
             ),
             Some(Whose::Client) => Remedy::new(

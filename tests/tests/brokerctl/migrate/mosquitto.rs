@@ -98,6 +98,17 @@ async fn clients_keep_their_rights() {
     for user in [None, Some("ann"), Some("bob"), Some("carl")] {
         assert_eq!(rights(new, user).await, rights(old, user).await, "{user:?}");
     }
+    for (id, user) in [("x#", "ann"), ("+", "bob"), ("x/y", "bob")] {
+        let mut answers = Vec::new();
+        for broker in [new, old] {
+            let mut client = Raw::connect(broker, &Connect::v5(id).login(user, "secret")).await;
+            answers.push([
+                may_publish(&mut client, "a/b").await,
+                may_publish(&mut client, &format!("home/{user}/1")).await,
+            ]);
+        }
+        assert_eq!(answers, [[true, id == "x/y"]; 2], "{id}");
+    }
     for (user, password) in [("ann", "wrong"), ("eve", "secret")] {
         let connect = Connect::v5("c2").login(user, password);
         assert_ne!(Raw::try_connect(new, &connect).await.1.code, 0, "{user}");

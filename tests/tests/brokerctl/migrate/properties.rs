@@ -18,7 +18,7 @@ mqtt { max_inflight = 5, upgrade_qos = false }";
 
 /// The key, its value, and the exact translation. `N` stands for a random number. Without a translation, the listener
 /// must close.
-const OF_EMQX: [(&str, &str, Option<&str>); 42] = [
+const OF_EMQX: [(&str, &str, Option<&str>); 44] = [
     ("auto_subscribe.topics", "[{topic = \"c/${clientid}\", qos = 1}]", Some("topic = \"c/%c\"\nqos = 1")),
     ("cluster.discovery_strategy", "k8s", Some("discovery = \"kubernetes\"")),
     ("cluster", "{discovery_strategy = dns, dns.name = nN}", Some("[cluster.dns]\nname = \"nN\"")),
@@ -38,6 +38,7 @@ const OF_EMQX: [(&str, &str, Option<&str>); 42] = [
     ("mqtt.shared_subscription_strategy", "sticky", Some("shared_strategy = \"sticky\"")),
     ("mqtt.wildcard_subscription", "false", Some("wildcard_subscription = false")),
     ("retainer.backend.max_retained_messages", "N", Some("max_retained = N")),
+    ("retainer.enable", "false", Some("max_retained = 0")),
     ("zones.default.mqtt.max_subscriptions", "N", Some("max_subscriptions = N")),
     ("authentication.1.precondition", "\"str_eq(zone, 'a')\"", None),
     ("authentication.1.user_id_type", "email", None),
@@ -57,7 +58,8 @@ const OF_EMQX: [(&str, &str, Option<&str>); 42] = [
     ("mqtt.message_expiry_interval", "Ns", None),
     ("mqtt.upgrade_qos", "true", None),
     ("plugins.states", "[{name_vsn = a, enable = true}]", None),
-    ("retainer.enable", "false", None),
+    ("listeners.tcp.default.tcp_options.raw", "N", None),
+    ("streams.enable", "true", None),
     ("rule_engine.rules.rN", "{sql = hunter2}", None),
     ("zones.default.authorization.no_match", "allow", None),
     ("zones.default.mqtt.peer_cert_as_username", "cn", None),

@@ -113,10 +113,10 @@ pub(super) fn rules(
 ) -> Rules {
     let mut rules = Rules::new(has_user_names, context.is_hardened);
     let rest = match config.choice("authorization.no_match", &["allow", "deny"]) {
-        Some("allow") => Rest::Allowed,
+        Some("allow") => Rest::Allowed(config.place_of("authorization.no_match").clone()),
         Some(_) => Rest::Denied,
         None => match context.version {
-            Some(Version::Five) => Rest::Allowed,
+            Some(Version::Five) => Rest::Allowed(config.place_of("authorization").clone()),
             Some(Version::Six) => Rest::Denied,
             None => Rest::Unknown(config.place_of("authorization").clone()),
         },

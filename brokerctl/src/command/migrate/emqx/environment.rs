@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use super::super::report::{Place, Remark};
+use super::deployment;
 use super::hocon::Document;
 use super::node::{Node, Value};
 
-const PREFIX: &str = "EMQX_";
+pub(super) const PREFIX: &str = "EMQX_";
 const MAX_KEYS: usize = 32;
 /// These names without `__` are read whatever their value. Others, such as `EMQX_HOST`, are for start scripts, unless
 /// their value is an object or a list.
@@ -29,8 +30,9 @@ impl Environment {
     }
 
     /// Reads `NAME=VALUE` as shells, Docker and systemd write it, and `NAME: VALUE` as Compose and Helm do.
-    /// Returns the number of variables.
-    pub(super) fn add(&mut self, text: &str, file: &Path) -> Result<usize, Remark> {
+    /// Returns the number of variables. `gaps` gets the reasons why EMQX may have other variables than these.
+    pub(super) fn add(&mut self, text: &str, file: &Path, gaps: &mut Vec<Remark>) -> Result<usize, Remark> {
+        gaps.extend(deployment::gaps(text, file));
         let mut seen = BTreeMap::new();
         for (line, text) in files::lines(text).filter(|(_, text)| text.contains(PREFIX)) {
             let place = Place { file: file.display().to_string(), line };
@@ -39,6 +41,11 @@ impl Environment {
             };
             if seen.insert(name.clone(), value.clone()).is_some_and(|before| before != value) {
                 return Err(Remark::at(&place, "this variable has another value above: keep the lines of one node"));
+            }
+            let is_other = |(before, at): &(String, Place)| *before != value && at.line > 0;
+            // EMQX's start script reads emqx.env last. The order of other files is unknown.
+            if self.0.get(&name).is_some_and(is_other) && !file.ends_with("emqx.env") {
+                gaps.push(Remark::at(&place, "this variable has another value in an earlier file of --env: keep one"));
             }
             self.0.insert(name, (value, place));
         }
@@ -74,7 +81,7 @@ fn keys(name: &str) -> Vec<String> {
     name.splitn(MAX_KEYS, "__").filter(|key| !key.is_empty()).map(str::to_owned).collect()
 }
 
-fn assignment(line: &str) -> Option<(String, String)> {
+pub(super) fn assignment(line: &str) -> Option<(String, String)> {
     let line =
         ["export ", "- ", "Environment=", "ENV "].iter().find_map(|it| line.strip_prefix(it)).unwrap_or(line).trim();
     let line = if line.starts_with(['"', '\'']) && line.contains('=') { unquoted(line)? } else { line.to_owned() };

@@ -15,8 +15,7 @@ pub(super) fn read(config: &Node, has_users: bool, global: &mut Global, report: 
         let why = "brokerd disconnects only MQTT 3 publishers. Other clients get an error code";
         report.note(config.place_of(DENY), format!("`{DENY}`: {why}"));
     }
-    let retained = config.read("retainer.backend.max_retained_messages", limit(MAX_COUNT));
-    global.set_some("persistence", "max_retained", retained);
+    retainer(config, global, report);
     let delayed = config.read("delayed.max_delayed_messages", limit(MAX_COUNT));
     global.set_some("mqtt", "max_delayed", config.choice("delayed.enable", &["false"]).map(|_| 0).or(delayed));
     let interval = |text| if text == "disabled" { Some("\"0s\"".into()) } else { duration(100..=86_400_000)(text) };
@@ -27,8 +26,22 @@ pub(super) fn read(config: &Node, has_users: bool, global: &mut Global, report: 
         report.note(config.place_of("sys_topics.sys_event_messages"), why);
     }
     storage(config, global, report);
-    flapping(config, has_users, global);
+    flapping(config, has_users, global, report);
     auto_subscribe(config, global, report);
+}
+
+fn retainer(config: &Node, global: &mut Global, report: &mut Report) {
+    let retained = config.read("retainer.backend.max_retained_messages", limit(MAX_COUNT));
+    global.set_some("persistence", "max_retained", retained);
+    let Some(key) = ["retainer.enable", "retainer.backend.enable"].into_iter().find(|key| config.is(key, "false"))
+    else {
+        return;
+    };
+    config.ignore("retainer");
+    global.set("persistence", "max_retained", 0);
+    let why =
+        "with `persistence.max_retained = 0`, brokerd retains no message, and reports those that exceed this limit";
+    report.note(config.place_of(key), format!("`{key}`: {why}"));
 }
 
 fn storage(config: &Node, global: &mut Global, report: &mut Report) {
@@ -69,7 +82,7 @@ fn storage(config: &Node, global: &mut Global, report: &mut Report) {
     report.note(&offline.place, why);
 }
 
-fn flapping(config: &Node, has_users: bool, global: &mut Global) {
+fn flapping(config: &Node, has_users: bool, global: &mut Global, report: &mut Report) {
     const SECTION: &str = "auth.flapping_detect";
     let Some(section) = config.get("flapping_detect") else { return };
     // Since EMQX 6.3, `by_clientid` replaces the other keys.
@@ -80,7 +93,12 @@ fn flapping(config: &Node, has_users: bool, global: &mut Global) {
         section.read("enable", boolean);
         ["window_time", "max_count", "ban_time"].iter().for_each(|key| section.ignore(key));
     }
-    let Some(active) = active.filter(|_| has_users) else { return };
+    let Some(active) = active else { return };
+    if !has_users {
+        let why = "`flapping_detect`: bans need `auth.identities`. With it, brokerd refuses clients that send an unknown \
+                   user name. If clients send one, add these users, or remove both settings";
+        report.lose(&active.place, why);
+    }
     active.read("enable", boolean);
     if active.children().is_empty() {
         active.consume();

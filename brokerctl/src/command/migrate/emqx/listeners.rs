@@ -1,6 +1,6 @@
 //! `listeners` of EMQX.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv6Addr};
 
 use super::super::lines::Named;
 use super::super::listener::Listener;
@@ -23,6 +23,8 @@ const RATES: [(&str, &str, u64); 3] = [
     ("messages_rate", "messages_rate", 1_000_000_000),
     ("bytes_rate", "bytes_rate", 1 << 40),
 ];
+
+const ONLY_IPV6: &str = "tcp_options.ipv6_v6only";
 
 pub(super) struct Reader<'a> {
     pub(super) config: &'a Node,
@@ -78,6 +80,10 @@ impl Reader<'_> {
         match address {
             Some(address) => listener.address = Some(address.to_string()),
             None => self.default_address(&mut listener, report),
+        }
+        if node.read(ONLY_IPV6, boolean) == Some(true) && listener.address.as_deref().is_some_and(is_dual_stack) {
+            let why = format!("`{ONLY_IPV6}`: brokerd would accept IPv4 too. Bind to one IPv6 address");
+            listener.close(report, node.place_of(ONLY_IPV6), &why);
         }
         let limit = |text| if text == "infinity" { Some(0) } else { number(1..=u64::MAX)(text) };
         listener.max_connections = node.read("max_connections", limit).unwrap_or_default();
@@ -155,6 +161,11 @@ impl Reader<'_> {
         }
         listener.check_tls(report);
     }
+}
+
+/// Whether IPv4 clients can reach a socket with this IPv6 address.
+fn is_dual_stack(address: &str) -> bool {
+    address.parse::<Ipv6Addr>().is_ok_and(|it| it.is_unspecified() || it.to_ipv4_mapped().is_some())
 }
 
 /// `1883`, `:1883`, `127.0.0.1:1883`, `[::1]:1883` or `::1:1883`

@@ -5,6 +5,7 @@
 mod access;
 mod cluster;
 mod context;
+mod deployment;
 mod environment;
 mod features;
 mod hocon;

@@ -1,5 +1,7 @@
 //! `mqtt` of EMQX: the limits of the protocol, and the queues.
 
+use std::collections::BTreeSet;
+
 use super::super::global::{FOREVER, Global, MAX_COUNT};
 use super::super::render::toml_string;
 use super::super::report::Report;
@@ -42,7 +44,7 @@ pub(super) fn read(config: &Node, global: &mut Global, report: &mut Report) {
     global.set_some("mqtt", "connect_timeout", timeout);
     packets(config, global);
     expiry(config, global, report);
-    queues(config, global);
+    queues(config, global, report);
 }
 
 fn packets(config: &Node, global: &mut Global) {
@@ -79,7 +81,7 @@ fn expiry(config: &Node, global: &mut Global, report: &mut Report) {
     }
 }
 
-fn queues(config: &Node, global: &mut Global) {
+fn queues(config: &Node, global: &mut Global, report: &mut Report) {
     global.set_some("persistence", "queue_depth", config.read("mqtt.max_mqueue_len", limit(MAX_COUNT)));
     global.set("persistence", "queue_qos0", config.read("mqtt.mqueue_store_qos0", boolean).unwrap_or(true));
     let default = config.choice("mqtt.mqueue_default_priority", &["lowest", "highest"]);
@@ -93,5 +95,17 @@ fn queues(config: &Node, global: &mut Global) {
     };
     if global.add_tables("queue_priority", priorities.children().iter().map(table).collect()) {
         priorities.consume();
+        // EMQX applies the limit to each priority (`emqx_mqueue:in`). Topics that the table lacks have a further one.
+        let listed: BTreeSet<_> =
+            priorities.children().iter().filter_map(|(_, it)| it.text()?.parse::<u8>().ok()).collect();
+        let (count, each) = (listed.len() as u64 + 1, global.get("persistence", "queue_depth").unwrap_or(1000));
+        if count > 1 && each < MAX_COUNT {
+            global.set("persistence", "queue_depth", (each * count).min(MAX_COUNT));
+            let why = format!(
+                "`mqtt.mqueue_priorities`: EMQX limits each of the {count} priorities separately, so \
+                 `persistence.queue_depth` is their sum. In a full queue, higher priorities displace lower ones"
+            );
+            report.note(&priorities.place, why);
+        }
     }
 }

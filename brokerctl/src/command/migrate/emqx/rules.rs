@@ -8,9 +8,13 @@ use super::super::report::{Place, Remark, Report};
 use super::term::{Term, atom, parse};
 use super::who::{Facts, subjects};
 
+const SYSTEM_TOPICS: &str = "EMQX also allows topics that begin with `$` here. In brokerd, a wildcard does not match them. \
+                             If clients use `$aws/...`, add a rule such as `allow all all $aws/#` at this place of the new \
+                             acl.conf, and add `$aws/#` to the earlier rules that deny `#`";
+
 /// What happens if no rule matches.
 pub(super) enum Rest {
-    Allowed,
+    Allowed(Place),
     Denied,
     /// Neither `no_match` nor the version is known.
     Unknown(Place),
@@ -24,12 +28,15 @@ pub(super) struct Rules {
     /// The first levels that begin with `$` and occur in the rules.
     systems: BTreeSet<String>,
     lines: Vec<String>,
+    /// Whether a rule denies all publishing, and all subscribing, to everybody. Later rules for that action are left
+    /// out: they would have no effect, until somebody deletes the denial.
+    is_closed: [bool; 2],
 }
 
 impl Rules {
     pub(super) fn new(has_user_names: bool, is_hardened: bool) -> Self {
         let (facts, systems) = (Facts { has_user_names, is_hardened }, BTreeSet::from(["$SYS".to_owned()]));
-        Self { facts, terms: Vec::new(), systems, lines: Vec::new() }
+        Self { facts, terms: Vec::new(), systems, lines: Vec::new(), is_closed: [false; 2] }
     }
 
     pub(super) fn add(&mut self, text: &str, file: &str) -> Result<(), Remark> {
@@ -44,41 +51,64 @@ impl Rules {
     }
 
     pub(super) fn finish(&mut self, mut rest: Rest, report: &mut Report) {
-        let mut is_decided = false;
+        let mut is_decided = [false; 2];
         for (place, term) in std::mem::take(&mut self.terms) {
+            if self.is_closed == [true; 2] {
+                break;
+            }
             let Some(rule) = Rule::new(&term) else {
                 let why = "brokerd does not know this rule, so it denies everything from here on";
                 rest = Rest::Unreadable(Remark::at(&place, why));
                 break;
             };
             let start = self.lines.len();
+            if !self.guard(&rule) {
+                let why = "EMQX's hardened profile denies a request here if the value of a placeholder contains `/`, `+` \
+                           or `#`. brokerd cannot express this exactly, so it denies more";
+                report.lose(&place, why);
+            }
+            self.settle(start, &mut is_decided);
+            let start = self.lines.len();
             if !self.translate(&rule) {
                 let result = if rule.allows { "Parts of it were left out" } else { "It now denies more" };
                 report.lose(&place, format!("brokerd cannot express this rule exactly{}. {result}", self.hint(&term)));
             }
-            if self.facts.is_hardened && self.lines[start..].iter().any(|it| it.contains("%c") || it.contains("%u")) {
-                let why = "if the value of a placeholder contains `/`, `+` or `#`, EMQX's hardened profile denies the \
-                           request. brokerd skips this rule, so a later one may allow it";
-                report.lose(&place, why);
+            self.settle(start, &mut is_decided);
+            if rule.allows && rule.has_leading_wildcard() && self.lines.len() > start {
+                report.note(&place, SYSTEM_TOPICS);
             }
-            let is_for_all = |action: &str| {
-                let starts = ["allow", "deny"].map(|verdict| format!("{verdict} all {action} \"#\""));
-                self.lines[start..].iter().any(|line| starts.iter().any(|it| line.starts_with(it)))
-            };
-            is_decided |= is_for_all("publish") && (is_for_all("subscribe") || is_for_all("subscribe-within"));
         }
-        let verdict = if matches!(rest, Rest::Allowed) { "allow" } else { "deny" };
+        let last = match (&rest, self.is_closed) {
+            (Rest::Allowed(_), [false, false]) => "allow all all",
+            (Rest::Allowed(_), [false, true]) => "allow all publish",
+            (Rest::Allowed(_), [true, false]) => "allow all subscribe",
+            _ => "deny all all",
+        };
+        let is_decided = is_decided == [true; 2];
         match rest {
             Rest::Unknown(place) if !is_decided => {
                 let why = "`authorization.no_match` is not set. Its default is `allow` in EMQX 5 and `deny` in EMQX 6, so \
                            brokerd denies what no rule allows. For EMQX 5, repeat the command with --emqx-version 5";
                 report.lose(&place, why);
             }
+            Rest::Allowed(place) if !is_decided => report.note(&place, SYSTEM_TOPICS),
             Rest::Unreadable(remark) => report.lost.push(remark),
             _ => {}
         }
-        self.lines.push(format!("{verdict} all all {}", self.with_systems("#")));
+        self.lines.push(format!("{last} {}", self.with_systems("#")));
         self.lines.dedup();
+    }
+
+    /// Records the actions that the lines from `start` on decide for all clients and topics.
+    fn settle(&mut self, start: usize, is_decided: &mut [bool; 2]) {
+        for (at, actions) in [&["publish"][..], &["subscribe", "subscribe-within"]].into_iter().enumerate() {
+            let is_for_all = |verdict: &str| {
+                let starts = actions.iter().map(|action| format!("{verdict} all {action} \"#\""));
+                starts.into_iter().any(|it| self.lines[start..].iter().any(|line| line.starts_with(&it)))
+            };
+            self.is_closed[at] |= is_for_all("deny");
+            is_decided[at] |= is_for_all("deny") || is_for_all("allow");
+        }
     }
 
     pub(super) fn has_addresses(&self) -> bool {
@@ -111,26 +141,49 @@ impl Rules {
         others.fold(quoted(filter), |all, other| format!("{all} {}", quoted(&other)))
     }
 
+    /// Those of a rule's actions that can still be reached.
+    fn open(&self, actions: Option<(bool, bool)>) -> (bool, bool) {
+        let (publishes, subscribes) = actions.unwrap_or((true, true));
+        (publishes && !self.is_closed[0], subscribes && !self.is_closed[1])
+    }
+
+    /// The hardened profile denies a request at a rule whose placeholder has a value with `/`, `+` or `#`. brokerd would
+    /// skip the rule, so this adds denials before it. Returns whether they mean exactly the same.
+    fn guard(&mut self, rule: &Rule<'_>) -> bool {
+        let topics = rule.topics.unwrap_or_default().iter().filter_map(topic);
+        let patterns = topics.filter(|(_, is_literal)| self.facts.is_hardened && !is_literal);
+        let names: BTreeSet<_> =
+            patterns.flat_map(|(text, _)| text.split("${").skip(1)).map(|it| it.split('}').next()).collect();
+        let (of_rule, is_exact) = subjects(rule.who, false, self.facts);
+        if names.is_empty() || of_rule.is_empty() {
+            return true;
+        }
+        let containing = |name: Option<&str>| match name? {
+            "clientid" => Some("client-containing \"/+#\"".to_owned()),
+            "username" if self.facts.has_user_names => Some("user-containing \"/+#\"".to_owned()),
+            _ => None,
+        };
+        let known: Option<Vec<_>> = names.into_iter().map(containing).collect();
+        let is_exact = is_exact && known.is_some() && of_rule == ["all"];
+        let ((publishes, subscribes), filters) = (self.open(rule.actions().0), self.with_systems("#"));
+        for who in known.unwrap_or(of_rule) {
+            self.lines.extend(publishes.then(|| format!("deny {who} publish {filters}")));
+            self.lines.extend(subscribes.then(|| format!("deny {who} subscribe {filters}")));
+        }
+        is_exact
+    }
+
     /// Adds the lines for a rule. Returns whether they mean exactly the same.
     fn translate(&mut self, rule: &Rule<'_>) -> bool {
         let (subjects, mut is_exact) = subjects(rule.who, rule.allows, self.facts);
-        let (action, has_details) = match rule.action {
-            Term::Tuple(parts) => (parts.first().and_then(atom), parts.get(1..) != Some(&[Term::List(Vec::new())])),
-            action => (atom(action), false),
-        };
-        let known = match action {
-            Some("publish") => Some((true, false)),
-            Some("subscribe") => Some((false, true)),
-            Some("all" | "pubsub" | "") => Some((true, true)),
-            _ => None,
-        };
+        let (known, has_details) = rule.actions();
         if has_details || known.is_none() {
             if rule.allows {
                 return false;
             }
             is_exact = false;
         }
-        let (publishes, subscribes) = known.unwrap_or((true, true));
+        let (publishes, subscribes) = self.open(known);
         let mut filters = Vec::new();
         for topic in rule.topics.unwrap_or(&[Term::Atom("all".into())]) {
             let (publish, subscribe, is_same) =
@@ -225,6 +278,27 @@ impl<'t> Rule<'t> {
             _ => return None,
         };
         Some(Self { allows, who, action, topics })
+    }
+
+    /// Whether the rule is about publishing and about subscribing, and whether it has further conditions.
+    fn actions(&self) -> (Option<(bool, bool)>, bool) {
+        let (action, has_details) = match self.action {
+            Term::Tuple(parts) => (parts.first().and_then(atom), parts.get(1..) != Some(&[Term::List(Vec::new())])),
+            action => (atom(action), false),
+        };
+        let known = match action {
+            Some("publish") => Some((true, false)),
+            Some("subscribe") => Some((false, true)),
+            Some("all" | "pubsub" | "") => Some((true, true)),
+            _ => None,
+        };
+        (known, has_details)
+    }
+
+    fn has_leading_wildcard(&self) -> bool {
+        let is_wide =
+            |term| atom(term) == Some("all") || topic(term).is_some_and(|it| !it.1 && it.0.starts_with(['#', '+']));
+        self.topics.is_none_or(|topics| topics.iter().any(is_wide))
     }
 }
 

@@ -84,7 +84,8 @@ pub(super) struct Loaded {
 
 impl Sources<'_> {
     pub(super) fn load(&self, report: &mut Report) -> Result<Loaded, Failure> {
-        let environment = self.environment()?;
+        let mut gaps = Vec::new();
+        let environment = self.environment(&mut gaps)?;
         let mut files: Vec<PathBuf> = self.named.iter().rev().cloned().collect();
         self.discover(&mut files, Layer::Base, &self.paths.find(""), report);
         let configs = match files.iter().find(|file| !matches!(layer(file), Layer::Base | Layer::Main)) {
@@ -109,6 +110,7 @@ impl Sources<'_> {
             report.lose(&Place { file: file.display().to_string(), line: 1 }, why);
         }
         let mut loaded = self.merge(&files, &environment, &configs, report)?;
+        loaded.gaps.extend(gaps);
         // A copy of cluster.hocon may have another name.
         if !self.is_complete && (mains == 0 || mains + saved < 2) {
             let file = if mains == 0 { "emqx.conf" } else { "data/configs/cluster.hocon" };
@@ -129,12 +131,12 @@ impl Sources<'_> {
         }
     }
 
-    fn environment(&self) -> Result<Environment, Failure> {
+    fn environment(&self, gaps: &mut Vec<Remark>) -> Result<Environment, Failure> {
         let mut environment = Environment::of_process();
         // EMQX's start script reads this file last.
         let own = Some(self.paths.find("emqx.env")).filter(|file| file.exists());
         for file in self.variables.iter().chain(&own) {
-            if environment.add(&read(file)?, file)? == 0 && self.variables.contains(file) {
+            if environment.add(&read(file)?, file, gaps)? == 0 && gaps.is_empty() && self.variables.contains(file) {
                 return Err(Failure::Usage(format!("`{}` has no EMQX_ variables: leave out --env", file.display())));
             }
         }

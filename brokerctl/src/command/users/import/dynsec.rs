@@ -39,7 +39,7 @@ pub(super) fn read(text: &str) -> Found {
             Err(why) => found.mistakes.push(format!("role `{}`: {why}", role.name)),
         }
     }
-    found.groups.push(group(DEFAULT, rules.otherwise()));
+    found.groups.push(One { place: "`defaultACLAccess`".into(), ..group(DEFAULT, rules.otherwise()) });
     found.notes = rules.notes();
     let members = Members::of(&file);
     for (at, client) in (1..).zip(&file.clients) {

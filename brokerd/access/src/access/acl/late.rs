@@ -14,7 +14,7 @@ impl Acl {
         let named = match &rule.who {
             Who::User(name) => self.by_user.get(name),
             Who::Client(id) => self.by_client.get(id),
-            Who::All | Who::Ip(_) => None,
+            Who::All | Who::ClientContaining(_) | Who::Ip(_) | Who::UserContaining(_) => None,
         };
         let candidates = named.into_iter().flatten().take(MOST).chain(self.others.iter().take(MOST));
         let mut places = candidates.filter_map(|place| usize::try_from(*place).ok());

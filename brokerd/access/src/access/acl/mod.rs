@@ -51,8 +51,23 @@ pub(super) struct Rule {
 enum Who {
     All,
     Client(Box<str>),
+    /// Client ids that contain one of these characters.
+    ClientContaining(Box<str>),
     Ip(Network),
     User(Box<str>),
+    UserContaining(Box<str>),
+}
+
+impl Who {
+    /// Checks the conditions that the index of names has not checked.
+    fn admits(&self, subject: &Subject<'_>) -> bool {
+        match self {
+            Self::All | Self::Client(_) | Self::User(_) => true,
+            Self::ClientContaining(set) => set.chars().any(|c| subject.client_id.contains(c)),
+            Self::Ip(range) => range.contains(subject.ip),
+            Self::UserContaining(set) => subject.user.is_some_and(|name| set.chars().any(|c| name.contains(c))),
+        }
+    }
 }
 
 /// Up to this many rules for everybody are checked in order, because that is faster than the index.
@@ -65,7 +80,7 @@ pub(super) struct Acl {
     rules: Vec<Rule>,
     by_user: HashMap<Box<str>, Vec<u32>>,
     by_client: HashMap<Box<str>, Vec<u32>>,
-    /// Rules for everybody and for addresses.
+    /// Rules without a name.
     others: Vec<u32>,
     by_topic: Beginnings,
     denies_user: Option<usize>,
@@ -79,7 +94,7 @@ impl Acl {
         match &rule.who {
             Who::User(name) => self.by_user.entry(name.clone()).or_default().push(place),
             Who::Client(id) => self.by_client.entry(id.clone()).or_default().push(place),
-            Who::All | Who::Ip(_) => {
+            Who::All | Who::ClientContaining(_) | Who::Ip(_) | Who::UserContaining(_) => {
                 self.others.push(place);
                 rule.patterns.iter().for_each(|pattern| self.by_topic.add(place, pattern));
             }
@@ -125,10 +140,10 @@ impl Acl {
             found = self.by_topic.of(about(action));
             &found
         };
-        self.concerning(subject, others).find(|rule| rule.decides(subject, action))
+        self.concerning(subject, others).find(|rule| rule.who.admits(subject) && rule.decides(subject, action))
     }
 
-    /// The rules for this subject, in file order. `others` contains the rules for everybody.
+    /// The rules with the names of this subject, and `others`, in file order.
     fn concerning<'a, 'o>(
         &'a self,
         subject: &Subject<'_>,
@@ -141,14 +156,12 @@ impl Acl {
         let of_client = self.by_client.get(subject.client_id);
         let named = |list: Option<&'o Vec<u32>>| list.map_or(&[][..], Vec::as_slice);
         let mut lists = [named(of_user), named(of_client), others];
-        let ip = subject.ip;
-        let in_order = std::iter::from_fn(move || {
+        std::iter::from_fn(move || {
             let next = lists.iter_mut().filter(|list| !list.is_empty()).min_by_key(|list| list[0])?;
             let (first, rest) = next.split_first()?;
             *next = rest;
             self.rules.get(*first as usize)
-        });
-        in_order.filter(move |rule| !matches!(rule.who, Who::Ip(range) if !range.contains(ip)))
+        })
     }
 }
 

@@ -4,7 +4,9 @@
 //! allow|deny  user NAME|client ID|ip CIDR|all  publish|subscribe|all  FILTER...
 //! ```
 //!
-//! Further actions are `receive`, `subscribe-within`, `subscribe-exactly` and `subscribe-wildcards`: see [`What`].
+//! Further actions are `receive`, `subscribe-within`, `subscribe-exactly`, `subscribe-shared` and
+//! `subscribe-wildcards`: see [`What`]. `client-containing CHARACTERS` and `user-containing CHARACTERS` select names
+//! with one of these characters.
 //!
 //! A line that begins with `#` is a comment. Elsewhere `#` is the wildcard.
 
@@ -53,6 +55,8 @@ fn rule(line: &str) -> Result<Rule, String> {
         "all" => Who::All,
         "user" => Who::User(named(next()?)?),
         "client" => Who::Client(named(next()?)?),
+        "user-containing" => Who::UserContaining(named(next()?)?),
+        "client-containing" => Who::ClientContaining(named(next()?)?),
         "ip" => {
             let range = next()?;
             let why = || format!("`{range}` is not an address or a network, as in 10.0.0.0/8");

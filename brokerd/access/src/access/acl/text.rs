@@ -10,6 +10,8 @@ impl fmt::Display for Rule {
         match &self.who {
             Who::All => f.write_str("all")?,
             Who::Client(id) => write!(f, "client {}", Word(id))?,
+            Who::ClientContaining(set) => write!(f, "client-containing {}", Word(set))?,
+            Who::UserContaining(set) => write!(f, "user-containing {}", Word(set))?,
             Who::Ip(network) => write!(f, "ip {network}")?,
             Who::User(name) => write!(f, "user {}", Word(name))?,
         }
@@ -43,6 +45,8 @@ mod tests {
             "deny client pump-7 all +/x #",
             "allow ip 10.0.0.0/8 subscribe a/b c/%c/+",
             "deny all subscribe-exactly #",
+            "deny client-containing +# subscribe-shared #",
+            "deny user-containing / all #",
             r#"deny user "ann \"b\" \\c" publish "two words""#,
         ] {
             let text = |line: &str| Acl::parse(line).unwrap().rules[0].to_string();

@@ -17,12 +17,14 @@ pub(super) enum What {
     /// A subscription with exactly this filter.
     Exactly,
     Wildcards,
+    /// A shared subscription, whatever its group.
+    Shared,
 }
 
 pub(super) type Fits = fn(&Pattern, &Subject<'_>, &str) -> bool;
 
 impl What {
-    const ALL: [(&'static str, Self); 7] = [
+    const ALL: [(&'static str, Self); 8] = [
         ("publish", Self::Publish),
         ("subscribe", Self::Subscribe),
         ("all", Self::All),
@@ -30,6 +32,7 @@ impl What {
         ("subscribe-within", Self::Within),
         ("subscribe-exactly", Self::Exactly),
         ("subscribe-wildcards", Self::Wildcards),
+        ("subscribe-shared", Self::Shared),
     ];
 
     pub(super) fn parse(word: &str) -> Option<Self> {
@@ -52,6 +55,7 @@ impl What {
             }
             (Self::Exactly, Action::Subscribe(_)) => Some(Pattern::is_exactly),
             (Self::Wildcards, Action::Subscribe(filter)) => filter.contains(['+', '#']).then_some(all_of_it),
+            (Self::Shared, Action::Subscribe(filter)) => mqtt::topic::parse_share_or_queue(filter).map(|_| all_of_it),
             _ => None,
         }
     }

@@ -16,6 +16,8 @@ pub(super) struct Rules<'f> {
     systems: BTreeSet<&'f str>,
     /// Number of rules left out because they mean `%u` or `%c` literally.
     pub(super) literal: usize,
+    /// Roles whose rules for shared subscriptions now allow less.
+    narrowed: BTreeSet<String>,
 }
 
 impl<'f> Rules<'f> {
@@ -27,8 +29,9 @@ impl<'f> Rules<'f> {
             limits_receiving: !file.access.receive || acls().any(|acl| is(acl, "publishclientreceive") && !acl.allow),
             fills_in: file.clients.iter().any(|client| !client.encoded_password.is_empty())
                 || file.roles.iter().any(|role| role.allowwildcardsubs.is_some()),
-            systems: first.chain(["$CONTROL", "$SYS"]).collect(),
+            systems: first.filter(|level| *level != "$share").chain(["$CONTROL", "$SYS"]).collect(),
             literal: 0,
+            narrowed: BTreeSet::new(),
         }
     }
 
@@ -56,6 +59,10 @@ impl<'f> Rules<'f> {
                 "publishclientreceive" | "unsubscribeliteral" | "unsubscribepattern" => continue,
                 _ => return Err(format!("`{}` is an unknown `acltype`", acl.kind)),
             };
+            if let Some(rest) = topic.strip_prefix("$share/") {
+                lines.extend(self.shared(role, rest, allows, action));
+                continue;
+            }
             let has_names = topic.split('/').any(|level| matches!(level, "%u" | "%c"));
             if allows && has_names && (is_literal || !self.fills_in) {
                 self.literal += 1;
@@ -64,6 +71,19 @@ impl<'f> Rules<'f> {
             lines.push(format!("{} all {action} {}", verdict(allows), quoted(topic)));
         }
         Ok(lines)
+    }
+
+    /// A rule for `$share/REST`. brokerd's rules cannot name the group of a shared subscription.
+    fn shared(&mut self, role: &Role, rest: &str, allows: bool, action: &str) -> Option<String> {
+        if !action.starts_with("subscribe") {
+            return None; // no rule of the import allows a topic below `$share`
+        }
+        let filter = rest.split_once('/').map_or("#", |(_, filter)| filter);
+        if allows || !matches!(rest, "#" | "+/#") {
+            self.narrowed.insert(format!("`{}`", role.name));
+        }
+        let filters = if filter == "#" { self.everything(true) } else { quoted(filter) };
+        (!allows).then(|| format!("deny all subscribe-shared {filters}"))
     }
 
     /// Rules for requests that no role decides. They also precede this broker's rules for all clients.
@@ -102,6 +122,13 @@ impl<'f> Rules<'f> {
             notes.push(format!(
                 "anonymousGroup `{group}` was left out: clients without a user name have no group. \
                  `brokerctl authz rules all` sets rules for all clients"
+            ));
+        }
+        if !self.narrowed.is_empty() {
+            notes.push(format!(
+                "$share ({}): rules here cannot name the group of a shared subscription. Denials apply to all groups, \
+                 and rules that allow were left out",
+                Vec::from_iter(self.narrowed.iter().cloned()).join(", ")
             ));
         }
         if self.literal > 0 {

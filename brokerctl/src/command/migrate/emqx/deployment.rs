@@ -1,0 +1,82 @@
+//! Finds the lines of a Compose file, Helm's values, a systemd unit or a script that give EMQX other variables than
+//! those written in the file.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+use super::super::report::{Place, Remark};
+use super::environment::{PREFIX, assignment};
+
+/// Parts of keys and options that name another source of variables.
+const SOURCES: [&str; 4] = ["env_file", "env-file", "envFrom", "EnvironmentFile"];
+const REMEDY: &str = "Save the variables of one node with `docker exec emqx env`, and give that file in --env";
+
+/// A YAML key whose value is in the lines below it.
+struct Parent<'t> {
+    line: usize,
+    indent: usize,
+    key: &'t str,
+    has_anchor: bool,
+}
+
+pub(super) fn gaps(text: &str, file: &Path) -> Vec<Remark> {
+    let remark =
+        |line, why: &str| Remark::at(&Place { file: file.display().to_string(), line }, format!("{why}. {REMEDY}"));
+    let raw: Vec<&str> = text.lines().collect();
+    let (mut parents, mut gaps) = (Vec::<Parent<'_>>::new(), Vec::new());
+    // The variables of each service, by the line at which it begins.
+    let mut services = BTreeMap::<usize, BTreeSet<String>>::new();
+    for (line, text) in files::lines(text) {
+        // The elements of a list may be indented like its key.
+        let blanks = raw.get(line - 1).map_or(0, |raw| raw.len() - raw.trim_start().len());
+        let indent = blanks + usize::from(text.starts_with("- "));
+        parents.retain(|parent| parent.indent < indent);
+        let (key, value) = entry(text);
+        let is_below = |key: &str| parents.last().is_some_and(|parent| parent.key == key);
+        let service = parents.iter().rfind(|parent| parent.key != "environment").map_or(0, |parent| parent.line);
+        if let Some((name, _)) = assignment(text) {
+            services.entry(service).or_default().insert(name);
+            let anchors = parents.iter().filter(|parent| parent.has_anchor);
+            gaps.extend(anchors.map(|parent| remark(parent.line, "YAML anchors are not followed")));
+        } else if is_below("emqxConfig") {
+            gaps.push(remark(line, &format!("Helm makes a variable of this line, although it lacks `{PREFIX}`")));
+        } else if is_alias(text) {
+            gaps.push(remark(line, "YAML aliases are not followed"));
+        } else if is_source(text, key) && !matches!(value, "[]" | "{}" | "\"\"" | "''" | "null" | "~") {
+            gaps.push(remark(line, "this line takes variables from another place, which may contain restrictions"));
+        } else if key == "image" && is_emqx(value) && parents.first().is_some_and(|it| it.key == "services") {
+            services.entry(service).or_default();
+        }
+        if text.contains(':') && (value.is_empty() || value.starts_with('&')) {
+            parents.push(Parent { line, indent, key, has_anchor: !value.is_empty() });
+        }
+    }
+    let first = services.values().next();
+    let others = services.iter().filter(|(_, names)| Some(*names) != first);
+    gaps.extend(others.map(|(line, _)| remark(*line, "this service has other variables than the first one")));
+    gaps
+}
+
+/// The key and the value of a line of YAML, without a comment.
+fn entry(text: &str) -> (&str, &str) {
+    let text = text.trim_start_matches("- ").split(" #").next().unwrap_or_default();
+    let (key, value) = text.split_once(':').unwrap_or((text, ""));
+    (key.trim().trim_matches(['"', '\'']), value.trim())
+}
+
+fn is_source(text: &str, key: &str) -> bool {
+    let text = text.split(" #").next().unwrap_or_default();
+    SOURCES.iter().any(|word| text.contains(word))
+        || matches!(key, "extends" | "include")
+        || text.split([';', '&']).any(|command| matches!(command.split_whitespace().next(), Some("source" | ".")))
+}
+
+fn is_alias(text: &str) -> bool {
+    let is_name = |word: &str| word.strip_prefix('*').is_some_and(|name| name.starts_with(char::is_alphanumeric));
+    text.split(" #").next().unwrap_or_default().split([' ', '[', ',']).any(is_name)
+}
+
+fn is_emqx(image: &str) -> bool {
+    let name = image.rsplit('/').next().and_then(|it| it.split([':', '@']).next()).unwrap_or_default();
+    matches!(name.trim_matches(['"', '\'']), "emqx" | "emqx-enterprise")
+}

@@ -1,0 +1,172 @@
+//! Settings and rules that brokerd has in another form. The result must not allow more, and must name the difference.
+
+use std::net::SocketAddr;
+use std::path::Path;
+
+use serde_json::json;
+use tempfile::TempDir;
+use tests::ctl::Answer;
+use tests::packet::Connect;
+use tests::ports;
+use tests::raw::Raw;
+use tests::read::Packet;
+
+use super::{DENIED, check, directory, is_open, lost, may_publish, migrate, recommended, shell, start, written};
+
+const ALLOW_ALL: &str = "{allow, all}.";
+const MIGRATE: &str = "brokerctl -o json migrate emqx --to new --complete --emqx-version 5 etc/emqx.conf";
+
+/// `setting` is in line 1. `before` precedes the command.
+async fn emqx(setting: &str, rules: &str, before: &str) -> (TempDir, SocketAddr, Answer) {
+    let address = ports::free();
+    let listeners = format!("listeners.tcp.default.bind = \"{address}\"\nlisteners.ws.default.enable = false");
+    let dir = directory(&[("etc/emqx.conf", &format!("{setting}\n{listeners}")), ("etc/acl.conf", rules)]);
+    let migrated = shell(dir.path(), &format!("{before} {MIGRATE}")).await;
+    (dir, address, migrated)
+}
+
+fn rules(dir: &Path) -> String {
+    std::fs::read_to_string(dir.join("new/acl.conf")).unwrap()
+}
+
+#[tokio::test]
+async fn variables_from_elsewhere_close_the_listeners() {
+    let open = "      EMQX_LISTENERS__TCP__DEFAULT__ENABLE_AUTHN: \"false\"\n";
+    for (text, line) in [
+        ("services:\n  a:\n    env_file: auth.env\n    environment:\n      EMQX_NAME: x", Some(3)),
+        ("services:\n  a:\n    env_file:\n    - auth.env", Some(3)),
+        ("services:\n  a:\n    extends: {file: b.yml, service: b}", Some(3)),
+        ("envFromSecret: \"secrets\"\nemqxConfig:\n  EMQX_NAME: x", Some(1)),
+        ("emqxConfig:\n  EMQX_NAME: x\n  mqtt.upgrade_qos: true", Some(3)),
+        ("envFrom:\n- secretRef:\n    name: s", Some(1)),
+        ("x-a: &a\n  EMQX_NAME: x", Some(1)),
+        ("services:\n  a:\n    environment:\n      <<: *common\n      EMQX_NAME: x", Some(4)),
+        ("[Service]\nEnvironmentFile=/etc/default/emqx", Some(2)),
+        ("EMQX_NAME=x\n. ./more.env", Some(2)),
+        (&format!("services:\n  a:\n    environment:\n      EMQX_NAME: x\n  b:\n    environment:\n{open}"), Some(5)),
+        (&format!("services:\n  a:\n    image: emqx/emqx:5.8\n  b:\n    environment:\n{open}"), Some(4)),
+        ("envFromSecret: \"\"\n# env_file: a\nemqxConfig:\n  EMQX_NAME: x\nimage:\n  tag: 5", None),
+        ("services:\n  a:\n    image: emqx\n    environment:\n    - EMQX_NAME=x\n  db:\n    image: redis", None),
+        ("services:\n  a:\n    environment:\n      EMQX_NAME: x\n  b:\n    environment:\n      EMQX_NAME: x", None),
+    ] {
+        let dir = directory(&[("etc/emqx.conf", "mqtt {}"), ("etc/acl.conf", ALLOW_ALL), ("v", text)]);
+        let migrated = shell(dir.path(), &format!("{MIGRATE} --env v")).await;
+        let lines: Vec<_> = lost(&migrated).iter().map(|it| it.split(':').nth(1).unwrap().parse().unwrap()).collect();
+        assert_eq!((lines, is_open(dir.path())), (Vec::<u32>::from_iter(line), line.is_none()), "{text}");
+    }
+    let [v, w] = [1, 2].map(|number| format!("EMQX_MQTT__MAX_QOS_ALLOWED={number}"));
+    let dir = directory(&[("etc/emqx.conf", "mqtt {}"), ("etc/acl.conf", ALLOW_ALL), ("v", &v), ("w", &w)]);
+    let migrated = shell(dir.path(), &format!("{MIGRATE} --env v --env w")).await;
+    assert!(!is_open(dir.path()) && lost(&migrated)[0].starts_with("w:1:"), "{migrated:?}");
+}
+
+#[tokio::test]
+async fn listener_for_only_ipv6_stays_closed() {
+    for (bind, is_only, opens) in [("[::]:1884", true, false), ("[::]:1884", false, true), ("[::1]:1884", true, true)] {
+        let setting = format!("listeners.tcp.six {{ bind = \"{bind}\", tcp_options.ipv6_v6only = {is_only} }}");
+        let (dir, _, migrated) = emqx(&setting, ALLOW_ALL, "").await;
+        assert_eq!((written(dir.path()).contains(bind), lost(&migrated).is_empty()), (opens, opens), "{migrated:?}");
+    }
+}
+
+#[tokio::test]
+async fn hardened_profile_denies_special_client_ids_at_a_placeholder() {
+    let text = "{allow, all, publish, [\"early\"]}.\n{allow, all, publish, [\"t/${clientid}\"]}.\n\
+                {allow, all, all, [\"p/#\"]}.\n{deny, all}.";
+    let (setting, profile) = ("listeners.tcp.default.enable_authn = false", "EMQX_SECURITY_PROFILE=hardened");
+    let (dir, address, migrated) = emqx(setting, text, profile).await;
+    assert_eq!(migrated.code, 0, "{migrated:?}");
+    let _brokerd = start(dir.path()).await;
+    for id in ["ab", "a/b", "a+", "#"] {
+        let mut client = Raw::connect(address, &Connect::v5(id)).await;
+        let publishes = [may_publish(&mut client, "early").await, may_publish(&mut client, "p/x").await];
+        assert_eq!((publishes, client.subscribe("p/y", 0).await), ([true, id == "ab"], 0), "{id}");
+    }
+    let (dir, _, migrated) = emqx(setting, "{allow, all, all, [\"${cert_subject}\"]}.\n{allow, all}.", profile).await;
+    assert!(migrated.code == 8 && !rules(dir.path()).contains("allow "), "{migrated:?}");
+}
+
+#[tokio::test]
+async fn queue_holds_the_limit_for_each_priority() {
+    for (setting, depth) in [
+        ("max_mqueue_len = 10, mqueue_priorities = {a = 9, b = 9, c = 1}", 30),
+        ("mqueue_priorities = {a = 9}", 2000),
+        ("max_mqueue_len = 900000000, mqueue_priorities = {a = 9}", 1_000_000_000),
+    ] {
+        let (dir, _, migrated) = emqx(&format!("mqtt {{ {setting} }}"), ALLOW_ALL, "").await;
+        assert!(written(dir.path()).contains(&format!("queue_depth = {depth}\n")), "{setting}");
+        assert!(migrated.code == 0 && migrated.stdout.contains("priorities separately"), "{migrated:?}");
+        check(dir.path()).await;
+    }
+}
+
+#[tokio::test]
+async fn denied_dollar_topics_are_named() {
+    for (text, is_named) in [(ALLOW_ALL, true), ("", true), ("{allow, all, all, [\"a/#\"]}.\n{deny, all}.", false)] {
+        let (_, _, migrated) = emqx("", text, "").await;
+        assert_eq!((migrated.code, migrated.stdout.contains("allow all all $aws/#")), (0, is_named), "{text}");
+    }
+}
+
+#[tokio::test]
+async fn nothing_is_allowed_below_a_denial_of_everything() {
+    let (dir, _, _) = emqx("", "{deny, all, publish, [\"#\"]}.\n{allow, all, all, [\"a\"]}.", "").await;
+    let text = rules(dir.path());
+    assert!(text.lines().skip(2).all(|line| line.starts_with("allow all subscribe ")), "{text}");
+    let (dir, _, _) = emqx("", "{deny, all}.\n{allow, all}.", "").await;
+    assert!(!rules(dir.path()).contains("allow "), "{}", rules(dir.path()));
+    let _brokerd = start(dir.path()).await;
+    let told = shell(dir.path(), "brokerctl authz explain ann publish a --client-id c").await;
+    assert!(format!("{told:?}").contains("add an `allow` rule above that line"), "{told:?}");
+}
+
+#[tokio::test]
+async fn flapping_and_a_disabled_retainer_work_without_users() {
+    let setting =
+        "flapping_detect { enable = true, max_count = 3 }, retainer { enable = false, max_payload_size = 1KB }";
+    let (dir, address, migrated) = emqx(setting, ALLOW_ALL, "").await;
+    assert!(matches!(&lost(&migrated)[..], [one] if one.contains("unknown user name")), "{migrated:?}");
+    let _brokerd = start(dir.path()).await;
+    let messages = |packets: Vec<Packet>| packets.iter().filter(|it| matches!(it, Packet::Publish(_))).count();
+    let mut early = Raw::connect(address, &Connect::v5("early")).await;
+    early.subscribe("a", 0).await;
+    early.publish_retained("a", b"x", 1).await;
+    assert_eq!(messages(early.fence().await), 1);
+    let mut late = Raw::connect(address, &Connect::v5("late")).await;
+    late.subscribe("a", 0).await;
+    assert_eq!(messages(late.fence().await), 0);
+    let mut codes = Vec::new();
+    for _ in 0..4 {
+        codes.push(Raw::try_connect(address, &Connect::v5("flaps")).await.1.code == 0);
+    }
+    assert_eq!(codes, [true, true, true, false]);
+}
+
+#[tokio::test]
+async fn dynamic_security_may_deny_shared_subscriptions() {
+    let acl = |topic, allow, priority| json!({"acltype": "subscribePattern", "topic": topic, "allow": allow, "priority": priority});
+    let roles = [
+        json!({"rolename": "r", "acls": [acl("$share/#", false, 9), acl("$share/g/b", true, 1), acl("a/#", true, 0)]}),
+    ];
+    let mut hash = [0; 64];
+    let rounds = std::num::NonZeroU32::MIN;
+    ring::pbkdf2::derive(ring::pbkdf2::PBKDF2_HMAC_SHA512, rounds, b"twelve bytes", b"word", &mut hash);
+    let encoded = |bytes: &[u8]| base64::Engine::encode(&base64::engine::general_purpose::STANDARD, bytes);
+    let ann = json!({"username": "ann", "password": encoded(&hash), "salt": encoded(b"twelve bytes"), "iterations": 1,
+                     "roles": [{"rolename": "r"}]});
+    let file = json!({"clients": [ann], "roles": roles, "defaultACLAccess": {"publishClientReceive": true}});
+    let address = ports::free();
+    let config = format!(
+        "listener {} 127.0.0.1\nplugin /lib/mosquitto_dynamic_security.so\nplugin_opt_config_file d.json",
+        address.port()
+    );
+    let dir = directory(&[("m.conf", &config), ("d.json", &file.to_string())]);
+    let migrated = migrate(dir.path()).await;
+    let _brokerd = start(dir.path()).await;
+    let imported = shell(dir.path(), &recommended(&migrated)).await;
+    assert!(imported.code == 0 && imported.stderr.contains("$share (`r`)"), "{imported:?}");
+    let mut client = Raw::connect(address, &Connect::v5("c").login("ann", "word")).await;
+    for (filter, code) in [("a/x", 0), ("$share/g/a/x", DENIED), ("$queue/a/x", DENIED), ("b", DENIED)] {
+        assert_eq!(client.subscribe(filter, 0).await, code, "{filter}");
+    }
+}
