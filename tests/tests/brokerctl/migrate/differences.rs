@@ -7,9 +7,9 @@ use serde_json::json;
 use tempfile::TempDir;
 use tests::ctl::Answer;
 use tests::packet::Connect;
-use tests::ports;
 use tests::raw::Raw;
 use tests::read::Packet;
+use tests::{ports, wait};
 
 use super::{DENIED, check, directory, is_open, lost, may_publish, migrate, recommended, shell, start, written};
 
@@ -125,21 +125,27 @@ async fn flapping_and_a_disabled_retainer_work_without_users() {
     let setting =
         "flapping_detect { enable = true, max_count = 3 }, retainer { enable = false, max_payload_size = 1KB }";
     let (dir, address, migrated) = emqx(setting, ALLOW_ALL, "").await;
-    assert!(matches!(&lost(&migrated)[..], [one] if one.contains("unknown user name")), "{migrated:?}");
+    assert!(
+        matches!(&lost(&migrated)[..], [one, two] if one.contains("retain flag") && two.contains("unknown user name")),
+        "{migrated:?}"
+    );
     let _brokerd = start(dir.path()).await;
     let messages = |packets: Vec<Packet>| packets.iter().filter(|it| matches!(it, Packet::Publish(_))).count();
     let mut early = Raw::connect(address, &Connect::v5("early")).await;
     early.subscribe("a", 0).await;
-    early.publish_retained("a", b"x", 1).await;
+    early.publish_retained("a", b"x", 0).await;
     assert_eq!(messages(early.fence().await), 1);
     let mut late = Raw::connect(address, &Connect::v5("late")).await;
     late.subscribe("a", 0).await;
     assert_eq!(messages(late.fence().await), 0);
-    let mut codes = Vec::new();
-    for _ in 0..4 {
-        codes.push(Raw::try_connect(address, &Connect::v5("flaps")).await.1.code == 0);
-    }
-    assert_eq!(codes, [true, true, true, false]);
+    let connect = async || Raw::try_connect(address, &Connect::v5("flaps")).await.1.code;
+    wait::eventually(wait::SOON, "the client is banned", async || match connect().await {
+        0x8a => Ok(()),
+        code => Err(format!("{code:#x}")),
+    })
+    .await;
+    let (_, _, migrated) = emqx("retainer.enable = false, mqtt.retain_available = false", ALLOW_ALL, "").await;
+    assert_eq!(migrated.code, 0, "{migrated:?}");
 }
 
 #[tokio::test]

@@ -39,9 +39,12 @@ fn retainer(config: &Node, global: &mut Global, report: &mut Report) {
     };
     config.ignore("retainer");
     global.set("persistence", "max_retained", 0);
-    let why =
-        "with `persistence.max_retained = 0`, brokerd retains no message, and reports those that exceed this limit";
-    report.note(config.place_of(key), format!("`{key}`: {why}"));
+    // With this switch off, both brokers refuse messages with the retain flag anyway.
+    if !config.is("mqtt.retain_available", "false") {
+        let why = "brokerd retains nothing, but refuses MQTT 5 messages with the retain flag and QoS 1 or 2. If clients \
+                   send them, remove `persistence.max_retained = 0`";
+        report.lose(config.place_of(key), format!("`{key}`: {why}"));
+    }
 }
 
 fn storage(config: &Node, global: &mut Global, report: &mut Report) {
