@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use super::super::report::{Place, Remark};
-use super::deployment;
 use super::hocon::Document;
 use super::node::{Node, Value};
 
@@ -30,9 +29,8 @@ impl Environment {
     }
 
     /// Reads `NAME=VALUE` as shells, Docker and systemd write it, and `NAME: VALUE` as Compose and Helm do.
-    /// Returns the number of variables. `gaps` gets the reasons why EMQX may have other variables than these.
+    /// Returns the number of variables. `gaps` gets the conflicts with earlier files.
     pub(super) fn add(&mut self, text: &str, file: &Path, gaps: &mut Vec<Remark>) -> Result<usize, Remark> {
-        gaps.extend(deployment::gaps(text, file));
         let mut seen = BTreeMap::new();
         for (line, text) in files::lines(text).filter(|(_, text)| text.contains(PREFIX)) {
             let place = Place { file: file.display().to_string(), line };

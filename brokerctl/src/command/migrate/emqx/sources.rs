@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use super::super::lines::read_text;
 use super::super::paths::Paths;
 use super::super::report::{Place, Remark, Report};
+use super::deployment;
 use super::environment::Environment;
 use super::hocon::Document;
 use super::node::Node;
@@ -136,7 +137,9 @@ impl Sources<'_> {
         // EMQX's start script reads this file last.
         let own = Some(self.paths.find("emqx.env")).filter(|file| file.exists());
         for file in self.variables.iter().chain(&own) {
-            if environment.add(&read(file)?, file, gaps)? == 0 && gaps.is_empty() && self.variables.contains(file) {
+            let text = read(file)?;
+            gaps.extend(deployment::gaps(&text, file));
+            if environment.add(&text, file, gaps)? == 0 && gaps.is_empty() && self.variables.contains(file) {
                 return Err(Failure::Usage(format!("`{}` has no EMQX_ variables: leave out --env", file.display())));
             }
         }
