@@ -74,7 +74,8 @@ impl Shard {
     /// Notes how far the messages of other workers have arrived. A node without peers skips this, because no session
     /// can move.
     pub(crate) fn hear(&mut self, batch: &[router::Delivery]) {
-        if self.turn.up.is_empty() {
+        // The last turn may have begun before the first peer was up.
+        if self.turn.up.is_empty() && self.shared.forward.up().is_empty() {
             return;
         }
         let worker = |delivery: &router::Delivery| (delivery.message.id.origin, delivery.message.id.worker);
