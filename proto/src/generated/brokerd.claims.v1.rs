@@ -379,6 +379,9 @@ pub struct Page {
     /// The session's own node, if that is gone: other nodes may keep messages for it that the session lacks; only with the end of the record.
     #[prost(string, tag = "11")]
     pub lacking: ::prost::alloc::string::String,
+    /// Only with the end of the record.
+    #[prost(message, optional, tag = "12")]
+    pub unfetched: ::core::option::Option<Unfetched>,
 }
 /// Nested message and enum types in `Page`.
 pub mod page {
@@ -423,6 +426,18 @@ pub mod page {
             }
         }
     }
+}
+/// Messages for a session that are still on an earlier node, which does not answer.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Unfetched {
+    #[prost(string, tag = "1")]
+    pub node: ::prost::alloc::string::String,
+    /// The number of the last message that came from there.
+    #[prost(uint64, tag = "2")]
+    pub after: u64,
+    /// The epoch under which the session came from the replica of that node.
+    #[prost(uint64, optional, tag = "3")]
+    pub copied: ::core::option::Option<u64>,
 }
 /// Up to this number, what a worker of a node took from publishers.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -123,6 +123,17 @@ impl Facts {
         !self.partitions.iter().any(|partition| partition.from <= until && from <= partition.until)
     }
 
+    /// Whether the acknowledgement of a message waited for a node that was separated from the publisher's.
+    pub(super) fn has_waited_for_partition(&self, publication: &Publication) -> bool {
+        let Some((acknowledged, _)) = publication.acknowledged else { return false };
+        let is_in_way = |one: &Partition| {
+            let is_of_publisher = one.pair.0 == publication.node || one.pair.1 == publication.node;
+            is_of_publisher && one.from <= acknowledged && publication.sent <= one.until
+        };
+        self.time(acknowledged).saturating_sub(self.time(publication.sent)) >= MOMENT
+            && self.partitions.iter().any(is_in_way)
+    }
+
     /// Whether the faults came one at a time, and each partition separated exactly one node from all others.
     pub(super) fn has_only_single_faults(&self) -> bool {
         let nodes = self.record.conns.iter().map(|conn| conn.node + 1).max().unwrap_or_default();

@@ -198,6 +198,18 @@ pub struct MovingPage {
     pub lacking: String,
     /// The epoch of the session on the former node, sent with the end of the record; 0 if that node does not tell.
     pub epoch: Epoch,
+    /// Sent with the end of the record.
+    pub unfetched: Option<Unfetched>,
+}
+
+/// Messages for a session that are still on an earlier node, which does not answer. The session's latest node fetches them.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Unfetched {
+    pub node: String,
+    /// The number of the last message that came from there.
+    pub after: u64,
+    /// The epoch under which the session came from the replica of that node.
+    pub copied: Option<Epoch>,
 }
 
 impl MovingPage {

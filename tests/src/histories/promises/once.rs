@@ -1,7 +1,7 @@
 //! A session receives a message once, and once more for each of its shared subscriptions. At QoS 1, repetitions with
 //! DUP are allowed, because the receiver can recognize them. Excused: copies of retained messages, and one more copy if the
 //! receiver's node died before the publisher had its acknowledgement. With replicas, also one more for a
-//! client that changed nodes during a partition.
+//! client that changed nodes during a partition, and one more for each group if a partition caught the message on its way.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -35,7 +35,9 @@ pub(super) fn twice(facts: &Facts) -> Vec<String> {
         let has_died = facts.deaths.iter().any(|(at, node)| nodes.contains(node) && is_in_flight(at));
         let (count, allowed) = (nodes.len(), groups.len() + usize::from(is_plain));
         let has_roamed = facts.has_replicas && (session.is_murky || has_moved_in_partition(facts, session));
-        if count > allowed.max(1) + usize::from(has_died || has_roamed) {
+        let is_unconfirmed = facts.has_replicas && facts.has_waited_for_partition(publication);
+        let offered_again = if is_unconfirmed { groups.len() } else { 0 };
+        if count > allowed.max(1) + usize::from(has_died || has_roamed) + offered_again {
             found.push(format!("message {number} to {} came {count} times to c{}", publication.topic, session.client));
         }
     }

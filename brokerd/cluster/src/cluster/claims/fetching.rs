@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::Claims;
 use super::moving::HAND_OVER;
-use crate::registry::{Epoch, Fetch, Fetched, Holder, MovingMessage, MovingPage, Owned};
+use crate::registry::{Epoch, Fetch, Fetched, Holder, MovingMessage, MovingPage, Owned, Unfetched};
 
 /// The deadline for another node to take over a session.
 const GIVING: Duration = Duration::from_secs(10);
@@ -190,6 +190,11 @@ fn read(page: pb::Page) -> Option<Fetched> {
         marks: page.marks.into_iter().map(mark).collect::<Option<_>>()?,
         epoch: Epoch(page.epoch),
         lacking: page.lacking,
+        unfetched: page.unfetched.map(|pb::Unfetched { node, after, copied }| Unfetched {
+            node,
+            after,
+            copied: copied.map(Epoch),
+        }),
     })))
 }
 
@@ -218,6 +223,11 @@ fn write(fetched: Fetched) -> reply::What {
                 .collect(),
             epoch: page.epoch.0,
             lacking: page.lacking,
+            unfetched: page.unfetched.map(|Unfetched { node, after, copied }| pb::Unfetched {
+                node,
+                after,
+                copied: copied.map(|epoch| epoch.0),
+            }),
         },
     };
     reply::What::Page(page)

@@ -10,7 +10,7 @@ use tokio::sync::oneshot;
 
 use super::resume;
 use crate::access::Identity;
-use crate::registry::{Epoch, Fetch, MovingMessage, MovingPage};
+use crate::registry::{Epoch, Fetch, MovingMessage, MovingPage, Unfetched};
 use crate::time::Reading;
 use crate::worker::journal::records;
 use crate::worker::sessions::table::SessionHandle;
@@ -30,6 +30,7 @@ pub(crate) struct Building<'a> {
     lacking: Option<Arc<str>>,
     /// The epoch in the replica, if the session comes from there.
     copied: Option<Epoch>,
+    unfetched: Option<Unfetched>,
     /// The received part of a record or message that spans several pages.
     piece: Vec<u8>,
 }
@@ -54,6 +55,7 @@ impl<'a> Building<'a> {
             marks: Marks::default(),
             lacking: None,
             copied: None,
+            unfetched: None,
             piece: Vec::new(),
         }
     }
@@ -87,6 +89,7 @@ impl<'a> Building<'a> {
             page.marks.iter().for_each(|id| self.marks.hear(*id));
             self.lacking = (!page.lacking.is_empty()).then(|| page.lacking.as_str().into());
             self.copied = page.marks.is_empty().then_some(page.epoch); // an owner always has marks
+            self.unfetched = page.unfetched.filter(|earlier| *earlier.node != *self.shard.borrow().shared.node);
         }
         let Some(begun) = &mut self.begun else { return Err("its beginning is missing") };
         for message in page.messages {
@@ -171,6 +174,8 @@ impl<'a> Building<'a> {
         }
         if let Some(node) = self.lacking.clone().filter(|_| self.copied.is_some()) {
             shard.is_apart(&self.client_id, node, self.after, Some(self.epoch));
+        } else if let Some(Unfetched { node, after, copied }) = self.unfetched {
+            shard.is_apart(&self.client_id, node.into(), after, copied);
         }
         shard.trace_session(slot, "a session has arrived from another node");
         if let Some(arrival) = shard.arrival_mut(slot) {

@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep};
 
 use super::fetch::{LONGEST, Taking, TransferResult};
 use crate::metrics::Metric;
-use crate::registry::{Epoch, Fetch};
+use crate::registry::{Epoch, Fetch, Unfetched};
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;
 use crate::worker::shard::handle::Handle;
@@ -138,6 +138,12 @@ impl Shard {
     pub(super) fn lacks_late(&self, client_id: &str) -> bool {
         let apart = self.claims.takeovers.apart.get(client_id).filter(|apart| apart.lives_on().is_none());
         apart.is_some_and(|apart| apart.since.elapsed() < PATIENCE && self.shared.elsewhere.hears(&apart.node))
+    }
+
+    /// What the next node of a session has to fetch in place of this one.
+    pub(super) fn unfetched(&self, client_id: &str) -> Option<Unfetched> {
+        let apart = self.claims.takeovers.apart.get(client_id).filter(|apart| apart.lives_on().is_none())?;
+        Some(Unfetched { node: apart.node.to_string(), after: apart.after, copied: apart.copied })
     }
 
     /// Recognises from now on messages that reach the session on two paths. `None` if it has ended or moved on.

@@ -185,6 +185,7 @@ impl Shard {
             page.epoch = entry.epoch;
             page.received = entry.session.received_ids().map(mqtt::PacketId::get).collect();
             page.marks = self.marks_of(slot);
+            page.unfetched = self.unfetched(&fetch.client_id);
             let lacking = match self.may_lack_messages(entry.epoch) {
                 true => Some(&*self.shared.node),
                 false => self.arrival(slot).and_then(|arrival| arrival.lacking.as_deref()),
