@@ -134,6 +134,13 @@ impl Facts {
             && self.partitions.iter().any(is_in_way)
     }
 
+    /// The subscriptions of a session. If it is unknown which of a client's sessions was resumed, those of all of them.
+    pub(super) fn possible_subs<'s>(&'s self, session: &'s Session) -> impl Iterator<Item = &'s Sub> {
+        let is_meant =
+            move |one: &&Session| std::ptr::eq(*one, session) || session.is_murky && one.client == session.client;
+        self.sessions.iter().filter(is_meant).flat_map(|one| &one.subs)
+    }
+
     /// Whether the faults came one at a time, and each partition separated exactly one node from all others.
     pub(super) fn has_only_single_faults(&self) -> bool {
         let nodes = self.record.conns.iter().map(|conn| conn.node + 1).max().unwrap_or_default();

@@ -23,10 +23,7 @@ pub(super) fn twice(facts: &Facts) -> Vec<String> {
     for ((session, number), nodes) in came {
         let session = &facts.sessions[session];
         let Some(publication) = facts.publications.iter().find(|one| one.number == number) else { continue };
-        // If it is unknown which of a client's sessions was resumed, the session may have the subscriptions of all of
-        // them.
-        let is_meant = |one: &&Session| std::ptr::eq(*one, session) || session.is_murky && one.client == session.client;
-        let subs = facts.sessions.iter().filter(is_meant).flat_map(|one| &one.subs);
+        let subs = facts.possible_subs(session);
         let matching = subs.filter(|sub| matches(&sub.filter, &publication.topic)).map(|sub| sub.filter.as_str());
         let (groups, plain): (BTreeSet<&str>, BTreeSet<&str>) = matching.partition(|filter| shared(filter).is_some());
         let is_plain = !plain.is_empty();

@@ -14,8 +14,8 @@ pub(super) fn overtaken(facts: &Facts) -> Vec<String> {
         let Event::Came { conn, number, qos, is_retained: false, .. } = event else { continue };
         let (Some(session), Some(publication)) = (facts.session_of.get(conn), published.get(number)) else { continue };
         let topic = publication.topic.as_str();
-        let subs = &facts.sessions[*session].subs;
-        let is_shared = subs.iter().any(|sub| shared(&sub.filter).is_some() && matches(&sub.filter, topic));
+        let mut subs = facts.possible_subs(&facts.sessions[*session]);
+        let is_shared = subs.any(|sub| shared(&sub.filter).is_some() && matches(&sub.filter, topic));
         if is_shared || !known.insert((*session, *number)) {
             continue;
         }

@@ -136,19 +136,24 @@ impl Shard {
         done: Option<&Arc<OnDelivered>>,
     ) {
         let ForGroup { group, key, hops } = for_group;
-        let terms =
-            Terms { topic: message.topic(), key: *key, peers: self.shared.forward.up(), here: !self.is_stopping };
         let (groups, forward) = (self.shared.index.groups(), &self.shared.forward);
+        // Read first, so that a peer that is returning right now is in one of the two sets.
+        let away = if message.qos == Qos::AtMostOnce { PeerSet::default() } else { forward.away() };
+        let terms = Terms { topic: message.topic(), key: *key, peers: forward.up(), here: !self.is_stopping };
         let target = groups.choose_in(group, &terms);
-        let away = Terms { peers: forward.away(), here: false, ..terms };
         if target.is_none()
-            && message.qos != Qos::AtMostOnce
-            && let Some(Target::There(peer)) = groups.choose_in(group, &away)
+            && let Some(Target::There(peer)) = groups.choose_in(group, &Terms { peers: away, here: false, ..terms })
         {
             return self.keep_for_member(peer, message, for_group.clone());
         }
-        // A member may have moved to a peer whose latest routes have not arrived.
+        // A member may have moved to a peer whose latest routes have not arrived. That peer may still count as down.
         let target = target.or_else(|| forward.flood().iter().next().map(Target::There));
+        if target.is_none()
+            && *hops < MAX_HOPS
+            && let Some(peer) = away.iter().next()
+        {
+            return self.keep_for_member(peer, message, ForGroup { hops: hops + 1, ..for_group.clone() });
+        }
         let Some(target) = target.filter(|_| *hops < MAX_HOPS) else {
             self.counters.inc(Metric::MessagesDropped);
             self.counters.inc(Metric::DroppedNoSubscribers);

@@ -104,3 +104,48 @@ fn unanswered_messages_stay_refused_ones_count() {
     node.until("it is gone", || queued(&node, &store, 1) == 0);
     assert_eq!(node.metric(Metric::StoreRefused), 3);
 }
+
+/// A peer that counts as down. This node knows none of its routes.
+#[derive(Default)]
+struct Down(Mutex<Vec<Outbound>>);
+
+impl Forward for Down {
+    fn route_changed(&self, _: &Arc<str>, _: bool) -> u64 {
+        1
+    }
+    fn when_live(&self, _: u64, _: Ticket) -> bool {
+        true
+    }
+    fn up(&self) -> PeerSet {
+        PeerSet::default()
+    }
+    fn away(&self) -> PeerSet {
+        PeerSet(1)
+    }
+    fn flood(&self) -> PeerSet {
+        PeerSet::default()
+    }
+    fn forward(&self, _: PeerSlot, batch: &mut Vec<Outbound>) {
+        self.0.lock().append(batch);
+    }
+    fn is_congested(&self) -> bool {
+        false
+    }
+}
+
+/// After a partition, the member's new node can fetch the session before it counts as up here.
+#[test]
+fn message_for_a_departed_member_waits_for_a_peer_that_is_down() {
+    let peer = Arc::new(Down::default());
+    let node = Node::beside(&[], |_| peer.clone());
+    node.ask(0, |shard| {
+        let mut message = mqtt::Message::new("t", &[], b"job");
+        message.qos = mqtt::Qos::AtLeastOnce;
+        shard.begin_turn();
+        shard.redispatch(&message.into(), &crate::router::ForGroup { group: GROUP.into(), key: 0, hops: 0 }, None);
+        shard.flush();
+    });
+    let groups: Vec<_> = peer.0.lock().iter().map(|kept| kept.share.as_ref().unwrap().serve.clone()).collect();
+    assert_eq!(groups, [[Arc::from(GROUP)]]);
+    assert_eq!(node.metric(Metric::DroppedNoSubscribers), 0);
+}
