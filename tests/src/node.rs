@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdout, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 use tokio::sync::mpsc;
 
 use crate::clock::Clock;
@@ -294,6 +294,10 @@ impl Node {
     /// Sends SIGSTOP: the node keeps its sockets, but answers nothing.
     pub fn stop(&self) {
         self.signal(Signal::STOP);
+        // The threads run on until they notice the signal, and would read what a test sends next.
+        let pid = Pid::from_child(self.child.as_ref().expect("a running node"));
+        let stopped = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
+        rustix::io::retry_on_intr(|| waitid(WaitId::Pid(pid), stopped)).expect("the state of our own child");
     }
 
     pub fn cont(&self) {
