@@ -92,11 +92,24 @@ impl Core {
             let is_silent = has_ended || lasts(standing.down_since, settings.route_grace);
             (is_silent && standing.down_since.is_some(), standing.generation)
         };
+        is_silent && !self.is_reached_by_others(node, generation)
+    }
+
+    /// Whether a peer is down here, although another node reaches it. After a partition, its link is about to return.
+    pub(crate) fn lacks_a_link(&self) -> bool {
+        let away = self.hot.away();
+        self.all_peers().iter().filter(|peer| away.contains(peer.slot)).any(|peer| {
+            let generation = peer.standing.lock().generation;
+            self.is_reached_by_others(&peer.name, generation)
+        })
+    }
+
+    fn is_reached_by_others(&self, node: &str, generation: u64) -> bool {
         let reaches_it = |other: &Arc<Peer>| {
             let standing = other.standing.lock();
-            other.name != peer.name && standing.gone_since.is_none() && standing.list.has(node, generation)
+            *other.name != *node && standing.gone_since.is_none() && standing.list.has(node, generation)
         };
-        is_silent && !self.all_peers().iter().any(reaches_it)
+        self.all_peers().iter().any(reaches_it)
     }
 
     /// Keeps the queue of a peer until other nodes have its sessions.

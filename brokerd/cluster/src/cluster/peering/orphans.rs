@@ -29,6 +29,9 @@ const FRAME: usize = 1024;
 const FRAME_BYTES: usize = 256 << 10;
 /// The deadline for a node to store them.
 const PATIENCE: Duration = Duration::from_secs(5);
+/// The longest wait for the remaining links after a partition, and the pause between two checks.
+const LINK_TIMEOUT: Duration = Duration::from_secs(3);
+const LINK_INTERVAL: Duration = Duration::from_millis(20);
 
 fn next_frame(left: &mut Peekable<impl Iterator<Item = Outbound>>) -> Vec<Outbound> {
     let (mut frame, mut bytes) = (Vec::new(), 0);
@@ -105,6 +108,7 @@ impl Core {
         if let Some(peer) = self.peer(node).filter(|peer| self.hot.away().contains(peer.slot)) {
             self.release_kept_messages(&peer);
         }
+        self.await_links(node).await;
         let returned = self.returned(node);
         let held = self.orphans.lock().get_mut(node).map(|held| {
             held.under_way = held.all().collect();
@@ -139,6 +143,15 @@ impl Core {
         }
         if let Some(peer) = returned {
             self.complete_return(&peer).await;
+        }
+    }
+
+    /// Links return one by one after a partition. A session of `node` may have moved to a peer that is not linked yet.
+    async fn await_links(&self, node: &str) {
+        let until = Instant::now() + LINK_TIMEOUT;
+        let has_messages = self.orphans.lock().contains_key(node);
+        while has_messages && self.lacks_a_link() && Instant::now() < until {
+            tokio::time::sleep(LINK_INTERVAL).await;
         }
     }
 
