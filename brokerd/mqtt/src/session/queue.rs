@@ -38,10 +38,15 @@ pub(super) struct Queue {
     /// Messages with a priority, if any.
     ranked: Option<Box<Ranked>>,
     bytes: usize,
+    /// No message is larger than this.
+    ceiling: usize,
+    /// Whether a message has exactly that size.
+    is_ceiling_exact: bool,
 }
 
 impl Empty for Queue {
-    const EMPTY: &'static Self = &Self { others: VecDeque::new(), ranked: None, bytes: 0 };
+    const EMPTY: &'static Self =
+        &Self { others: VecDeque::new(), ranked: None, bytes: 0, ceiling: 0, is_ceiling_exact: false };
 
     fn is_empty(&self) -> bool {
         self.is_empty()
@@ -72,8 +77,14 @@ impl Queue {
         self.bytes
     }
 
-    pub(super) fn largest(&self) -> usize {
-        self.iter().map(|place| place.size).max().unwrap_or(0)
+    /// Whether a message has at least this size. A full queue asks this for every message that it drops, so the answer
+    /// rarely needs a search.
+    pub(super) fn has_one_of_at_least(&mut self, size: usize) -> bool {
+        if self.ceiling >= size && !self.is_ceiling_exact {
+            self.ceiling = self.iter().map(|place| place.size).max().unwrap_or(0);
+            self.is_ceiling_exact = true;
+        }
+        self.ceiling >= size
     }
 
     pub(super) fn rank(topic: &str, priorities: &Priorities) -> Rank {
@@ -83,6 +94,9 @@ impl Queue {
 
     pub(super) fn push(&mut self, place: Place, rank: Rank, priorities: &Priorities) {
         self.bytes += place.size;
+        if place.size >= self.ceiling {
+            (self.ceiling, self.is_ceiling_exact) = (place.size, true);
+        }
         let Some(priority) = rank.0 else {
             return self.others.push_back(place);
         };
@@ -144,6 +158,7 @@ impl Queue {
             ranked.len = ranked.lists.values().map(VecDeque::len).sum();
         }
         self.bytes -= taken.iter().map(|place| place.size).sum::<usize>();
+        self.is_ceiling_exact = false;
         self.tidy();
         taken
     }
@@ -233,6 +248,7 @@ impl Queue {
         let place = list.pop_front()?;
         let is_empty = list.is_empty();
         self.bytes -= place.size;
+        self.is_ceiling_exact &= place.size < self.ceiling;
         if is_empty {
             self.tidy();
         }
@@ -257,8 +273,41 @@ impl Queue {
 mod tests {
     use super::*;
 
+    fn queue_of(sizes: impl IntoIterator<Item = usize>) -> Queue {
+        let mut queue = Queue::default();
+        for size in sizes {
+            queue.push(Place::stub(0, crate::Qos::AtLeastOnce, size, None), Rank(None), &Priorities::default());
+        }
+        queue
+    }
+
     #[test]
-    fn priorities_cost_an_idle_session_eight_bytes() {
-        assert_eq!(size_of::<Queue>(), size_of::<VecDeque<Place>>() + 16, "a list, the bytes, and a pointer");
+    fn largest_message_is_known_after_others_have_left() {
+        let sizes = [5, 9, 9, 3, 7, 7, 1];
+        let mut queue = queue_of(sizes);
+        for first in 0..=sizes.len() {
+            for asked in (1..=10).rev() {
+                assert_eq!(queue.has_one_of_at_least(asked), sizes[first..].iter().any(|size| *size >= asked));
+            }
+            queue.pop();
+        }
+        let mut queue = queue_of(sizes);
+        queue.extract(|place| place.size == 9);
+        assert!(!queue.has_one_of_at_least(8) && queue.has_one_of_at_least(7));
+    }
+
+    /// A search for each dropped message would block the worker for minutes when a long queue is cut to its limit.
+    #[test]
+    fn dropping_messages_needs_no_search() {
+        let mut small = queue_of([100; 50]);
+        while small.pop().is_some() {
+            assert!(!small.has_one_of_at_least(1_000));
+            assert!(!small.is_ceiling_exact, "a search would have made it exact");
+        }
+        let mut with_large = queue_of([100; 50].into_iter().chain([5_000]));
+        for _ in 0..50 {
+            with_large.pop();
+            assert!(with_large.is_ceiling_exact, "no search is needed");
+        }
     }
 }

@@ -66,13 +66,10 @@ impl QueueLimits {
 impl Bound {
     /// Whether a message of this size fits. One message may exceed the whole limit and does not count, because it could
     /// never be queued otherwise.
-    fn has_room(self, queue: &Queue, size: usize) -> bool {
-        let (waiting, most) = (queue.bytes(), self.bytes);
-        let fits = waiting + size <= most || {
-            let largest = if waiting > most { queue.largest().max(size) } else { size };
-            largest > most && waiting + size - largest <= most
-        };
-        fits && queue.len() < self.messages
+    fn has_room(self, queue: &mut Queue, size: usize) -> bool {
+        let excess = (queue.bytes() + size).saturating_sub(self.bytes);
+        let exempt = excess.max(self.bytes.saturating_add(1));
+        queue.len() < self.messages && (excess == 0 || size >= exempt || queue.has_one_of_at_least(exempt))
     }
 }
 
@@ -88,7 +85,7 @@ impl Outbound {
     ) -> bool {
         let size = delivery.message.heap_size();
         let queue = &mut self.queue;
-        let is_full = |queue: &Queue| !bound.has_room(queue, size);
+        let is_full = |queue: &mut Queue| !bound.has_room(queue, size);
         if !is_full(queue) {
             return true;
         }
