@@ -227,36 +227,38 @@ async fn trap_14_short_cut_keeps_group_messages() {
 /// Jobs reach the old node of the worker until the publishers' nodes have learned that it has left there.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn only_member_gets_every_job_while_it_changes_nodes() {
-    const MOVES: usize = 12;
+    const MOVES: usize = 24;
     let sandbox = Sandbox::start_with(3, &["persistence.queue_depth=1000000"]).await;
     for (one, other) in [(0, 1), (1, 2), (0, 2)] {
         sandbox.slow_down(one, other, std::time::Duration::from_millis(5));
     }
     let mut worker = sandbox.begin(0, "worker").await;
     worker.subscribe("$share/g/jobs", 1).await;
-    let (stop, mut publishing) = (tokio_util::sync::CancellationToken::new(), vec![]);
-    for node in 0..3 {
-        let (mut office, stop) = (sandbox.begin(node, &format!("office{node}")).await, stop.clone());
-        publishing.push(tokio::spawn(async move {
-            let mut jobs = vec![];
-            while !stop.is_cancelled() {
-                jobs.push(format!("{node}-{}", jobs.len()));
-                office.publish("jobs", jobs[jobs.len() - 1].as_bytes(), 1).await;
-            }
-            jobs
-        }));
-    }
+    let begin = async |node| sandbox.begin(node, &format!("office{node}")).await;
+    let (mut one, mut two, mut three) = (begin(0).await, begin(1).await, begin(2).await);
+    let stop = tokio_util::sync::CancellationToken::new();
+    let stopped = stop.clone();
+    // The offices publish in step, so the slow links set the pace. Otherwise the office on the worker's node would
+    // publish faster than the queue moves, and each move would take longer than the one before.
+    let publishing = tokio::spawn(async move {
+        let mut jobs = std::collections::HashSet::new();
+        while !stopped.is_cancelled() {
+            let round = [0, 1, 2].map(|node| format!("{node}-{}", jobs.len()));
+            let publish = async |office: &mut Raw, node: usize| office.publish("jobs", round[node].as_bytes(), 1).await;
+            tokio::join!(publish(&mut one, 0), publish(&mut two, 1), publish(&mut three, 2));
+            jobs.extend(round);
+        }
+        jobs
+    });
     // The worker acknowledges nothing while it moves, so its last connection gets every job.
     for number in 1..=MOVES {
         worker.abandon();
         worker = sandbox.take_up(number % 3, "worker").await;
     }
     stop.cancel();
-    let mut due = std::collections::HashSet::new();
-    for jobs in publishing {
-        due.extend(jobs.await.unwrap());
-    }
+    let mut due = publishing.await.unwrap();
     while !due.is_empty() {
-        due.remove(worker.receive().await.text());
+        let job = tokio::time::timeout(SOON, worker.receive()).await;
+        due.remove(job.unwrap_or_else(|_| panic!("these jobs did not arrive: {due:?}")).text());
     }
 }

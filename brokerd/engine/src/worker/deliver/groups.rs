@@ -155,6 +155,12 @@ impl Shard {
             return self.keep_for_member(peer, message, ForGroup { hops: hops + 1, ..for_group.clone() });
         }
         let Some(target) = target.filter(|_| *hops < MAX_HOPS) else {
+            tracing::debug!(
+                group = &**group,
+                hops,
+                topic = message.topic(),
+                "dropped a message: its group has no member"
+            );
             self.counters.inc(Metric::MessagesDropped);
             self.counters.inc(Metric::DroppedNoSubscribers);
             return;
