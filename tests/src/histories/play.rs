@@ -232,10 +232,16 @@ impl Stage<'_> {
         let conn = self.record.begin(Conn { client, node, life, is_kept });
         let known = self.known.entry(client).or_default().clone();
         let connected = Client::connect(stream, &connect, conn, known, self.record.clone()).await;
-        self.replaced.extend(self.clients.insert(client, connected));
+        let earlier = self.clients.insert(client, connected);
         let is_done = |event: &Event| matches!(event, Event::Connected { conn: found, .. } if *found == conn);
         self.answered(conn, &format!("CONNECT of c{client} to n{node}"), is_done).await;
-        !self.record.so_far().events.iter().any(|(_, event)| *event == Event::Refused(conn))
+        let is_refused = self.record.so_far().events.iter().any(|(_, event)| *event == Event::Refused(conn));
+        match earlier {
+            // A refused CONNECT takes nothing over, so the client closes its earlier connection itself.
+            Some(earlier) if is_refused => earlier.tear(),
+            earlier => self.replaced.extend(earlier),
+        }
+        !is_refused
     }
 
     async fn subscribe(&mut self, client: usize, filter: &str, qos: u8) {
