@@ -155,6 +155,10 @@ impl Sandbox {
         self.links.set(&self.ways_of(number), Way::Open);
     }
 
+    pub fn heal_between(&self, one: usize, other: usize) {
+        self.links.set(&[(one, other), (other, one)], Way::Open);
+    }
+
     pub fn heal(&self) {
         self.links.heal();
     }

@@ -4,6 +4,7 @@ mod cluster;
 mod exclusive;
 mod histories;
 mod owners;
+mod partitions;
 mod sessions;
 mod shared;
 mod takeover;

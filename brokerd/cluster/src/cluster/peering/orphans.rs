@@ -150,7 +150,14 @@ impl Core {
     async fn await_links(&self, node: &str) {
         let until = Instant::now() + LINK_TIMEOUT;
         let has_messages = self.orphans.lock().contains_key(node);
-        while has_messages && self.lacks_a_link() && Instant::now() < until {
+        while has_messages && self.lacks_a_link() {
+            if Instant::now() >= until {
+                return tracing::warn!(
+                    peer = node,
+                    "only some links have returned: a session that moved from this peer to a node without a link \
+                     misses the messages kept here. Check the network between all nodes"
+                );
+            }
             tokio::time::sleep(LINK_INTERVAL).await;
         }
     }
