@@ -15,7 +15,7 @@ use tokio::sync::mpsc;
 use crate::clock::Clock;
 use crate::ctl::Ctl;
 use crate::startup::Reported;
-use crate::{binaries, wait};
+use crate::{binaries, ports, wait};
 
 pub const SECRET: &str = "a secret for tests, not for you";
 
@@ -149,6 +149,8 @@ pub struct Node {
     directory: tempfile::TempDir,
     child: Option<Child>,
     reported: Reported,
+    /// The ports of the stopped process, which its next start needs.
+    reserved: Vec<tokio::net::TcpSocket>,
 }
 
 impl Node {
@@ -162,7 +164,7 @@ impl Node {
     #[must_use]
     pub fn launch(options: NodeOptions) -> Self {
         let directory = tempfile::Builder::new().prefix("brokerd-test").tempdir().expect("a directory");
-        let mut node = Self { options, directory, child: None, reported: Reported::default() };
+        let mut node = Self { options, directory, child: None, reported: Reported::default(), reserved: vec![] };
         node.spawn();
         node
     }
@@ -309,7 +311,13 @@ impl Node {
         if let Some(mut child) = self.child.take() {
             child.kill().expect("a signal to our own child");
             child.wait().expect("a child to reap");
+            self.reserve_ports();
         }
+    }
+
+    fn reserve_ports(&mut self) {
+        let addresses = self.reported.mqtt().into_iter().chain(self.reported.cluster);
+        self.reserved = addresses.filter_map(ports::reserve).collect();
     }
 
     /// Sends SIGTERM, and waits for the end of the process.
@@ -317,6 +325,7 @@ impl Node {
         self.signal(Signal::TERM);
         let status = self.wait_for_exit().await;
         self.child = None;
+        self.reserve_ports();
         status
     }
 

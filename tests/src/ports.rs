@@ -1,7 +1,9 @@
-//! Ports for processes that cannot report which one the kernel chose. Does not keep them open.
+//! Ports for processes that cannot report which one the kernel chose, and for those that restart.
 
 use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::sync::atomic::{AtomicU32, Ordering};
+
+use tokio::net::TcpSocket;
 
 /// Below the range from which the kernel chooses ports, so that nobody else gets one of these meanwhile.
 const FIRST: u32 = 16_384;
@@ -24,4 +26,29 @@ pub fn free() -> SocketAddr {
         }
     }
     panic!("no port is free on both TCP and UDP")
+}
+
+/// Keeps the kernel from giving the TCP port of a stopped node to another socket. The reservation does not listen, so
+/// connections are still refused, and a new process can bind the port. `None` if the port is in use, or in another network.
+#[must_use]
+pub fn reserve(address: SocketAddr) -> Option<TcpSocket> {
+    let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }.ok()?;
+    socket.set_reuseaddr(true).and_then(|()| socket.bind(address)).ok()?;
+    Some(socket)
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+
+    #[test]
+    fn reserved_port_refuses_connections_until_a_server_returns() {
+        let reserved = reserve(SocketAddr::from(([127, 0, 0, 1], 0))).unwrap();
+        let address = reserved.local_addr().unwrap();
+        assert!(TcpSocket::new_v4().unwrap().bind(address).is_err());
+        assert!(std::net::TcpStream::connect(address).is_err());
+        let _server = TcpListener::bind(address).unwrap();
+        std::net::TcpStream::connect(address).unwrap();
+    }
 }
