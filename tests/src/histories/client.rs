@@ -1,7 +1,7 @@
 //! A client of a story. Its task reads, acknowledges and records until the connection ends, while its commands write.
 //! Never retries or reconnects.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::sync::{Arc, Mutex};
 
@@ -11,13 +11,14 @@ use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::task::AbortHandle;
 
 use super::record::{Event, Record};
+use super::unreleased::Unreleased;
 use crate::packet::{self, Connect, DISCONNECT, PINGREQ, PublishOut, Version};
 use crate::read::{self, Packet, Publish};
 
 #[derive(Clone, Default)]
 pub(super) struct Known {
     /// Identifiers of QoS 2 messages without PUBREL.
-    received: Arc<Mutex<HashSet<u16>>>,
+    received: Arc<Mutex<Unreleased>>,
     /// The last identifier that the client used. An earlier one may belong to a PUBLISH whose PUBREL it never sent.
     last_id: Arc<AtomicU16>,
 }
@@ -98,11 +99,16 @@ impl Client {
 
     pub(super) fn tear(self) {
         self.reader.abort();
+        self.shared.unreleased().close(self.conn);
         self.shared.record.note(Event::Leaving(self.conn));
     }
 }
 
 impl Shared {
+    fn unreleased(&self) -> std::sync::MutexGuard<'_, Unreleased> {
+        self.known.received.lock().expect("nobody panicked with it")
+    }
+
     /// Ignores errors, because the reader sees whether the broker has closed.
     async fn write(&self, bytes: &[u8]) {
         let _ = self.writer.lock().await.write_all(bytes).await;
@@ -124,6 +130,7 @@ impl Shared {
                 Err(why) => panic!("the broker sent {why}"),
             }
             if reads.read_buf(&mut bytes).await.unwrap_or(0) == 0 {
+                self.unreleased().close(self.conn);
                 return self.record.note(Event::Closed { conn: self.conn, code });
             }
         }
@@ -135,7 +142,7 @@ impl Shared {
         match packet {
             Packet::Connack(connack) if connack.code == 0 => {
                 if !connack.session_present {
-                    self.known.received.lock().expect("nobody panicked with it").clear();
+                    self.unreleased().clear();
                 }
                 self.record.note(Event::Connected { conn, is_present: connack.session_present });
             }
@@ -161,7 +168,7 @@ impl Shared {
                 }
             }
             Packet::Pubrel(id, _) => {
-                self.known.received.lock().expect("nobody panicked with it").remove(&id);
+                self.unreleased().release(conn, id);
                 self.write(&packet::acknowledge(0x70, id)).await;
             }
             Packet::Pingresp => self.record.note(Event::Fenced(conn)),
@@ -170,7 +177,7 @@ impl Shared {
     }
 
     async fn publication(&self, publish: &Publish) {
-        let is_new = publish.qos < 2 || self.known.received.lock().expect("nobody panicked with it").insert(publish.id);
+        let is_new = publish.qos < 2 || self.unreleased().insert(self.conn, publish.id, publish.text());
         if is_new && let Ok(number) = publish.text().parse() {
             let (conn, qos) = (self.conn, publish.qos);
             let (is_dup, is_retained) = (publish.dup, publish.retain);

@@ -11,6 +11,7 @@ mod shrink;
 mod step;
 #[cfg(test)]
 mod tests;
+mod unreleased;
 mod views;
 mod witness;
 

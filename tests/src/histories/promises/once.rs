@@ -41,7 +41,7 @@ pub(super) fn twice(facts: &Facts) -> Vec<String> {
     found
 }
 
-fn has_moved_in_partition(facts: &Facts, session: &Session) -> bool {
+pub(super) fn has_moved_in_partition(facts: &Facts, session: &Session) -> bool {
     let moves =
         session.conns.windows(2).filter(|two| facts.record.conns[two[0]].node != facts.record.conns[two[1]].node);
     moves.map(|two| begin(facts, two[1])).any(|at| !facts.was_whole(at, at))
