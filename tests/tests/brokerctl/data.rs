@@ -191,7 +191,7 @@ async fn only_an_empty_node_with_a_store_and_alone_takes_an_archive() {
     let old = on_disk("old").await;
     with_queue(&old, "pump", 1).await;
     let archive = Archive::of(&old).await;
-    let in_memory = Node::start(NodeOptions::alone("memory")).await;
+    let in_memory = Node::start(NodeOptions::alone("memory").set("persistence.backend", "memory")).await;
     let cluster = Cluster::start_with(2, |options| options.set("persistence.backend", "disk")).await;
     let other = format!("`{}` is up", cluster.nodes[1].name());
     for (node, why) in [
@@ -207,7 +207,7 @@ async fn only_an_empty_node_with_a_store_and_alone_takes_an_archive() {
 
 #[tokio::test]
 async fn failed_export_leaves_no_file() {
-    let in_memory = Node::start(NodeOptions::alone("memory")).await;
+    let in_memory = Node::start(NodeOptions::alone("memory").set("persistence.backend", "memory")).await;
     let archive = Archive::new();
     let answer = export(&in_memory, &archive.path()).await;
     assert_eq!(answer.code, 1, "{}", answer.stderr);

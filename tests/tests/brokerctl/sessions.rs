@@ -144,7 +144,7 @@ async fn status_says_how_the_store_is() {
 
 #[tokio::test]
 async fn a_node_that_keeps_nothing_says_so() {
-    let node = Node::start(NodeOptions::alone("n1")).await;
+    let node = Node::start(NodeOptions::alone("n1").set("persistence.backend", "memory")).await;
     assert_eq!(node.ctl().run(&["status"]).await.ok()["store"]["backend"], "memory");
     let table = node.ctl().table(&["status"]).await;
     assert!(table.stdout.contains("does not survive a restart"), "{}", table.stdout);

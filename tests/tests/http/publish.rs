@@ -90,3 +90,12 @@ async fn delayed_message_outlives_restart() {
     let mut client = Raw::connect(node.mqtt(), &kept).await;
     while client.receive().await.text() != "later" {}
 }
+
+#[tokio::test]
+async fn message_without_subscribers_is_answered_on_an_idle_node_with_a_store() {
+    let doors = Doors::new();
+    let node = Node::start(doors.open(NodeOptions::alone("n1").set("persistence.backend", "disk"))).await;
+    let message = json!({ "topic": "t", "payload": "on", "qos": 1 });
+    let answer = key(&node, "publisher").call("POST", "/api/v5/publish", Some(message)).await;
+    assert_eq!(answer.status, 202, "{answer:?}");
+}

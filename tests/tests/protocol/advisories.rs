@@ -204,7 +204,11 @@ async fn until_closed(stream: &mut TcpStream) -> Vec<u8> {
 
 #[tokio::test]
 async fn wrong_packet_closes_a_websocket() {
-    let node = Node::start(NodeOptions::alone("n1").set("listeners.ws.default.bind", "127.0.0.1:0")).await;
+    // A CONNACK that waits for a store is never sent if the connection closes first, and no DISCONNECT may precede it.
+    let node = Node::start(
+        NodeOptions::alone("n1").set("persistence.backend", "memory").set("listeners.ws.default.bind", "127.0.0.1:0"),
+    )
+    .await;
     let mut wrong = vec![];
     for case in malformed::after_connect() {
         let mut stream = web_socket(node.listener("ws:default")).await;

@@ -23,7 +23,9 @@ async fn node() -> (Node, CertificateDer<'static>) {
     let file = |name: &str| directory.path().join(name).display().to_string();
     std::fs::write(file("server.pem"), made.cert.pem()).unwrap();
     std::fs::write(file("server.key"), made.signing_key.serialize_pem()).unwrap();
+    // A CONNACK that waits for a store is never sent if the connection closes first, and no DISCONNECT may precede it.
     let options = NodeOptions::alone("n1")
+        .set("persistence.backend", "memory")
         .set("mqtt.max_packet_size", "1MiB")
         .set("listeners.ws.default.bind", "127.0.0.1:0")
         .set("listeners.tls.default.bind", "127.0.0.1:0")

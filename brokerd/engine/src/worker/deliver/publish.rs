@@ -90,6 +90,7 @@ impl Shard {
         }
         let ticket = wait(self, 1);
         self.turn.receipts[usize::from(self.worker)].extend(ticket);
+        self.flush_soon(); // a message without subscribers has not asked for the end of the turn
         Ok((heard, Some(kept)))
     }
 
