@@ -11,7 +11,7 @@ mod topics;
 
 pub type Target = fn(&[u8]);
 
-/// Name and function of each target. Its folder in `corpus` has the same name.
+/// Name and function of each target. Its file in `corpus` has the same name.
 pub const TARGETS: &[(&str, Target)] = &[
     ("acl", access::acl),
     ("claims", brokerd::cluster::fuzz::claims),
