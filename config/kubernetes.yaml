@@ -30,7 +30,7 @@ spec:
     - { name: gossip, port: 7946, protocol: UDP }
     - { name: peers, port: 7946, protocol: TCP }
 ---
-# For clients. It leaves out nodes that are not ready: those that start, drain, or lack room.
+# For clients. It leaves out nodes that are not ready: those that start, drain, or are overloaded.
 apiVersion: v1
 kind: Service
 metadata:
@@ -97,7 +97,7 @@ spec:
       terminationGracePeriodSeconds: 75
       containers:
         - name: brokerd
-          image: brokerd:0.1.0
+          image: brokerd:0.2.0
           args: ["--node-name", "$(POD_NAME)"]
           env:
             - { name: POD_NAME, valueFrom: { fieldRef: { fieldPath: metadata.name } } }

@@ -16,6 +16,8 @@ pub(crate) fn line<'a>(out: &mut dyn Write, cells: impl Iterator<Item = Value<'a
         }
         match &cell {
             Value::Text(text) => push(&mut line, text),
+            Value::Renamed { old, .. } => push(&mut line, old),
+            Value::Numbers(_) => push(&mut line, &cell.text()),
             Value::Seconds(seconds) => line.push_str(&seconds.to_string()),
             Value::Absent(_) | Value::LeftOut => {}
             Value::Number(_) | Value::Flag(_) | Value::Time(_) => line.push_str(&cell.text()),

@@ -14,7 +14,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }} does not answer"
-          description: "Clients are served by the other nodes. On any of them: brokerctl status"
+          description: "The other nodes serve its clients. Run on any of them: brokerctl status"
 
       - alert: BrokerdAlarm
         expr: brokerd_alarms > 0
@@ -22,7 +22,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} has {{ $value }} alarms"
-          description: "What is wrong, since when and what to do: brokerctl status"
+          description: "For the alarms and their remedies, run: brokerctl status"
 
       - alert: BrokerdNodesDisagree
         expr: max(brokerd_cluster_members_up) != min(brokerd_cluster_members_up)
@@ -30,14 +30,14 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "The nodes do not see the same cluster"
-          description: "A link between two of them is cut, or one serves alone: brokerctl cluster status --node NAME, for each"
+          description: "There is a network partition. Run for each node: brokerctl cluster status --node NAME"
 
       - alert: BrokerdMessagesNotKept
         expr: increase(brokerd_messages_dropped_not_kept_total[5m]) > 0
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.instance }} refuses messages that it has to keep"
-          description: "Its store has no room, or does not answer: brokerctl status"
+          summary: "{{ $labels.instance }} refuses messages that it has to store"
+          description: "Its store is full or does not answer. Run: brokerctl status"
 
       - alert: BrokerdQueuesOverflow
         expr: rate(brokerd_delivery_dropped_queue_full_total[5m]) > 0
@@ -45,7 +45,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "Clients lose messages on {{ $labels.instance }}: {{ $value | humanize }} a second"
-          description: "Their queues are full, for they are slow or away for long: brokerctl clients list --sort -dropped_msgs --limit 10"
+          description: "The queues of slow or offline clients are full. Run: brokerctl clients list --sort -dropped_msgs --limit 10"
 
       # Typical cause: passwords were changed, but not on the devices.
       - alert: BrokerdLoginsRefused
@@ -54,14 +54,14 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} refuses {{ $value | humanize }} logins a second"
-          description: "Who it is, and why, is in its log, and in: brokerctl status"
+          description: "Its log names the clients and the reasons. Run: brokerctl status"
 
       - alert: BrokerdOverloaded
         expr: increase(brokerd_overload_clients_refused_total[5m]) + increase(brokerd_overload_publishers_held_total[5m]) > 0
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }} is short of memory"
-          description: "It refuses clients and holds publishers back. What takes it: brokerctl top --once"
+          description: "It refuses clients and slows publishers down. To find the largest queues, run: brokerctl top --once"
 
       - alert: BrokerdStoreSlow
         expr: histogram_quantile(0.99, rate(brokerd_store_commit_seconds_bucket[5m])) > 0.5
@@ -69,15 +69,15 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The store of {{ $labels.instance }} takes {{ $value | humanizeDuration }} for a commit"
-          description: "Acknowledgements wait for it. What it is, and what it promises: brokerctl doctor"
+          description: "Acknowledgements wait for the store. Run: brokerctl doctor"
 
       - alert: BrokerdWorkersSlow
         expr: histogram_quantile(0.99, rate(brokerd_worker_turn_seconds_bucket[5m])) > 0.1
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "Clients of {{ $labels.instance }} wait {{ $value | humanizeDuration }} for a turn"
-          description: "It has more to do than its CPUs can: brokerctl top --once"
+          summary: "Clients of {{ $labels.instance }} wait {{ $value | humanizeDuration }} for a worker thread"
+          description: "The node lacks CPU. Run: brokerctl top --once"
 
       - alert: BrokerdNodesSlow
         expr: histogram_quantile(0.99, rate(brokerd_messages_forward_seconds_bucket[5m])) > 0.5
@@ -85,4 +85,4 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "Publications on {{ $labels.instance }} wait {{ $value | humanizeDuration }} for other nodes"
-          description: "A node or its link is slow: brokerctl cluster status"
+          description: "A node or its link is slow. Run: brokerctl cluster status"

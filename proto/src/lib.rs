@@ -5,6 +5,7 @@
 pub mod admin {
     include!("generated/brokerd.admin.v1.rs");
 }
+mod alarm;
 pub mod endpoint;
 #[cfg(feature = "lists")]
 pub mod lists;
@@ -38,5 +39,6 @@ pub mod identities {
 pub mod otlp {
     include!("generated/opentelemetry.proto.v1.rs");
 }
+pub mod renamed;
 pub mod similar;
 pub mod time;

@@ -24,7 +24,7 @@ use login::Password;
 /// Manage administrators, with a token or a password
 ///
 /// A token gives access to the management API on TCP and to the HTTP API of every node. A password
-/// is for people, who log in to the dashboard of any node with it. Both require `auth.identities =
+/// is for logging in to the dashboard of any node. Both require `auth.identities =
 /// true`. On the machine of a node, root and the user of the broker have full access without them.
 #[derive(Debug, Subcommand)]
 #[command(after_help = "Examples:
@@ -44,7 +44,7 @@ pub(crate) enum Admins {
                           brokerctl admins add [OPTIONS] <NAME> <SECRET> [DESCRIPTION] [ROLE]",
         after_help = "Examples:
   brokerctl admins add ci --role viewer > ci.token
-  brokerctl admins add night-shift --role operator --ends 90d
+  brokerctl admins add night-shift --role operator --expires 90d
   brokerctl admins add ann --password --role admin
   brokerctl admins add bob --stdin --role viewer < password"
     )]
@@ -109,7 +109,7 @@ pub(crate) struct Add {
     #[arg(long, conflicts_with = "password")]
     stdin: bool,
     /// Let the token or password expire after this time, as in 90d [default: never]
-    #[arg(long, value_name = "TIME", value_parser = lasting)]
+    #[arg(long = "expires", alias = "ends", value_name = "TIME", value_parser = lasting)]
     ends: Option<Duration>,
     /// Description
     #[arg(long, default_value = "", hide_default_value = true)]
@@ -125,7 +125,7 @@ fn backend(text: &str) -> Result<String, String> {
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub(crate) enum Role {
-    /// See figures, nodes and clients, but no payloads
+    /// See metrics, nodes and clients, but no payloads
     Viewer,
     /// Also disconnect and trace clients, and drain nodes
     Operator,

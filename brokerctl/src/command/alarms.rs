@@ -39,11 +39,11 @@ enum What {
     /// - `protocol`: two nodes have no version of the peer protocol in common
     /// - `store_down`, `store_full`: the store of sessions has failed or is full
     /// - `no_quorum`: a node refuses persistent sessions because other nodes are missing
-    /// - `no_copy`: no other node has a copy of a node's sessions
+    /// - `no_copy`: no other node has a replica of a node's sessions
     /// - `overload`: a node uses more memory than it should
     /// - `descriptors`: too many files and connections are open
     /// - `certificate`: clients refuse a certificate, or will soon
-    /// - `made_twice`: both sides of a network cut created the same user
+    /// - `made_twice`: both sides of a network partition created the same user
     /// - `authenticator`: a service that identifies clients does not answer
     /// - `otel`: the OpenTelemetry collector does not accept data
     /// - `bridge_down`: a bridge has no connection to the other broker
@@ -60,8 +60,8 @@ enum What {
     /// - `lost_messages`: the queue of a client is full
     /// - `slow_client`: a connected client hardly reads its messages
     /// - `flood`: a client publishes without a pause
-    /// - `limit`: a client exceeds a configured limit, or the node has no more
-    ///   room; the alarm names the key
+    /// - `limit`: a client exceeds a configured limit, or the node has reached
+    ///   one; the alarm names the key
     /// - `client_certificate`: clients at one address are refused because of
     ///   their certificate
     #[command(verbatim_doc_comment, after_help = lists::help(&ALARMS, "Examples:
@@ -110,6 +110,9 @@ mod tests {
             severity: "critical".into(),
             next: "brokerctl cluster status".into(),
             until: 951_868_860_000,
+            statement: "gone".into(),
+            fields: vec![proto::admin::Number { name: "clients".into(), value: 7 }],
+            remedy: "Start it.".into(),
         };
         [("n1", alarm)]
     }
@@ -117,11 +120,11 @@ mod tests {
     #[test]
     fn alarms_have_the_fields_that_scripts_read() {
         let expected = r#"[
-{"node":"n1","name":"member_down","subject":"n3","what":"`n3` is gone","since":951868800000,"severity":"critical","next":"brokerctl cluster status"}
+{"node":"n1","name":"member_down","subject":"n3","what":"`n3` is gone","since":951868800000,"severity":"critical","next":"brokerctl cluster status","statement":"gone","fields":{"clients":7},"remedy":"Start it."}
 ]
 "#;
         assert_eq!(render(&ALARMS, &rows(), "json"), expected);
-        let past = expected.replace("status\"}", "status\",\"until\":951868860000,\"lasted\":60}");
+        let past = expected.replace("status\",", "status\",\"until\":951868860000,\"lasted\":60,");
         assert_eq!(render(&PAST_ALARMS, &rows(), "json"), past);
     }
 

@@ -12,7 +12,7 @@ use crate::output::json;
 use crate::session::Session;
 use crate::text::printable;
 
-/// Show, test and repair the bridges to other brokers, HTTP servers, databases and Kafka
+/// Show, test and repair the bridges to other brokers, webhooks, databases and Kafka
 ///
 /// `[bridges.NAME]` in the configuration of the nodes creates a bridge.
 #[derive(Debug, Subcommand)]
@@ -27,7 +27,7 @@ pub(crate) enum Bridges {
     List(Selection),
     /// Connect to the other side of a bridge, and report what is wrong
     ///
-    /// The node that runs the bridge connects and logs in, but moves no message. An HTTP server gets an
+    /// The node that runs the bridge connects and logs in, but moves no message. A webhook gets an
     /// empty array. A bridge to another MQTT broker that is up already passes without a new connection.
     #[command(after_help = "Example:
   brokerctl bridges test cloud")]

@@ -15,7 +15,7 @@ use crate::output::{json, pairs};
 use crate::session::Session;
 use crate::time;
 
-/// Show version and uptime of a node, or figures of the cluster
+/// Show version and uptime of a node, or metrics of the cluster
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   brokerctl broker
@@ -28,9 +28,9 @@ pub(crate) struct Broker {
 
 #[derive(Debug, Subcommand)]
 enum What {
-    /// Show current figures, such as sessions and retained messages
+    /// Show gauges, such as sessions and retained messages
     ///
-    /// The figures are totals of all nodes. Data that every node has a copy of, such as retained
+    /// The values are totals of all nodes. Data that is replicated to every node, such as retained
     /// messages, counts once.
     #[command(after_help = "Example:
   brokerctl broker stats --node n1")]

@@ -57,6 +57,11 @@ impl Conf {
                     .as_ref()
                     .filter(|_| !selection.is_filtered())
                     .map(|section| format!("no key begins with `{section}`: `brokerctl conf show` lists all keys"));
+                // Only scripts need the old names of keys.
+                let is_table = session.global.output == Format::Table && !session.global.csv;
+                let is_hidden = |old: &&str| is_table && section.as_deref() != Some(old);
+                let hidden = proto::renamed::KEYS.iter().map(|(old, _)| *old).filter(is_hidden);
+                let selection = hidden.fold(selection, |all, old| all.and(&format!("key!='{old}'")));
                 let selection =
                     section.into_iter().fold(selection, |all, section| all.and(&format!("key='{section}*'")));
                 lists::list(session, Wanted { page: Some(0), missing, ..all }, &selection).await

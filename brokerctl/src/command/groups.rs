@@ -64,7 +64,7 @@ pub(crate) enum Groups {
     },
     /// Delete a group
     ///
-    /// Its members lose the rights that they had through the group.
+    /// Its members lose the permissions that they had through the group.
     #[command(after_help = "Example:
   brokerctl groups delete sensors")]
     Delete {

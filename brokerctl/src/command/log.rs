@@ -20,7 +20,7 @@ use crate::time::rfc3339;
 #[command(after_help = "Examples:
   brokerctl log level
   brokerctl log set-level debug --node n1
-  brokerctl node log-level debug --room cluster --for 10m")]
+  brokerctl node log-level debug --module cluster --for 10m")]
 pub(crate) enum Log {
     /// Show the log filter of each node
     #[command(after_help = "Example:
@@ -50,7 +50,7 @@ pub(crate) enum Log {
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   brokerctl node log-level debug --node n1 --for 1m
-  brokerctl node log-level debug --room clients --for 5m
+  brokerctl node log-level debug --module clients --for 5m
   brokerctl node log-level debug --client pump-7
   brokerctl node log-level trace --address 192.0.2.7 --for 1m --node n1
   brokerctl node log-level")]
@@ -68,9 +68,9 @@ pub(crate) struct LogLevel {
 #[derive(Debug, Args)]
 #[group(id = "whose", multiple = false)]
 pub(crate) struct Whose {
-    /// Log one part of the broker, such as cluster or worker::connect (see
-    /// docs/contributing/architecture.md); clients logs connects and disconnects
-    #[arg(long, requires = "level")]
+    /// Log one module, such as cluster or worker::connect (see docs/contributing/architecture.md).
+    /// The module `clients` logs connects and disconnects
+    #[arg(long = "module", alias = "room", value_name = "MODULE", requires = "level")]
     room: Option<String>,
     /// Log one client; at level trace, each of its packets
     #[arg(long, value_name = "CLIENTID", requires = "level")]
@@ -199,7 +199,9 @@ impl LogLevel {
             gathered.print_absent(session.err)?;
         }
         gathered.agreed().map_err(|failure| match failure {
-            Failure::Failed(why) if why.starts_with("there is no room") => Failure::NotFound(why),
+            Failure::Failed(why) if why.starts_with("there is no module") || why.starts_with("there is no room") => {
+                Failure::NotFound(why)
+            }
             other => other,
         })
     }

@@ -23,6 +23,7 @@ mod log;
 mod migrate;
 mod names;
 mod node;
+mod overview;
 mod passwd;
 mod rebalance;
 mod retainer;
@@ -46,7 +47,7 @@ use crate::session::Session;
 
 /// Administer brokerd, a clustered MQTT broker
 ///
-/// If something is wrong, start with `brokerctl status`. It shows the problem and the next command.
+/// If something is wrong, start with `brokerctl status`. It shows each problem and its remedy.
 ///
 /// Commands apply to the whole cluster unless you give --node. Members that are down are not asked.
 ///
@@ -56,6 +57,7 @@ use crate::session::Session;
 #[command(
     name = "brokerctl",
     version,
+    help_template = overview::help_template::<Command>(),
     after_help = "Examples:
   brokerctl status
   brokerctl clients list --limit 20

@@ -11,7 +11,7 @@ use crate::output::json;
 use crate::session::Session;
 use crate::text::printable;
 
-/// Drain a node for maintenance, or make nodes log more
+/// Drain a node for maintenance, or raise the log level
 ///
 /// `log-level` applies to all nodes unless you give --node. The other commands apply to the node at
 /// --endpoint or --node.

@@ -28,8 +28,8 @@ use changes::{Whose, new_order};
 
 /// Manage users and their credentials
 ///
-/// All nodes share one table of users. A command ends when every live node has the change. The
-/// table requires `auth.identities = true`.
+/// All nodes share one user database. A command ends when every live node has the change. The
+/// database requires `auth.identities = true`.
 #[derive(Debug, Subcommand)]
 #[command(after_help = "Examples:
   brokerctl users add sensor-17 --group sensors
@@ -67,8 +67,8 @@ pub(crate) enum Users {
     Edit(Box<edit::Edit>),
     /// List users and their credentials
     #[command(after_help = "Examples:
-  brokerctl users list --group sensors --not-adopted
-  brokerctl -o json users list --ends-within 30d")]
+  brokerctl users list --group sensors --never-used
+  brokerctl -o json users list --expires-within 30d")]
     List(list::List),
     /// Show all details of a user
     #[command(after_help = "Example:
@@ -82,7 +82,7 @@ pub(crate) enum Users {
     /// Give a user, or all members of a group, a new secret
     ///
     /// Both secrets are valid. The old one expires some time after the first use of the new one, so
-    /// no client is locked out. `users list --not-adopted` shows the users that still use the old
+    /// no client is locked out. `users list --never-used` shows the users that still use the old
     /// secret.
     #[command(after_help = "Examples:
   brokerctl users rotate sensor-17 --keep-old 24h
@@ -118,13 +118,13 @@ pub(crate) enum Users {
         #[command(flatten)]
         whose: Whose,
     },
-    /// Revoke credentials or tokens (JWT) for good
+    /// Revoke credentials or tokens (JWT) permanently
     ///
     /// Connections that used them are closed on every node. The session
     /// waits until its client returns with another credential.
     ///
     /// --tokens-before compares the time at which a token was issued (`iat`). Tokens without it
-    /// count as the oldest. The user need not be in the table, if a node accepts tokens.
+    /// count as the oldest. The user need not be in the database, if a node accepts tokens.
     #[command(after_help = "Examples:
   brokerctl users revoke sensor-17 k7f2q9xa
   brokerctl users revoke sensor-17 --all
@@ -183,7 +183,7 @@ pub(crate) enum Users {
     ///
     /// They are checked after `auth.acl_file` and before the rules of the user's groups. The file
     /// has the format of `auth.acl_file`; in it, `all` means this user. An empty file removes the
-    /// rules. `users show` lists them. For a user who is not in the table, use `authz rules user`.
+    /// rules. `users show` lists them. For a user who is not in the database, use `authz rules user`.
     #[command(after_help = "Example:
   brokerctl users rules sensor-17 sensor-17.acl")]
     Rules {

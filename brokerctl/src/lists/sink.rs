@@ -1,5 +1,6 @@
 //! Prints rows as a table, JSON or CSV. Holds at most one chunk of a table.
 
+use std::collections::BTreeMap;
 use std::io::Write;
 
 use proto::lists::{Column, List, Value};
@@ -119,6 +120,11 @@ impl<R> Serialize for Document<'_, R> {
                 Value::Text(text) => map.serialize_entry(name, &text)?,
                 Value::Number(number) | Value::Seconds(number) | Value::Time(number) => {
                     map.serialize_entry(name, &number)?
+                }
+                Value::Renamed { old, .. } => map.serialize_entry(name, old)?,
+                Value::Numbers(numbers) => {
+                    let object: BTreeMap<_, _> = numbers.iter().map(|one| (&one.name, one.value)).collect();
+                    map.serialize_entry(name, &object)?
                 }
                 Value::Flag(flag) => map.serialize_entry(name, &flag)?,
                 Value::Absent(_) => map.serialize_entry(name, &())?,

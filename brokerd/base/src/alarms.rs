@@ -2,12 +2,14 @@
 
 mod board;
 mod command;
+mod description;
 mod repeats;
 
 use std::time::Duration;
 
 pub use board::Board;
 pub use command::{named, quoted};
+pub use description::Description;
 pub use repeats::{Repeated, Repeats};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -33,8 +35,9 @@ pub struct Found {
     /// The kind of alarm, such as `partition`.
     pub name: &'static str,
     pub subject: String,
-    /// A description, with the remedy.
+    /// `description` in one line.
     pub what: String,
+    pub description: Description,
     pub severity: Severity,
     /// The next command to type.
     pub next: String,
@@ -45,13 +48,14 @@ pub struct Found {
 impl Found {
     /// A critical alarm without delay.
     #[must_use]
-    pub fn critical(name: &'static str, subject: &str, what: String, next: impl Into<String>) -> Self {
+    pub fn critical(name: &'static str, subject: &str, what: impl Into<Description>, next: impl Into<String>) -> Self {
         let (subject, next, severity) = (subject.to_owned(), next.into(), Severity::Critical);
-        Self { name, subject, what, severity, next, patience: Duration::ZERO }
+        let description = what.into();
+        Self { name, subject, what: description.to_string(), description, severity, next, patience: Duration::ZERO }
     }
 
     #[must_use]
-    pub fn warning(name: &'static str, subject: &str, what: String, next: impl Into<String>) -> Self {
+    pub fn warning(name: &'static str, subject: &str, what: impl Into<Description>, next: impl Into<String>) -> Self {
         Self { severity: Severity::Warning, ..Self::critical(name, subject, what, next) }
     }
 
@@ -66,7 +70,9 @@ impl Found {
 pub struct Alarm {
     pub name: &'static str,
     pub subject: String,
+    /// `description` in one line.
     pub what: String,
+    pub description: Description,
     pub severity: Severity,
     pub next: String,
     /// Milliseconds since 1970.

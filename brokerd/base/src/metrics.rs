@@ -38,7 +38,7 @@ metrics! {
     ConnackSent = "packets.connack.sent": "CONNACK packets sent",
     ConnackError = "packets.connack.error": "CONNACK packets that refused a client",
     ConnackAuthError = "packets.connack.auth_error":
-        "CONNACK packets that refused a client for its name, password or rights",
+        "CONNACK packets that refused a client for its name, password or permissions",
     PublishReceived = "packets.publish.received": "PUBLISH packets received from clients",
     PublishSent = "packets.publish.sent": "PUBLISH packets sent to clients",
     PublishError = "packets.publish.error": "Invalid messages received from other nodes",
@@ -85,7 +85,7 @@ metrics! {
     MessagesDelivered = "messages.delivered": "Messages sent to clients, same as messages.sent",
     MessagesAcked = "messages.acked": "Messages acknowledged by clients",
     MessagesForward = "messages.forward": "Messages queued for other nodes",
-    MessagesAway = "messages.away": "Messages kept for other nodes that were down, until their return",
+    MessagesAway = "messages.away": "Messages queued for other nodes while they were down",
     MessagesForwardReceived = "messages.forward.received": "Messages received from other nodes",
     MessagesForwardAcked = "messages.forward.acked": "Messages acknowledged by other nodes",
     MessagesRetained = "messages.retained": "Messages published by clients with the RETAIN flag",
@@ -99,7 +99,7 @@ metrics! {
     MessagesDelayed = "messages.delayed": "Messages delayed with $delayed",
     MessagesDropped = "messages.dropped": "Messages dropped before they reached any subscriber, for any reason",
     DroppedNoSubscribers = "messages.dropped.no_subscribers": "Messages without a subscriber",
-    StoreRefused = "messages.dropped.not_kept": "Messages that the store refused or had no room for",
+    StoreRefused = "messages.dropped.not_kept": "Messages that the store refused or had no space for",
     QueueRefused = "messages.dropped.refused": "Messages refused because of a full queue with when_full = \"refuse\"",
     PresenceEvents = "messages.presence": "Events about clients published below $presence",
     StoreLost = "delivery.dropped.not_found": "Queued messages missing from the store",
@@ -109,7 +109,7 @@ metrics! {
     DroppedPeerQueueFull = "messages.dropped.peer_queue_full":
         "QoS 0 messages dropped because the queue to another node was full: the link or the node is slow",
     DroppedPeerDown = "messages.dropped.peer_down":
-        "Messages for a node that was down: its sessions were in memory, it did not return, or `cluster.away_queue` was full",
+        "Messages for a node that was down: its sessions were in memory, it did not return, or `cluster.offline_queue` was full",
     DeliveryDropped = "delivery.dropped": "Deliveries dropped, for any reason",
     DeliveryDroppedNoLocal = "delivery.dropped.no_local":
         "Deliveries skipped because the publisher itself subscribed with No Local",
@@ -119,17 +119,17 @@ metrics! {
         "Deliveries dropped because the topic has a control character: see `mqtt.forward_control_characters`",
     DeliveryPropertiesOmitted = "delivery.properties_omitted":
         "Deliveries without the properties that have a control character: see `mqtt.forward_control_characters`",
-    DeliveryDroppedQos0 = "delivery.dropped.qos0_msg": "QoS 0 deliveries dropped because the client was absent or slow",
+    DeliveryDroppedQos0 = "delivery.dropped.qos0_msg": "QoS 0 deliveries dropped because the client was offline or slow",
     DeliveryDroppedQueueFull = "delivery.dropped.queue_full":
-        "Deliveries dropped because the queue of an absent or slow client was full",
+        "Deliveries dropped because the queue of an offline or slow client was full",
     DeliveryDroppedExpired = "delivery.dropped.expired": "Deliveries dropped because the message had expired",
     DeliveryDroppedForbidden = "delivery.dropped.forbidden":
-        "Queued messages dropped because the client lost the right to their topic",
+        "Queued messages dropped because the client lost the permission for their topic",
     DroppedSuperseded = "delivery.dropped.superseded":
         "Queued messages lost with sessions that another node had replaced",
     ClientConnected = "client.connected": "Connections accepted",
     ClientDisconnected = "client.disconnected": "Connections ended",
-    ClientSentAway = "client.sent_away": "Clients sent to another node by a drain or a rebalance",
+    ClientSentAway = "client.sent_away": "Clients redirected to another node by a drain or a rebalance",
     SessionCreated = "session.created": "Sessions created",
     SessionResumed = "session.resumed": "Sessions resumed by their clients",
     SessionRestored = "session.restored": "Sessions loaded from the store at start",
@@ -148,7 +148,7 @@ metrics! {
     MessagesRelayed = "messages.relayed": "Messages passed on to the node that now has the session",
     SessionTakenover = "session.takenover": "Connections closed because their client id connected again",
     SessionDiscarded = "session.discarded": "Sessions ended by a clean start or an operator",
-    SessionTerminated = "session.terminated": "Sessions ended by expiry, with their connection, or for lack of room",
+    SessionTerminated = "session.terminated": "Sessions ended by expiry, with their connection, or at persistence.max_offline_sessions",
     ClientsBanned = "client.banned": "Clients refused because of a ban: see `brokerctl banned list`",
     ClientAuthenticate = "client.authenticate": "Authentication attempts",
     ClientAuthAnonymous = "client.auth.anonymous": "Clients accepted without a user name",
@@ -163,7 +163,7 @@ metrics! {
     AuthorizationAllow = "authorization.allow": "Publications and subscriptions allowed by the rules",
     AuthorizationDeny = "authorization.deny": "Publications and subscriptions denied by the rules",
     AuthorizationRevoked = "authorization.subscriptions_revoked":
-        "Subscriptions ended because the client lost the right to them",
+        "Subscriptions ended because the client lost the permission for them",
     ProtocolErrors = "client.protocol_errors": "Connections closed because the client violated the protocol",
     WillsDropped = "client.wills.dropped": "Wills of bridges below $SYS, where only the broker may publish",
     PartialDropped = "client.partial_packets.dropped":
@@ -198,29 +198,29 @@ metrics! {
     RowsReceived = "cluster.rows.received": "Route changes received from other nodes",
     Floods = "cluster.flooded": "Messages sent to nodes whose routes were not fully known",
     LeaseProlonged = "cluster.lease.prolonged":
-        "Leases on its routes that this node prolonged because it was overloaded. SUBACK packets may wait longer then",
+        "Times this node extended its timeouts because it was overloaded: SUBACK packets may wait longer",
     PeerDown = "cluster.peer.down": "Times another node was declared down",
     PeerForgotten = "cluster.peer.forgotten": "Nodes removed with `brokerctl cluster force-leave`",
     LinkOpened = "cluster.link.opened": "Links to other nodes opened",
     LinkLost = "cluster.link.lost": "Links to other nodes lost",
-    ClaimsGranted = "cluster.claims.granted": "Client ids that this node, as their registrar, assigned to a node",
-    ClaimsTimedOut = "cluster.claims.timed_out": "Client id claims that the registrar did not answer in time",
-    ClaimsRefused = "cluster.claims.refused": "Client id claims refused",
+    ClaimsGranted = "cluster.claims.granted": "Client ids that this node assigned to a node, as the coordinator of these ids",
+    ClaimsTimedOut = "cluster.claims.timed_out": "Requests for a client id that its coordinator did not answer in time",
+    ClaimsRefused = "cluster.claims.refused": "Requests for a client id that were refused",
     ClaimsSearched = "cluster.claims.searched":
-        "Questions to other nodes about the owner of a client id that its registrar may not know",
+        "Searches on all nodes for the owner of a client id",
     ClaimsLeft = "cluster.claims.left":
-        "Client id releases that did not reach the registrar: corrected when the id is claimed again",
+        "Releases of a client id that did not reach its coordinator: corrected at the next CONNECT",
     DelayedAdopted = "messages.delayed.adopted": "Delayed messages taken over from a failed node",
     StoreSessionsExpired = "store.expired.sessions": "Sessions that expired in the store while no node had them",
     StoreMessagesExpired = "store.expired.messages": "Messages that expired in the store while no node had them",
     StoreLate = "store.late": "Client requests that timed out waiting for the store",
     StorePaused = "store.paused": "Times a publisher was paused because the store was behind",
     CopiesDropped = "store.copies.dropped":
-        "Copies of other nodes' sessions that were deleted, because they were unreadable or had no room",
+        "Replicas of other nodes' sessions deleted because they were unreadable or the disk was full",
     PublishersWaited = "delivery.publishers_waited": "Times publishers waited for a client whose queue was half full",
     WillsSent = "cluster.wills.sent": "Wills sent for clients of a failed node",
     WillsCancelled = "cluster.wills.cancelled": "Wills cancelled because the client returned in time",
-    WillsRefused = "cluster.wills.refused": "Wills that other nodes had no room to hold: see cluster.max_wills_bytes",
+    WillsRefused = "cluster.wills.refused": "Wills that other nodes could not replicate: see cluster.max_wills_bytes",
     DroppedRepeated = "messages.dropped.repeated": "Duplicate wills and delayed messages dropped",
     OtelExports = "otel.exports": "Reports accepted by the OpenTelemetry collector: see otel.endpoint",
     OtelFailures = "otel.exports.failed": "Reports that did not reach the OpenTelemetry collector or were refused",

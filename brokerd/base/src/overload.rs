@@ -76,10 +76,15 @@ impl Overload {
 
     #[must_use]
     pub fn why(&self) -> Option<String> {
-        let undone: Vec<&str> = Step::ALL.into_iter().filter(|step| self.sheds(*step)).map(Step::name).collect();
-        let (held, bound) = (self.held.load(Ordering::Relaxed) >> 20, self.bound >> 20);
-        (!undone.is_empty())
-            .then(|| format!("{held} MiB of {bound} MiB of memory are in use (node.max_memory): {}", undone.join(", ")))
+        let (held, bound, steps) = self.state()?;
+        Some(format!("{held} MiB of {bound} MiB of memory are in use (node.max_memory): {steps}"))
+    }
+
+    /// The MiB in use, the limit, and the steps that the node has taken. `None` if it has taken none.
+    #[must_use]
+    pub fn state(&self) -> Option<(u64, u64, String)> {
+        let steps: Vec<&str> = Step::ALL.into_iter().filter(|step| self.sheds(*step)).map(Step::name).collect();
+        (!steps.is_empty()).then(|| (self.held.load(Ordering::Relaxed) >> 20, self.bound >> 20, steps.join(", ")))
     }
 }
 

@@ -121,7 +121,7 @@ impl StoredData {
 /// The cursor contains the number of rows so far and the last key.
 fn of_table(table: &Identities, wanted: &Wanted, cursor: &[u8]) -> Result<archive::Piece, String> {
     if !table.is_whole() {
-        return Err("this node is still copying the table of users from the others: try again in a moment".into());
+        return Err("this node is still copying the user database from the others: try again in a moment".into());
     }
     let (count, after) = match cursor.split_first_chunk() {
         Some((count, after)) => {

@@ -17,7 +17,7 @@ use crate::time::wall_millis;
 /// Limit for the names in an order, and for the rows in an answer.
 pub(super) const MOST: usize = 1000;
 pub(super) const OFF: &str =
-    "this node has no table of users: set `auth.identities = true` on every node, and restart it";
+    "this node has no user database: set `auth.identities = true` on every node, and restart it";
 
 pub(super) fn kind(text: &str) -> Option<Kind> {
     match text {
@@ -66,7 +66,7 @@ pub(super) async fn order(table: &Identities, mut order: IdentityOrder, may_be_f
     let changed = done.iter().take(order.names.len()).filter(|done| done.is_ok()).count();
     if let Some(first) = order.names.first().filter(|_| changed > 0) {
         let (order, kind) = (what.as_str_name(), &*order.kind);
-        tracing::info!(order, kind, changed, first = first.as_str(), "an operator changed the table of users");
+        tracing::info!(order, kind, changed, first = first.as_str(), "an operator changed the user database");
     }
     let changed = |(name, done): (&String, Result<wire::IdentityChanged, Refusal>)| {
         let name = name.clone();
@@ -277,6 +277,6 @@ pub(super) async fn scram(table: Option<&Identities>, ask: &ScramQuestion) -> No
     }
     match scram_salt(table, &identities::known_as(&ask.tenant, &ask.name)).await {
         Some((rounds, salt)) => whole(Answer::Scram(wire::Scram { rounds, salt })),
-        None => refusal("this node has not compared its table of users with the other nodes yet: try again"),
+        None => refusal("this node has not compared its user database with the other nodes yet: try again"),
     }
 }

@@ -52,6 +52,7 @@ fn findings(Report { findings, checked }: Report) -> wire::Findings {
 }
 
 fn alarms(alarms: Vec<Alarm>) -> wire::Alarms {
+    let number = |(name, value): (&str, u64)| wire::Number { name: name.into(), value };
     let row = |alarm: Alarm| wire::Alarm {
         name: alarm.name.into(),
         subject: alarm.subject,
@@ -60,6 +61,9 @@ fn alarms(alarms: Vec<Alarm>) -> wire::Alarms {
         severity: alarm.severity.name().into(),
         next: alarm.next,
         until: alarm.until.unwrap_or(0),
+        statement: alarm.description.statement,
+        fields: alarm.description.fields.into_iter().map(number).collect(),
+        remedy: alarm.description.remedy,
     };
     wire::Alarms { rows: alarms.into_iter().map(row).collect() }
 }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
 
 use super::{Bridges, Phase, State};
-use crate::alarms::{Board, Found};
+use crate::alarms::{Board, Description, Found};
 use crate::config::Bridge;
 
 const LOOK: Duration = Duration::from_secs(1);
@@ -28,26 +28,32 @@ fn troubles(bridge: &Bridge, state: &State) -> impl Iterator<Item = Found> + use
     let (name, most) = (&bridge.name, bridge.queue_bytes as u64);
     let percent = state.waiting_bytes * 100 / most;
     let down = (state.phase == Phase::Down).then(|| {
-        let what = format!(
-            "the bridge {name} is down: {}. {} messages wait for it in {percent} % of their room. It connects again by \
-             itself",
-            state.why, state.waiting
-        );
+        let what = Description::new(
+            format!("the bridge {name} is down: {}", state.why),
+            "Repair the other side, or correct the bridge's settings. It connects again by itself.",
+        )
+        .field("queued_messages", state.waiting)
+        .field("queue_percent", percent);
         Found::critical("bridge_down", name, what, NEXT).after(PATIENCE)
     });
     // A full queue that refuses messages has an alarm of its own.
     let is_shown = percent >= 50 && !(bridge.refuses && percent >= 100);
     let full = is_shown.then(|| {
         let then = if bridge.refuses { "publishers are refused" } else { "the oldest are dropped" };
-        let what = format!(
-            "{} messages for the bridge {name} fill {percent} % of bridges.{name}.queue_bytes. When it is full, {then}: \
-             repair the other side, or raise this key",
-            state.waiting
-        );
+        let what = Description::new(
+            format!("the queue of the bridge {name} is filling up"),
+            format!("When it is full, {then}. Repair the other side, or raise bridges.{name}.queue_bytes."),
+        )
+        .field("queued_messages", state.waiting)
+        .field("queue_percent", percent);
         Found::warning("bridge_full", name, what, NEXT)
     });
     let refusal = state.refusal.as_ref().filter(|(_, at)| at.elapsed() < REFUSAL).map(|(what, _)| {
-        let what = format!("the bridge {name} has dropped {} messages. The last one was {what}", state.refused);
+        let what = Description::new(
+            format!("the bridge {name} has dropped {what}"),
+            "Change the publisher, or make the receiving side accept such messages.",
+        )
+        .field("total_dropped_messages", state.refused);
         Found::warning("bridge_refused", name, what, NEXT)
     });
     down.into_iter().chain(full).chain(refusal)

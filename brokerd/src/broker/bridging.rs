@@ -74,6 +74,11 @@ const FIGURES: [(&str, &str, Read); 6] = [
     ("brokerd_bridge_dropped_total", "Messages dropped because the queue was full", |state| state.dropped),
 ];
 
+/// The name in Prometheus and the help of each metric that a bridge has.
+pub fn bridge_metrics() -> impl Iterator<Item = (&'static str, &'static str)> {
+    FIGURES.into_iter().map(|(name, help, _)| (name, help))
+}
+
 pub(super) fn figures(bridges: &Bridges) -> Vec<Named> {
     let states: Vec<_> = bridges.states().collect();
     let figure = |(name, help, read): (&'static str, &'static str, Read)| Named {

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
 
 use crate::access::{Access, Silent};
-use crate::alarms::{Board, Found, named};
+use crate::alarms::{Board, Description, Found, named};
 use crate::worker::Workers;
 
 const TELL: Duration = Duration::from_secs(1);
@@ -35,8 +35,10 @@ pub(super) async fn run(access: Access, workers: Workers, alarms: Arc<Board>, st
 
 fn alarm(silent: &Silent) -> Found {
     let Silent { key, place, why } = silent;
-    let what =
-        format!("logins cannot be checked with `{key}`: {why}. Clients may be refused. Check the file or the service");
+    let what = Description::new(
+        format!("logins cannot be checked with `{key}`: {why}"),
+        "Clients may be refused. Check the file or the service.",
+    );
     let command = if place.contains("://") { "curl -i" } else { "ls -l" };
     Found::warning("authenticator", place, what, named(command, place, "brokerctl conf show"))
 }

@@ -53,6 +53,7 @@ use crate::sys::{self, Sys};
 use crate::tickets::Tickets;
 use crate::time::{self, Gap, NodeClock, wall_nanos};
 use crate::worker::{Parts, Restored, Workers};
+pub use bridging::bridge_metrics;
 pub use watch::Gauge;
 
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");

@@ -113,7 +113,7 @@ impl Subject for Watched {
             return Some(format!("store down: {why}"));
         }
         if self.is_full.load(Ordering::Relaxed) {
-            return Some("store full: other nodes have room".to_owned());
+            return Some("store full: other nodes have space".to_owned());
         }
         if self.lacks_first_copy() {
             return Some("copying sessions to another node".to_owned());

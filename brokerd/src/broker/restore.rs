@@ -25,7 +25,7 @@ impl Restore {
         let path = archive.to_owned();
         let rows = blocking(move || identities(&path)?.collect::<Result<Vec<Kept>, _>>()).await?;
         if rows.iter().any(|(key, _)| !is_key(key)) {
-            return Err(ArchiveError::Refused("a row of its table of identities has no name"));
+            return Err(ArchiveError::Refused("a row of its user database has no name"));
         }
         let restore = Begun { _restoring: table.restoring(), table, rows };
         for rows in restore.rows.chunks(PAGE) {

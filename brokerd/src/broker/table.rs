@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use tokio_util::sync::CancellationToken;
 
-use crate::alarms::{Board, Found, named};
+use crate::alarms::{Board, Description, Found, named};
 use crate::cluster::{Answer, Cluster, Member, MemberState};
 use crate::identities::{self, Identities, Peers, Review};
 use crate::registry::Boxed;
@@ -27,7 +27,7 @@ pub(super) async fn open(identities: &Identities, data_dir: &Path) -> anyhow::Re
     let (table, place) = (identities.clone(), directory.clone());
     let opened = identities.spawn(async move { table.open(&place).await }).await?;
     let rows = opened.map_err(|error| wrong(&error))?;
-    tracing::info!(rows, millis = begun.elapsed().as_millis(), "loaded the table of users");
+    tracing::info!(rows, millis = begun.elapsed().as_millis(), "loaded the user database");
     Ok(())
 }
 
@@ -41,7 +41,7 @@ impl Peers for Others {
     fn ask<'a>(&'a self, node: &'a str, question: Bytes, patience: Duration) -> Boxed<'a, Result<Bytes, String>> {
         Box::pin(async move {
             let answer = self.0.ask_identities(node, question, patience).await;
-            answer.map_err(|_| "it does not answer, or is of a version without a table of identities".to_owned())
+            answer.map_err(|_| "it does not answer, or is of a version without a user database".to_owned())
         })
     }
     fn changed(&self) -> Boxed<'_, ()> {
@@ -109,10 +109,13 @@ pub(super) async fn run(
         loop {
             tokio::time::sleep(TELL).await;
             let found = identities.made_twice().into_iter().map(|name| {
-                let what = "this user was created on two nodes during a network cut: the later one stays, and the \
-                            credentials of the earlier one are refused. Give its client those of the later one";
+                let what = Description::new(
+                    format!("the user `{name}` was created on two nodes during a network partition"),
+                    "The later user stays, and the credentials of the earlier one are refused. Give the client \
+                     those of the later one.",
+                );
                 let next = named("brokerctl users show", &name, "brokerctl users list");
-                Found::warning("made_twice", &name, what.to_owned(), next)
+                Found::warning("made_twice", &name, what, next)
             });
             alarms.report("identities", found.collect(), Instant::now());
         }

@@ -8,7 +8,7 @@ use store::{State, Store};
 use tokio_util::sync::CancellationToken;
 
 use crate::access::Access;
-use crate::alarms::{Board, Found, Repeats, named};
+use crate::alarms::{Board, Description, Found, Repeats, named};
 use crate::limits;
 use crate::listener::Listeners;
 use crate::metrics::{Counters, Metric};
@@ -46,16 +46,17 @@ fn trouble(store: &Store, place: &Path) -> Option<Found> {
                 let place = place.display().to_string();
                 (format!("Free some space on the disk of {place}"), named("df -h", &place, "df -h"))
             };
-            let what = format!(
-                "the store {name} is full: QoS 1 and 2 messages for offline clients are refused. {cure}. The store then \
-                 resumes by itself"
+            let what = Description::new(
+                format!("the store {name} is full: QoS 1 and 2 messages for offline clients are refused"),
+                format!("{cure}. The store then resumes by itself."),
             );
             Some(Found::critical("store_full", name, what, next))
         }
         State::Down(why) => {
-            let what = format!(
-                "the store {name} is down: {why}. Clients with a session are refused, and so are messages that must be \
-                 stored. Repair the store or the connection to it. The node then resumes by itself"
+            let what = Description::new(
+                format!("the store {name} is down: {why}"),
+                "Clients with a session are refused, and so are messages that must be stored. Repair the store or the \
+                 connection to it. The node then resumes by itself.",
             );
             Some(Found::critical("store_down", name, what, SHOW_STORE))
         }
@@ -78,11 +79,11 @@ pub(super) async fn descriptors(
         let now = Instant::now();
         last = if news > 0 { Some(now) } else { last.filter(|last| now.duration_since(*last) < CALM) };
         let what = || {
-            format!(
-                "new clients are disconnected: {} files and connections are open, the maximum for clients. Raise the \
-                 limit on open files (LimitNOFILE=, ulimit -n), or set max_connections of the listeners",
-                limits::descriptors_of_clients()
+            Description::new(
+                "new clients are disconnected: too many files and connections are open",
+                "Raise the limit on open files (LimitNOFILE=, ulimit -n), or set max_connections of the listeners.",
             )
+            .field("max_open_files", limits::descriptors_of_clients())
         };
         let next = named("brokerctl listeners --node", &node, "brokerctl listeners");
         let alarm = |_| Found::critical("descriptors", "clients", what(), next);
@@ -95,7 +96,7 @@ pub(super) async fn certificates(listeners: Arc<Listeners>, alarms: Arc<Board>, 
     loop {
         let alarm = |(subject, what): (String, String)| {
             let kind = if what.contains("clients refuse it") { Found::critical } else { Found::warning };
-            kind("certificate", &subject, what, "brokerctl tls reload")
+            kind("certificate", &subject, Description::of_error(&what), "brokerctl tls reload")
         };
         alarms.report("certificates", listeners.troubles().into_iter().map(alarm).collect(), Instant::now());
         if tokio::time::timeout(LOOK, stop.cancelled()).await.is_ok() {
@@ -118,10 +119,10 @@ pub(super) async fn queues(workers: Workers, alarms: Arc<Board>, stop: Cancellat
         alarms.report("full queues", full, Instant::now());
         let alarm = |session: String| {
             let name = session.trim_start_matches("$bridge/");
-            let what = format!(
-                "messages wait for the bridge {name}, but this node has no section [bridges.{name}]. Add the section, \
-                 and restart the node. If the bridge is gone for good, `brokerctl sessions delete` deletes its session \
-                 with these messages"
+            let what = Description::new(
+                format!("messages wait for the bridge {name}, but this node has no section [bridges.{name}]"),
+                "Add the section, and restart the node. If the bridge is gone for good, `brokerctl sessions delete` \
+                 deletes its session with these messages.",
             );
             Found::warning(
                 "bridge_unknown",
@@ -137,15 +138,15 @@ pub(super) async fn queues(workers: Workers, alarms: Arc<Board>, stop: Cancellat
 
 fn full_queue(client: String) -> Found {
     if let Some(name) = client.strip_prefix("$bridge/") {
-        let what = format!(
-            "the queue of the bridge {name} is full, and publishers are refused. Repair the other side, or raise \
-             bridges.{name}.queue_bytes"
+        let what = Description::new(
+            format!("the queue of the bridge {name} is full, and publishers are refused"),
+            format!("Repair the other side, or raise bridges.{name}.queue_bytes."),
         );
         return Found::critical("queue_full", name, what, "brokerctl bridges list");
     }
-    let what = format!(
-        "the queue of client `{client}` is full, and publishers are refused. Check the client, or raise queue_bytes in \
-         its [[queue]]"
+    let what = Description::new(
+        format!("the queue of client `{client}` is full, and publishers are refused"),
+        "Check the client, or raise queue_bytes in its [[queue]].",
     );
     let next = named("brokerctl clients show", &client, "brokerctl clients list");
     Found::critical("queue_full", &client, what, next)
@@ -172,8 +173,17 @@ pub(super) async fn memory(overload: Arc<Overload>, taken: Gauge, alarms: Arc<Bo
         if let Some(taken) = taken() {
             overload.told(taken);
         }
-        let alarm = |what| Found::critical("overload", "memory", what, "brokerctl top");
-        alarms.report("overload", overload.why().map(alarm).into_iter().collect(), Instant::now());
+        let alarm = |(used, limit, steps): (u64, u64, String)| {
+            let remedy = "Find the largest queues, or raise node.max_memory.";
+            let what = Description::new(format!("memory is low: {steps}"), remedy);
+            Found::critical(
+                "overload",
+                "memory",
+                what.field("used_mib", used).field("limit_mib", limit),
+                "brokerctl top",
+            )
+        };
+        alarms.report("overload", overload.state().map(alarm).into_iter().collect(), Instant::now());
         if tokio::time::timeout(LOOK, stop.cancelled()).await.is_ok() {
             return;
         }

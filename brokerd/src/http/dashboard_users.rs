@@ -73,7 +73,7 @@ impl DashboardUsers {
         former.into_iter().flat_map(|read| read.proofs).filter(is_other).map(|(name, _)| name).collect()
     }
 
-    /// Reads `http.people_file`, which has the format of `auth.password_file`. Passwords have a separate thread. That
+    /// Reads `http.users_file`, which has the format of `auth.password_file`. Passwords have a separate thread. That
     /// of the clients may be busy when people need to log in.
     pub(super) fn read(config: &config::Http) -> Result<Option<Read>, String> {
         let load = |file: &std::path::PathBuf| {
@@ -89,7 +89,7 @@ impl DashboardUsers {
             let proofs = proofs(file);
             let access = Access::load(&auth).map_err(|error| match error {
                 AccessError::File { path, why, .. } => {
-                    AccessError::File { key: "http.people_file", path, why }.to_string()
+                    AccessError::File { key: "http.users_file", path, why }.to_string()
                 }
                 other => other.to_string(),
             })?;
@@ -111,7 +111,7 @@ impl DashboardUsers {
         let is_in_file = read.as_ref().is_some_and(|read| read.proofs.contains_key(name));
         let table = table.filter(|table| table.has_logins() && !is_in_file);
         if table.is_none() && read.is_none() {
-            let why = "no people are configured: set auth.identities = true and run `brokerctl admins add NAME \
+            let why = "no dashboard users are configured: set auth.identities = true and run `brokerctl admins add NAME \
                        --password`, or open a link of `brokerctl dashboard`";
             return Err(Refusal::new(StatusCode::UNAUTHORIZED, "BAD_USERNAME_OR_PWD", why));
         }
@@ -134,7 +134,7 @@ impl DashboardUsers {
                 Ok(found)
             }
             Err(Busy) => {
-                let why = "too many people are logging in: try again";
+                let why = "too many logins are in progress: try again";
                 Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, "BUSY", why))
             }
             Ok(None) => {

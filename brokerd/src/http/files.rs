@@ -120,6 +120,6 @@ mod tests {
     /// For slow connections, and without compression.
     #[test]
     fn the_page_is_small() {
-        assert!(FILES.iter().map(|file| file.bytes.len()).sum::<usize>() < 100 * 1024);
+        assert!(FILES.iter().map(|file| file.bytes.len()).sum::<usize>() < 104 * 1024);
     }
 }

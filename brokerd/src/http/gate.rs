@@ -98,7 +98,7 @@ impl Gate {
         });
         let found = found.or_else(|| self.of_table(pair.as_deref()?));
         let why = "wrong API key or secret: create one with `brokerctl admins add`, or add a line to \
-                   http.api_key_file. People log in with POST /api/v5/login, which gives them a token";
+                   http.api_key_file. Dashboard users log in with POST /api/v5/login, which gives them a token";
         found.ok_or_else(|| unauthorized("BAD_API_KEY_OR_SECRET", why))
     }
 

@@ -15,7 +15,7 @@ use crate::admin::Role;
 pub(super) const LIFE: u64 = 3_600_000;
 /// Tolerance for clock differences between nodes, in milliseconds.
 const SKEW: u64 = 60_000;
-/// Separates a name from the number of its login. No name in `http.people_file` can contain it.
+/// Separates a name from the number of its login. No name in `http.users_file` can contain it.
 pub(super) const BETWEEN: char = ':';
 
 #[derive(Clone, Debug, PartialEq, Eq)]

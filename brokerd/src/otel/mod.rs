@@ -12,7 +12,7 @@ use prost::Message;
 use proto::otlp::{AnyValue, InstrumentationScope, KeyValue, PartialSuccess, Resource, any_value};
 use tokio_util::sync::CancellationToken;
 
-use crate::alarms::{Board, Found, named};
+use crate::alarms::{Board, Description, Found, named};
 use crate::config::{self, Collector, Protocol};
 use crate::health::Subject;
 use crate::http_client::shown;
@@ -79,9 +79,10 @@ fn alarm(to: &Collector, why: &str) -> Found {
         Protocol::Http => ("http/protobuf", named("curl -i", &format!("{base}{path}"), "brokerctl conf show")),
         Protocol::Grpc => ("grpc", "brokerctl conf show otel".into()),
     };
-    let what = format!(
-        "the OpenTelemetry collector at {base} (`otel.endpoint`) does not accept reports over {by} (`otel.protocol`): \
-         {why}. Metrics and traces are lost. Clients are not affected. Check the collector and these two keys"
+    let what = Description::new(
+        format!("the OpenTelemetry collector at {base} does not accept reports over {by}: {why}"),
+        "Metrics and traces are lost. Clients are not affected. Check the collector, `otel.endpoint` and \
+         `otel.protocol`.",
     );
     Found::warning("otel", base, what, next)
 }

@@ -236,7 +236,7 @@ pub trait Backend: std::fmt::Debug + Send + Sync + 'static {
 
     /// Takes rows back from the copy on another node. See [`crate::Held::rows`].
     async fn refill(&self, _rows: &[u8], _is_last: bool) -> Result<(), StoreError> {
-        Err(StoreError::Down("it has no copies".into()))
+        Err(StoreError::Down("it has no replicas".into()))
     }
 
     /// Measurements of the store. Must return at once, without waiting for a disk.

@@ -1413,13 +1413,14 @@ pub struct Alarms {
     #[prost(message, repeated, tag = "1")]
     pub rows: ::prost::alloc::vec::Vec<Alarm>,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Alarm {
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
     /// What it is about: a member, most often.
     #[prost(string, tag = "2")]
     pub subject: ::prost::alloc::string::String,
+    /// Statement, fields and remedy in one line.
     #[prost(string, tag = "3")]
     pub what: ::prost::alloc::string::String,
     /// Milliseconds since 1970.
@@ -1434,6 +1435,14 @@ pub struct Alarm {
     /// When it was over; 0 while it is active.
     #[prost(uint64, tag = "7")]
     pub until: u64,
+    /// What is wrong, in one sentence. Nodes of version 0.1.0 send only `what`.
+    #[prost(string, tag = "8")]
+    pub statement: ::prost::alloc::string::String,
+    #[prost(message, repeated, tag = "9")]
+    pub fields: ::prost::alloc::vec::Vec<Number>,
+    /// What to do.
+    #[prost(string, tag = "10")]
+    pub remedy: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Findings {

@@ -222,7 +222,12 @@ pub static BRIDGES: List<Bridge> = List {
         column("name", Text, "Name in the configuration", |row, _| (&row.name).into()),
         column("node", Text, "Node that has it", |_, node| node.into()),
         column("address", Text, "Address of the other side", |row, _| (&row.address).into()),
-        column("state", Text, "`up`, `down`, or `elsewhere` if another node runs it", |row, _| (&row.state).into()),
+        column("state", Text, "`up`, `down`, or `standby` (JSON: `elsewhere`) if another node runs it", |row, _| {
+            match &*row.state {
+                "elsewhere" => Value::Renamed { old: "elsewhere", shown: "standby" },
+                state => state.into(),
+            }
+        }),
         column("since", Time, "Start of this state", |row, _| known(row.since)),
         column("waiting", Number, "Messages that the other side has not acknowledged", |row, _| row.waiting.into()),
         column("sent", Number, "Messages sent to the other side since the start", |row, _| row.sent.into()),
@@ -247,10 +252,13 @@ pub static ALARMS: List<Alarm> = List {
         column("node", Text, "Node that reports it", |_, node| node.into()),
         column("name", Text, "Name; `brokerctl alarms list --help` explains it", |row, _| (&row.name).into()),
         column("subject", Text, "Member, client or file with the problem", |row, _| (&row.subject).into()),
-        column("what", Text, "Description of the problem", |row, _| (&row.what).into()),
+        column("what", Text, "Statement, fields and remedy in one text", |row, _| (&row.what).into()),
         column("since", Time, "Start of the alarm", |row, _| Value::Time(row.since)),
         column("severity", Text, "`critical` or `warning`", |row, _| (&row.severity).into()),
         column("next", Text, "Command to run next", |row, _| (&row.next).into()),
+        column("statement", Text, "What is wrong, in one sentence", |row, _| row.headline().into()),
+        column("fields", Text, "Numbers that belong to the statement", |row, _| Value::Numbers(&row.fields)),
+        column("remedy", Text, "What to do", |row, _| (&row.remedy).into()),
     ],
     shown: &["node", "name", "subject", "since", "what"],
     narrow: &["node", "name", "subject", "what"],
@@ -260,12 +268,12 @@ pub static ALARMS: List<Alarm> = List {
 /// `alarms history`
 pub static PAST_ALARMS: List<Alarm> = List {
     name: "past_alarms",
-    none: "no alarm was over since the nodes began",
+    none: "no alarm has ended since the nodes started",
     columns: &[
         column("node", Text, "Node that reported it", |_, node| node.into()),
         column("name", Text, "Name; `brokerctl alarms list --help` explains it", |row, _| (&row.name).into()),
         column("subject", Text, "Member, client or file with the problem", |row, _| (&row.subject).into()),
-        column("what", Text, "Description of the problem", |row, _| (&row.what).into()),
+        column("what", Text, "Statement, fields and remedy in one text", |row, _| (&row.what).into()),
         column("since", Time, "Start of the alarm", |row, _| Value::Time(row.since)),
         column("severity", Text, "`critical` or `warning`", |row, _| (&row.severity).into()),
         column("next", Text, "Command that was suggested", |row, _| (&row.next).into()),
@@ -273,6 +281,9 @@ pub static PAST_ALARMS: List<Alarm> = List {
         column("lasted", Number, "Duration in seconds", |row, _| {
             Value::Seconds(row.until.saturating_sub(row.since) / 1000)
         }),
+        column("statement", Text, "What is wrong, in one sentence", |row, _| row.headline().into()),
+        column("fields", Text, "Numbers that belong to the statement", |row, _| Value::Numbers(&row.fields)),
+        column("remedy", Text, "What to do", |row, _| (&row.remedy).into()),
     ],
     shown: &["since", "lasted", "node", "name", "subject", "what"],
     narrow: &["since", "lasted", "node", "name", "what"],

@@ -42,6 +42,7 @@ impl<R> Condition<R> {
                 Some(Ordering::Equal)
             }
             (_, Value::Absent(_) | Value::LeftOut) => None,
+            (Wanted::Text(wanted), Value::Renamed { old, .. }) if fits(old, wanted) => Some(Ordering::Equal),
             (Wanted::Text(wanted), _) if fits(&found.text(), wanted) => Some(Ordering::Equal),
             (Wanted::Text(wanted), _) => Some(found.text().as_ref().cmp(wanted)),
             (Wanted::Number(wanted), _) => found.number().map(|number| number.cmp(wanted)),

@@ -109,7 +109,7 @@ fn check<R: Default>(list: &List<R>) {
     let row = R::default();
     for column in list.columns {
         let is_right = match column.read(&row, "n1") {
-            Value::Text(_) => column.kind == Kind::Text,
+            Value::Text(_) | Value::Renamed { .. } | Value::Numbers(_) => column.kind == Kind::Text,
             Value::Number(_) | Value::Seconds(_) => column.kind == Kind::Number,
             Value::Flag(_) => column.kind == Kind::Flag,
             Value::Time(_) => column.kind == Kind::Time,

@@ -1,5 +1,6 @@
 use std::borrow::Cow;
 
+use crate::admin;
 use crate::time::rfc3339;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,6 +20,13 @@ pub enum Value<'a> {
     Seconds(u64),
     Flag(bool),
     Time(u64),
+    /// JSON and CSV have the word that scripts know. Tables show the usual one.
+    Renamed {
+        old: &'static str,
+        shown: &'static str,
+    },
+    /// An object in JSON, and `name=value name=value` in text.
+    Numbers(&'a [admin::Number]),
     /// A missing value. Tables show this word.
     Absent(&'static str),
     /// A missing value. JSON omits the field.
@@ -33,7 +41,10 @@ impl Value<'_> {
             Self::Seconds(seconds) => Cow::Owned(format!("{seconds} s")),
             Self::Flag(flag) => Cow::Borrowed(if *flag { "true" } else { "false" }),
             Self::Time(millis) => Cow::Owned(rfc3339(*millis)),
-            Self::Absent(word) => Cow::Borrowed(word),
+            Self::Numbers(numbers) => Cow::Owned(
+                numbers.iter().map(|one| format!("{}={}", one.name, one.value)).collect::<Vec<_>>().join(" "),
+            ),
+            Self::Renamed { shown: word, .. } | Self::Absent(word) => Cow::Borrowed(word),
             Self::LeftOut => Cow::Borrowed("-"),
         }
     }
@@ -43,7 +54,7 @@ impl Value<'_> {
         match self {
             Self::Number(number) | Self::Seconds(number) | Self::Time(number) => Some(*number),
             Self::Flag(flag) => Some((*flag).into()),
-            Self::Text(_) | Self::Absent(_) | Self::LeftOut => None,
+            Self::Text(_) | Self::Renamed { .. } | Self::Numbers(_) | Self::Absent(_) | Self::LeftOut => None,
         }
     }
 }

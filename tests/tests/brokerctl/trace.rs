@@ -146,7 +146,7 @@ async fn the_log_says_more_of_one_client_and_of_a_room_for_a_while() {
     .await;
     let wrong = node.ctl().run(&["node", "log-level", "debug", "--room", "clutser"]).await;
     assert_eq!(wrong.code, 4, "{}", wrong.stderr);
-    assert!(wrong.stderr.contains("there is no room `clutser`"), "{}", wrong.stderr);
+    assert!(wrong.stderr.contains("there is no module `clutser`"), "{}", wrong.stderr);
 }
 
 /// Covers a full window, a full buffer, a payload that is stored separately, and a store that must answer first.

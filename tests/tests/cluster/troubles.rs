@@ -123,7 +123,7 @@ async fn stuck_client_is_named_before_losses() {
     }
     let slow = named(first, "slow_client", "panel", "brokerctl clients show panel").await;
     assert_eq!((&slow["nodes"][0], &slow["severity"]), (&"n2".into(), &"warning".into()));
-    assert!(slow["what"].as_str().unwrap().contains("messages wait for it"), "{slow}");
+    assert!(slow["fields"]["queued_messages"].as_u64().unwrap() >= 50, "{slow}");
     assert!(second.log().contains("alarm=\"slow_client\""), "{}", second.log());
     let rows = first.ctl().run(&["clients", "list", "--filter", "clientid=panel"]).await.ok();
     assert_eq!((&rows[0]["connected"], &rows[0]["dropped_msgs"]), (&true.into(), &0.into()), "{rows}");

@@ -9,3 +9,4 @@ mod links;
 mod manifests;
 mod pages;
 mod traps;
+mod versions;

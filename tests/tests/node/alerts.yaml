@@ -22,26 +22,26 @@ tests:
           - exp_labels: { severity: critical, job: brokerd, instance: b }
             exp_annotations:
               summary: "b does not answer"
-              description: "Clients are served by the other nodes. On any of them: brokerctl status"
+              description: "The other nodes serve its clients. Run on any of them: brokerctl status"
       - eval_time: 5m
         alertname: BrokerdNodesDisagree
         exp_alerts:
           - exp_labels: { severity: critical }
             exp_annotations:
               summary: "The nodes do not see the same cluster"
-              description: "A link between two of them is cut, or one serves alone: brokerctl cluster status --node NAME, for each"
+              description: "There is a network partition. Run for each node: brokerctl cluster status --node NAME"
       - { eval_time: 5m, alertname: BrokerdMessagesNotKept }
       - eval_time: 7m
         alertname: BrokerdMessagesNotKept
         exp_alerts:
           - exp_labels: { severity: critical, instance: b }
             exp_annotations:
-              summary: "b refuses messages that it has to keep"
-              description: "Its store has no room, or does not answer: brokerctl status"
+              summary: "b refuses messages that it has to store"
+              description: "Its store is full or does not answer. Run: brokerctl status"
       - eval_time: 10m
         alertname: BrokerdStoreSlow
         exp_alerts:
           - exp_labels: { severity: warning, instance: a }
             exp_annotations:
               summary: "The store of a takes 994.9ms for a commit"
-              description: "Acknowledgements wait for it. What it is, and what it promises: brokerctl doctor"
+              description: "Acknowledgements wait for the store. Run: brokerctl doctor"

@@ -55,7 +55,10 @@ async fn overloaded_node_refuses_new_clients() {
     assert_eq!(connect("new").await, SERVER_BUSY);
     let alarms = async || ctl.run(&["alarms", "list"]).await.ok();
     let alarm = eventually(SOON, "an alarm", async || alarms().await.get(0).cloned().ok_or(String::new())).await;
-    assert_eq!((&alarm["name"], &alarm["what"]), (&"overload".into(), &expected.into()));
+    assert_eq!(alarm["name"], "overload");
+    assert_eq!(alarm["statement"], "memory is low: new clients are refused");
+    assert_eq!(alarm["fields"], serde_json::json!({ "used_mib": 85, "limit_mib": 100 }));
+    assert!(alarm["remedy"].as_str().unwrap().contains("node.max_memory"), "{alarm}");
     taken.store(75 * MIB, Ordering::Relaxed);
     assert_eq!(connect("newer").await, SERVER_BUSY, "a tenth below is where it ends");
     taken.store(69 * MIB, Ordering::Relaxed);

@@ -72,7 +72,7 @@ pub(crate) struct Fanout {
 #[command(after_help = "Examples:
   brokerctl bench fanin --publishers 1000 --rate 20000
   brokerctl bench fanin --publishers 20 --subscribers 20 \\
-    --qos 1 --window 100 --hurried")]
+    --qos 1 --window 100 --acks-only")]
 pub(crate) struct Fanin {
     #[command(flatten)]
     pub(crate) place: PlaceArgs,

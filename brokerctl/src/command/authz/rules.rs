@@ -54,7 +54,7 @@ pub(crate) enum Rules {
     /// Set the rules for a user name, or show them if no file is given
     ///
     /// They apply however the user authenticated: by `auth.password_file`, a token, an HTTP service
-    /// or the table of users. The user need not exist. The file has the format of `auth.acl_file`.
+    /// or the user database. The user need not exist. The file has the format of `auth.acl_file`.
     /// If neither these rules nor later ones match, access is denied. An empty file removes the
     /// rules, and so does `users delete`.
     #[command(after_help = "Examples:

@@ -59,7 +59,7 @@ pub(crate) enum Cluster {
   brokerctl cluster leave
   brokerctl cluster leave --rate 100/s --to n2")]
     Leave(Leaving),
-    /// Remove a member that is down for good
+    /// Remove a member that is permanently down
     ///
     /// If other nodes have a replica of its sessions, or share its store, the command first waits
     /// until they have taken the sessions over. Other sessions of the member are given up, with

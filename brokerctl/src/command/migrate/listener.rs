@@ -97,7 +97,7 @@ impl Listener {
             "cafile" => self.ca = Some(Named::of(line, paths)),
             "certfile" => self.certificate = Some(Named::of(line, paths)),
             "keyfile" => self.key = Some(Named::of(line, paths)),
-            "capath" => return Effect::Note("`capath`: brokerd reads authorities only from one file".into()),
+            "capath" => return Effect::Note("`capath`: brokerd reads CA certificates only from one file".into()),
             "listener_allow_anonymous" => match boolean(word) {
                 Some(is_on) => self.allow_anonymous = Some(is_on),
                 None => return wrong(name, "is neither true nor false"),
@@ -179,7 +179,7 @@ impl Listener {
         let place = self.checks_certificate.as_ref()?;
         match &self.ca {
             _ if !self.has_tls() => Some((place.clone(), "`require_certificate`: has no effect without TLS".into())),
-            None => Some((place.clone(), "`require_certificate`: needs the authorities in a `cafile`".into())),
+            None => Some((place.clone(), "`require_certificate`: needs the CA certificates in a `cafile`".into())),
             Some(ca) => pem::certificates(&ca.path).err().and_then(|why| at(ca, "cafile", why)),
         }
     }

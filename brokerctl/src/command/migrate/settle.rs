@@ -15,7 +15,7 @@ fn path(file: Option<&Named>) -> Option<&Path> {
 pub(super) fn settle(listeners: &mut [Listener], report: &mut Report) -> Security {
     for listener in listeners.iter_mut().filter(|it| it.closed.is_empty() && it.security.import.is_some()) {
         if let Some(rules) = listener.security.rules.clone() {
-            let why = "`acl_file`: brokerd would add the rights of the plugin's roles to these rules";
+            let why = "`acl_file`: brokerd would add the permissions of the plugin's roles to these rules";
             listener.close(report, &rules.place, why);
         }
     }

@@ -21,7 +21,7 @@ use crate::output::{json, paragraph};
 use crate::session::Session;
 use crate::text::printable;
 
-/// Show problems with the next command, and the state of nodes
+/// Show problems with their remedies, and the state of nodes
 ///
 /// The exit code describes the node that answers. It is 0 if this node is up, even if other nodes
 /// or its disk have problems. Health checks restart a container by this code, and a restart would
@@ -50,9 +50,9 @@ impl Status {
             Format::Json => json(session.out, &Document::new(&info, &whole, has_copy))?,
             Format::Table => {
                 render(&info, session.out)?;
-                // The alarm `no_copy` reports a missing copy, if `persistence.copies` asks for one.
+                // The alarm `no_copy` reports a missing copy, if `persistence.replicas` asks for one.
                 if has_copy == Some(true) {
-                    writeln!(session.out, "  another node has a copy of its sessions")?;
+                    writeln!(session.out, "  another node has a replica of its sessions")?;
                 }
                 whole.render(info.now, session.layout(), session.out)?;
             }

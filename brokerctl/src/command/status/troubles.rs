@@ -16,6 +16,10 @@ pub(crate) struct Trouble {
     pub(crate) since: u64,
     pub(crate) next: String,
     pub(crate) nodes: Vec<String>,
+    /// The three parts of `what`.
+    pub(crate) statement: String,
+    pub(crate) fields: BTreeMap<String, u64>,
+    pub(crate) remedy: String,
 }
 
 /// Older nodes do not report a severity.
@@ -45,19 +49,26 @@ pub(crate) fn troubles(sights: &[(String, Sight)], silent: &[Silent], now: u64) 
             since: alarm.since,
             next: if alarm.next.is_empty() { "brokerctl alarms list".to_owned() } else { alarm.next.clone() },
             nodes: Vec::new(),
+            statement: alarm.headline().to_owned(),
+            fields: alarm.numbers(),
+            remedy: alarm.remedy.clone(),
         });
         trouble.since = trouble.since.min(alarm.since);
         trouble.nodes.push(node.clone());
     }
     let mut troubles: Vec<Trouble> = troubles.into_values().collect();
+    let statement = |silent: &Silent| format!("`{}` is up and does not answer: {}", silent.node, silent.reason);
     troubles.extend(silent.iter().map(|silent| Trouble {
         severity: "critical".into(),
         name: "silent".into(),
         subject: silent.node.clone(),
-        what: format!("`{}` is up and does not answer: {}", silent.node, silent.reason),
+        what: statement(silent),
         since: now,
         next: "brokerctl cluster status".into(),
         nodes: Vec::new(),
+        statement: statement(silent),
+        fields: BTreeMap::new(),
+        remedy: String::new(),
     }));
     troubles.sort_by(|a, b| (&a.severity, a.since).cmp(&(&b.severity, b.since))); // `critical` sorts before `warning`
     troubles

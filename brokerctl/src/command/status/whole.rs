@@ -88,14 +88,17 @@ impl Whole {
     pub(crate) fn render(&self, now: u64, layout: Layout, out: &mut dyn Write) -> Result<(), Failure> {
         for trouble in self.troubles.iter().take(SHOWN) {
             writeln!(out)?;
-            let Trouble { severity, name, subject, what, since, next, nodes } = trouble;
+            let Trouble { severity, name, subject, since, next, nodes, statement, fields, remedy, .. } = trouble;
             let seen = if nodes.is_empty() { String::new() } else { format!(", on {}", nodes.join(", ")) };
             let ago = time::span(now.saturating_sub(*since) / 1000);
             let since = time::rfc3339(*since);
             let line = format!("{}: {name} {subject}, since {since} ({ago}){seen}", severity.to_uppercase());
             paragraph(out, &line)?;
-            for line in wrapped(&printable(what), 76) {
-                writeln!(out, "  {line}")?;
+            let fields = fields.iter().map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join(" ");
+            for part in [statement, &fields, remedy].into_iter().filter(|part| !part.is_empty()) {
+                for line in wrapped(&printable(part), 76) {
+                    writeln!(out, "  {line}")?;
+                }
             }
             writeln!(out, "  -> {}", printable(&typed(next, nodes)))?;
         }
@@ -113,7 +116,7 @@ impl Whole {
         table.flush()?;
         for node in &self.nodes {
             let Some(NoCopy { sessions, why }) = &node.no_copy else { continue };
-            let text = format!("sessions of {} without a copy: {sessions}; {why}", node.name);
+            let text = format!("sessions of {} without a replica: {sessions}; {why}", node.name);
             paragraph(out, &text)?;
         }
         Ok(())

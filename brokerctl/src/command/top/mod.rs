@@ -38,7 +38,7 @@ pub(crate) struct Top {
     /// Time between two updates
     #[arg(long, default_value = "2s", value_parser = duration)]
     every: Duration,
-    /// Sort the clients by this figure
+    /// Sort the clients by this column
     #[arg(long, value_enum, default_value_t = By::Waiting)]
     by: By,
 }

@@ -22,10 +22,10 @@ pub(crate) struct List {
     #[arg(long, default_value = "", hide_default_value = true)]
     pub(super) group: String,
     /// Show only users that have not used their newest secret or password yet
-    #[arg(long)]
+    #[arg(long = "never-used", alias = "not-adopted")]
     pub(super) not_adopted: bool,
     /// Show only users with a secret or password that expires within this time
-    #[arg(long, value_name = "TIME", value_parser = lasting)]
+    #[arg(long = "expires-within", alias = "ends-within", value_name = "TIME", value_parser = lasting)]
     pub(super) ends_within: Option<Duration>,
     /// Show only users of this tenant
     #[arg(long, default_value = "", hide_default_value = true)]
@@ -103,7 +103,7 @@ impl<'a> User<'a> {
         let state = if self.disabled {
             "disabled"
         } else if unused {
-            "not adopted"
+            "never used"
         } else if self.unrestricted {
             "unrestricted"
         } else {

@@ -94,8 +94,8 @@ fn of_known_user(tenant: &str, user: &str, row: &Row, client_id: &str, has_exter
         return Remedy::new(what, show);
     }
     if has_external {
-        let what = "The table of users has this name. If the client uses a secret, give it the current one. If it uses a \
-                    token or `auth.http`, give it a valid one, and a user name that is not in the table.";
+        let what = "The user database has this name. If the client uses a secret, give it the current one. If it uses a \
+                    token or `auth.http`, give it a valid one, and a user name that is not in the database.";
         return Remedy::new(what, show);
     }
     Remedy::new(

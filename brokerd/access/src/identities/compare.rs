@@ -65,7 +65,7 @@ impl Identities {
                 (Instant::now() + if differing.is_empty() { PERIOD } else { MOMENT }, differing)
             }
             Err(error) => {
-                tracing::debug!(peer = node, "cannot compare the table of users: {error}");
+                tracing::debug!(peer = node, "cannot compare the user database: {error}");
                 (Instant::now() + RETRY, Buckets::all())
             }
         }
@@ -139,7 +139,7 @@ impl Identities {
         }
         let compared = self.0.compared.notified();
         if !self.is_whole() && tokio::time::timeout(patience, compared).await.is_err() {
-            tracing::warn!("no other node has compared its table of users with this node yet");
+            tracing::warn!("no other node has compared its user database with this node yet");
         }
     }
 }

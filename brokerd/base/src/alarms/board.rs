@@ -29,8 +29,8 @@ struct Entry {
 
 impl Entry {
     fn alarm(&self, until: Option<u64>) -> Alarm {
-        let Found { name, subject, what, severity, next, .. } = self.found.clone();
-        Alarm { name, subject, what, severity, next, since: self.since_wall, until }
+        let Found { name, subject, what, description, severity, next, .. } = self.found.clone();
+        Alarm { name, subject, what, description, severity, next, since: self.since_wall, until }
     }
 }
 
@@ -43,7 +43,7 @@ impl Board {
         board.retain(|(by, name, subject), entry| {
             let stays = *by != room || present.contains(&(*name, &**subject));
             if !stays && entry.is_active {
-                tracing::info!(alarm = name, subject, "is over");
+                tracing::info!(alarm = name, subject, "the alarm has ended");
                 if past.len() == PAST {
                     past.pop_front();
                 }
@@ -61,7 +61,10 @@ impl Board {
             entry.found = found;
             let is_active = now.saturating_duration_since(entry.since) >= entry.found.patience;
             if is_active && !std::mem::replace(&mut entry.is_active, is_active) {
-                tracing::warn!(alarm = entry.found.name, next = entry.found.next, "{}", entry.found.what);
+                let Found { name, description, next, .. } = &entry.found;
+                let fields = Some(description.fields_text()).filter(|fields| !fields.is_empty());
+                let remedy = Some(&*description.remedy).filter(|remedy| !remedy.is_empty());
+                tracing::warn!(alarm = name, numbers = fields, remedy, next, "{}", description.statement);
             }
         }
     }
@@ -88,7 +91,7 @@ mod tests {
     const PATIENCE: Duration = Duration::from_secs(2);
 
     fn cut(subject: &str) -> Found {
-        Found::critical("partition", subject, "no link".into(), "brokerctl cluster status").after(PATIENCE)
+        Found::critical("partition", subject, "no link".to_owned(), "brokerctl cluster status").after(PATIENCE)
     }
     fn subjects(board: &Board) -> Vec<String> {
         board.active().into_iter().map(|alarm| alarm.subject).collect()

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use hashbrown::HashMap;
 use parking_lot::Mutex;
 
-use super::Found;
+use super::{Description, Found};
 
 /// An alarm ends after this time without the problem. Clients that are refused or disconnected wait before they return.
 const CALM: Duration = Duration::from_secs(60);
@@ -54,14 +54,20 @@ struct Seen {
     times: u32,
     last: Instant,
     /// The description and the next command.
-    told: (String, String),
+    told: (Description, String),
     told_at: Option<Instant>,
 }
 
 impl Repeats {
     /// Counts a problem. `told` returns the description and the next command. It is called only if somebody may read
     /// them.
-    pub fn note(&self, kind: Repeated, subject: &str, now: Instant, told: impl FnOnce() -> (String, String)) {
+    pub fn note<D: Into<Description>>(
+        &self,
+        kind: Repeated,
+        subject: &str,
+        now: Instant,
+        told: impl FnOnce() -> (D, String),
+    ) {
         let (_, enough, apart) = KINDS[kind as usize];
         let mut all = self.0[kind as usize].lock();
         let has_place = all.len() < SUBJECTS || all.contains_key(subject);
@@ -87,7 +93,8 @@ impl Repeats {
         seen.last = now;
         let is_fresh = seen.told_at.is_some_and(|told_at| now.saturating_duration_since(told_at) < SECOND);
         if seen.times >= enough && !is_fresh {
-            (seen.told, seen.told_at) = (told(), Some(now));
+            let (description, next) = told();
+            (seen.told, seen.told_at) = ((description.into(), next), Some(now));
         }
     }
 

@@ -108,7 +108,7 @@ pub(super) fn check(r: &mut Reader, config: &mut Config) {
         }
         if !listener.tenant.is_empty() && asked.iter().chain(&*listener.sources).all(|one| *one == Authenticator::File)
         {
-            r.refuse(&tenant, "needs the table of users: set auth.identities = true");
+            r.refuse(&tenant, "needs the user database: set auth.identities = true");
         }
         if listener.sources.is_empty() {
             listener.sources = asked.clone();

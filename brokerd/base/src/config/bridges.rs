@@ -200,7 +200,7 @@ pub(super) fn translate(word: &str) -> Option<&'static str> {
         "clientid" => "this key is called remote_clientid",
         "username" => "this key is called remote_username",
         "remote_password" | "password" => "write the password into a file, and set remote_password_file",
-        "bridge_insecure" => "brokerd always checks the certificate: set tls_ca to the authority of the other broker",
+        "bridge_insecure" => "brokerd always checks the certificate: set tls_ca to the CA of the other broker",
         "cleansession" | "local_cleansession" => "a bridge always keeps its session: remove this line",
         "start_type" | "restart_timeout" | "idle_timeout" | "threshold" | "keepalive_interval" => {
             "a bridge always runs and connects again by itself: remove this line"

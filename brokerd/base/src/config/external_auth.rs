@@ -152,7 +152,7 @@ pub(super) fn check(r: &mut Reader, config: &Config) {
         }
     }
     if jwt.as_ref().is_some_and(|jwt| jwt.groups.is_some()) && !identities {
-        r.refuse("auth.jwt.groups", "names groups of the table of users: set auth.identities = true");
+        r.refuse("auth.jwt.groups", "names groups of the user database: set auth.identities = true");
     }
     for name in ["on_down", "cache_for", "refused_for", "timeout", "connections", "tls_ca"] {
         let key = format!("auth.http.{name}");

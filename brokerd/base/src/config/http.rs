@@ -41,7 +41,7 @@ pub(super) fn read(r: &mut Reader) -> Http {
         behind_proxy: r.boolean("http.behind_proxy", false),
         tls: own_tls::read(r, "http"),
         api_key_file: r.path("http.api_key_file"),
-        people_file: r.path("http.people_file"),
+        people_file: r.path("http.users_file"),
         roles: r.list("http.roles", ROLES, role),
         hosts: r.list("http.hosts", HOSTS, host),
     }

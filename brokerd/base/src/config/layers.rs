@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{OsStr, OsString};
 
+use proto::renamed;
 use toml::de::{DeTable, DeValue};
 
 use super::syntax;
@@ -55,15 +56,19 @@ pub(super) fn merge(sources: &Sources, problems: &mut Vec<Problem>) -> Entries {
     let mut entries = Entries::new();
     if let Some(file) = &sources.file {
         read_file(file, &mut entries, problems);
+        refuse_both_names(&entries, problems);
+        rename(&mut entries);
     }
     let given = sources.set.iter().filter_map(|assignment| assignment.split_once('='));
     let listeners: BTreeSet<String> =
         entries.keys().map(String::as_str).chain(given.map(|(key, _)| key.trim())).filter_map(listener).collect();
     for (name, value) in &sources.environment {
         read_variable(name, value, &listeners, &mut entries, problems);
+        rename(&mut entries);
     }
     for assignment in &sources.set {
         read_assignment(assignment, &mut entries, problems);
+        rename(&mut entries);
     }
     if let Some(name) = &sources.node_name {
         let (value, source) = (Value::Text(name.clone()), Source::Flag("--node-name"));
@@ -74,6 +79,24 @@ pub(super) fn merge(sources: &Sources, problems: &mut Vec<Problem>) -> Entries {
         entries.insert("cluster.seeds".into(), Entry { value, typed: None, source: Source::Flag("--seed") });
     }
     entries
+}
+
+/// Gives keys their new names. This follows each source, so that the later one wins with either name.
+fn rename(entries: &mut Entries) {
+    for (old, new) in renamed::KEYS {
+        if let Some(entry) = entries.remove(old) {
+            entries.insert(new.to_owned(), entry);
+        }
+    }
+}
+
+fn refuse_both_names(entries: &Entries, problems: &mut Vec<Problem>) {
+    for (old, new) in renamed::KEYS {
+        if let Some(entry) = entries.get(old).filter(|_| entries.contains_key(new)) {
+            let why = format!("is the old name of `{new}`, which is set too: remove one of the two lines");
+            problems.push(Problem { key: old.to_owned(), value: None, source: entry.source.clone(), why });
+        }
+    }
 }
 
 fn read_file(file: &FileText, entries: &mut Entries, problems: &mut Vec<Problem>) {

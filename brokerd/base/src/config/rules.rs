@@ -83,7 +83,7 @@ fn refuse_short(r: &mut Reader, key: &str, secret: &Secret) {
 
 fn listeners(r: &mut Reader, config: &Config) {
     if config.auth.flapping_detect.enable && !config.auth.identities {
-        r.refuse("auth.flapping_detect.enable", "bans need the table of users: set auth.identities = true");
+        r.refuse("auth.flapping_detect.enable", "bans need the user database: set auth.identities = true");
     }
     super::listeners::check(r, &config.listeners, config.mqtt.max_packet_size);
     if r.is_set("auth.password_file") {

@@ -238,8 +238,8 @@ fn persistence(r: &mut Reader) -> Persistence {
     };
     let backend =
         r.text("persistence.backend", "memory, disk, redis, postgres or mysql", backend).unwrap_or(Backend::Memory);
-    let copies = r.integer("persistence.copies", 1, 0..=1);
-    let copies = if r.is_set("persistence.copies") { copies } else { u32::from(backend == Backend::Disk) };
+    let copies = r.integer("persistence.replicas", 1, 0..=1);
+    let copies = if r.is_set("persistence.replicas") { copies } else { u32::from(backend == Backend::Disk) };
     let reserve = r.size("persistence.disk.reserve", 256 * MIB, 0..=TIB) as u64;
     Persistence {
         backend,
@@ -342,8 +342,8 @@ fn cluster(r: &mut Reader) -> Cluster {
         gossip_interval: r.duration("cluster.gossip_interval", secs(1), ms(50)..=secs(10)),
         max_clock_skew: r.duration("cluster.max_clock_skew", secs(60), secs(1)..=secs(86_400)),
         peer_queue: r.size("cluster.peer_queue", 16 * MIB, 64 * KIB..=4 * GIB),
-        away_queue: r.size("cluster.away_queue", 64 * MIB, 0..=64 * GIB),
-        away_time: r.duration("cluster.away_time", secs(3600), ms(0)..=secs(7 * 86_400)),
+        away_queue: r.size("cluster.offline_queue", 64 * MIB, 0..=64 * GIB),
+        away_time: r.duration("cluster.offline_time", secs(3600), ms(0)..=secs(7 * 86_400)),
         max_wills_bytes: r.size("cluster.max_wills_bytes", 64 * MIB, 0..=64 * GIB),
     }
 }

@@ -34,6 +34,11 @@ pub fn settings(sources: &Sources) -> Vec<Setting> {
         all.retain(|key, _| !is_listener(key));
     }
     all.extend(given);
+    for (old, new) in proto::renamed::KEYS {
+        if let Some(entry) = all.get(new).cloned() {
+            all.insert(old.to_owned(), entry);
+        }
+    }
     rows(&all)
 }
 

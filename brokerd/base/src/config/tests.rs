@@ -11,6 +11,7 @@ use super::{Bind, Config, Discovery, DnsRecord, Endpoint, FileText, Kind, Machin
 mod bridges;
 mod reference;
 mod refusals;
+mod renamed;
 mod secrets;
 
 fn machine() -> Sources {

@@ -24,7 +24,7 @@ pub(super) struct Tombstones {
     bytes: usize,
     /// The most deletions, and their most bytes.
     most: (usize, usize),
-    /// Deletions that were not remembered for lack of room.
+    /// Deletions that were not remembered because of their limit.
     pub(super) unremembered: u64,
     /// Deletions that this node learned of at this time or earlier may be forgotten.
     pub(super) horizon: u64,

@@ -34,7 +34,7 @@ impl Filters {
     pub(super) fn raise(&mut self, target: &str, level: &str, lasts: Duration) -> Result<(), String> {
         self.raised.retain(|one| one.target != target);
         if self.raised.len() >= MOST {
-            return Err(format!("{MOST} rooms are logged more of already: wait until one ends"));
+            return Err(format!("{MOST} modules have extra logging already: wait until one ends"));
         }
         let until = wall_millis().saturating_add(u64::try_from(lasts.as_millis()).unwrap_or(u64::MAX));
         self.raised.push(Raised { target: target.into(), level: level.into(), until, ends: Instant::now() + lasts });

@@ -49,13 +49,15 @@ pub(super) fn target(room: &str) -> Result<String, String> {
     match room {
         "" => Ok("brokerd".into()),
         "store" | "chitchat" => Ok(room.into()),
-        _ if !room.chars().all(is_path) => Err(format!("`{room}` is no room: one is as in cluster or worker::connect")),
+        _ if !room.chars().all(is_path) => {
+            Err(format!("`{room}` is not a module: write it as in cluster or worker::connect"))
+        }
         _ if owner(inner).is_some() => Ok(format!("brokerd::{room}")),
         _ if room.contains("::") => Ok(room.into()),
         _ => {
             let mut rooms: Vec<&str> = ROOMS.iter().flat_map(|(_, rooms)| *rooms).copied().collect();
             rooms.sort_unstable();
-            Err(format!("there is no room `{room}`: there are {}, store", rooms.join(", ")))
+            Err(format!("there is no module `{room}`: there are {}, store", rooms.join(", ")))
         }
     }
 }

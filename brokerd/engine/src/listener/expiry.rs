@@ -146,7 +146,7 @@ mod tests {
             (["sha1", "ca"], Some("`own` is signed with SHA-1, which many clients refuse")),
             (["client", "ca"], Some("`own` is not for servers")),
             (["small", "ca"], Some("`small` has a key of RSA with 1024 bits")),
-            (["names", "middle"], Some("`small` has a name that its authority may not certify")),
+            (["names", "middle"], Some("`small` has a name that its CA may not certify")),
         ] {
             let said = trouble(&chain.map(read).concat(), now);
             assert_eq!(said.is_some(), wanted.is_some(), "{chain:?}: {said:?}");

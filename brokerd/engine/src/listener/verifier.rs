@@ -54,12 +54,12 @@ fn out_of_time(path: &[Facts<'_>], now: i64) -> Option<String> {
     let (own, above) = path.split_first()?;
     let it = above.iter().find(|it| own.in_force.contains(&now) && !it.in_force.contains(&now))?;
     let what = if *it.in_force.end() < now { "has expired" } else { "is not valid yet" };
-    Some(format!("is valid, but the certificate of its authority `{}` {what}", it.name()))
+    Some(format!("is valid, but the certificate of its CA `{}` {what}", it.name()))
 }
 
 fn badly_signed(path: &[Facts<'_>]) -> String {
     for (at, it) in path.iter().enumerate() {
-        let whose = if at == 0 { String::new() } else { format!("has an authority, `{}`, which ", it.name()) };
+        let whose = if at == 0 { String::new() } else { format!("has a CA, `{}`, which ", it.name()) };
         if let Some(key) = it.unfit_key() {
             return format!("{whose}has a key of {key}: {}", pem::FIT_KEYS);
         }
@@ -69,7 +69,7 @@ fn badly_signed(path: &[Facts<'_>]) -> String {
         }
     }
     let authority = path.get(1).map(Facts::name).unwrap_or_default();
-    format!("was not signed with the key of `{authority}`: if that authority was recreated, update client_ca")
+    format!("was not signed with the key of `{authority}`: if that CA was recreated, update client_ca")
 }
 
 impl ClientCertVerifier for Explaining {
@@ -241,7 +241,7 @@ mod tests {
                         config.clone(),
                         "stranger.pem",
                         Some(48),
-                        Some("its certificate is from an authority that is not in client_ca"),
+                        Some("its certificate is from a CA that is not in client_ca"),
                     ),
                     (Arc::new(late.clone()), "good.pem", Some(45), Some("its certificate has expired")),
                 ] {
@@ -252,10 +252,7 @@ mod tests {
                 }
                 let unsure = [version, "-cert", "good.pem", "-verify_return_error"];
                 let said = outcome(config.clone(), directory.path(), &unsure).await.0.unwrap_err();
-                assert!(
-                    said.contains("it does not know the authority of the listener's certificate"),
-                    "{version}: {said}"
-                );
+                assert!(said.contains("it does not know the CA of the listener's certificate"), "{version}: {said}");
             }
         })
         .await;
@@ -276,8 +273,8 @@ mod tests {
                     (&config, "rsa", "rsa.key", "has a key of RSA with 1024 bits: use P-256"),
                     (&config, "p521", "p521.key", "has a key of P-521: use P-256"),
                     (&config, "sha1", "own.key", "is signed with SHA-1"),
-                    (&config, "names", "own.key", "has a name that its authority may not certify"),
-                    (&late, "below", "own.key", "is valid, but the certificate of its authority `middle` has expired"),
+                    (&config, "names", "own.key", "has a name that its CA may not certify"),
+                    (&late, "below", "own.key", "is valid, but the certificate of its CA `middle` has expired"),
                     (&config, "renewed", "own.key", "was not signed with the key of `ca`"),
                 ] {
                     let file = format!("{name}.pem");

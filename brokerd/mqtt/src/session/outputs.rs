@@ -106,7 +106,7 @@ pub struct Tally {
     pub acked: u64,
     /// Messages dropped because the queue was full.
     pub queue_full: u64,
-    /// QoS 0 messages dropped because the client was absent or slow.
+    /// QoS 0 messages dropped because the client was offline or slow.
     pub qos0_away: u64,
     /// Messages dropped because they exceed the client's Maximum Packet Size.
     pub too_large: u64,

@@ -134,7 +134,7 @@ impl Heirs {
         } else if gone.since.elapsed() < LONGEST && !Elsewhere::is_alone(&*claims) {
             return false; // another node may still be giving the sessions away
         } else {
-            tracing::warn!(node, "no node has a copy of the sessions of a failed node: they return with it");
+            tracing::warn!(node, "no node has a replica of the sessions of a failed node: they return with it");
         }
         self.cluster.end_failover(node, has_moved);
         gone.is_settled = !gone.is_given; // who has given its sessions away says so as long as others may ask
@@ -150,7 +150,7 @@ impl Heirs {
             let page = match read {
                 Ok(Ok(page)) => page,
                 Ok(Err(error)) => {
-                    tracing::error!(%error, node, "cannot read the copy of another node's sessions");
+                    tracing::error!(%error, node, "cannot read the replica of another node's sessions");
                     return false;
                 }
                 Err(_) => return false, // a panic there was reported where it happened

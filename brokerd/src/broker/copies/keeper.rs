@@ -198,7 +198,7 @@ impl Keeper {
                     found = Some((copy, head));
                 }
                 Ok(_) => {}
-                Err(error) => tracing::error!(%error, node, "cannot read the copy of another node's sessions"),
+                Err(error) => tracing::error!(%error, node, "cannot read the replica of another node's sessions"),
             }
         }
         found.map(|(copy, head)| (copy, Arc::new(head)))
@@ -231,7 +231,7 @@ impl Keeper {
         all.insert(client_id.clone(), reading.clone());
         drop(all);
         pages::read(&reading.copy, &reading.head, fetch, reading.lost_for).unwrap_or_else(|error| {
-            tracing::error!(%error, client = &**client_id, "cannot read the copy of a session");
+            tracing::error!(%error, client = &**client_id, "cannot read the replica of a session");
             Fetched::Busy
         })
     }

@@ -35,14 +35,14 @@ pub(in crate::broker) async fn recover(config: &Config, base: &Foundation, clust
     let has_addresses = !settings.seeds.is_empty() || !data.seeds().is_empty() || !data.peers().is_empty();
     let searches = has_addresses || !matches!(settings.discovery, Discovery::Static);
     let first_contact = if searches { PATIENCE.max(settings.join_timeout) } else { REDIAL_TIME };
-    base.sign.is_not_ready("looking for a copy of its sessions");
+    base.sign.is_not_ready("looking for a replica of its sessions");
     let Some((holder, first)) = latest(cluster, &base.name, first_contact).await else { return Ok(()) };
-    tracing::info!(holder, "this node has no sessions: taking them back from their copy");
+    tracing::info!(holder, "this node has no sessions: restoring them from their replica");
     std::fs::write(&mark, [])?;
     let taken = take_all(&store, cluster, &holder, first).await?;
     store.flush().await?;
     std::fs::remove_file(&mark)?;
-    tracing::info!(holder, bytes = taken, "took the sessions of this node back from their copy");
+    tracing::info!(holder, bytes = taken, "restored the sessions of this node from their replica");
     Ok(())
 }
 

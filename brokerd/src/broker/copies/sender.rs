@@ -15,7 +15,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 
-use crate::alarms::{Board, Found};
+use crate::alarms::{Board, Description, Found};
 use crate::cluster::{Cluster, Member};
 use crate::registry::Elsewhere;
 use crate::time::NodeClock;
@@ -38,7 +38,7 @@ const REFUSING: Duration = Duration::from_secs(5);
 const BUSY: Duration = Duration::from_secs(30);
 
 const FULL: &str = "cannot write it: free some space on its disk, and read its log";
-const REFUSES: &str = "takes no copies: it needs this version and `persistence.copies = 1`";
+const REFUSES: &str = "accepts no replica: it needs this version and `persistence.replicas = 1`";
 const IS_SILENT: &str = "does not answer: check its load";
 
 /// Why a copy ended.
@@ -86,18 +86,18 @@ impl Sender {
             number = self.time.read().wall.max(number + 1); // no earlier process of this node had this number
             copies.start();
             let again = unfit.get(&holder).map(|_| why_nobody(&unfit));
-            self.report(copies, Some(again.unwrap_or_else(|| format!("the copy is on its way to `{holder}`"))));
-            tracing::info!(holder, "copying the sessions of this node");
+            self.report(copies, Some(again.unwrap_or_else(|| format!("the replica is being sent to `{holder}`"))));
+            tracing::info!(holder, "replicating the sessions of this node");
             match self.copy(copies, &holder, number).await {
                 Ended::Missing => drop(unfit.remove(&holder)),
                 Ended::Gone => {
                     copies.stop();
                     unfit.remove(&holder);
-                    tracing::warn!(holder, "the node that held the copy of this node's sessions is down");
+                    tracing::warn!(holder, "the node with the replica of this node's sessions is down");
                 }
                 Ended::Unfit(why) => {
                     copies.stop();
-                    tracing::warn!(holder, why, "a node takes no copy of this node's sessions");
+                    tracing::warn!(holder, why, "a node accepts no replica of this node's sessions");
                     let pause = unfit.get(&holder).map_or(*UNFIT.start(), |known| (known.pause * 2).min(*UNFIT.end()));
                     unfit.insert(holder, Unfit { until: Instant::now() + pause, pause, why });
                 }
@@ -122,7 +122,10 @@ impl Sender {
     fn report(&self, copies: &Outgoing, why: Option<String>) {
         let why = why.filter(|_| self.cluster.members().len() > 1);
         let alarm = |why| {
-            let what = format!("no other node has a copy of this node's sessions, so they end if it is lost: {why}");
+            let what = Description::new(
+                format!("no other node has a replica of this node's sessions: {why}"),
+                "The sessions end if this node is lost. Start another node, or repair the cause.",
+            );
             Found::warning("no_copy", "sessions", what, "brokerctl cluster status").after(LONG)
         };
         self.alarms.report("copies", why.iter().map(alarm).collect(), std::time::Instant::now());

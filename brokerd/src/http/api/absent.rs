@@ -24,6 +24,6 @@ pub(super) fn unsupported(instead: &str) -> Refusal {
 pub(super) async fn rules(_: &Node, _: &Call) -> Result<Answer, Refusal> {
     Err(unsupported(
         "there is no rule engine, and this API creates no bridges: add a section [bridges.NAME] to the configuration \
-         of each node. Bridges forward messages to MQTT brokers, HTTP servers, PostgreSQL and Kafka",
+         of each node. Bridges forward messages to MQTT brokers, webhooks, PostgreSQL and Kafka",
     ))
 }

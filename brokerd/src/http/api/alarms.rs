@@ -1,5 +1,7 @@
 //! Current and past alarms.
 
+use std::collections::BTreeMap;
+
 use proto::admin::node_answer::Answer as Said;
 use proto::admin::node_question::Question;
 use proto::admin::{Alarm, Nothing};
@@ -33,6 +35,9 @@ struct Details<'a> {
     subject: &'a str,
     severity: &'a str,
     next: &'a str,
+    statement: &'a str,
+    fields: BTreeMap<String, u64>,
+    remedy: &'a str,
 }
 
 fn row<'a>(node: &'a str, alarm: &'a Alarm, now: u64) -> Row<'a> {
@@ -41,7 +46,14 @@ fn row<'a>(node: &'a str, alarm: &'a Alarm, now: u64) -> Row<'a> {
         node,
         name: &alarm.name,
         message: &alarm.what,
-        details: Details { subject: &alarm.subject, severity: &alarm.severity, next: &alarm.next },
+        details: Details {
+            subject: &alarm.subject,
+            severity: &alarm.severity,
+            next: &alarm.next,
+            statement: alarm.headline(),
+            fields: alarm.numbers(),
+            remedy: &alarm.remedy,
+        },
         duration: until.saturating_sub(alarm.since),
         activate_at: At(alarm.since),
         deactivate_at: known(alarm.until),

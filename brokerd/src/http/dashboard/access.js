@@ -41,7 +41,7 @@ async function keys(body) {
     const made = await call('POST', '/api_key', { name: String(given.get('name')), role: String(given.get('role')) });
     return once(made.name, `${made.api_key}:${made.api_secret}`);
   }, again), h('label', null, 'Name of the script or person', h('input', { name: 'name', required: true, pattern: '[!-9;-~]{1,64}', title: 'letters, digits and symbols, without spaces and colons', autocomplete: 'off', autocapitalize: 'none', spellcheck: 'false' })),
-  h('label', { class: 'narrow' }, 'Rights', h('select', { name: 'role' }, [['viewer', 'view'], ['operator', 'manage clients'], ['security', 'clients and users'], ['administrator', 'everything'], ['publisher', 'publish only']].map(([value, name]) => h('option', { value }, name)))),
+  h('label', { class: 'narrow' }, 'Role', h('select', { name: 'role' }, [['viewer', 'view'], ['operator', 'manage clients'], ['security', 'clients and users'], ['administrator', 'everything'], ['publisher', 'publish only']].map(([value, name]) => h('option', { value }, name)))),
   h('button', { class: 'main' }, 'Add key'));
   const rows = all.map((/** @type {any} */ it) => {
     const path = `/api_key/${encodeURIComponent(it.name)}`;
@@ -49,7 +49,7 @@ async function keys(body) {
     return h('tr', null, h('td', { class: 'wide' }, foreign(it.name)), h('td', null, it.role), h('td', null, h('span', { class: state === 'valid' ? 'good' : 'warn' }, state)), h('td', { class: 'small' }, it.expired_at ? `expires ${when(it.expired_at)}` : 'never expires'),
       h('td', { class: 'acts' }, h('span', { class: 'row end' }, button(it.enable ? 'Disable' : 'Enable', it.name, () => then(body, () => call('PUT', path, { enable: !it.enable }).then(() => null), again)),
         button('Delete', it.name, async () => {
-          if (await confirm(`Delete the key ${it.name}? Scripts and people that use it lose access immediately.`, 'Delete')) await then(body, () => call('DELETE', path), again);
+          if (await confirm(`Delete the key ${it.name}? Scripts that use it lose access immediately.`, 'Delete')) await then(body, () => call('DELETE', path), again);
         }, true))));
   });
   const logins = people.map((/** @type {any} */ { username, role, description }) => h('tr', null, h('td', { class: 'wide' }, foreign(username)), h('td', null, role), h('td', { class: 'small' }, foreign(description)),

@@ -29,7 +29,7 @@ const isNow = () => !location.hash || location.hash.startsWith('#/now');
 function lost() {
   if (!isNow() || document.querySelector('#lost')) return;
   const since = new Date().toLocaleTimeString('en-GB');
-  main.before(h('p', { id: 'lost', class: 'problem', role: 'alert' }, `This node has not answered since ${since}, and the figures below are from that time. The dashboard of another node may show the reason.`));
+  main.before(h('p', { id: 'lost', class: 'problem', role: 'alert' }, `This node has not answered since ${since}, and the metrics below are from that time. The dashboard of another node may show the reason.`));
 }
 
 /** @param {MessageEvent<string>} event */

@@ -11,7 +11,7 @@ import { count, lasted, rate, size, some, when } from './words.js';
 /** @typedef {{in: number, out: number, dropped: number, connected: number, disconnected: number, refused: number}} Rates */
 /** @typedef {{backend: string, state: string, reason: string, p99: number}} Store */
 /** @typedef {{name: string, state: string, reason: string, since: number, version: string, uptime: number | null, rates: Rates | null, stats: Record<string, number>, store: Store | null}} Member */
-/** @typedef {{nodes: string[], name: string, subject: string, what: string, since: number, severity: string, next: string}} Alarm */
+/** @typedef {{nodes: string[], name: string, subject: string, what: string, statement?: string, fields?: object, remedy?: string, since: number, severity: string, next: string}} Alarm */
 /** @typedef {{clientid: string, node: string, connected: boolean, waiting: number, dropped: number, received: number, sent: number}} Client */
 /** @typedef {{name: string, node: string, status: string, reason: string, waiting: number}} Bridge */
 /** @typedef {{at: number, node: string, version: string, nodes: Member[], alarms: Alarm[], worst: Client[], bridges: Bridge[]}} Look */
@@ -115,8 +115,10 @@ function head(look) {
 function alarms(look) {
   const rows = look.alarms.map((alarm) => h('li', { class: alarm.severity === 'critical' ? 'critical' : '' },
     h('strong', { class: alarm.severity === 'critical' ? 'bad' : 'warn' }, alarm.severity === 'critical' ? 'Critical' : 'Warning'),
-    h('p', null, sentence(alarm.what)),
+    h('p', null, sentence(alarm.statement ?? alarm.what)),
     h('span', { class: 'small since' }, `${lasted(look.at - alarm.since)}, reported by ${alarm.nodes.join(', ')}`),
+    [Object.entries(alarm.fields ?? {}).map((it) => it.join(': ').replaceAll('_', ' ')).join(', '), alarm.remedy]
+      .map((text) => text ? h('p', { class: 'next small' }, sentence(text)) : null),
     alarm.name === 'member_down' && dead.loss(alarm.subject, look),
     alarm.next && h('p', { class: 'next small' }, 'Next: ', h('code', null, alarm.next))));
   return h('ul', { class: 'alarms', 'aria-label': 'Alarms', hidden: !rows.length }, rows);
@@ -133,7 +135,7 @@ function tile(name, value, say, unit, series) {
 function tiles(look) {
   const newest = (/** @type {(number | null)[]} */ series) => series[series.length - 1] ?? null;
   const away = (sum(look, (it) => it.stats['connections.count']) ?? 0) - (newest(lately.clients) ?? 0);
-  return h('section', { class: 'tiles', 'aria-label': 'Figures' },
+  return h('section', { class: 'tiles', 'aria-label': 'Metrics' },
     tile('Connected clients', newest(lately.clients), count, away > 0 ? `and ${count(away)} offline` : '', lately.clients),
     tile('Messages in', newest(lately.in), rate, 'per second', lately.in),
     tile('Messages out', newest(lately.out), rate, 'per second', lately.out),
@@ -210,7 +212,7 @@ function more(look) {
   facts.push(['Disconnects per second', rate(sum(look, (it) => it.rates?.disconnected))]);
   facts.push(['Refused per second', rate(sum(look, (it) => it.rates?.refused))]);
   facts.push(['Version', [...new Set(look.nodes.map((node) => node.version))].join(', ')]);
-  return h('section', { class: 'card', 'aria-label': 'More figures' }, h('header', null, h('h2', null, 'The cluster')),
+  return h('section', { class: 'card', 'aria-label': 'More metrics' }, h('header', null, h('h2', null, 'The cluster')),
     h('dl', { class: 'facts' }, facts.map(([name, value]) => h('div', null, h('dt', null, name), h('dd', null, value)))));
 }
 

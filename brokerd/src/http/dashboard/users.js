@@ -39,14 +39,14 @@ const add = (body, names, again) => form((given) => then(body, async () => {
   const made = await call('POST', USERS, { user_id: String(given.get('name')), groups: group ? [group] : [] });
   return once(made.user_id, made.password);
 }, again), h('label', null, 'Name of the device or person', h('input', { name: 'name', required: true, autocomplete: 'off', autocapitalize: 'none', spellcheck: 'false' })),
-h('label', { class: 'narrow' }, 'Group', h('select', { name: 'group' }, h('option', { value: '' }, 'none: no rights'), names.map((name) => h('option', { value: name }, name.slice(0, 80))))),
+h('label', { class: 'narrow' }, 'Group', h('select', { name: 'group' }, h('option', { value: '' }, 'none: no permissions'), names.map((name) => h('option', { value: name }, name.slice(0, 80))))),
 h('button', { class: 'main' }, 'Add user'));
 
 /** @param {HTMLElement} body @param {User} it @param {string[]} names @param {() => Promise<Node[]>} again */
 function user(body, it, names, again) {
   const path = `${USERS}/${encodeURIComponent(it.user_id)}`;
   const put = (/** @type {unknown} */ what) => then(body, () => call('PUT', path, what).then(() => null), again);
-  const none = h('span', { class: 'warn' }, it.unrestricted ? 'none: full access' : 'none: no rights');
+  const none = h('span', { class: 'warn' }, it.unrestricted ? 'none: full access' : 'none: no permissions');
   const groups = it.groups.flatMap((name, at) => [at > 0 && ', ', foreign(name, 80)]);
   return h('tr', null, h('td', { class: 'wide' }, foreign(it.user_id)), h('td', null, it.groups.length ? groups : none),
     h('td', null, h('span', { class: it.enable ? 'good' : 'warn' }, it.enable ? 'enabled' : 'disabled')),
@@ -86,7 +86,7 @@ function rules(body, groups, again) {
   const rows = groups.map((it) => h('tr', null, h('td', { class: 'wide' }, foreign(it.group)),
     h('td', { class: 'small wide' }, it.rules.length ? it.rules.map((rule) => h('div', null, foreign(line(rule)))) : 'no rules'),
     h('td', { class: 'acts' }, h('span', { class: 'row end' }, button('Delete', it.group, async () => {
-      if (await confirm(`Delete the group ${it.group.slice(0, 80)}? Its members lose the rights that it gives them.`, 'Delete')) await then(body, () => call('DELETE', of(it.group)), again);
+      if (await confirm(`Delete the group ${it.group.slice(0, 80)}? Its members lose the permissions that it gives them.`, 'Delete')) await then(body, () => call('DELETE', of(it.group)), again);
     }, true)))));
   return [h('section', { class: 'card' }, h('header', null, h('h2', null, some(groups.length, 'group'))), groups.length ? table(['Name', 'Rules (the first match applies)', 'Actions'], rows)
     : h('p', { class: 'note' }, 'No groups yet. A group defines what its members may do.')), allow];

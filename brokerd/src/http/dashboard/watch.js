@@ -102,7 +102,7 @@ const input = (name, attributes) => h('label', null, name, h('input', { autocomp
 
 function tryout() {
   const said = h('ol', { class: 'lines', tabindex: '0', 'aria-label': 'Log of the test client' });
-  const told = h('div', { class: 'inner', role: 'status' }, h('p', { class: 'small' }, 'Connects from this page with the rights of the MQTT user that you enter.'));
+  const told = h('div', { class: 'inner', role: 'status' }, h('p', { class: 'small' }, 'Connects from this page with the permissions of the MQTT user that you enter.'));
   const rest = h('fieldset', { disabled: true });
   const say = (/** @type {import('./dom.js').Child[]} */ ...parts) => {
     said.append(h('li', null, h('time', { class: 'small' }, new Date().toLocaleTimeString('en-GB')), ' ', ...parts));

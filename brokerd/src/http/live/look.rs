@@ -193,8 +193,12 @@ fn merged(found: Vec<(String, Alarm)>) -> Vec<Value> {
         }
     }
     let show = |(nodes, alarm): (Vec<String>, Alarm)| {
-        let Alarm { name, subject, what, since, severity, next, .. } = alarm;
-        json!({ "nodes": nodes, "name": name, "subject": subject, "what": what, "since": since, "severity": severity, "next": next })
+        let (statement, fields) = (alarm.headline().to_owned(), alarm.numbers());
+        let Alarm { name, subject, what, since, severity, next, remedy, .. } = alarm;
+        json!({
+            "nodes": nodes, "name": name, "subject": subject, "what": what, "since": since, "severity": severity,
+            "next": next, "statement": statement, "fields": fields, "remedy": remedy,
+        })
     };
     all.into_values().map(show).collect()
 }

@@ -10,8 +10,8 @@ use clap::{Arg, Command};
 pub(crate) fn commands(mut command: Command) -> String {
     command.build();
     let mut page = String::from(
-        "# brokerctl, command by command\n\nMade from the program's own definitions by `cargo run -p manual -- --reference docs`; `--help` \
-         says the same, with examples.\n\n## Options of every command\n",
+        "# brokerctl, command by command\n\n`--help` has the same texts, with examples. `cargo run -p manual -- --reference docs` generates \
+         this page.\n\n## Options of every command\n",
     );
     table(&mut page, &options(&command, Arg::is_global_set));
     let is_of_list = |arg: &Arg| ["filter", "sort", "columns", "watch"].contains(&arg.get_id().as_str());
@@ -112,8 +112,8 @@ fn row(arg: &Arg) -> String {
 /// `docs/metrics.md`.
 pub(crate) fn figures() -> String {
     let mut page = String::from(
-        "# Metrics\n\n`health.listen` serves all of them to Prometheus at `/metrics`; `brokerctl broker metrics` shows the counters, `broker stats` the \
-         gauges. Made from the code by `cargo run -p manual -- --reference docs`.\n",
+        "# Metrics\n\nPrometheus reads all metrics from `/metrics` at `health.listen`. `brokerctl broker metrics` shows the counters, and \
+         `brokerctl broker stats` shows the gauges. `cargo run -p manual -- --reference docs` generates this page.\n",
     );
     for (title, is_counter) in [("Counters, since the start", true), ("Gauges", false)] {
         let _ = write!(page, "\n## {title}\n\n| name | in Prometheus | what it counts |\n|---|---|---|\n");
@@ -121,6 +121,10 @@ pub(crate) fn figures() -> String {
             let shown = Figure { name, value: 0, is_counter, help }.exposed_name();
             let _ = writeln!(page, "| `{name}` | `{shown}` | {help} |");
         }
+    }
+    page.push_str("\n## Bridges\n\nThe label `name` has the name of the bridge.\n\n| in Prometheus | what it shows |\n|---|---|\n");
+    for (name, help) in brokerd::broker::bridge_metrics() {
+        let _ = writeln!(page, "| `{name}` | {help} |");
     }
     let _ = write!(page, "\n## Histograms, in seconds\n\n| in Prometheus | what it times |\n|---|---|\n");
     for (name, help) in metrics::spans() {

@@ -80,7 +80,7 @@ async fn remedy_fits_the_cause_of_a_refused_login() {
     }
     for (user, cause, next) in [
         ("pump", "a valid token", "brokerctl trace user pump"),
-        ("shadowed", "a user name that is not in the table", "brokerctl users show shadowed"),
+        ("shadowed", "a user name that is not in the database", "brokerctl users show shadowed"),
         ("fan", "its will", "brokerctl trace client f"),
         ("meter", "ids that you leave out are refused", "brokerctl users show meter"),
     ] {

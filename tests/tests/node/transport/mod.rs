@@ -136,7 +136,7 @@ async fn expired_certificate_raises_alarm() {
     node.ctl().run(&["tls", "reload"]).await.ok();
     eventually(SOON, "the alarm names the file", async || {
         let listed = alarms().await;
-        let is_named = listed.contains("server.pem") && listed.contains("clients refuse it: put a new one");
+        let is_named = listed.contains("server.pem") && listed.contains("clients refuse it. Put a new one");
         if is_named { Ok(()) } else { Err(listed) }
     })
     .await;

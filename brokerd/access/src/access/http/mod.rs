@@ -116,7 +116,7 @@ impl Access {
             matches!(said, Verdict::Allow(statement) if !statement.groups.is_empty()) && rules.table.is_none()
         };
         let said = match said {
-            Ok(said) if needs_table(&said) => Err("its answer contains groups, which need the table of users: set \
+            Ok(said) if needs_table(&said) => Err("its answer contains groups, which need the user database: set \
                                                    auth.identities = true"
                 .to_owned()),
             said => said,

@@ -2,7 +2,7 @@
 //! its start, keeps messages for them, and counts them for its [`Quorum`]. Performs no I/O.
 //!
 //! A node enters the roster when it is up. It leaves the roster when its sessions are on other nodes, when an operator
-//! removes it, or when a majority has waited for it for `cluster.away_time`.
+//! removes it, or when a majority has waited for it for `cluster.offline_time`.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

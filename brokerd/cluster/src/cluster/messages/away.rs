@@ -1,5 +1,5 @@
 //! The queue of a peer that is down and may return with its sessions. It keeps what matches the peer's routes, and nobody
-//! waits for it. Its limit is `cluster.away_queue`; newer messages are dropped beyond it.
+//! waits for it. Its limit is `cluster.offline_queue`; newer messages are dropped beyond it.
 
 use std::sync::Arc;
 

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use proto::peer::refused::Reason;
 
-use crate::alarms::{Found, named};
+use crate::alarms::{Description, Found, named};
 use crate::cluster::MemberState;
 use crate::cluster::members::liveness::{Objection, Sight, Standing};
 
@@ -56,16 +56,19 @@ pub(super) fn alarm(
 
 fn stopped(name: &str, standing: &Standing) -> Found {
     let (address, removal) = (standing.address.ip(), removal(name));
-    let what = format!("`{name}` was stopped and has not returned. Start it on {address}.{removal}");
+    let what = Description::new(
+        format!("`{name}` was stopped and has not returned"),
+        format!("Start it on {address}.{removal}"),
+    );
     Found::critical("member_down", name, what, LOOK).after(STOPPED)
 }
 
 fn ended(name: &str, standing: &Standing) -> Found {
     let address = standing.address;
     let removal = if standing.sight == Sight::Alive { String::new() } else { removal(name) };
-    let what = format!(
-        "`{name}` is down: nothing listens at {address}. Look for the reason in its log there, and start it \
-         again.{removal}"
+    let what = Description::new(
+        format!("`{name}` is down: nothing listens at {address}"),
+        format!("Look for the reason in its log there, and start it again.{removal}"),
     );
     Found::critical("member_down", name, what, LOOK)
 }
@@ -78,18 +81,20 @@ fn silent(name: &str, standing: &Standing, is_cut_off: bool) -> Found {
     } else {
         format!("Check the machine and the network of {address}")
     };
-    let what = format!(
-        "`{name}` does not answer: its machine is off, its process hangs, or the network is cut. {whose}. `{name}` \
-         rejoins by itself"
+    let what = Description::new(
+        format!("`{name}` does not answer"),
+        format!(
+            "Its machine is off, its process hangs, or there is a network partition. {whose}. `{name}` rejoins by itself."
+        ),
     );
     Found::critical("member_down", name, what, LOOK)
 }
 
 fn cut(name: &str, standing: &Standing) -> Found {
     let (trouble, address) = (&standing.trouble, standing.address);
-    let what = format!(
-        "`{name}` is alive according to gossip, but this node has no link to it: {trouble}. Allow both TCP and UDP \
-         from this node to {address}"
+    let what = Description::new(
+        format!("`{name}` is alive according to gossip, but this node has no link to it: {trouble}"),
+        format!("Allow both TCP and UDP from this node to {address}."),
     );
     Found::critical("partition", name, what, LOOK)
 }
@@ -100,23 +105,30 @@ fn objected(name: &str, standing: &Standing, objection: Objection, patience: Pat
     let found = match objection.reason {
         Reason::Clock => {
             let is = if objection.is_theirs { "behind" } else { "ahead of" };
-            let what = format!(
-                "`{name}` is alive but cannot join: its clock is {is} this node's by more than \
-                 `cluster.max_clock_skew`. Correct the wrong clock, for example with NTP"
+            let what = Description::new(
+                format!(
+                    "`{name}` is alive but cannot join: its clock is {is} this node's by more than `cluster.max_clock_skew`"
+                ),
+                "Correct the wrong clock, for example with NTP.",
             );
             Found::critical("clock", name, what, "brokerctl doctor")
         }
         Reason::Secret | Reason::Cluster => {
-            let what = format!(
-                "`{name}` at {address} is alive but cannot join: its cluster secret or its `cluster.name` differs. \
-                 Give it those of this cluster. Then reload the secret on `{name}` itself, or restart it for a new name"
+            let what = Description::new(
+                format!("`{name}` at {address} is alive but cannot join: its cluster secret or `cluster.name` differs"),
+                format!(
+                    "Give it those of this cluster. Then reload the secret on `{name}` itself, or restart it for a new name."
+                ),
             );
             Found::critical(STRANGER, name, what, "brokerctl cluster secrets reload")
         }
         Reason::Protocol => {
-            let what = format!(
-                "`{name}` is alive but cannot join: it shares no version of the peer protocol with this node \
-                 ({trouble}). Upgrade the older node"
+            let what = Description::new(
+                format!(
+                    "`{name}` is alive but cannot join: it shares no version of the peer protocol with this node \
+                 ({trouble})"
+                ),
+                "Upgrade the older node.",
             );
             Found::critical("protocol", name, what, LOOK)
         }

@@ -9,7 +9,7 @@ use hashbrown::HashMap;
 use proto::peer::refused::Reason;
 
 use super::absent::{self, LOOK, Patience, STRANGER};
-use crate::alarms::Found;
+use crate::alarms::{Description, Found};
 use crate::cluster::MemberState;
 use crate::cluster::gossip;
 use crate::cluster::members::core::{Core, Refusal};
@@ -57,7 +57,8 @@ impl Core {
             // A node with a new address counts as another node until its old links time out.
             let node = &self.parts.identity.node;
             found.push(if is_disowned {
-                Found::critical("same_name", node, own.trouble, LOOK).after(settings.peer_timeout)
+                let what = Description::new(own.trouble, "Give each node its own `node.name`.");
+                Found::critical("same_name", node, what, LOOK).after(settings.peer_timeout)
             } else {
                 alone(node, own.trouble, self.refused_by().map(|Refusal(reason, _)| reason))
             });
@@ -83,9 +84,10 @@ impl Core {
     fn stranger(&self, now: Instant) -> Option<Found> {
         let last = *self.stranger.lock();
         let (from, _) = last.filter(|(_, at)| now.saturating_duration_since(*at) < KNOCKS)?;
-        let what = format!(
-            "a node at {from} is refused: its cluster secret differs. If it is one of your nodes, give it the secret of \
-             this cluster, and reload the secret on that node itself. Otherwise, block its address"
+        let what = Description::new(
+            format!("a node at {from} is refused: its cluster secret differs"),
+            "If it is one of your nodes, give it the secret of this cluster, and reload the secret on that node \
+             itself. Otherwise, block its address.",
         );
         Some(Found::warning(STRANGER, &from.to_string(), what, "brokerctl cluster secrets reload"))
     }
@@ -107,10 +109,12 @@ fn found(peers: &[Seen<'_>], now: Instant, patience: Patience, dispute: Duration
             continue;
         }
         if let Some((refused, _)) = standing.namesake {
-            let what = format!(
-                "two nodes are named `{name}`: the one at {} is a member, the one at {refused} is refused. Change the \
-                 `node.name` of the refused one, because the sessions of the member belong to its name",
-                standing.address
+            let what = Description::new(
+                format!(
+                    "two nodes are named `{name}`: the one at {} is a member, the one at {refused} is refused",
+                    standing.address
+                ),
+                "Change the `node.name` of the refused one, because the sessions of the member belong to its name.",
             );
             found.push(Found::critical("same_name", name, what, LOOK).after(patience.silence));
         }
@@ -119,7 +123,10 @@ fn found(peers: &[Seen<'_>], now: Instant, patience: Patience, dispute: Duration
             continue;
         }
         if *is_ahead {
-            let what = format!("the clock of `{name}` differs: {}. Correct the wrong clock", standing.trouble);
+            let what = Description::new(
+                format!("the clock of `{name}` differs: {}", standing.trouble),
+                "Correct the wrong clock.",
+            );
             found.push(Found::warning("clock", name, what, "brokerctl doctor"));
         }
         if standing.list.is_empty() {
@@ -131,17 +138,18 @@ fn found(peers: &[Seen<'_>], now: Instant, patience: Patience, dispute: Duration
             .or_insert_with(|| here.iter().copied().filter(lacks).collect::<Vec<_>>());
         let lacking: Vec<_> = lacking.iter().filter(|other| other.name != *name).collect();
         if lacking.len() > MOST_PAIRS {
-            let what = format!(
-                "`{name}` does not see {} members that this node sees. Check the network between `{name}` and the others",
-                lacking.len()
-            );
+            let what = Description::new(
+                format!("`{name}` does not see several members that this node sees"),
+                format!("Check the network between `{name}` and the others."),
+            )
+            .field("unseen_members", lacking.len());
             found.push(Found::critical("partition", name, what, LOOK).after(dispute));
             continue;
         }
         for other in lacking {
-            let what = format!(
-                "`{name}` does not see `{}`, but this node sees both. Check the network between those two",
-                other.name
+            let what = Description::new(
+                format!("`{name}` does not see `{}`, but this node sees both", other.name),
+                "Check the network between those two.",
             );
             let subject = format!("{name}-{}", other.name);
             found.push(Found::critical("partition", &subject, what, LOOK).after(dispute));
@@ -153,11 +161,11 @@ fn found(peers: &[Seen<'_>], now: Instant, patience: Patience, dispute: Duration
 /// The clock of this machine was set to a wrong time.
 fn doubted(node: &str, seconds: i64) -> Found {
     let is = if seconds < 0 { "behind" } else { "ahead of" };
-    let what = format!(
-        "the clock of this machine was changed and is {} s {is} the clocks of the other nodes. `{node}` uses their \
-         time until it restarts. Correct the clock before that, for example with NTP",
-        seconds.unsigned_abs()
-    );
+    let what = Description::new(
+        format!("the clock of this machine was changed and is {is} the clocks of the other nodes"),
+        format!("`{node}` uses their time until it restarts. Correct the clock before that, for example with NTP."),
+    )
+    .field("difference_seconds", seconds.unsigned_abs());
     Found::critical("clock", node, what, "timedatectl status")
 }
 
@@ -165,13 +173,13 @@ fn doubted(node: &str, seconds: i64) -> Found {
 fn alone(node: &str, trouble: String, reason: Option<Reason>) -> Found {
     let (cure, next) = match reason {
         Some(Reason::Secret) => (
-            ". Give it the secret of the cluster, then reload the secret on this node",
+            "Give it the secret of the cluster, then reload the secret on this node.",
             "brokerctl cluster secrets reload",
         ),
-        Some(Reason::Clock) => (". Correct the clock, for example with NTP", "timedatectl status"),
-        _ => ("", LOOK),
+        Some(Reason::Clock) => ("Correct the clock, for example with NTP.", "timedatectl status"),
+        _ => ("Check that the other nodes run, and that this node reaches them by TCP and UDP.", LOOK),
     };
-    Found::critical("alone", node, trouble + cure, next)
+    Found::critical("alone", node, Description::new(trouble, cure), next)
 }
 
 #[cfg(test)]

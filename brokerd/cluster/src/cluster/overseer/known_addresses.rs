@@ -88,7 +88,7 @@ mod tests {
             let ports = addresses.iter().filter_map(|address| address.rsplit(':').next()?.parse().ok());
             is_new.then(|| String::from_utf8(ports.collect()).unwrap())
         };
-        assert_eq!(see(&[]), None, "what was kept at the last start stays until somebody is met");
+        assert_eq!(see(&[]), None, "the saved addresses stay until another node is reached");
         assert_eq!(see(&[("a", Joining)]), None, "nobody has met it");
         assert_eq!(see(&[("a", Up), ("b", Up)]).as_deref(), Some("ab"));
         assert_eq!(see(&[("a", Down), ("b", Up)]), None);

@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use super::absent::LOOK;
-use crate::alarms::Found;
+use crate::alarms::{Description, Found};
 use crate::cluster::members::core::Core;
 use crate::registry::Quorum;
 
@@ -26,12 +26,12 @@ impl Core {
         missing.retain(|peer| peer.is_counted() && peer.standing.lock().down_since.is_some());
         let names: Vec<&str> = missing.iter().take(MAX_NAMES).map(|peer| &*peer.name).collect();
         let more = if missing.len() > MAX_NAMES { " and others" } else { "" };
-        let what = format!(
-            "this node refuses {refused}, because they may be on `{}`{more}. Start those nodes or repair the network. \
-             `brokerctl cluster force-leave NAME` removes a node that is gone for good, and gives up its sessions that \
-             have no replica",
-            names.join("`, `")
-        );
+        let what = Description::new(
+            format!("this node refuses {refused}, because they may be on `{}`{more}", names.join("`, `")),
+            "Start those nodes or repair the network. `brokerctl cluster force-leave NAME` removes a node that is gone \
+             for good, and gives up its sessions that have no replica.",
+        )
+        .field("missing_nodes", missing.len());
         (!names.is_empty()).then(|| Found::critical("no_quorum", &self.parts.identity.node, what, LOOK))
     }
 }

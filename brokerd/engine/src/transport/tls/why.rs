@@ -12,11 +12,8 @@ const FAULTS: [(&str, &str); 8] = [
         "is a CA certificate, the default of `openssl req -x509`: create a client certificate with `-addext \
          basicConstraints=CA:false`",
     ),
-    ("NameConstraintViolation", "has a name that its authority may not certify (nameConstraints)"),
-    (
-        "PathLenConstraintViolated",
-        "has more intermediate authorities than one of them allows (pathlen in basicConstraints)",
-    ),
+    ("NameConstraintViolation", "has a name that its CA may not certify (nameConstraints)"),
+    ("PathLenConstraintViolated", "has more intermediate CAs than one of them allows (pathlen in basicConstraints)"),
     ("EndEntityUsedAsCa", "is signed by a certificate that is not a CA certificate (basicConstraints lacks CA:true)"),
     ("EmptyEkuExtension", "has no permitted purpose (extendedKeyUsage is empty)"),
     ("UnsupportedCriticalExtension", "has a critical extension that is not supported"),
@@ -67,7 +64,7 @@ fn refused(error: &CertificateError) -> String {
         CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => {
             "is not valid yet: check the clocks of this machine and of the one that created it".into()
         }
-        CertificateError::UnknownIssuer => "is from an authority that is not in client_ca".into(),
+        CertificateError::UnknownIssuer => "is from a CA that is not in client_ca".into(),
         CertificateError::BadSignature => "was presented without its private key".into(),
         CertificateError::Revoked => "was revoked".into(),
         // Either an explanation from `listener`, or an error name of webpki.
@@ -85,7 +82,7 @@ fn refused(error: &CertificateError) -> String {
 
 fn told(alert: AlertDescription) -> String {
     let what = match alert {
-        AlertDescription::UnknownCA => "it does not know the authority of the listener's certificate",
+        AlertDescription::UnknownCA => "it does not know the CA of the listener's certificate",
         AlertDescription::CertificateExpired => "it considers the listener's certificate expired",
         AlertDescription::BadCertificate
         | AlertDescription::UnsupportedCertificate

@@ -6,7 +6,7 @@ use std::num::NonZeroU32;
 
 use mqtt::session::CopyId;
 
-/// Several times the messages that fit into the default `cluster.away_queue`. Those are the ones that come again.
+/// Several times the messages that fit into the default `cluster.offline_queue`. Those are the ones that come again.
 const MAX_RANGES: usize = 1 << 20;
 
 /// The node and worker that numbered a message, and the shared subscription that it came through.

@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use super::Shard;
 use crate::access::{Action, Remedy};
-use crate::alarms::{Repeated, named};
+use crate::alarms::{Description, Repeated, named};
 use crate::listener::Connected;
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::refusals::{ANOTHERS, Caller, WILL_DENIED};
@@ -45,7 +45,8 @@ impl Shard {
                     (what, next)
                 }
             };
-            (format!("{who} are repeatedly refused: {reason}. The last one was `{shown}` from {from}. {mend}"), next)
+            let remedy = format!("The last one was `{shown}` from {from}. {mend}");
+            (Description::new(format!("{who} are repeatedly refused: {reason}"), remedy), next)
         };
         self.shared.repeats.note(Repeated::Login, short(user.unwrap_or(NOBODY)), Instant::now(), told);
     }
@@ -58,13 +59,13 @@ impl Shard {
             let why = why.to_string();
             let (mend, next) = if why.contains("not in client_ca") {
                 let mend = "Give them a certificate of a CA in `client_ca`. Or add their CA to that file, which admits \
-                            all certificates of that CA, and reload it";
+                            all certificates of that CA, and reload it.";
                 (mend, "brokerctl tls reload")
             } else {
-                ("If these are your clients, give them a valid certificate", "brokerctl tls list")
+                ("If these are your clients, give them a valid certificate.", "brokerctl tls list")
             };
-            let what = format!("clients at {address} are repeatedly refused by listener {listener}: {why}. {mend}");
-            (what, next.to_owned())
+            let what = format!("clients at {address} are repeatedly refused by listener {listener}: {why}");
+            (Description::new(what, mend), next.to_owned())
         };
         self.shared.repeats.note(Repeated::Certificate, &address, Instant::now(), told);
     }
@@ -77,10 +78,9 @@ impl Shard {
         let id = entry.session.client_id();
         let told = || {
             let from = conn.connected.peername();
-            let what = format!(
-                "two clients use the client id `{}` and disconnect each other. The last one disconnected was at \
-                 {from}. Give each client its own id",
-                short(id)
+            let what = Description::new(
+                format!("two clients use the client id `{}` and disconnect each other", short(id)),
+                format!("The last one disconnected was at {from}. Give each client its own id."),
             );
             (what, show(id))
         };
@@ -97,12 +97,12 @@ impl Shard {
             };
             let user = entry.username().map_or_else(String::new, |user| format!(" (user `{}`)", short(user)));
             let Remedy { what, next } = self.rules.remedy(id, &entry.identity, action);
-            let what = format!(
-                "client `{}`{user} repeatedly tries to {verb} to `{}` without permission. {what}",
+            let statement = format!(
+                "client `{}`{user} repeatedly tries to {verb} to `{}` without permission",
                 short(id),
                 short(topic)
             );
-            (what, next)
+            (Description::new(statement, what), next)
         };
         self.shared.repeats.note(Repeated::Forbidden, short(id), Instant::now(), told);
     }
@@ -113,11 +113,11 @@ impl Shard {
         let told = || {
             let why = if entry.conn.is_some() { "reads too slowly" } else { "is offline" };
             let limit = self.queue_limit(session.slot);
-            let what = format!(
-                "client `{}` is losing messages: it {why}, and its queue is full ({limit}). Check the client, or raise \
-                 that limit",
-                short(id)
-            );
+            let what = Description::new(
+                format!("client `{}` is losing messages: it {why}, and its queue is full", short(id)),
+                format!("Check the client, or raise the limit ({limit})."),
+            )
+            .field("queued_messages", entry.session.depths().2);
             (what, show(id))
         };
         self.shared.repeats.note(Repeated::Lost, short(id), Instant::now(), told);
@@ -130,12 +130,13 @@ impl Shard {
         let id = entry.session.client_id();
         let told = || {
             let (from, waiting) = (conn.connected.peername(), entry.session.depths().2);
-            let what = format!(
-                "client `{}` at {from} hardly reads: {waiting} messages wait for it, and the broker drops messages \
-                 once its queue is full (persistence.queue_depth, queue_bytes). Check the client and its network, or \
-                 run `brokerctl clients kick`, which also deletes its session with these messages",
-                short(id)
-            );
+            let what = Description::new(
+                format!("client `{}` at {from} hardly reads its messages", short(id)),
+                "The broker drops messages once its queue is full (persistence.queue_depth, queue_bytes). Check the \
+                 client and its network, or run `brokerctl clients kick`, which also deletes its session with these \
+                 messages.",
+            )
+            .field("queued_messages", waiting);
             (what, show(id))
         };
         self.shared.repeats.note(Repeated::Slow, short(id), Instant::now(), told);
@@ -147,8 +148,9 @@ impl Shard {
         let address = caller.peer.ip().to_string();
         let who = short(caller.client.unwrap_or(&address));
         let told = || {
-            let what = format!(
-                "requests of `{who}` at {from} are repeatedly refused: {limit}. Change the client, or that key"
+            let what = Description::new(
+                format!("requests of `{who}` at {from} are repeatedly refused: {limit}"),
+                "Change the client, or that key.",
             );
             (what, caller.client.map_or_else(|| "brokerctl clients list".to_owned(), show))
         };
@@ -158,7 +160,10 @@ impl Shard {
     /// The node has reached a limit, whichever client the request came from.
     pub(crate) fn report_node_limit(&self, subject: &str, limit: &str) {
         let told = || {
-            let what = format!("no more {subject} are accepted: {limit}. Delete some, or raise that limit");
+            let what = Description::new(
+                format!("no more {subject} are accepted: {limit}"),
+                "Delete some, or raise that limit.",
+            );
             (what, "brokerctl broker stats".to_owned())
         };
         self.shared.repeats.note(Repeated::Limit, subject, Instant::now(), told);
@@ -171,11 +176,12 @@ impl Shard {
         let told = || {
             let connected = |connected: &Connected| (connected.peername(), connected.through().id());
             let (from, listener) = entry.conn.as_ref().map(|conn| connected(&conn.connected)).unwrap_or_default();
-            let what = format!(
-                "client `{}` at {from} sends faster than the broker reads from it. Limit such clients with \
-                 `messages_rate` of listener {listener}, or disconnect this one with `brokerctl clients kick`, which \
-                 also deletes its session",
-                short(id)
+            let what = Description::new(
+                format!("client `{}` at {from} sends faster than the broker reads from it", short(id)),
+                format!(
+                    "Limit such clients with `messages_rate` of listener {listener}, or disconnect this one with \
+                     `brokerctl clients kick`, which also deletes its session."
+                ),
             );
             (what, show(id))
         };

@@ -24,7 +24,7 @@ impl Copies for Shared {
         let take = move || {
             let Ok(part) = CopyPart::decode(part) else { return CopyTaken { missing: true, ..CopyTaken::default() } };
             keeper.take_part(&node, &part).unwrap_or_else(|error| {
-                tracing::error!(%error, node, "cannot hold a copy of another node's sessions");
+                tracing::error!(%error, node, "cannot store a replica of another node's sessions");
                 CopyTaken { full: true, ..CopyTaken::default() }
             })
         };
@@ -36,7 +36,7 @@ impl Copies for Shared {
         let read = move || {
             let Ok(ask) = CopyAsk::decode(ask) else { return CopyBack::default() };
             keeper.rows(&node, &ask).unwrap_or_else(|error| {
-                tracing::error!(%error, node, "cannot read the copy of another node's sessions");
+                tracing::error!(%error, node, "cannot read the replica of another node's sessions");
                 CopyBack::default()
             })
         };

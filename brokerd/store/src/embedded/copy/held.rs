@@ -65,7 +65,7 @@ impl Held {
     /// The piece is unreadable, the disk failed, or only its reserve is free.
     pub fn take(&self, at: u64, rows: &[u8], ends: bool, is_whole: bool) -> Result<Taken, StoreError> {
         if !self.0.store.engine.has_room() {
-            let why = "the disk has no room beside `persistence.disk.reserve`";
+            let why = "the disk has no free space beyond `persistence.disk.reserve`";
             return Err(StoreError::ReadOnly(self.1.display().to_string(), why.to_owned()));
         }
         self.0.take(at, rows, ends, is_whole)
@@ -135,7 +135,7 @@ impl Held {
 impl Drop for Held {
     fn drop(&mut self) {
         if let Err(error) = remove(&self.1) {
-            tracing::warn!(%error, "cannot remove the copy of another node's sessions");
+            tracing::warn!(%error, "cannot remove the replica of another node's sessions");
         }
     }
 }
