@@ -52,8 +52,8 @@ def headline(results):
     full = results["compare"]["closed-1"]
     own, other = full["brokerd"][RATE], full["mosquitto"][RATE]
     return (
-        f"- **Fast.** On {results['run']['cores']} cores, one node delivers [{short(own)} QoS 1 messages per second]"
-        f"(docs/performance.md) to clean sessions.\n  mosquitto delivers {short(other)} in the same test."
+        f"At full load, one node delivers [{short(own)} QoS 1 messages per second](docs/performance.md), and\n"
+        f"  mosquitto delivers {short(other)} ({results['run']['cores']} cores, 64 bytes, clean sessions, loopback)."
     )
 
 
@@ -100,8 +100,8 @@ def write(results):
         "fleet": table(["", "result"], results["fleet"]), "estimate": estimate(results),
     }
     for page in map(Path, PAGES):
-        # A table needs empty lines around it. The headline is an item of a list, and must have none.
-        gap = "\n" if page.name == "README.md" else "\n\n"
+        # A table needs empty lines around it. The headline is part of a line.
+        gap = "" if page.name == "README.md" else "\n\n"
         parts = re.split(r"(?s)<!-- figures (\w+) -->.*?(?=<!-- end -->)", page.read_text(encoding="utf-8"))
         parts[1::2] = [f"<!-- figures {name} -->{gap}{blocks[name]}{gap}" for name in parts[1::2]]
         page.write_text("".join(parts), encoding="utf-8")
