@@ -10,10 +10,10 @@ use proto::endpoint::Endpoint;
 #[derive(Clone, Debug, clap::Args)]
 #[command(next_help_heading = "General options")]
 pub(crate) struct Global {
-    /// Address of the broker [default: the broker of this user on this machine]
+    /// Address of the broker [default: the current user's local broker]
     #[arg(long, global = true, env = "BROKERCTL_ENDPOINT", value_name = "unix:PATH|HOST:PORT|tls:HOST:PORT", value_parser = endpoint)]
     pub(crate) endpoint: Option<Endpoint>,
-    /// Output format; csv is for lists only
+    /// Output format (csv for lists only)
     #[arg(short = 'o', long = "output", global = true, value_enum, default_value_t = Output::Table, value_name = "OUTPUT")]
     pub(crate) asked: Output,
     /// The format of the answer. CSV is a flag of its own, because only lists have it.
@@ -24,10 +24,10 @@ pub(crate) struct Global {
     /// Same as -o json
     #[arg(long, global = true)]
     pub(crate) json: bool,
-    /// Apply the command to this member only
+    /// Apply the command to this node only
     #[arg(long, global = true, value_name = "NAME")]
     pub(crate) node: Option<String>,
-    /// Time to wait for an answer, as in 500ms, 5s or 1m
+    /// Time to wait for a response, such as 500ms, 5s or 1m
     #[arg(long, global = true, default_value = "5s", value_parser = duration)]
     pub(crate) timeout: Duration,
     /// Print at most this many rows of a list; 0 prints all [default: 100 on a terminal, else 0]
@@ -40,7 +40,7 @@ pub(crate) struct Global {
     /// broker]
     #[arg(long, global = true, env = "BROKERCTL_TOKEN_FILE", value_name = "FILE")]
     pub(crate) token_file: Option<PathBuf>,
-    /// CA certificates to trust for tls:HOST:PORT [default: those of this machine]
+    /// CA certificates to trust for tls:HOST:PORT [default: the system trust store]
     #[arg(long, global = true, env = "BROKERCTL_CA_FILE", value_name = "FILE")]
     pub(crate) ca_file: Option<PathBuf>,
 }

@@ -19,16 +19,16 @@ pub(crate) struct LoadArgs {
     /// Size of a payload in bytes
     #[arg(short, long, default_value_t = 64, value_parser = clap::value_parser!(u32).range(16..=200_000_000))]
     size: u32,
-    /// Messages per second of all publishers together, however fast the broker is (open loop)
+    /// Total messages per second across all publishers, regardless of broker speed (open loop)
     #[arg(short, long, conflicts_with = "window", value_parser = clap::value_parser!(u64).range(1..=1_000_000_000))]
     rate: Option<u64>,
-    /// Unacknowledged messages of each publisher at a time (closed loop)
+    /// Maximum in-flight messages per publisher (closed loop)
     #[arg(short, long, default_value_t = 16, value_parser = clap::value_parser!(u32).range(1..=65_535))]
     window: u32,
-    /// With --window: wait only for acknowledgements, not also for deliveries (QoS 1 and 2)
+    /// With --window: wait only for acknowledgements, not for deliveries (QoS 1 and 2)
     #[arg(long = "acks-only", alias = "hurried", conflicts_with = "rate")]
     hurried: bool,
-    /// Time to send before the measurement starts
+    /// Warm-up time before the measurement starts
     #[arg(long, default_value = "1s", value_parser = time)]
     warm_up: Duration,
     /// Duration of the measurement

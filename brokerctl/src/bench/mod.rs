@@ -29,11 +29,11 @@ use crate::session::Session;
 use place::PlaceArgs;
 use scenario::{connections, devices as many_devices, handshakes, held, messages, offline, retained, subscriptions};
 
-/// Measure the performance of an MQTT broker, brokerd or another
+/// Benchmark brokerd or any other MQTT broker
 ///
-/// Latency is measured from the intended time of sending. --timeout limits the time to wait for an
-/// answer. Exit code 1 means that a message at QoS 1 or 2 was lost, a message at QoS 2 arrived
-/// twice, the order was wrong, or a connection broke.
+/// Latency is measured from the scheduled send time. --timeout limits the wait for a response. Exit
+/// code 1 means that a message at QoS 1 or 2 was lost, a message at QoS 2 arrived twice, messages
+/// arrived out of order, or a connection was lost.
 #[derive(Debug, Subcommand)]
 #[command(after_help = "Examples:
   brokerctl bench p2p --pairs 50 --rate 20000 --qos 1 --pid $(pidof brokerd)

@@ -18,7 +18,7 @@ const WINDOW: usize = 200;
 /// The brokers, and how to connect to them.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct PlaceArgs {
-    /// Address of the broker; several are used in turn
+    /// Address of the broker; multiple addresses are used round-robin
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', default_value = "127.0.0.1:1883")]
     target: Vec<String>,
     /// Address for publishers, instead of --target
@@ -27,20 +27,20 @@ pub(crate) struct PlaceArgs {
     /// Address for subscribers, instead of --target
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',')]
     sub_target: Vec<String>,
-    /// Local addresses to connect from, in turn [default: on loopback, as many of 127.0.0.x as
+    /// Source addresses, used round-robin [default: on loopback, as many 127.0.0.x addresses as
     /// needed]
     #[arg(long, value_name = "ADDRESS", value_delimiter = ',')]
     source: Vec<IpAddr>,
     /// MQTT version
     #[arg(long, value_enum, default_value_t = Protocol::V311)]
     mqtt: Protocol,
-    /// Keep alive of the clients, which send no PINGREQ; some brokers require more than 0
+    /// Keep Alive interval (the clients never send PINGREQ); some brokers require a non-zero value
     #[arg(long, value_name = "TIME", default_value = "0", value_parser = seconds)]
     keep_alive: u16,
     /// Process ids of a local broker, to measure its CPU time and memory
     #[arg(long, value_name = "PID", value_delimiter = ',', num_args = 1..)]
     pid: Vec<u32>,
-    /// Threads that generate the load, if it can be divided; each can use a whole core
+    /// Load generator threads, if the workload can be split; each can use a whole core
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=256))]
     threads: u16,
     /// Prefix of client ids and topics [default: bench-PID; for `offline`: bench-offline]

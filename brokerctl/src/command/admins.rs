@@ -21,11 +21,11 @@ use crate::session::Session;
 use crate::text::printable;
 use login::Password;
 
-/// Manage administrators, with a token or a password
+/// Manage administrators and their tokens or passwords
 ///
-/// A token gives access to the management API on TCP and to the HTTP API of every node. A password
-/// is for logging in to the dashboard of any node. Both require `auth.identities =
-/// true`. On the machine of a node, root and the user of the broker have full access without them.
+/// A token gives access to the management API over TCP and to the HTTP API of every node. A
+/// password is for logging in to the dashboard of any node. Both require `auth.identities = true`.
+/// On a node's machine, root and the user that runs the broker have full access without them.
 #[derive(Debug, Subcommand)]
 #[command(after_help = "Examples:
   brokerctl admins add ci --role viewer > ci.token
@@ -33,12 +33,12 @@ use login::Password;
   brokerctl --endpoint 127.0.0.1:7000 --token-file ci.token status
   curl -u \"$(cat ci.token)\" http://127.0.0.1:18083/api/v5/nodes")]
 pub(crate) enum Admins {
-    /// Create a token, which is shown once, or a login to the dashboard
+    /// Create a token, which is shown once, or a dashboard account
     ///
     /// With --password or --stdin, the administrator logs in to the dashboard with this password.
     ///
-    /// As in `emqx_ctl`, the password can also follow the name. Other users of this machine can then
-    /// read it in the list of processes. The role is `admin` in this case, unless you give another.
+    /// As in `emqx_ctl`, the password can also follow the name. Other users of this machine can
+    /// then see it in the process list. In this case, the role defaults to `admin`.
     #[command(
         override_usage = "brokerctl admins add [OPTIONS] --role <ROLE> <NAME>\n       \
                           brokerctl admins add [OPTIONS] <NAME> <SECRET> [DESCRIPTION] [ROLE]",
@@ -49,10 +49,10 @@ pub(crate) enum Admins {
   brokerctl admins add bob --stdin --role viewer < password"
     )]
     Add(Box<Add>),
-    /// Replace the password of a login to the dashboard
+    /// Change the password of a dashboard account
     ///
-    /// This ends the present logins of this administrator on all nodes. The command asks for the
-    /// password, unless you pass it with --stdin.
+    /// This ends the administrator's active login sessions on all nodes. The command prompts for
+    /// the password, unless you pass it with --stdin.
     #[command(after_help = "Examples:
   brokerctl admins passwd ann
   brokerctl admins passwd ann --stdin < password")]
@@ -62,7 +62,7 @@ pub(crate) enum Admins {
         /// The new password, as in `emqx_ctl`; other users of this machine can read it
         #[arg(conflicts_with = "stdin")]
         secret: Option<String>,
-        /// Read the password from standard input, one line
+        /// Read the password as one line from standard input
         #[arg(long)]
         stdin: bool,
     },
@@ -90,7 +90,7 @@ pub(crate) enum Admins {
 pub(crate) struct Add {
     /// Name of the administrator, without spaces or `:`
     name: String,
-    /// Password for the dashboard, which other users of this machine can read
+    /// Dashboard password; visible to other local users
     #[arg(conflicts_with_all = ["password", "stdin"])]
     secret: Option<String>,
     /// The same as --label
@@ -102,13 +102,13 @@ pub(crate) struct Add {
     /// Role of the administrator
     #[arg(long, value_enum, required_unless_present = "secret")]
     role: Option<Role>,
-    /// Ask for a password for the dashboard, and create no token
+    /// Prompt for a dashboard password instead of creating a token
     #[arg(long)]
     password: bool,
-    /// Read this password from standard input, one line
+    /// Read the password as one line from standard input
     #[arg(long, conflicts_with = "password")]
     stdin: bool,
-    /// Let the token or password expire after this time, as in 90d [default: never]
+    /// Lifetime of the token or password, such as 90d [default: never]
     #[arg(long = "expires", alias = "ends", value_name = "TIME", value_parser = lasting)]
     ends: Option<Duration>,
     /// Description

@@ -27,41 +27,43 @@ pub(crate) struct Alarms {
 enum What {
     /// List active alarms; same as `alarms`
     ///
-    /// Alarms about nodes:
+    /// Node alarms:
     ///
-    /// - `member_down`: a node has stopped or does not answer
-    /// - `partition`: members see different sets of nodes, or no link reaches a
+    /// - `member_down`: a node has stopped or is not responding
+    /// - `partition`: members see different sets of nodes, or there is no link to a
     ///   node that gossip reports as alive
-    /// - `alone`: a node serves clients, but is not in sync with all others
-    /// - `stranger`: a node with another secret wants to join
+    /// - `alone`: a node serves clients, but is not in sync with all other nodes
+    /// - `stranger`: a node with a different secret is trying to join
     /// - `same_name`: two nodes have the same name
     /// - `clock`: the clock of a node is wrong
     /// - `protocol`: two nodes have no version of the peer protocol in common
-    /// - `store_down`, `store_full`: the store of sessions has failed or is full
+    /// - `store_down`, `store_full`: the session store has failed or is full
     /// - `no_quorum`: a node refuses persistent sessions because other nodes are missing
     /// - `no_copy`: no other node has a replica of a node's sessions
     /// - `overload`: a node uses more memory than it should
     /// - `descriptors`: too many files and connections are open
-    /// - `certificate`: clients refuse a certificate, or will soon
+    /// - `certificate`: clients reject a certificate, or soon will
     /// - `made_twice`: both sides of a network partition created the same user
-    /// - `authenticator`: a service that identifies clients does not answer
+    /// - `authenticator`: an authentication service is not responding
     /// - `otel`: the OpenTelemetry collector does not accept data
-    /// - `bridge_down`: a bridge has no connection to the other broker
+    /// - `bridge_down`: a bridge is not connected to the remote broker
     /// - `bridge_full`: the queue of a bridge is at least half full
     /// - `queue_full`: a queue is full, and publishers are refused
-    /// - `bridge_unknown`: a node has messages for a bridge, but no section for it
-    /// - `bridge_refused`: a bridge has dropped messages that a broker never accepts
+    /// - `bridge_unknown`: a node has messages for a bridge, but no
+    ///   configuration section for it
+    /// - `bridge_refused`: a bridge has dropped messages that a broker
+    ///   permanently rejects
     ///
-    /// Alarms about clients. They end a minute after the last occurrence:
+    /// Client alarms, which clear a minute after the last occurrence:
     ///
     /// - `client_id`: clients with the same id keep disconnecting each other
-    /// - `login`: clients are refused because of their name or password
-    /// - `forbidden`: a client tries something that no rule allows
+    /// - `login`: clients are refused because of their user name or password
+    /// - `forbidden`: a client attempts an action that no rule allows
     /// - `lost_messages`: the queue of a client is full
-    /// - `slow_client`: a connected client hardly reads its messages
-    /// - `flood`: a client publishes without a pause
+    /// - `slow_client`: a connected client is consuming its messages very slowly
+    /// - `flood`: a client is publishing nonstop
     /// - `limit`: a client exceeds a configured limit, or the node has reached
-    ///   one; the alarm names the key
+    ///   one; the alarm shows the configuration key
     /// - `client_certificate`: clients at one address are refused because of
     ///   their certificate
     #[command(verbatim_doc_comment, after_help = lists::help(&ALARMS, "Examples:
@@ -69,7 +71,7 @@ enum What {
   brokerctl alarms list --filter severity=critical
   brokerctl alarms list --columns node,what,next"))]
     List(Selection),
-    /// List past alarms, with their start and end
+    /// List past alarms, with their start and end times
     ///
     /// Each node keeps its last 256 past alarms until it stops. Its log has all of them.
     #[command(after_help = lists::help(&PAST_ALARMS, "Examples:

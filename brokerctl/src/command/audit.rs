@@ -19,19 +19,19 @@ use crate::time::rfc3339;
 pub(crate) enum Audit {
     /// List changes on all nodes, newest first
     ///
-    /// The list contains changes by brokerctl, the HTTP API and the dashboard. It contains neither
-    /// secrets nor published messages. Each node keeps its own changes, up to 80 MiB, in the
-    /// directory `audit` of node.data_dir.
+    /// The list contains changes made through brokerctl, the HTTP API and the dashboard. It
+    /// contains neither secrets nor published messages. Each node keeps its own changes, up to 80
+    /// MiB, in the `audit` directory under node.data_dir.
     ///
-    /// `--filter subject=NAME` finds every change of a user, including imports and bulk changes.
-    /// The names for this take up to another 80 MiB.
+    /// `--filter subject=NAME` finds every change to a user, including imports and bulk changes.
+    /// The index for this takes up to another 80 MiB.
     #[command(after_help = lists::help(&AUDIT, "Examples:
   brokerctl audit list --since 1h
   brokerctl audit list --filter subject=sensor-17
   brokerctl audit list --filter done=false --filter 'action=users*'
   brokerctl -o json audit list --since 7d --node n1"))]
     List {
-        /// Show only changes within this time, as in 30m, 24h or 7d
+        /// Show only changes in this most recent period, such as 30m, 24h or 7d
         #[arg(long, value_name = "TIME", value_parser = lasting, help_heading = "List options")]
         since: Option<Duration>,
         #[command(flatten)]

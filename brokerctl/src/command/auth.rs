@@ -21,13 +21,13 @@ use crate::text::printable;
 #[command(after_help = "Example:
   brokerctl auth reload")]
 pub(crate) enum Auth {
-    /// Have every node read its password file and its ACL file again
+    /// Reload the password file and ACL file on every node
     ///
     /// If a node finds an error in either file, it keeps its users and rules, and reports the line.
     ///
     /// Clients whose user was deleted are disconnected. Subscriptions that are no longer allowed
-    /// end, together with their queued messages. Clients whose password has changed stay connected;
-    /// `brokerctl clients kick` disconnects them.
+    /// are removed, together with their queued messages. Clients whose password has changed stay
+    /// connected; `brokerctl clients kick` disconnects them.
     #[command(after_help = "Examples:
   brokerctl auth reload
   brokerctl auth reload --node n1")]

@@ -27,7 +27,8 @@ use crate::text::printable;
 pub(crate) enum Authz {
     /// Show whether a user has access to a topic, and by which rule
     ///
-    /// The node at --endpoint or --node answers. It applies the same rules as for its clients.
+    /// The node selected by --endpoint or --node evaluates the request with the same rules that it
+    /// applies to its clients.
     #[command(after_help = "Examples:
   brokerctl authz explain pump-7 publish cmd/7 --client-id p7 --ip 10.0.8.3
   brokerctl authz explain ann subscribe 'plant/#'

@@ -28,8 +28,8 @@ use crate::time::{date, millis};
 pub(crate) enum Banned {
     /// Ban an address, user or client id, and close its connections
     ///
-    /// A ban applies to exactly this address, network or name; there are no patterns. A new ban
-    /// replaces an earlier one. A name is banned for all tenants, or for one.
+    /// A ban applies to exactly this address, network or name; patterns are not supported. A new
+    /// ban replaces an earlier one. A name can be banned for all tenants or for just one.
     #[command(after_help = "Examples:
   brokerctl banned add ip 203.0.113.0/24 --for 1h --reason scan
   brokerctl banned add client pump-7 --reason 'sends nonsense'
@@ -51,16 +51,16 @@ pub(crate) enum Banned {
 pub(crate) struct Add {
     #[command(flatten)]
     whom: Whom,
-    /// Duration of the ban, as in 30m, 1h or 7d [default: unlimited]
+    /// Duration of the ban, such as 30m, 1h or 7d [default: unlimited]
     #[arg(long = "for", value_name = "TIME", value_parser = some_time, conflicts_with = "until")]
     lasts: Option<Duration>,
-    /// End of the ban: a date (from midnight UTC) or a time, as in 2030-01-31T18:00Z
+    /// End of the ban: a date (meaning 00:00 UTC) or a timestamp, such as 2030-01-31T18:00Z
     #[arg(long, value_name = "DATE", value_parser = date)]
     until: Option<u64>,
     /// Reason, shown in the list
     #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
     reason: String,
-    /// Ban a network even if it contains your own address or one of the nodes
+    /// Ban a network even if it contains your own address or a node's address
     #[arg(long)]
     yes: bool,
 }
@@ -68,7 +68,7 @@ pub(crate) struct Add {
 /// The subject of a ban.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Whom {
-    /// Kind of ban; clientid, username, peerhost and peerhost_net work too
+    /// Type of ban (clientid, username, peerhost and peerhost_net are also accepted)
     #[arg(value_name = "ip|user|client", hide_possible_values = true)]
     kind: Kind,
     /// Address or network, user name, or client id

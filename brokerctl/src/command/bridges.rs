@@ -14,31 +14,32 @@ use crate::text::printable;
 
 /// Show, test and repair the bridges to other brokers, webhooks, databases and Kafka
 ///
-/// `[bridges.NAME]` in the configuration of the nodes creates a bridge.
+/// A bridge is defined by a `[bridges.NAME]` section in the nodes' configuration.
 #[derive(Debug, Subcommand)]
 #[command(after_help = "Examples:
   brokerctl bridges list
   brokerctl bridges test cloud
   brokerctl bridges skip cloud")]
 pub(crate) enum Bridges {
-    /// List the bridges with their state and their messages
+    /// List the bridges with their state and message counts
     #[command(after_help = lists::help(&BRIDGES, "Example:
   brokerctl bridges list --columns name,state,waiting,why"))]
     List(Selection),
-    /// Connect to the other side of a bridge, and report what is wrong
+    /// Connect to a bridge's remote endpoint and report any problems
     ///
-    /// The node that runs the bridge connects and logs in, but moves no message. A webhook gets an
-    /// empty array. A bridge to another MQTT broker that is up already passes without a new connection.
+    /// The node that runs the bridge connects and logs in, but transfers no messages. A webhook is
+    /// sent an empty array. An MQTT bridge that is already connected passes the test without
+    /// opening a new connection.
     #[command(after_help = "Example:
   brokerctl bridges test cloud")]
     Test {
         /// Name of the bridge
         name: String,
     },
-    /// Drop the first message that waits for a bridge
+    /// Drop the first message in a bridge's queue
     ///
-    /// Use this if the other broker closes the connection because of a message, which `bridges list`
-    /// names. The bridge drops it when it connects again.
+    /// Use this if a message makes the remote broker close the connection; `bridges list` shows
+    /// which one. The bridge drops the message when it reconnects.
     #[command(after_help = "Example:
   brokerctl bridges skip cloud")]
     Skip {

@@ -15,7 +15,7 @@ use crate::output::{json, pairs};
 use crate::session::Session;
 use crate::time;
 
-/// Show version and uptime of a node, or metrics of the cluster
+/// Show a node's version and uptime, or cluster metrics
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   brokerctl broker
@@ -30,14 +30,14 @@ pub(crate) struct Broker {
 enum What {
     /// Show gauges, such as sessions and retained messages
     ///
-    /// The values are totals of all nodes. Data that is replicated to every node, such as retained
-    /// messages, counts once.
+    /// The values are summed across all nodes. Data that is replicated to every node, such as
+    /// retained messages, is counted once.
     #[command(after_help = "Example:
   brokerctl broker stats --node n1")]
     Stats,
-    /// Show counters since the start, such as packets and drops
+    /// Show counters since startup, such as packets and drops
     ///
-    /// The counters are totals of all nodes. Dropped messages are counted by reason.
+    /// The counters are summed across all nodes. Dropped messages are counted by reason.
     #[command(after_help = "Example:
   brokerctl broker metrics | grep dropped")]
     Metrics,

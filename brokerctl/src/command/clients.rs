@@ -45,7 +45,7 @@ pub(crate) enum Clients {
         /// Client id
         client_id: String,
     },
-    /// Count all clients and connected clients on each node
+    /// Count total and connected clients on each node
     #[command(after_help = "Examples:
   brokerctl clients count
   brokerctl -o json clients count")]

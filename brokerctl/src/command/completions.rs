@@ -15,7 +15,7 @@ use crate::session::Session;
 
 For zsh, add the folder to $fpath before you call compinit.")]
 pub(crate) struct Completions {
-    /// Shell to complete for
+    /// Shell to generate completions for
     shell: Shell,
 }
 

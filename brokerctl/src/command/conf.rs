@@ -16,15 +16,15 @@ use crate::session::Session;
 
 /// Show and compare the configuration of running nodes
 ///
-/// A node reads its configuration at the start, from its file, environment variables and flags.
-/// These commands change nothing.
+/// A node reads its configuration at startup, from its file, environment variables and flags. These
+/// commands change nothing.
 #[derive(Debug, Subcommand)]
 #[command(after_help = "Examples:
   brokerctl conf show mqtt
   brokerctl conf get mqtt.max_inflight
   brokerctl conf diff")]
 pub(crate) enum Conf {
-    /// Show all keys and values of the node at --endpoint or --node
+    /// Show all settings of the node selected by --endpoint or --node
     #[command(after_help = lists::help(&SETTINGS, "Examples:
   brokerctl conf show --filter source!=default
   brokerctl conf show cluster --node n2"))]
@@ -38,7 +38,7 @@ pub(crate) enum Conf {
     #[command(after_help = "Example:
   brokerctl conf get mqtt.max_inflight")]
     Get {
-        /// Name of the key, as in mqtt.max_inflight
+        /// Name of the key, such as mqtt.max_inflight
         key: String,
     },
     /// List keys whose values differ between nodes

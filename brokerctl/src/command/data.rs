@@ -19,12 +19,12 @@ pub(crate) enum Data {
     ///
     /// The archive contains the sessions with their queues, the retained and delayed messages, and
     /// the users, groups, rules, bans and administrators of all nodes. It does not contain
-    /// configuration files. Clients can stay connected and can move to other nodes. Each session is
-    /// saved as it was at one moment.
+    /// configuration files. During the export, clients can stay connected and move between nodes.
+    /// Each session is saved as a point-in-time snapshot.
     ///
-    /// The file appears when it is complete. Only its owner can read it, because it contains
-    /// messages and password digests. If a member is down, the export fails, because that member
-    /// has sessions too.
+    /// The file appears only once it is complete. Only its owner can read it, because it contains
+    /// messages and password hashes. If a member is down, the export fails, because that member has
+    /// sessions too.
     #[command(after_help = "Examples:
   brokerctl data export backup.brokerd
   brokerctl data export --skip-down backup.brokerd
@@ -39,9 +39,9 @@ pub(crate) enum Data {
     },
     /// Restore an archive into an empty node
     ///
-    /// The node at --endpoint must be empty, keep its sessions in a store and have no other
-    /// members. It imports the whole archive, or nothing if there is an error. Other nodes can join
-    /// it afterwards.
+    /// The node at --endpoint must be empty, keep its sessions in a store and be the only member of
+    /// its cluster. It imports the whole archive, or nothing if there is an error. Other nodes can
+    /// join it afterwards.
     #[command(after_help = "Examples:
   brokerctl data import backup.brokerd
   gunzip <backup.brokerd.gz | brokerctl data import -")]

@@ -27,8 +27,8 @@ const APART: u64 = 1_000;
 /// Checks the kernel, memory, clocks, certificates, secrets, versions, routes and the store,
 /// including the settings of Redis, PostgreSQL or MySQL. The last lines say what was checked.
 ///
-/// The exit code is 0 if all nodes answered, even if they found problems. With --check, it is 8 for
-/// warnings and 9 for critical problems.
+/// The exit code is 0 if all nodes responded, even if they found problems. With --check, it is 8
+/// for warnings and 9 for critical problems.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   brokerctl doctor

@@ -15,7 +15,7 @@ use crate::session::Session;
 const PREFIX: &str = "$exclusive/";
 const CONDITION: &str = "topic=$exclusive/*";
 
-/// List and end exclusive subscriptions (`$exclusive/TOPIC`)
+/// List and remove exclusive subscriptions (`$exclusive/TOPIC`)
 ///
 /// Only one client at a time can have an exclusive subscription to a topic.
 #[derive(Debug, Subcommand)]
@@ -27,11 +27,11 @@ pub(crate) enum Exclusive {
     #[command(after_help = lists::help(&SUBSCRIPTIONS, "Example:
   brokerctl exclusive list --columns topic,clientid"))]
     List(Selection),
-    /// End an exclusive subscription, to free it for another client
+    /// Remove an exclusive subscription so that another client can subscribe
     #[command(after_help = "Example:
   brokerctl exclusive delete plant/door")]
     Delete {
-        /// Topic filter, with or without `$exclusive/` in front
+        /// Topic filter, with or without the `$exclusive/` prefix
         topic: String,
     },
 }

@@ -24,14 +24,15 @@ use crate::session::Session;
   brokerctl users add sensor-17 --group sensors
   brokerctl users edit sensor-18 --group sensors")]
 pub(crate) enum Groups {
-    /// Create a group, or replace its rules, label and rates
+    /// Create a group, or replace its rules, label and rate limits
     ///
-    /// The file has the format of `auth.acl_file`. That file is checked first, then the rules of
-    /// the user's groups in their order. The first matching rule decides; if none matches, access
-    /// is denied.
+    /// The file has the format of `auth.acl_file`. `auth.acl_file` is checked first, then the rules
+    /// of the user's groups in the order listed. The first matching rule wins; if none matches,
+    /// access is denied.
     ///
-    /// Subscriptions of members that are no longer allowed end at once, together with their queued
-    /// messages. Without a file the group allows nothing, and has only a name, a label and rates.
+    /// Members' subscriptions that are no longer allowed are removed immediately, together with
+    /// their queued messages. Without a file, the group grants no permissions and has only a name,
+    /// a label and rate limits.
     #[command(after_help = "Examples:
   brokerctl groups set sensors sensors.acl
   brokerctl groups set sensors sensors.acl --messages-rate 50

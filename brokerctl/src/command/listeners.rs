@@ -14,8 +14,8 @@ use crate::session::Session;
 
 /// List, start, stop and drain listeners
 ///
-/// All commands except `list` apply to the node at --endpoint or --node. Their effect lasts until
-/// that node restarts.
+/// All commands except `list` apply to the node selected by --endpoint or --node. Their effect
+/// lasts until that node restarts.
 #[derive(Debug, clap::Args)]
 #[command(args_conflicts_with_subcommands = true, after_help = lists::help(&LISTENERS, "Examples:
   brokerctl listeners
@@ -63,7 +63,7 @@ enum What {
     #[command(after_help = "Example:
   brokerctl listeners restart tls:default")]
     Restart(Id),
-    /// Close a listener but keep its clients
+    /// Stop accepting connections but keep existing clients connected
     #[command(after_help = "Example:
   brokerctl listeners drain tcp:default --node n1")]
     Drain(Id),
@@ -71,7 +71,7 @@ enum What {
 
 #[derive(Debug, clap::Args)]
 struct Id {
-    /// Id of the listener, as in `listeners list`; ssl: means tls:
+    /// Listener id, as shown by `listeners list`; the prefix ssl: is an alias for tls:
     #[arg(value_name = "TYPE:NAME")]
     id: String,
 }

@@ -43,10 +43,10 @@ pub(crate) enum Log {
     },
 }
 
-/// Log more for a while, in general or about single clients
+/// Temporarily raise the log level, globally or for specific clients
 ///
-/// Applies to all nodes unless you give --node. The extra logging ends by itself. Without a level,
-/// the command shows the log filter of each node and its extra logging.
+/// Applies to all nodes unless you pass --node. The override expires automatically. Without a
+/// level, the command shows each node's log filter and temporary overrides.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   brokerctl node log-level debug --node n1 --for 1m
@@ -55,11 +55,11 @@ pub(crate) enum Log {
   brokerctl node log-level trace --address 192.0.2.7 --for 1m --node n1
   brokerctl node log-level")]
 pub(crate) struct LogLevel {
-    /// debug or trace; `off` ends the logging of a client, user or address
+    /// debug or trace; `off` stops logging a client, user or address
     level: Option<String>,
     #[command(flatten)]
     whose: Whose,
-    /// Duration, as in 30s or 2h; at most a day
+    /// Duration, such as 30s or 2h; at most a day
     #[arg(long = "for", value_name = "TIME", default_value = "10m", value_parser = duration)]
     lasts: Duration,
 }
@@ -78,7 +78,7 @@ pub(crate) struct Whose {
     /// Log all clients of a user
     #[arg(long, value_name = "USERNAME", requires = "level")]
     user: Option<String>,
-    /// Log all clients of an address or network
+    /// Log all clients from an address or network
     #[arg(long, requires = "level")]
     address: Option<String>,
 }

@@ -13,14 +13,14 @@ use crate::text::printable;
 
 /// Drain a node for maintenance, or raise the log level
 ///
-/// `log-level` applies to all nodes unless you give --node. The other commands apply to the node at
-/// --endpoint or --node.
+/// `log-level` applies to all nodes unless you pass --node. The other commands apply to the node
+/// selected by --endpoint or --node.
 #[derive(Debug, Subcommand)]
 #[command(after_help = "Examples:
   brokerctl node drain --rate 500/s
   brokerctl node undrain --node n2")]
 pub(crate) enum Node {
-    /// Send all clients to other nodes, and accept no new ones
+    /// Move all clients to other nodes, and accept no new ones
     ///
     /// First, /readyz returns 503. MQTT 5 clients are told where to connect (reason 0x9C, with the
     /// `node.server_reference` of the other nodes). MQTT 3 clients are disconnected.
@@ -47,7 +47,7 @@ pub(crate) enum Node {
 pub(crate) struct DrainArgs {
     #[command(flatten)]
     away: Away,
-    /// Return at once, without waiting until all clients have left
+    /// Return immediately, without waiting for all clients to leave
     #[arg(long)]
     no_wait: bool,
     /// Same as `node undrain`

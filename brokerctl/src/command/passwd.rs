@@ -21,9 +21,8 @@ use input::LONGEST;
 
 /// Add, change or delete a user in a password file
 ///
-/// The command asks for the password on the terminal. If the file does not exist, it is created,
-/// and only its owner can read it. brokerd reads the file when it starts, and after `brokerctl auth
-/// reload`.
+/// The command prompts for the password. If the file does not exist, it is created, and only its
+/// owner can read it. brokerd reads the file when it starts, and after `brokerctl auth reload`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   brokerctl passwd /etc/brokerd/passwords ann
@@ -34,7 +33,7 @@ pub(crate) struct Passwd {
     file: PathBuf,
     /// User name
     user: String,
-    /// Read the password from standard input, one line
+    /// Read the password as one line from standard input
     #[arg(long, conflicts_with = "delete")]
     stdin: bool,
     /// Delete the user

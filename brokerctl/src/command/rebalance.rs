@@ -18,7 +18,7 @@ use crate::session::Session;
 use crate::text::printable;
 use plan::{Move, Thresholds, names};
 
-/// Distribute clients evenly over the nodes
+/// Distribute clients evenly across the nodes
 #[derive(Debug, Subcommand)]
 #[command(after_help = "Examples:
   brokerctl rebalance plan
@@ -30,19 +30,19 @@ pub(crate) enum Rebalance {
   brokerctl rebalance plan --relative 1.2
   brokerctl rebalance plan --nodes n1,n2")]
     Plan(Thresholds),
-    /// Show the plan and start to move clients
+    /// Show the plan and start moving clients
     ///
-    /// While a node sends clients away, /readyz says so, and load balancers send new clients to
-    /// other nodes.
+    /// While a node is shedding clients, /readyz reports this, and load balancers send new clients
+    /// to other nodes.
     ///
-    /// --evacuation moves all clients away from one node, the one at --endpoint or --node. This is
-    /// the same as `node drain --no-wait`.
+    /// --evacuation moves all clients off the node selected by --endpoint or --node. This is the
+    /// same as `node drain --no-wait`.
     #[command(after_help = "Examples:
   brokerctl rebalance start --rate 100/s
   brokerctl rebalance start --nodes n1,n2 --absolute 1000
   brokerctl rebalance start --evacuation --node n1")]
     Start {
-        /// Move all clients away from one node
+        /// Move all clients off one node
         #[arg(long, conflicts_with_all = ["relative", "absolute", "nodes"])]
         evacuation: bool,
         /// With --evacuation: move clients only to these members [default: all others]

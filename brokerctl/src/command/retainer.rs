@@ -23,15 +23,15 @@ use crate::table::{self, Layout};
   brokerctl retainer topics 'plant/+/temp'
   brokerctl retainer clean 'plant/#'")]
 pub(crate) enum Retainer {
-    /// Show number, size and limits of retained messages per node
+    /// Show the count, size and limits of retained messages per node
     #[command(after_help = "Example:
   brokerctl -o json retainer info")]
     Info,
     /// List the topics of retained messages
     ///
-    /// Two numbers select a page, as in `emqx_ctl`: the first row, counted from 1, and the number
-    /// of rows. All nodes retain the same messages, so only one answers: the node at --endpoint or
-    /// --node.
+    /// Two numbers select a page, as in `emqx_ctl`: the first row (starting at 1) and the number of
+    /// rows. All nodes hold the same retained messages, so only the node selected by --endpoint or
+    /// --node is queried.
     #[command(after_help = lists::help(&RETAINED, "Examples:
   brokerctl retainer topics --limit 0
   brokerctl retainer topics 1 10
@@ -40,7 +40,7 @@ pub(crate) enum Retainer {
         /// List only topics that match this filter [default: all], or start a page at this row
         #[arg(value_name = "FILTER|START")]
         topic_filter: Option<String>,
-        /// Number of rows of the page, after START
+        /// Rows per page; given after START
         #[arg(value_name = "SIZE", value_parser = clap::value_parser!(u64).range(1..))]
         size: Option<u64>,
         #[command(flatten)]

@@ -45,7 +45,7 @@ pub(crate) enum Routes {
   brokerctl routes check
   brokerctl -o json routes check --fix")]
     Check {
-        /// Have the owners announce differing routes again
+        /// Make the owning nodes re-announce the routes that differ
         #[arg(long)]
         fix: bool,
     },

@@ -25,17 +25,17 @@ pub(crate) enum Tls {
     List(Selection),
     /// Reload certificates, keys and CA certificates from their files
     ///
-    /// Clients stay connected. If a file has an error, all listeners of that node keep their
-    /// certificates.
+    /// Clients stay connected. If a file has an error, all listeners on that node keep their
+    /// current certificates.
     #[command(after_help = "Examples:
   brokerctl tls reload
   brokerctl tls reload --node n1")]
     Reload,
-    /// List the keys of TLS session tickets
+    /// List TLS session ticket keys
     ///
-    /// A client can resume its TLS session at every node that has the key of its ticket. Each node
-    /// encrypts tickets with its own key, and keeps the keys of all others for 12 hours. The names
-    /// do not reveal the keys.
+    /// A client can resume its TLS session on any node that has the key for its ticket. Each node
+    /// encrypts tickets with its own key, and keeps the other nodes' keys for 12 hours. The listed
+    /// key names do not reveal the keys themselves.
     #[command(after_help = lists::help(&TICKET_KEYS, "Examples:
   brokerctl tls tickets --node n1
   brokerctl tls tickets --filter used=true"))]

@@ -6,7 +6,7 @@ use crate::failure::Failure;
 use crate::lists::{self, Selection, Wanted};
 use crate::session::Session;
 
-/// List subscribed topic filters and the nodes of their subscribers
+/// List subscribed topic filters and the nodes their subscribers are on
 #[derive(Debug, Subcommand)]
 #[command(after_help = "Examples:
   brokerctl topics list

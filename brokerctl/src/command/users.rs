@@ -28,7 +28,7 @@ use changes::{Whose, new_order};
 
 /// Manage users and their credentials
 ///
-/// All nodes share one user database. A command ends when every live node has the change. The
+/// All nodes share one user database. A command returns once every live node has the change. The
 /// database requires `auth.identities = true`.
 #[derive(Debug, Subcommand)]
 #[command(after_help = "Examples:
@@ -46,8 +46,8 @@ pub(crate) enum Users {
     /// for all clients allow.
     ///
     /// With --names, the command adds thousands of users in seconds, and prints their secrets as
-    /// CSV, or as JSON with -o json. If a line has an error, nobody is added. Existing users stay as
-    /// they are, and are reported. Lines that begin with `#` are comments.
+    /// CSV, or as JSON with -o json. If any line has an error, no users are added. Existing users
+    /// are reported and left unchanged. Lines that begin with `#` are comments.
     #[command(after_help = "Examples:
   brokerctl users add sensor-17 --group sensors
   brokerctl users add ann --password
@@ -81,9 +81,9 @@ pub(crate) enum Users {
     },
     /// Give a user, or all members of a group, a new secret
     ///
-    /// Both secrets are valid. The old one expires some time after the first use of the new one, so
-    /// no client is locked out. `users list --never-used` shows the users that still use the old
-    /// secret.
+    /// Both secrets are valid. The old one expires after a grace period that starts when the new
+    /// one is first used, so no client is locked out. `users list --never-used` shows the users
+    /// that still use the old secret.
     #[command(after_help = "Examples:
   brokerctl users rotate sensor-17 --keep-old 24h
   brokerctl users rotate ann --password --keep-old 0s
@@ -93,11 +93,11 @@ pub(crate) enum Users {
     Rotate(Box<bulk::Rotate>),
     /// Import users from mosquitto or EMQX, with their passwords
     ///
-    /// The file can be the password file of mosquitto or brokerd, the JSON file of mosquitto's
-    /// dynamic security plugin, or the CSV or JSON from which EMQX imports users.
+    /// The file can be a mosquitto or brokerd password file, the JSON file of mosquitto's dynamic
+    /// security plugin, or an EMQX user import file (CSV or JSON).
     ///
-    /// Every line is checked first. If one has an error, nothing is imported. Existing users stay
-    /// as they are, unless you give --replace.
+    /// Every line is checked first. If one has an error, nothing is imported. Existing users are
+    /// left unchanged unless you pass --replace.
     #[command(after_help = "Examples:
   brokerctl users import /etc/mosquitto/passwd --group devices
   brokerctl users import dynamic-security.json --dry-run
@@ -106,7 +106,7 @@ pub(crate) enum Users {
     Import(import::Import),
     /// Undo the last rotation: keep the old secret, revoke the new one
     ///
-    /// This works until 7 days after the old secret has expired.
+    /// This works for up to 7 days after the old secret expires.
     #[command(
         name = "rollback",
         after_help = "Example:
@@ -120,11 +120,12 @@ pub(crate) enum Users {
     },
     /// Revoke credentials or tokens (JWT) permanently
     ///
-    /// Connections that used them are closed on every node. The session
-    /// waits until its client returns with another credential.
+    /// Connections that used them are closed on every node. The session is kept so that its client
+    /// can reconnect with a different credential.
     ///
-    /// --tokens-before compares the time at which a token was issued (`iat`). Tokens without it
-    /// count as the oldest. The user need not be in the database, if a node accepts tokens.
+    /// --tokens-before compares the time at which a token was issued (`iat`). Tokens without `iat`
+    /// are treated as older than any cutoff. If any node accepts tokens, the user need not be in
+    /// the database.
     #[command(after_help = "Examples:
   brokerctl users revoke sensor-17 k7f2q9xa
   brokerctl users revoke sensor-17 --all
@@ -133,7 +134,7 @@ pub(crate) enum Users {
     Revoke {
         /// User name
         name: String,
-        /// Id of the credential, as in `users show`; its secret starts with the id
+        /// Credential id, as shown by `users show`; a secret starts with its id
         #[arg(required_unless_present_any = ["all", "tokens_before"], conflicts_with = "all")]
         id: Option<String>,
         /// Revoke all credentials of the user, but not its tokens
@@ -145,7 +146,7 @@ pub(crate) enum Users {
         #[command(flatten)]
         whose: Whose,
     },
-    /// Refuse a user until `users enable`
+    /// Block a user until `users enable`
     ///
     /// Its connections are closed. Its sessions are kept.
     #[command(after_help = "Example:
@@ -167,8 +168,8 @@ pub(crate) enum Users {
     },
     /// Limit how much a user may publish per second
     ///
-    /// Without options, the command removes the limits of the user. Those of its groups and its
-    /// listener still apply.
+    /// Without options, the command removes the limits of the user. Group and listener limits still
+    /// apply.
     #[command(after_help = "Example:
   brokerctl users limit sensor-17 --messages-rate 50")]
     Limit {

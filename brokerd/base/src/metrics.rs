@@ -38,7 +38,7 @@ metrics! {
     ConnackSent = "packets.connack.sent": "CONNACK packets sent",
     ConnackError = "packets.connack.error": "CONNACK packets that refused a client",
     ConnackAuthError = "packets.connack.auth_error":
-        "CONNACK packets that refused a client for its name, password or permissions",
+        "CONNACK packets that refused a client because of its user name, password or permissions",
     PublishReceived = "packets.publish.received": "PUBLISH packets received from clients",
     PublishSent = "packets.publish.sent": "PUBLISH packets sent to clients",
     PublishError = "packets.publish.error": "Invalid messages received from other nodes",
@@ -60,9 +60,9 @@ metrics! {
         "Topic filters refused because the client may not subscribe to them",
     SubackSent = "packets.suback.sent": "SUBACK packets sent",
     ExclusiveRefused = "subscriptions.exclusive.refused":
-        "Exclusive subscriptions refused because another client has the filter",
+        "Exclusive subscriptions refused because another client holds the filter",
     ExclusiveLost = "subscriptions.exclusive.lost":
-        "Exclusive subscriptions ended because another node gave the filter to a later client",
+        "Exclusive subscriptions removed because another node granted the filter to a later client",
     UnsubscribeReceived = "packets.unsubscribe.received": "UNSUBSCRIBE packets received",
     UnsubackSent = "packets.unsuback.sent": "UNSUBACK packets sent",
     PingreqReceived = "packets.pingreq.received": "PINGREQ packets received",
@@ -90,7 +90,7 @@ metrics! {
     MessagesForwardAcked = "messages.forward.acked": "Messages acknowledged by other nodes",
     MessagesRetained = "messages.retained": "Messages published by clients with the RETAIN flag",
     RetainedFull = "messages.retained.full":
-        "Retained messages of other nodes dropped at the limit: raise persistence.max_retained or max_retained_bytes",
+        "Retained messages from other nodes dropped because the limit was reached: raise persistence.max_retained or max_retained_bytes",
     RetainedUnbelieved = "messages.retained.unbelieved":
         "Retained messages dropped because another node's clock is too far ahead: correct the clocks",
     RetainedSent = "cluster.retained.sent": "Retained messages sent to nodes that lacked them",
@@ -101,15 +101,15 @@ metrics! {
     DroppedNoSubscribers = "messages.dropped.no_subscribers": "Messages without a subscriber",
     StoreRefused = "messages.dropped.not_kept": "Messages that the store refused or had no space for",
     QueueRefused = "messages.dropped.refused": "Messages refused because of a full queue with when_full = \"refuse\"",
-    PresenceEvents = "messages.presence": "Events about clients published below $presence",
+    PresenceEvents = "messages.presence": "Client events published under $presence",
     StoreLost = "delivery.dropped.not_found": "Queued messages missing from the store",
     DroppedDelayedFull = "messages.dropped.delayed_full":
-        "Messages for $delayed beyond mqtt.max_delayed or max_delayed_bytes",
-    SharedRedispatched = "messages.shared.redispatched": "Messages of shared subscriptions passed on to another member",
+        "$delayed messages dropped because mqtt.max_delayed or max_delayed_bytes was reached",
+    SharedRedispatched = "messages.shared.redispatched": "Shared subscription messages redispatched to another group member",
     DroppedPeerQueueFull = "messages.dropped.peer_queue_full":
         "QoS 0 messages dropped because the queue to another node was full: the link or the node is slow",
     DroppedPeerDown = "messages.dropped.peer_down":
-        "Messages for a node that was down: its sessions were in memory, it did not return, or `cluster.offline_queue` was full",
+        "Messages for a down node that were dropped because its sessions were in memory, it did not come back, or `cluster.offline_queue` was full",
     DeliveryDropped = "delivery.dropped": "Deliveries dropped, for any reason",
     DeliveryDroppedNoLocal = "delivery.dropped.no_local":
         "Deliveries skipped because the publisher itself subscribed with No Local",
@@ -118,37 +118,37 @@ metrics! {
     DeliveryDroppedControlCharacter = "delivery.dropped.control_character":
         "Deliveries dropped because the topic has a control character: see `mqtt.forward_control_characters`",
     DeliveryPropertiesOmitted = "delivery.properties_omitted":
-        "Deliveries without the properties that have a control character: see `mqtt.forward_control_characters`",
+        "Deliveries from which properties containing a control character were removed: see `mqtt.forward_control_characters`",
     DeliveryDroppedQos0 = "delivery.dropped.qos0_msg": "QoS 0 deliveries dropped because the client was offline or slow",
     DeliveryDroppedQueueFull = "delivery.dropped.queue_full":
         "Deliveries dropped because the queue of an offline or slow client was full",
     DeliveryDroppedExpired = "delivery.dropped.expired": "Deliveries dropped because the message had expired",
     DeliveryDroppedForbidden = "delivery.dropped.forbidden":
-        "Queued messages dropped because the client lost the permission for their topic",
+        "Queued messages dropped because the client lost access to their topic",
     DroppedSuperseded = "delivery.dropped.superseded":
-        "Queued messages lost with sessions that another node had replaced",
+        "Queued messages lost because another node had replaced their session",
     ClientConnected = "client.connected": "Connections accepted",
-    ClientDisconnected = "client.disconnected": "Connections ended",
+    ClientDisconnected = "client.disconnected": "Connections closed",
     ClientSentAway = "client.sent_away": "Clients redirected to another node by a drain or a rebalance",
     SessionCreated = "session.created": "Sessions created",
     SessionResumed = "session.resumed": "Sessions resumed by their clients",
-    SessionRestored = "session.restored": "Sessions loaded from the store at start",
+    SessionRestored = "session.restored": "Sessions loaded from the store at startup",
     SessionAdopted = "session.adopted": "Sessions taken over from a failed node",
     SessionMoved = "session.moved": "Sessions moved to another node with their clients",
     SessionFollowed = "session.followed": "Sessions received from another node with their clients",
     TakeoverFailed = "session.takeover.failed": "Sessions that another node did not hand over completely or in time",
     DuplicateFilterFull = "session.duplicate_filter.full":
-        "Messages that a moved session could not record, and may therefore get twice",
+        "Messages that a migrated session could not record in its duplicate filter and may therefore receive twice",
     LateMessagesMissed = "session.late_messages.missed":
-        "Moved sessions that cannot fetch the last messages from their previous node, because too many wait for that",
+        "Moved sessions that missed messages from their previous node, because too many sessions were waiting for it",
     NoQuorumRefused = "session.no_quorum.refused":
         "Clients refused because their persistent session may be on a node that cannot be reached",
-    PauseClosed = "client.closed_after_pause": "Connections closed unread because this node was suspended",
+    PauseClosed = "client.closed_after_pause": "Connections closed without reading their pending data because this node was suspended",
     SessionFenced = "session.fenced": "Sessions ended because the store assigns them to another node",
-    MessagesRelayed = "messages.relayed": "Messages passed on to the node that now has the session",
-    SessionTakenover = "session.takenover": "Connections closed because their client id connected again",
-    SessionDiscarded = "session.discarded": "Sessions ended by a clean start or an operator",
-    SessionTerminated = "session.terminated": "Sessions ended by expiry, with their connection, or at persistence.max_offline_sessions",
+    MessagesRelayed = "messages.relayed": "Messages forwarded to the node that now owns the session",
+    SessionTakenover = "session.takenover": "Connections closed because a new connection used the same client id (session takeover)",
+    SessionDiscarded = "session.discarded": "Sessions discarded by Clean Start or by an operator",
+    SessionTerminated = "session.terminated": "Sessions that expired, ended on disconnect, or exceeded persistence.max_offline_sessions",
     ClientsBanned = "client.banned": "Clients refused because of a ban: see `brokerctl banned list`",
     ClientAuthenticate = "client.authenticate": "Authentication attempts",
     ClientAuthAnonymous = "client.auth.anonymous": "Clients accepted without a user name",
@@ -156,24 +156,24 @@ metrics! {
     AuthenticationSuccess = "authentication.success": "Clients authenticated successfully, including anonymous ones",
     AuthenticationAnonymous = "authentication.success.anonymous":
         "Clients accepted without a user name, part of authentication.success",
-    AuthenticationFailure = "authentication.failure": "Clients refused for a wrong name, password or certificate",
-    AuthenticationThrottled = "authentication.throttled": "Clients refused for a while after too many wrong passwords",
+    AuthenticationFailure = "authentication.failure": "Clients refused for a wrong user name, password or certificate",
+    AuthenticationThrottled = "authentication.throttled": "Clients temporarily refused after too many wrong passwords",
     AuthenticationBusy = "authentication.busy":
-        "Clients refused while too many password checks waited (auth.hash_queue) or a user source was unavailable",
-    AuthorizationAllow = "authorization.allow": "Publications and subscriptions allowed by the rules",
-    AuthorizationDeny = "authorization.deny": "Publications and subscriptions denied by the rules",
+        "Clients refused because too many password checks were queued (auth.hash_queue) or an authentication source was unavailable",
+    AuthorizationAllow = "authorization.allow": "Publish and subscribe requests allowed by the rules",
+    AuthorizationDeny = "authorization.deny": "Publish and subscribe requests denied by the rules",
     AuthorizationRevoked = "authorization.subscriptions_revoked":
-        "Subscriptions ended because the client lost the permission for them",
+        "Subscriptions removed because the client lost permission for them",
     ProtocolErrors = "client.protocol_errors": "Connections closed because the client violated the protocol",
-    WillsDropped = "client.wills.dropped": "Wills of bridges below $SYS, where only the broker may publish",
+    WillsDropped = "client.wills.dropped": "Bridges' will messages dropped because their topic is under $SYS, where only the broker may publish",
     PartialDropped = "client.partial_packets.dropped":
         "Connections closed because incomplete packets exceeded mqtt.max_partial_bytes",
-    ClientPaced = "client.over_rate": "Times a client was slowed down by its own rate limit",
-    ListenerPaced = "listener.over_rate": "Times a client was slowed down by the total rate limit of its listener",
+    ClientPaced = "client.over_rate": "Times a client was throttled by its own rate limit",
+    ListenerPaced = "listener.over_rate": "Times a client was throttled by its listener's aggregate rate limit",
     ClientsShed = "overload.clients_refused": "Clients refused because the node was low on memory",
-    PublishersHeld = "overload.publishers_held": "Times a publisher was slowed down because the node was low on memory",
+    PublishersHeld = "overload.publishers_held": "Times a publisher was throttled because the node was low on memory",
     SubscriptionsShed = "overload.subscriptions_refused": "Subscriptions refused because the node was low on memory",
-    AcceptRefused = "listener.refused": "Operator connections refused because there were too many",
+    AcceptRefused = "listener.refused": "Connections to admin.listen refused because there were too many",
     DescriptorsRefused = "listener.refused.descriptors":
         "Connections closed because the process had too many open files: raise its limit",
     ProxyRefused = "listener.proxy.refused": "Connections without a valid PROXY header",
@@ -181,13 +181,13 @@ metrics! {
     TlsResumed = "listener.tls.resumed": "TLS handshakes that resumed an earlier session",
     TlsFailed = "listener.tls.failed": "Failed TLS handshakes",
     TlsWaited = "listener.tls.waited": "TLS handshakes that had to wait for others to finish",
-    TicketsOfPeers = "listener.tls.tickets.of_peers": "TLS tickets accepted from other nodes",
+    TicketsOfPeers = "listener.tls.tickets.of_peers": "Accepted TLS tickets that were issued by other nodes",
     TicketsUnknown = "listener.tls.tickets.unknown": "TLS tickets encrypted with an unknown key",
     TicketsRefused = "listener.tls.tickets.refused": "TLS tickets refused as too old or issued by another listener",
     WebSocketRefused = "listener.websocket.refused":
         "HTTP requests that were not a valid upgrade to MQTT over WebSocket",
     SubackTimedOut = "cluster.suback.timed_out":
-        "SUBACK packets sent before all nodes had confirmed: see cluster.subscribe_timeout",
+        "SUBACK packets sent before all nodes had confirmed the subscription: see cluster.subscribe_timeout",
     GossipRejected = "cluster.gossip.rejected": "Gossip datagrams dropped, for any reason",
     GossipStranger = "cluster.gossip.stranger": "Gossip datagrams encrypted with an unknown cluster secret",
     GossipReplayed = "cluster.gossip.replayed": "Gossip datagrams received twice or too late",
@@ -203,32 +203,32 @@ metrics! {
     PeerForgotten = "cluster.peer.forgotten": "Nodes removed with `brokerctl cluster force-leave`",
     LinkOpened = "cluster.link.opened": "Links to other nodes opened",
     LinkLost = "cluster.link.lost": "Links to other nodes lost",
-    ClaimsGranted = "cluster.claims.granted": "Client ids that this node assigned to a node, as the coordinator of these ids",
-    ClaimsTimedOut = "cluster.claims.timed_out": "Requests for a client id that its coordinator did not answer in time",
-    ClaimsRefused = "cluster.claims.refused": "Requests for a client id that were refused",
+    ClaimsGranted = "cluster.claims.granted": "Client id claims that this node granted as their coordinator",
+    ClaimsTimedOut = "cluster.claims.timed_out": "Client id claims that timed out waiting for the coordinator",
+    ClaimsRefused = "cluster.claims.refused": "Client id claims that were refused",
     ClaimsSearched = "cluster.claims.searched":
-        "Searches on all nodes for the owner of a client id",
+        "Cluster-wide lookups for the owner of a client id",
     ClaimsLeft = "cluster.claims.left":
-        "Releases of a client id that did not reach its coordinator: corrected at the next CONNECT",
+        "Client id releases that did not reach the coordinator: corrected at the next CONNECT",
     DelayedAdopted = "messages.delayed.adopted": "Delayed messages taken over from a failed node",
-    StoreSessionsExpired = "store.expired.sessions": "Sessions that expired in the store while no node had them",
-    StoreMessagesExpired = "store.expired.messages": "Messages that expired in the store while no node had them",
+    StoreSessionsExpired = "store.expired.sessions": "Sessions that expired in the store while no node owned them",
+    StoreMessagesExpired = "store.expired.messages": "Messages that expired in the store while no node owned them",
     StoreLate = "store.late": "Client requests that timed out waiting for the store",
-    StorePaused = "store.paused": "Times a publisher was paused because the store was behind",
+    StorePaused = "store.paused": "Times a publisher was paused because the store was lagging",
     CopiesDropped = "store.copies.dropped":
         "Replicas of other nodes' sessions deleted because they were unreadable or the disk was full",
     PublishersWaited = "delivery.publishers_waited": "Times publishers waited for a client whose queue was half full",
-    WillsSent = "cluster.wills.sent": "Wills sent for clients of a failed node",
-    WillsCancelled = "cluster.wills.cancelled": "Wills cancelled because the client returned in time",
+    WillsSent = "cluster.wills.sent": "Will messages published for clients of a failed node",
+    WillsCancelled = "cluster.wills.cancelled": "Wills cancelled because the client reconnected in time",
     WillsRefused = "cluster.wills.refused": "Wills that other nodes could not replicate: see cluster.max_wills_bytes",
     DroppedRepeated = "messages.dropped.repeated": "Duplicate wills and delayed messages dropped",
-    OtelExports = "otel.exports": "Reports accepted by the OpenTelemetry collector: see otel.endpoint",
-    OtelFailures = "otel.exports.failed": "Reports that did not reach the OpenTelemetry collector or were refused",
-    OtelRejected = "otel.rejected": "Data points and spans rejected from accepted reports: see the log for the reason",
+    OtelExports = "otel.exports": "Exports accepted by the OpenTelemetry collector: see otel.endpoint",
+    OtelFailures = "otel.exports.failed": "Exports that did not reach the OpenTelemetry collector or were rejected",
+    OtelRejected = "otel.rejected": "Data points and spans rejected in partially successful exports: see the log for the reason",
     OtelDropped = "otel.spans.dropped":
         "Spans dropped because the buffer was full or the OpenTelemetry collector did not accept them",
     AuditLost = "audit.lost": "Changes missing from the audit log because the disk was full or did not respond",
-    LogDropped = "log.dropped": "Log lines dropped because nothing read the log fast enough",
+    LogDropped = "log.dropped": "Log lines dropped because the log output was not consumed fast enough",
 }
 
 #[derive(Debug)]

@@ -64,13 +64,13 @@ impl Bridging for Bridges {
 type Read = fn(&State) -> u64;
 
 const FIGURES: [(&str, &str, Read); 6] = [
-    ("brokerd_bridge_up", "Whether the bridge is connected to the other side", |state| {
+    ("brokerd_bridge_up", "Whether the bridge is connected to the remote endpoint", |state| {
         (state.phase == Phase::Up).into()
     }),
-    ("brokerd_bridge_waiting", "Messages that the other side has not acknowledged", |state| state.waiting),
-    ("brokerd_bridge_sent_total", "Messages sent to the other side", |state| state.sent),
-    ("brokerd_bridge_received_total", "Messages fetched from the other broker", |state| state.received),
-    ("brokerd_bridge_refused_total", "Messages that one of the sides never accepts", |state| state.refused),
+    ("brokerd_bridge_waiting", "Messages that the remote endpoint has not acknowledged", |state| state.waiting),
+    ("brokerd_bridge_sent_total", "Messages sent to the remote endpoint", |state| state.sent),
+    ("brokerd_bridge_received_total", "Messages received from the remote broker", |state| state.received),
+    ("brokerd_bridge_refused_total", "Messages permanently rejected by either side", |state| state.refused),
     ("brokerd_bridge_dropped_total", "Messages dropped because the queue was full", |state| state.dropped),
 ];
 

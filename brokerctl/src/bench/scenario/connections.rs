@@ -13,7 +13,7 @@ use crate::bench::report::Report;
 use crate::bench::visits::{Greeting, Visited, Visits};
 use crate::failure::Failure;
 
-/// Open and keep connections: rate, and cost of each one
+/// Open and hold connections; measure the connection rate and cost per connection
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Example: brokerctl bench conn --connections 10000 --rate 1000 --pid $(pidof brokerd)")]
 pub(crate) struct Conn {
@@ -25,12 +25,12 @@ pub(crate) struct Conn {
     /// Connections to open per second [default: as fast as the window allows]
     #[arg(short, long, value_parser = clap::value_parser!(u64).range(1..=10_000_000))]
     rate: Option<u64>,
-    /// Connections to open at a time
+    /// Concurrent connection attempts
     #[arg(short, long, default_value_t = 200, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     window: u32,
 }
 
-/// Hold idle connections: memory of each, and CPU of the broker
+/// Hold idle connections; measure memory per connection and broker CPU usage
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Example: brokerctl bench idle --connections 15000 --pid $(pidof brokerd)")]
 pub(crate) struct Idle {
@@ -39,12 +39,12 @@ pub(crate) struct Idle {
     /// Number of connections
     #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
     connections: u32,
-    /// Time for the memory to settle before each measurement
+    /// Time for memory usage to settle before each measurement
     #[arg(long, default_value = "2s", value_parser = duration)]
     rest: Duration,
 }
 
-/// Break all connections at once: time until all have reconnected
+/// Drop all connections at once; measure the time until all have reconnected
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Example: brokerctl bench storm --connections 10000")]
 pub(crate) struct Storm {

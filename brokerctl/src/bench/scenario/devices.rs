@@ -16,7 +16,7 @@ use crate::bench::progress::Progress;
 use crate::bench::report::Report;
 use crate::failure::Failure;
 
-/// Keep devices connected: each moves to another target when its connection breaks
+/// Keep devices connected: each fails over to another target when its connection drops
 ///
 /// Each device subscribes to a topic of its own, PREFIX/NUMBER. `bench pub` with the same --name
 /// sends commands to these topics. Runs until Ctrl+C or --duration, then prints the report.
@@ -33,13 +33,14 @@ pub(crate) struct Devices {
     /// Number of the first device, if several processes share the devices
     #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u32).range(..=99_999_999))]
     first: u32,
-    /// Difference between the numbers of two devices
+    /// Increment between device numbers
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1000))]
     step: u32,
-    /// Devices that connect at the same time at the start. Later, devices of a failed target return all at once
+    /// Devices that connect concurrently at startup. If a target fails later, its devices all
+    /// reconnect at once
     #[arg(short, long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     window: u32,
-    /// Ends after this time [default: with Ctrl+C]
+    /// Stop after this time [default: run until Ctrl+C]
     #[arg(long, value_parser = duration)]
     duration: Option<Duration>,
 }

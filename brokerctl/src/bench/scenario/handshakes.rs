@@ -40,7 +40,7 @@ pub(crate) struct Tls {
 
 #[derive(Args, Clone, Debug)]
 struct PaceArgs {
-    /// Connections at a time
+    /// Concurrent connections
     #[arg(short, long, default_value_t = 50, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     window: u32,
     /// Maximum number of connections per second

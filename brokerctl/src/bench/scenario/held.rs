@@ -12,7 +12,7 @@ use crate::failure::Failure;
 
 const BATCH: usize = 100;
 
-/// Point to point, beside wildcard subscriptions that never match
+/// Point to point, alongside wildcard subscriptions that never match
 #[derive(Args, Clone, Debug)]
 #[command(
     after_help = "Example: brokerctl bench wildcard --held 1000000 --holders 100 --rate 20000 --pid $(pidof brokerd)"
@@ -20,7 +20,7 @@ const BATCH: usize = 100;
 pub(crate) struct Wildcard {
     #[command(flatten)]
     pub(crate) p2p: P2p,
-    /// Number of different wildcard subscriptions
+    /// Number of distinct wildcard subscriptions
     #[arg(long, default_value_t = 100_000, value_parser = clap::value_parser!(u32).range(1..=100_000_000))]
     held: u32,
     /// Number of connections that hold them

@@ -10,7 +10,7 @@ use crate::failure::Failure;
 
 type Parties = (u32, u32, Filters);
 
-/// Publish without subscribers: message rate, and time to PUBACK
+/// Publish without subscribers; measure the message rate and PUBACK latency
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Example: brokerctl bench pub --publishers 10 --qos 1 --window 100 --duration 10s")]
 pub(crate) struct Pub {
@@ -21,7 +21,7 @@ pub(crate) struct Pub {
     /// Number of publishers
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
     publishers: u32,
-    /// Number of topics, which are used in turn [default: one for each publisher]
+    /// Number of topics, used round-robin [default: one for each publisher]
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=99_999_999))]
     topics: Option<u32>,
     /// Publish retained messages
@@ -40,13 +40,13 @@ pub(crate) struct P2p {
     pub(crate) place: PlaceArgs,
     #[command(flatten)]
     pub(crate) load: LoadArgs,
-    /// Number of pairs of publisher and subscriber
+    /// Number of publisher/subscriber pairs
     #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
     pub(crate) pairs: u32,
-    /// Topics of each pair, which are used in turn; the subscriber subscribes to each
+    /// Topics per pair, used round-robin; the subscriber subscribes to each
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
     topics: u32,
-    /// Kind of filter with which subscribers subscribe to each topic
+    /// Type of filter used to subscribe to each topic
     #[arg(long, value_enum, default_value_t)]
     filter: Filter,
 }
@@ -62,7 +62,7 @@ pub(crate) struct Fanout {
     /// Number of publishers
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     publishers: u32,
-    /// Number of subscribers, each to the topics of all publishers
+    /// Number of subscribers; each subscribes to all publishers' topics
     #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     subscribers: u32,
 }

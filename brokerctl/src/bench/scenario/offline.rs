@@ -30,13 +30,13 @@ pub(crate) enum Offline {
     /// Create the sessions: connect, subscribe, disconnect
     #[command(after_help = "Example: brokerctl bench offline prepare --sessions 100000")]
     Prepare(Sessions),
-    /// Publish to the sessions in turn, until the last PUBACK
+    /// Publish to the sessions round-robin, and wait for the last PUBACK
     #[command(after_help = "Example: brokerctl bench offline fill --sessions 100000 --messages 1000000")]
     Fill(Fill),
-    /// Connect all clients, until each has received its messages
+    /// Connect all clients, and wait until each has received its messages
     #[command(after_help = "Example: brokerctl bench offline drain --sessions 100000 --messages 1000000")]
     Drain(Drain),
-    /// End the sessions
+    /// Delete the sessions
     #[command(after_help = "Example: brokerctl bench offline clear --sessions 100000")]
     Clear(Sessions),
 }
@@ -55,7 +55,7 @@ pub(crate) struct Sessions {
     /// QoS of messages and subscriptions
     #[arg(short, long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=2))]
     qos: u8,
-    /// Connections at a time
+    /// Concurrent connections
     #[arg(long, default_value_t = 500, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     connections: u32,
 }
@@ -74,7 +74,7 @@ pub(crate) struct Fill {
     /// Number of publishers
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     publishers: u32,
-    /// Unacknowledged messages of each publisher at a time
+    /// Maximum in-flight messages per publisher
     #[arg(short, long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=65_535))]
     window: u32,
 }

@@ -35,7 +35,7 @@ pub(crate) struct Retained {
     /// Size of a payload in bytes
     #[arg(short, long, default_value_t = 64, value_parser = clap::value_parser!(u32).range(16..=200_000_000))]
     size: u32,
-    /// Unacknowledged messages at a time
+    /// Maximum in-flight messages
     #[arg(short, long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=65_535))]
     window: u32,
     /// Keep the retained messages afterwards

@@ -16,7 +16,7 @@ use crate::bench::visits::Visits;
 use crate::bench::wire::Packet;
 use crate::failure::Failure;
 
-/// Subscribe: time to SUBACK, and memory of each subscription
+/// Subscribe; measure SUBACK latency and memory per subscription
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Examples:
   brokerctl bench sub --connections 1000 --filters 100 --pid $(pidof brokerd)
@@ -29,7 +29,7 @@ pub(crate) struct Sub {
     /// Number of subscribers
     #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
     connections: u32,
-    /// Number of filters of each subscriber, all different
+    /// Number of distinct filters per subscriber
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
     filters: u32,
     /// Use this filter for all subscribers instead
@@ -47,10 +47,10 @@ pub(crate) struct Sub {
     /// Subscribers that connect and subscribe at the same time
     #[arg(short, long, default_value_t = 50, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     window: u32,
-    /// Count incoming messages for this time
+    /// Count incoming messages for this long
     #[arg(long, value_parser = duration)]
     listen: Option<Duration>,
-    /// Time for the memory to settle before the measurement
+    /// Time for memory usage to settle before the measurement
     #[arg(long, default_value = "1s", value_parser = duration)]
     rest: Duration,
 }

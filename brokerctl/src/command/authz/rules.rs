@@ -26,8 +26,8 @@ const ALL: &str = "all";
 
 /// Show or set the rules for a client id, a user name or all clients
 ///
-/// The first matching rule decides. Rules are checked in this order: `auth.acl_file`, client id,
-/// user name, user (`users rules`), groups of the user, all clients.
+/// The first matching rule wins. Rules are checked in this order: `auth.acl_file`, client id, user
+/// name, user (`users rules`), groups of the user, all clients.
 ///
 /// The rules apply on all nodes, and require `auth.identities = true`.
 #[derive(Debug, Subcommand)]
@@ -53,10 +53,10 @@ pub(crate) enum Rules {
     },
     /// Set the rules for a user name, or show them if no file is given
     ///
-    /// They apply however the user authenticated: by `auth.password_file`, a token, an HTTP service
-    /// or the user database. The user need not exist. The file has the format of `auth.acl_file`.
-    /// If neither these rules nor later ones match, access is denied. An empty file removes the
-    /// rules, and so does `users delete`.
+    /// They apply regardless of how the user authenticated: by `auth.password_file`, a token, an
+    /// HTTP service or the user database. The user need not exist. The file has the format of
+    /// `auth.acl_file`. If neither these rules nor later ones match, access is denied. An empty
+    /// file removes the rules, and so does `users delete`.
     #[command(after_help = "Examples:
   brokerctl authz rules user ann ann.acl
   brokerctl authz rules user ann")]
@@ -70,9 +70,9 @@ pub(crate) enum Rules {
     },
     /// Set the rules for all clients, or show them if no file is given
     ///
-    /// These rules are checked last. The file has the format of `auth.acl_file`. If one of the
-    /// rules allows something, everything that no rule allows is denied. Rules that only deny have
-    /// no such effect. An empty file removes the rules.
+    /// These rules are checked last. The file has the format of `auth.acl_file`. If there is at
+    /// least one allow rule, anything not explicitly allowed is denied. Deny rules alone do not
+    /// have this effect. An empty file removes the rules.
     #[command(after_help = "Examples:
   brokerctl authz rules all everybody.acl
   brokerctl authz rules all")]
@@ -80,7 +80,7 @@ pub(crate) enum Rules {
         /// File with one rule per line
         file: Option<PathBuf>,
     },
-    /// List all these rules, or those for the user names of a tenant
+    /// List all of these rules, or only a tenant's user name rules
     #[command(after_help = "Examples:
   brokerctl -o json authz rules list
   brokerctl authz rules list --tenant acme")]

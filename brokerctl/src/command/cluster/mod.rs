@@ -30,15 +30,15 @@ use crate::text::printable;
 pub(crate) enum Cluster {
     /// List all members, as one node sees them
     ///
-    /// The list includes members that are down. A narrow terminal omits some columns, such as the
-    /// ids of the secrets. A pipe or `-o json` gets all.
+    /// The list includes members that are down. On a narrow terminal, some columns are omitted,
+    /// such as the secret ids. Piped output and `-o json` include all columns.
     #[command(after_help = "Examples:
   brokerctl cluster status
   brokerctl -o json cluster status --node n2")]
     Status,
     /// Make the node join a cluster through any of its members
     ///
-    /// The command ends when the node is in sync with all members.
+    /// The command returns once the node is in sync with all members.
     #[command(after_help = "Examples:
   brokerctl cluster join b1.example.org
   brokerctl --endpoint unix:/run/brokerd/admin.sock cluster join 192.0.2.1:7946")]
@@ -47,11 +47,11 @@ pub(crate) enum Cluster {
         #[arg(value_name = "HOST[:PORT]", value_parser = seed::address)]
         seed: String,
     },
-    /// Send the node's clients to other nodes, then leave the cluster
+    /// Move the node's clients to other nodes, then leave the cluster
     ///
-    /// The node also forgets its seeds. Afterwards it accepts no clients: stop it, or run `node
-    /// undrain` to use it on its own. If no other member accepts clients, the node keeps those it
-    /// has.
+    /// The node also discards its seed list. Afterwards it accepts no clients: stop it, or run
+    /// `node undrain` to run it standalone. If no other member accepts clients, the node keeps its
+    /// current clients.
     ///
     /// If you interrupt the command while clients remain, the node has not left. Run `node undrain`
     /// to let it accept clients again.
@@ -62,8 +62,8 @@ pub(crate) enum Cluster {
     /// Remove a member that is permanently down
     ///
     /// If other nodes have a replica of its sessions, or share its store, the command first waits
-    /// until they have taken the sessions over. Other sessions of the member are given up, with
-    /// their messages and those that wait for it on other nodes.
+    /// until they have taken the sessions over. The member's other sessions are discarded, along
+    /// with their messages and any messages that other nodes have queued for it.
     #[command(
         name = "force-leave",
         after_help = "Example:

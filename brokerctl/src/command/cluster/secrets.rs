@@ -18,10 +18,10 @@ use crate::text::printable;
 #[command(after_help = "Example:
   brokerctl cluster secrets reload")]
 pub(crate) enum Secrets {
-    /// Have every node read its cluster secrets again
+    /// Reload the cluster secrets on every node
     ///
-    /// The answer lists the ids of each node's secrets, the one in use first. If a node finds an
-    /// error, it keeps its secrets and reports the reason. Nobody is disconnected.
+    /// The output lists the ids of each node's secrets, starting with the active one. If a node
+    /// finds an error, it keeps its secrets and reports the reason. Nothing is disconnected.
     #[command(after_help = "Examples:
   brokerctl cluster secrets reload
   brokerctl cluster secrets reload --node n1")]

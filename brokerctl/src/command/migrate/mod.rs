@@ -29,7 +29,7 @@ use clap::Subcommand;
 use crate::failure::Failure;
 use crate::session::Session;
 
-/// Write a configuration for brokerd from that of another broker
+/// Convert another broker's configuration to a brokerd configuration
 #[derive(Debug, Subcommand)]
 #[command(after_help = "Examples:
   brokerctl migrate mosquitto /etc/mosquitto/mosquitto.conf --to brokerd

@@ -17,21 +17,23 @@ use crate::session::Session;
 
 const MOVED: &str = "If the path is one of a container, use --map-path";
 
-/// Write a configuration, users and rules from mosquitto.conf
+/// Generate a configuration, users and rules from mosquitto.conf
 ///
-/// The new directory gets the files brokerd.toml, passwords and acl.conf. Clients keep their
-/// passwords and permissions, and never get more. A setting that is neither translated nor known to
-/// be harmless closes its listeners: they are comments in brokerd.toml, with the reason.
+/// The files brokerd.toml, passwords and acl.conf are written to the new directory. Clients keep
+/// their passwords and permissions, and never gain permissions. If a setting is neither converted
+/// nor known to be harmless, the affected listeners are commented out in brokerd.toml, along with
+/// the reason.
 ///
 /// The command lists every line that it could not carry over. In this case, the exit code is 8.
-/// Bridges, stored sessions and messages are not migrated: docs/bridges.md translates bridges.
+/// Bridges, stored sessions and messages are not migrated: docs/bridges.md explains how to convert
+/// bridges.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   brokerctl migrate mosquitto /etc/mosquitto/mosquitto.conf --to brokerd
   brokerctl migrate mosquitto m.conf --map-path /mosquitto=/srv/mq --to brokerd
   brokerd --config brokerd/brokerd.toml --check-config")]
 pub(crate) struct Mosquitto {
-    /// Configuration of mosquitto. Included files are read too
+    /// mosquitto configuration file. Included files are read too
     file: PathBuf,
     #[command(flatten)]
     mappings: Mappings,

@@ -8,7 +8,7 @@ use super::report::{Place, Report};
 
 #[derive(Debug, Default, clap::Args)]
 pub(super) struct Mappings {
-    /// Read the files below FROM, a directory in a container, from TO; may be repeated
+    /// Map the container directory FROM to the local directory TO; may be repeated
     #[arg(long = "map-path", value_name = "FROM=TO", value_parser = mapping)]
     all: Vec<(PathBuf, PathBuf)>,
 }

@@ -8,10 +8,10 @@ use crate::moving::{self, Sights};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Thresholds {
-    /// Move clients away from nodes that have this multiple of the average
+    /// Threshold for moving clients off a node, as a multiple of the average client count
     #[arg(long, default_value_t = 1.1, value_name = "TIMES", value_parser = relative, alias = "rel-conn-threshold")]
     relative: f64,
-    /// Move clients away only from nodes that have this many more than the average
+    /// Move clients only off nodes that have this many clients more than the average
     #[arg(long, default_value_t = 0, hide_default_value = true, value_name = "CLIENTS", alias = "abs-conn-threshold")]
     absolute: u32,
     /// Move clients only between these members [default: all]

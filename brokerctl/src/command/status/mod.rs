@@ -21,14 +21,15 @@ use crate::output::{json, paragraph};
 use crate::session::Session;
 use crate::text::printable;
 
-/// Show problems with their remedies, and the state of nodes
+/// Show problems, suggested fixes and node status
 ///
-/// The exit code describes the node that answers. It is 0 if this node is up, even if other nodes
-/// or its disk have problems. Health checks restart a container by this code, and a restart would
-/// solve neither.
+/// The exit code reflects only the responding node. It is 0 if that node is up, even if its disk or
+/// other nodes have problems. Health checks use this code to restart a container, and a restart
+/// would fix neither problem.
 ///
 /// With --check, the exit code is 8 for warnings and 9 for critical problems: refused clients,
-/// rejected messages or a missing member. It covers the whole cluster unless you give --node.
+/// rejected messages or a missing member. The check covers the whole cluster unless you pass
+/// --node.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   brokerctl status

@@ -23,7 +23,7 @@ const ONCE: Duration = Duration::from_secs(1);
 /// Watch nodes, message rates, alarms and the busiest clients
 ///
 /// Keys: w, d, i and o sort the clients by waiting, dropped, incoming and outgoing messages. A
-/// digit shows the details of a client, and the space bar returns to the overview. q quits.
+/// number key shows a client's details, and the space bar returns to the overview. q quits.
 ///
 /// Without a terminal, the command prints one snapshot and exits.
 #[derive(Debug, clap::Args)]
@@ -35,7 +35,7 @@ pub(crate) struct Top {
     /// Print one snapshot, measured over a second, and exit
     #[arg(long)]
     once: bool,
-    /// Time between two updates
+    /// Refresh interval
     #[arg(long, default_value = "2s", value_parser = duration)]
     every: Duration,
     /// Sort the clients by this column

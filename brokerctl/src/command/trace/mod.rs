@@ -25,8 +25,8 @@ use start::Start;
 /// Follow the packets of a client, user, topic or address
 ///
 /// A trace shows packets from all nodes as they happen, where messages went, and why they were
-/// dropped. It never shows passwords, and it shows payloads only with --payload. The trace of a
-/// disconnected client starts with its CONNECT, even if that is refused.
+/// dropped. It never shows passwords, and it shows payloads only with --payload. For a client that
+/// is not connected, the trace starts with its next CONNECT, even if the connection is refused.
 #[derive(Debug, Subcommand)]
 #[command(after_help = "Examples:
   brokerctl trace client pump-7
@@ -35,7 +35,7 @@ use start::Start;
   brokerctl trace user ann -o json | jq 'select(.event == \"dropped\")'
   brokerctl trace start client pump-7 --for 2h")]
 pub(crate) enum Trace {
-    /// Trace one client until Ctrl-C or the end of --for
+    /// Trace one client until Ctrl-C or until --for elapses
     #[command(
         after_help = "Example:
   brokerctl trace client pump-7",
@@ -49,11 +49,11 @@ pub(crate) enum Trace {
         alias = "username"
     )]
     User(Live),
-    /// Trace messages to the topics of a filter
+    /// Trace messages that match a topic filter
     #[command(after_help = "Example:
   brokerctl trace topic 'plant/#' --payload")]
     Topic(Live),
-    /// Trace clients of an address or network, even if refused
+    /// Trace clients from an address or network, including refused ones
     #[command(
         after_help = "Example:
   brokerctl trace address 10.1.0.0/16 --lines 1000",
@@ -62,18 +62,18 @@ pub(crate) enum Trace {
     Address(Live),
     /// Start a trace in the background
     ///
-    /// Each node keeps the last 4 MiB of lines, until an hour after the end of the trace. Read them
-    /// with `trace show`.
+    /// Each node keeps the last 4 MiB of output for an hour after the trace ends. Read it with
+    /// `trace show`.
     #[command(after_help = "Examples:
   brokerctl trace start client pump-7 --for 2h
   brokerctl trace start topic 'plant/#' --name plant
   brokerctl trace show client:pump-7")]
     Start(Start),
-    /// List running traces, and ended traces that still have lines
+    /// List running traces, and finished traces whose output is still available
     #[command(after_help = "Example:
   brokerctl trace list")]
     List,
-    /// Show the lines of a background trace, ordered by time
+    /// Show the output of a background trace in chronological order
     #[command(after_help = "Example:
   brokerctl trace show client:pump-7 --to trace.txt")]
     Show {
@@ -82,12 +82,12 @@ pub(crate) enum Trace {
         #[command(flatten)]
         to: To,
     },
-    /// End a trace; its lines remain for an hour
+    /// Stop a trace; its output is kept for an hour
     #[command(after_help = "Examples:
   brokerctl trace stop client:pump-7
   brokerctl trace stop client pump-7")]
     Stop(Which),
-    /// End a trace and delete its lines
+    /// Stop a trace and delete its output
     #[command(after_help = "Example:
   brokerctl trace delete client:pump-7")]
     Delete(Which),
@@ -96,9 +96,9 @@ pub(crate) enum Trace {
 /// One trace in the background.
 #[derive(Debug, Args)]
 pub(crate) struct Which {
-    /// Name of the trace, as in `trace list`; or client, user, topic or address
+    /// Name of the trace, as shown by `trace list`, or its kind: client, user, topic or address
     name: String,
-    /// Client id, user name, topic filter or address, after its kind
+    /// Client id, user name, topic filter or address, if the first argument is a kind
     value: Option<String>,
 }
 

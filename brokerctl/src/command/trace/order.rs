@@ -17,10 +17,10 @@ use crate::failure::Failure;
 /// The limits of a trace.
 #[derive(Debug, Args)]
 pub(crate) struct Bounds {
-    /// End after this time, as in 30s or 2h; at most a day
+    /// Stop after this time, such as 30s or 2h; at most a day
     #[arg(long = "for", value_name = "TIME", default_value = "10m", value_parser = duration)]
     pub(super) lasts: Duration,
-    /// End after this many lines
+    /// Stop after this many lines
     #[arg(long, value_name = "N", default_value_t = 10_000, value_parser = clap::value_parser!(u64).range(1..=1_000_000))]
     lines: u64,
     /// Show the first 1024 bytes of each payload

@@ -15,7 +15,7 @@ pub(crate) struct Add {
     /// User name of the client
     #[arg(required_unless_present = "names")]
     name: Option<String>,
-    /// Add all users of this file, with one name per line; `-` reads standard input
+    /// Add all users in this file, one name per line; `-` reads standard input
     #[arg(
         long,
         value_name = "FILE",
@@ -24,7 +24,7 @@ pub(crate) struct Add {
     names: Option<PathBuf>,
     #[command(flatten)]
     proof: Proof,
-    /// Group of the user; may be repeated
+    /// Group to add the user to; may be repeated
     #[arg(long = "group", value_name = "GROUP")]
     groups: Vec<String>,
     /// Client id that the user may use; may be repeated [default: any]

@@ -37,8 +37,8 @@ pub(crate) struct Rotate {
     /// Keep the old secret valid for this time after the first use of the new one
     #[arg(long, value_name = "TIME", default_value = "24h", value_parser = lasting)]
     keep_old: Duration,
-    /// Let the old secret expire after this time even if the new one is unused; this can lock
-    /// clients out
+    /// Expire the old secret after this time even if the new one is unused; this can lock clients
+    /// out
     #[arg(long, value_name = "TIME", value_parser = lasting)]
     at_latest: Option<Duration>,
     /// Rotate the secrets of all members of this group
@@ -49,10 +49,10 @@ pub(crate) struct Rotate {
     /// Users per second
     #[arg(long, value_name = "N", default_value_t = 200, value_parser = clap::value_parser!(u32).range(1..=5000))]
     rate: u32,
-    /// File to create for the new secrets, one line of JSON each; only its owner can read it
+    /// File to create for the new secrets, one JSON object per line; only its owner can read it
     #[arg(long, value_name = "FILE", requires = "group")]
     secrets: Option<PathBuf>,
-    /// Continue an interrupted rotation, without the users that are in the file already
+    /// Resume an interrupted rotation, skipping users that are already in the file
     #[arg(long, requires = "secrets")]
     resume: bool,
 }

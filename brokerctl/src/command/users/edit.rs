@@ -10,13 +10,13 @@ use crate::session::Session;
 pub(crate) struct Edit {
     /// User name
     name: String,
-    /// Group that replaces the present ones; may be repeated. Rules are checked in this order
+    /// Group that replaces the current groups; may be repeated. Rules are checked in this order
     #[arg(long = "group", value_name = "GROUP")]
     groups: Vec<String>,
     /// Remove the user from all groups; only its own rules and those for all clients remain
     #[arg(long, conflicts_with = "groups")]
     no_group: bool,
-    /// Client id that replaces the present ones; may be repeated
+    /// Client id that replaces the current ids; may be repeated
     #[arg(long = "client-id", value_name = "ID")]
     client_ids: Vec<String>,
     /// Let the user use any client id

@@ -35,7 +35,7 @@ const LARGEST: u64 = 256 << 20;
 pub(crate) struct Import {
     /// File to import
     file: PathBuf,
-    /// Hash algorithm of an EMQX file, as in sha256:prefix, sha512:suffix, pbkdf2:sha256:4096,
+    /// Hash algorithm of an EMQX file, such as sha256:prefix, sha512:suffix, pbkdf2:sha256:4096,
     /// bcrypt or plain
     #[arg(long, value_name = "ALGORITHM")]
     hash: Option<String>,
@@ -45,12 +45,12 @@ pub(crate) struct Import {
     /// Group for all imported users; may be repeated
     #[arg(long = "group", value_name = "GROUP")]
     groups: Vec<String>,
-    /// Meaning of the names in the file. With client-id, a device must use this client id, and may
-    /// use any user name
+    /// How to interpret the names in the file (with client-id, a device must use the name as its
+    /// client id and may use any user name)
     #[arg(long, value_enum, default_value = "name")]
     by: By,
-    /// Replace existing users, and revoke their former credentials. Disabled users stay disabled. A
-    /// repeated import changes nothing, except that plain-text passwords are hashed again
+    /// Replace existing users, and revoke their previous credentials. Disabled users stay disabled.
+    /// A repeated import changes nothing, except that plain-text passwords are hashed again
     #[arg(long)]
     replace: bool,
     #[command(flatten)]

@@ -15,20 +15,20 @@ use crate::session::Session;
 /// The kind of credential. Without an option, a secret is generated.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub(crate) struct Proof {
-    /// Ask for a password on the terminal, instead of generating a secret
+    /// Prompt for a password instead of generating a secret
     #[arg(long, conflicts_with_all = ["stdin", "scram", "certificate", "public_key"])]
     password: bool,
-    /// Read the password from standard input, one line
+    /// Read the password as one line from standard input
     #[arg(long, conflicts_with_all = ["certificate", "public_key"])]
     stdin: bool,
-    /// Ask for a password for SCRAM-SHA-256 only (MQTT 5), which clients prove without sending it.
-    /// With --stdin, read it from standard input
+    /// Prompt for a password that works only with SCRAM-SHA-256 (MQTT 5); clients prove they know
+    /// it without sending it. With --stdin, read it from standard input
     #[arg(long, conflicts_with_all = ["certificate", "public_key"])]
     scram: bool,
     /// Accept only this client certificate, which a TLS listener verifies
     #[arg(long, value_name = "FILE", conflicts_with = "public_key")]
     certificate: Option<PathBuf>,
-    /// Accept every client certificate with the public key of this one, so that it can be renewed
+    /// Accept any client certificate with the same public key as this one, to allow renewal
     #[arg(long, value_name = "FILE")]
     public_key: Option<PathBuf>,
 }

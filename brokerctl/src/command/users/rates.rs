@@ -3,11 +3,11 @@ use proto::admin::IdentityAbout;
 /// Limits for each connection, in addition to those of the listener.
 #[derive(Clone, Copy, Debug, Default, clap::Args)]
 pub(crate) struct Rates {
-    /// Messages per second that each connection may publish; faster clients are slowed down. 0 is
+    /// Messages per second that each connection may publish; faster clients are throttled. 0 means
     /// no limit
     #[arg(long, value_name = "N", default_value_t = 0)]
     messages_rate: u32,
-    /// Bytes per second that each connection may send. 0 is no limit
+    /// Bytes per second that each connection may send. 0 means no limit
     #[arg(long, value_name = "N", default_value_t = 0)]
     bytes_rate: u64,
 }

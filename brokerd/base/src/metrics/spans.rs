@@ -20,12 +20,11 @@ pub enum Span {
 const SPANS: [(&str, &str); 2] = [
     (
         "worker.turn.seconds",
-        "Time from receiving packets to writing their answers and deliveries, for one turn in 64: all clients of a \
-         worker wait this long",
+        "Time from receiving packets to writing the resulting responses and deliveries, sampled in one of every 64 worker iterations: all of a worker's clients wait this long",
     ),
     (
         "messages.forward.seconds",
-        "Time from a QoS 1 or 2 publication to the last acknowledgement by nodes with subscribers",
+        "Time from a QoS 1 or 2 publish to the last acknowledgement from nodes with subscribers",
     ),
 ];
 
@@ -60,7 +59,7 @@ pub struct Histogram {
 }
 
 /// The duration of a commit, which the store measures itself.
-pub const COMMIT: (&str, &str) = ("store.commit.seconds", "Time from submitting changes to the answer of the store");
+pub const COMMIT: (&str, &str) = ("store.commit.seconds", "Time from submitting changes to the store's response");
 
 pub fn spans() -> impl Iterator<Item = (&'static str, &'static str)> {
     SPANS.into_iter().chain([COMMIT])

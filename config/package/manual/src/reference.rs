@@ -10,7 +10,7 @@ use clap::{Arg, Command};
 pub(crate) fn commands(mut command: Command) -> String {
     command.build();
     let mut page = String::from(
-        "# brokerctl, command by command\n\n`--help` has the same texts, with examples. `cargo run -p manual -- --reference docs` generates \
+        "# brokerctl, command by command\n\n`--help` shows the same text, with examples. `cargo run -p manual -- --reference docs` generates \
          this page.\n\n## Options of every command\n",
     );
     table(&mut page, &options(&command, Arg::is_global_set));
@@ -20,12 +20,20 @@ pub(crate) fn commands(mut command: Command) -> String {
     page.push_str("\n## Options of every list\n");
     table(&mut page, &of_lists);
     page.push_str("\n## Commands without a group\n");
-    section(&mut page, &mut command, "brokerctl", &of_lists, &[]);
+    section(&mut page, &mut command, "brokerctl", &of_lists, &[], &mut Vec::new());
     page
 }
 
-/// `shared` are the options that the page has described for all commands of this section.
-fn section(page: &mut String, command: &mut Command, path: &str, of_lists: &[String], shared: &[String]) {
+/// `shared` are the options that the page has described for all commands of this section. `described` are
+/// those that it has described for an earlier command of this section.
+fn section(
+    page: &mut String,
+    command: &mut Command,
+    path: &str,
+    of_lists: &[String],
+    shared: &[String],
+    described: &mut Vec<String>,
+) {
     let mut names: Vec<String> = command.get_subcommands().map(|one| one.get_name().to_owned()).collect();
     names.retain(|name| name != "help");
     for name in names {
@@ -33,6 +41,7 @@ fn section(page: &mut String, command: &mut Command, path: &str, of_lists: &[Str
         let path = format!("{path} {name}");
         let mut shared = shared.to_vec();
         if inner.has_subcommands() {
+            described.clear();
             let _ = write!(page, "\n## {path}\n\n{}\n", about(inner)); // cannot fail for a `String`
             let of_all = of_all(inner, of_lists, &shared);
             if !of_all.is_empty() {
@@ -48,9 +57,22 @@ fn section(page: &mut String, command: &mut Command, path: &str, of_lists: &[Str
             if !lists.is_empty() {
                 page.push_str("\nThis list takes the [options of every list](#options-of-every-list).\n");
             }
-            table(page, &own.into_iter().filter(|option| !shared.contains(option)).collect::<Vec<_>>());
+            let own = own.into_iter().filter(|option| !shared.contains(option));
+            let (repeated, new): (Vec<_>, Vec<_>) = own.partition(|option| described.contains(option));
+            table(page, &new);
+            mention(page, &repeated);
+            described.extend(new);
         }
-        section(page, inner, &path, of_lists, &shared);
+        section(page, inner, &path, of_lists, &shared, described);
+    }
+}
+
+/// Names the flags of these rows. Positional arguments are in the usage line already.
+fn mention(page: &mut String, rows: &[String]) {
+    let flags = rows.iter().filter_map(|row| row.split(['`', ' ']).nth(2).filter(|name| name.starts_with("--")));
+    let flags: Vec<String> = flags.map(|flag| format!("`{flag}`")).collect();
+    if !flags.is_empty() {
+        let _ = write!(page, "\nAlso takes {}, as above.\n", flags.join(", "));
     }
 }
 
@@ -112,7 +134,7 @@ fn row(arg: &Arg) -> String {
 /// `docs/metrics.md`.
 pub(crate) fn figures() -> String {
     let mut page = String::from(
-        "# Metrics\n\nPrometheus reads all metrics from `/metrics` at `health.listen`. `brokerctl broker metrics` shows the counters, and \
+        "# Metrics\n\nPrometheus scrapes all metrics from `/metrics` at `health.listen`. `brokerctl broker metrics` shows the counters, and \
          `brokerctl broker stats` shows the gauges. `cargo run -p manual -- --reference docs` generates this page.\n",
     );
     for (title, is_counter) in [("Counters, since the start", true), ("Gauges", false)] {
@@ -122,11 +144,13 @@ pub(crate) fn figures() -> String {
             let _ = writeln!(page, "| `{name}` | `{shown}` | {help} |");
         }
     }
-    page.push_str("\n## Bridges\n\nThe label `name` has the name of the bridge.\n\n| in Prometheus | what it shows |\n|---|---|\n");
+    page.push_str(
+        "\n## Bridges\n\nThe `name` label contains the bridge name.\n\n| in Prometheus | what it shows |\n|---|---|\n",
+    );
     for (name, help) in brokerd::broker::bridge_metrics() {
         let _ = writeln!(page, "| `{name}` | {help} |");
     }
-    let _ = write!(page, "\n## Histograms, in seconds\n\n| in Prometheus | what it times |\n|---|---|\n");
+    let _ = write!(page, "\n## Histograms, in seconds\n\n| in Prometheus | what it measures |\n|---|---|\n");
     for (name, help) in metrics::spans() {
         let _ = writeln!(page, "| `brokerd_{}` | {help} |", name.replace('.', "_"));
     }

@@ -46,14 +46,14 @@ const SINCE_EMQX_6: [&str; 6] = [
     "security_profile",
 ];
 
-/// Write a configuration and rules from EMQX 5 or 6
+/// Generate a configuration and rules from EMQX 5 or 6
 ///
-/// Name emqx.conf and data/configs/cluster.hocon, where EMQX stores the settings of its dashboard.
-/// The command also reads base.hocon and emqx.env beside emqx.conf, included files, and its own
-/// EMQX_ environment variables. All of them take precedence as in EMQX.
+/// Pass emqx.conf and data/configs/cluster.hocon, where EMQX stores settings made in its dashboard.
+/// The command also reads base.hocon and emqx.env next to emqx.conf, included files, and the EMQX_
+/// variables in its own environment. The order of precedence is the same as in EMQX.
 ///
-/// Clients never get more permissions than in EMQX. A setting that is neither translated nor known
-/// to be harmless closes its listeners: they are comments in brokerd.toml, with the reason.
+/// Clients never get more permissions than in EMQX. If a setting is neither converted nor known to
+/// be harmless, the affected listeners are commented out in brokerd.toml, along with the reason.
 ///
 /// The command lists every setting that it could not carry over. In this case, the exit code is 8.
 /// Import the users afterwards with `brokerctl users import`.
@@ -63,19 +63,20 @@ const SINCE_EMQX_6: [&str; 6] = [
   brokerctl migrate emqx emqx.conf --complete --acl acl.conf --to brokerd
   brokerctl migrate emqx emqx.conf cluster.hocon --env values.yaml --to brokerd")]
 pub(crate) struct Emqx {
-    /// Configuration files of EMQX. Of files with other names than EMQX's, the first takes precedence
+    /// EMQX configuration files. Among files with non-standard names, the first takes precedence
     #[arg(required = true, value_name = "FILE")]
     files: Vec<PathBuf>,
-    /// EMQX has no cluster.hocon. Without this flag or that file, no listener is opened
+    /// Confirm that EMQX has no cluster.hocon. Without this flag or that file, all listeners are
+    /// disabled
     #[arg(long)]
     complete: bool,
-    /// File with the access rules [default: the one that the configuration names]
+    /// File with the access rules [default: the one set in the configuration]
     #[arg(long, value_name = "FILE")]
     acl: Option<PathBuf>,
     /// File with EMQX's environment variables, as NAME=VALUE or NAME: VALUE; may be repeated
     #[arg(long, value_name = "FILE")]
     env: Vec<PathBuf>,
-    /// Major version of EMQX [default: where their defaults differ, the stricter one]
+    /// Major version of EMQX [default: use the stricter default where the versions differ]
     #[arg(long, value_enum, value_name = "VERSION")]
     emqx_version: Option<Version>,
     #[command(flatten)]
