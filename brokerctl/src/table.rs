@@ -152,9 +152,12 @@ fn show(cell: &mut String) {
     }
 }
 
-/// Replaces the middle of a text with an ellipsis, because names often differ at their end.
+/// Replaces the middle of a text with an ellipsis, because names often differ at their end. A sentence loses its end
+/// instead.
 fn shortened(text: &str, width: usize) -> String {
-    let (head, tail) = (width / 2, width.saturating_sub(1) - width / 2);
+    let is_sentence = text.split(' ').nth(3).is_some();
+    let head = if is_sentence { width.saturating_sub(1) } else { width / 2 };
+    let tail = width.saturating_sub(1) - head;
     let taken = |room: usize, chars: &mut dyn Iterator<Item = char>| -> String {
         let mut left = room;
         chars
@@ -231,5 +234,11 @@ mod tests {
         assert_eq!(table(23, "pump"), "CLIENTID  NODE\npump      n1\n");
         assert_eq!(table(20, "sensor-of-hall-17"), "CLIENTID        NODE\nsensor-…all-17  n1\n");
         assert_eq!(table(20, "水水水水水水水水"), "CLIENTID        NODE\n水水水…水水水   n1\n");
+    }
+
+    #[test]
+    fn names_lose_their_middle_and_sentences_their_end() {
+        assert_eq!(shortened("plant-7-pump-0042", 11), "plant…-0042");
+        assert_eq!(shortened("the bridge cloud is down", 11), "the bridge…");
     }
 }

@@ -56,7 +56,7 @@ class Terminal:
         """Gives the shell all of it at once, and answers what came until its last command had ended."""
         self.pastes += 1
         # The line that is typed does not look like the one that is printed.
-        mark = f"echo $((41 + 1))-{self.pastes}\n"
+        mark = f"echo; echo $((41 + 1))-{self.pastes}\n"
         os.write(self.terminal, (text + mark).encode())
         until, output = time.monotonic() + seconds, ""
         end = re.compile(rf"^(?:<\d+> )*42-{self.pastes}\n(?:.*\n)*?.*{STATUS.pattern}", re.M)

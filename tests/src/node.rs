@@ -119,11 +119,21 @@ impl NodeOptions {
             set("cluster.bind", &self.cluster_bind.to_string());
             set("cluster.secret", secret);
         }
+        if has_unasked_replicas(self.sets.iter().map(|(key, _)| key)) {
+            set("persistence.replicas", "0");
+        }
         for (key, value) in &self.sets {
             set(key, value);
         }
         command
     }
+}
+
+/// `tests/nightly` selects the disk store for tests that choose none. That must not give them replicas too, which change
+/// what a cluster does. `settings` begin with their keys.
+pub(crate) fn has_unasked_replicas<'a>(mut settings: impl Iterator<Item = &'a String>) -> bool {
+    std::env::var_os("BROKERD_PERSISTENCE__BACKEND").is_some()
+        && !settings.any(|setting| setting.starts_with("persistence.backend"))
 }
 
 fn unshare() -> Command {

@@ -25,7 +25,7 @@ use login::Password;
 ///
 /// A token gives access to the management API over TCP and to the HTTP API of every node. A
 /// password is for logging in to the dashboard of any node. Both require `auth.identities = true`.
-/// On a node's machine, root and the user that runs the broker have full access without them.
+/// On a node's machine, root and the broker's OS user have full access without credentials.
 #[derive(Debug, Subcommand)]
 #[command(after_help = "Examples:
   brokerctl admins add ci --role viewer > ci.token
@@ -37,8 +37,8 @@ pub(crate) enum Admins {
     ///
     /// With --password or --stdin, the administrator logs in to the dashboard with this password.
     ///
-    /// As in `emqx_ctl`, the password can also follow the name. Other users of this machine can
-    /// then see it in the process list. In this case, the role defaults to `admin`.
+    /// As in `emqx_ctl`, you can pass the password after the name. Other users of this machine can
+    /// then see it in the process list. With this syntax, the default role is `admin`.
     #[command(
         override_usage = "brokerctl admins add [OPTIONS] --role <ROLE> <NAME>\n       \
                           brokerctl admins add [OPTIONS] <NAME> <SECRET> [DESCRIPTION] [ROLE]",

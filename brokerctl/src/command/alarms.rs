@@ -73,7 +73,7 @@ enum What {
     List(Selection),
     /// List past alarms, with their start and end times
     ///
-    /// Each node keeps its last 256 past alarms until it stops. Its log has all of them.
+    /// Each node keeps its last 256 past alarms until it stops. Its log has every alarm.
     #[command(after_help = lists::help(&PAST_ALARMS, "Examples:
   brokerctl alarms history
   brokerctl alarms history --filter 'name=member_down' --sort -lasted

@@ -20,11 +20,11 @@ pub(crate) enum Audit {
     /// List changes on all nodes, newest first
     ///
     /// The list contains changes made through brokerctl, the HTTP API and the dashboard. It
-    /// contains neither secrets nor published messages. Each node keeps its own changes, up to 80
+    /// contains neither secrets nor published messages. Each node keeps its own audit log, up to 80
     /// MiB, in the `audit` directory under node.data_dir.
     ///
     /// `--filter subject=NAME` finds every change to a user, including imports and bulk changes.
-    /// The index for this takes up to another 80 MiB.
+    /// This filter's index takes up to 80 MiB more.
     #[command(after_help = lists::help(&AUDIT, "Examples:
   brokerctl audit list --since 1h
   brokerctl audit list --filter subject=sensor-17

@@ -73,7 +73,7 @@ pub(crate) struct Whom {
     kind: Kind,
     /// Address or network, user name, or client id
     who: String,
-    /// Ban only clients on listeners of this tenant; not for addresses
+    /// Tenant to which the ban is limited; not for addresses
     #[arg(long, default_value = "", hide_default_value = true)]
     tenant: String,
 }

@@ -5,6 +5,7 @@ use proto::admin::Nothing;
 use proto::admin::node_answer::Answer;
 use proto::admin::node_question::Question;
 use proto::lists::SETTINGS;
+use proto::renamed;
 use serde::Serialize;
 
 use crate::api::{Api, Scope};
@@ -57,11 +58,9 @@ impl Conf {
                     .as_ref()
                     .filter(|_| !selection.is_filtered())
                     .map(|section| format!("no key begins with `{section}`: `brokerctl conf show` lists all keys"));
-                // Only scripts need the old names of keys.
-                let is_table = session.global.output == Format::Table && !session.global.csv;
-                let is_hidden = |old: &&str| is_table && section.as_deref() != Some(old);
-                let hidden = proto::renamed::KEYS.iter().map(|(old, _)| *old).filter(is_hidden);
-                let selection = hidden.fold(selection, |all, old| all.and(&format!("key!='{old}'")));
+                let mut hidden = if selection.is_filtered() { Vec::new() } else { hidden_keys(session).await? };
+                hidden.retain(|old| section.as_deref() != Some(old));
+                let selection = hidden.iter().fold(selection, |all, old| all.and(&format!("key!='{old}'")));
                 let selection =
                     section.into_iter().fold(selection, |all, section| all.and(&format!("key='{section}*'")));
                 lists::list(session, Wanted { page: Some(0), missing, ..all }, &selection).await
@@ -78,6 +77,28 @@ impl Conf {
     pub(super) const fn has_rows(&self) -> bool {
         matches!(self, Self::Show { .. } | Self::Get { .. })
     }
+}
+
+/// The old names that a table omits, because the node also reports the new ones. Scripts get both.
+async fn hidden_keys(session: &Session<'_>) -> Result<Vec<&'static str>, Failure> {
+    if session.global.output != Format::Table || session.global.csv {
+        return Ok(Vec::new());
+    }
+    let mut api = Api::connect(&session.global).await?;
+    let gathered = api.ask_all(Scope::Here, Question::Settings(Nothing {})).await?;
+    let Some((_, Answer::Settings(settings))) = gathered.answers.first() else { return Ok(Vec::new()) };
+    let is_reported = |new: &str| settings.rows.iter().any(|setting| setting.key == new);
+    Ok(renamed::KEYS.into_iter().filter(|(_, new)| is_reported(new)).map(|(old, _)| old).collect())
+}
+
+/// Adds the new names of keys, which nodes of version 0.1.0 do not report.
+fn with_new_names(mut values: BTreeMap<String, String>) -> BTreeMap<String, String> {
+    for (old, new) in renamed::KEYS {
+        if let Some(value) = values.get(old).cloned() {
+            values.insert(new.to_owned(), value);
+        }
+    }
+    values
 }
 
 #[derive(Debug, PartialEq, Eq, Serialize)]
@@ -104,14 +125,15 @@ async fn diff(session: &mut Session<'_>) -> Result<(), Failure> {
     for (node, answer) in &gathered.answers {
         let Answer::Settings(settings) = answer else { return Err(Failure::unexpected()) };
         let values = settings.rows.iter().map(|setting| (setting.key.clone(), setting.value.clone()));
-        nodes.insert(node.clone(), values.collect());
+        nodes.insert(node.clone(), with_new_names(values.collect()));
     }
     let rows = differences(&nodes);
     if session.global.output == Format::Json {
         json(session.out, &rows)?;
     } else {
         let mut table = session.table(&["KEY", "NODE", "VALUE"]);
-        for Difference { key, node, value } in rows {
+        let is_current = |row: &Difference| renamed::KEYS.iter().all(|(old, _)| *old != row.key);
+        for Difference { key, node, value } in rows.into_iter().filter(is_current) {
             table.push(vec![key, node, value.unwrap_or_else(|| "-".into())])?;
         }
         table.flush()?;
@@ -123,6 +145,13 @@ async fn diff(session: &mut Session<'_>) -> Result<(), Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn renamed_key_is_no_difference_between_versions() {
+        let of = |keys: &[&str]| with_new_names(keys.iter().map(|key| ((*key).into(), "1".into())).collect());
+        let (old, new) = (of(&["persistence.copies"]), of(&["persistence.copies", "persistence.replicas"]));
+        assert_eq!(differences(&[("n1".to_owned(), old), ("n2".to_owned(), new)].into()), []);
+    }
 
     #[test]
     fn what_differs_is_shown_of_every_node() {

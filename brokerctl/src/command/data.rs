@@ -23,8 +23,8 @@ pub(crate) enum Data {
     /// Each session is saved as a point-in-time snapshot.
     ///
     /// The file appears only once it is complete. Only its owner can read it, because it contains
-    /// messages and password hashes. If a member is down, the export fails, because that member has
-    /// sessions too.
+    /// messages and password hashes. The export fails if a member is down, as its sessions would be
+    /// missing.
     #[command(after_help = "Examples:
   brokerctl data export backup.brokerd
   brokerctl data export --skip-down backup.brokerd

@@ -49,10 +49,10 @@ use crate::session::Session;
 ///
 /// If something is wrong, start with `brokerctl status`. It shows each problem and its remedy.
 ///
-/// Commands apply to the whole cluster unless you give --node. Members that are down are not asked.
+/// Commands apply to the whole cluster unless you give --node. Nodes that are down are skipped.
 ///
 /// Exit codes: 0 success, 1 failure, 2 wrong usage, 3 a live member did not answer, 4 not found, 5
-/// not authorised, 6 broker unreachable or too slow. With --check: 8 warnings, 9 critical problems.
+/// not authorized, 6 broker unreachable or too slow. With --check: 8 warnings, 9 critical problems.
 #[derive(Debug, Parser)]
 #[command(
     name = "brokerctl",

@@ -32,8 +32,8 @@ pub(crate) enum Rebalance {
     Plan(Thresholds),
     /// Show the plan and start moving clients
     ///
-    /// While a node is shedding clients, /readyz reports this, and load balancers send new clients
-    /// to other nodes.
+    /// While clients move off a node, its /readyz tells load balancers to send new clients to other
+    /// nodes.
     ///
     /// --evacuation moves all clients off the node selected by --endpoint or --node. This is the
     /// same as `node drain --no-wait`.

@@ -42,7 +42,7 @@ pub(crate) enum Users {
     /// The client uses the secret as its password. The secret is shown once and not stored. If you
     /// lose it, run `users rotate`.
     ///
-    /// Without a group or rules of its own, a user may do only what the rules for its client id and
+    /// A user with no group and no rules gets only the access that the rules for its client id and
     /// for all clients allow.
     ///
     /// With --names, the command adds thousands of users in seconds, and prints their secrets as
@@ -81,9 +81,9 @@ pub(crate) enum Users {
     },
     /// Give a user, or all members of a group, a new secret
     ///
-    /// Both secrets are valid. The old one expires after a grace period that starts when the new
-    /// one is first used, so no client is locked out. `users list --never-used` shows the users
-    /// that still use the old secret.
+    /// Both secrets are valid. The old secret stays valid for a grace period after the new one is
+    /// first used, so no client is locked out. `users list --never-used` shows the users that still
+    /// use the old secret.
     #[command(after_help = "Examples:
   brokerctl users rotate sensor-17 --keep-old 24h
   brokerctl users rotate ann --password --keep-old 0s
@@ -123,9 +123,8 @@ pub(crate) enum Users {
     /// Connections that used them are closed on every node. The session is kept so that its client
     /// can reconnect with a different credential.
     ///
-    /// --tokens-before compares the time at which a token was issued (`iat`). Tokens without `iat`
-    /// are treated as older than any cutoff. If any node accepts tokens, the user need not be in
-    /// the database.
+    /// --tokens-before checks a token's issue time (`iat`). Tokens without `iat` are treated as
+    /// older than any cutoff. If any node accepts tokens, the user need not be in the database.
     #[command(after_help = "Examples:
   brokerctl users revoke sensor-17 k7f2q9xa
   brokerctl users revoke sensor-17 --all

@@ -26,11 +26,11 @@ pub(super) async fn run(bridges: Arc<Bridges>, alarms: Arc<Board>, stop: Cancell
 
 fn troubles(bridge: &Bridge, state: &State) -> impl Iterator<Item = Found> + use<> {
     let (name, most) = (&bridge.name, bridge.queue_bytes as u64);
-    let percent = state.waiting_bytes * 100 / most;
+    let percent = (state.waiting_bytes * 100 / most).min(100);
     let down = (state.phase == Phase::Down).then(|| {
         let what = Description::new(
             format!("the bridge {name} is down: {}", state.why),
-            "Repair the other side, or correct the bridge's settings. It connects again by itself.",
+            "Fix the target, or correct the bridge's settings. The bridge reconnects automatically.",
         )
         .field("queued_messages", state.waiting)
         .field("queue_percent", percent);
@@ -41,8 +41,8 @@ fn troubles(bridge: &Bridge, state: &State) -> impl Iterator<Item = Found> + use
     let full = is_shown.then(|| {
         let then = if bridge.refuses { "publishers are refused" } else { "the oldest are dropped" };
         let what = Description::new(
-            format!("the queue of the bridge {name} is filling up"),
-            format!("When it is full, {then}. Repair the other side, or raise bridges.{name}.queue_bytes."),
+            format!("the queue of the bridge {name} is at least half full"),
+            format!("While it is full, {then}. Fix the target, or raise bridges.{name}.queue_bytes."),
         )
         .field("queued_messages", state.waiting)
         .field("queue_percent", percent);

@@ -44,10 +44,13 @@ fn trouble(store: &Store, place: &Path) -> Option<Found> {
                 (cure.to_owned(), SHOW_STORE.to_owned())
             } else {
                 let place = place.display().to_string();
-                (format!("Free some space on the disk of {place}"), named("df -h", &place, "df -h"))
+                (
+                    format!("Free more than `persistence.disk.reserve` on the file system of {place}"),
+                    named("df -h", &place, "df -h"),
+                )
             };
             let what = Description::new(
-                format!("the store {name} is full: QoS 1 and 2 messages for offline clients are refused"),
+                format!("the store {name} is full: QoS 1 and 2 messages for persistent sessions are refused"),
                 format!("{cure}. The store then resumes by itself."),
             );
             Some(Found::critical("store_full", name, what, next))
@@ -140,7 +143,7 @@ fn full_queue(client: String) -> Found {
     if let Some(name) = client.strip_prefix("$bridge/") {
         let what = Description::new(
             format!("the queue of the bridge {name} is full, and publishers are refused"),
-            format!("Repair the other side, or raise bridges.{name}.queue_bytes."),
+            format!("Fix the target, or raise bridges.{name}.queue_bytes."),
         );
         return Found::critical("queue_full", name, what, "brokerctl bridges list");
     }

@@ -183,7 +183,9 @@ pub static LISTENERS: List<Listener> = List {
         column("proxy_protocol", Flag, "Whether it expects a PROXY header", |row, _| row.proxy_protocol.into()),
         column("accepted", Number, "Connections accepted since the start", |row, _| row.accepted.into()),
         column("delayed", Number, "Accepted connections that had to wait in the backlog", |row, _| row.delayed.into()),
-        column("refused", Number, "Connections closed at once because there was no room", |row, _| row.refused.into()),
+        column("refused", Number, "Connections closed immediately because of max_connections", |row, _| {
+            row.refused.into()
+        }),
         column("state", Text, "`running`, `drained` or `stopped`", |row, _| (&row.state).into()),
     ],
     shown: &[
@@ -234,7 +236,7 @@ pub static BRIDGES: List<Bridge> = List {
         column("received", Number, "Messages fetched from the other broker since the start", |row, _| {
             row.received.into()
         }),
-        column("refused", Number, "Messages that one of the sides never accepts", |row, _| row.refused.into()),
+        column("refused", Number, "Messages permanently rejected by either side", |row, _| row.refused.into()),
         column("dropped", Number, "Messages dropped because the queue was full", |row, _| row.dropped.into()),
         column("why", Text, "Why it is down", |row, _| (&row.why).into()),
         column("kind", Text, "`mqtt`, `http`, `postgres` or `kafka`", |row, _| bridge_kind(&row.address).into()),
@@ -257,7 +259,7 @@ pub static ALARMS: List<Alarm> = List {
         column("severity", Text, "`critical` or `warning`", |row, _| (&row.severity).into()),
         column("next", Text, "Command to run next", |row, _| (&row.next).into()),
         column("statement", Text, "What is wrong, in one sentence", |row, _| row.headline().into()),
-        column("fields", Text, "Numbers that belong to the statement", |row, _| Value::Numbers(&row.fields)),
+        column("fields", Text, "Measured values, as name=value", |row, _| Value::Numbers(&row.fields)),
         column("remedy", Text, "What to do", |row, _| (&row.remedy).into()),
     ],
     shown: &["node", "name", "subject", "since", "what"],
@@ -282,7 +284,7 @@ pub static PAST_ALARMS: List<Alarm> = List {
             Value::Seconds(row.until.saturating_sub(row.since) / 1000)
         }),
         column("statement", Text, "What is wrong, in one sentence", |row, _| row.headline().into()),
-        column("fields", Text, "Numbers that belong to the statement", |row, _| Value::Numbers(&row.fields)),
+        column("fields", Text, "Measured values, as name=value", |row, _| Value::Numbers(&row.fields)),
         column("remedy", Text, "What to do", |row, _| (&row.remedy).into()),
     ],
     shown: &["since", "lasted", "node", "name", "subject", "what"],
@@ -345,7 +347,7 @@ pub static TICKET_KEYS: List<TicketKey> = List {
     name: "ticket_keys",
     none: "No keys of session tickets.",
     columns: &[
-        column("name", Text, "Start of the tickets that were made with it", |row, _| (&row.name).into()),
+        column("name", Text, "Name of the key, with which its tickets begin", |row, _| (&row.name).into()),
         column("node", Text, "Node that has it", |_, node| node.into()),
         column("owner", Text, "Node that created it", |row, _| (&row.owner).into()),
         column("age_seconds", Number, "Age in seconds", |row, _| Value::Seconds(row.age_seconds)),

@@ -23,7 +23,7 @@ use tokio_util::sync::CancellationToken;
 
 pub use story::{Step, play};
 
-use crate::node::SECRET;
+use crate::node::{SECRET, has_unasked_replicas};
 use crate::wait::soon;
 use line::Line;
 use links::{Links, Pair, Way};
@@ -273,8 +273,9 @@ fn configuration(
         "cluster.gossip_interval=50ms".into(),
         "cluster.peer_timeout=1s".into(),
     ];
+    let replicas = has_unasked_replicas(settings.iter()).then(|| "persistence.replicas=0".to_owned());
     let sources = Sources {
-        set: own.into_iter().chain(settings.iter().cloned()).collect(),
+        set: own.into_iter().chain(replicas).chain(settings.iter().cloned()).collect(),
         node_name: Some(format!("s{number}")),
         seeds: seeds.iter().map(ToString::to_string).collect(),
         machine: Machine::here(),

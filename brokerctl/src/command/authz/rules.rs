@@ -39,7 +39,7 @@ const ALL: &str = "all";
 pub(crate) enum Rules {
     /// Set the rules for a client id, or show them if no file is given
     ///
-    /// The file has the format of `auth.acl_file`. In it, `all` means every user with this client
+    /// The file has the format of `auth.acl_file`. Here, `all` means every user with this client
     /// id. If neither these rules nor later ones match, access is denied. An empty file removes the
     /// rules.
     #[command(after_help = "Examples:

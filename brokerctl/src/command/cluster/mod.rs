@@ -53,8 +53,8 @@ pub(crate) enum Cluster {
     /// `node undrain` to run it standalone. If no other member accepts clients, the node keeps its
     /// current clients.
     ///
-    /// If you interrupt the command while clients remain, the node has not left. Run `node undrain`
-    /// to let it accept clients again.
+    /// If you interrupt the command while clients remain, the node stays a member. Run `node
+    /// undrain` to let it accept clients again.
     #[command(after_help = "Examples:
   brokerctl cluster leave
   brokerctl cluster leave --rate 100/s --to n2")]

@@ -24,9 +24,8 @@ const MOVED: &str = "If the path is one of a container, use --map-path";
 /// nor known to be harmless, the affected listeners are commented out in brokerd.toml, along with
 /// the reason.
 ///
-/// The command lists every line that it could not carry over. In this case, the exit code is 8.
-/// Bridges, stored sessions and messages are not migrated: docs/bridges.md explains how to convert
-/// bridges.
+/// If any lines cannot be carried over, the command lists them and exits with 8. Bridges, stored
+/// sessions and messages are not migrated: docs/bridges.md explains how to convert bridges.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   brokerctl migrate mosquitto /etc/mosquitto/mosquitto.conf --to brokerd

@@ -24,8 +24,8 @@ use crate::text::printable;
 /// Show problems, suggested fixes and node status
 ///
 /// The exit code reflects only the responding node. It is 0 if that node is up, even if its disk or
-/// other nodes have problems. Health checks use this code to restart a container, and a restart
-/// would fix neither problem.
+/// other nodes have problems. Otherwise, health checks would restart the container, which fixes
+/// neither problem.
 ///
 /// With --check, the exit code is 8 for warnings and 9 for critical problems: refused clients,
 /// rejected messages or a missing member. The check covers the whole cluster unless you pass

@@ -175,7 +175,7 @@ impl Heirs {
             self.take_delayed(copy).await;
         }
         if given > 0 {
-            tracing::info!(node, given, left, "gave the sessions of a failed node to the live nodes");
+            tracing::info!(node, given, left, "reassigned the sessions of a failed node");
         }
         left == 0
     }

@@ -124,7 +124,7 @@ impl Sender {
         let alarm = |why| {
             let what = Description::new(
                 format!("no other node has a replica of this node's sessions: {why}"),
-                "The sessions end if this node is lost. Start another node, or repair the cause.",
+                "The sessions end if this node is lost. Start another node, or fix the cause.",
             );
             Found::warning("no_copy", "sessions", what, "brokerctl cluster status").after(LONG)
         };
@@ -224,7 +224,7 @@ impl Sender {
 fn why_nobody(unfit: &HashMap<String, Unfit>) -> String {
     match unfit.iter().min_by_key(|(node, _)| *node) {
         Some((node, Unfit { why, .. })) => format!("`{node}` {why}"),
-        None => "no other node is up: start one".to_owned(),
+        None => "no other node is up".to_owned(),
     }
 }
 

@@ -146,9 +146,10 @@ async fn publish(node: &Node, ready: Ready) -> (StatusCode, Value) {
             let said = json!({ "reason_code": 16, "message": "no_matching_subscribers" });
             (StatusCode::ACCEPTED, said)
         }
-        Ok(Some(Published::Refused(ReasonCode::QuotaExceeded))) => {
-            refused(151, "no space to store it on this or another node: see `brokerctl status`")
-        }
+        Ok(Some(Published::Refused(ReasonCode::QuotaExceeded))) => refused(
+            151,
+            "the message cannot be stored: a queue, a disk or the retained messages are at their limit. See `brokerctl status`",
+        ),
         Ok(Some(Published::Refused(reason))) => refused(reason as u8, "the store of this node does not answer"),
         Ok(None) => refused(139, "the node is stopping"),
         Err(_) => refused(128, "not all subscribers have it yet, and some may still get it: a node or a store is slow"),

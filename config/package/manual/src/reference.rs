@@ -55,7 +55,7 @@ fn section(
             let _ = write!(page, "\n**`{usage}`**: {}\n", about(inner));
             let (lists, own): (Vec<_>, Vec<_>) = own(inner).into_iter().partition(|option| of_lists.contains(option));
             if !lists.is_empty() {
-                page.push_str("\nThis list takes the [options of every list](#options-of-every-list).\n");
+                page.push_str("\nTakes the [common list options](#options-of-every-list).\n");
             }
             let own = own.into_iter().filter(|option| !shared.contains(option));
             let (repeated, new): (Vec<_>, Vec<_>) = own.partition(|option| described.contains(option));

@@ -49,14 +49,14 @@ const SINCE_EMQX_6: [&str; 6] = [
 /// Generate a configuration and rules from EMQX 5 or 6
 ///
 /// Pass emqx.conf and data/configs/cluster.hocon, where EMQX stores settings made in its dashboard.
-/// The command also reads base.hocon and emqx.env next to emqx.conf, included files, and the EMQX_
-/// variables in its own environment. The order of precedence is the same as in EMQX.
+/// The command also reads included files, its own EMQX_ environment variables, and base.hocon and
+/// emqx.env next to emqx.conf. The order of precedence is the same as in EMQX.
 ///
 /// Clients never get more permissions than in EMQX. If a setting is neither converted nor known to
 /// be harmless, the affected listeners are commented out in brokerd.toml, along with the reason.
 ///
-/// The command lists every setting that it could not carry over. In this case, the exit code is 8.
-/// Import the users afterwards with `brokerctl users import`.
+/// If any settings cannot be carried over, the command lists them and exits with 8. Import the
+/// users afterwards with `brokerctl users import`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   brokerctl migrate emqx /etc/emqx/emqx.conf cluster.hocon --to brokerd

@@ -190,7 +190,7 @@ impl Overseer {
             let mut standing = peer.standing.lock();
             let state = standing.state(&peer.name);
             if state != standing.reported.0 || standing.reported.1 == 0 {
-                tracing::info!(peer = %peer.name, ?state, "member");
+                tracing::info!(peer = %peer.name, ?state, "the state of a member has changed");
                 standing.reported = (state, wall_millis());
             }
         }
@@ -223,7 +223,7 @@ impl Overseer {
             let may_judge = may_judge && !standing.gone_since.is_some_and(is_excused);
             let down_after = settings.down_after + if standing.was_synced { Duration::ZERO } else { core.grace() };
             if has_stopped || (may_judge && standing.is_lost(now, settings.peer_timeout, down_after)) {
-                tracing::warn!(peer = %peer.name, has_stopped, "is down");
+                tracing::warn!(peer = %peer.name, has_stopped, "a member is down");
                 core.parts.tally.add(Metric::PeerDown, 1);
                 peer.standing.lock().down_since = Some(now);
                 if core.parts.sessions_move && core.hot.up().contains(peer.slot) {

@@ -131,7 +131,7 @@ impl Shard {
         let told = || {
             let (from, waiting) = (conn.connected.peername(), entry.session.depths().2);
             let what = Description::new(
-                format!("client `{}` at {from} hardly reads its messages", short(id)),
+                format!("client `{}` at {from} reads its messages too slowly", short(id)),
                 "The broker drops messages once its queue is full (persistence.queue_depth, queue_bytes). Check the \
                  client and its network, or run `brokerctl clients kick`, which also deletes its session with these \
                  messages.",
@@ -150,7 +150,7 @@ impl Shard {
         let told = || {
             let what = Description::new(
                 format!("requests of `{who}` at {from} are repeatedly refused: {limit}"),
-                "Change the client, or that key.",
+                "Fix the client, or raise that limit.",
             );
             (what, caller.client.map_or_else(|| "brokerctl clients list".to_owned(), show))
         };
