@@ -29,7 +29,7 @@ class Terminal:
         if not shutil.which(shell):
             raise FileNotFoundError(f"{shell} is not installed")
         prompt = "<%?> " if shell == "zsh" else "<$?> "
-        environment = os.environ | environment | {"PS1": prompt, "TERM": "xterm", "HISTFILE": "/dev/null"}
+        environment = os.environ | environment | {"PS1": prompt, "PS2": "", "TERM": "xterm", "HISTFILE": "/dev/null"}
         self.pastes = 0
         self.shell, self.terminal = pty.fork()
         if self.shell == 0:
@@ -56,7 +56,7 @@ class Terminal:
         """Gives the shell all of it at once, and answers what came until its last command had ended."""
         self.pastes += 1
         # The line that is typed does not look like the one that is printed.
-        mark = f"echo; echo $((41 + 1))-{self.pastes}\n"
+        mark = f"echo $((41 + 1))-{self.pastes}\n"
         os.write(self.terminal, (text + mark).encode())
         until, output = time.monotonic() + seconds, ""
         end = re.compile(rf"^(?:<\d+> )*42-{self.pastes}\n(?:.*\n)*?.*{STATUS.pattern}", re.M)
