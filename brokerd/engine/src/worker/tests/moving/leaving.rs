@@ -82,17 +82,17 @@ fn messages_for_a_dead_node_wait_only_for_sessions_that_are_arriving() {
     let begin = || workers.ask(0, |shard| shard.claims.pending.begin(&"restless".into()));
     node.runtime.block_on(async {
         let first = begin().await.unwrap();
-        let rematched = tokio::spawn({
-            let workers = workers.clone();
-            async move { workers.rematched(Vec::new()).await }
-        });
+        // Polled here and first, so that the worker gets this request before the later ones.
+        let mut rematched = workers.rematched(Vec::new());
         for _ in 0..50 {
-            tokio::task::yield_now().await;
-            workers.ask(0, |_| ()).await.unwrap();
+            tokio::select! {
+                biased;
+                _ = &mut rematched => panic!("it did not wait for the arriving session"),
+                answer = workers.ask(0, |_| ()) => answer.unwrap(),
+            }
         }
-        assert!(!rematched.is_finished());
         begin().await.unwrap();
         workers.ask(0, move |shard| shard.claims.pending.end(&"restless".into(), first, None)).await.unwrap();
-        assert!(tokio::time::timeout(Duration::from_secs(10), rematched).await.unwrap().unwrap());
+        assert!(tokio::time::timeout(Duration::from_secs(10), rematched).await.unwrap());
     });
 }
