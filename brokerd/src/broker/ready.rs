@@ -116,7 +116,7 @@ impl Subject for Watched {
             return Some("store full: other nodes have space".to_owned());
         }
         if self.lacks_first_copy() {
-            return Some("replicating sessions to another node".to_owned());
+            return Some("copying sessions to another node".to_owned());
         }
         self.overload.why().map(|why| format!("overload: {why}"))
     }

@@ -87,7 +87,7 @@ impl Sender {
             copies.start();
             let again = unfit.get(&holder).map(|_| why_nobody(&unfit));
             self.report(copies, Some(again.unwrap_or_else(|| format!("the replica is being sent to `{holder}`"))));
-            tracing::info!(holder, "replicating the sessions of this node");
+            tracing::info!(holder, "copying the sessions of this node to their replica");
             match self.copy(copies, &holder, number).await {
                 Ended::Missing => drop(unfit.remove(&holder)),
                 Ended::Gone => {
