@@ -2,7 +2,7 @@
 //! large record again might give a different version of it.
 
 use std::collections::VecDeque;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use proto::admin as wire;
@@ -10,6 +10,7 @@ use proto::admin::ExportQuestion;
 use proto::admin::node_answer::Answer;
 use proto::admin::{NodeAnswer, Piece};
 use store::archive::{self, Head, VERSION, Wanted, export, export_identities};
+use tokio::time::Instant;
 
 use super::answer::{refusal, whole};
 use super::stored_data::StoredData;

@@ -2,9 +2,9 @@
 //! the store.
 
 use std::sync::Arc;
-use std::time::Instant;
 
 use store::{Batch, Op, SessionHead, Stamp, Store, StoreError, Survives};
+use tokio::time::Instant;
 
 use super::Foundation;
 use super::opening::until_it_answers;

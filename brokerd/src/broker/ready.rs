@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use store::{Progress, State, Store};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::watch::LOOK;

@@ -6,10 +6,11 @@ mod post;
 mod steps;
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use prost::Message;
 use proto::otlp::{AnyValue, InstrumentationScope, KeyValue, PartialSuccess, Resource, any_value};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::alarms::{Board, Description, Found, named};

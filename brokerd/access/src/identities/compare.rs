@@ -4,9 +4,10 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use proto::identities::{Entries, List, answer, ask};
+use tokio::time::Instant;
 
 use super::Identities;
 use super::peers::{Peers, put};

@@ -1,9 +1,10 @@
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use mqtt::MessageId;
 use parking_lot::Mutex;
+use tokio::time::Instant;
 
 use super::{About, Detail, Fields, Line, Subject, Wanted};
 use crate::time::wall_millis;

@@ -13,10 +13,11 @@ use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use mqtt::MessageId;
 use parking_lot::RwLock;
+use tokio::time::Instant;
 
 pub use fields::{Fields, LOG, Line, Value};
 pub use kept::{Page, Trace};

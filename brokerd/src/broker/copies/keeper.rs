@@ -10,12 +10,13 @@ use std::collections::HashMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 use proto::peer::{CopyAsk, CopyBack, CopyPart, CopyTaken};
 use store::{DiskSettings, Held, SessionHead, StoreError, Taken};
+use tokio::time::Instant;
 
 pub(super) use self::answers::Shared;
 use self::others::Others;

@@ -128,7 +128,7 @@ impl Sender {
             );
             Found::warning("no_copy", "sessions", what, "brokerctl cluster status").after(LONG)
         };
-        self.alarms.report("copies", why.iter().map(alarm).collect(), std::time::Instant::now());
+        self.alarms.report("copies", why.iter().map(alarm).collect(), Instant::now());
         copies.explain(why.unwrap_or_default());
     }
 

@@ -2,7 +2,7 @@
 //! the reason.
 
 use std::collections::{BTreeMap, HashMap};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use proto::admin::node_answer::Answer as Said;
 use proto::admin::node_question::Question;
@@ -10,6 +10,7 @@ use proto::admin::{Alarm, Client, NodeInfo, Nothing};
 use proto::lists::Rows;
 use serde::Serialize;
 use serde_json::{Value, json};
+use tokio::time::Instant;
 
 use super::rates::{Counters, Rates};
 use crate::cluster::{Member, MemberState};

@@ -2,7 +2,9 @@
 //! fails. Never gives up while the backend accepts no changes at all.
 
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 use super::Commit;
 use super::committer::Committer;
@@ -61,7 +63,7 @@ impl Committer {
             return Err(dead.clone());
         }
         let is_durable = self.settings.commit != Commit::None;
-        let (begin, mut pause, mut failures) = (tokio::time::Instant::now(), FIRST_PAUSE, 0);
+        let (begin, mut pause, mut failures) = (Instant::now(), FIRST_PAUSE, 0);
         loop {
             let attempt = Instant::now();
             let result = contained(self.backend.apply(batches, is_durable)).await.flatten();

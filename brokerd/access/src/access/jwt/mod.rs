@@ -9,11 +9,12 @@ pub(super) mod token;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use files::Others;
 use parking_lot::RwLock;
 use rustls::ClientConfig;
+use tokio::time::Instant;
 
 use super::external_auth::Statement;
 use super::file::AccessError;

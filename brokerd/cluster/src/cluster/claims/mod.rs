@@ -294,7 +294,7 @@ impl Claims {
         let what = match what {
             Ok(what) => what,
             Err(reason) => {
-                if self.said_refused.allows(std::time::Instant::now()) {
+                if self.said_refused.allows(tokio::time::Instant::now()) {
                     tracing::warn!(node = from, reason, "refused a request about client ids");
                 }
                 reply::What::Refused(Refused { reason })

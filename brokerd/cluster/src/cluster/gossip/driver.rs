@@ -112,7 +112,7 @@ impl Driver {
     }
 
     fn push_to_all(&self) {
-        self.pulses.thinning.lock().push(std::time::Instant::now());
+        self.pulses.thinning.lock().push(Instant::now());
         let own = self.chitchat.chitchat_id();
         let members = self.members.borrow().clone();
         for member in members.values().filter(|member| member.alive && *member.name != *own.node_id) {

@@ -196,7 +196,7 @@ impl Gossip {
 
     /// Gossips with an address now, whether it belongs to a member or not.
     pub async fn contact(&self, address: SocketAddr) {
-        self.pulses.thinning.lock().push(std::time::Instant::now());
+        self.pulses.thinning.lock().push(tokio::time::Instant::now());
         // Fails only if chitchat's task has ended, which `failed` reports.
         let _ = self.chitchat.gossip(address);
     }

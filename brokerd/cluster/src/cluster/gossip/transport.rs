@@ -3,7 +3,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::Context;
 use async_trait::async_trait;
@@ -12,6 +12,7 @@ use chitchat::{ChitchatEnvelope, ChitchatMessage};
 use parking_lot::Mutex;
 use tokio::net::UdpSocket;
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use super::codec::{Codec, is_transient};
 use super::datagrams::{Datagrams, Inbox};

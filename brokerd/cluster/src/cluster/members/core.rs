@@ -7,11 +7,12 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
 use proto::peer::{MemberRow, refused::Reason};
 use tokio::sync::{Notify, watch};
+use tokio::time::Instant;
 
 use super::awake::Awake;
 use super::handlers::Handlers;

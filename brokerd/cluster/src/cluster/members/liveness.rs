@@ -1,9 +1,10 @@
 //! What this node knows about another member, and the state that follows from it. Pure: time is an argument.
 
 use std::net::SocketAddr;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use proto::peer::{MemberRow, member_row::State as Told, refused::Reason};
+use tokio::time::Instant;
 
 use super::list::MemberList;
 use crate::cluster::MemberState;

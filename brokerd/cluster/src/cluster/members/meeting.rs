@@ -3,9 +3,9 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Instant;
 
 use proto::peer::refused::Reason;
+use tokio::time::Instant;
 
 use super::core::{Core, Refusal, Visitor};
 use super::liveness::Standing;

@@ -1,9 +1,10 @@
 //! Alarms for members without a link, with the cause as far as this node can tell. Never advises to forget a member
 //! that may be alive.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use proto::peer::refused::Reason;
+use tokio::time::Instant;
 
 use crate::alarms::{Description, Found, named};
 use crate::cluster::MemberState;

@@ -3,10 +3,11 @@
 
 use std::net::IpAddr;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use hashbrown::HashMap;
 use proto::peer::refused::Reason;
+use tokio::time::Instant;
 
 use super::absent::{self, LOOK, Patience, STRANGER};
 use crate::alarms::{Description, Found};

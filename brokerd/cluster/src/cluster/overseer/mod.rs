@@ -11,11 +11,12 @@ mod quorum;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use proto::peer::{MemberRow, member_row::State as Told};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 
 use self::known_addresses::KnownPeers;
 use self::pace::{Calm, Pace};

@@ -1,6 +1,8 @@
 //! When the overseer looks again, and how a node that was late itself treats the others. Pure: time is an argument.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 /// The time between two looks while a member is missing or a rule is about to apply.
 const UNSETTLED: Duration = Duration::from_millis(100);

@@ -1,6 +1,6 @@
 //! The alarm of a node that refuses persistent sessions because it lacks other nodes.
 
-use std::time::Instant;
+use tokio::time::Instant;
 
 use super::absent::LOOK;
 use crate::alarms::{Description, Found};

@@ -1,11 +1,12 @@
 //! The peer port. Admits nodes that prove the cluster secret, and limits the cost of strangers.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 
 use super::handshake;
 use super::serve;

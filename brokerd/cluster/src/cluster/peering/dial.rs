@@ -5,10 +5,11 @@
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use proto::peer::{ForwardAck, Link, Members, Rows, RowsAck, frame::Body, refused::Reason};
 use tokio::sync::mpsc;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::forward::settle;

@@ -3,9 +3,10 @@
 
 use std::io;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use proto::peer::frame::Body;
+use tokio::time::Instant;
 
 use crate::cluster::links::Writer;
 use crate::cluster::members::core::Core;

@@ -2,10 +2,11 @@
 //! frame. A question that stays without an answer is asked again on the link, which also serves older nodes.
 
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use prost::Message as _;
 use proto::peer::{Applied, Head, Probe, Pulse, RowsAck, frame::Body};
+use tokio::time::Instant;
 
 use super::{dial, serve, silence};
 use crate::cluster::members::core::Core;
@@ -31,7 +32,7 @@ pub(crate) async fn run(core: &Core) {
         let look = core.hot.together(now, silence::LOOK);
         let next = peers.iter().filter_map(|peer| core.ask_if_due(peer, now)).fold(look, Instant::min);
         drop(peers);
-        tokio::time::timeout_at(next.into(), core.link_opened.notified()).await.ok();
+        tokio::time::timeout_at(next, core.link_opened.notified()).await.ok();
     }
 }
 

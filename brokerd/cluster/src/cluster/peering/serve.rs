@@ -5,13 +5,13 @@
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Instant;
 
 use parking_lot::Mutex;
 use proto::peer::forward_refused::Why;
 use proto::peer::{Forward, Head, Pull, Request, Response, frame::Body, member_row::State};
 use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 
 use super::handshake::{Admitted, Reader};
 use super::requests;

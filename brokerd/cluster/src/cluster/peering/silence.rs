@@ -2,9 +2,10 @@
 
 use std::io;
 use std::pin::pin;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use proto::peer::Frame;
+use tokio::time::Instant;
 
 use super::handshake::Reader;
 use crate::cluster::members::core::Core;

@@ -143,7 +143,7 @@ fn sum<'a>(fingerprints: impl IntoIterator<Item = &'a Fingerprint>) -> u64 {
 mod tests {
     use std::collections::BTreeSet;
     use std::sync::Arc;
-    use std::time::Instant;
+    use tokio::time::Instant;
 
     use proto::peer::Pull;
 

@@ -3,7 +3,9 @@
 //! clock.
 
 use std::collections::VecDeque;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 /// The duration of the shortest lease, counted from the question.
 pub(crate) const LEASE: Duration = Duration::from_millis(400);

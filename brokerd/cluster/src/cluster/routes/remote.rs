@@ -1,12 +1,13 @@
 //! The rows of one peer that are applied here. Only that peer's stream writes them. The lease decides whether they are
 //! complete. This node knows the text of filters with a wildcard and of shared groups, but not that of [`Exact`] ones.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use hashbrown::HashMap;
 use hashbrown::hash_map::Entry;
 use mqtt::topic;
 use proto::peer::{Row, Rows};
+use tokio::time::Instant;
 
 use super::exact::Exact;
 use super::peer_index::PeerIndex;

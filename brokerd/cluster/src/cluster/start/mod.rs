@@ -10,12 +10,13 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::net::{TcpListener, UdpSocket};
 use tokio::sync::{Mutex as Turn, watch};
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 
 use super::claims::{ClaimSettings, Claims};
 use super::gossip::{Gossip, GossipError, GossipSettings};

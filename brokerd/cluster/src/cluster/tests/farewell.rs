@@ -1,9 +1,10 @@
 //! An orderly stop of a node. Its peers do not wait for it, keep its routes, and use it again.
 
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use proto::peer::{Link, member_row::State};
+use tokio::time::Instant;
 
 use super::super::MemberState;
 use super::super::members::list::list;

@@ -1,11 +1,12 @@
 //! Routes, leases, refusals and readiness over real streams.
 
 use std::net::IpAddr;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use proto::peer::Link;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
+use tokio::time::Instant;
 
 use super::super::MemberState;
 use super::super::gossip::PublishedState;

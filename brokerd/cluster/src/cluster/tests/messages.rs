@@ -187,7 +187,7 @@ async fn isolated_node_catches_up_in_order() {
     b.until("it has them", || b.post.delivered.lock().len() == 5).await;
     let slot = a.slot(&b);
     a.core.part(&a.peer(&b));
-    a.peer(&b).standing.lock().down_since = Some(std::time::Instant::now());
+    a.peer(&b).standing.lock().down_since = Some(tokio::time::Instant::now());
     a.until("nobody waits", || a.settled().len() == 5).await;
     assert!(a.core.away().contains(slot) && !a.core.up().contains(slot));
     a.forward(&b, "x", 6..9);

@@ -1,11 +1,11 @@
 //! Processes a client's publication: counts, authorizes, retains and routes it.
 
 use std::sync::Arc;
-use std::time::Instant;
 
 use mqtt::message::SharedMessage;
 use mqtt::session::Closing;
 use mqtt::{Message, Qos, ReasonCode, Version, topic};
+use tokio::time::Instant;
 
 use crate::access::Action;
 use crate::metrics::Metric;

@@ -2,10 +2,11 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use hashbrown::{HashMap, HashSet};
 use mqtt::{MessageId, Time};
+use tokio::time::Instant;
 
 use crate::router::{self, Matches, OnDelivered, Outbound, Outcome, PeerSet, PeerSlot, Ticket};
 use crate::worker::sessions::table::SessionHandle;

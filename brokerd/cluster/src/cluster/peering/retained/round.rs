@@ -4,7 +4,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -12,6 +12,7 @@ use proto::peer::{
     RetainedAnswer, RetainedAsk, RetainedCompare, RetainedFetch, RetainedHead, RetainedList, RetainedPage,
     RetainedState, retained_answer, retained_ask,
 };
+use tokio::time::Instant;
 
 use super::answer::{ANSWER, TOPICS};
 use crate::cluster::AskError;
