@@ -55,9 +55,3 @@ pub use format::{
 #[cfg(any(feature = "redis", feature = "sql"))]
 const ANOTHER_SERVER: &str =
     "the store is now another server, or the same one after a restart: changes that it does not have are lost";
-
-/// A random number from the seed of the standard library's hash maps.
-fn random() -> u64 {
-    use std::hash::{BuildHasher, Hasher};
-    std::collections::hash_map::RandomState::new().build_hasher().finish()
-}

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use hashbrown::HashMap;
 use parking_lot::Mutex;
+use platform::hash::HashMap;
 use tokio::time::Instant;
 
 use super::{Description, Found};

@@ -4,10 +4,10 @@
 #[cfg(test)]
 mod tests;
 
-use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use platform::hash::{HashMap, HashSet};
 use store::SessionHead;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -59,8 +59,8 @@ impl Heirs {
 
     async fn watch(&self) {
         let mut looks = self.cluster.looks();
-        let mut gone: HashMap<String, Gone> = HashMap::new();
-        let mut silent: HashMap<String, u64> = HashMap::new();
+        let mut gone: HashMap<String, Gone> = HashMap::default();
+        let mut silent: HashMap<String, u64> = HashMap::default();
         while looks.changed().await.is_ok() {
             let members = self.cluster.members();
             self.rejoin(&members, &mut silent);

@@ -6,7 +6,6 @@ mod others;
 #[cfg(test)]
 pub(super) mod tests;
 
-use std::collections::HashMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -14,6 +13,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use platform::hash::HashMap;
 use proto::peer::{CopyAsk, CopyBack, CopyPart, CopyTaken};
 use store::{DiskSettings, Held, SessionHead, StoreError, Taken};
 use tokio::time::Instant;

@@ -1,10 +1,10 @@
 //! A node that starts without sessions gets them back from their copy on another node. It may have lost its disk, or have had them in
 //! memory only.
 
-use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use platform::hash::HashSet;
 use prost::Message as _;
 use proto::peer::{CopyAsk, CopyBack};
 use store::{Sid, Store};
@@ -50,7 +50,7 @@ pub(in crate::broker) async fn recover(config: &Config, base: &Foundation, clust
 /// node shows up within `first_contact`.
 async fn latest(cluster: &Cluster, name: &str, first_contact: Duration) -> Option<(String, CopyBack)> {
     let mut until = Instant::now() + first_contact;
-    let (mut latest, mut asked, mut others) = (None::<(String, CopyBack)>, HashSet::new(), HashSet::new());
+    let (mut latest, mut asked, mut others) = (None::<(String, CopyBack)>, HashSet::default(), HashSet::default());
     while (others.is_empty() || !others.is_subset(&asked)) && Instant::now() < until {
         let members = cluster.members().into_iter();
         let live = members.filter(|member| !member.is_self && member.state != MemberState::Down);
@@ -135,7 +135,7 @@ mod tests {
         leave(&store, "taken", 3600, 1).await;
         let taken = store.scan_sessions(None, PAGE, false).await.unwrap().items[0].sid;
         leave(&store, "own", 3600, 1).await;
-        drop_gone(&store, &HashSet::from([taken])).await.unwrap();
+        drop_gone(&store, &HashSet::from_iter([taken])).await.unwrap();
         store.flush().await.unwrap();
         let left = store.scan_sessions(None, PAGE, false).await.unwrap().items;
         assert_eq!(left.iter().map(|head| &*head.client_id).collect::<Vec<_>>(), ["own"]);

@@ -1,13 +1,13 @@
 //! Sends this node's stored sessions to the node that holds their copy, and chooses that node. A holder stays as long as it is
 //! up, because every new copy sends everything again.
 
-use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use platform::hash::HashMap;
 use prost::Message as _;
 use proto::peer::{CopyPart, CopyTaken};
 use store::{Outgoing, Piece, Store};
@@ -73,7 +73,7 @@ impl Sender {
     }
 
     async fn send(&self, copies: &Outgoing) {
-        let mut unfit: HashMap<String, Unfit> = HashMap::new();
+        let mut unfit: HashMap<String, Unfit> = HashMap::default();
         let mut number = 0;
         loop {
             unfit.retain(|_, known| Instant::now() < known.until + *UNFIT.end());

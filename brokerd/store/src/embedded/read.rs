@@ -3,10 +3,9 @@
 use std::ops::{Bound, ControlFlow};
 use std::sync::Arc;
 
-use foldhash::fast::RandomState;
-use hashbrown::HashMap;
 use mqtt::MessageId;
 use mqtt::message::SharedMessage;
+use platform::hash::HashMap;
 
 use super::Embedded;
 use super::engine::Engine;
@@ -18,7 +17,7 @@ use crate::format::{self, DecodeError, Reader, put_bytes};
 use crate::op::Body;
 use crate::record::Sid;
 
-type Bodies = HashMap<MessageId, SharedMessage, RandomState>;
+type Bodies = HashMap<MessageId, SharedMessage>;
 
 pub(super) fn encode_owner(epoch: u64, node: &str, client_id: &str, out: &mut Vec<u8>) {
     out.push(format::VERSION);

@@ -4,9 +4,8 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use foldhash::fast::RandomState;
-use hashbrown::HashSet;
 use parking_lot::Mutex;
+use platform::hash::HashSet;
 
 use crate::record::Sid;
 
@@ -28,7 +27,7 @@ pub(super) struct Arrivals {
 
 #[derive(Debug, Default)]
 struct State {
-    incoming: HashSet<Sid, RandomState>,
+    incoming: HashSet<Sid>,
     here: VecDeque<Sid>,
     /// The number of arrivals before the first in `here`.
     forgotten: u64,
@@ -43,7 +42,7 @@ pub struct Coming {
 
 impl Default for Arrivals {
     fn default() -> Self {
-        Self { process: crate::random(), state: Mutex::default() }
+        Self { process: platform::random(), state: Mutex::default() }
     }
 }
 

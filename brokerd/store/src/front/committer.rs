@@ -4,8 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use foldhash::fast::RandomState;
-use hashbrown::HashSet;
+use platform::hash::HashSet;
 
 use super::contain::contained;
 use super::queue::{Answer, Item, Queue, Work};
@@ -23,7 +22,7 @@ const MOST_CLAIMS: usize = 256;
 struct Claims {
     wanted: Vec<Claim>,
     answers: Vec<Answer<Claimed>>,
-    clients: HashSet<Box<str>, RandomState>,
+    clients: HashSet<Box<str>>,
 }
 
 impl Claims {

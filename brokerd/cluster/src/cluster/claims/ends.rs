@@ -16,7 +16,7 @@ pub(super) struct Ends {
     latest: Recent<u64, Epoch>,
     /// The latest epoch with which a client began a clean session, by the hash of the id.
     clean_since: Recent<u64, Epoch>,
-    hasher: foldhash::quality::RandomState,
+    hasher: platform::hash::QualityState,
     /// Nodes that have left the view and not returned.
     gone: VecDeque<String>,
     /// Sessions of this node that ended while nodes were missing. A returning node may be their registrar, with an

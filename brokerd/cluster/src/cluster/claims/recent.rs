@@ -3,7 +3,7 @@
 use std::hash::Hash;
 use std::time::Duration;
 
-use hashbrown::HashMap;
+use platform::hash::HashMap;
 use tokio::time::Instant;
 
 /// The minimum time to remember an entry, unless there are more than [`MOST`].
@@ -18,7 +18,7 @@ pub(super) struct Recent<K, V> {
 
 impl<K: Hash + Eq, V> Recent<K, V> {
     pub(super) fn new() -> Self {
-        Self { young: HashMap::new(), old: HashMap::new(), since: Instant::now() }
+        Self { young: HashMap::default(), old: HashMap::default(), since: Instant::now() }
     }
 
     pub(super) fn note(&mut self, key: K, value: V) {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use hashbrown::HashMap;
+use platform::hash::HashMap;
 
 use crate::registry::{Epoch, Holder};
 
@@ -29,8 +29,8 @@ pub(super) struct Ownership<'a> {
 
 #[derive(Default)]
 pub(super) struct Rows {
-    shards: Vec<HashMap<Arc<str>, Row, foldhash::fast::RandomState>>,
-    hasher: foldhash::fast::RandomState,
+    shards: Vec<HashMap<Arc<str>, Row>>,
+    hasher: platform::hash::RandomState,
     /// Names of owners. They are few and never removed.
     owners: Vec<Arc<str>>,
 }

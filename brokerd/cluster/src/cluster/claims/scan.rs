@@ -3,7 +3,7 @@
 
 use std::sync::{Arc, Weak};
 
-use hashbrown::HashMap;
+use platform::hash::HashMap;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
 

@@ -4,8 +4,8 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use hashbrown::HashMap;
 use mqtt::MessageId;
+use platform::hash::HashMap;
 use proto::claims::{Done, Entrust, reply, request};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until, timeout};

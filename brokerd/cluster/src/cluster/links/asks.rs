@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use hashbrown::HashMap;
 use parking_lot::Mutex;
+use platform::hash::HashMap;
 use proto::peer::{Request, Response, frame::Body};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;

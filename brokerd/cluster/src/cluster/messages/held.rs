@@ -1,9 +1,9 @@
 //! Messages for failed nodes, held until other nodes have their sessions.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 
 use mqtt::message::SharedMessage;
+use platform::hash::HashMap;
 use tokio::time::Instant;
 
 use crate::router::Outbound;

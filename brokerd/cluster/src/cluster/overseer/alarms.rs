@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use hashbrown::HashMap;
+use platform::hash::HashMap;
 use proto::peer::refused::Reason;
 use tokio::time::Instant;
 
@@ -102,7 +102,7 @@ fn found(peers: &[Seen<'_>], now: Instant, patience: Patience, dispute: Duration
     let is_here = |seen: &&Seen<'_>| is_linked(seen) && seen.standing.state(seen.name) == MemberState::Up;
     let here: Vec<&Seen<'_>> = peers.iter().filter(is_here).collect();
     // The members that a list lacks, by the hash of the list.
-    let mut lacking = HashMap::new();
+    let mut lacking = HashMap::default();
     let answers = |seen: &Seen<'_>| is_linked(seen) || seen.standing.answers();
     let is_cut_off = peers.len() > 1 && !peers.iter().any(answers);
     for seen @ Seen { name, standing, is_ahead } in peers {

@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
-use hashbrown::HashMap;
 use hashbrown::hash_map::Entry;
 use mqtt::topic;
+use platform::hash::HashMap;
 use proto::peer::{Row, Rows};
 use tokio::time::Instant;
 
@@ -44,7 +44,7 @@ pub(crate) struct Remote {
     version: u64,
     exact: Exact,
     /// The other rows, each with the number of the snapshot that last contained it.
-    texts: HashMap<Box<str>, u32, foldhash::fast::RandomState>,
+    texts: HashMap<Box<str>, u32>,
     /// The sum of the digests of `texts`.
     hash: u128,
     mark: u32,

@@ -111,8 +111,8 @@ impl Core {
     /// covers regular announcements. Weights of shared groups correct themselves.
     pub(crate) fn announce_again(&self) {
         let index = &self.parts.index;
-        let live: std::collections::HashSet<Arc<str>> = index.local_filters().into_iter().collect();
-        let announced: std::collections::HashSet<Arc<str>> = self.routes.all().into_iter().collect();
+        let live: platform::hash::HashSet<Arc<str>> = index.local_filters().into_iter().collect();
+        let announced: platform::hash::HashSet<Arc<str>> = self.routes.all().into_iter().collect();
         let differing: Vec<&Arc<str>> = live.symmetric_difference(&announced).collect();
         for filter in &differing {
             index.with_presence(filter, |is_present| {

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use hashbrown::HashMap;
 use mqtt::MessageId;
+use platform::hash::HashMap;
 use store::{Batch, Body, Entry, Op, Outcome, StoreError};
 
 use super::transaction::Joint;
@@ -33,7 +33,7 @@ pub(crate) struct Ready {
 
 /// Stores the body of a message only once if several sessions wait for it.
 pub(crate) fn share_bodies(ops: &mut Vec<Op>) {
-    let mut copies: HashMap<MessageId, usize, foldhash::fast::RandomState> = HashMap::default();
+    let mut copies: HashMap<MessageId, usize> = HashMap::default();
     for op in &*ops {
         if let Some(message) = shareable(op) {
             *copies.entry(message).or_default() += 1;

@@ -11,7 +11,7 @@ pub(super) mod transactions;
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
 
-use hashbrown::HashSet;
+use platform::hash::HashSet;
 use store::Op;
 use tokio::sync::oneshot;
 
@@ -27,7 +27,7 @@ use crate::worker::sessions::table::SessionHandle;
 pub(super) struct Journal {
     pub(super) ops: Vec<Op>,
     /// Sessions whose records are saved at the end of the turn.
-    pub(super) unsaved: HashSet<SessionHandle, foldhash::fast::RandomState>,
+    pub(super) unsaved: HashSet<SessionHandle>,
     /// Confirmations for deliveries from elsewhere that this turn has performed.
     pub(super) receipts: Vec<Arc<OnDelivered>>,
     /// The numbers of the last created and the last answered batch.

@@ -4,8 +4,8 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use hashbrown::HashMap;
 use mqtt::ReasonCode;
+use platform::hash::HashMap;
 use store::{Op, Sid};
 use tokio::sync::oneshot;
 

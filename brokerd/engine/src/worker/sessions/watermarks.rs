@@ -1,8 +1,8 @@
 //! The highest message number that this worker has received from each worker of each node. Messages of a worker arrive
 //! in order, so one number per worker shows what a session had received before it moved.
 
-use hashbrown::HashMap;
 use mqtt::MessageId;
+use platform::hash::HashMap;
 
 use crate::registry::is_sent_once;
 
@@ -12,7 +12,7 @@ const MAX_WORKERS: usize = 4_096;
 
 #[derive(Debug, Default)]
 pub(crate) struct Marks {
-    of_workers: HashMap<(u64, u16), Mark, foldhash::fast::RandomState>,
+    of_workers: HashMap<(u64, u16), Mark>,
     notes: u64,
 }
 

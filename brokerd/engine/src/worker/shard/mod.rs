@@ -32,11 +32,11 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
-use hashbrown::HashMap;
 use mio::Registry;
 use mqtt::codec::Limits;
 use mqtt::session::{Outputs, ServerLimits, Session, SessionLimits};
 use mqtt::{Message, MessageId, Time, Version};
+use platform::hash::HashMap;
 use store::Store;
 use tokio::runtime;
 use tokio_util::sync::CancellationToken;
@@ -176,7 +176,7 @@ pub(crate) struct Shard {
     pub(super) rules: Arc<Rules>,
     pub(super) sessions: Sessions,
     /// Sessions that have recently moved here from other nodes, to filter duplicates.
-    pub(super) arrivals: HashMap<SessionHandle, Arrival, foldhash::fast::RandomState>,
+    pub(super) arrivals: HashMap<SessionHandle, Arrival>,
     pub(super) offline: Offline,
     pub(super) claims: Claims,
     pub(super) timers: Timers,

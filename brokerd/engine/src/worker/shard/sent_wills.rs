@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
-use hashbrown::HashMap;
 use mqtt::{Message, MessageId};
+use platform::hash::HashMap;
 use tokio::sync::oneshot;
 
 use crate::access::Identity;
@@ -12,10 +12,10 @@ use crate::registry::Epoch;
 
 #[derive(Default)]
 pub(crate) struct SentWills {
-    clients: HashMap<MessageId, Arc<str>, foldhash::fast::RandomState>,
-    awaited: HashMap<Arc<str>, Awaited, foldhash::fast::RandomState>,
+    clients: HashMap<MessageId, Arc<str>>,
+    awaited: HashMap<Arc<str>, Awaited>,
     /// Wills that another node may have sent. This node is asking the others.
-    pub(crate) doubted: HashMap<Arc<str>, (Identity, Epoch, Message), foldhash::fast::RandomState>,
+    pub(crate) doubted: HashMap<Arc<str>, (Identity, Epoch, Message)>,
 }
 
 #[derive(Default)]

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use hashbrown::HashMap;
 use mqtt::Time;
+use platform::hash::HashMap;
 use tokio::time::Instant;
 
 use crate::registry::{Epoch, Fetch, Holder, Owned};
@@ -19,19 +19,19 @@ pub(crate) const NO_MESSAGE: u64 = u64::MAX / 2;
 #[derive(Debug, Default)]
 pub(crate) struct Takeovers {
     /// Claims without an answer. Their epochs may turn out lower than any other.
-    claiming: HashMap<Arc<str>, Vec<u64>, foldhash::fast::RandomState>,
+    claiming: HashMap<Arc<str>, Vec<u64>>,
     pub(crate) last_claim: u64,
     /// The epochs under which this node is fetching each session.
-    coming: HashMap<Arc<str>, Vec<Epoch>, foldhash::fast::RandomState>,
-    leaving: HashMap<Arc<str>, Leaving, foldhash::fast::RandomState>,
+    coming: HashMap<Arc<str>, Vec<Epoch>>,
+    leaving: HashMap<Arc<str>, Leaving>,
     /// Sessions whose transfer did not end in time.
-    pub(crate) unfinished: HashMap<Arc<str>, Unfinished, foldhash::fast::RandomState>,
+    pub(crate) unfinished: HashMap<Arc<str>, Unfinished>,
     /// Sessions that their new owners did not fetch in time.
     pub(crate) unclaimed: Vec<SessionHandle>,
     /// Whether a task is deciding about them.
     pub(crate) is_settling: bool,
     /// Sessions for which another node still has messages.
-    pub(crate) apart: HashMap<Arc<str>, Apart, foldhash::fast::RandomState>,
+    pub(crate) apart: HashMap<Arc<str>, Apart>,
 }
 
 #[derive(Clone, Debug)]

@@ -4,8 +4,8 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hashbrown::{HashMap, HashSet};
 use mqtt::{MessageId, Time};
+use platform::hash::{HashMap, HashSet};
 use tokio::time::Instant;
 
 use crate::router::{self, Matches, OnDelivered, Outbound, Outcome, PeerSet, PeerSlot, Ticket};
@@ -23,7 +23,7 @@ pub(crate) struct Turn {
     pub(crate) late: VecDeque<SessionHandle>,
     pub(crate) promised: Vec<SessionHandle>,
     /// Connections that are not read until there is room.
-    pub(crate) paused: HashSet<SessionHandle, foldhash::fast::RandomState>,
+    pub(crate) paused: HashSet<SessionHandle>,
     /// Peers that are connected, and those that must get all messages. Read once per turn.
     pub(crate) up: PeerSet,
     /// The peers in `up` that are not considered lost.
@@ -48,7 +48,7 @@ pub(crate) struct Turn {
     /// When to check again for clients that send without a pause.
     pub(crate) floods_from: Time,
     /// By ticket.
-    pub(crate) waiting: HashMap<u64, Waiting, foldhash::fast::RandomState>,
+    pub(crate) waiting: HashMap<u64, Waiting>,
     last_token: u64,
 }
 

@@ -4,9 +4,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use hashbrown::HashSet;
 use mqtt::session::{Granted, Requested};
 use mqtt::{PacketId, ReasonCode};
+use platform::hash::HashSet;
 use tokio::time::Instant;
 
 use crate::access::Action;
@@ -95,7 +95,7 @@ impl Shard {
     /// Returns the keys to claim. Refuses filters that other clients of this node have. Unauthorized filters are not
     /// reserved, and are refused later.
     fn reserve(&mut self, slot: u32, requested: &mut [Requested]) -> HashSet<Arc<str>> {
-        let mut keys = HashSet::new();
+        let mut keys = HashSet::default();
         if !self.shared.settings.session.capabilities.exclusive {
             return keys;
         }
@@ -123,7 +123,7 @@ impl Shard {
     fn claimed(&mut self, claiming: Claiming, outcomes: &[Option<Epoch>]) {
         self.begin_turn();
         let Claiming { session, epoch, packet_id, mut requested, keys } = claiming;
-        let mut refused = HashSet::new();
+        let mut refused = HashSet::default();
         for (key, granted) in keys.into_iter().zip(outcomes) {
             if !self.shared.exclusives.settle(&key, *granted) {
                 if let Some(epoch) = granted {

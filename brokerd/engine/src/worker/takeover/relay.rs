@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use hashbrown::HashMap;
 use mqtt::ReasonCode;
 use mqtt::message::SharedMessage;
 use mqtt::session::{CopyId, Delivery};
+use platform::hash::HashMap;
 use store::{Body, Sid, Store, StoreError};
 use tokio::sync::oneshot;
 
@@ -35,7 +35,7 @@ impl Shard {
             return 0;
         }
         let copies = self.journal.moves.copies_of(batch);
-        let mut relays: HashMap<Sid, Relayed> = HashMap::new();
+        let mut relays: HashMap<Sid, Relayed> = HashMap::default();
         for copy in copies.into_iter().filter(|copy| fenced.contains(&copy.sid)) {
             let relayed = relays.entry(copy.sid).or_insert_with(|| Relayed {
                 client_id: copy.client_id.clone(),

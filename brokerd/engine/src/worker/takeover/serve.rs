@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
-use hashbrown::HashMap;
 use mqtt::ReasonCode;
 use mqtt::session::{Delivery, Moving, Stage};
+use platform::hash::HashMap;
 use store::{Sid, Store, StoreError};
 use tokio::sync::oneshot;
 
@@ -92,7 +92,7 @@ async fn read_bodies(shard: &Handle, draft: &mut Draft) -> Result<(), StoreError
     let read = store.fetch(sid, first - 1, PAGE, PAGE_BYTES).await?;
     let last = read.last().map(|stored| stored.seq);
     let clock = draft.clock;
-    let mut bodies: HashMap<u64, Delivery, foldhash::fast::RandomState> =
+    let mut bodies: HashMap<u64, Delivery> =
         read.into_iter().map(|stored| (stored.seq, records::delivery(stored, clock))).collect();
     for (message, body) in &mut draft.messages {
         if body.is_none() {

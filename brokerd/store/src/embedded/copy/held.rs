@@ -3,9 +3,9 @@
 
 use std::path::{Path, PathBuf};
 
-use hashbrown::HashSet;
 use mqtt::MessageId;
 use parking_lot::Mutex;
+use platform::hash::HashSet;
 
 use super::outgoing::Next;
 use super::rows;

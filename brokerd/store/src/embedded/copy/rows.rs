@@ -2,7 +2,7 @@
 
 use std::ops::{Bound, ControlFlow};
 
-use hashbrown::HashMap;
+use platform::hash::HashMap;
 
 use super::outgoing::Next;
 use crate::embedded::engine::Engine;
@@ -64,7 +64,7 @@ pub(super) fn page<E: Engine>(engine: &E, table: usize, after: Option<&[u8]>) ->
 
 /// Writes rows of another node to an engine, in one commit.
 pub(super) fn take<E: Engine>(engine: &E, written: &[u8]) -> Result<(), StoreError> {
-    let (mut reader, mut last) = (Reader::new(written), HashMap::new());
+    let (mut reader, mut last) = (Reader::new(written), HashMap::default());
     let unreadable = |error: DecodeError| StoreError::Damaged("the replica of another node".into(), error.to_string());
     // The rows of several commits may change a key more than once. In one batch, the engine on disk does not keep their order.
     while let Some(row) = read(&mut reader).map_err(unreadable)? {

@@ -6,7 +6,7 @@ mod hearing;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hashbrown::{HashMap, HashSet};
+use platform::hash::{HashMap, HashSet};
 use tokio::time::Instant;
 
 use super::ends::Ends;
@@ -112,9 +112,9 @@ impl Engine {
     pub(super) fn new(node: String, clock: Arc<Clock>, max_wills_bytes: usize) -> Self {
         let view = Arc::new(View::new(vec![node.clone()]));
         let instance = clock.now();
-        let (rows, peers, pending) = (Rows::new(), HashMap::new(), HashMap::new());
+        let (rows, peers, pending) = (Rows::new(), HashMap::default(), HashMap::default());
         let wills = Wills::new(max_wills_bytes);
-        let (cancelled, adopted, ends, late) = (0, HashSet::new(), Ends::new(), Recent::new());
+        let (cancelled, adopted, ends, late) = (0, HashSet::default(), Ends::new(), Recent::new());
         Self {
             node,
             clock,
@@ -129,7 +129,7 @@ impl Engine {
             ends,
             late,
             has_copies: false,
-            copied: HashSet::new(),
+            copied: HashSet::default(),
         }
     }
 

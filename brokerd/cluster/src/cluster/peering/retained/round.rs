@@ -1,12 +1,12 @@
 //! Compares retained messages with a peer, whenever a link opens and periodically. Sends one request at a time, so that
 //! at most one answer is in transit.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
+use platform::hash::HashMap;
 use prost::Message as _;
 use proto::peer::{
     RetainedAnswer, RetainedAsk, RetainedCompare, RetainedFetch, RetainedHead, RetainedList, RetainedPage,
@@ -44,7 +44,7 @@ pub(crate) enum RoundError {
 
 /// Compares with every peer that is up, one after the other. Runs until it is dropped.
 pub(crate) async fn run(core: Arc<Core>) {
-    let mut due: HashMap<Arc<str>, Instant> = HashMap::new();
+    let mut due: HashMap<Arc<str>, Instant> = HashMap::default();
     loop {
         let up = core.hot.up();
         let peers: Vec<_> = core.all_peers().into_iter().filter(|peer| up.contains(peer.slot)).collect();
