@@ -88,6 +88,10 @@ impl<T> Receiver<T> {
         self.inner.mark_changed();
     }
 
+    pub fn mark_unchanged(&mut self) {
+        self.inner.mark_unchanged();
+    }
+
     /// Cancel-safe.
     pub async fn changed(&mut self) -> Result<(), error::RecvError> {
         loop {

@@ -27,6 +27,7 @@ pub(super) async fn run(access: Access, workers: Workers, alarms: Arc<Board>, st
         }
     };
     tokio::select! {
+        biased;
         () = stop.cancelled() => {}
         () = access.keep_keys() => {}
         () = close => {}

@@ -275,6 +275,7 @@ impl Broker {
         let Some(cluster) = &self.cluster else { return Ok(()) };
         self.is_not_ready("joining");
         tokio::select! {
+            biased;
             () = cluster.ready() => {}
             why = cluster.failed() => anyhow::bail!(why),
         }

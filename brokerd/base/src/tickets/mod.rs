@@ -14,9 +14,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
+use platform::watch;
 use ring::digest::{SHA256, digest};
 use rustls::server::ProducesTickets;
-use tokio::sync::watch;
 use tokio::time::Instant;
 
 use self::keys::{Key, Keys, LIFE, Name, Opened, Profile, Secret};

@@ -168,8 +168,9 @@ impl Listeners {
         let (stopped, (over, is_over), socket) = (stop.clone(), oneshot::channel(), Arc::downgrade(&listening));
         self.clients.run(crate::boxed(async move {
             tokio::select! {
-                () = accept::accept(&listening, &listener, &*clients) => {}
+                biased;
                 () = stopped.cancelled() => {}
+                () = accept::accept(&listening, &listener, &*clients) => {}
             }
             drop(listening);
             let _ = over.send(()); // unblocks `hang_up`

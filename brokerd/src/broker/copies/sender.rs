@@ -138,6 +138,7 @@ impl Sender {
         let mut lost = pin!(self.lost(holder));
         loop {
             let piece = tokio::select! {
+                biased;
                 piece = copies.next() => piece,
                 ended = &mut lost => return ended,
             };

@@ -202,12 +202,14 @@ pub(super) async fn report_events(claims: Weak<Claims>, mut news: mpsc::Receiver
     let (mut batch, mut unconfirmed) = (Vec::new(), UnconfirmedEnds::default());
     loop {
         tokio::select! {
-            count = news.recv_many(&mut batch, PAGE) => if count == 0 { return },
+            biased;
             () = unconfirmed.due() => batch.extend(unconfirmed.page().map(ClaimEvent::Released)),
+            count = news.recv_many(&mut batch, PAGE) => if count == 0 { return },
         }
         let Some(claims) = claims.upgrade() else { return };
         let view = claims.engine.lock().view();
-        let (mut ended, mut withdrawn) = (HashMap::<&str, Vec<Owned>>::new(), HashMap::<&str, Vec<Owned>>::new());
+        let (mut ended, mut withdrawn) =
+            (HashMap::<&str, Vec<Owned>>::default(), HashMap::<&str, Vec<Owned>>::default());
         let (mut waiting, mut asked) = (Vec::new(), Vec::new());
         for one in batch.drain(..) {
             match one {

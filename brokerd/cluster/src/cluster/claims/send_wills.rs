@@ -39,7 +39,7 @@ impl Claims {
     /// Sends wills to the nodes that must hold them. A silent node gets them later, with an announcement.
     pub(super) async fn entrust_now(self: Arc<Self>, wills: Vec<LastWill>) {
         let view = self.engine.lock().view();
-        let mut pages = HashMap::<&str, (Vec<LastWill>, usize)>::new();
+        let mut pages = HashMap::<&str, (Vec<LastWill>, usize)>::default();
         for will in wills {
             let Some(executor) = view.executor(&self.node, &will.client_id) else { return };
             if will.size() > LARGEST {
@@ -221,6 +221,7 @@ pub(super) async fn run(claims: Weak<Claims>, news: Arc<Notify>) {
         };
         if at > Instant::now() {
             tokio::select! {
+                biased;
                 () = sleep_until(at) => {}
                 () = news.notified() => {}
             }

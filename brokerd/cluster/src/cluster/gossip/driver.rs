@@ -5,7 +5,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use chitchat::ChitchatHandle;
-use tokio::sync::{Notify, watch};
+use platform::watch;
+use tokio::sync::Notify;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 
 use super::greeting::{self, Greetings};

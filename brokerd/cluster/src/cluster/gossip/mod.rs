@@ -20,7 +20,8 @@ use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use chitchat::{ChitchatConfig, ChitchatHandle, ChitchatId, FailureDetectorConfig, ProtocolVersion, spawn_chitchat};
-use tokio::sync::{Notify, watch};
+use platform::watch;
+use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
 pub use self::member::{GossipMember, Members, PublishedState, RouteHead};

@@ -10,8 +10,8 @@ use async_trait::async_trait;
 use chitchat::transport::{RecvOutcome, SendOutcome, Socket, Transport};
 use chitchat::{ChitchatEnvelope, ChitchatMessage};
 use parking_lot::Mutex;
+use platform::watch;
 use tokio::net::UdpSocket;
-use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::codec::{Codec, is_transient};

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use tokio::sync::watch;
+use platform::watch;
 
 use crate::cluster::MemberState;
 use crate::cluster::members::peer::Peer;

@@ -13,8 +13,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use platform::watch;
 use proto::peer::{MemberRow, member_row::State as Told};
-use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -135,6 +135,7 @@ impl Overseer {
                 let pause = pace.pause(calm == Calm::Settled, Instant::now());
                 self.core.runs(pause);
                 tokio::select! {
+                    biased;
                     () = tokio::time::sleep(pause) => if !pace.is_late(Instant::now()) { continue },
                     () = self.core.changed.notified() => {}
                     // If gossip has ended, its owner reports that.

@@ -24,7 +24,7 @@ pub(crate) async fn run(core: Arc<Core>, listener: TcpListener) {
     let quiet = Quiet::default();
     loop {
         let accepted = tokio::select! {
-            accepted = listener.accept() => accepted,
+            biased;
             Some(refused) = links.join_next() => {
                 if let Ok(Some(refused)) = refused {
                     core.parts.tally.add(Metric::PeerRefused, 1);
@@ -34,6 +34,7 @@ pub(crate) async fn run(core: Arc<Core>, listener: TcpListener) {
                 }
                 continue;
             }
+            accepted = listener.accept() => accepted,
         };
         let socket = match accepted {
             Ok((socket, _)) => socket,

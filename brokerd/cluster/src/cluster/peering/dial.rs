@@ -35,6 +35,7 @@ pub(crate) async fn keep(core: Arc<Core>, peer: Arc<Peer>) {
     loop {
         let began = Instant::now();
         let ended = tokio::select! {
+            biased;
             () = gone.cancelled() => {
                 core.unlinked(&peer, String::new(), false, Duration::ZERO, Instant::now());
                 return;
@@ -70,6 +71,7 @@ pub(crate) async fn keep(core: Arc<Core>, peer: Arc<Peer>) {
         let longest = if is_down { *PAUSES.end() } else { PAUSE_BEFORE_DOWN };
         pause = if began.elapsed() > *PAUSES.end() { *PAUSES.start() } else { (pause * 2).min(longest) };
         tokio::select! {
+            biased;
             () = gone.cancelled() => return,
             () = peer.redial.notified() => pause = *PAUSES.start(),
             () = tokio::time::sleep(pause) => {}
@@ -83,6 +85,7 @@ async fn pair(core: &Core, peer: &Peer) -> HandshakeError {
     let key = core.parts.identity.ring().current().id();
     let run = async {
         let opened = tokio::select! {
+            biased;
             opened = open(core, peer) => opened,
             // The peer has a new address.
             () = token.cancelled() => return Err(io::Error::from(io::ErrorKind::ConnectionAborted).into()),
@@ -94,10 +97,11 @@ async fn pair(core: &Core, peer: &Peer) -> HandshakeError {
         peer.takes_pulses.store(false, Ordering::Relaxed);
         core.linked(peer);
         let ended: io::Result<()> = tokio::select! {
-            ended = read_control(core, peer, control.reader) => ended,
+            biased; // the busiest branch comes late, so that it cannot use up the budget of the others
             ended = write_control(core, peer, control.writer, outbox_rx) => ended,
-            ended = write_messages(core, peer, messages.writer) => ended,
+            ended = read_control(core, peer, control.reader) => ended,
             ended = watch_messages(messages.reader) => ended,
+            ended = write_messages(core, peer, messages.writer) => ended,
             () = token.cancelled() => Err(io::ErrorKind::ConnectionAborted.into()),
             () = core.parts.identity.is_superseded(key) => Err(io::Error::other("this node now uses another secret")),
         };
@@ -253,6 +257,7 @@ async fn write_control(
 ) -> io::Result<()> {
     loop {
         tokio::select! {
+            biased;
             () = peer.rows_applied.notified() => {
                 let applied = peer.remote.lock().applied();
                 if let Some(version) = applied.filter(|_| !core.keeps_ack_back(peer)) {

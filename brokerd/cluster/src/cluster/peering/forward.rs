@@ -181,6 +181,7 @@ async fn run_barrier(core: &Core) {
         settle(&*core.parts.mailboxes, settled);
         let pause = next.map_or(IDLE, |next| next.saturating_duration_since(now));
         tokio::select! {
+            biased;
             () = core.barrier_moved.notified() => {}
             () = tokio::time::sleep(pause) => {}
         }

@@ -44,6 +44,7 @@ pub(crate) async fn serve(core: Arc<Core>, admitted: Admitted) {
         }
     };
     let ended = tokio::select! {
+        biased;
         ended = work => ended,
         () = permit.token.cancelled() => Err(io::Error::other("a newer link replaced this one")),
         () = core.parts.identity.is_dropped(key) => Err(io::Error::other("its secret is no longer accepted")),
@@ -213,6 +214,8 @@ async fn write_control(
             return std::future::pending().await; // the peer closes the link when it has read everything
         }
         tokio::select! {
+            biased;
+            Ok(()) = tickets_rx.changed() => writer.push(stamp, core.ticket_keys())?,
             body = outbox_rx.recv() => match body {
                 Some(body) => writer.push(stamp, body)?,
                 None => return Ok(()),
@@ -220,7 +223,6 @@ async fn write_control(
             () = peer.carried_out.notified() => {}
             () = outbox.pulled.notified() => {}
             changed = list_rx.changed() => changed.map(|()| list_rx.mark_changed()).map_err(io::Error::other)?,
-            Ok(()) = tickets_rx.changed() => writer.push(stamp, core.ticket_keys())?,
             changed = departures_rx.changed() => changed.map_err(io::Error::other)?,
         }
     }

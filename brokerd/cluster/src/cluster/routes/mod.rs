@@ -16,8 +16,9 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use platform::hash::HashMap;
+use platform::watch;
 use proto::peer::{Pull, Row, Rows};
-use tokio::sync::{Notify, watch};
+use tokio::sync::Notify;
 
 use crate::router::Weight;
 

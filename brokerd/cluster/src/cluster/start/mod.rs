@@ -13,8 +13,9 @@ use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use bytes::Bytes;
+use platform::watch;
 use tokio::net::{TcpListener, UdpSocket};
-use tokio::sync::{Mutex as Turn, watch};
+use tokio::sync::Mutex as Turn;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -217,7 +218,7 @@ impl Cluster {
     pub fn failed(&self) -> impl Future<Output = String> + Send + 'static {
         let mut failed_rx = self.shared.failed_tx.subscribe();
         async move {
-            match failed_rx.wait_for(Option::is_some).await.map(|why| why.clone()) {
+            match failed_rx.wait_for(Option::is_some).await {
                 Ok(why) => why.unwrap_or_default(),
                 Err(_) => std::future::pending().await,
             }

@@ -9,8 +9,9 @@ use std::time::Duration;
 
 use mqtt::{Message, MessageId, Qos};
 use parking_lot::Mutex;
+use platform::watch;
 use tokio::net::TcpListener;
-use tokio::sync::{Notify, watch};
+use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 

@@ -75,6 +75,7 @@ pub(crate) async fn run(core: Arc<Core>) {
         let next = due.values().min().copied();
         let pause = next.map_or(PERIOD, |at| at.saturating_duration_since(Instant::now()));
         tokio::select! {
+            biased;
             () = core.replica.wake.notified() => {}
             () = tokio::time::sleep(pause.max(Duration::from_millis(10))) => {}
         }
