@@ -41,7 +41,7 @@ use crate::cluster::Cluster;
 use crate::config::{self, Config};
 use crate::datadir::{self, DataDir};
 use crate::drain::Drain;
-use crate::health::{Health, Sign};
+use crate::health::{Health, Sign, Subject};
 use crate::http::Http;
 use crate::identities::Identities;
 use crate::limits;
@@ -80,6 +80,7 @@ pub struct Broker {
     reread: Option<Reread>,
     reload_lock: ReloadLock,
     reloader: Option<Arc<Reloader>>,
+    status: Arc<dyn Subject>,
 }
 
 pub type Reread = Arc<dyn Fn() -> Result<Config, Vec<config::Problem>> + Send + Sync>;
@@ -244,6 +245,7 @@ impl Broker {
             reread,
             reload_lock,
             reloader,
+            status: watched.clone(),
         };
         if broker.cluster.is_some() {
             waiting(&broker);
@@ -303,6 +305,12 @@ impl Broker {
     #[must_use]
     pub fn metrics(&self) -> Vec<(&'static str, u64)> {
         self.metrics.totals()
+    }
+
+    /// What `/readyz` and `/metrics` answer.
+    #[must_use]
+    pub fn status(&self) -> &dyn Subject {
+        &*self.status
     }
 
     #[must_use]

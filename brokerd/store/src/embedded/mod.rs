@@ -6,6 +6,7 @@ mod backend;
 mod claim;
 pub(crate) mod copy;
 mod disk;
+mod drive;
 mod engine;
 mod expire;
 mod keys;

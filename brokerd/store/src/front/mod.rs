@@ -113,6 +113,9 @@ impl Store {
                 }
             });
         }
+        if platform::simulation::is_active() {
+            return Ok(Self::on_runtime(queue, backend, settings, &tokio::runtime::Handle::current()));
+        }
         let committer = Committer::new(queue.clone(), backend.clone(), settings);
         let failed = |error: std::io::Error| StoreError::Down(error.to_string());
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().map_err(failed)?;
@@ -127,7 +130,15 @@ impl Store {
     /// Starts a store with an asynchronous backend on this runtime.
     #[must_use]
     pub fn remote(backend: Arc<dyn Backend>, settings: Settings, runtime: &tokio::runtime::Handle) -> Self {
-        let queue = Arc::new(Queue::new(settings));
+        Self::on_runtime(Arc::new(Queue::new(settings)), backend, settings, runtime)
+    }
+
+    fn on_runtime(
+        queue: Arc<Queue>,
+        backend: Arc<dyn Backend>,
+        settings: Settings,
+        runtime: &tokio::runtime::Handle,
+    ) -> Self {
         runtime.spawn(Committer::new(queue.clone(), backend.clone(), settings).run());
         let reads = Reads::on(runtime.clone());
         let (commit, arrivals) = (settings.commit, Arc::default());

@@ -49,7 +49,7 @@ async fn start_at(
         interval,
         ring: ring.subscribe(),
         protocol: 7,
-        socket,
+        socket: Some(socket),
         version: "1.2.3".to_owned(),
         counters: counters.clone(),
         metrics: Metrics::default(),
@@ -290,7 +290,7 @@ async fn other_gossip_versions_are_members() {
         chitchat.self_node_state().set("of-a-later-version", "whatever it means");
         chitchat.self_node_state().delete(KEY_SECRETS); // missing in an earlier version
     };
-    b.gossip.chitchat.with_chitchat(said).await;
+    b.gossip.chitchat.as_ref().unwrap().with_chitchat(said).await;
     let members = a.sees("that it tells of no secrets", |members| members["b"].secrets.is_empty()).await;
     assert_eq!((members.len(), a.gossip.unusable().len()), (2, 0));
 }
@@ -380,7 +380,7 @@ async fn a_seed_that_starts_later_is_found() {
         interval: Duration::from_millis(20),
         ring: watch::Sender::new(Ring::derive(SECRET, [], "test")).subscribe(),
         protocol: 7,
-        socket: late,
+        socket: Some(late),
         version: "1.2.3".to_owned(),
         counters: Metrics::default().block(),
         metrics: Metrics::default(),
@@ -395,7 +395,12 @@ async fn unreadable_gossip_member_is_reported() {
     let a = start("a", 1, SECRET, &[]).await;
     let b = start("b", 1, SECRET, &[a.address]).await;
     a.sees_alive(&["a", "b"]).await;
-    b.gossip.chitchat.with_chitchat(|chitchat| chitchat.self_node_state().set(KEY_STATE, "dancing")).await;
+    b.gossip
+        .chitchat
+        .as_ref()
+        .unwrap()
+        .with_chitchat(|chitchat| chitchat.self_node_state().set(KEY_STATE, "dancing"))
+        .await;
     a.sees_alive(&["a"]).await;
     assert_eq!(a.gossip.unusable(), [("b".to_owned(), "`st` is not a known state".to_owned())]);
 }
@@ -403,7 +408,7 @@ async fn unreadable_gossip_member_is_reported() {
 #[tokio::test]
 async fn the_end_of_chitchats_task_is_noticed() {
     let a = start("a", 1, SECRET, &[]).await;
-    a.gossip.chitchat.abort();
+    a.gossip.chitchat.as_ref().unwrap().abort();
     timeout(PATIENCE, a.gossip.failed()).await.expect("the end of the gossip was not noticed");
 }
 

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::handshake;
 use super::serve;
+use crate::cluster::links::port::Port;
 use crate::cluster::members::core::Core;
 use crate::cluster::quiet::Quiet;
 use crate::metrics::Metric;
@@ -18,7 +18,7 @@ use crate::metrics::Metric;
 const HANDSHAKES: usize = 128;
 
 /// Accepts connections until it is dropped, which also closes the links.
-pub(crate) async fn run(core: Arc<Core>, listener: TcpListener) {
+pub(crate) async fn run(core: Arc<Core>, mut listener: Port) {
     let handshakes = Arc::new(Semaphore::new(HANDSHAKES));
     let mut links = JoinSet::new();
     let quiet = Quiet::default();
@@ -37,7 +37,7 @@ pub(crate) async fn run(core: Arc<Core>, listener: TcpListener) {
             accepted = listener.accept() => accepted,
         };
         let socket = match accepted {
-            Ok((socket, _)) => socket,
+            Ok(socket) => socket,
             Err(error) => {
                 // For example, no more file descriptors. This may pass, or needs the operator.
                 tracing::error!("cannot accept connections of peers: {error}");

@@ -21,11 +21,7 @@ const GATHER: u32 = 20;
 pub(crate) async fn run(core: &Core) {
     loop {
         if let Some(pulses) = core.pulses.read().upgrade() {
-            pulses.socket.gather_for(if gather::is_large(core.hot.up().len()) {
-                core.lease / GATHER
-            } else {
-                Duration::ZERO
-            });
+            pulses.gather_for(if gather::is_large(core.hot.up().len()) { core.lease / GATHER } else { Duration::ZERO });
         }
         let (now, peers) = (Instant::now(), core.all_peers());
         peers.iter().for_each(|peer| core.wake_if_silent(peer));

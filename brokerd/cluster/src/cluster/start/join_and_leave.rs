@@ -102,7 +102,11 @@ impl Cluster {
 
     /// Starts again after a leave. A new generation distinguishes this node from the one that left.
     async fn begin_again(&self, seeds: Vec<String>, peers: &[String], seen: u64) -> Result<Membership, String> {
-        let socket = UdpSocket::bind(self.shared.bound).await.map_err(|error| error.to_string())?;
+        let socket = if platform::simulation::is_active() {
+            None
+        } else {
+            Some(UdpSocket::bind(self.shared.bound).await.map_err(|error| error.to_string())?)
+        };
         let own = &self.shared.core.own;
         let before = own.lock().generation.max(seen);
         own.lock().generation = (self.shared.next_generation)(before).max(before + 1);

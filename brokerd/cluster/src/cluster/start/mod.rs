@@ -27,6 +27,7 @@ use super::{Answer, AskError, discovery};
 use crate::alarms::Board;
 use crate::cluster::links::asks::Kind;
 use crate::cluster::links::identity::{Identity, IdentityError};
+use crate::cluster::links::port::Port;
 use crate::cluster::members::core::{Core, Parts};
 use crate::cluster::messages::hot::Tally;
 use crate::cluster::messages::replica::{Replica, RetainedParts};
@@ -125,9 +126,7 @@ impl Cluster {
     pub async fn start(inputs: Inputs) -> Result<Self, StartError> {
         let secret = inputs.settings.secret.as_ref().ok_or(StartError::NoSecret)?;
         let identity = Identity::new(&inputs.node, &inputs.settings.name, ring(secret, &inputs.settings))?;
-        let (listener, socket) = bind(inputs.settings.bind).await?;
-        let failed = |error| StartError::Bind { address: inputs.settings.bind, error };
-        let bound = listener.local_addr().map_err(failed)?;
+        let (listener, socket, bound) = open_port(inputs.settings.bind).await?;
         let address = inputs.settings.advertise.unwrap_or(bound);
         let parts = Parts {
             identity,
@@ -389,7 +388,7 @@ impl Shared {
     /// Boxed, because programs would otherwise compile gossip again.
     pub(super) fn begin<'a>(
         self: &'a Arc<Self>,
-        socket: UdpSocket,
+        socket: Option<UdpSocket>,
         seeds: Vec<String>,
         peers: &'a [String],
     ) -> Boxed<'a, Result<Membership, GossipError>> {
@@ -398,7 +397,7 @@ impl Shared {
 
     async fn start_gossip(
         self: &Arc<Self>,
-        socket: UdpSocket,
+        socket: Option<UdpSocket>,
         seeds: Vec<String>,
         peers: &[String],
     ) -> Result<Membership, GossipError> {
@@ -474,7 +473,17 @@ fn ring(secret: &config::Secret, settings: &config::Cluster) -> Ring {
 /// # Errors
 /// If it is not.
 pub async fn try_bind(address: SocketAddr) -> Result<(), StartError> {
-    bind(address).await.map(drop)
+    open_port(address).await.map(drop)
+}
+
+/// Also returns the bound address. A simulated machine has no socket for gossip.
+async fn open_port(address: SocketAddr) -> Result<(Port, Option<UdpSocket>, SocketAddr), StartError> {
+    if let Some(accepted) = platform::simulation::with(|machine| machine.listen()) {
+        return Ok((Port::Simulated(accepted), None, address));
+    }
+    let (listener, socket) = bind(address).await?;
+    let bound = listener.local_addr().map_err(|error| StartError::Bind { address, error })?;
+    Ok((Port::Tcp(listener), Some(socket), bound))
 }
 
 /// Binds the same port for TCP and UDP.

@@ -248,7 +248,7 @@ impl Node {
             known_peers: KnownPeers::new().0,
         };
         let mut tasks = JoinSet::new();
-        tasks.spawn(accept::run(core.clone(), listener));
+        tasks.spawn(accept::run(core.clone(), crate::cluster::links::port::Port::Tcp(listener)));
         tasks.spawn(retained::run(core.clone()));
         tasks.spawn(overseer.run());
         let for_rows = core.clone();

@@ -10,8 +10,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use mqtt::message::SharedMessage;
+use platform::simulation;
 use store::Store;
-use tokio::sync::oneshot;
+use tokio::sync::{Notify, oneshot};
 use tokio_util::sync::CancellationToken;
 
 use super::shard::{Shard, Shared};
@@ -29,7 +30,7 @@ use crate::registry::{
 use crate::retain::Retained;
 use crate::router::{Forward, Index};
 use crate::time::NodeClock;
-use crate::transport::{Sockets, StdSocket};
+use crate::transport::{SharedThread, Sockets, StdSocket};
 use crate::worker::close::parting;
 use crate::worker::connect::{attach, greet};
 use crate::worker::journal::transactions::Joints;
@@ -120,6 +121,10 @@ impl Workers {
             let restored = restored.next().unwrap_or_default();
             let (ready, is_ready) = oneshot::channel();
             waits.push(is_ready);
+            if simulation::is_active() {
+                start_task(worker, shared, counters, restored, ready)?;
+                continue;
+            }
             let thread = std::thread::Builder::new().name(format!("worker-{worker}")).spawn(move || {
                 let begun = Sockets::new().and_then(|sockets| Ok((sockets.registry()?, sockets.waker()?, sockets)));
                 match begun {
@@ -253,13 +258,46 @@ fn run(
     ready: oneshot::Sender<std::io::Result<()>>,
 ) {
     let _timers = shared.background.runtime().enter();
-    let (shard, mailbox) = (Shard::new(worker, shared.clone(), counters, registry), shared.boxes.of(worker));
-    let shard = Handle::new(shard);
-    let former = if shared.settings.presence { after_crash::connected_before(&restored) } else { Vec::new() };
-    shard.borrow_mut().restore(restored);
-    mailbox.alarm.wakes(waker);
+    let (shard, former) = restore(worker, shared, counters, restored, registry);
+    let mailbox = shared.boxes.of(worker);
+    mailbox.alarm.wakes(Box::new(move || drop(waker.wake()))); // writing to an eventfd cannot fail here
     let _ = ready.send(Ok(())); // the caller may be gone
     rounds::go(&shard, mailbox, &mut sockets, live(shard.clone(), shared, mailbox, former));
+}
+
+/// Like [`run`], for a simulated node, whose workers are tasks of one thread.
+fn start_task(
+    worker: u16,
+    shared: Arc<Shared>,
+    counters: Arc<Counters>,
+    restored: Restored,
+    ready: oneshot::Sender<std::io::Result<()>>,
+) -> std::io::Result<()> {
+    let mut sockets = Sockets::new()?;
+    let (registry, mut thread, wake) = (sockets.registry()?, SharedThread::take(), Arc::new(Notify::new()));
+    simulation::with(|machine| machine.watch_clients(wake.clone()));
+    let mut work = Box::pin(async move {
+        let (shard, former) = restore(worker, &shared, counters, restored, registry);
+        let (mailbox, rung) = (shared.boxes.of(worker), wake.clone());
+        mailbox.alarm.wakes(Box::new(move || rung.notify_one()));
+        let _ = ready.send(Ok(())); // the caller may be gone
+        rounds::go_as_task(&shard, mailbox, &mut sockets, &wake, live(shard.clone(), &shared, mailbox, former)).await;
+    });
+    tokio::task::spawn_local(std::future::poll_fn(move |context| thread.enter(|| work.as_mut().poll(context))));
+    Ok(())
+}
+
+fn restore(
+    worker: u16,
+    shared: &Arc<Shared>,
+    counters: Arc<Counters>,
+    restored: Restored,
+    registry: mio::Registry,
+) -> (Handle, after_crash::Former) {
+    let shard = Handle::new(Shard::new(worker, shared.clone(), counters, registry));
+    let former = if shared.settings.presence { after_crash::connected_before(&restored) } else { Vec::new() };
+    shard.borrow_mut().restore(restored);
+    (shard, former)
 }
 
 async fn live(shard: Handle, shared: &Shared, mailbox: &Mailbox, former: after_crash::Former) {

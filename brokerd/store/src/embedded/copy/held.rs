@@ -10,7 +10,7 @@ use platform::hash::HashSet;
 use super::outgoing::Next;
 use super::rows;
 use crate::backend::{Delayed, Page, SessionHead, Stored};
-use crate::embedded::disk::Disk;
+use crate::embedded::drive::Drive;
 use crate::embedded::engine::Engine;
 use crate::embedded::keys::{self, Table};
 use crate::embedded::live::Live;
@@ -29,7 +29,7 @@ pub enum Taken {
 
 /// A copy of the sessions, queues and delayed messages of one other node.
 #[derive(Debug)]
-pub struct Held(Tables<Disk>, PathBuf);
+pub struct Held(Tables<Drive>, PathBuf);
 
 #[derive(Debug)]
 pub(super) struct Tables<E> {
@@ -56,7 +56,7 @@ impl Held {
     /// The directory cannot be written.
     pub fn open(settings: &DiskSettings) -> Result<Self, StoreError> {
         remove(&settings.directory)?;
-        Ok(Self(Tables::new(Disk::open(settings)?), settings.directory.clone()))
+        Ok(Self(Tables::new(Drive::open(settings)?), settings.directory.clone()))
     }
 
     /// Takes the next piece of the stream.
