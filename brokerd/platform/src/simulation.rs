@@ -80,7 +80,7 @@ pub trait Machine {
     fn datagrams(&self) -> mpsc::Receiver<Vec<u8>>;
     fn send_datagram(&self, to: SocketAddr, bytes: Vec<u8>);
 
-    /// Starts gossip as this member. Returns all known members. Gossip ends when the receiver is dropped.
+    /// Starts gossip as this member. Returns all known members.
     fn gossip(&self, own: Member) -> watch::Receiver<Vec<Member>>;
     /// Changes one of this member's keys. With `is_urgent`, the others are told before the next round.
     fn publish(&self, key: &str, value: String, is_urgent: bool);

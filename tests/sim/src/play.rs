@@ -34,6 +34,7 @@ pub(crate) fn play(story: &Story, root: &Path, mut random: Random) -> History {
         if story.faults.iter().enumerate().all(|(number, fault)| play.survive(number, *fault)) {
             play.finish();
         } else {
+            // Without a recovery, a missing message may still be waiting.
             play.world.history.subscriptions.values_mut().for_each(|subscription| subscription.confirmed_at = None);
         }
     }
