@@ -15,6 +15,8 @@ use crate::random::Random;
 /// The file in a store's directory with the number of its tables.
 const NUMBER_FILE: &str = "tables";
 
+type Rows = BTreeMap<Box<[u8]>, Box<[u8]>>;
+
 #[derive(Debug)]
 pub(crate) struct Disk {
     directory: PathBuf,
@@ -46,7 +48,7 @@ struct Syncs {
 
 #[derive(Clone, Debug, Default)]
 struct Volume {
-    tables: Vec<BTreeMap<Box<[u8]>, Box<[u8]>>>,
+    tables: Vec<Rows>,
     unsynced: VecDeque<Commit>,
 }
 
