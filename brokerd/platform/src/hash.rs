@@ -18,7 +18,6 @@ pub struct RandomState(fast::SeedableRandomState);
 pub struct QualityState(quality::SeedableRandomState);
 
 impl Default for RandomState {
-    #[inline]
     fn default() -> Self {
         Self(match simulation::with(|machine| machine.random()) {
             Some(seed) => fast::SeedableRandomState::with_seed(seed, SharedSeed::global_fixed()),

@@ -107,7 +107,7 @@ pub fn enter<T>(machine: Rc<dyn Machine>, work: impl FnOnce() -> T) -> T {
 }
 
 #[must_use]
-#[inline]
+#[inline(never)] // cheaper for callers that are not optimized, as the store is in `tests/bench/cost`
 pub fn is_active() -> bool {
     IS_ACTIVE.get()
 }

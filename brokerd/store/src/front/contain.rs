@@ -5,6 +5,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::pin;
 use std::task::Poll;
 
+use platform::simulation;
+
 use crate::error::StoreError;
 
 pub(super) async fn contained<T>(work: impl Future<Output = T>) -> Result<T, StoreError> {
@@ -16,6 +18,8 @@ pub(super) async fn contained<T>(work: impl Future<Output = T>) -> Result<T, Sto
         Err(_) => Poll::Ready(Err(StoreError::Down("it panicked: see the panic message in the log".into()))),
     })
     .await;
-    platform::simulation::synced().await; // a simulated disk does not block the call
+    if simulation::is_active() {
+        Box::pin(simulation::synced()).await; // a simulated disk does not block the call
+    }
     answer
 }
