@@ -28,6 +28,8 @@ const SEEDS: &str = "seeds";
 const PEERS: &str = "peers";
 /// See [`DataDir::members`].
 const MEMBERS: &str = "members";
+/// The view of a cluster with replicas, and this node's vote.
+const VIEW: &str = "view";
 /// The most seeds to remember, without the oldest ones; and the most peers.
 const MOST_SEEDS: usize = 64;
 /// A host name of 253 bytes, with its port.
@@ -241,6 +243,24 @@ impl DataDir {
         self.write(SEEDS, "")?;
         state.seeds.clear();
         Ok(())
+    }
+
+    /// The text of the file `view`, which the crate `handoff` reads and writes.
+    pub fn view(&self) -> io::Result<Option<String>> {
+        match std::fs::read(self.path.join(VIEW)) {
+            Ok(bytes) => Ok(Some(String::from_utf8_lossy(&bytes).into_owned())),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    pub fn save_view(&self, text: &str) -> Result<(), Error> {
+        self.write(VIEW, text)
+    }
+
+    /// Keeps an unreadable view for inspection.
+    pub fn set_view_aside(&self) -> io::Result<()> {
+        std::fs::rename(self.path.join(VIEW), self.path.join("view.damaged"))
     }
 
     fn read<T>(&self, name: &str, parse: impl Fn(&str) -> Option<T>) -> Result<Option<T>, Error> {

@@ -39,8 +39,13 @@ impl Broker {
                 tracing::warn!(%error, "the store lacks the last changes");
             }
             if let Some(cluster) = &self.cluster {
-                if has_no_sessions && self.workers.delayed() == 0 {
+                let is_empty = has_no_sessions && self.workers.delayed() == 0;
+                if is_empty {
                     cluster.note_empty();
+                }
+                if let Some((handoff, _)) = &self.handoff {
+                    cluster.drain().await;
+                    handoff.stop(is_empty).await;
                 }
                 cluster.stop().await;
             }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use store::{Progress, State, Store};
+use store::{State, Store};
 use tokio_util::sync::CancellationToken;
 
 use super::watch::LOOK;
@@ -13,6 +13,7 @@ use crate::admin::ThisNode;
 use crate::bridges::Bridges;
 use crate::cluster::{Cluster, MemberState};
 use crate::drain::Drain;
+use crate::handoff::Handoff;
 use crate::health::{Figure, Named, Subject};
 use crate::metrics;
 use crate::overload::Overload;
@@ -20,7 +21,7 @@ use crate::registry::{Boxed, Elsewhere};
 
 /// A node becomes ready after this time even if its sessions have no copy yet.
 const LONGEST_COPY: Duration = Duration::from_secs(300);
-/// The same if no other node takes copies, as in a cluster where this node is the first one with a new version.
+/// The same if no other node has space for a replica.
 const LONGEST_SEARCH: Duration = Duration::from_secs(15);
 
 pub(super) struct Watched {
@@ -34,6 +35,7 @@ pub(super) struct Watched {
     /// Whether this node waits for the first copy of its sessions on another node, so that a rolling restart does not go on
     /// without it.
     awaits_copy: AtomicBool,
+    handoff: Option<Arc<Handoff>>,
     since: Instant,
     bridges: Option<Arc<Bridges>>,
 }
@@ -44,10 +46,10 @@ impl Watched {
         this_node: Arc<ThisNode>,
         drain: Drain,
         cluster: Option<Cluster>,
-        has_copies: bool,
+        handoff: Option<Arc<Handoff>>,
     ) -> Self {
         let (store, overload) = (base.store.clone(), base.overload.clone());
-        let (awaits_copy, since) = (AtomicBool::new(has_copies), Instant::now());
+        let (awaits_copy, since) = (AtomicBool::new(handoff.is_some()), Instant::now());
         Self {
             this_node,
             drain,
@@ -56,6 +58,7 @@ impl Watched {
             overload,
             is_full: AtomicBool::new(false),
             awaits_copy,
+            handoff,
             since,
             bridges: None,
         }
@@ -72,10 +75,11 @@ impl Watched {
         }
         let is_alone = self.cluster.as_ref().is_none_or(|cluster| Elsewhere::is_alone(&*cluster.claims()));
         let copies = self.store.as_ref().and_then(|store| store.copies());
-        let longest = match copies.map_or(Progress::Whole, |copies| copies.progress()) {
-            Progress::Begun if copies.is_some_and(|copies| copies.is_accepted()) => LONGEST_COPY,
-            Progress::None | Progress::Begun => LONGEST_SEARCH,
-            Progress::Whole => Duration::ZERO,
+        let is_replicated = self.cluster.as_ref().is_some_and(|cluster| cluster.service().is_replicated());
+        let longest = match copies {
+            _ if !is_replicated || self.handoff.as_ref().is_some_and(|handoff| handoff.has_replica()) => Duration::ZERO,
+            Some(copies) if copies.is_accepted() => LONGEST_COPY,
+            _ => LONGEST_SEARCH,
         };
         let awaits = !is_alone && self.since.elapsed() < longest;
         self.awaits_copy.store(awaits, Ordering::Relaxed);
@@ -106,8 +110,11 @@ impl Subject for Watched {
         if let Some(why) = self.cluster.as_ref().and_then(Cluster::shut_out) {
             return Some(format!("not in the cluster: {why}"));
         }
-        if self.cluster.as_ref().is_some_and(Cluster::is_minority) {
-            return Some("no quorum: most nodes of the cluster do not answer".to_owned());
+        if let Some(why) = self.handoff.as_ref().and_then(|handoff| handoff.why_not_ready()) {
+            return Some(why.to_owned());
+        }
+        if self.cluster.as_ref().is_some_and(Cluster::lacks_offline_routes) {
+            return Some("a store is offline, and this node lacks its routes".to_owned());
         }
         if let Some(State::Down(why)) = self.store.as_ref().map(|store| store.stats().state) {
             return Some(format!("store down: {why}"));

@@ -126,6 +126,12 @@ impl<E: Engine> Commit<'_, E> {
                 self.engine.put(&mut self.batch, Table::Delayed, &format::encode_id(delayed.id), &self.scratch);
             }
             Op::DropDelayed(id) => self.engine.remove(&mut self.batch, Table::Delayed, &format::encode_id(*id)),
+            Op::PutNote(note) => {
+                self.scratch.clear();
+                format::encode_note(note, &mut self.scratch);
+                self.engine.put(&mut self.batch, Table::Sessions, &format::encode_note_key(note.key()), &self.scratch);
+            }
+            Op::DropNote(key) => self.engine.remove(&mut self.batch, Table::Sessions, &format::encode_note_key(*key)),
         }
         Ok(())
     }

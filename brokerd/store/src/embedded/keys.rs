@@ -45,6 +45,11 @@ pub(crate) const GARBAGE: u8 = b'g';
 /// `b`: the first row of every batch on disk. Only the search for batches in a journal reads it.
 pub(crate) const BATCH: u8 = b'b';
 
+/// `y`: the number of durable commits, if the store is replicated. Of two copies, the one with more is later.
+pub(crate) const COMMITS: u8 = b'y';
+/// `z`: only in a complete replica. How far the calendar of its node is ahead of the calendar here.
+pub(crate) const COMPLETE: u8 = b'z';
+
 pub(crate) fn row(sid: Sid, seq: u64) -> [u8; 16] {
     let mut key = [0; 16];
     key[..8].copy_from_slice(&sid.0.to_be_bytes());

@@ -15,6 +15,7 @@ use super::waiting::Unfinished;
 use crate::backend::{Delayed, Page, Retained, SessionHead, Stored};
 use crate::error::StoreError;
 use crate::format::{self, DecodeError, Reader, put_bytes};
+use crate::note::Note;
 use crate::op::Body;
 use crate::record::Sid;
 
@@ -138,6 +139,22 @@ impl<E: Engine> Embedded<E> {
             }
             ControlFlow::Continue(())
         })
+    }
+
+    pub(super) fn all_notes(&self) -> Result<Vec<Note>, StoreError> {
+        let mut notes = Vec::new();
+        self.engine.scan(
+            Table::Sessions,
+            (Bound::Included(&[format::NOTE]), Bound::Excluded(&[format::NOTE + 1])),
+            &mut |key, value| {
+                match format::decode_note(key, value) {
+                    Ok(note) => notes.push(note),
+                    Err(_) => self.suspect(Table::Sessions, key),
+                }
+                ControlFlow::Continue(())
+            },
+        )?;
+        Ok(notes)
     }
 
     pub(super) fn retained_page(

@@ -17,6 +17,7 @@ use super::live::Live;
 use super::{DISK, Embedded};
 use crate::backend::{Backend, Caps, Claim, Claimed, Delayed, Expired, Page, Retained, SessionHead, Stored};
 use crate::error::StoreError;
+use crate::note::Note;
 use crate::op::{Op, Outcome};
 use crate::record::{Sid, UnixMillis};
 use crate::stats::BackendStats;
@@ -80,6 +81,7 @@ fn open(
     has_failed: bool,
 ) -> Result<Embedded<Teed<Disk>>, StoreError> {
     let engine = Teed::new(Disk::open_again(settings, room.clone(), has_failed)?, copies.clone());
+    engine.resume_counting()?;
     let live = Live::load(&engine)?; // reads the owners, but no queues
     Ok(Embedded::with(engine, DISK, live))
 }
@@ -141,8 +143,8 @@ impl Backend for Reopening {
         self.write(Embedded::maintain_some)
     }
 
-    async fn refill(&self, rows: &[u8], is_last: bool) -> Result<(), StoreError> {
-        self.write(|store| store.refill_rows(rows, is_last))
+    async fn notes(&self) -> Result<Vec<Note>, StoreError> {
+        self.read(Embedded::all_notes)
     }
 
     fn is_full(&self) -> bool {

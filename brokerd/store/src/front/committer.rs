@@ -155,10 +155,7 @@ impl Committer {
                 self.note(result.as_ref().err());
                 let _ = answer.send(result);
             }
-            Work::Refill(rows, is_last, answer) => {
-                let result = contained(self.backend.refill(&rows, is_last)).await.flatten();
-                let _ = answer.send(result);
-            }
+
             Work::Flush(answer) => {
                 let result = match &self.dead {
                     Some(dead) => Err(dead.clone()),
@@ -187,7 +184,11 @@ impl Committer {
                     self.count(&outcome);
                     let done = batch.done;
                     match self.backend.copies() {
-                        Some(copies) => copies.when_copied(Box::new(move || done(Ok(outcome)))),
+                        Some(copies) => {
+                            let is_local = || !batch.ops.iter().any(Op::is_replicated);
+                            let reply = move |is_copied| done(if is_copied { Ok(outcome) } else { Err(no_replica()) });
+                            copies.when_copied(Box::new(reply), is_local);
+                        }
                         None => done(Ok(outcome)),
                     }
                 }
@@ -230,4 +231,8 @@ impl Committer {
             _ => self.queue.set_state(State::Ok),
         }
     }
+}
+
+fn no_replica() -> StoreError {
+    StoreError::Unavailable("this node cannot reach the replica of its sessions".into())
 }

@@ -15,8 +15,6 @@ mod watch;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-
 use crate::backend::{Backend, Caps, Claim, Claimed, Expired};
 use crate::embedded::copy::Outgoing;
 use crate::error::{State, StoreError};
@@ -234,14 +232,19 @@ impl Store {
         answered.await.unwrap_or_else(|_| Err(closed()))
     }
 
-    /// Takes rows back from the copy on another node, into an empty store.
+    /// Submits changes as soon as the queue has room, and waits for their answer.
     ///
     /// # Errors
-    /// The store failed, or the rows are unreadable.
-    pub async fn refill(&self, rows: Bytes, is_last: bool) -> Result<(), StoreError> {
+    /// The store failed, or has no space for them.
+    pub async fn write(&self, ops: Vec<Op>) -> Result<(), StoreError> {
         let (answer, answered) = tokio::sync::oneshot::channel();
-        self.ask(Work::Refill(rows, is_last, answer))?;
-        answered.await.unwrap_or_else(|_| Err(closed()))
+        let mut batch = Batch { ops, done: Box::new(move |result| drop(answer.send(result))) };
+        while let Err(refused) = self.submit(batch) {
+            batch = refused;
+            self.taken().await;
+        }
+        let outcome = answered.await.unwrap_or_else(|_| Err(closed()))?;
+        if outcome.is_full { Err(StoreError::Full) } else { Ok(()) }
     }
 
     /// Drops expired sessions and entries. Checks at most `limit` of each.

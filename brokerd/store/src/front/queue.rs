@@ -1,7 +1,6 @@
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
-use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
@@ -27,7 +26,6 @@ pub(super) enum Work {
     Expire(UnixMillis, usize, Answer<Expired>),
     Fence(Box<str>, Answer<()>),
     Flush(Answer<()>),
-    Refill(Bytes, bool, Answer<()>),
 }
 
 impl Work {
@@ -42,7 +40,7 @@ impl Work {
             Self::Batch(batch) => (batch.done)(Err(error.clone())),
             Self::Claim(_, answer) => drop(answer.send(Err(error.clone()))),
             Self::Expire(_, _, answer) => drop(answer.send(Err(error.clone()))),
-            Self::Fence(_, answer) | Self::Flush(answer) | Self::Refill(_, _, answer) => {
+            Self::Fence(_, answer) | Self::Flush(answer) => {
                 drop(answer.send(Err(error.clone())));
             }
         }

@@ -110,6 +110,15 @@ impl Store {
         self.reads.run(async move { backend.scan_delayed(after, limit).await }).await
     }
 
+    /// All notes.
+    ///
+    /// # Errors
+    /// The store failed.
+    pub async fn notes(&self) -> Result<Vec<crate::note::Note>, StoreError> {
+        let backend = self.reader();
+        self.reads.run(async move { backend.notes().await }).await
+    }
+
     /// See [`Backend::unsafe_settings`].
     pub async fn unsafe_settings(&self) -> Result<Vec<String>, StoreError> {
         let backend = self.reader();

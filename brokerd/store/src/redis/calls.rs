@@ -197,6 +197,7 @@ fn write(op: &Op, command: &mut Cmd, scratch: &mut Vec<u8>) {
             put("Y", &format::encode_id(delayed.id), scratch);
         }
         Op::DropDelayed(id) => put("Z", &format::encode_id(*id), b""),
+        Op::PutNote(_) | Op::DropNote(_) => {} // a shared store has no replicas
     }
 }
 

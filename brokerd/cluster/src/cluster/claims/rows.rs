@@ -79,6 +79,14 @@ impl Rows {
         shard.shrink_to(shard.len() * 2);
     }
 
+    pub(super) fn remove_owners(&mut self, names: &[String]) {
+        let is_removed: Vec<bool> =
+            self.owners.iter().map(|owner| names.iter().any(|name| **name == **owner)).collect();
+        if is_removed.contains(&true) {
+            self.shards.iter_mut().for_each(|shard| shard.retain(|_, row| !is_removed[usize::from(row.owner)]));
+        }
+    }
+
     pub(super) fn len(&self) -> usize {
         self.shards.iter().map(HashMap::len).sum()
     }

@@ -23,9 +23,8 @@ pub(crate) enum Kind {
     Retained = 3,
     Rematch = 4,
     Identities = 5,
-    Copies = 6,
-    Kept = 7,
-    OwnCopy = 8,
+    // 6 to 8 were the replicas of version 0.2.
+    Handoff = 9,
 }
 
 #[derive(Debug, Default)]

@@ -13,6 +13,7 @@ use parking_lot::{Mutex, RwLock};
 use proto::peer::{MemberRow, refused::Reason};
 use tokio::sync::{Notify, watch};
 
+use super::agreed::Agreed;
 use super::awake::Awake;
 use super::handlers::Handlers;
 use super::peer::Peer;
@@ -69,6 +70,8 @@ pub(crate) struct Parts {
     pub(crate) tally: Tally,
     /// Whether sessions of a failed node return on other nodes.
     pub(crate) sessions_move: bool,
+    /// Whether the configuration asks for replicas.
+    pub(crate) has_replicas: bool,
     pub(crate) alarms: Arc<Board>,
     pub(crate) tickets: Tickets,
 }
@@ -112,8 +115,7 @@ pub(crate) struct Core {
     pub(crate) stranger: Mutex<Option<(IpAddr, Instant)>>,
     /// Whether sessions outlive their node's process.
     pub(crate) sessions_survive: AtomicBool,
-    /// Whether another node may have sessions of one that returns.
-    pub(crate) sessions_are_copied: AtomicBool,
+    pub(crate) agreed: Mutex<Agreed>,
     session: AtomicU64,
     pub(super) said_full: Quiet,
 }
@@ -167,7 +169,7 @@ impl Core {
             seeds_said: Mutex::default(),
             stranger: Mutex::default(),
             sessions_survive: AtomicBool::new(false),
-            sessions_are_copied: AtomicBool::new(false),
+            agreed: Mutex::default(),
             session: AtomicU64::new(0),
             said_full: Quiet::default(),
         }
@@ -276,6 +278,9 @@ impl Core {
         if was_down {
             self.hot.set_held(peer.slot, false);
             self.rejoin(peer);
+            if self.parts.has_replicas {
+                self.parts.mailboxes.uncongested(); // the pause may be over
+            }
             tracing::info!(peer = %peer.name, "a peer is up again");
         }
         self.changed.notify_one();

@@ -37,7 +37,13 @@ impl Core {
             return Err(Refusal(Reason::OldGeneration, why));
         }
         if visitor.generation > known {
-            self.renew(&peer, visitor.generation, visitor.address, now);
+            peer = self.renew(peer, visitor.generation, visitor.address, now)?;
+        }
+        if self.is_fenced(&visitor.name, visitor.generation) {
+            return Err(Refusal(
+                Reason::OldGeneration,
+                "it is no longer in the view, and has to join again".to_owned(),
+            ));
         }
         let is_new = {
             let mut standing = peer.standing.lock();
@@ -56,14 +62,13 @@ impl Core {
         };
         if is_new {
             let was_held = self.hot.held().contains(peer.slot);
-            let may_move = self.parts.sessions_move || self.sessions_are_copied.load(Ordering::Relaxed);
-            if may_move && peer.remote.lock().len() > 0 {
+            if self.parts.sessions_move && peer.remote.lock().len() > 0 {
                 self.hot.with_queue(peer.slot, |queue| queue.doubt(true));
                 peer.is_returned.store(true, Ordering::Release);
             }
             self.hot.set_held(peer.slot, false);
             self.rejoin(&peer);
-            if was_held {
+            if was_held && self.parts.sessions_move {
                 self.orphan_queue(&peer); // other nodes may have some of its sessions by now
             }
             tracing::info!(peer = %peer.name, generation = visitor.generation, address = %visitor.address, "connected to a peer");
@@ -107,8 +112,9 @@ impl Core {
             }
             self.forget(&peer); // the member left and is returning
         }
+        let retired = self.retired_slots();
         let mut peers = self.peers.lock();
-        let taken = peers.values().fold(PeerSet::default(), |taken, peer| taken.with(peer.slot));
+        let taken = peers.values().fold(retired, |taken, peer| taken.with(peer.slot));
         let free = (0..PeerSet::CAPACITY as u8).map(PeerSlot).find(|slot| !taken.contains(*slot));
         let Some(slot) = free else {
             let why = format!("a node can have at most {} peers, and `{name}` would exceed that", PeerSet::CAPACITY);
@@ -129,7 +135,7 @@ impl Core {
         if known.is_none() && !is_news {
             return;
         }
-        let Ok(peer) = self.find_or_make(&member.name, member.generation, member.address, now) else {
+        let Ok(mut peer) = self.find_or_make(&member.name, member.generation, member.address, now) else {
             return;
         };
         let (known, is_another) = {
@@ -143,7 +149,8 @@ impl Core {
             return; // from an earlier generation, or from another node of the same name
         }
         if member.generation > known && member.alive {
-            self.renew(&peer, member.generation, member.address, now);
+            let Ok(renewed) = self.renew(peer, member.generation, member.address, now) else { return };
+            peer = renewed;
         }
         if member.generation >= known {
             let mut standing = peer.standing.lock();

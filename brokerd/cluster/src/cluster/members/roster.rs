@@ -1,22 +1,21 @@
 //! The other nodes that may have persistent sessions. A node remembers them across its restarts. It waits for them at
-//! its start, keeps messages for them, and counts them for its [`Quorum`]. Performs no I/O.
+//! its start, and keeps messages for them. With replicas, the view replaces this. Performs no I/O.
 //!
 //! A node enters the roster when it is up. It leaves the roster when its sessions are on other nodes, when an operator
-//! removes it, or when a majority has waited for it for `cluster.offline_time`.
+//! removes it, or when this node has waited for it for `cluster.offline_time`.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+
 use std::time::Instant;
 
 use tokio::sync::watch;
 
 use super::core::Core;
-use super::liveness::Standing;
+
 use super::peer::Peer;
 use crate::cluster::MemberState;
-use crate::registry::Quorum;
 
 /// Names and addresses, ordered by name.
 pub type Members = Vec<(String, SocketAddr)>;
@@ -28,8 +27,6 @@ pub(crate) enum Role {
     Empty,
     /// The peer may have sessions.
     Counted,
-    /// An operator has removed the peer. It is forgotten once its replica has been handed out.
-    Removed,
 }
 
 #[derive(Debug)]
@@ -54,42 +51,11 @@ impl Peer {
 
     /// The peer no longer has sessions that anybody must wait for.
     pub(crate) fn release(&self) {
-        let mut role = self.role.lock();
-        if *role == Role::Counted {
-            *role = Role::Empty;
-        }
+        *self.role.lock() = Role::Empty;
     }
 }
 
 impl Core {
-    /// `is_reached` decides for each counted peer.
-    pub(crate) fn quorum(&self, is_reached: impl Fn(&str, &Standing) -> bool) -> Quorum {
-        if !self.sessions_are_copied.load(Ordering::Relaxed) {
-            return Quorum::Complete;
-        }
-        let awaited = self.roster.lock().as_ref().map_or(0, |roster| roster.awaited.len());
-        let (mut reached, mut missing, mut has_unmet) = (1, awaited, awaited > 0);
-        for peer in self.all_peers().iter().filter(|peer| peer.is_counted()) {
-            if is_reached(&peer.name, &peer.standing.lock()) {
-                reached += 1;
-            } else {
-                missing += 1;
-                has_unmet |= self.hot.unmet().contains(peer.slot);
-            }
-        }
-        Quorum::of(reached, missing, has_unmet)
-    }
-
-    /// The quorum of the peers that have links now.
-    pub(crate) fn linked_quorum(&self) -> Quorum {
-        self.quorum(|_, standing| standing.gone_since.is_none())
-    }
-
-    /// The quorum of the peers that are not down. A link that closes for a moment does not change it.
-    pub(crate) fn steady_quorum(&self) -> Quorum {
-        self.quorum(|_, standing| standing.down_since.is_none())
-    }
-
     pub(crate) fn awaits_members(&self) -> bool {
         self.roster.lock().as_ref().is_some_and(|roster| !roster.awaited.is_empty())
     }
@@ -126,12 +92,9 @@ impl Core {
         }
     }
 
-    fn release_accounted(&self, peer: &Peer) {
+    fn release_accounted(&self, peer: &Arc<Peer>) {
         peer.release();
         if self.hot.unmet().contains(peer.slot) {
-            if self.sessions_are_copied.load(Ordering::Relaxed) {
-                self.release_kept_messages(peer); // its sessions may have moved only now
-            }
             self.forget(peer);
         }
     }
@@ -140,7 +103,7 @@ impl Core {
     /// node keeps every message for them.
     pub(crate) fn stop_awaiting(&self, now: Instant) {
         let awaited = self.roster.lock().as_ref().map(|roster| roster.awaited.clone());
-        for (name, address) in awaited.unwrap_or_default() {
+        for (name, address) in awaited.filter(|_| !self.is_replicated()).unwrap_or_default() {
             let Ok(peer) = self.find_or_make(&name, 0, address, now) else { continue };
             *peer.role.lock() = Role::Counted;
             if !self.hot.up().contains(peer.slot) {

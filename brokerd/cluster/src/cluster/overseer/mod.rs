@@ -6,7 +6,6 @@ mod absent;
 pub(super) mod alarms;
 pub(super) mod known_addresses;
 mod pace;
-mod quorum;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -30,7 +29,7 @@ use crate::cluster::members::ready;
 use crate::cluster::members::ready::PeerSight;
 use crate::cluster::peering::dial;
 use crate::metrics::Metric;
-use crate::registry::{Boxed, Quorum};
+use crate::registry::Boxed;
 use crate::time::wall_millis;
 
 /// How long to list a member that has left.
@@ -112,7 +111,7 @@ impl Overseer {
             self.core.review_roster();
             self.check_ready(Instant::now());
             self.core.report_alarms(Instant::now());
-            self.core.report_quorum(Instant::now());
+            self.core.release_retired(now);
             pace.set_strain(self.core.strain());
             self.tell(&mut pace);
             for peer in self.core.all_peers() {
@@ -196,14 +195,18 @@ impl Overseer {
         }
     }
 
-    fn judge_one(&self, peer: &Peer, now: Instant, may_judge: bool) {
+    fn judge_one(&self, peer: &Arc<Peer>, now: Instant, may_judge: bool) {
         let (core, settings) = (&self.core, &self.core.parts.settings);
         let standing = {
             let mut standing = peer.standing.lock();
             standing.namesake.take_if(|(_, refused)| now.saturating_duration_since(*refused) > NAMESAKE);
             standing.clone()
         };
+        let is_member = core.is_member(peer);
         if standing.is_leaving(&peer.name) {
+            if is_member {
+                return core.retire(peer);
+            }
             if !peer.gone.is_cancelled() {
                 peer.gone.cancel();
                 core.drop_peer(peer);
@@ -226,7 +229,7 @@ impl Overseer {
                 tracing::warn!(peer = %peer.name, has_stopped, "a member is down");
                 core.parts.tally.add(Metric::PeerDown, 1);
                 peer.standing.lock().down_since = Some(now);
-                if core.parts.sessions_move && core.hot.up().contains(peer.slot) {
+                if (core.parts.sessions_move || is_member) && core.hot.up().contains(peer.slot) {
                     core.hot.set_held(peer.slot, true);
                     core.end_lease(peer);
                 } else if is_expected_back(core, &standing, has_stopped) {
@@ -242,14 +245,10 @@ impl Overseer {
         };
         let is_away = core.hot.away().contains(peer.slot);
         let grace = if is_away { settings.away_time.max(settings.route_grace) } else { settings.route_grace };
-        if now.saturating_duration_since(down_since) < grace {
+        if is_member || now.saturating_duration_since(down_since) < grace {
             return;
         }
-        // A minority that forgot the others would take itself for the cluster.
-        let must_count = peer.is_counted() && core.linked_quorum() == Quorum::Minority;
-        if !must_count {
-            peer.release();
-        }
+        peer.release();
         if core.hot.held().contains(peer.slot) || is_away {
             core.drop_peer(peer);
             core.give_up(&peer.name);
@@ -258,7 +257,7 @@ impl Overseer {
             core.clear_rows(peer);
         }
         let is_known = self.members.borrow().contains_key(&*peer.name);
-        if !is_known && !must_count {
+        if !is_known && !core.is_offline(&peer.name) {
             core.forget(peer);
         }
     }
@@ -380,6 +379,7 @@ impl Overseer {
             misses_member: self.core.awaits_members(),
             is_draining: own.is_draining,
             is_empty: own.is_empty,
+            replicates: self.core.parts.has_replicas,
         }];
         for peer in self.core.all_peers() {
             let is_counted = peer.is_counted();
@@ -436,7 +436,7 @@ impl Core {
 /// Whether a peer may return with the sessions that it had. Those in memory end with its process.
 fn is_expected_back(core: &Core, standing: &Standing, has_stopped: bool) -> bool {
     let has_ended = has_stopped || standing.refused_since.is_some();
-    !core.parts.sessions_move && (!has_ended || core.sessions_survive.load(Ordering::Relaxed))
+    !core.parts.sessions_move && !core.is_replicated() && (!has_ended || core.sessions_survive.load(Ordering::Relaxed))
 }
 
 /// Why this node serves without being in sync with all members.

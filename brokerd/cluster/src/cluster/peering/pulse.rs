@@ -92,7 +92,7 @@ impl Core {
     pub(crate) fn receive_pulse(&self, bytes: &[u8]) -> bool {
         let Ok(pulse) = Pulse::decode(bytes) else { return false };
         let Some(peer) = self.peer(&pulse.node) else { return true };
-        if peer.standing.lock().generation != pulse.generation {
+        if peer.standing.lock().generation != pulse.generation || self.is_fenced(&pulse.node, pulse.generation) {
             return true;
         }
         self.hear(&peer, pulse.hlc);

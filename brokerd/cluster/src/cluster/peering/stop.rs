@@ -14,14 +14,18 @@ const LOOK: Duration = Duration::from_millis(5);
 impl Core {
     /// Call this after all clients are disconnected and their wills are sent.
     pub(crate) async fn farewell(&self) {
+        self.drain_for_stop().await;
+        if tokio::time::timeout(TELLING, self.announce_stop()).await.is_err() {
+            tracing::warn!("not all peers learned within {} ms that this node is stopping", TELLING.as_millis());
+        }
+    }
+
+    pub(crate) async fn drain_for_stop(&self) {
         if tokio::time::timeout(DRAINING, self.drained()).await.is_err() {
             tracing::warn!(
                 "stopping although peers have not acknowledged all messages within {} s",
                 DRAINING.as_secs()
             );
-        }
-        if tokio::time::timeout(TELLING, self.announce_stop()).await.is_err() {
-            tracing::warn!("not all peers learned within {} ms that this node is stopping", TELLING.as_millis());
         }
     }
 

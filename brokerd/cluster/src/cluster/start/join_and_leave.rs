@@ -37,7 +37,7 @@ pub(crate) async fn restart_when_outdated(shared: Weak<Shared>, mut outlived: wa
         let seen = *outlived.borrow_and_update();
         let Some(shared) = shared.upgrade() else { return };
         if seen >= shared.core.generation() {
-            Cluster { shared }.begin_later(seen).await;
+            Cluster { shared }.begin_later(seen, Vec::new()).await;
         }
     }
 }
@@ -227,14 +227,18 @@ impl Cluster {
 
     /// Rejoins with a later generation, because other nodes know a later one. This happens if the node lost its data
     /// directory and its clock was behind. Clients are not affected.
-    async fn begin_later(&self, seen: u64) {
+    pub(super) async fn begin_later(&self, seen: u64, mut addresses: Vec<String>) {
         let mut membership = self.shared.membership.lock().await;
         let Some(left) = membership.take() else { return };
-        tracing::warn!(seen, "other nodes know a later start of this node: joining with a new generation");
+        tracing::warn!(
+            seen,
+            "other nodes know a later start of this node, or have fenced it: joining with a new generation"
+        );
         let peers = self.shared.core.all_peers().into_iter().map(|peer| peer.standing.lock().address.to_string());
-        let (seeds, peers) = (left.seeds.clone(), peers.collect::<Vec<_>>());
+        addresses.extend(peers);
+        let seeds = left.seeds.clone();
         self.be_alone(left).await;
-        match self.begin_again(seeds, &peers, seen).await {
+        match self.begin_again(seeds, &addresses, seen).await {
             Ok(begun) => *membership = Some(begun),
             Err(why) => drop(self.shared.failed_tx.send_replace(Some(format!("cannot restart gossip: {why}")))),
         }

@@ -1,6 +1,7 @@
 //! Builds the cluster part of a node, binds its port, and gives the rest of the broker access to it. Makes no decisions
 //! about members. `join_and_leave` handles joining and leaving.
 
+mod agreed;
 pub(super) mod join_and_leave;
 pub(super) mod list;
 pub(super) mod repair;
@@ -68,6 +69,8 @@ pub struct Inputs {
     pub version: String,
     /// Whether all nodes share a store, so that another node can take over the sessions of a failed one.
     pub sessions_move: bool,
+    /// Whether the configuration asks for replicas.
+    pub has_replicas: bool,
     pub alarms: Arc<Board>,
     /// Keys of TLS session tickets, shared by all nodes.
     pub tickets: Tickets,
@@ -138,6 +141,7 @@ impl Cluster {
             mailboxes: inputs.mailboxes,
             tally: Tally::new(inputs.metrics.block()),
             sessions_move: inputs.sessions_move,
+            has_replicas: inputs.has_replicas,
             alarms: inputs.alarms,
             tickets: inputs.tickets,
         };
@@ -177,10 +181,13 @@ impl Cluster {
         let mut tasks = shared.tasks.lock().await;
         tasks.spawn(crate::boxed(accept::run(core.clone(), listener)));
         tasks.spawn(crate::boxed(retained::run(core.clone())));
-        tasks.spawn(crate::boxed(join_and_leave::restart_when_outdated(
-            Arc::downgrade(&shared),
-            core.outlived_tx.subscribe(),
-        )));
+        if !core.parts.has_replicas {
+            // With replicas, the node has to give up its sessions first.
+            tasks.spawn(crate::boxed(join_and_leave::restart_when_outdated(
+                Arc::downgrade(&shared),
+                core.outlived_tx.subscribe(),
+            )));
+        }
         tasks.spawn(crate::boxed(async move { forward::run(&core).await }));
         drop(tasks);
         Ok(Self { shared })
@@ -249,24 +256,6 @@ impl Cluster {
     /// Sets the handler for requests about the table of identities.
     pub fn answer_identities_with(&self, answer: Arc<dyn Answer>) {
         self.shared.core.handlers.write().identities = Some(answer);
-    }
-
-    /// Sends a part of the copy of this node's sessions to the node that holds it.
-    ///
-    /// # Errors
-    /// Like [`Self::ask`], and if the other node holds no copies.
-    pub async fn send_copy(&self, node: &str, part: Bytes, deadline: Duration) -> Result<Bytes, AskError> {
-        let peer = self.shared.core.peer(node).ok_or_else(|| AskError::NotUp(node.to_owned()))?;
-        peer.pending_requests.ask(node, Kind::Copies, part, deadline).await
-    }
-
-    /// Asks another node for rows of the copy that it holds of this node's sessions.
-    ///
-    /// # Errors
-    /// Like [`Self::send_copy`].
-    pub async fn ask_own_copy(&self, node: &str, ask: Bytes, deadline: Duration) -> Result<Bytes, AskError> {
-        let peer = self.shared.core.peer(node).ok_or_else(|| AskError::NotUp(node.to_owned()))?;
-        peer.pending_requests.ask(node, Kind::OwnCopy, ask, deadline).await
     }
 
     /// Whether this node has links to another one.
@@ -350,11 +339,6 @@ impl Cluster {
     /// Says that the sessions of a node outlive its process: other nodes keep messages for a node that restarts.
     pub fn sessions_survive(&self) {
         self.shared.core.sessions_survive.store(true, std::sync::atomic::Ordering::Relaxed);
-    }
-
-    /// Says that nodes hold copies of each other's sessions: what was kept for a node that returns goes to other nodes too.
-    pub fn sessions_are_copied(&self) {
-        self.shared.core.sessions_are_copied.store(true, std::sync::atomic::Ordering::Relaxed);
     }
 
     /// The registry of client ids. Call its `serve` with the workers before waiting for [`Cluster::ready`].

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::Cluster;
 use crate::cluster::members::core::Core;
 use crate::cluster::members::peer::Peer;
-use crate::cluster::members::roster::Role;
+
 use crate::cluster::routes::sum::RouteSum;
 use crate::cluster::{ForgetError, MemberState};
 use crate::metrics::Metric;
@@ -23,15 +23,10 @@ impl Cluster {
         if standing.state(&peer.name) != MemberState::Down || standing.may_live() {
             return Err(ForgetError::NotDown);
         }
-        let awaits_failover = self.shared.claims.awaits_copies_of(name);
-        // A minority begins no failover by itself, so the operator would wait for ever.
-        if core.hot.held().contains(peer.slot) || (awaits_failover && self.may_fail_over(name)) {
+        if core.hot.held().contains(peer.slot) && !core.is_member(&peer) {
             return Err(ForgetError::HasSessions);
         }
-        if !is_trial && awaits_failover {
-            *peer.role.lock() = Role::Removed;
-            core.changed.notify_one();
-        } else if !is_trial {
+        if !is_trial {
             core.remove(&peer);
         }
         Ok(())
@@ -86,7 +81,7 @@ impl Cluster {
 
 impl Core {
     /// Forgets a member on request of an operator.
-    pub(super) fn remove(&self, peer: &Peer) {
+    pub(super) fn remove(&self, peer: &Arc<Peer>) {
         self.forget(peer);
         self.give_up(&peer.name);
         self.parts.tally.add(Metric::PeerForgotten, 1);

@@ -111,7 +111,7 @@ async fn trap_1_sync_needs_rows_of_the_question() {
     let hash = peer.remote.lock().head().hash;
     dial::lease_answered(&a.core, &peer, &answer(ask(), 5, 8, hash));
     assert!(!floods());
-    a.core.renew(&peer, 6, address, Instant::now());
+    a.core.renew(peer.clone(), 6, address, Instant::now()).unwrap();
     assert!(a.core.parts.index.holders("x").1.is_empty());
     assert!(!a.core.up().contains(peer.slot), "until the hello of the new generation");
 }

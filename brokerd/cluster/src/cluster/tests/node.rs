@@ -179,6 +179,7 @@ pub(super) fn settings(cluster: &str, secret: &str) -> config::Cluster {
         claim_timeout: Duration::from_millis(500),
         join_timeout: Duration::from_secs(60),
         peer_timeout: Duration::from_secs(2),
+        pair_timeout: Duration::from_secs(20),
         down_after: Duration::from_secs(5),
         route_grace: Duration::from_secs(60),
         tombstone_ttl: Duration::from_secs(3600),
@@ -204,6 +205,7 @@ impl Node {
         (plan.settings)(&mut settings);
         let parts = Parts {
             sessions_move: plan.sessions_move,
+            has_replicas: false,
             alarms: Arc::default(),
             tickets: Default::default(),
             identity: Identity::new(name, plan.cluster, Ring::derive(plan.secret, [], plan.cluster)).unwrap(),

@@ -8,7 +8,7 @@ use store::Op;
 
 use crate::access::Identity;
 use crate::metrics::Metric;
-use crate::registry::{delayed_id, is_sent_once, is_will};
+use crate::registry::{Service, delayed_id, is_delayed, is_sent_once, is_will};
 use crate::router::Outcome;
 use crate::time::wall_millis;
 use crate::worker::journal::records;
@@ -123,7 +123,8 @@ impl Shard {
     /// not wait.
     pub(crate) fn publish_once(&mut self, id: MessageId, client_id: &str, identity: &Identity, message: Message) {
         // Another node may have considered this one dead and published the message.
-        if is_sent_once(message.id) && !self.shared.elsewhere.is_first_copy(message.id) {
+        let is_only_here = self.turn.service.is_replicated() && is_delayed(message.id);
+        if is_sent_once(message.id) && !is_only_here && !self.shared.elsewhere.is_first_copy(message.id) {
             return self.forget_delayed(id);
         }
         let (qos, size, is_will) = (message.qos, message.heap_size(), is_will(id));
@@ -137,7 +138,10 @@ impl Shard {
         let routed = self.publish_late(client_id, identity, message, ticket);
         // If all receivers are here, the joint QoS 2 batch reaches the store before this worker's next changes. So the
         // stored copy can be removed now.
-        let is_kept_first = routed.is_all_here && qos == Qos::ExactlyOnce;
+        let is_kept_first = match routed.is_in_outbox {
+            true => !is_will,
+            false => routed.is_all_here && qos == Qos::ExactlyOnce && !(is_will && self.turn.service.is_replicated()),
+        };
         match routed.ticket {
             Some(_) if !is_kept_first => {
                 if is_will {
@@ -153,6 +157,9 @@ impl Shard {
 
     pub(crate) fn released(&mut self, id: MessageId, size: usize) {
         self.shared.delayed.give_back(size);
+        if let Some(client_id) = self.claims.wills.client_of(id).filter(|_| self.turn.service.is_replicated()) {
+            self.shared.elsewhere.withdraw(client_id, crate::registry::Epoch(id.sequence));
+        }
         self.forget_delayed(id);
     }
 
@@ -161,7 +168,9 @@ impl Shard {
         if let Some((client_id, epoch)) = self.claims.wills.over(id) {
             self.shared.elsewhere.release(&client_id, epoch);
         }
-        if self.shared.store.is_some() {
+        // A commit would fail, and close the connections of clean sessions that wait for it.
+        let is_refused = is_will(id) && self.turn.service == Service::Refusing;
+        if self.shared.store.is_some() && !is_refused {
             self.note(Op::DropDelayed(id));
         }
     }

@@ -50,7 +50,7 @@ impl Shard {
     }
 
     /// The publisher's own session, if it has moved here and uses No Local.
-    fn own_among(&self, subscribers: &[Subscriber], publisher: u64) -> Option<u32> {
+    pub(crate) fn own_among(&self, subscribers: &[Subscriber], publisher: u64) -> Option<u32> {
         let is_own = |one: &&Subscriber| {
             let entry = self.sessions.at(one.session);
             one.flags & Subscriber::NO_LOCAL != 0

@@ -6,6 +6,7 @@ use std::time::Duration;
 use mqtt::session::Granted;
 
 use crate::router::Presence;
+use crate::worker::sessions::entry::Stay;
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;
 
@@ -89,7 +90,8 @@ impl Shard {
     /// Gives a member's waiting messages to other members. This applies to groups with another member of at least this
     /// presence. `in_flight` includes unacknowledged messages.
     fn leave_to_others(&mut self, slot: u32, presence: Presence, in_flight: bool) {
-        let Some(entry) = self.sessions.at(slot) else { return };
+        // The former node of a session that is not settled may have the same messages.
+        let Some(entry) = self.sessions.at(slot).filter(|entry| entry.stay == Stay::Settled) else { return };
         let granted = entry.session.shared_subscriptions().filter(|granted| self.has(&granted.filter, presence));
         let with_others: Vec<Granted> = granted.cloned().collect();
         if !with_others.is_empty() {

@@ -40,6 +40,12 @@ impl Shard {
             }
             return self.deny_publish(session, token, is_notice);
         }
+        if token.is_some()
+            && self.turn.service.is_replicated()
+            && let Some(reason) = self.cluster_trouble(topic)
+        {
+            return self.refuse(session, token, reason);
+        }
         if topic::is_delayed(topic) {
             return self.publish_delayed(slot, &message, token);
         }

@@ -1,7 +1,5 @@
 //! Detects duplicate messages for a session that has moved here from another node.
 
-use std::sync::Arc;
-
 use mqtt::session::CopyId;
 
 use super::seen::Seen;
@@ -17,10 +15,6 @@ pub(crate) struct Arrival {
     pub(crate) seen: Seen,
     /// What the session had received on its previous node.
     pub(crate) marks: Marks,
-    /// The session's own node, if that is gone and other nodes may keep messages for it that the session lacks.
-    pub(crate) lacking: Option<Arc<str>>,
-    /// The last messages that the session got from those nodes.
-    pub(crate) caught_up: Marks,
     /// Whether the previous owner still forwards messages.
     pub(crate) is_collecting: bool,
     /// Whether `seen` contains the messages that were queued at the arrival.

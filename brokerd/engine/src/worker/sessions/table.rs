@@ -92,6 +92,7 @@ impl Sessions {
             history,
             armed: NEVER,
             is_departing: false,
+            stay: super::entry::Stay::Settled,
             at_once: 0,
             clean_start: false,
         }));

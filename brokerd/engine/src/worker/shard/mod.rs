@@ -14,6 +14,7 @@ pub(super) mod limit_texts;
 pub(super) mod lines;
 pub(super) mod mailbox;
 pub(super) mod new_connections;
+pub(super) mod outbox;
 pub(super) mod own_queues;
 pub(super) mod refusals;
 pub(super) mod repeated_errors;
@@ -59,7 +60,7 @@ use crate::access::{Access, Identity, Rules};
 use crate::alarms::Repeats;
 use crate::metrics::{Counters, Metric};
 use crate::overload::Overload;
-use crate::registry::{Clock, Elsewhere, Epoch};
+use crate::registry::{Clock, Elsewhere};
 use crate::retain::Retained;
 use crate::router::{Forward, Index, PeerSet};
 use crate::time::{NodeClock, Reading};
@@ -117,8 +118,6 @@ pub(crate) struct Shared {
     pub(super) background: Arc<BackgroundThread>,
     /// The hybrid clock for stamps of retained messages.
     pub(super) hybrid: Arc<Clock>,
-    /// Sessions with an earlier epoch were restored at the start, and have not been used since.
-    pub(super) started: Epoch,
     pub(super) node: Arc<str>,
     /// Identifies this node and its generation in message ids.
     pub(super) origin: u64,
@@ -182,6 +181,8 @@ pub(crate) struct Shard {
     pub(super) timers: Timers,
     pub(super) delayed: Delayed,
     pub(super) passing: Passing,
+    pub(super) outbox: outbox::Outbox,
+    pub(super) recovered: outbox::Recovered,
     pub(super) indexing: Indexing,
     pub(super) backlog: Backlog,
     /// The current limits, which are lower under memory pressure.
@@ -225,6 +226,8 @@ impl Shard {
             limits: shared.settings.session.clone(),
             delayed: Delayed::default(),
             passing: Passing::default(),
+            outbox: outbox::Outbox::default(),
+            recovered: outbox::Recovered::default(),
             turn: Turn::new(workers),
             journal: Journal::new(
                 shared.store.as_ref().is_some_and(|store| store.caps().is_shared),
@@ -303,5 +306,8 @@ impl Shard {
         self.turn.living = held.iter().fold(self.turn.up, PeerSet::without);
         self.turn.away = self.shared.forward.away();
         self.turn.flood = if self.turn.up.is_empty() { PeerSet::default() } else { self.shared.forward.flood() };
+        if self.shared.settings.has_replicas {
+            self.turn.service = self.shared.forward.service();
+        }
     }
 }

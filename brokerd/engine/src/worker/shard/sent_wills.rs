@@ -47,6 +47,10 @@ impl SentWills {
         Some((client_id, ended))
     }
 
+    pub(crate) fn client_of(&self, id: MessageId) -> Option<&Arc<str>> {
+        self.clients.get(&id)
+    }
+
     /// Keeps `done` until all wills of this client are delivered.
     pub(crate) fn hold(&mut self, client_id: &str, done: &Arc<oneshot::Sender<()>>) {
         if let Some(awaited) = self.awaited.get_mut(client_id) {

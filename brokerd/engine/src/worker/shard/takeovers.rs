@@ -30,6 +30,8 @@ pub(crate) struct Takeovers {
     pub(crate) unclaimed: Vec<SessionHandle>,
     /// Whether a task is deciding about them.
     pub(crate) is_settling: bool,
+    /// The CONNECTs and moves of persistent sessions that a change of the view has to wait for.
+    pub(crate) in_progress: usize,
     /// Sessions for which another node still has messages.
     pub(crate) apart: HashMap<Arc<str>, Apart, foldhash::fast::RandomState>,
 }
@@ -48,20 +50,9 @@ pub(crate) struct Apart {
     pub(crate) node: Arc<str>,
     /// The last message that came from there.
     pub(crate) after: u64,
-    /// The epoch under which the session came from the copy of `node`.
-    pub(crate) copied: Option<Epoch>,
-    /// Whether `node` has a new process. The old one had stored nothing that is not in the copy.
-    pub(crate) has_restarted: bool,
     /// Whether a task is fetching them.
     pub(crate) is_asked: bool,
     pub(crate) since: Instant,
-}
-
-impl Apart {
-    /// The epoch of the session if `node` has nothing for it, and must only learn that it lives on here.
-    pub(crate) fn lives_on(&self) -> Option<Epoch> {
-        self.copied.filter(|_| self.has_restarted)
-    }
 }
 
 /// A session that another node owns now.

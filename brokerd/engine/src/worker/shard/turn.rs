@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use hashbrown::{HashMap, HashSet};
 use mqtt::{MessageId, Time};
 
+use crate::registry::Service;
 use crate::router::{self, Matches, OnDelivered, Outbound, Outcome, PeerSet, PeerSlot, Ticket};
 use crate::worker::sessions::table::SessionHandle;
 
@@ -29,9 +30,8 @@ pub(crate) struct Turn {
     pub(crate) living: PeerSet,
     /// Peers that are down and may return.
     pub(crate) away: PeerSet,
-    /// Whether it delivers messages that were kept for a node that is gone.
-    pub(crate) is_rematch: bool,
     pub(crate) flood: PeerSet,
+    pub(crate) service: Service,
     pub(crate) matches: Matches,
     pub(crate) to_workers: Vec<Vec<router::Delivery>>,
     /// For each worker, the tickets that wait until its batch is stored.
@@ -104,7 +104,14 @@ pub(crate) enum Waiting {
         answer: Box<super::indexing::Answer>,
     },
     /// A session that has arrived from another node, until all peers know its routes.
-    Arrived(tokio::sync::oneshot::Sender<()>),
+    Arrived(tokio::sync::oneshot::Sender<Outcome>),
+    /// A message from the outbox, until `remaining` receivers have confirmed it. `ticket` waits for that.
+    Outbox {
+        id: MessageId,
+        ticket: Option<Ticket>,
+        remaining: u32,
+        worst: Outcome,
+    },
     /// A shared group's message on its way to another member. `done` waits with it.
     Redispatched {
         done: Option<Arc<OnDelivered>>,
@@ -125,7 +132,7 @@ impl Turn {
             up: PeerSet::default(),
             living: PeerSet::default(),
             away: PeerSet::default(),
-            is_rematch: false,
+            service: Service::Unreplicated,
             flood: PeerSet::default(),
             matches: Matches::default(),
             to_workers: (0..workers).map(|_| Vec::new()).collect(),

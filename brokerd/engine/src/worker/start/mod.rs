@@ -1,6 +1,5 @@
 //! Starts and stops the worker threads, and runs their main loop.
 
-mod after_crash;
 pub(super) mod rounds;
 pub(super) mod sweep;
 pub(super) mod timers;
@@ -23,8 +22,8 @@ use crate::listener::{Clients, Connected, Place};
 use crate::metrics::{Counters, Metrics};
 use crate::overload::Overload;
 use crate::registry::{
-    Boxed, Clock, Elsewhere, Epoch, Fetch, Fetched, Holder, LastWill, Loss, Owned, OwnedPage, Owners, Reception,
-    Relayed, WillPage, exclusive_filter,
+    Boxed, Clock, Deletion, Elsewhere, Epoch, Fetch, Fetched, Holder, LastWill, Loss, Owned, OwnedPage, Owners,
+    Reception, Relayed, WillPage, exclusive_filter,
 };
 use crate::retain::Retained;
 use crate::router::{Forward, Index};
@@ -32,15 +31,16 @@ use crate::time::NodeClock;
 use crate::transport::{Sockets, StdSocket};
 use crate::worker::close::parting;
 use crate::worker::connect::{attach, greet};
+use crate::worker::deliver::after_crash;
 use crate::worker::journal::transactions::Joints;
 use crate::worker::shard::handle::Handle;
-use crate::worker::shard::mailbox::{Mail, Mailbox, SourceNode};
+use crate::worker::shard::mailbox::{Mail, Mailbox};
 use crate::worker::shard::new_connections::Accepted;
 use crate::worker::shard::rewrite::{Automatic, Rewrite};
 use crate::worker::shard::settings::settings;
 use crate::worker::shard::workers::Workers;
 use crate::worker::takeover::restore::Restored;
-use crate::worker::takeover::{evacuate, rejoin, relay, serve, shared_store, unclaimed};
+use crate::worker::takeover::{evacuate, relay, serve, shared_store, unclaimed};
 
 pub struct Parts {
     pub index: Arc<Index>,
@@ -106,7 +106,7 @@ impl Workers {
             background: Arc::new(BackgroundThread::start("workers")?),
             origin: parts.origin,
             node: parts.node,
-            started: Epoch(parts.clock.now()),
+
             hybrid: parts.clock,
         });
         if let Some(store) = &shared.store {
@@ -204,6 +204,14 @@ impl Owners for Workers {
         Box::pin(self.let_go_of(client_id.clone(), epoch))
     }
 
+    fn settle_outboxes(&self) -> Boxed<'_, ()> {
+        Box::pin(self.await_outboxes())
+    }
+
+    fn delete(&self, client_id: &Arc<str>, epoch: Epoch) -> Boxed<'_, Option<Deletion>> {
+        Box::pin(self.delete_moved(client_id.clone(), epoch))
+    }
+
     fn wills(&self, cursor: u64, limit: usize) -> Boxed<'_, WillPage> {
         Box::pin(self.wills_page(cursor, limit))
     }
@@ -217,11 +225,7 @@ impl Owners for Workers {
     }
 
     fn taken(&self, owned: Owned, session_expiry: u32, from: String) -> Boxed<'_, bool> {
-        Box::pin(self.take_given(owned, session_expiry, SourceNode { node: from, has_only_copy: false }))
-    }
-
-    fn inherited(&self, owned: Owned, session_expiry: u32, from: String) -> Boxed<'_, bool> {
-        Box::pin(self.take_given(owned, session_expiry, SourceNode { node: from, has_only_copy: true }))
+        Box::pin(self.take_given(owned, session_expiry, from))
     }
 
     fn owned(&self, cursor: u64, limit: usize) -> Boxed<'_, OwnedPage> {
@@ -255,7 +259,7 @@ fn run(
     let _timers = shared.background.runtime().enter();
     let (shard, mailbox) = (Shard::new(worker, shared.clone(), counters, registry), shared.boxes.of(worker));
     let shard = Handle::new(shard);
-    let former = if shared.settings.presence { after_crash::connected_before(&restored) } else { Vec::new() };
+    let former = if shared.settings.presence { after_crash::connected_before(&restored.sessions) } else { Vec::new() };
     shard.borrow_mut().restore(restored);
     mailbox.alarm.wakes(waker);
     let _ = ready.send(Ok(())); // the caller may be gone
@@ -282,9 +286,7 @@ async fn live(shard: Handle, shared: &Shared, mailbox: &Mailbox, former: after_c
                 Mail::Rematch(messages, done) => {
                     drop(tokio::task::spawn_local(relay::rematch(shard.clone(), messages, done)));
                 }
-                Mail::Rejoin(node, was_cut_off) => {
-                    drop(tokio::task::spawn_local(rejoin::rejoin(shard.clone(), node, was_cut_off)));
-                }
+
                 Mail::Unclaimed => drop(tokio::task::spawn_local(unclaimed::settle_all(shard.clone()))),
                 Mail::Adopt(head, done) => {
                     drop(tokio::task::spawn_local(shared_store::adopt(shard.clone(), *head, done)));
@@ -344,7 +346,10 @@ impl Shard {
             Mail::Kept(kept) => self.kept(kept),
             Mail::Room => self.room(),
             Mail::Late => self.late(),
-            Mail::Uncongested => self.resume_paused(),
+            Mail::Uncongested => {
+                self.resume_paused();
+                self.route_outbox();
+            }
             Mail::Superseded(client_id, loss, done) => self.superseded(&client_id, loss, done),
             Mail::Ask(question) => question(self),
             // `live` handles these, because they need the runtime.
@@ -353,7 +358,6 @@ impl Shard {
             | Mail::Attach(_)
             | Mail::Shutdown(_)
             | Mail::Rematch(..)
-            | Mail::Rejoin(..)
             | Mail::Unclaimed
             | Mail::Adopt(..) => {}
             Mail::Fetch(..) | Mail::Take(..) => {}
@@ -395,7 +399,7 @@ impl Shard {
         let (client_id, identity) = (entry.session.client_id().clone(), entry.identity.clone());
         let epoch = entry.will_epoch;
         if let Some(will) = will {
-            self.send_will(&client_id, &identity, epoch, will);
+            self.send_will(&client_id, &identity, epoch, will, false);
         }
     }
 }

@@ -10,6 +10,7 @@ use crate::router::OnDelivered;
 use crate::worker::journal::batches::{Kept, Ready, share_bodies};
 use crate::worker::journal::records;
 use crate::worker::journal::transaction::Joint;
+use crate::worker::sessions::entry::Stay;
 use crate::worker::shard::Shard;
 use crate::worker::shard::mailbox::Mail;
 
@@ -25,7 +26,9 @@ impl Shard {
         }
         for session in std::mem::take(&mut self.journal.unsaved) {
             let clock = self.shared.clock();
-            let Some(entry) = self.sessions.get(session) else { continue };
+            let Some(entry) = self.sessions.get(session).filter(|entry| entry.stay != Stay::Incomplete) else {
+                continue;
+            };
             let Some(sid) = entry.sid() else { continue };
             let op = Op::SaveSession { sid, epoch: entry.epoch.0, record: Box::new(records::record(entry, clock)) };
             self.journal.ops.push(op);
@@ -33,6 +36,9 @@ impl Shard {
         let tickets = std::mem::take(&mut self.turn.receipts[usize::from(self.worker)]);
         if !tickets.is_empty() {
             self.journal.receipts.push(self.shared.boxes.receipt(tickets));
+        }
+        if !self.outbox.unsaved.is_empty() && !self.journal.ops.is_empty() {
+            self.save_watermarks();
         }
         self.journal.split_joint((self.shared.origin, self.worker));
         let journal = &mut self.journal;
@@ -53,6 +59,33 @@ impl Shard {
         let done = self.answer_to(number, receipts, joints.clone(), received);
         self.journal.ready.push_back(Ready { number, batch: Batch { ops, done }, joints });
         self.submit_ready();
+    }
+
+    /// Adds to this turn's changes how far the messages from each outbox have arrived.
+    fn save_watermarks(&mut self) {
+        for ((origin, worker), sequence) in std::mem::take(&mut self.outbox.unsaved) {
+            self.outbox.saved.insert((origin, worker));
+            let note = store::Note::Watermark(self.receiver(), mqtt::MessageId { origin, worker, sequence });
+            self.journal.ops.push(Op::PutNote(Box::new(note)));
+        }
+    }
+
+    pub(crate) fn receiver(&self) -> store::Receiver {
+        let count = u16::try_from(self.shared.boxes.iter().len()).unwrap_or(u16::MAX);
+        store::Receiver { tenure: self.outbox.tenure, count, worker: self.worker }
+    }
+
+    /// Reports whether everything that this worker has changed so far is committed, with replicas on both nodes.
+    pub(crate) fn when_committed(&mut self) -> tokio::sync::oneshot::Receiver<bool> {
+        let (tell, told) = tokio::sync::oneshot::channel();
+        self.journal.receipts.push(OnDelivered::patient(move |outcome| {
+            let _ = tell.send(!outcome.is_refusal()); // the caller may have given up
+        }));
+        if self.journal.ops.is_empty() && (self.journal.pending().is_some() || self.journal.has_failed) {
+            self.note(Op::DropDelayed(mqtt::MessageId::default())); // a batch without changes would not follow the earlier ones
+        }
+        self.flush();
+        told
     }
 
     fn answer_to(

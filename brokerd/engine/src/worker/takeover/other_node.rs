@@ -12,6 +12,7 @@ use tokio::sync::oneshot;
 use super::fetch::TransferResult;
 use crate::metrics::Metric;
 use crate::registry::{Boxed, Epoch, Loss, exclusive_filter};
+use crate::worker::sessions::entry::Stay;
 use crate::worker::shard::Shard;
 use crate::worker::shard::mailbox::Mail;
 use crate::worker::shard::workers::Workers;
@@ -51,7 +52,10 @@ impl Shard {
         self.claims.adopting.superseded(client_id, loss.epoch);
         let Some(slot) = self.sessions.find(client_id) else { return };
         let Some(entry) = self.sessions.at(slot).filter(|entry| entry.epoch < loss.epoch) else { return };
-        let session = entry.handle(slot);
+        if entry.stay == Stay::Incomplete {
+            return; // its move is aborted
+        }
+        let (session, is_stored) = (entry.handle(slot), entry.sid().is_some());
         if entry.conn.is_some() {
             self.counters.inc(Metric::SessionTakenover);
             self.say_and_drop(slot, ReasonCode::SessionTakenOver);
@@ -68,6 +72,10 @@ impl Shard {
             }
         } else if self.sessions.get(session).is_some() {
             self.end(slot, Metric::SessionDiscarded);
+            if self.turn.service.is_replicated() && is_stored {
+                self.submit(); // the session must not return with a failover
+                self.journal.moves.flushes.push_back((self.journal.last(), done.clone()));
+            }
         }
     }
 
@@ -108,7 +116,15 @@ impl Shard {
             self.claims.takeovers.has_left(&self.sessions.client_id(slot));
         }
         self.trace_session(slot, "deleted a session that has moved");
-        let Some(entry) = self.sessions.at_mut(slot) else { return };
+        let Some((client_id, epoch)) = self.take_away(slot) else { return };
+        self.counters.inc(Metric::SessionMoved);
+        // If the registrar did not learn of the new owner, it still lists this node.
+        self.shared.elsewhere.release(&client_id, epoch);
+    }
+
+    /// Removes a session without a connection from this worker. The store and other nodes are not told.
+    pub(super) fn take_away(&mut self, slot: u32) -> Option<(Arc<str>, Epoch)> {
+        let entry = self.sessions.at_mut(slot)?;
         let (client_id, session, epoch) = (entry.session.client_id().clone(), entry.handle(slot), entry.epoch);
         entry.session.keep(false);
         let of_others: Vec<Granted> = entry.session.subscriptions_of_others().cloned().collect();
@@ -117,10 +133,8 @@ impl Shard {
         self.unindex_all(slot, &of_others, gone);
         self.sessions.remove(slot);
         self.offline.remove();
-        self.counters.inc(Metric::SessionMoved);
-        // If the registrar did not learn of the new owner, it still lists this node.
-        self.shared.elsewhere.release(&client_id, epoch);
         self.sweep_timers();
+        Some((client_id, epoch))
     }
 
     /// Keeps a session that was about to leave, unless it was live elsewhere and has ended there. Returns whether there
@@ -188,13 +202,6 @@ impl Shard {
         let last = *last.get_or_insert(self.journal.last());
         let is_over = self.journal.has_answered(last);
         if is_over {
-            // The new owner took the session from a replica, and never fetched what the groups have sent here since.
-            let is_unfetched = !self.journal.moves.is_store_shared && !self.claims.takeovers.is_told(client_id);
-            if is_unfetched {
-                self.leave_groups(slot);
-                let left = self.reclaim(slot, self.groups_of(slot), false);
-                self.pass_on(slot, left);
-            }
             self.drop_moved(slot);
         }
         is_over

@@ -165,7 +165,7 @@ impl Shard {
     /// Delivers these messages to recently arrived sessions that lack them.
     fn rematch(&mut self, messages: &[SharedMessage], done: Arc<OnDelivered>) {
         self.begin_turn();
-        self.turn.is_rematch = true;
+
         for message in messages {
             let mut matches = Matches::default();
             self.shared.index.matches(message.topic(), &mut matches);
@@ -177,7 +177,7 @@ impl Shard {
             matches.local.sort_unstable_by_key(|one| (one.session, one.serial));
             self.deliver_here(message, &matches.local, None, true);
         }
-        self.turn.is_rematch = false;
+
         self.receipt(Some(done));
     }
 

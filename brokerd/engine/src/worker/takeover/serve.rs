@@ -14,6 +14,7 @@ use crate::metrics::Metric;
 use crate::registry::{Fetch, Fetched, MovingMessage, MovingPage};
 use crate::time::Reading;
 use crate::worker::journal::records;
+use crate::worker::sessions::entry::Stay;
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;
 use crate::worker::shard::handle::Handle;
@@ -128,6 +129,15 @@ impl Shard {
             return Err(Fetched::Busy); // it is still arriving here, and can move on afterwards
         }
         self.claims.pending.superseded(&fetch.client_id, fetch.epoch);
+        if self.turn.service.is_replicated() {
+            let entry = self.sessions.find(&fetch.client_id).and_then(|slot| self.sessions.at(slot));
+            // "Not here" would count as proof that there is no session.
+            if !self.turn.service.is_serving()
+                || entry.is_some_and(|entry| entry.stay != Stay::Settled || entry.epoch >= fetch.epoch)
+            {
+                return Err(Fetched::Busy);
+            }
+        }
         let slot = self.sessions.find(&fetch.client_id).ok_or(Fetched::NotHere)?;
         let entry = self.sessions.at(slot).filter(|entry| entry.epoch < fetch.epoch);
         let (session, is_connected) =
@@ -186,11 +196,6 @@ impl Shard {
             page.received = entry.session.received_ids().map(mqtt::PacketId::get).collect();
             page.marks = self.marks_of(slot);
             page.unfetched = self.unfetched(&fetch.client_id);
-            let lacking = match self.may_lack_messages(entry.epoch) {
-                true => Some(&*self.shared.node),
-                false => self.arrival(slot).and_then(|arrival| arrival.lacking.as_deref()),
-            };
-            page.lacking = lacking.unwrap_or_default().to_owned();
         }
     }
 

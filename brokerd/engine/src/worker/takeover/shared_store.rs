@@ -129,7 +129,8 @@ fn has_ended(record: &store::SessionRecord) -> bool {
 }
 
 /// Waits until every peer routes to this node or sends it everything, or until `cluster.subscribe_timeout`.
-pub(crate) async fn known_everywhere(shard: &Handle, version: u64) {
+/// Returns false if a peer may not know them.
+pub(crate) async fn known_everywhere(shard: &Handle, version: u64) -> bool {
     let (known_tx, known) = oneshot::channel();
     {
         let mut shard = shard.borrow_mut();
@@ -139,10 +140,10 @@ pub(crate) async fn known_everywhere(shard: &Handle, version: u64) {
         };
         if shard.shared.forward.when_live(version, ticket) {
             shard.turn.give_up(ticket);
-            return;
+            return true;
         }
     }
-    let _ = known.await; // a worker that stops waits for nobody
+    known.await == Ok(crate::router::Outcome::Done)
 }
 
 /// Takes over a session of a lost node, unless its client has connected or is connecting here. `done` reports whether
@@ -344,7 +345,7 @@ impl Shard {
             queue,
             received,
         };
-        let (slot, version) = self.restore_session(head)?;
+        let (slot, version) = self.restore_session(head, crate::worker::sessions::entry::Stay::Settled)?;
         let entry = self.sessions.at_mut(slot)?;
         if is_connecting {
             let _ = entry.session.missing(); // from now on, new messages keep their bodies in memory

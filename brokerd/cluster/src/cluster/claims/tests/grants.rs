@@ -386,30 +386,6 @@ async fn only_nodes_that_may_have_the_id_are_asked() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_copy_at_the_claimant_is_later_than_the_session_of_a_returned_node() {
-    let sim = Sim::of(&["a", "b", "c"]).await;
-    let mut registrar = sim.nodes["b"].claims.engine.lock();
-    registrar.has_copies = true;
-    let found = |owner: &str, epoch| Found { owner: owner.to_owned(), epoch: Epoch(epoch), holder: Holder::default() };
-    // An orphan's claim comes from its copy and knows the epoch. That of a client does not.
-    for (is_orphan, known) in [(true, 9), (false, 0)] {
-        let claim = Claim {
-            client_id: "pump".into(),
-            holder: Holder::default(),
-            needs_registrar: is_orphan,
-            is_orphan,
-            clean_start: false,
-            session_expiry: 0,
-            known: Epoch(known),
-        };
-        let step = registrar.decide("a", &claim, &[found("a", 9), found("c", 5)], &[]);
-        let Step::Decided(decided) = step else { panic!("nobody else has it") };
-        assert_eq!(decided.previous.as_deref(), Some("a"));
-        registrar.rows.release("a", "pump", Epoch(u64::MAX));
-    }
-}
-
-#[tokio::test(start_paused = true)]
 async fn late_decision_leaves_no_row() {
     let names = ["a", "b", "c"];
     let sim = Sim::of(&names).await;

@@ -18,7 +18,7 @@ fn alone(is_outdated: bool) -> (Node, Arc<Others>) {
 #[test]
 fn a_session_moves_on_once_it_has_its_late_messages() {
     let (node, others) = alone(false);
-    node.ask(node.worker_of("panel"), |shard| shard.is_apart(&"panel".into(), "old".into(), 0, None));
+    node.ask(node.worker_of("panel"), |shard| shard.is_apart(&"panel".into(), "old".into(), 0));
     assert_eq!(take(&node, head(others.clock.above(0))), Fetched::Busy);
 }
 
