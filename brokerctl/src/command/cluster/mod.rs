@@ -99,7 +99,7 @@ async fn join(session: &mut Session<'_>, seed: String) -> Result<(), Failure> {
     let mut api = own_node(session, "join").await?;
     let members = api.join(seed.clone()).await?;
     writeln!(session.err, "joined the cluster through `{}`", printable(&seed))?;
-    status::print(session, members, Vec::new())
+    status::print(session, proto::admin::Members { members, roles: Vec::new() }, Vec::new())
 }
 
 /// The options of `cluster leave`.

@@ -1,5 +1,4 @@
 //! Claims and their answers while the view does not change.
-use super::super::engine::Step;
 use super::*;
 
 #[tokio::test(start_paused = true)]
