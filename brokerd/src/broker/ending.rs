@@ -22,7 +22,7 @@ impl Broker {
     /// Stops in phases. New clients are refused, and existing ones are disconnected and their wills sent. Then the
     /// peers are informed, and the management API stops.
     pub async fn stop(self) {
-        self.is_not_ready("stopping");
+        self.set_not_ready("stopping");
         self.upkeep.cancel();
         self.drain.end().await;
         self.tasks.close();

@@ -283,7 +283,7 @@ impl Broker {
 
     async fn join(&self) -> anyhow::Result<()> {
         let Some(cluster) = &self.cluster else { return Ok(()) };
-        self.is_not_ready("joining");
+        self.set_not_ready("joining");
         tokio::select! {
             biased;
             () = async { cluster.ready().await; if let Some((handoff, _)) = &self.handoff { handoff.ready().await; } } => {}
@@ -346,9 +346,9 @@ impl Broker {
         [self.health.as_ref().map(Health::bound), self.http.as_ref().map(Http::bound)]
     }
 
-    fn is_not_ready(&self, why: &'static str) {
+    fn set_not_ready(&self, why: &'static str) {
         if let Some(health) = &self.health {
-            health.is_not_ready(why);
+            health.set_not_ready(why);
         }
     }
 

@@ -24,13 +24,13 @@ pub(super) async fn until_it_answers<T>(
     loop {
         match ask().await {
             Err(StoreError::Unavailable(reason)) => {
-                sign.is_not_ready("waiting for the store, which does not answer");
+                sign.set_not_ready("waiting for the store, which does not answer");
                 tracing::warn!(reason, ?pause, "the store does not answer: waiting for it before serving clients");
                 tokio::time::sleep(pause).await;
                 pause = (pause * 2).min(LONGEST_PAUSE);
             }
             answer => {
-                sign.is_not_ready("starting");
+                sign.set_not_ready("starting");
                 return answer;
             }
         }

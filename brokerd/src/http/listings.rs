@@ -161,7 +161,7 @@ impl Listings {
     }
 
     /// Records that a page ends before the row `end`.
-    pub(super) fn has_read(&self, place: &Place, page: Page, end: usize) {
+    pub(super) fn note_read(&self, place: &Place, page: Page, end: usize) {
         let all = &mut self.0.lock().1;
         if let Some(listing) = all.iter_mut().find(|listing| listing.number == place.listing) {
             listing.starts.entry(page.number() + 1).or_insert(end);
@@ -218,7 +218,7 @@ mod tests {
             rows.extend(Some(place.rows.get(at)).filter(|row| !gone.contains(row)).map(str::to_owned));
             at += 1;
         }
-        listings.has_read(&place, asked.page, at);
+        listings.note_read(&place, asked.page, at);
         rows
     }
 
@@ -243,7 +243,7 @@ mod tests {
     async fn a_long_list_gets_its_rows_with_the_second_page() {
         let listings = Listings::default();
         let part = listings.begin(&asked("limit=3"), numbers(4), true);
-        listings.has_read(&part, asked("limit=3").page, 3); // 0, 1, 2
+        listings.note_read(&part, asked("limit=3").page, 3); // 0, 1, 2
         let mut all = Texts::default();
         ["00", "1", "10", "2", "3", "4", "5"].iter().for_each(|row| all.push(row));
         let second = asked("limit=3&page=2");

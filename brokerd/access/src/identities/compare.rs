@@ -128,7 +128,7 @@ impl Identities {
     }
 
     /// Other nodes exist, and this node has not seen their tables.
-    pub(super) fn is_not_whole(&self) {
+    pub(super) fn note_incomplete(&self) {
         self.0.is_whole.store(false, Ordering::Release);
     }
 

@@ -88,7 +88,7 @@ impl Committer {
             self.queue.counters.retries.fetch_add(1, Relaxed);
             self.queue.set_trouble(Some(&error));
             if is_late {
-                self.queue.is_late();
+                self.queue.report_late();
                 failures = if contained(self.backend.probe()).await.flatten().is_ok() { failures + 1 } else { 0 };
                 if failures >= MOST_FAILURES {
                     self.queue.set_trouble(None);

@@ -191,7 +191,7 @@ impl Queue {
                 self.wake.notify_one(); // the committer may have just finished, and must then correct the state
             }
             self.refuse_questions(&StoreError::Unavailable(why));
-            self.is_late();
+            self.report_late();
         }
     }
 
@@ -199,7 +199,7 @@ impl Queue {
         self.late.lock().push(tell);
     }
 
-    pub(super) fn is_late(&self) {
+    pub(super) fn report_late(&self) {
         self.late.lock().iter().for_each(|tell| tell());
     }
 

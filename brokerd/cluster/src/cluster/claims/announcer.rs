@@ -240,7 +240,7 @@ pub(super) async fn report_events(claims: Weak<Claims>, mut news: mpsc::Receiver
 
 impl Claims {
     /// Completes when earlier events have been reported to other nodes, or an attempt has failed.
-    pub(crate) async fn has_told(&self) {
+    pub(crate) async fn await_reports(&self) {
         let (asked_tx, asked_rx) = oneshot::channel();
         if self.news.send(ClaimEvent::Asked(asked_tx)).await.is_ok() {
             let _ = asked_rx.await;

@@ -179,21 +179,26 @@ impl Claims {
     }
 
     /// Other nodes were silent, and may have granted themselves client ids without asking this one.
-    pub fn has_missed(&self) {
+    pub fn note_silence(&self) {
         let mut engine = self.engine.lock();
         let others: Vec<String> = engine.others().map(str::to_owned).collect();
-        others.iter().for_each(|node| engine.has_missed(node));
+        others.iter().for_each(|node| engine.note_silence(node));
+    }
+
+    /// The former name of [`Self::note_silence`].
+    pub fn has_missed(&self) {
+        self.note_silence();
     }
 
     /// The same for one node.
-    pub(crate) fn has_missed_from(&self, node: &str) {
-        self.engine.lock().has_missed(node);
+    pub(crate) fn note_silence_of(&self, node: &str) {
+        self.engine.lock().note_silence(node);
     }
 
     /// A request of another node arrived after its deadline. If it was a claim, that node has decided alone.
-    pub(crate) fn is_late(&self, body: Bytes) {
+    pub(crate) fn note_late(&self, body: Bytes) {
         if let Ok(request::What::Claim(claim)) = self.read(body) {
-            self.engine.lock().is_late(claim.client_id.into());
+            self.engine.lock().note_late(claim.client_id.into());
         }
     }
 

@@ -210,7 +210,7 @@ impl Core {
         let awake = self.awake.time(now);
         let silence = awake.saturating_sub(peer.heard_awake.swap(awake, Ordering::Relaxed));
         if Duration::from_millis(silence) > self.parts.settings.claim_timeout / 2 {
-            self.has_missed_claims(peer);
+            self.note_missed_claims(peer);
         }
         match self.parts.clock.hear(stamp) {
             Ok(()) => {

@@ -103,7 +103,7 @@ async fn pair(core: &Core, peer: &Peer) -> HandshakeError {
             ended = watch_messages(messages.reader) => ended,
             ended = write_messages(core, peer, messages.writer) => ended,
             () = token.cancelled() => Err(io::ErrorKind::ConnectionAborted.into()),
-            () = core.parts.identity.is_superseded(key) => Err(io::Error::other("this node now uses another secret")),
+            () = core.parts.identity.await_superseded(key) => Err(io::Error::other("this node now uses another secret")),
         };
         ended.map_err(HandshakeError::Io)
     };

@@ -97,18 +97,18 @@ impl claims::Peers for ClaimLinks {
 
 impl Core {
     /// Reports that a peer was silent.
-    pub(crate) fn has_missed_claims(&self, peer: &Peer) {
+    pub(crate) fn note_missed_claims(&self, peer: &Peer) {
         if let Some(claims) = self.handlers.read().claims.upgrade() {
-            claims.has_missed_from(&peer.name);
+            claims.note_silence_of(&peer.name);
         }
     }
 
     /// Reports that a request arrived after its deadline.
-    pub(crate) fn is_late(&self, request: &Request) {
+    pub(crate) fn note_late(&self, request: &Request) {
         if request.kind == Kind::Claims as u32
             && let Some(claims) = self.handlers.read().claims.upgrade()
         {
-            claims.is_late(request.body.clone());
+            claims.note_late(request.body.clone());
         }
     }
 }

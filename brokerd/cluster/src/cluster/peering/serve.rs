@@ -47,7 +47,7 @@ pub(crate) async fn serve(core: Arc<Core>, admitted: Admitted) {
         biased;
         ended = work => ended,
         () = permit.token.cancelled() => Err(io::Error::other("a newer link replaced this one")),
-        () = core.parts.identity.is_dropped(key) => Err(io::Error::other("its secret is no longer accepted")),
+        () = core.parts.identity.await_dropped(key) => Err(io::Error::other("its secret is no longer accepted")),
     };
     if let Err(error) = ended {
         tracing::debug!(peer = %peer.name, ?link, "a link of this peer ended: {error}");
@@ -84,7 +84,7 @@ async fn read_control(
 ) -> io::Result<()> {
     let mut answering = JoinSet::new();
     let mut lateness = Lateness::new(Instant::now());
-    core.has_missed_claims(peer);
+    core.note_missed_claims(peer);
     loop {
         let Some(frame) = core.next_frame(peer, &mut reader).await? else { return Ok(()) };
         core.hear(peer, frame.hlc);
@@ -156,7 +156,7 @@ fn answer_request(
     // Refuse a late claim. Its claimant has already decided alone, and the claim would evict the current owner of the
     // client id.
     if request.deadline_ms == 0 {
-        core.is_late(&request);
+        core.note_late(&request);
     }
     if request.deadline_ms == 0 || answering.len() >= IN_FLIGHT {
         let refused = Response { id: request.id, refused: true, ..Response::default() };

@@ -34,7 +34,7 @@ impl Core {
     async fn drained(&self) {
         let claims = self.handlers.read().claims.upgrade();
         if let Some(claims) = claims {
-            claims.has_told().await;
+            claims.await_reports().await;
         }
         while self.hot.up().iter().any(|slot| !self.hot.with_queue(slot, |queue| queue.is_empty()).0) {
             tokio::time::sleep(LOOK).await;

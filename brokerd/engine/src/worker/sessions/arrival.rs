@@ -22,7 +22,7 @@ pub(crate) struct Arrival {
 }
 
 impl Arrival {
-    pub(crate) fn has_read(&mut self, queued: Vec<CopyId>) {
+    pub(crate) fn note_read(&mut self, queued: Vec<CopyId>) {
         self.is_read = true;
         for copy in queued {
             self.seen.note(copy); // a full filter is counted with the next delivery

@@ -177,7 +177,7 @@ impl Boxes {
         Mailboxes::is_open(self) && !self.boxes.iter().any(Mailbox::is_full)
     }
 
-    pub(crate) fn has_drained(&self) {
+    pub(crate) fn announce_drained(&self) {
         self.drained.notify_waiters();
         self.uncongested();
     }

@@ -171,7 +171,7 @@ impl Takeovers {
         !self.leaving.is_empty()
     }
 
-    pub(crate) fn has_left(&mut self, client_id: &str) {
+    pub(crate) fn end_departure(&mut self, client_id: &str) {
         self.leaving.remove(client_id);
     }
 

@@ -351,7 +351,7 @@ async fn live(shard: Handle, shared: &Shared, mailbox: &Mailbox, former: after_c
             }
         }
         if was_full {
-            shared.boxes.has_drained();
+            shared.boxes.announce_drained();
         }
     }
 }

@@ -171,7 +171,7 @@ impl<'a> Building<'a> {
         };
         shard.arrived(slot, self.after, true);
         if let Some(Unfetched { node, after }) = self.unfetched {
-            shard.is_apart(&self.client_id, node.into(), after);
+            shard.expect_late_messages(&self.client_id, node.into(), after);
         }
         shard.trace_session(slot, "a session has arrived from another node");
         if let Some(arrival) = shard.arrival_mut(slot) {

@@ -26,10 +26,10 @@ impl Taking {
                 node,
                 "the previous node did not transfer the latest changes of a session yet: asking again"
             );
-            shard.is_apart(&self.client_id, node.into(), after);
+            shard.expect_late_messages(&self.client_id, node.into(), after);
         }
-        shard.has_collected(session);
-        shard.is_here(session);
+        shard.end_collecting(session);
+        shard.complete_transfer(session);
         is_done
     }
 
@@ -118,7 +118,7 @@ impl Shard {
 
     /// Completes a transfer. If another node owns the session by now, its messages keep their numbers, because that
     /// node requests them by number.
-    pub(crate) fn is_here(&mut self, session: SessionHandle) {
+    pub(crate) fn complete_transfer(&mut self, session: SessionHandle) {
         self.counters.inc(Metric::SessionFollowed);
         let Some(entry) = self.sessions.get_mut(session).filter(|entry| !entry.is_departing) else { return };
         if entry.sid().is_none() {

@@ -59,7 +59,7 @@ pub(super) async fn place(
             // Messages that came late could not be sorted while the bodies of others were only in the store.
             if !negotiated.clean_start && shard.borrow().has_arrived(&negotiated.client_id) {
                 resume::load_all(shard, store, negotiated).await?;
-                shard.borrow_mut().has_loaded(&negotiated.client_id); // sorts the messages
+                shard.borrow_mut().sort_loaded(&negotiated.client_id); // sorts the messages
             }
             Ok(place)
         }

@@ -113,7 +113,7 @@ impl Shard {
         if !self.journal.moves.is_store_shared {
             self.forget(slot);
             self.delete_will(slot); // its new owner has it
-            self.claims.takeovers.has_left(&self.sessions.client_id(slot));
+            self.claims.takeovers.end_departure(&self.sessions.client_id(slot));
         }
         self.trace_session(slot, "deleted a session that has moved");
         let Some((client_id, epoch)) = self.take_away(slot) else { return };
@@ -161,7 +161,7 @@ impl Shard {
             }
             self.members_away(slot);
         }
-        self.claims.takeovers.has_left(&client_id);
+        self.claims.takeovers.end_departure(&client_id);
         self.arm(slot);
         true
     }

@@ -312,7 +312,7 @@ impl Shard {
         for slot in self.slots_where(Entry::is_moving) {
             self.settle_stay(slot);
             if let Some(entry) = self.sessions.at(slot).filter(|entry| entry.is_departing) {
-                self.is_unclaimed(entry.handle(slot)); // its registrar may name the node that has claimed it
+                self.queue_unclaimed(entry.handle(slot)); // its registrar may name the node that has claimed it
             }
         }
         delayed.into_iter().for_each(|kept| self.restore_delayed(kept));
@@ -340,7 +340,7 @@ impl Shard {
         self.submit();
         for slot in self.slots_where(|entry| entry.sid().is_some()) {
             if let Some((client_id, _)) = self.take_away(slot) {
-                self.claims.takeovers.has_left(&client_id);
+                self.claims.takeovers.end_departure(&client_id);
             }
         }
         // The next owner of the store routes its outbox, and the majority has sent the wills of clean sessions.

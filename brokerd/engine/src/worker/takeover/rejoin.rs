@@ -62,7 +62,7 @@ async fn fetch_late(shard: Handle, node: Arc<str>, client_id: Arc<str>, mut afte
 
 impl Shard {
     /// `node` still has messages for a session of this node, after number `after`.
-    pub(crate) fn is_apart(&mut self, client_id: &Arc<str>, node: Arc<str>, after: u64) {
+    pub(crate) fn expect_late_messages(&mut self, client_id: &Arc<str>, node: Arc<str>, after: u64) {
         let apart = &mut self.claims.takeovers.apart;
         if apart.len() < MAX_APART || apart.contains_key(client_id) {
             let one = Apart { node, after, is_asked: false, since: Instant::now() };

@@ -226,7 +226,7 @@ pub(crate) async fn rematch(shard: Handle, messages: Vec<SharedMessage>, kept: o
             return;
         }
         if let Some(arrival) = shard.arrival_mut(session.slot) {
-            arrival.has_read(known);
+            arrival.note_read(known);
         }
     }
     let done = OnDelivered::new(move |outcome| {

@@ -222,7 +222,7 @@ impl Shard {
             let patience = if takeovers.is_told(&client_id) { PATIENCE } else { UNFINISHED };
             match takeovers.silence(&client_id, now) {
                 Some(silence) if silence < patience => shard.look_after(session, patience - silence),
-                _ => shard.is_unclaimed(session),
+                _ => shard.queue_unclaimed(session),
             }
         });
     }

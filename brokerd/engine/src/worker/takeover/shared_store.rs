@@ -74,10 +74,10 @@ pub(crate) async fn ready(
             elsewhere.collect(previous, negotiated.client_id.clone(), grant.epoch).await;
         }
         resume::load_all(shard, store, negotiated).await?;
-        shard.borrow_mut().has_collected(session);
+        shard.borrow_mut().end_collecting(session);
     }
     resume::load_all(shard, store, negotiated).await?;
-    shard.borrow_mut().has_loaded(&negotiated.client_id);
+    shard.borrow_mut().sort_loaded(&negotiated.client_id);
     Ok(None)
 }
 
@@ -357,7 +357,7 @@ impl Shard {
 
     /// Sorts the queue after loading. A node that was killed while it collected messages may have stored late ones out
     /// of order.
-    pub(super) fn has_loaded(&mut self, client_id: &str) {
+    pub(super) fn sort_loaded(&mut self, client_id: &str) {
         self.begin_turn();
         let Some(slot) = self.sessions.find(client_id) else { return };
         let is_away = self.sessions.at(slot).is_some_and(|entry| entry.conn.is_none() && !entry.is_departing);
@@ -367,7 +367,7 @@ impl Shard {
     }
 
     /// All messages from the previous owner have arrived. Sorts them for each publisher, and removes duplicates.
-    pub(crate) fn has_collected(&mut self, session: SessionHandle) {
+    pub(crate) fn end_collecting(&mut self, session: SessionHandle) {
         self.begin_turn();
         if self.sessions.get_mut(session).is_none() {
             return; // another session may have its slot

@@ -215,7 +215,7 @@ impl Shard {
         let Some(entry) = self.sessions.get_mut(session) else { return false };
         if is_complete {
             entry.stay = Stay::Complete;
-            self.has_collected(session);
+            self.end_collecting(session);
             self.save(session.slot);
         } else {
             self.discard(session.slot);
@@ -248,7 +248,7 @@ impl Shard {
         self.trace_session(slot, "discarded a session that another node has");
         self.forget(slot);
         if let Some((client_id, _)) = self.take_away(slot) {
-            self.claims.takeovers.has_left(&client_id);
+            self.claims.takeovers.end_departure(&client_id);
         }
     }
 

@@ -209,13 +209,13 @@ impl Engine {
     }
 
     /// Claims of a node may have been lost. Until it has announced its own decisions, every claim asks it.
-    pub(super) fn has_missed(&mut self, node: &str) {
+    pub(super) fn note_silence(&mut self, node: &str) {
         self.peers.entry_ref(node).or_default().doubtful_until = Some(Instant::now() + DOUBT);
     }
 
     /// A claim arrived after its claimant had stopped waiting. Until the claimant has announced its own decision, claims
     /// of this id ask all nodes.
-    pub(super) fn is_late(&mut self, client_id: Arc<str>) {
+    pub(super) fn note_late(&mut self, client_id: Arc<str>) {
         self.late.note(client_id, Instant::now() + DOUBT);
     }
 

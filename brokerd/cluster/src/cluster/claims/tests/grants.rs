@@ -354,7 +354,7 @@ async fn a_registrar_that_may_have_missed_a_claim_asks_who_has_the_id() {
     sim.cut_off("c");
     sim.claim("a", &id).await;
     sim.net.cut.lock().clear();
-    sim.nodes["c"].claims.has_missed_from("a");
+    sim.nodes["c"].claims.note_silence_of("a");
     let grant = sim.claim("b", &id).await;
     assert_eq!(grant.previous.as_deref(), Some("a"), "whose session is the later one");
 }
@@ -368,13 +368,13 @@ async fn only_nodes_that_may_have_the_id_are_asked() {
     let (id, other) = (id_of(&names, "d", &["a", "b"], "a"), id_of(&names, "d", &["a", "b"], "b"));
     sim.claim("a", &id).await;
     assert_eq!(searched(), 0, "all have announced their sessions");
-    registrar.claims.has_missed_from("b");
+    registrar.claims.note_silence_of("b");
     sim.claim("c", &id).await;
     assert_eq!(searched(), 1, "only b was silent");
     sim.settled().await;
     let claim = pb::Claim { client_id: id.clone(), ..pb::Claim::default() };
     let late = pb::Request { hlc: 0, what: Some(request::What::Claim(claim)) };
-    registrar.claims.is_late(late.encode_to_vec().into());
+    registrar.claims.note_late(late.encode_to_vec().into());
     sim.claim("a", &other).await;
     assert_eq!(searched(), 1, "no claim of this id was late");
     sim.claim("a", &id).await;
@@ -390,7 +390,7 @@ async fn late_decision_leaves_no_row() {
     let sim = Sim::of(&names).await;
     let id = id_of(&names, "b", &names, "b");
     let registrar = &sim.nodes["b"].claims;
-    registrar.has_missed_from("c"); // it asks that node first, which takes all the time
+    registrar.note_silence_of("c"); // it asks that node first, which takes all the time
     let claim = Claim {
         client_id: id.as_str().into(),
         holder: Holder::default(),
