@@ -8,7 +8,7 @@ use store::{State, Store};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::watch::LOOK;
+use super::watch::POLL_INTERVAL;
 use super::{Foundation, bridging};
 use crate::admin::ThisNode;
 use crate::bridges::Bridges;
@@ -21,9 +21,9 @@ use crate::overload::Overload;
 use crate::registry::{Boxed, Elsewhere};
 
 /// A node becomes ready after this time even if its sessions have no copy yet.
-const LONGEST_COPY: Duration = Duration::from_secs(300);
+const MAX_COPY: Duration = Duration::from_secs(300);
 /// The same if no other node has space for a replica.
-const LONGEST_SEARCH: Duration = Duration::from_secs(15);
+const MAX_SEARCH: Duration = Duration::from_secs(15);
 
 pub(super) struct Watched {
     this_node: Arc<ThisNode>,
@@ -79,8 +79,8 @@ impl Watched {
         let is_replicated = self.cluster.as_ref().is_some_and(|cluster| cluster.service().is_replicated());
         let longest = match copies {
             _ if !is_replicated || self.handoff.as_ref().is_some_and(|handoff| handoff.has_replica()) => Duration::ZERO,
-            Some(copies) if copies.is_accepted() => LONGEST_COPY,
-            _ => LONGEST_SEARCH,
+            Some(copies) if copies.is_accepted() => MAX_COPY,
+            _ => MAX_SEARCH,
         };
         let awaits = !is_alone && self.since.elapsed() < longest;
         self.awaits_copy.store(awaits, Ordering::Relaxed);
@@ -91,7 +91,7 @@ impl Watched {
     /// Returning clients consume messages and free space, and a load balancer without any ready node would reject them
     /// all.
     pub(super) async fn look_for_room(self: Arc<Self>, store: Arc<Store>, stop: CancellationToken) {
-        while tokio::time::timeout(LOOK, stop.cancelled()).await.is_err() {
+        while tokio::time::timeout(POLL_INTERVAL, stop.cancelled()).await.is_err() {
             let is_full = store.stats().state == State::Full && self.this_node.has_room_elsewhere().await;
             self.is_full.store(is_full, Ordering::Relaxed);
         }

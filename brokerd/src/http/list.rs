@@ -15,7 +15,7 @@ use super::listings::{Asked, Listings, Place, Texts};
 use super::node::{Node, Whom};
 
 /// Limit for the rows of a page, as in EMQX.
-const MOST: u64 = 10_000;
+const LIMIT: u64 = 10_000;
 /// For lists with more rows, the first page reads only the first rows, because many callers need no other.
 const LONG: u64 = 20_000;
 /// Additional rows to read, because some may be gone before they are shown.
@@ -48,7 +48,7 @@ impl Page {
         };
         Ok(Self {
             page: number("page", "_page", 1, u64::from(u32::MAX))?,
-            limit: number("limit", "_limit", 100, MOST)?,
+            limit: number("limit", "_limit", 100, LIMIT)?,
         })
     }
 

@@ -16,7 +16,7 @@ use super::list::Page;
 /// one.
 const BYTES: usize = 64 << 20;
 /// A list is dropped after this time without a reader.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Texts {
@@ -170,9 +170,9 @@ impl Listings {
 
     async fn forget(self) {
         loop {
-            tokio::time::sleep(PATIENCE / 4).await;
+            tokio::time::sleep(TIMEOUT / 4).await;
             let all = &mut self.0.lock().1;
-            all.retain(|listing| listing.used.elapsed() < PATIENCE);
+            all.retain(|listing| listing.used.elapsed() < TIMEOUT);
             if all.is_empty() {
                 return;
             }

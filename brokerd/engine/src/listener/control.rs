@@ -19,7 +19,7 @@ use crate::config;
 use crate::tickets::Tickets;
 
 /// Interval between checks of certificate files and ticket keys.
-const LOOK: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_secs(60);
 
 #[derive(Debug, thiserror::Error)]
 pub enum ControlError {
@@ -133,7 +133,7 @@ impl Listeners {
         }
         let (this, ending) = (self.clone(), self.ending.clone());
         self.tasks.spawn(crate::boxed(async move {
-            while tokio::time::timeout(LOOK, ending.cancelled()).await.is_err() {
+            while tokio::time::timeout(POLL_INTERVAL, ending.cancelled()).await.is_err() {
                 this.reload_changed().await;
                 this.tickets.turn(Instant::now());
             }

@@ -5,7 +5,7 @@ use super::timeouts;
 use crate::alarms::{Description, Found, named};
 use crate::registry::Service;
 
-const LOOK: &str = "brokerctl cluster status";
+const STATUS_COMMAND: &str = "brokerctl cluster status";
 /// More names would make an alarm unreadable. `cluster status` lists them all.
 const MAX_NAMES: usize = 4;
 
@@ -51,7 +51,7 @@ impl Handoff {
                     store.node
                 ),
             );
-            found.push(Found::critical("store_offline", &store.node, what, LOOK));
+            found.push(Found::critical("store_offline", &store.node, what, STATUS_COMMAND));
         }
         for (node, _) in &state.lost {
             let what = Description::new(
@@ -60,7 +60,7 @@ impl Handoff {
                 ),
                 "The cluster goes on with what is left. Have publishers repeat what they can, and import a backup if you have one.",
             );
-            found.push(Found::critical("store_lost", node, what, LOOK));
+            found.push(Found::critical("store_lost", node, what, STATUS_COMMAND));
         }
         drop(state);
         self.parts.alarms.report("handoff", found, tokio::time::Instant::now());
@@ -89,7 +89,7 @@ impl Handoff {
                  which gives up their sessions that have no replica.",
             ),
         };
-        Some(Found::critical("no_quorum", self.name(), what.field("missing_nodes", missing.len()), LOOK))
+        Some(Found::critical("no_quorum", self.name(), what.field("missing_nodes", missing.len()), STATUS_COMMAND))
     }
 
     fn no_replica(&self) -> Option<Found> {
@@ -98,6 +98,6 @@ impl Handoff {
             format!("no other node has a replica of this node's sessions: {why}"),
             "The sessions end if this node is lost. Start another node, or fix the cause.",
         );
-        Some(Found::warning("no_copy", "sessions", what, LOOK).after(timeouts::NO_REPLICA))
+        Some(Found::warning("no_copy", "sessions", what, STATUS_COMMAND).after(timeouts::NO_REPLICA))
     }
 }

@@ -5,7 +5,7 @@ use ring::digest::{SHA256, digest};
 use crate::record::Sid;
 
 /// The longest key in bytes. The disk engine panics with a longer one.
-pub(crate) const LONGEST: usize = 65_535;
+pub(crate) const MAX_LENGTH: usize = 65_535;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Table {
@@ -77,7 +77,7 @@ pub(crate) fn of_tagged(key: &[u8]) -> Sid {
 /// that no identifier contains.
 pub(crate) fn client(client_id: &str) -> Vec<u8> {
     let mut key = vec![CLIENT];
-    if client_id.len() < LONGEST {
+    if client_id.len() < MAX_LENGTH {
         key.extend_from_slice(client_id.as_bytes());
     } else {
         key.push(0);
@@ -89,7 +89,7 @@ pub(crate) fn client(client_id: &str) -> Vec<u8> {
 /// The key for an unreadable record. The longest keys lose their last byte.
 pub(crate) fn quarantine_key(table: Table, key: &[u8]) -> Vec<u8> {
     let mut quarantine_key = vec![table as u8];
-    quarantine_key.extend_from_slice(&key[..key.len().min(LONGEST - 1)]);
+    quarantine_key.extend_from_slice(&key[..key.len().min(MAX_LENGTH - 1)]);
     quarantine_key
 }
 

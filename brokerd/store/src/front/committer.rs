@@ -15,7 +15,7 @@ use crate::op::{Op, Outcome};
 
 const PROBE: Duration = Duration::from_secs(1);
 /// The most claims in one request. Other work waits for all of them.
-const MOST_CLAIMS: usize = 256;
+const MAX_CLAIMS: usize = 256;
 
 /// Claims for one request, with at most one for each client.
 #[derive(Default)]
@@ -27,7 +27,7 @@ struct Claims {
 
 impl Claims {
     fn takes(&self, claim: &Claim) -> bool {
-        self.wanted.len() < MOST_CLAIMS && !self.clients.contains(&claim.client_id)
+        self.wanted.len() < MAX_CLAIMS && !self.clients.contains(&claim.client_id)
     }
 
     fn push(&mut self, claim: Claim, answer: Answer<Claimed>) {

@@ -19,7 +19,7 @@ const REOPENS: Duration = Duration::from_millis(100);
 /// The same for the node that has the session. Waiting longer is worthwhile, because the client and its will depend on
 /// it.
 const REOPENS_FOR_A_SESSION: Duration = Duration::from_millis(500);
-const GAP: Duration = Duration::from_millis(20);
+const RETRY_DELAY: Duration = Duration::from_millis(20);
 
 impl Claims {
     pub(super) async fn fetch_from(&self, from: String, fetch: Fetch) -> Option<Fetched> {
@@ -53,10 +53,10 @@ impl Claims {
             if let Some(answer) = self.ask_any(node, what.clone(), until).await {
                 return self.used(node, answer);
             }
-            if !self.engine.lock().view().contains(node) || Instant::now() + GAP >= reopened {
+            if !self.engine.lock().view().contains(node) || Instant::now() + RETRY_DELAY >= reopened {
                 return None;
             }
-            sleep(GAP).await;
+            sleep(RETRY_DELAY).await;
         }
     }
 

@@ -6,9 +6,9 @@ use std::time::Duration;
 use platform::hash::HashMap;
 use tokio::time::Instant;
 
-/// The minimum time to remember an entry, unless there are more than [`MOST`].
+/// The minimum time to remember an entry, unless there are more than [`LIMIT`].
 const MEMORY: Duration = Duration::from_secs(600);
-const MOST: usize = 65_536;
+const LIMIT: usize = 65_536;
 
 pub(super) struct Recent<K, V> {
     young: HashMap<K, V>,
@@ -22,7 +22,7 @@ impl<K: Hash + Eq, V> Recent<K, V> {
     }
 
     pub(super) fn note(&mut self, key: K, value: V) {
-        if self.young.len() >= MOST || self.since.elapsed() >= MEMORY {
+        if self.young.len() >= LIMIT || self.since.elapsed() >= MEMORY {
             self.old = std::mem::take(&mut self.young);
             self.since = Instant::now();
         }

@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use super::Claims;
 use super::engine::{Decided, Found, Lost, Step};
-use super::send_wills::PATIENCE;
+use super::send_wills::TIMEOUT;
 use crate::metrics::Metric;
 use crate::registry::{Claim, Epoch, Grant, Holder, Loss, Refusal};
 
@@ -218,7 +218,7 @@ impl Claims {
     /// Whether a client has connected to any node since epoch `since`. The caller may have been away. Its links must
     /// open first. If it is the registrar, it may have missed claims and therefore asks all nodes.
     pub(super) async fn has_connected_since(self: Arc<Self>, client_id: Arc<str>, since: Epoch) -> bool {
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + TIMEOUT;
         let (view, others) = {
             let engine = self.engine.lock();
             (engine.view(), engine.others().map(str::to_owned).collect())

@@ -23,7 +23,7 @@ impl Core {
 
     /// Zero in a small cluster, where flooding is cheap. Also zero if the configuration asks for quick SUBACKs.
     pub(crate) fn longest_grace_of_lease(&self) -> Duration {
-        let is_wanted = self.lease == lease::LONGEST && gather::is_large(self.hot.up().len());
+        let is_wanted = self.lease == lease::MAX_DURATION && gather::is_large(self.hot.up().len());
         if is_wanted { self.parts.settings.down_after } else { Duration::ZERO }
     }
 

@@ -10,7 +10,7 @@ use crate::alarms::{Description, Found, named};
 use crate::cluster::MemberState;
 use crate::cluster::members::liveness::{Objection, Sight, Standing};
 
-pub(super) const LOOK: &str = "brokerctl cluster status";
+pub(super) const STATUS_COMMAND: &str = "brokerctl cluster status";
 /// The alarm for a node with another secret.
 pub(super) const STRANGER: &str = "stranger";
 /// A member that was stopped on purpose causes an alarm after this time.
@@ -61,7 +61,7 @@ fn stopped(name: &str, standing: &Standing) -> Found {
         format!("`{name}` was stopped and has not returned"),
         format!("Start it on {address}.{removal}"),
     );
-    Found::critical("member_down", name, what, LOOK).after(STOPPED)
+    Found::critical("member_down", name, what, STATUS_COMMAND).after(STOPPED)
 }
 
 fn ended(name: &str, standing: &Standing) -> Found {
@@ -71,7 +71,7 @@ fn ended(name: &str, standing: &Standing) -> Found {
         format!("`{name}` is down: nothing listens at {address}"),
         format!("Look for the reason in its log there, and start it again.{removal}"),
     );
-    Found::critical("member_down", name, what, LOOK)
+    Found::critical("member_down", name, what, STATUS_COMMAND)
 }
 
 /// The member does not even refuse connections, so nobody can know from here whether it is alive.
@@ -88,7 +88,7 @@ fn silent(name: &str, standing: &Standing, is_cut_off: bool) -> Found {
             "Its machine is off, its process hangs, or there is a network partition. {whose}. `{name}` rejoins by itself."
         ),
     );
-    Found::critical("member_down", name, what, LOOK)
+    Found::critical("member_down", name, what, STATUS_COMMAND)
 }
 
 fn cut(name: &str, standing: &Standing) -> Found {
@@ -97,7 +97,7 @@ fn cut(name: &str, standing: &Standing) -> Found {
         format!("`{name}` is alive according to gossip, but this node has no link to it: {trouble}"),
         format!("Allow both TCP and UDP from this node to {address}."),
     );
-    Found::critical("partition", name, what, LOOK)
+    Found::critical("partition", name, what, STATUS_COMMAND)
 }
 
 /// The member answers, but one node refuses the other.
@@ -131,7 +131,7 @@ fn objected(name: &str, standing: &Standing, objection: Objection, patience: Pat
                 ),
                 "Upgrade the older node.",
             );
-            Found::critical("protocol", name, what, LOOK)
+            Found::critical("protocol", name, what, STATUS_COMMAND)
         }
         // the alarm `same_name` reports these
         Reason::Namesake | Reason::SameName => return None,

@@ -9,7 +9,7 @@ use platform::hash::HashMap;
 use proto::peer::refused::Reason;
 use tokio::time::Instant;
 
-use super::absent::{self, LOOK, Patience, STRANGER};
+use super::absent::{self, Patience, STATUS_COMMAND, STRANGER};
 use crate::alarms::{Description, Found};
 use crate::cluster::MemberState;
 use crate::cluster::gossip;
@@ -22,7 +22,7 @@ const KNOCKS: Duration = Duration::from_secs(15);
 
 /// A member that does not see more others than this has one alarm for all of them. A large cluster that starts on busy
 /// machines would otherwise have thousands.
-const MOST_PAIRS: usize = 4;
+const MAX_PAIRS: usize = 4;
 
 pub(crate) struct Seen<'a> {
     pub(crate) name: &'a str,
@@ -59,7 +59,7 @@ impl Core {
             let node = &self.parts.identity.node;
             found.push(if is_disowned {
                 let what = Description::new(own.trouble, "Give each node its own `node.name`.");
-                Found::critical("same_name", node, what, LOOK).after(settings.peer_timeout)
+                Found::critical("same_name", node, what, STATUS_COMMAND).after(settings.peer_timeout)
             } else {
                 alone(node, own.trouble, self.refused_by().map(|Refusal(reason, _)| reason))
             });
@@ -117,7 +117,7 @@ fn found(peers: &[Seen<'_>], now: Instant, patience: Patience, dispute: Duration
                 ),
                 "Change the `node.name` of the refused one, because the sessions of the member belong to its name.",
             );
-            found.push(Found::critical("same_name", name, what, LOOK).after(patience.silence));
+            found.push(Found::critical("same_name", name, what, STATUS_COMMAND).after(patience.silence));
         }
         if !is_linked(seen) {
             found.extend(absent::alarm(name, standing, is_cut_off, now, patience));
@@ -138,13 +138,13 @@ fn found(peers: &[Seen<'_>], now: Instant, patience: Patience, dispute: Duration
             .entry(standing.list.hash())
             .or_insert_with(|| here.iter().copied().filter(lacks).collect::<Vec<_>>());
         let lacking: Vec<_> = lacking.iter().filter(|other| other.name != *name).collect();
-        if lacking.len() > MOST_PAIRS {
+        if lacking.len() > MAX_PAIRS {
             let what = Description::new(
                 format!("`{name}` does not see several members that this node sees"),
                 format!("Check the network between `{name}` and the others."),
             )
             .field("unseen_members", lacking.len());
-            found.push(Found::critical("partition", name, what, LOOK).after(dispute));
+            found.push(Found::critical("partition", name, what, STATUS_COMMAND).after(dispute));
             continue;
         }
         for other in lacking {
@@ -153,7 +153,7 @@ fn found(peers: &[Seen<'_>], now: Instant, patience: Patience, dispute: Duration
                 "Check the network between those two.",
             );
             let subject = format!("{name}-{}", other.name);
-            found.push(Found::critical("partition", &subject, what, LOOK).after(dispute));
+            found.push(Found::critical("partition", &subject, what, STATUS_COMMAND).after(dispute));
         }
     }
     found
@@ -178,7 +178,7 @@ fn alone(node: &str, trouble: String, reason: Option<Reason>) -> Found {
             "brokerctl cluster secrets reload",
         ),
         Some(Reason::Clock) => ("Correct the clock, for example with NTP.", "timedatectl status"),
-        _ => ("Check that the other nodes run, and that this node reaches them by TCP and UDP.", LOOK),
+        _ => ("Check that the other nodes run, and that this node reaches them by TCP and UDP.", STATUS_COMMAND),
     };
     Found::critical("alone", node, Description::new(trouble, cure), next)
 }

@@ -26,7 +26,7 @@ use crate::cluster::secret::{KeyId, Keys};
 use crate::cluster::versions;
 
 /// The deadline from the connection to the welcome.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(5);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(5);
 /// Simulated connections have no TLS session to which a proof could be bound.
 const NO_EXPORTER: [u8; 32] = [0; 32];
 const MAX_NAME: usize = 256;
@@ -37,7 +37,7 @@ pub(crate) type Reader = FrameReader<ReadHalf<Stream>>;
 pub(crate) enum HandshakeError {
     #[error("{0}")]
     Io(#[from] io::Error),
-    #[error("no answer within {} s", PATIENCE.as_secs())]
+    #[error("no answer within {} s", TIMEOUT.as_secs())]
     Slow,
     #[error("it does not speak the peer protocol")]
     NotAPeer,
@@ -107,7 +107,7 @@ pub(crate) async fn dial(core: &Core, to: SocketAddr, link: Link, session: u64) 
         reader.trust(MAX_CONTROL);
         Ok(Dialed { reader, writer, welcome })
     };
-    tokio::time::timeout(PATIENCE, dialing).await.unwrap_or(Err(HandshakeError::Slow))
+    tokio::time::timeout(TIMEOUT, dialing).await.unwrap_or(Err(HandshakeError::Slow))
 }
 
 /// Opens a TLS session, and returns it with its exporter.
@@ -180,7 +180,7 @@ fn hello(core: &Core, link: Link, session: u64, exporter: &[u8; 32]) -> Hello {
 
 /// Accepts a connection. Returns `None` after a successful probe.
 pub(crate) async fn admit(core: &Core, socket: Incoming) -> Result<Option<Admitted>, HandshakeError> {
-    tokio::time::timeout(PATIENCE, admit_unhurried(core, socket)).await.unwrap_or(Err(HandshakeError::Slow))
+    tokio::time::timeout(TIMEOUT, admit_unhurried(core, socket)).await.unwrap_or(Err(HandshakeError::Slow))
 }
 
 async fn admit_unhurried(core: &Core, socket: Incoming) -> Result<Option<Admitted>, HandshakeError> {

@@ -28,7 +28,7 @@ use crate::router::{Outbound, Outcome, PeerSet, PeerSlot};
 const FRAME: usize = 1024;
 const FRAME_BYTES: usize = 256 << 10;
 /// The deadline for a node to store them.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 fn next_frame(left: &mut Peekable<impl Iterator<Item = Outbound>>) -> Vec<Outbound> {
     let (mut frame, mut bytes) = (Vec::new(), 0);
@@ -225,7 +225,7 @@ impl Core {
             if self.hot.up().contains(peer.slot) && !held.contains(peer.slot) {
                 let body = body.clone();
                 asked.spawn(crate::boxed(async move {
-                    peer.pending_requests.ask(&peer.name, Kind::Rematch, body, PATIENCE).await
+                    peer.pending_requests.ask(&peer.name, Kind::Rematch, body, TIMEOUT).await
                 }));
             }
         }

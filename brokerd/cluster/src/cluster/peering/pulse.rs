@@ -25,7 +25,7 @@ pub(crate) async fn run(core: &Core) {
         }
         let (now, peers) = (Instant::now(), core.all_peers());
         peers.iter().for_each(|peer| core.wake_if_silent(peer));
-        let look = core.hot.together(now, silence::LOOK);
+        let look = core.hot.together(now, silence::POLL_INTERVAL);
         let next = peers.iter().filter_map(|peer| core.ask_if_due(peer, now)).fold(look, Instant::min);
         drop(peers);
         tokio::time::timeout_at(next, core.link_opened.notified()).await.ok();

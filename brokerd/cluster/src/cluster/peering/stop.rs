@@ -9,7 +9,7 @@ use crate::cluster::members::core::Core;
 const DRAINING: Duration = Duration::from_secs(1);
 /// The deadline for all peers to learn about the stop.
 const TELLING: Duration = Duration::from_millis(500);
-const LOOK: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 impl Core {
     /// Call this after all clients are disconnected and their wills are sent.
@@ -37,7 +37,7 @@ impl Core {
             claims.await_reports().await;
         }
         while self.hot.up().iter().any(|slot| !self.hot.with_queue(slot, |queue| queue.is_empty()).0) {
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 

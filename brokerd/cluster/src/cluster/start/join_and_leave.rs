@@ -21,7 +21,7 @@ use crate::cluster::peering::handshake;
 use crate::cluster::peering::handshake::HandshakeError;
 use crate::cluster::{JoinError, MemberState};
 
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 /// How often a lone node asks its seeds, and how many of them.
 const ASK: Duration = Duration::from_secs(2);
 const ASKED: usize = 4;
@@ -181,10 +181,10 @@ impl Cluster {
             if waiting.is_empty() {
                 return Ok(());
             }
-            let left = PATIENCE.saturating_sub(began.elapsed());
+            let left = TIMEOUT.saturating_sub(began.elapsed());
             if tokio::time::timeout(left, looked_rx.changed()).await.is_err() || left.is_zero() {
                 let waiting_for = waiting.into_iter().collect::<Vec<_>>().join("`, `");
-                return Err(JoinError::Slow { waiting_for, seconds: PATIENCE.as_secs() });
+                return Err(JoinError::Slow { waiting_for, seconds: TIMEOUT.as_secs() });
             }
         }
     }

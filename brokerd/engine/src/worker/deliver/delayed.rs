@@ -17,13 +17,13 @@ use crate::worker::shard::delayed::Held;
 use crate::worker::shard::turn::Waiting;
 
 /// The longest delay, 497 days as in EMQX. A larger number is a time in seconds since 1970.
-const LONGEST: u64 = 42_949_670;
+const MAX_VALUE: u64 = 42_949_670;
 /// Due messages per turn, so that many of them at once do not delay other work.
 const AT_ONCE: usize = 256;
 
 /// How many milliseconds due messages wait for room in the store. After that they are published anyway, because they
 /// may be what fills the store.
-const PATIENCE: u64 = 60_000;
+const WAIT_LIMIT: u64 = 60_000;
 
 /// Stands for the client id in delayed messages of operators, to whom no rules apply. No client has an empty id.
 pub(super) const OPERATOR: &str = "";
@@ -37,8 +37,8 @@ pub fn delayed_topic(name: &str) -> Option<&str> {
 /// Returns the delay in seconds and the inner topic. `now` is in seconds since 1970.
 pub(crate) fn parse(name: &str, now: u64) -> Option<(u64, &str)> {
     let (number, inner) = topic::parse_delayed(name)?;
-    let delay = if number <= LONGEST { number } else { number.saturating_sub(now) };
-    (delay <= LONGEST).then_some((delay, inner))
+    let delay = if number <= MAX_VALUE { number } else { number.saturating_sub(now) };
+    (delay <= MAX_VALUE).then_some((delay, inner))
 }
 
 impl Shard {
@@ -105,7 +105,7 @@ impl Shard {
             self.delayed.full_since = None;
             return false;
         }
-        let is_patient = now.since(*self.delayed.full_since.get_or_insert(now)) < PATIENCE;
+        let is_patient = now.since(*self.delayed.full_since.get_or_insert(now)) < WAIT_LIMIT;
         if is_patient {
             self.delayed.not_before = now.after_secs(1);
         }

@@ -11,7 +11,7 @@ use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;
 
 /// Milliseconds between checks of a member with waiting messages, if `persistence.queue_wait` is 0.
-const LOOK: u64 = 1_000;
+const CHECK_INTERVAL: u64 = 1_000;
 
 impl Shard {
     pub(crate) fn members_return(&self, slot: u32) {
@@ -59,7 +59,7 @@ impl Shard {
     fn look_later(&self, member: SessionHandle) {
         let Some(entry) = self.sessions.get(member) else { return };
         let due = entry.history.delivered + (entry.session.depths().2 as u64).div_ceil(2);
-        let wait = Some(self.shared.settings.queue_wait).filter(|wait| *wait > 0).unwrap_or(LOOK);
+        let wait = Some(self.shared.settings.queue_wait).filter(|wait| *wait > 0).unwrap_or(CHECK_INTERVAL);
         self.later(Duration::from_millis(wait), move |shard| shard.look_at_member(member, due));
     }
 

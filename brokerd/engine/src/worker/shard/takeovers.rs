@@ -12,7 +12,7 @@ use crate::registry::{Epoch, Fetch, Holder, Owned};
 use crate::worker::sessions::table::SessionHandle;
 
 /// A session that changes owners faster than they can fetch it has few of them.
-const MOST_TAKERS: usize = 8;
+const MAX_TAKERS: usize = 8;
 /// No session has a message after this number. A request for those only looks at the session, and begins no transfer.
 pub(crate) const NO_MESSAGE: u64 = u64::MAX / 2;
 
@@ -133,7 +133,7 @@ impl Takeovers {
         leaving.asked = Some(now);
         // After a mere look, this session is no part of the later one. Its messages would arrive a second time.
         if fetch.after != NO_MESSAGE && !leaving.takers.contains(&fetch.epoch) {
-            leaving.takers.truncate(MOST_TAKERS - 1);
+            leaving.takers.truncate(MAX_TAKERS - 1);
             leaving.takers.insert(0, fetch.epoch);
         }
         leaving.is_told |= fetch.is_drained;

@@ -16,7 +16,7 @@ use crate::worker::shard::mailbox::Mail;
 
 /// Batches that may wait before the worker refuses a CONNECT that needs the store. Connected clients are not read
 /// meanwhile, so only work in progress adds more.
-const MOST_BEHIND: usize = 64;
+const MAX_BEHIND: usize = 64;
 
 impl Shard {
     /// Turns the changes into a batch, and hands over all batches that may go. The store's answer arrives as mail.
@@ -180,7 +180,7 @@ impl Shard {
 
     /// Whether so many batches wait that clients needing the store are refused.
     pub(crate) fn is_far_behind(&self) -> bool {
-        self.journal.is_stuck && self.journal.ready.len() >= MOST_BEHIND
+        self.journal.is_stuck && self.journal.ready.len() >= MAX_BEHIND
     }
 
     /// Whether publishers must pause because the store is behind. Also checks the store itself, because other workers

@@ -18,7 +18,7 @@ use crate::worker::shard::exclusives::Reserved;
 use crate::worker::shard::mailbox::Mail;
 
 /// Time limit for all claims of one SUBSCRIBE. Filters not claimed by then are refused.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(crate) struct Claiming {
     session: SessionHandle,
@@ -45,7 +45,7 @@ impl Shard {
         let claiming = Claiming { session, epoch, packet_id, requested, keys };
         let (shared, worker) = (self.shared.clone(), self.worker);
         self.runtime.spawn(crate::boxed(async move {
-            let (until, mut outcomes) = (Instant::now() + PATIENCE, Vec::new());
+            let (until, mut outcomes) = (Instant::now() + TIMEOUT, Vec::new());
             for key in &claiming.keys {
                 let claim = claim(key, &client_id);
                 let is_late = Instant::now() >= until;

@@ -16,7 +16,7 @@ use crate::worker::shard::Shard;
 use crate::worker::shard::handle::Handle;
 
 /// How long this node waits for the next page.
-pub(super) const LONGEST: Duration = Duration::from_secs(10);
+pub(super) const MAX_DURATION: Duration = Duration::from_secs(10);
 /// The pause before asking a busy node again.
 pub(super) const GAP: Duration = Duration::from_millis(5);
 
@@ -70,7 +70,7 @@ impl Taking {
             if self.shard.borrow().has_later(&self.client_id, &page) {
                 break TransferResult::Gone;
             }
-            *until = (*until).max(Instant::now() + LONGEST);
+            *until = (*until).max(Instant::now() + MAX_DURATION);
             let is_last = page.is_last;
             if let Err(why) = building.add(page).await {
                 tracing::warn!(client = &*self.client_id, node, why, "cannot accept a transferred session");

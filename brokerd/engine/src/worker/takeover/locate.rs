@@ -7,7 +7,7 @@ use mqtt::session::Negotiated;
 use store::{Sid, Store, StoreError};
 use tokio::time::{Instant, sleep};
 
-use super::fetch::{GAP, LONGEST, Taking, TransferResult};
+use super::fetch::{GAP, MAX_DURATION, Taking, TransferResult};
 use super::resume;
 use crate::metrics::Metric;
 use crate::registry::{Epoch, Fetch, Fetched, Grant};
@@ -19,7 +19,7 @@ use crate::worker::shard::takeovers::{NO_MESSAGE, Unfinished};
 /// How often all nodes are asked, if the node that had the session does not deliver it.
 const MAX_SEARCHES: u8 = 3;
 /// The most unfinished transfers to remember. Their clients try again.
-const MOST_UNFINISHED: usize = 1024;
+const MAX_UNFINISHED: usize = 1024;
 
 /// The result of asking all nodes for a session.
 pub(super) enum Search {
@@ -90,7 +90,7 @@ impl Taking {
     /// # Errors
     /// The session exists on another node, and is not here yet. The client must not get an empty one.
     pub(crate) async fn run(&self, previous: Option<&str>) -> Result<(), StoreError> {
-        let until = Instant::now() + LONGEST;
+        let until = Instant::now() + MAX_DURATION;
         let _transfer = self.begin(until).await?;
         let unfinished = self.shard.borrow_mut().claims.takeovers.unfinished.remove(&self.client_id);
         let previous = previous.or(unfinished.as_ref().map(|unfinished| &*unfinished.node));
@@ -146,7 +146,7 @@ impl Taking {
     fn remember(&self, transfer: Unfinished) {
         let mut shard = self.shard.borrow_mut();
         let unfinished = &mut shard.claims.takeovers.unfinished;
-        if unfinished.len() >= MOST_UNFINISHED {
+        if unfinished.len() >= MAX_UNFINISHED {
             // The registrar still knows the claims of these clients, so their next attempts search all nodes.
             let oldest = unfinished.values().map(|one| one.since).min();
             unfinished.retain(|_, one| Some(one.since) != oldest);

@@ -18,10 +18,10 @@ use crate::worker::shard::mailbox::Mail;
 use crate::worker::shard::workers::Workers;
 
 /// How long a transferred session stays if its new owner does not confirm it.
-const LONGEST_DEPARTURE: Duration = Duration::from_secs(10);
+const MAX_DEPARTURE: Duration = Duration::from_secs(10);
 /// Microseconds after which no CONNECT waits for the previous node any more.
 const LATE: u64 = 1_000_000;
-const LOOK: Duration = Duration::from_millis(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 impl Shard {
     /// Handles the news that another node owns the client id. `done` is dropped when all receivers have the will of the
@@ -97,7 +97,7 @@ impl Shard {
         entry.session.unload();
         self.delete_will(slot); // its new owner has it
         self.members_away(slot);
-        self.later(LONGEST_DEPARTURE, move |shard| {
+        self.later(MAX_DEPARTURE, move |shard| {
             let is_there = shard.sessions.get(session).is_some_and(|entry| entry.is_departing);
             if is_there {
                 tracing::debug!(worker, slot, "no node confirmed a transferred session: deleting it here");
@@ -250,7 +250,7 @@ impl Workers {
                 Some((false, known)) => last = known,
                 Some((true, _)) | None => return,
             }
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 }

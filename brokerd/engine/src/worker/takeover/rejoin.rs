@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-use super::fetch::{LONGEST, Taking};
+use super::fetch::{MAX_DURATION, Taking};
 use crate::metrics::Metric;
 use crate::registry::{Epoch, Unfetched};
 use crate::worker::sessions::table::SessionHandle;
@@ -19,7 +19,7 @@ use crate::worker::shard::takeovers::Apart;
 /// The most sessions that are asked for at a time.
 const AT_A_TIME: usize = 32;
 /// How long a session waits for them before it may move on.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// The pause before a busy node is asked again.
 const PAUSE: Duration = Duration::from_secs(1);
 /// The most sessions of a worker that are remembered. Others miss those messages.
@@ -53,7 +53,7 @@ async fn fetch_late(shard: Handle, node: Arc<str>, client_id: Arc<str>, mut afte
     let is_over = match found {
         Some((session, epoch)) => {
             let taking = Taking::of(&shard, &client_id, epoch);
-            taking.bring_late(&node, session, &mut after, Instant::now() + LONGEST).await
+            taking.bring_late(&node, session, &mut after, Instant::now() + MAX_DURATION).await
         }
         None => true,
     };
@@ -101,7 +101,7 @@ impl Shard {
     /// Whether messages for a session are still to come from a node that is linked. The session can move on afterwards.
     pub(super) fn lacks_late(&self, client_id: &str) -> bool {
         let apart = self.claims.takeovers.apart.get(client_id);
-        apart.is_some_and(|apart| apart.since.elapsed() < PATIENCE && self.shared.elsewhere.hears(&apart.node))
+        apart.is_some_and(|apart| apart.since.elapsed() < TIMEOUT && self.shared.elsewhere.hears(&apart.node))
     }
 
     /// What the next node of a session has to fetch in place of this one.

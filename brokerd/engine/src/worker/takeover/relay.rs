@@ -25,7 +25,7 @@ use crate::worker::shard::handle::Handle;
 use crate::worker::shard::mailbox::Mail;
 use crate::worker::shard::workers::Workers;
 
-const LOOK: Duration = Duration::from_millis(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 impl Shard {
     /// Handles sessions that another node owns, according to the store. Releases them here, and forwards their messages
@@ -213,7 +213,7 @@ pub(crate) async fn rematch(shard: Handle, messages: Vec<SharedMessage>, kept: o
         claims.pending.has_earlier(connecting) || claims.adopting.has_earlier(adopted)
     };
     while is_arriving() {
-        tokio::time::sleep(LOOK).await; // the caller has its own deadline
+        tokio::time::sleep(POLL_INTERVAL).await; // the caller has its own deadline
     }
     let unread = shard.borrow_mut().unread(&messages);
     for (session, sid) in unread {

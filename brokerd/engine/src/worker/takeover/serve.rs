@@ -25,7 +25,7 @@ const PAGE: usize = 1_024;
 /// Bytes per page. Larger messages are split.
 const PAGE_BYTES: usize = MovingPage::BYTES;
 /// How long a session stays after it moved, and how long its new owner may take to request it.
-pub(super) const PATIENCE: Duration = Duration::from_secs(10);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
 /// How long it stays after the last request, if the transfer did not end: its client was refused and tries again.
 const UNFINISHED: Duration = Duration::from_secs(15);
 /// How many milliseconds the transfer waits for the routing of the client's own publications.
@@ -206,7 +206,7 @@ impl Shard {
             entry.session.number();
         }
         self.claims.takeovers.leaves(&client_id, now);
-        self.look_after(session, PATIENCE);
+        self.look_after(session, TIMEOUT);
     }
 
     pub(super) fn look_after(&self, session: SessionHandle, patience: Duration) {
@@ -219,7 +219,7 @@ impl Shard {
             }
             let client_id = shard.sessions.client_id(session.slot);
             let takeovers = &shard.claims.takeovers;
-            let patience = if takeovers.is_told(&client_id) { PATIENCE } else { UNFINISHED };
+            let patience = if takeovers.is_told(&client_id) { TIMEOUT } else { UNFINISHED };
             match takeovers.silence(&client_id, now) {
                 Some(silence) if silence < patience => shard.look_after(session, patience - silence),
                 _ => shard.queue_unclaimed(session),

@@ -15,7 +15,7 @@ use store::{Sid, Store, StoreError};
 use tokio::time::{Instant, sleep};
 use tracing::Instrument;
 
-use super::fetch::{GAP, LONGEST, Taking, TransferResult};
+use super::fetch::{GAP, MAX_DURATION, Taking, TransferResult};
 use super::locate::{self, Search};
 use super::resume::in_time;
 use super::shared_store::known_everywhere;
@@ -84,7 +84,7 @@ pub(crate) async fn ready(
 ) -> Result<Option<Sid>, StoreError> {
     let taking = Taking::of(shard, &negotiated.client_id, grant.epoch);
     if negotiated.clean_start || negotiated.is_assigned {
-        taking.begin(Instant::now() + LONGEST).await?;
+        taking.begin(Instant::now() + MAX_DURATION).await?;
     } else {
         taking.transfer(grant.previous.as_deref()).await?;
     }
@@ -94,7 +94,7 @@ pub(crate) async fn ready(
 impl Taking {
     /// Completes when the session is settled here, or when all members have said that there is none.
     pub(super) async fn transfer(&self, previous: Option<&str>) -> Result<(), StoreError> {
-        let mut until = Instant::now() + LONGEST;
+        let mut until = Instant::now() + MAX_DURATION;
         let _transfer = self.begin(until).await?;
         let mut source = previous.map(str::to_owned);
         let mut must_search = source.is_some() || self.here().is_some_and(|(_, is_departing)| is_departing);

@@ -4,7 +4,7 @@
 use tokio::task::JoinSet;
 
 use super::claiming::{By, Claiming};
-use super::serve::PATIENCE;
+use super::serve::TIMEOUT;
 use crate::metrics::Metric;
 use crate::registry::{Claim, Epoch};
 use crate::worker::sessions::table::SessionHandle;
@@ -43,7 +43,7 @@ async fn settle(shard: Handle, session: SessionHandle) {
         None => false,
     };
     if !is_settled {
-        shard.borrow().look_after(session, PATIENCE);
+        shard.borrow().look_after(session, TIMEOUT);
     }
 }
 

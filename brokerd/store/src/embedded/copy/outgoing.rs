@@ -12,7 +12,7 @@ use tokio::sync::Notify;
 /// The most bytes of one piece.
 const PIECE: usize = 1 << 20;
 /// The committer pauses while more bytes than this wait.
-const MOST: usize = 8 << 20;
+const LIMIT: usize = 8 << 20;
 /// Rows for a new copy are read while fewer bytes than this wait.
 const AHEAD: usize = 1 << 20;
 
@@ -267,7 +267,7 @@ impl Outgoing {
     /// Waits while too much waits for the holder. The committer calls it: a slow holder slows publishers, as a slow disk does.
     /// The holder writes on a thread of its own, so two nodes never wait for each other.
     pub(crate) async fn room(&self) {
-        while self.state.lock().bytes() > MOST {
+        while self.state.lock().bytes() > LIMIT {
             self.has_room.notified().await;
         }
     }

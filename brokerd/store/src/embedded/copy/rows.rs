@@ -6,7 +6,7 @@ use platform::hash::HashMap;
 
 use super::outgoing::Next;
 use crate::embedded::engine::Engine;
-use crate::embedded::keys::{BATCH, LONGEST, TABLES, Table};
+use crate::embedded::keys::{BATCH, MAX_LENGTH, TABLES, Table};
 use crate::error::StoreError;
 use crate::format::{DecodeError, Reader};
 
@@ -96,7 +96,7 @@ pub(super) fn read<'a>(rows: &mut Reader<'a>) -> Result<Option<Row<'a>>, DecodeE
     let (table, _) = *TABLES.get(number).ok_or(DecodeError::Malformed)?;
     let (key, value) = (length(rows)?, length(rows)?);
     let key = rows.take(key as usize)?;
-    if key.is_empty() || key.len() > LONGEST {
+    if key.is_empty() || key.len() > MAX_LENGTH {
         return Err(DecodeError::Malformed); // the engine would panic
     }
     let value = if value == REMOVED { None } else { Some(rows.take(value as usize)?) };

@@ -27,10 +27,10 @@ use crate::retain::{BUCKETS, Buckets, Change, Head, Stamp, What};
 /// The time until the next comparison with a peer after a success.
 const PERIOD: Duration = Duration::from_secs(10);
 /// The shortest time between two such comparisons, so that their cost does not grow with the cluster.
-const GAP: Duration = Duration::from_millis(2_500);
+const RETRY_DELAY: Duration = Duration::from_millis(2_500);
 /// The time until the next comparison after a failure.
 const RETRY: Duration = Duration::from_secs(1);
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 /// A full node stops a comparison after fetching this many messages of known topics without having room for them.
 const IN_VAIN: usize = 16;
 
@@ -62,8 +62,8 @@ pub(crate) async fn run(core: Arc<Core>) {
             let next = match round(&core, &peer).await {
                 Ok(()) => {
                     let (now, others) = (Instant::now(), due.iter().filter(|(name, _)| **name != peer.name));
-                    let after_all = others.map(|(_, at)| *at + GAP).max().unwrap_or(now);
-                    after_all.min(now + GAP * up.len()).max(now + PERIOD)
+                    let after_all = others.map(|(_, at)| *at + RETRY_DELAY).max().unwrap_or(now);
+                    after_all.min(now + RETRY_DELAY * up.len()).max(now + PERIOD)
                 }
                 Err(error) => {
                     tracing::debug!(peer = %peer.name, "cannot compare retained messages: {error}");
@@ -305,6 +305,6 @@ async fn compare(peer: &Peer, total: u64) -> Result<RetainedState, RoundError> {
 
 async fn ask(peer: &Peer, what: retained_ask::What) -> Result<retained_answer::What, RoundError> {
     let body = RetainedAsk { what: Some(what) }.encode_to_vec().into();
-    let answer = peer.pending_requests.ask(&peer.name, Kind::Retained, body, PATIENCE).await?;
+    let answer = peer.pending_requests.ask(&peer.name, Kind::Retained, body, TIMEOUT).await?;
     RetainedAnswer::decode(answer).ok().and_then(|answer| answer.what).ok_or(RoundError::Nonsense)
 }
