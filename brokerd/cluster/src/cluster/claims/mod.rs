@@ -210,8 +210,14 @@ impl Claims {
 
     /// The node that takes over a session when its owner fails.
     #[must_use]
-    pub fn heir(&self, client_id: &str) -> String {
+    pub fn successor(&self, client_id: &str) -> String {
         self.engine.lock().view().registrar(client_id).to_owned()
+    }
+
+    /// The former name of [`Self::successor`].
+    #[must_use]
+    pub fn heir(&self, client_id: &str) -> String {
+        self.successor(client_id)
     }
 
     /// Whether this node must begin the session of a client that is part of the cluster: no live node has the session,

@@ -7,7 +7,7 @@ use proto::peer::{MemberRow, member_row::State};
 use tokio::time::Instant;
 
 use super::core::Core;
-use super::liveness::Standing;
+use super::liveness::PeerStatus;
 use super::peer::Peer;
 use crate::cluster::messages::queue::Queue;
 use crate::cluster::routes::lease::MARGIN;
@@ -47,7 +47,7 @@ impl Core {
     }
 
     pub(crate) fn is_member(&self, peer: &Peer) -> bool {
-        let generation = peer.standing.lock().generation;
+        let generation = peer.status.lock().generation;
         self.agreed.lock().members.iter().any(|member| member.is(&peer.name, generation))
     }
 
@@ -78,7 +78,7 @@ impl Core {
         for (process, departure) in
             former.iter().filter(|(process, _)| !self.is_fenced(&process.name, process.generation))
         {
-            let peer = self.peer(&process.name).filter(|peer| peer.standing.lock().generation == process.generation);
+            let peer = self.peer(&process.name).filter(|peer| peer.status.lock().generation == process.generation);
             peer.inspect(|peer| self.fence(peer, *departure));
         }
         let mut agreed = self.agreed.lock();
@@ -87,29 +87,29 @@ impl Core {
 
     /// Retires a former member. Operators still see it, and this node still dials its address.
     fn fence(&self, peer: &Arc<Peer>, departure: Departure) {
-        let (now, mut standing) = (Instant::now(), peer.standing.lock().clone());
+        let (now, mut status) = (Instant::now(), peer.status.lock().clone());
         self.retire(peer);
         let row = |state: State, is_empty| {
-            let (node, generation) = (peer.name.to_string(), standing.generation);
+            let (node, generation) = (peer.name.to_string(), status.generation);
             vec![MemberRow { node, generation, state: state.into(), is_empty, ..MemberRow::default() }].into()
         };
         match departure {
             Departure::Fenced => {}
-            Departure::Stopped { is_empty } => standing.list = row(State::Stopped, is_empty),
-            Departure::Left => standing.list = row(State::Leaving, true),
+            Departure::Stopped { is_empty } => status.list = row(State::Stopped, is_empty),
+            Departure::Left => status.list = row(State::Leaving, true),
         }
-        if standing.has_ended() || departure != Departure::Fenced {
+        if status.has_ended() || departure != Departure::Fenced {
             self.forget_answers(peer); // it acknowledges nothing any more that could miss a route
         }
-        if standing.down_since.is_none() && departure != Departure::Left {
+        if status.down_since.is_none() && departure != Departure::Left {
             let has_stopped = departure != Departure::Fenced;
             tracing::warn!(peer = %peer.name, has_stopped, "a member is down");
             self.parts.tally.add(crate::metrics::Metric::PeerDown, 1);
         }
-        if let Ok(shown) = self.find_or_make(&peer.name, standing.generation, standing.address, now) {
-            let (gone_since, down_since) = (standing.gone_since.or(Some(now)), standing.down_since.or(Some(now)));
+        if let Ok(shown) = self.find_or_make(&peer.name, status.generation, status.address, now) {
+            let (gone_since, down_since) = (status.gone_since.or(Some(now)), status.down_since.or(Some(now)));
             let down_since = down_since.filter(|_| departure != Departure::Left);
-            *shown.standing.lock() = Standing { gone_since, down_since, ..standing };
+            *shown.status.lock() = PeerStatus { gone_since, down_since, ..status };
         }
     }
 

@@ -215,13 +215,13 @@ impl Core {
         match self.parts.clock.hear(stamp) {
             Ok(()) => {
                 if peer.is_ahead.load(Ordering::Relaxed) && peer.is_ahead.swap(false, Ordering::Relaxed) {
-                    peer.standing.lock().trouble.clear();
+                    peer.status.lock().trouble.clear();
                 }
             }
             Err(error) => {
                 if !peer.is_ahead.swap(true, Ordering::Relaxed) {
                     tracing::error!(peer = %peer.name, "{error}");
-                    peer.standing.lock().trouble = error.to_string();
+                    peer.status.lock().trouble = error.to_string();
                 }
             }
         }
@@ -265,14 +265,14 @@ impl Core {
     }
 
     pub(crate) fn linked(&self, peer: &Peer) {
-        let mut standing = peer.standing.lock();
-        standing.linked();
+        let mut status = peer.status.lock();
+        status.linked();
         self.parts.tally.add(Metric::LinkOpened, 1);
         if !peer.is_ahead.load(Ordering::Relaxed) {
-            standing.trouble.clear();
+            status.trouble.clear();
         }
-        let was_down = standing.down_since.take().is_some();
-        drop(standing);
+        let was_down = status.down_since.take().is_some();
+        drop(status);
         peer.asking.lock().due = Some(Instant::now());
         self.link_opened.notify_one();
         peer.has_new_link.store(true, Ordering::Release);
@@ -294,16 +294,16 @@ impl Core {
         *peer.asking.lock() = Asking::default();
         self.end_lease(peer);
         peer.pending_requests.disconnect();
-        let mut standing = peer.standing.lock();
-        if standing.gone_since.is_none() {
-            standing.gone_since = Some(now);
-            standing.silent_since = now.checked_sub(silence).or(Some(now));
+        let mut status = peer.status.lock();
+        if status.gone_since.is_none() {
+            status.gone_since = Some(now);
+            status.silent_since = now.checked_sub(silence).or(Some(now));
             self.parts.tally.add(Metric::LinkLost, 1);
         }
-        let has_stopped = standing.has_stopped(&peer.name);
-        standing.trouble = if has_stopped { "it was stopped".to_owned() } else { trouble };
-        standing.refused_since = if is_refused { standing.refused_since.or(Some(now)) } else { None };
-        drop(standing);
+        let has_stopped = status.has_stopped(&peer.name);
+        status.trouble = if has_stopped { "it was stopped".to_owned() } else { trouble };
+        status.refused_since = if is_refused { status.refused_since.or(Some(now)) } else { None };
+        drop(status);
         if is_refused && peer.has_hung_up.load(Ordering::Relaxed) {
             self.forget_answers(peer); // its lease has ended with its process
         }
@@ -314,11 +314,11 @@ impl Core {
     /// snapshot. This node floods the peer until the snapshot arrives.
     pub(crate) fn needs_snapshot(&self, peer: &Peer, generation: u64, head: Head, now: Instant) -> bool {
         {
-            let mut standing = peer.standing.lock();
-            if standing.generation != generation {
+            let mut status = peer.status.lock();
+            if status.generation != generation {
                 return false;
             }
-            standing.newest = standing.newest.max(head.version);
+            status.newest = status.newest.max(head.version);
         }
         let mut remote = peer.remote.lock();
         let applied = remote.head();

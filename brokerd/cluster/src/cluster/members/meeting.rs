@@ -8,7 +8,7 @@ use proto::peer::refused::Reason;
 use tokio::time::Instant;
 
 use super::core::{Core, Refusal, Visitor};
-use super::liveness::Standing;
+use super::liveness::PeerStatus;
 use super::peer::Peer;
 use crate::cluster::gossip::PublishedState;
 use crate::cluster::routes::Head;
@@ -20,9 +20,9 @@ impl Core {
         let mut peer = self.find_or_make(&visitor.name, visitor.generation, visitor.address, now)?;
         self.refuse_same_name(visitor, now)?;
         let (mut known, is_over) = {
-            let standing = peer.standing.lock();
+            let status = peer.status.lock();
             let is_gone = |since| now.saturating_duration_since(since) >= self.parts.settings.route_grace;
-            (standing.generation, standing.gone_since.is_some_and(is_gone) && standing.address != visitor.address)
+            (status.generation, status.gone_since.is_some_and(is_gone) && status.address != visitor.address)
         };
         if visitor.generation < known && is_over {
             // This was another node of the same name, and it will not return. Generations are comparable only on one
@@ -46,19 +46,19 @@ impl Core {
             ));
         }
         let is_new = {
-            let mut standing = peer.standing.lock();
-            if standing.is_leaving(&peer.name) {
+            let mut status = peer.status.lock();
+            if status.is_leaving(&peer.name) {
                 return Err(Refusal(
                     Reason::Left,
                     "it has left the cluster; it can rejoin with a new generation".to_owned(),
                 ));
             }
-            standing.address = visitor.address;
-            standing.version.clone_from(&visitor.version);
-            if standing.gone_since.is_some() {
+            status.address = visitor.address;
+            status.version.clone_from(&visitor.version);
+            if status.gone_since.is_some() {
                 peer.redial.notify_one(); // the node is there: skip the rest of the pause
             }
-            !std::mem::replace(&mut standing.is_proven, true)
+            !std::mem::replace(&mut status.is_proven, true)
         };
         if is_new {
             let was_held = self.hot.held().contains(peer.slot);
@@ -81,13 +81,13 @@ impl Core {
     /// machine would cut off the one that serves.
     pub(crate) fn refuse_same_name(&self, visitor: &Visitor, now: Instant) -> Result<(), Refusal> {
         let Some(peer) = self.peer(&visitor.name) else { return Ok(()) };
-        let mut standing = peer.standing.lock();
+        let mut status = peer.status.lock();
         let patience = self.parts.settings.peer_timeout;
-        if !standing.is_apart_from(&peer.name, (visitor.generation, visitor.address), now, patience) {
+        if !status.is_apart_from(&peer.name, (visitor.generation, visitor.address), now, patience) {
             return Ok(());
         }
-        standing.namesake = Some((visitor.address, now));
-        let (name, address) = (&peer.name, standing.address);
+        status.namesake = Some((visitor.address, now));
+        let (name, address) = (&peer.name, status.address);
         let why =
             format!("the name `{name}` is in use by another live node at {address}: change `node.name` of one of them");
         Err(Refusal(Reason::Namesake, why))
@@ -106,7 +106,7 @@ impl Core {
         }
         self.takes_part()?;
         if let Some(peer) = self.peer(name) {
-            let is_over = peer.gone.is_cancelled() && peer.standing.lock().generation < generation;
+            let is_over = peer.gone.is_cancelled() && peer.status.lock().generation < generation;
             if !is_over {
                 return Ok(peer);
             }
@@ -123,7 +123,7 @@ impl Core {
             }
             return Err(Refusal(Reason::Full, why));
         };
-        let peer = Arc::new(Peer::new(name, slot, Standing::new(generation, address, now)));
+        let peer = Arc::new(Peer::new(name, slot, PeerStatus::new(generation, address, now)));
         self.hot.flood.name(slot, name);
         peers.insert(peer.name.clone(), peer.clone());
         Ok(peer)
@@ -139,11 +139,11 @@ impl Core {
             return;
         };
         let (known, is_another) = {
-            let standing = peer.standing.lock();
+            let status = peer.status.lock();
             let patience = self.parts.settings.peer_timeout;
-            let is_apart = standing.is_apart_from(&peer.name, (member.generation, member.address), now, patience);
-            let was_elsewhere = !member.alive && member.address != standing.address;
-            (standing.generation, is_apart || (was_elsewhere && member.generation != standing.generation))
+            let is_apart = status.is_apart_from(&peer.name, (member.generation, member.address), now, patience);
+            let was_elsewhere = !member.alive && member.address != status.address;
+            (status.generation, is_apart || (was_elsewhere && member.generation != status.generation))
         };
         if member.generation < known || is_another {
             return; // from an earlier generation, or from another node of the same name
@@ -153,15 +153,15 @@ impl Core {
             peer = renewed;
         }
         if member.generation >= known {
-            let mut standing = peer.standing.lock();
-            standing.see(member.alive);
-            standing.published = Some(member.state);
-            standing.address = member.address;
-            standing.version.clone_from(&member.version);
-            standing.secrets.clone_from(&member.secrets);
+            let mut status = peer.status.lock();
+            status.see(member.alive);
+            status.published = Some(member.state);
+            status.address = member.address;
+            status.version.clone_from(&member.version);
+            status.secrets.clone_from(&member.secrets);
         }
         let head = Head { version: member.head.version, hash: member.head.hash };
-        let is_linked = peer.standing.lock().gone_since.is_none();
+        let is_linked = peer.status.lock().gone_since.is_none();
         if is_linked && self.needs_snapshot(&peer, member.head.generation, head, now) {
             peer.pending_requests.tell(peer.pull(true));
         }

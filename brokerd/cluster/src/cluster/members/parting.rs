@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use tokio::time::Instant;
 
 use super::core::{Core, Refusal};
-use super::liveness::Standing;
+use super::liveness::PeerStatus;
 use super::peer::Peer;
 
 impl Core {
@@ -51,7 +51,7 @@ impl Core {
         peer.fence.close_before(generation);
         peer.is_compared.store(false, Ordering::Release);
         peer.pair.lock().cancel();
-        *peer.standing.lock() = Standing::new(generation, address, now);
+        *peer.status.lock() = PeerStatus::new(generation, address, now);
         peer.redial.notify_one();
     }
 
@@ -100,19 +100,19 @@ impl Core {
         let Some(peer) = self.peer(node) else { return true };
         let settings = &self.parts.settings;
         let (is_silent, generation) = {
-            let standing = peer.standing.lock();
+            let status = peer.status.lock();
             let lasts = |since: Option<Instant>, most| since.is_some_and(|since| since.elapsed() >= most);
-            let has_ended = standing.has_stopped(&peer.name) || lasts(standing.refused_since, settings.down_after);
-            let is_silent = has_ended || lasts(standing.down_since, settings.route_grace);
-            (is_silent && standing.down_since.is_some(), standing.generation)
+            let has_ended = status.has_stopped(&peer.name) || lasts(status.refused_since, settings.down_after);
+            let is_silent = has_ended || lasts(status.down_since, settings.route_grace);
+            (is_silent && status.down_since.is_some(), status.generation)
         };
         is_silent && !self.is_reached_by_others(node, generation)
     }
 
     fn is_reached_by_others(&self, node: &str, generation: u64) -> bool {
         let reaches_it = |other: &Arc<Peer>| {
-            let standing = other.standing.lock();
-            *other.name != *node && standing.gone_since.is_none() && standing.list.has(node, generation)
+            let status = other.status.lock();
+            *other.name != *node && status.gone_since.is_none() && status.list.has(node, generation)
         };
         self.all_peers().iter().any(reaches_it)
     }

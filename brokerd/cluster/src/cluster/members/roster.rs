@@ -65,9 +65,9 @@ impl Core {
         let peers = self.all_peers();
         for peer in &peers {
             let (state, is_linked, is_empty) = {
-                let standing = peer.standing.lock();
-                let is_empty = standing.list.has_stopped_empty(&peer.name, standing.generation);
-                (standing.state(&peer.name), standing.gone_since.is_none(), is_empty)
+                let status = peer.status.lock();
+                let is_empty = status.list.has_stopped_empty(&peer.name, status.generation);
+                (status.state(&peer.name), status.gone_since.is_none(), is_empty)
             };
             if is_empty || state == MemberState::Leaving {
                 awaited.remove(&*peer.name);
@@ -77,13 +77,13 @@ impl Core {
             }
         }
         awaited.retain(|name, _| !is_accounted_for(name, &peers));
-        let is_missing = |peer: &&Arc<Peer>| peer.is_counted() && peer.standing.lock().down_since.is_some();
+        let is_missing = |peer: &&Arc<Peer>| peer.is_counted() && peer.status.lock().down_since.is_some();
         for peer in peers.iter().filter(is_missing).filter(|peer| is_accounted_for(&peer.name, &peers)) {
             self.release_accounted(peer);
         }
         let counted = peers.iter().filter(|peer| peer.is_counted());
         let mut members = awaited.clone();
-        members.extend(counted.map(|peer| (peer.name.to_string(), peer.standing.lock().address)));
+        members.extend(counted.map(|peer| (peer.name.to_string(), peer.status.lock().address)));
         let members: Members = members.into_iter().collect();
         if let Some(roster) = &mut *self.roster.lock() {
             roster.awaited = awaited;
@@ -107,7 +107,7 @@ impl Core {
             *peer.role.lock() = Role::Counted;
             if !self.hot.up().contains(peer.slot) {
                 tracing::warn!(peer = name, %address, "a former member has not answered: keeping all messages for it");
-                peer.standing.lock().down_since.get_or_insert(now);
+                peer.status.lock().down_since.get_or_insert(now);
                 self.part(&peer);
                 self.hot.set_unmet(peer.slot);
             }
@@ -121,8 +121,8 @@ impl Core {
 /// Whether a peer has seen the end of a node: it misses nobody who may have sessions, and yet does not list the node.
 fn is_accounted_for(name: &str, peers: &[Arc<Peer>]) -> bool {
     peers.iter().filter(|peer| peer.is_counted()).any(|peer| {
-        let standing = peer.standing.lock();
-        let misses_nobody = standing.own_row(&peer.name).is_some_and(|row| !row.misses_member);
-        standing.gone_since.is_none() && misses_nobody && standing.list.names().all(|listed| listed != name)
+        let status = peer.status.lock();
+        let misses_nobody = status.own_row(&peer.name).is_some_and(|row| !row.misses_member);
+        status.gone_since.is_none() && misses_nobody && status.list.names().all(|listed| listed != name)
     })
 }

@@ -50,9 +50,9 @@ pub(crate) async fn keep(core: Arc<Core>, peer: Arc<Peer>) {
         let silence = if is(io::ErrorKind::TimedOut) { most + core.grace() } else { Duration::ZERO };
         core.unlinked(&peer, format!("the link is closed: {ended}"), is_refused, silence, Instant::now());
         {
-            let mut standing = peer.standing.lock();
-            standing.objection = ended.objection();
-            standing.disowns = match &ended {
+            let mut status = peer.status.lock();
+            status.objection = ended.objection();
+            status.disowns = match &ended {
                 HandshakeError::Refused(refused) if refused.reason() == Reason::Namesake => Some(refused.text.clone()),
                 _ => None,
             };
@@ -67,7 +67,7 @@ pub(crate) async fn keep(core: Arc<Core>, peer: Arc<Peer>) {
             core.parts.tally.add(Metric::PeerRefused, 1);
         }
         tracing::debug!(peer = %peer.name, "the link is closed: {ended}");
-        let is_down = peer.standing.lock().down_since.is_some();
+        let is_down = peer.status.lock().down_since.is_some();
         let longest = if is_down { *PAUSES.end() } else { PAUSE_BEFORE_DOWN };
         pause = if began.elapsed() > *PAUSES.end() { *PAUSES.start() } else { (pause * 2).min(longest) };
         tokio::select! {
@@ -114,7 +114,7 @@ async fn pair(core: &Core, peer: &Peer) -> HandshakeError {
 }
 
 async fn open(core: &Core, peer: &Peer) -> Result<(Dialed, Dialed), HandshakeError> {
-    let (address, session) = (peer.standing.lock().address, core.next_session());
+    let (address, session) = (peer.status.lock().address, core.next_session());
     let control = handshake::dial(core, address, Link::Control, session).await?;
     let welcome = &control.welcome;
     if *welcome.node != *peer.name {
@@ -206,7 +206,7 @@ fn synced(core: &Core, peer: &Peer, until: Option<Instant>) {
     if !peer.is_returned.load(Ordering::Acquire) {
         core.hot.set_lease(peer.slot, Some(until));
     }
-    let is_first = !std::mem::replace(&mut peer.standing.lock().was_synced, true);
+    let is_first = !std::mem::replace(&mut peer.status.lock().was_synced, true);
     if is_first {
         core.changed.notify_one();
     }
@@ -216,7 +216,7 @@ pub(crate) fn lease_answered(core: &Core, peer: &Peer, answer: &proto::peer::Hea
     let Some(hash) = answer.hash.first_chunk::<16>() else {
         return;
     };
-    if answer.generation != peer.standing.lock().generation {
+    if answer.generation != peer.status.lock().generation {
         return;
     }
     let head = Head { version: answer.version, hash: u128::from_be_bytes(*hash) };
@@ -245,7 +245,7 @@ fn acknowledged(core: &Core, peer: &Peer, ack: &ForwardAck) {
 
 fn members_told(core: &Core, peer: &Peer, mut members: Members) {
     members.members.truncate(2 * PeerSet::CAPACITY); // no cluster is larger
-    peer.standing.lock().list = members.members.into();
+    peer.status.lock().list = members.members.into();
     core.changed.notify_one();
 }
 

@@ -208,7 +208,7 @@ async fn admit_unhurried(core: &Core, socket: Incoming) -> Result<Option<Admitte
                 reason: reason.into(),
                 text: text.clone(),
                 cluster: core.parts.identity.cluster.clone(),
-                generation: seen.map_or(own, |peer| peer.standing.lock().generation),
+                generation: seen.map_or(own, |peer| peer.status.lock().generation),
             };
             writer.send(core.parts.clock.now(), Body::Refused(refused)).await?;
             return Err(HandshakeError::Unwanted(Refusal(reason, text)));

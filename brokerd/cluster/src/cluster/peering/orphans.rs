@@ -151,7 +151,7 @@ impl Core {
     /// The peer if it has restarted and serves again.
     fn returned(&self, node: &str) -> Option<Arc<Peer>> {
         let is_returned = |peer: &Arc<Peer>| {
-            peer.is_returned.load(Ordering::Acquire) && peer.standing.lock().state(&peer.name) == MemberState::Up
+            peer.is_returned.load(Ordering::Acquire) && peer.status.lock().state(&peer.name) == MemberState::Up
         };
         self.peer(node).filter(is_returned)
     }

@@ -72,8 +72,8 @@ impl Core {
     fn send_pulse(&self, peer: &Peer, question: Option<(u64, Duration)>, head: Option<Head>) -> bool {
         let Some(pulses) = self.pulses.read().upgrade() else { return false };
         let (address, theirs) = {
-            let standing = peer.standing.lock();
-            (standing.address, standing.generation)
+            let status = peer.status.lock();
+            (status.address, status.generation)
         };
         // Read this after the generation, so that rows of the former one never count for the next.
         let version = peer.remote.lock().applied().unwrap_or(0);
@@ -89,7 +89,7 @@ impl Core {
     pub(crate) fn receive_pulse(&self, bytes: &[u8]) -> bool {
         let Ok(pulse) = Pulse::decode(bytes) else { return false };
         let Some(peer) = self.peer(&pulse.node) else { return true };
-        if peer.standing.lock().generation != pulse.generation || self.is_fenced(&pulse.node, pulse.generation) {
+        if peer.status.lock().generation != pulse.generation || self.is_fenced(&pulse.node, pulse.generation) {
             return true;
         }
         self.hear(&peer, pulse.hlc);

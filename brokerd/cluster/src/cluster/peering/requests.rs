@@ -61,7 +61,7 @@ impl claims::Peers for ClaimLinks {
 
     fn is_linked(&self, node: &str) -> bool {
         let peer = self.0.upgrade().and_then(|core| core.peer(node));
-        peer.is_some_and(|peer| peer.standing.lock().gone_since.is_none())
+        peer.is_some_and(|peer| peer.status.lock().gone_since.is_none())
     }
 
     fn is_draining(&self) -> bool {
@@ -69,7 +69,7 @@ impl claims::Peers for ClaimLinks {
     }
 
     fn has_ended(&self, node: &str) -> bool {
-        self.0.upgrade().and_then(|core| core.peer(node)).is_some_and(|peer| peer.standing.lock().has_ended())
+        self.0.upgrade().and_then(|core| core.peer(node)).is_some_and(|peer| peer.status.lock().has_ended())
     }
 
     fn may_return(&self) -> bool {
@@ -77,7 +77,7 @@ impl claims::Peers for ClaimLinks {
             if core.is_replicated() {
                 return core.service() != Service::Serving;
             }
-            let is_down = |peer: &Arc<Peer>| peer.standing.lock().down_since.is_some();
+            let is_down = |peer: &Arc<Peer>| peer.status.lock().down_since.is_some();
             core.all_peers().iter().any(|peer| is_down(peer) && !core.is_over(&peer.name))
         })
     }

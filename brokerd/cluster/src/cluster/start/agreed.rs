@@ -48,14 +48,14 @@ impl Cluster {
     #[must_use]
     pub fn contacts(&self) -> Vec<Contact> {
         let contact = |peer: Arc<Peer>| {
-            let standing = peer.standing.lock();
+            let status = peer.status.lock();
             Contact {
-                process: Process { name: peer.name.to_string(), generation: standing.generation },
-                ip: standing.address.ip(),
-                is_linked: standing.gone_since.is_none(),
-                is_down: standing.down_since.is_some(),
-                has_ended: standing.has_ended() || standing.has_stopped(&peer.name),
-                replicates: standing.own_row(&peer.name).map(|row| row.replicates),
+                process: Process { name: peer.name.to_string(), generation: status.generation },
+                ip: status.address.ip(),
+                is_linked: status.gone_since.is_none(),
+                is_down: status.down_since.is_some(),
+                has_ended: status.has_ended() || status.has_stopped(&peer.name),
+                replicates: status.own_row(&peer.name).map(|row| row.replicates),
             }
         };
         self.shared.core.all_peers().into_iter().map(contact).collect()
@@ -66,7 +66,7 @@ impl Cluster {
     pub fn misses_member(&self) -> bool {
         let core = &self.shared.core;
         core.awaits_members()
-            || core.all_peers().iter().any(|peer| peer.is_counted() && peer.standing.lock().gone_since.is_some())
+            || core.all_peers().iter().any(|peer| peer.is_counted() && peer.status.lock().gone_since.is_some())
     }
 
     #[must_use]
@@ -129,7 +129,7 @@ impl Cluster {
     /// Drops all links and joins again with a new generation. Returns the messages that no peer has acknowledged.
     pub async fn renew(&self) -> Vec<Outbound> {
         let core = &self.shared.core;
-        let addresses = core.all_peers().iter().map(|peer| peer.standing.lock().address.to_string()).collect();
+        let addresses = core.all_peers().iter().map(|peer| peer.status.lock().address.to_string()).collect();
         let (seen, left) = (*core.outlived_tx.borrow(), core.take_all());
         self.begin_later(seen, addresses).await;
         left

@@ -199,9 +199,9 @@ impl Cluster {
             names.insert(seed.to_owned());
         }
         for peer in core.all_peers() {
-            let standing = peer.standing.lock();
-            let counts = !matches!(standing.state(&peer.name), MemberState::Down | MemberState::Leaving);
-            let sees_this_node = standing.told(&core.parts.identity.node, generation) == Some(Told::Up);
+            let status = peer.status.lock();
+            let counts = !matches!(status.state(&peer.name), MemberState::Down | MemberState::Leaving);
+            let sees_this_node = status.told(&core.parts.identity.node, generation) == Some(Told::Up);
             if (counts || *peer.name == *seed) && !sees_this_node {
                 names.insert(peer.name.to_string());
             }
@@ -239,7 +239,7 @@ impl Cluster {
             seen,
             "other nodes know a later start of this node, or have fenced it: joining with a new generation"
         );
-        let peers = self.shared.core.all_peers().into_iter().map(|peer| peer.standing.lock().address.to_string());
+        let peers = self.shared.core.all_peers().into_iter().map(|peer| peer.status.lock().address.to_string());
         addresses.extend(peers);
         let seeds = left.seeds.clone();
         self.be_alone(left).await;
@@ -275,6 +275,6 @@ impl Cluster {
     }
 
     fn is_unlinked(&self) -> bool {
-        self.shared.core.all_peers().iter().all(|peer| peer.standing.lock().gone_since.is_some())
+        self.shared.core.all_peers().iter().all(|peer| peer.status.lock().gone_since.is_some())
     }
 }

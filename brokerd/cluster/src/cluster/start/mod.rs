@@ -22,7 +22,7 @@ use tokio::time::Instant;
 
 use super::claims::{ClaimSettings, Claims};
 use super::gossip::{Gossip, GossipError, GossipSettings};
-use super::overseer::{GossipPublisher, Overseer, Registry};
+use super::overseer::{GossipPublisher, Monitor, Registry};
 use super::secret::Ring;
 use super::{Answer, AskError, discovery};
 use crate::alarms::Board;
@@ -262,26 +262,26 @@ impl Cluster {
     /// Whether this node has links to another one.
     #[must_use]
     pub fn hears(&self, node: &str) -> bool {
-        self.shared.core.peer(node).is_some_and(|peer| peer.standing.lock().gone_since.is_none())
+        self.shared.core.peer(node).is_some_and(|peer| peer.status.lock().gone_since.is_none())
     }
 
     /// The time since the links to a node closed. Zero while they are open.
     #[must_use]
     pub fn lost_for(&self, node: &str) -> Duration {
-        let since = self.shared.core.peer(node).and_then(|peer| peer.standing.lock().gone_since);
+        let since = self.shared.core.peer(node).and_then(|peer| peer.status.lock().gone_since);
         since.map_or(Duration::ZERO, |since| since.elapsed())
     }
 
     /// Whether a node's process has ended. It may be starting again.
     #[must_use]
     pub fn has_ended(&self, node: &str) -> bool {
-        self.shared.core.peer(node).is_some_and(|peer| peer.standing.lock().has_ended())
+        self.shared.core.peer(node).is_some_and(|peer| peer.status.lock().has_ended())
     }
 
     /// Differs at each start of a node. `None` if the node is not known.
     #[must_use]
     pub fn generation(&self, node: &str) -> Option<u64> {
-        self.shared.core.peer(node).map(|peer| peer.standing.lock().generation)
+        self.shared.core.peer(node).map(|peer| peer.status.lock().generation)
     }
 
     /// Whether a node is down and not expected back soon.
@@ -419,7 +419,7 @@ impl Shared {
             .pulses()
             .receive_with(Box::new(move |bytes| pulsed.upgrade().is_none_or(|core| core.receive_pulse(bytes))));
         let (known_peers, known_peers_rx) = KnownPeers::new();
-        let overseer = Overseer {
+        let overseer = Monitor {
             core: core.clone(),
             members: gossip.members(),
             publisher: gossip.clone() as Arc<dyn GossipPublisher>,

@@ -19,8 +19,8 @@ impl Cluster {
     pub fn force_forget(&self, name: &str, is_trial: bool) -> Result<(), ForgetError> {
         let core = &self.shared.core;
         let peer = core.peer(name).ok_or(ForgetError::Unknown)?;
-        let standing = peer.standing.lock().clone();
-        if standing.state(&peer.name) != MemberState::Down || standing.may_live() {
+        let status = peer.status.lock().clone();
+        if status.state(&peer.name) != MemberState::Down || status.may_live() {
             return Err(ForgetError::NotDown);
         }
         if core.hot.held().contains(peer.slot) && !core.is_member(&peer) {
@@ -47,7 +47,7 @@ impl Cluster {
     pub fn owners(&self) -> Vec<Arc<str>> {
         let peers = self.shared.core.all_peers();
         let is_there = |peer: &&Arc<Peer>| {
-            peer.standing.lock().state(&peer.name) != MemberState::Leaving && peer.remote.lock().applied().is_some()
+            peer.status.lock().state(&peer.name) != MemberState::Leaving && peer.remote.lock().applied().is_some()
         };
         peers.iter().filter(is_there).map(|peer| peer.name.clone()).collect()
     }

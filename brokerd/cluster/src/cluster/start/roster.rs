@@ -34,7 +34,7 @@ impl Cluster {
     pub fn successors(&self) -> Vec<String> {
         let is_draining = |name: &String| {
             let peer = self.shared.core.peer(name);
-            peer.is_some_and(|peer| peer.standing.lock().own_row(name).is_some_and(|row| row.is_draining))
+            peer.is_some_and(|peer| peer.status.lock().own_row(name).is_some_and(|row| row.is_draining))
         };
         Elsewhere::others(&*self.shared.claims).into_iter().filter(|name| !is_draining(name)).collect()
     }

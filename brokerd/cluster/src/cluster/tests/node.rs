@@ -17,7 +17,7 @@ use tokio::time::Instant;
 
 use super::super::discovery::Outlook;
 use super::super::gossip::{GossipMember, Members, PublishedState, RouteHead};
-use super::super::overseer::{GossipPublisher, Overseer, Registry};
+use super::super::overseer::{GossipPublisher, Monitor, Registry};
 use super::super::secret::Ring;
 use super::super::versions;
 use crate::cluster::links::identity::Identity;
@@ -233,7 +233,7 @@ impl Node {
         let (ready_tx, ready_rx) = watch::channel(false);
         let (failed_tx, failed_rx) = watch::channel(None);
         let (looked_tx, looked_rx) = watch::channel(0);
-        let overseer = Overseer {
+        let overseer = Monitor {
             core: core.clone(),
             members: members_tx.subscribe(),
             publisher: Arc::new(Silent),
@@ -324,7 +324,7 @@ impl Node {
     }
     pub(super) fn is_synced(&self, other: &Self) -> bool {
         self.core.peer(&other.name).is_some_and(|peer| {
-            let is_this_life = peer.standing.lock().generation == other.core.generation();
+            let is_this_life = peer.status.lock().generation == other.core.generation();
             is_this_life && self.core.up().contains(peer.slot) && self.core.hot.is_in_sync(peer.slot, Instant::now())
         })
     }

@@ -136,7 +136,7 @@ impl Shard {
             is_awaited.then(|| shard.turn.wait(shard.worker, waiting))
         };
         let routed = self.publish_late(client_id, identity, message, ticket);
-        // If all receivers are here, the joint QoS 2 batch reaches the store before this worker's next changes. So the
+        // If all receivers are here, the transaction QoS 2 batch reaches the store before this worker's next changes. So the
         // stored copy can be removed now.
         let is_kept_first = match routed.is_in_outbox {
             true => !is_will,

@@ -191,7 +191,7 @@ impl Shard {
         let is_all_here = peers.is_empty() && !is_kept && matches.shared.is_empty();
         let elsewhere = self.kept_elsewhere(&matches);
         if message.qos == Qos::ExactlyOnce && !self.turn.service.is_replicated() {
-            self.journal.begin_joint();
+            self.journal.begin_transaction();
         }
         let count = peers.len() + elsewhere;
         // A will does not wait for slow consumers, because a CONNECT may wait for the will.
@@ -321,14 +321,14 @@ impl Shard {
     pub(crate) fn post_to_workers(&mut self) {
         for (worker, batch) in self.turn.to_workers.iter_mut().enumerate() {
             if !batch.is_empty() {
-                let joint = self.journal.joint().inspect(|joint| joint.invite()).cloned();
+                let transaction = self.journal.transaction().inspect(|transaction| transaction.invite()).cloned();
                 let tickets = std::mem::take(&mut self.turn.receipts[worker]);
                 let done = (!tickets.is_empty()).then(|| self.shared.boxes.receipt(tickets));
                 let worker = u16::try_from(worker).unwrap_or(0);
-                self.shared.boxes.deliver_jointly(worker, std::mem::take(batch), done, joint);
+                self.shared.boxes.deliver_in_transaction(worker, std::mem::take(batch), done, transaction);
             }
         }
-        if self.journal.close_joint(self.worker) {
+        if self.journal.close_transaction(self.worker) {
             self.submit_ready(); // no other worker takes part, or all have already joined
         }
     }

@@ -3,7 +3,7 @@
 use mqtt::session::CopyId;
 
 use super::seen::Seen;
-use super::watermarks::Marks;
+use super::watermarks::Watermarks;
 
 #[derive(Debug)]
 pub(crate) struct Arrival {
@@ -14,7 +14,7 @@ pub(crate) struct Arrival {
     pub(crate) serials: u32,
     pub(crate) seen: Seen,
     /// What the session had received on its previous node.
-    pub(crate) marks: Marks,
+    pub(crate) marks: Watermarks,
     /// Whether the previous owner still forwards messages.
     pub(crate) is_collecting: bool,
     /// Whether `seen` contains the messages that were queued at the arrival.

@@ -10,14 +10,20 @@ use crate::registry::is_from_outbox;
 use crate::router;
 use crate::worker::sessions::arrival::Arrival;
 use crate::worker::sessions::seen::{Noted, Seen};
-use crate::worker::sessions::watermarks::Marks;
+use crate::worker::sessions::watermarks::Watermarks;
 
 impl Shard {
     pub(crate) fn arrived(&mut self, slot: u32, after: u64, is_collecting: bool) {
         let Some(entry) = self.sessions.at_mut(slot) else { return };
         let serials = entry.session.serials();
-        let arrival =
-            Arrival { after, serials, seen: Seen::default(), marks: Marks::default(), is_collecting, is_read: false };
+        let arrival = Arrival {
+            after,
+            serials,
+            seen: Seen::default(),
+            marks: Watermarks::default(),
+            is_collecting,
+            is_read: false,
+        };
         let session = entry.handle(slot);
         self.arrivals.insert(session, arrival);
         self.later(self.shared.settings.arrival, move |shard| drop(shard.arrivals.remove(&session)));
@@ -88,7 +94,7 @@ impl Shard {
 
     /// What a departing session has received: everything that this worker has received, and what the session had before
     /// it arrived here.
-    pub(crate) fn marks_of(&self, slot: u32) -> Vec<MessageId> {
+    pub(crate) fn watermarks_of(&self, slot: u32) -> Vec<MessageId> {
         let own = MessageId { origin: self.shared.origin, worker: self.worker, sequence: self.last_sequence };
         let before = self.arrival(slot).into_iter();
         let before = before.flat_map(|arrival| arrival.marks.all());

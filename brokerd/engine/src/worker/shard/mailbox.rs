@@ -17,15 +17,15 @@ use super::new_connections::{Accepted, Handover};
 use crate::registry::{Boxed, Fetch, Fetched, Loss, Owned};
 use crate::router::{Delivery, Mailboxes, OnDelivered, Outcome, Ticket};
 use crate::worker::journal::batches::Kept;
-use crate::worker::journal::transaction::Joint;
+use crate::worker::journal::transaction::Transaction;
 
 pub(crate) enum Mail {
     Run(Boxed<'static, ()>),
     Accepted(Accepted),
     /// A connection whose session belongs to this worker.
     Attach(Box<Handover>),
-    Deliver(Vec<Delivery>, Option<Arc<OnDelivered>>, Option<Arc<Joint>>),
-    /// The store has a joint that this worker has joined.
+    Deliver(Vec<Delivery>, Option<Arc<OnDelivered>>, Option<Arc<Transaction>>),
+    /// The store has a transaction that this worker has joined.
     Joined,
     Settled(Vec<(u64, Outcome)>),
     /// Queues to peers and mailboxes have room again.
@@ -144,19 +144,19 @@ impl Boxes {
         worker_among(client_id, self.boxes.len())
     }
 
-    /// Delivers messages to a worker. Its changes are committed with `joint`, if given.
-    pub(crate) fn deliver_jointly(
+    /// Delivers messages to a worker. Its changes are committed with `transaction`, if given.
+    pub(crate) fn deliver_in_transaction(
         &self,
         worker: u16,
         batch: Vec<Delivery>,
         done: Option<Arc<OnDelivered>>,
-        joint: Option<Arc<Joint>>,
+        transaction: Option<Arc<Transaction>>,
     ) {
         let mailbox = self.of(worker);
         let bytes: usize = batch.iter().map(|delivery| delivery.message.heap_size()).sum();
         let receivers: usize = batch.iter().map(|delivery| delivery.subscribers.len()).sum();
         let is_small = receivers <= SMALL && bytes * receivers <= SMALL_BYTES;
-        mailbox.give(Mail::Deliver(batch, done, joint), bytes, is_small);
+        mailbox.give(Mail::Deliver(batch, done, transaction), bytes, is_small);
     }
 
     /// Reports to the waiting worker once a batch is stored. All tickets must belong to the same worker.
@@ -189,7 +189,7 @@ impl Mailboxes for Boxes {
     }
 
     fn deliver(&self, worker: u16, batch: Vec<Delivery>, done: Option<Arc<OnDelivered>>) {
-        self.deliver_jointly(worker, batch, done, None);
+        self.deliver_in_transaction(worker, batch, done, None);
     }
 
     fn settled(&self, worker: u16, tickets: Vec<(u64, Outcome)>) {

@@ -66,7 +66,7 @@ use crate::router::{Forward, Index, PeerSet};
 use crate::time::{NodeClock, Reading};
 use crate::trace::Traces;
 use crate::worker::journal::passing::Passing;
-use crate::worker::journal::transactions::Joints;
+use crate::worker::journal::transactions::Transactions;
 use crate::worker::sessions::arrival::Arrival;
 use crate::worker::sessions::buffers::BufferPool;
 use crate::worker::sessions::connected::ConnectedClients;
@@ -75,7 +75,7 @@ use crate::worker::sessions::history::History;
 use crate::worker::sessions::offline::Offline;
 use crate::worker::sessions::table::{SessionHandle, Sessions};
 use crate::worker::sessions::timers::Timers;
-use crate::worker::sessions::watermarks::Marks;
+use crate::worker::sessions::watermarks::Watermarks;
 pub(super) use crate::worker::shard::own_queues::OwnQueues;
 
 /// A reload gives each worker a copy with new settings, so that no message takes a lock for them.
@@ -100,7 +100,7 @@ pub(crate) struct Shared {
     /// `None` if sessions live in memory only.
     pub(super) store: Option<Arc<Store>>,
     /// Commits of several workers together. `None` without a store, or with a single worker.
-    pub(super) joints: Option<Arc<Joints>>,
+    pub(super) transactions: Option<Arc<Transactions>>,
     pub(super) delayed: Arc<Budget>,
     pub(super) backlogs: Arc<AllBacklogs>,
     /// The number of sessions without a connection, for all workers.
@@ -202,7 +202,7 @@ pub(crate) struct Shard {
     /// The number of the last event about a client.
     pub(super) last_event: u64,
     /// The last message received from each worker of each node.
-    pub(super) heard: Marks,
+    pub(super) heard: Watermarks,
     pub(super) watching: Watching,
 }
 
@@ -231,7 +231,7 @@ impl Shard {
             turn: Turn::new(workers),
             journal: Journal::new(
                 shared.store.as_ref().is_some_and(|store| store.caps().is_shared),
-                shared.joints.clone(),
+                shared.transactions.clone(),
             ),
             out: Outputs::default(),
             buffer_pool: BufferPool::default(),
@@ -240,7 +240,7 @@ impl Shard {
             is_stopping: false,
             last_sequence: 0,
             last_event: 0,
-            heard: Marks::default(),
+            heard: Watermarks::default(),
             watching: Watching::of(&shared.traces),
             shared,
         }

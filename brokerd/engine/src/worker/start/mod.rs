@@ -33,7 +33,7 @@ use crate::transport::{SharedThread, Sockets, StdSocket};
 use crate::worker::close::parting;
 use crate::worker::connect::{attach, greet};
 use crate::worker::deliver::after_crash;
-use crate::worker::journal::transactions::Joints;
+use crate::worker::journal::transactions::Transactions;
 use crate::worker::shard::handle::Handle;
 use crate::worker::shard::mailbox::{Mail, Mailbox};
 use crate::worker::shard::new_connections::Accepted;
@@ -75,9 +75,9 @@ impl Workers {
         let is_store_shared = parts.store.as_ref().is_some_and(|store| store.caps().is_shared);
         self.is_store_shared.store(is_store_shared, Ordering::Relaxed);
         let are_many = self.workers() > 1;
-        let joints = parts.store.clone().filter(|_| are_many).map(|store| {
+        let transactions = parts.store.clone().filter(|_| are_many).map(|store| {
             let boxes = self.boxes.clone();
-            Joints::new(store, move |worker| boxes.of(worker).post(Mail::Joined))
+            Transactions::new(store, move |worker| boxes.of(worker).post(Mail::Joined))
         });
         let shared = Arc::new(Shared {
             handle_while_asleep: Shard::handle_while_asleep,
@@ -92,7 +92,7 @@ impl Workers {
             overload: parts.overload,
             repeats: parts.repeats,
             store: parts.store,
-            joints,
+            transactions,
             delayed: self.delayed.clone(),
             backlogs: Arc::default(),
             offline: Arc::default(),
@@ -378,7 +378,7 @@ impl Shard {
     fn handle(&mut self, mail: Mail) {
         self.refresh_now();
         match mail {
-            Mail::Deliver(batch, done, joint) => self.delivered(batch, done, joint),
+            Mail::Deliver(batch, done, transaction) => self.delivered(batch, done, transaction),
             Mail::Joined => self.submit_ready(),
             Mail::Settled(tickets) => self.settled(tickets),
             Mail::Kept(kept) => self.kept(kept),

@@ -9,7 +9,7 @@ use store::{Batch, Done, Op, Outcome, State, Store, StoreError};
 use crate::router::OnDelivered;
 use crate::worker::journal::batches::{Kept, Ready, share_bodies};
 use crate::worker::journal::records;
-use crate::worker::journal::transaction::Joint;
+use crate::worker::journal::transaction::Transaction;
 use crate::worker::sessions::entry::Stay;
 use crate::worker::shard::Shard;
 use crate::worker::shard::mailbox::Mail;
@@ -40,7 +40,7 @@ impl Shard {
         if !self.outbox.unsaved.is_empty() && !self.journal.ops.is_empty() {
             self.save_watermarks();
         }
-        self.journal.split_joint((self.shared.origin, self.worker));
+        self.journal.split_transaction((self.shared.origin, self.worker));
         let journal = &mut self.journal;
         let receipts = std::mem::take(&mut journal.receipts);
         if journal.ops.is_empty() && journal.joined.is_empty() {
@@ -48,7 +48,7 @@ impl Shard {
         }
         journal.last += 1;
         journal.has_submitted = true;
-        let (mut ops, joints) = (std::mem::take(&mut journal.ops), std::mem::take(&mut journal.joined));
+        let (mut ops, transactions) = (std::mem::take(&mut journal.ops), std::mem::take(&mut journal.joined));
         let number = journal.last;
         journal.moves.submitted(number);
         if !receipts.is_empty() {
@@ -56,8 +56,8 @@ impl Shard {
         }
         share_bodies(&mut ops);
         let received = if journal.moves.is_store_shared { records::received(&ops) } else { Vec::new() };
-        let done = self.answer_to(number, receipts, joints.clone(), received);
-        self.journal.ready.push_back(Ready { number, batch: Batch { ops, done }, joints });
+        let done = self.answer_to(number, receipts, transactions.clone(), received);
+        self.journal.ready.push_back(Ready { number, batch: Batch { ops, done }, transactions });
         self.submit_ready();
     }
 
@@ -92,18 +92,20 @@ impl Shard {
         &self,
         number: u64,
         receipts: Vec<Arc<OnDelivered>>,
-        mut joints: Vec<Arc<Joint>>,
+        mut transactions: Vec<Arc<Transaction>>,
         received: Vec<Op>,
     ) -> Done {
         let (worker, boxes) = (self.worker, self.shared.boxes.clone());
         Box::new(move |mut result: Result<Outcome, StoreError>| {
             let mut unreceived = Vec::new();
             if let Ok(outcome) = &mut result {
-                outcome.is_full |= !joints.iter().all(|joint| joint.is_kept());
-                outcome.fenced.extend(joints.iter().filter_map(|joint| joint.refused()).flat_map(|one| &one.fenced));
+                outcome.is_full |= !transactions.iter().all(|transaction| transaction.is_kept());
+                outcome.fenced.extend(
+                    transactions.iter().filter_map(|transaction| transaction.refused()).flat_map(|one| &one.fenced),
+                );
                 unreceived = if outcome.is_unreceived { received } else { unreceived };
             }
-            joints.retain(|joint| joint.refused().is_some());
+            transactions.retain(|transaction| transaction.refused().is_some());
             if !matches!(&result, Ok(outcome) if !outcome.is_full) {
                 receipts.iter().for_each(|receipt| receipt.fail());
             }
@@ -111,14 +113,14 @@ impl Shard {
             // owner.
             let has_moved = matches!(&result, Ok(outcome) if !outcome.fenced.is_empty());
             let receipts = if has_moved { receipts } else { Vec::new() };
-            boxes.of(worker).post(Mail::Kept(Kept { number, result, receipts, joints, unreceived }));
+            boxes.of(worker).post(Mail::Kept(Kept { number, result, receipts, transactions, unreceived }));
         })
     }
 
-    /// Hands over batches in order, each after its joints.
+    /// Hands over batches in order, each after its transactions.
     pub(crate) fn submit_ready(&mut self) {
         let Some(store) = self.shared.store.clone() else { return };
-        let may_go = |ready: &mut Ready| ready.joints.iter().all(|joint| joint.is_submitted());
+        let may_go = |ready: &mut Ready| ready.transactions.iter().all(|transaction| transaction.is_submitted());
         while !self.journal.is_stuck
             && let Some(ready) = self.journal.ready.pop_front_if(may_go)
         {
@@ -129,7 +131,7 @@ impl Shard {
         }
     }
 
-    /// Hands over all batches, because the worker ends. Joints that are still incomplete are neither stored nor
+    /// Hands over all batches, because the worker ends. Transactions that are still incomplete are neither stored nor
     /// acknowledged. Returns false if the store had no room, so that the caller must try again.
     pub(crate) fn submit_all(&mut self) -> bool {
         let Some(store) = self.shared.store.clone() else { return true };
@@ -143,11 +145,11 @@ impl Shard {
     }
 
     /// A refused batch stays at the front, so that answers keep the order of turns.
-    fn submit_one(&mut self, store: &Store, Ready { number, batch, joints }: Ready) {
+    fn submit_one(&mut self, store: &Store, Ready { number, batch, transactions }: Ready) {
         match store.submit(batch) {
             Ok(()) => self.journal.submitted(number),
             Err(batch) => {
-                self.journal.ready.push_front(Ready { number, batch, joints });
+                self.journal.ready.push_front(Ready { number, batch, transactions });
                 self.journal.is_stuck = true;
             }
         }

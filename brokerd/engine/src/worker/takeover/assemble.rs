@@ -15,7 +15,7 @@ use crate::time::Reading;
 use crate::worker::journal::records;
 use crate::worker::sessions::entry::Stay;
 use crate::worker::sessions::table::SessionHandle;
-use crate::worker::sessions::watermarks::Marks;
+use crate::worker::sessions::watermarks::Watermarks;
 use crate::worker::shard::Shard;
 use crate::worker::shard::handle::Handle;
 
@@ -27,7 +27,7 @@ pub(crate) struct Building<'a> {
     epoch: Epoch,
     begun: Option<Begun>,
     after: u64,
-    marks: Marks,
+    marks: Watermarks,
 
     unfetched: Option<Unfetched>,
     /// The received part of a record or message that spans several pages.
@@ -51,7 +51,7 @@ impl<'a> Building<'a> {
             epoch,
             begun: None,
             after: 0,
-            marks: Marks::default(),
+            marks: Watermarks::default(),
 
             unfetched: None,
             piece: Vec::new(),

@@ -79,7 +79,7 @@ impl Shard {
         }
     }
 
-    /// Marks an offline session as owned by another node. It stays while messages for it may still arrive here.
+    /// Watermarks an offline session as owned by another node. It stays while messages for it may still arrive here.
     pub(crate) fn depart(&mut self, slot: u32) {
         let is_store_shared = self.journal.moves.is_store_shared;
         if is_store_shared {

@@ -185,7 +185,7 @@ impl Shard {
     /// forwarded first.
     pub(crate) fn kept(&mut self, kept: Kept) {
         self.begin_turn();
-        let Kept { number, result, receipts, joints, unreceived } = kept;
+        let Kept { number, result, receipts, transactions, unreceived } = kept;
         let failure = match &result {
             Ok(outcome) if outcome.is_full => Some(ReasonCode::QuotaExceeded),
             Ok(_) => None,
@@ -194,7 +194,15 @@ impl Shard {
         };
         let fenced = result.map(|outcome| outcome.fenced).unwrap_or_default();
         let relays = self.relay_fenced(number, &fenced);
-        self.journal.moves.answered(Answer { number, failure, receipts, relays, joints, unreceived, after: None });
+        self.journal.moves.answered(Answer {
+            number,
+            failure,
+            receipts,
+            relays,
+            transactions,
+            unreceived,
+            after: None,
+        });
         self.finish_answers();
     }
 }

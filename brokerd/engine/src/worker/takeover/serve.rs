@@ -194,7 +194,7 @@ impl Shard {
         if page.record_missing == 0 {
             page.epoch = entry.epoch;
             page.received = entry.session.received_ids().map(mqtt::PacketId::get).collect();
-            page.marks = self.marks_of(slot);
+            page.marks = self.watermarks_of(slot);
             page.unfetched = self.unfetched(&fetch.client_id);
         }
     }

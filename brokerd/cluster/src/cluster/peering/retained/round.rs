@@ -50,7 +50,7 @@ pub(crate) async fn run(core: Arc<Core>) {
         let peers: Vec<_> = core.all_peers().into_iter().filter(|peer| up.contains(peer.slot)).collect();
         due.retain(|name, _| peers.iter().any(|peer| peer.name == *name));
         for peer in peers {
-            let is_linked = peer.standing.lock().gone_since.is_none();
+            let is_linked = peer.status.lock().gone_since.is_none();
             let is_due = due.get(&peer.name).is_none_or(|at| *at <= Instant::now());
             let is_new = peer.has_new_link.swap(false, Ordering::AcqRel);
             if !is_linked {
