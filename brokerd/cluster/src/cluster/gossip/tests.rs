@@ -64,7 +64,7 @@ impl Node {
         let mut members = self.gossip.members();
         let seen = timeout(TIMEOUT, members.wait_for(|members| is_seen(members))).await;
         let Ok(seen) = seen else { panic!("never saw {what}, but {:#?}", *self.gossip.members().borrow()) };
-        seen.unwrap().clone()
+        seen.unwrap()
     }
 
     async fn sees_alive(&self, names: &[&str]) -> Members {

@@ -96,8 +96,8 @@ impl Taking {
     pub(super) async fn transfer(&self, previous: Option<&str>) -> Result<(), StoreError> {
         let mut until = Instant::now() + MAX_DURATION;
         let _transfer = self.begin(until).await?;
-        let mut source = previous.map(str::to_owned);
-        let mut must_search = source.is_some() || self.here().is_some_and(|(_, is_departing)| is_departing);
+        let mut source = previous.filter(|previous| **previous != *self.shard.borrow().shared.node).map(str::to_owned);
+        let mut must_search = previous.is_some() || self.here().is_some_and(|(_, is_departing)| is_departing);
         while !self.must_abort() && Instant::now() < until {
             if self.here().is_some_and(|(stay, _)| stay != Stay::Settled) {
                 sleep(GAP).await; // an earlier move or a change of the view has not ended here

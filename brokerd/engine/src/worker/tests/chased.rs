@@ -27,7 +27,7 @@ fn unfinished_transfer_keeps_what_arrived() {
     let whole = |shard: &mut Shard| {
         let slot = shard.sessions.find("panel").unwrap();
         let session = shard.sessions.handle(slot).unwrap();
-        shard.is_here(session);
+        shard.complete_transfer(session);
     };
     node.ask(node.worker_of("panel"), whole);
     let client_id = "panel".into();

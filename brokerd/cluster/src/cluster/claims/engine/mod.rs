@@ -253,7 +253,9 @@ impl Engine {
         let floor = known.first().map_or(Epoch(0), |found| found.epoch).max(claim.known);
         let epoch = Epoch(self.clock.above(floor.0));
 
-        let previous = known.iter().find(|found| found.owner != claimant);
+        // The row of a claimant without a session is from a failed move, so the session may be on any node.
+        let is_unknown = self.is_pinned && claim.known == Epoch(0);
+        let previous = known.iter().find(|found| found.owner != claimant || is_unknown);
         let previous = previous.map(|found| found.owner.clone());
         let mut losers: Vec<String> = Vec::new();
         for Found { owner, .. } in known {
