@@ -175,14 +175,17 @@ impl Broker {
         base.open_store(config).await?;
         let retained = keep::retained(&base).await?;
         let serial = base.retained.serial();
-        let view = if replicas::are_wanted(config, &base) { replicas::saved_view(&base.data)? } else { None };
+        replicas::tidy(config, &base).await?;
+        let view = replicas::saved_view(&base.data)?;
         let cluster = match config.cluster.secret {
             Some(_) => Some(clustered::start(config, &base, retained > 0, view.is_some()).await?),
             None => None,
         };
         let handoff = match &cluster {
-            Some(cluster) => replicas::start(config, &base, cluster, view).await?,
-            None => None,
+            Some(cluster) if replicas::are_wanted(config, &base) => {
+                replicas::start(config, &base, cluster, view).await?
+            }
+            _ => None,
         };
         let peers = cluster.as_ref().and_then(|cluster| table::share(base.identities.as_ref(), cluster));
         import::finish(&base).await?;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use mqtt::message::SharedMessage;
 use platform::watch;
-use store::{Delayed, DiskReplicas, DiskSettings, Receipts, SessionHead};
+use store::{Delayed, DiskReplicas, DiskSettings, Op, Receipts, SessionHead};
 
 use super::Foundation;
 use crate::cluster::{self, Answer, Cluster, Process};
@@ -33,6 +33,29 @@ pub(super) fn are_wanted(config: &Config, base: &Foundation) -> bool {
         && base.store.as_ref().is_some_and(|store| store.copies().is_some())
 }
 
+/// Deletes what an earlier configuration or version has left. Without replicas, the store changes unseen by any view, so it
+/// must later join like a new one.
+pub(super) async fn tidy(config: &Config, base: &Foundation) -> anyhow::Result<()> {
+    let directory = base.data.path();
+    let _ = std::fs::remove_dir_all(directory.join("copies")); // version 0.2 kept its replicas there
+    if are_wanted(config, base) {
+        return Ok(());
+    }
+    if let Some(store) = &base.store {
+        let notes: Vec<Op> = store.notes().await?.iter().map(|note| Op::DropNote(note.key())).collect();
+        if !notes.is_empty() {
+            tracing::warn!(
+                "this node had replicas and has none now: it uses its sessions as they are, even if other nodes have later ones"
+            );
+            store.write(notes).await?;
+        }
+    }
+    // Usually neither exists.
+    let _ = std::fs::remove_file(directory.join("view"));
+    let _ = std::fs::remove_dir_all(directory.join("replicas"));
+    Ok(())
+}
+
 /// The text of the file `view`. A damaged one is set aside, and the node fetches the view from its peers.
 pub(super) fn saved_view(data: &DataDir) -> anyhow::Result<Option<String>> {
     let failed = |error| anyhow::anyhow!("cannot read `view` in `{}`: {error}", data.path().display());
@@ -53,7 +76,7 @@ pub(super) async fn start(
     cluster: &Cluster,
     saved: Option<String>,
 ) -> anyhow::Result<Option<Arc<Handoff>>> {
-    let Some(store) = base.store.clone().filter(|_| are_wanted(config, base)) else { return Ok(None) };
+    let Some(store) = base.store.clone() else { return Ok(None) };
     let settings = &config.cluster;
     let has_addresses = !settings.seeds.is_empty() || !base.data.seeds().is_empty() || !base.data.peers().is_empty();
     let searches = has_addresses || !matches!(settings.discovery, Discovery::Static);
@@ -86,10 +109,8 @@ pub(super) async fn start(
 fn on_disk(config: &Config) -> DiskReplicas {
     let (persistence, directory) = (&config.persistence, config.node.data_dir.join("replicas"));
     let is_durable = persistence.backend == Backend::Disk && persistence.commit != Commit::None;
-    // Version 0.2 kept its replicas in `copies`. Those that were not synced may be incomplete. Neither may exist.
-    let _ = std::fs::remove_dir_all(config.node.data_dir.join("copies"));
     if !is_durable {
-        let _ = std::fs::remove_dir_all(&directory);
+        let _ = std::fs::remove_dir_all(&directory); // they were not synced, and may be incomplete
     }
     let reserve = persistence.disk.reserve.unwrap_or_else(|| limits::room_to_leave(&config.node.data_dir));
     DiskReplicas {
@@ -238,7 +259,7 @@ impl Network for Node {
         self.cluster.set_offline(nodes);
     }
 
-    fn take_in_doubt(&self) -> Vec<Outbound> {
+    fn take_in_doubt(&self) -> Vec<(Arc<str>, Outbound)> {
         self.cluster.take_in_doubt()
     }
 

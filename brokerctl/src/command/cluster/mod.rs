@@ -61,9 +61,10 @@ pub(crate) enum Cluster {
     Leave(Leaving),
     /// Remove a member that is permanently down
     ///
-    /// If other nodes have a replica of its sessions, or share its store, the command first waits
-    /// until they have taken the sessions over. The member's other sessions are discarded, along
-    /// with their messages and any messages that other nodes have queued for it.
+    /// Other nodes keep its sessions if they have a replica, or share its store. Its other sessions
+    /// are discarded, along with their messages and any messages that other nodes have queued for it.
+    /// If most nodes of a cluster with replicas are gone, run this for each of them. The remaining
+    /// nodes then serve again.
     #[command(
         name = "force-leave",
         after_help = "Example:

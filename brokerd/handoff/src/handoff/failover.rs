@@ -152,8 +152,10 @@ impl Handoff {
             (std::mem::take(&mut state.round.in_doubt), ops)
         });
         let has_offline = view.offline().next().is_some();
-        let outcome = |one: &InDoubt| if one.has_failed || has_offline { Outcome::Full } else { Outcome::Done };
-        let dropped = in_doubt.iter().filter(|one| one.has_failed || has_offline && one.ticket.is_some()).count();
+        let has_failed =
+            |one: &InDoubt| one.has_failed || view.offline().any(|store| one.receiver.as_deref() == Some(&store.node));
+        let outcome = |one: &InDoubt| if has_failed(one) { Outcome::Full } else { Outcome::Done };
+        let dropped = in_doubt.iter().filter(|one| has_failed(one)).count();
         self.count(crate::metrics::Metric::DroppedPeerDown, dropped as u64);
         self.parts.host.settle_tickets(in_doubt.iter().filter_map(|one| Some((one.ticket?, outcome(one)))).collect());
         // An offline store may still have an outbox.
@@ -177,7 +179,7 @@ pub(super) fn is_current(state: &State, view: &View) -> bool {
 }
 
 /// A message of this node that a former member has not acknowledged.
-fn unacknowledged(Outbound { message, ticket, share, .. }: Outbound) -> InDoubt {
+fn unacknowledged((node, Outbound { message, ticket, share, .. }): (Arc<str>, Outbound)) -> InDoubt {
     let share = share.as_deref().cloned().unwrap_or_default();
     let audience = if share.only_groups { Audience::Nobody } else { Audience::Recovered };
     // That member may also have had groups that this node did not know.
@@ -187,6 +189,7 @@ fn unacknowledged(Outbound { message, ticket, share, .. }: Outbound) -> InDoubt 
         groups,
         ticket,
         has_failed: false,
+        receiver: Some(node),
     }
 }
 

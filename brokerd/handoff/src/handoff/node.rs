@@ -128,6 +128,8 @@ pub(super) struct InDoubt {
     /// Its publisher waits for this.
     pub(super) ticket: Option<Ticket>,
     pub(super) has_failed: bool,
+    /// The former member that has not acknowledged it, if this node has published it.
+    pub(super) receiver: Option<Arc<str>>,
 }
 
 /// The shared groups that may lack a message.

@@ -51,7 +51,7 @@ pub trait Network: Send + Sync {
     fn set_service(&self, service: Service);
     fn set_members(&self, members: &[Member], former: &[Former]);
     fn set_offline(&self, nodes: Vec<String>);
-    fn take_in_doubt(&self) -> Vec<Outbound>;
+    fn take_in_doubt(&self) -> Vec<(Arc<str>, Outbound)>;
     fn flush_members(&self) -> Boxed<'_, ()>;
     fn retain(&self, message: &SharedMessage, stamp: u64);
     fn pin(&self, members: Vec<String>, round: u64, removed: &[String], has_loaded: bool);

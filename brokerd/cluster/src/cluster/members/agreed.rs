@@ -114,11 +114,11 @@ impl Core {
     }
 
     /// The messages that retired processes have not acknowledged. Call this when the workers have ended their turns.
-    pub(crate) fn take_in_doubt(&self) -> Vec<Outbound> {
+    pub(crate) fn take_in_doubt(&self) -> Vec<(Arc<str>, Outbound)> {
         let mut in_doubt = Vec::new();
         let retired: Vec<Arc<Peer>> = self.agreed.lock().retired.iter().map(|retired| retired.peer.clone()).collect();
         for peer in retired.iter().filter(|peer| !self.is_member(peer)) {
-            in_doubt.extend(self.empty_queue(peer));
+            in_doubt.extend(self.empty_queue(peer).into_iter().map(|outbound| (peer.name.clone(), outbound)));
         }
         in_doubt
     }
@@ -127,7 +127,7 @@ impl Core {
     pub(crate) fn take_all(&self) -> Vec<Outbound> {
         self.agreed.lock().members.clear();
         self.all_peers().iter().for_each(|peer| self.retire(peer));
-        self.take_in_doubt()
+        self.take_in_doubt().into_iter().map(|(_, outbound)| outbound).collect()
     }
 
     fn empty_queue(&self, peer: &Peer) -> Vec<Outbound> {

@@ -96,7 +96,7 @@ impl Cluster {
 
     /// The messages that former members have not acknowledged. Call this when the workers have ended their turns.
     #[must_use]
-    pub fn take_in_doubt(&self) -> Vec<Outbound> {
+    pub fn take_in_doubt(&self) -> Vec<(Arc<str>, Outbound)> {
         self.shared.core.take_in_doubt()
     }
 

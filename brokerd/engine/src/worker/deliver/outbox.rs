@@ -12,8 +12,9 @@ use mqtt::{MessageId, Qos};
 use store::{Note, NoteKey, Op, Unsettled};
 
 use super::route::Routed;
+use crate::metrics::Metric;
 use crate::registry::{Service, group_hash, is_delayed, is_from_outbox, is_sent_once, outbox_id};
-use crate::router::{ForGroup, OnDelivered, Outcome, Ticket};
+use crate::router::{ForGroup, Mailboxes, OnDelivered, Outcome, Ticket};
 use crate::worker::journal::records;
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;
@@ -50,6 +51,13 @@ impl Shard {
         ticket: Option<Ticket>,
     ) -> Routed {
         let is_stored = needs_commit(message);
+        let is_full = self.outbox.bytes > MAX_BYTES;
+        self.counters.add(Metric::OutboxFull, is_full.into());
+        if is_full && !is_stored && self.turn.service == Service::Refusing {
+            // A will or an event has no publisher that could be paused, and a majority may be days away.
+            self.shared.boxes.settled(self.worker, ticket.iter().map(|ticket| (ticket.token, Outcome::Full)).collect());
+            return Routed { ticket, ..Routed::default() };
+        }
         let receivers =
             Receivers::All { retained_at, from: from.and_then(|slot| self.sessions.handle(slot)), publisher, ticket };
         let row = if is_stored {
