@@ -123,7 +123,9 @@ impl Cluster {
     /// Whether a peer refuses this generation of the node.
     #[must_use]
     pub fn is_outlived(&self) -> bool {
-        *self.shared.core.outlived_tx.borrow() >= self.own_generation()
+        // A node that has left gets a new generation when it joins again.
+        let has_left = self.shared.core.own.lock().has_left;
+        !has_left && *self.shared.core.outlived_tx.borrow() >= self.own_generation()
     }
 
     /// Drops all links and joins again with a new generation. Returns the messages that no peer has acknowledged.
