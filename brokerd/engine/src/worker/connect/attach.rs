@@ -45,7 +45,7 @@ pub(crate) async fn attach(shard: Handle, transport: Transport, client: Client) 
     }
     // A new user must not get the session of a deleted user with the same name.
     negotiated.clean_start |= shard.borrow().has_former_session(&client_id);
-    let (taken, _in_progress) = loop {
+    let (taken, in_progress) = loop {
         let is_persistent = (!negotiated.clean_start && !negotiated.is_assigned) || negotiated.session_expiry > 0;
         let admitted = if is_persistent { transfer::admit(&shard).await } else { Ok(None) };
         let Ok(in_progress) = admitted else {
@@ -69,7 +69,8 @@ pub(crate) async fn attach(shard: Handle, transport: Transport, client: Client) 
         return refuse(&shard, transport, recipient, denied(), &ReasonCode::NotAuthorized.into()).await;
     };
     let given_up = || withdraw(&shard, &client_id, entrusted);
-    let is_elsewhere = place.is_err() && grant.previous.is_some();
+    // With replicas, the session may be in an offline store. A release would tell the registrar that it has ended.
+    let is_elsewhere = place.is_err() && (grant.previous.is_some() || in_progress.is_some());
     if let Err(loss) = ended {
         // Another node got the client id after the grant. This connection has lost, and the session's data here moves
         // on to that node.
