@@ -1,6 +1,5 @@
 //! Gives tasks a common type. Tokio compiles thousands of lines for each type of future or closure that becomes a task.
 
-use platform::simulation;
 use tokio::sync::oneshot;
 
 use crate::registry::Boxed;
@@ -16,10 +15,7 @@ pub struct Aborted;
 /// Starts work on a thread that may block. The work finishes even if nobody waits for it.
 pub fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Boxed<'static, Result<T, Aborted>> {
     let (done_tx, done_rx) = oneshot::channel();
-    start(Box::new(move || {
-        let result = work();
-        after_sync(Box::new(move || drop(done_tx.send(result))));
-    }));
+    start(Box::new(move || drop(done_tx.send(work()))));
     outcome(done_rx)
 }
 
@@ -28,20 +24,5 @@ fn outcome<T: Send + 'static>(done_rx: oneshot::Receiver<T>) -> Boxed<'static, R
 }
 
 fn start(work: Box<dyn FnOnce() + Send>) {
-    if simulation::is_active() {
-        tokio::spawn(boxed(async move { work() }));
-    } else {
-        tokio::task::spawn_blocking(work);
-    }
-}
-
-/// A simulated disk does not block, so the answer waits for its syncs.
-fn after_sync(answer: Box<dyn FnOnce() + Send>) {
-    if !simulation::is_active() {
-        return answer();
-    }
-    tokio::spawn(boxed(async move {
-        simulation::synced().await;
-        answer();
-    }));
+    tokio::task::spawn_blocking(work);
 }

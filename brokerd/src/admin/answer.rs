@@ -314,11 +314,7 @@ impl ThisNode {
         {
             alone.routes = self.local.filter_counts().0;
         }
-        let view = self.nodes.get().and_then(Weak::upgrade).and_then(|nodes| nodes.view());
-        wire::Members {
-            members: members.into_iter().map(convert::member).collect(),
-            roles: view.iter().flat_map(convert::roles).collect(),
-        }
+        wire::Members { members: members.into_iter().map(convert::member).collect() }
     }
 
     async fn reload_access(&self) -> wire::Reloaded {

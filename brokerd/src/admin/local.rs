@@ -1,8 +1,7 @@
 //! This node's data about itself, collected from its modules. Never asks another node.
 
 use std::sync::Arc;
-
-use tokio::time::Instant;
+use std::time::Instant;
 
 use super::page::ROWS;
 use crate::access::Rules;

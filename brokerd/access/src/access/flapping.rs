@@ -2,10 +2,9 @@
 //! bans are in the table of identities.
 
 use std::hash::{BuildHasher, RandomState};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use tokio::time::Instant;
 
 use super::Access;
 use super::latest::Latest;

@@ -4,10 +4,9 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use proto::identities::{Entries, List, answer, ask};
-use tokio::time::Instant;
 
 use super::Identities;
 use super::peers::{Peers, put};
@@ -128,7 +127,7 @@ impl Identities {
     }
 
     /// Other nodes exist, and this node has not seen their tables.
-    pub(super) fn note_incomplete(&self) {
+    pub(super) fn is_not_whole(&self) {
         self.0.is_whole.store(false, Ordering::Release);
     }
 

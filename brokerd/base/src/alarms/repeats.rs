@@ -1,10 +1,9 @@
 //! Counts problems that clients cause repeatedly, where they happen. It never disconnects a client.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use hashbrown::HashMap;
 use parking_lot::Mutex;
-use platform::hash::HashMap;
-use tokio::time::Instant;
 
 use super::{Description, Found};
 

@@ -11,13 +11,12 @@ mod tests;
 
 use std::fmt;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, RwLock};
-use platform::watch;
 use ring::digest::{SHA256, digest};
 use rustls::server::ProducesTickets;
-use tokio::time::Instant;
+use tokio::sync::watch;
 
 use self::keys::{Key, Keys, LIFE, Name, Opened, Profile, Secret};
 use crate::metrics::{Counters, Metric, Metrics};

@@ -15,6 +15,8 @@ mod watch;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
+
 use crate::backend::{Backend, Caps, Claim, Claimed, Expired};
 use crate::embedded::copy::Outgoing;
 use crate::error::{State, StoreError};
@@ -111,9 +113,6 @@ impl Store {
                 }
             });
         }
-        if platform::simulation::is_active() {
-            return Ok(Self::on_runtime(queue, backend, settings, &tokio::runtime::Handle::current()));
-        }
         let committer = Committer::new(queue.clone(), backend.clone(), settings);
         let failed = |error: std::io::Error| StoreError::Down(error.to_string());
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().map_err(failed)?;
@@ -128,15 +127,7 @@ impl Store {
     /// Starts a store with an asynchronous backend on this runtime.
     #[must_use]
     pub fn remote(backend: Arc<dyn Backend>, settings: Settings, runtime: &tokio::runtime::Handle) -> Self {
-        Self::on_runtime(Arc::new(Queue::new(settings)), backend, settings, runtime)
-    }
-
-    fn on_runtime(
-        queue: Arc<Queue>,
-        backend: Arc<dyn Backend>,
-        settings: Settings,
-        runtime: &tokio::runtime::Handle,
-    ) -> Self {
+        let queue = Arc::new(Queue::new(settings));
         runtime.spawn(Committer::new(queue.clone(), backend.clone(), settings).run());
         let reads = Reads::on(runtime.clone());
         let (commit, arrivals) = (settings.commit, Arc::default());
@@ -243,19 +234,14 @@ impl Store {
         answered.await.unwrap_or_else(|_| Err(closed()))
     }
 
-    /// Submits changes as soon as the queue has room, and waits for their answer.
+    /// Takes rows back from the copy on another node, into an empty store.
     ///
     /// # Errors
-    /// The store failed, or has no space for them.
-    pub async fn write(&self, ops: Vec<Op>) -> Result<(), StoreError> {
+    /// The store failed, or the rows are unreadable.
+    pub async fn refill(&self, rows: Bytes, is_last: bool) -> Result<(), StoreError> {
         let (answer, answered) = tokio::sync::oneshot::channel();
-        let mut batch = Batch { ops, done: Box::new(move |result| drop(answer.send(result))) };
-        while let Err(refused) = self.submit(batch) {
-            batch = refused;
-            self.taken().await;
-        }
-        let outcome = answered.await.unwrap_or_else(|_| Err(closed()))?;
-        if outcome.is_full { Err(StoreError::Full) } else { Ok(()) }
+        self.ask(Work::Refill(rows, is_last, answer))?;
+        answered.await.unwrap_or_else(|_| Err(closed()))
     }
 
     /// Drops expired sessions and entries. Checks at most `limit` of each.

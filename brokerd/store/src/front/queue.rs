@@ -1,6 +1,7 @@
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
+use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
@@ -26,6 +27,7 @@ pub(super) enum Work {
     Expire(UnixMillis, usize, Answer<Expired>),
     Fence(Box<str>, Answer<()>),
     Flush(Answer<()>),
+    Refill(Bytes, bool, Answer<()>),
 }
 
 impl Work {
@@ -40,7 +42,7 @@ impl Work {
             Self::Batch(batch) => (batch.done)(Err(error.clone())),
             Self::Claim(_, answer) => drop(answer.send(Err(error.clone()))),
             Self::Expire(_, _, answer) => drop(answer.send(Err(error.clone()))),
-            Self::Fence(_, answer) | Self::Flush(answer) => {
+            Self::Fence(_, answer) | Self::Flush(answer) | Self::Refill(_, _, answer) => {
                 drop(answer.send(Err(error.clone())));
             }
         }
@@ -191,7 +193,7 @@ impl Queue {
                 self.wake.notify_one(); // the committer may have just finished, and must then correct the state
             }
             self.refuse_questions(&StoreError::Unavailable(why));
-            self.report_late();
+            self.is_late();
         }
     }
 
@@ -199,7 +201,7 @@ impl Queue {
         self.late.lock().push(tell);
     }
 
-    pub(super) fn report_late(&self) {
+    pub(super) fn is_late(&self) {
         self.late.lock().iter().for_each(|tell| tell());
     }
 

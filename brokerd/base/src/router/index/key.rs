@@ -2,18 +2,18 @@
 
 use std::hash::{BuildHasher, Hasher};
 
-use platform::hash::QualityState;
+use foldhash::quality::RandomState;
 
 #[derive(Clone, Debug)]
 pub(super) struct Key {
-    state: QualityState,
+    state: RandomState,
     /// The bits of a hash that are used: all of them, except in tests.
     bits: u64,
 }
 
 impl Key {
     pub(super) fn new(bits: u64) -> Self {
-        Self { state: QualityState::default(), bits }
+        Self { state: RandomState::default(), bits }
     }
 
     #[inline]

@@ -51,6 +51,8 @@ impl Claims {
         if here.max(Some(self.engine.lock().ends.of(client_id))) > Some(epoch) {
             return Some(true);
         }
-        (!is_claiming).then_some(false)
+        let copy = self.found_copy(client_id).await.map(|found| found.epoch);
+        let is_coming = is_claiming || copy > Some(epoch); // it may lack what the earlier session still has
+        (!is_coming).then_some(false)
     }
 }

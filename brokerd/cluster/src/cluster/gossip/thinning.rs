@@ -3,9 +3,7 @@
 //! clock.
 
 use std::net::SocketAddr;
-use std::time::Duration;
-
-use tokio::time::Instant;
+use std::time::{Duration, Instant};
 
 #[derive(Debug)]
 pub(super) struct Thinning {

@@ -1,14 +1,13 @@
 //! Open requests to one peer, at most 256. Each ends with its answer, its deadline or its link. Never retries, because
 //! the peer may have executed the request.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use hashbrown::HashMap;
 use parking_lot::Mutex;
-use platform::hash::HashMap;
 use proto::peer::{Request, Response, frame::Body};
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::Instant;
 
 use super::frames::MAX_BODY;
 use crate::cluster::AskError;
@@ -24,8 +23,9 @@ pub(crate) enum Kind {
     Retained = 3,
     Rematch = 4,
     Identities = 5,
-    // 6 to 8 were the replicas of version 0.2.
-    Handoff = 9,
+    Copies = 6,
+    Kept = 7,
+    OwnCopy = 8,
 }
 
 #[derive(Debug, Default)]

@@ -7,15 +7,12 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, RwLock};
-use platform::watch;
 use proto::peer::{MemberRow, refused::Reason};
-use tokio::sync::Notify;
-use tokio::time::Instant;
+use tokio::sync::{Notify, watch};
 
-use super::agreed::Agreed;
 use super::awake::Awake;
 use super::handlers::Handlers;
 use super::peer::Peer;
@@ -72,8 +69,6 @@ pub(crate) struct Parts {
     pub(crate) tally: Tally,
     /// Whether sessions of a failed node return on other nodes.
     pub(crate) sessions_move: bool,
-    /// Whether the configuration asks for replicas.
-    pub(crate) has_replicas: bool,
     pub(crate) alarms: Arc<Board>,
     pub(crate) tickets: Tickets,
 }
@@ -117,7 +112,8 @@ pub(crate) struct Core {
     pub(crate) stranger: Mutex<Option<(IpAddr, Instant)>>,
     /// Whether sessions outlive their node's process.
     pub(crate) sessions_survive: AtomicBool,
-    pub(crate) agreed: Mutex<Agreed>,
+    /// Whether another node may have sessions of one that returns.
+    pub(crate) sessions_are_copied: AtomicBool,
     session: AtomicU64,
     pub(super) said_full: Quiet,
 }
@@ -171,7 +167,7 @@ impl Core {
             seeds_said: Mutex::default(),
             stranger: Mutex::default(),
             sessions_survive: AtomicBool::new(false),
-            agreed: Mutex::default(),
+            sessions_are_copied: AtomicBool::new(false),
             session: AtomicU64::new(0),
             said_full: Quiet::default(),
         }
@@ -210,18 +206,18 @@ impl Core {
         let awake = self.awake.time(now);
         let silence = awake.saturating_sub(peer.heard_awake.swap(awake, Ordering::Relaxed));
         if Duration::from_millis(silence) > self.parts.settings.claim_timeout / 2 {
-            self.note_missed_claims(peer);
+            self.has_missed_claims(peer);
         }
         match self.parts.clock.hear(stamp) {
             Ok(()) => {
                 if peer.is_ahead.load(Ordering::Relaxed) && peer.is_ahead.swap(false, Ordering::Relaxed) {
-                    peer.status.lock().trouble.clear();
+                    peer.standing.lock().trouble.clear();
                 }
             }
             Err(error) => {
                 if !peer.is_ahead.swap(true, Ordering::Relaxed) {
                     tracing::error!(peer = %peer.name, "{error}");
-                    peer.status.lock().trouble = error.to_string();
+                    peer.standing.lock().trouble = error.to_string();
                 }
             }
         }
@@ -265,14 +261,14 @@ impl Core {
     }
 
     pub(crate) fn linked(&self, peer: &Peer) {
-        let mut status = peer.status.lock();
-        status.linked();
+        let mut standing = peer.standing.lock();
+        standing.linked();
         self.parts.tally.add(Metric::LinkOpened, 1);
         if !peer.is_ahead.load(Ordering::Relaxed) {
-            status.trouble.clear();
+            standing.trouble.clear();
         }
-        let was_down = status.down_since.take().is_some();
-        drop(status);
+        let was_down = standing.down_since.take().is_some();
+        drop(standing);
         peer.asking.lock().due = Some(Instant::now());
         self.link_opened.notify_one();
         peer.has_new_link.store(true, Ordering::Release);
@@ -280,9 +276,6 @@ impl Core {
         if was_down {
             self.hot.set_held(peer.slot, false);
             self.rejoin(peer);
-            if self.parts.has_replicas {
-                self.parts.mailboxes.uncongested(); // the pause may be over
-            }
             tracing::info!(peer = %peer.name, "a peer is up again");
         }
         self.changed.notify_one();
@@ -294,16 +287,16 @@ impl Core {
         *peer.asking.lock() = Asking::default();
         self.end_lease(peer);
         peer.pending_requests.disconnect();
-        let mut status = peer.status.lock();
-        if status.gone_since.is_none() {
-            status.gone_since = Some(now);
-            status.silent_since = now.checked_sub(silence).or(Some(now));
+        let mut standing = peer.standing.lock();
+        if standing.gone_since.is_none() {
+            standing.gone_since = Some(now);
+            standing.silent_since = now.checked_sub(silence).or(Some(now));
             self.parts.tally.add(Metric::LinkLost, 1);
         }
-        let has_stopped = status.has_stopped(&peer.name);
-        status.trouble = if has_stopped { "it was stopped".to_owned() } else { trouble };
-        status.refused_since = if is_refused { status.refused_since.or(Some(now)) } else { None };
-        drop(status);
+        let has_stopped = standing.has_stopped(&peer.name);
+        standing.trouble = if has_stopped { "it was stopped".to_owned() } else { trouble };
+        standing.refused_since = if is_refused { standing.refused_since.or(Some(now)) } else { None };
+        drop(standing);
         if is_refused && peer.has_hung_up.load(Ordering::Relaxed) {
             self.forget_answers(peer); // its lease has ended with its process
         }
@@ -314,11 +307,11 @@ impl Core {
     /// snapshot. This node floods the peer until the snapshot arrives.
     pub(crate) fn needs_snapshot(&self, peer: &Peer, generation: u64, head: Head, now: Instant) -> bool {
         {
-            let mut status = peer.status.lock();
-            if status.generation != generation {
+            let mut standing = peer.standing.lock();
+            if standing.generation != generation {
                 return false;
             }
-            status.newest = status.newest.max(head.version);
+            standing.newest = standing.newest.max(head.version);
         }
         let mut remote = peer.remote.lock();
         let applied = remote.head();

@@ -1,15 +1,14 @@
 //! The peer port. Admits nodes that prove the cluster secret, and limits the cost of strangers.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
-use tokio::time::Instant;
 
 use super::handshake;
 use super::serve;
-use crate::cluster::links::port::Port;
 use crate::cluster::members::core::Core;
 use crate::cluster::quiet::Quiet;
 use crate::metrics::Metric;
@@ -18,13 +17,13 @@ use crate::metrics::Metric;
 const HANDSHAKES: usize = 128;
 
 /// Accepts connections until it is dropped, which also closes the links.
-pub(crate) async fn run(core: Arc<Core>, mut listener: Port) {
+pub(crate) async fn run(core: Arc<Core>, listener: TcpListener) {
     let handshakes = Arc::new(Semaphore::new(HANDSHAKES));
     let mut links = JoinSet::new();
     let quiet = Quiet::default();
     loop {
         let accepted = tokio::select! {
-            biased;
+            accepted = listener.accept() => accepted,
             Some(refused) = links.join_next() => {
                 if let Ok(Some(refused)) = refused {
                     core.parts.tally.add(Metric::PeerRefused, 1);
@@ -34,10 +33,9 @@ pub(crate) async fn run(core: Arc<Core>, mut listener: Port) {
                 }
                 continue;
             }
-            accepted = listener.accept() => accepted,
         };
         let socket = match accepted {
-            Ok(socket) => socket,
+            Ok((socket, _)) => socket,
             Err(error) => {
                 // For example, no more file descriptors. This may pass, or needs the operator.
                 tracing::error!("cannot accept connections of peers: {error}");

@@ -2,9 +2,7 @@
 //! no clock and never waits itself. It returns the tickets that are ready, and when to check again.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::time::Duration;
-
-use tokio::time::Instant;
+use std::time::{Duration, Instant};
 
 use super::lease::Answers;
 use crate::router::{Outcome, PeerSlot, Ticket};

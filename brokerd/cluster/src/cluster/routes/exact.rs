@@ -5,7 +5,8 @@
 //! So until the peer's digest confirms the counts, the index keeps every fingerprint. A surplus one costs at most a
 //! message that the peer does not need.
 
-use platform::hash::{HashMap, HashSet};
+use foldhash::fast::RandomState;
+use hashbrown::{HashMap, HashSet};
 
 use super::digest;
 use super::peer_index::PeerIndex;
@@ -21,12 +22,12 @@ pub(super) struct Exact {
     /// The sum of the filters' digests.
     hash: u128,
     /// The fingerprints of several filters, with the number of further ones.
-    further: HashMap<Fingerprint, u32>,
+    further: HashMap<Fingerprint, u32, RandomState>,
     is_unconfirmed: bool,
     /// Fingerprints to remove from the index once the counts are confirmed.
-    leaving: HashSet<Fingerprint>,
+    leaving: HashSet<Fingerprint, RandomState>,
     /// The fingerprints of an incomplete snapshot.
-    listed: HashSet<Fingerprint>,
+    listed: HashSet<Fingerprint, RandomState>,
     /// The sum of the fingerprints that the index should have.
     sum: u64,
 }
@@ -142,7 +143,7 @@ fn sum<'a>(fingerprints: impl IntoIterator<Item = &'a Fingerprint>) -> u64 {
 mod tests {
     use std::collections::BTreeSet;
     use std::sync::Arc;
-    use tokio::time::Instant;
+    use std::time::Instant;
 
     use proto::peer::Pull;
 

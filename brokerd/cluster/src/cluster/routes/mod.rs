@@ -14,11 +14,10 @@ use std::collections::{BTreeSet, VecDeque};
 use std::ops::Bound;
 use std::sync::Arc;
 
+use hashbrown::HashMap;
 use parking_lot::Mutex;
-use platform::hash::HashMap;
-use platform::watch;
 use proto::peer::{Pull, Row, Rows};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 
 use crate::router::Weight;
 
@@ -48,7 +47,7 @@ pub(super) fn digest(filter: &str) -> u128 {
 pub(super) struct OwnTable {
     head: Head,
     rows: BTreeSet<Arc<str>>,
-    weights: HashMap<Arc<str>, Weight>,
+    weights: HashMap<Arc<str>, Weight, foldhash::fast::RandomState>,
     log: VecDeque<(Arc<str>, bool)>,
     log_bytes: usize,
     log_limit: usize,

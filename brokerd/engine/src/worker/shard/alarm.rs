@@ -9,11 +9,9 @@ const AWAKE: u8 = 0;
 const ASLEEP: u8 = 1;
 const RUNG: u8 = 2;
 
-type WakeThread = Box<dyn Fn() + Send + Sync>;
-
 pub(crate) struct Alarm {
     state: AtomicU8,
-    thread: OnceLock<WakeThread>,
+    thread: OnceLock<mio::Waker>,
 }
 
 impl Default for Alarm {
@@ -24,7 +22,7 @@ impl Default for Alarm {
 }
 
 impl Alarm {
-    pub(crate) fn wakes(&self, thread: WakeThread) {
+    pub(crate) fn wakes(&self, thread: mio::Waker) {
         let _ = self.thread.set(thread);
     }
 
@@ -32,7 +30,7 @@ impl Alarm {
         if self.state.swap(RUNG, Ordering::SeqCst) == ASLEEP
             && let Some(thread) = self.thread.get()
         {
-            thread();
+            let _ = thread.wake(); // writing to an eventfd cannot fail here
         }
     }
 

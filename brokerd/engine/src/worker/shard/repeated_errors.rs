@@ -2,8 +2,7 @@
 //! deliveries.
 
 use std::fmt::Display;
-
-use tokio::time::Instant;
+use std::time::Instant;
 
 use super::Shard;
 use crate::access::{Action, Remedy};
