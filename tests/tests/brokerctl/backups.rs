@@ -58,6 +58,12 @@ async fn users_rights_and_bans_come_back_and_nothing_that_was_revoked() {
     run(&old, &["authz", "rules", "client", "pump", &acl]).await;
     old.ctl().table(&["admins", "add", "night", "--role", "operator"]).await;
     assert_eq!(login(&old, "pump", pump).await, 0);
+    // The CONNACK does not wait until the first use of a secret is written.
+    eventually(SOON, "the first use of the secret", async || {
+        let users = run(&old, &["users", "list"]).await;
+        if users[0]["credentials"][0]["first_used"].is_u64() { Ok(()) } else { Err(users.to_string()) }
+    })
+    .await;
     let lists: [&[&str]; 5] = [
         &["users", "list"],
         &["groups", "list"],
