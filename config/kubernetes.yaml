@@ -97,7 +97,7 @@ spec:
       terminationGracePeriodSeconds: 75
       containers:
         - name: brokerd
-          image: brokerd:0.2.0
+          image: brokerd:0.3.0
           args: ["--node-name", "$(POD_NAME)"]
           env:
             - { name: POD_NAME, valueFrom: { fieldRef: { fieldPath: metadata.name } } }

@@ -13,7 +13,7 @@ use crate::api::{self, Api, Gathered, Scope};
 use crate::failure::Failure;
 use crate::session::Session;
 
-const LOOK: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Polls between two lines of progress.
 const LINES: u32 = 10;
 
@@ -157,7 +157,7 @@ pub(crate) async fn wait(session: &mut Session<'_>, api: &mut Api, node: &str) -
             }
         }
         looks = looks.wrapping_add(1);
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 

@@ -5,14 +5,14 @@ use std::path::Path;
 use crate::failure::Failure;
 
 /// Maximum size of a file with rules, in bytes.
-const LONGEST: usize = 200_000;
+const MAX_LENGTH: usize = 200_000;
 
 /// The rules in a file, one per line.
 pub(crate) fn read(path: &Path) -> Result<Vec<String>, Failure> {
     let wrong = |why: &dyn std::fmt::Display| Failure::Usage(format!("{}: {why}", path.display()));
     let bytes = std::fs::read(path).map_err(|error| wrong(&error))?;
-    if bytes.len() > LONGEST {
-        return Err(wrong(&format!("has more than {LONGEST} bytes, the limit for rules")));
+    if bytes.len() > MAX_LENGTH {
+        return Err(wrong(&format!("has more than {MAX_LENGTH} bytes, the limit for rules")));
     }
     let text = files::decode(bytes).map_err(|why| wrong(&why))?;
     Ok(files::lines(&text).map(|(_, line)| line.to_owned()).collect())

@@ -12,7 +12,7 @@ use crate::text::printable;
 const CHUNK: usize = 1000;
 /// Maximum number of characters shown in a cell. A client id may have 65,535, and would make every other line as long.
 const CELL: usize = 250;
-const GAP: usize = 2;
+const SPACING: usize = 2;
 /// Columns are never narrowed below this width.
 const LEAST: usize = 8;
 
@@ -106,10 +106,10 @@ impl<'a> Writer<'a> {
             table.add_row(cells.collect::<Vec<_>>());
         }
         // The two spaces between columns are padding, which counts towards the width.
-        let width = |at: &usize| u16::try_from(self.widths[*at] + GAP).unwrap_or(u16::MAX);
+        let width = |at: &usize| u16::try_from(self.widths[*at] + SPACING).unwrap_or(u16::MAX);
         table.set_constraints(shown.iter().map(|at| ColumnConstraint::LowerBoundary(Width::Fixed(width(at)))));
         for column in table.column_iter_mut() {
-            column.set_padding((0, u16::try_from(GAP).unwrap_or_default()));
+            column.set_padding((0, u16::try_from(SPACING).unwrap_or_default()));
         }
         writeln!(self.out, "{}", table.trim_fmt())?;
         Ok(self.out.flush()?)
@@ -119,7 +119,8 @@ impl<'a> Writer<'a> {
     fn fit(&mut self) {
         let Some(room) = self.width else { return };
         let (columns, least, widths) = (&self.columns, &self.least, &mut self.widths);
-        let total = |shown: &[usize], widths: &[usize]| shown.iter().map(|at| widths[*at] + GAP).sum::<usize>() - GAP;
+        let total =
+            |shown: &[usize], widths: &[usize]| shown.iter().map(|at| widths[*at] + SPACING).sum::<usize>() - SPACING;
         let shown = self.shown.get_or_insert_with(|| {
             let mut shown: Vec<usize> = (0..columns.len()).collect();
             if total(&shown, widths) > room {

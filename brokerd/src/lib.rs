@@ -20,5 +20,6 @@ pub use brokerd_base::{
 };
 pub use brokerd_cluster::cluster;
 pub use brokerd_engine::{listener, transport, worker};
+pub use brokerd_handoff::handoff;
 
 use brokerd_base::{BackgroundThread, blocking, boxed, http_client};

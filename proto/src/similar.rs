@@ -1,7 +1,7 @@
 //! Decides whether a word may be a typo of another one. Every "did you mean" of brokerd and brokerctl asks here.
 
 /// Longer text is no typo, and the time of the comparison grows with its length.
-const LONGEST: usize = 100;
+const MAX_LENGTH: usize = 100;
 
 /// The known word that is most similar to `typed`, if any is similar.
 pub fn nearest<'k>(typed: &str, known: impl IntoIterator<Item = &'k str>) -> Option<&'k str> {
@@ -11,7 +11,7 @@ pub fn nearest<'k>(typed: &str, known: impl IntoIterator<Item = &'k str>) -> Opt
 /// The number of edits between similar words. `None` if the words are not similar.
 #[must_use]
 pub fn distance(typed: &str, known: &str) -> Option<usize> {
-    if typed.len() > LONGEST {
+    if typed.len() > MAX_LENGTH {
         return None;
     }
     let (typed, known) = (typed.to_lowercase(), known.to_lowercase());

@@ -17,7 +17,7 @@ use crate::failure::Failure;
 const PAUSE: u64 = 200_000_000;
 /// The most connections to open in one turn. Their CONNECT leaves only after that, and brokers do not wait for it long.
 const AT_ONCE: usize = 128;
-const LOOK: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The numbers of the devices.
 #[derive(Clone, Copy, Debug)]
@@ -112,7 +112,7 @@ impl Devices {
         {
             self.open(fleet, at)?;
         }
-        let turned = fleet.turn(LOOK, &mut |at, event, out| match event {
+        let turned = fleet.turn(POLL_INTERVAL, &mut |at, event, out| match event {
             Event::Packet(packet) => self.take(at, packet, out),
             Event::Closed(_) => self.closed(at),
         });

@@ -1,7 +1,7 @@
 use hdrhistogram::Histogram;
 
 /// An hour. Longer durations count as this one.
-const LONGEST: u64 = 3_600_000_000_000;
+const MAX_VALUE: u64 = 3_600_000_000_000;
 
 pub(crate) const PERCENTILES: [(&str, f64); 5] =
     [("p50", 50.0), ("p90", 90.0), ("p99", 99.0), ("p99.9", 99.9), ("p99.99", 99.99)];
@@ -12,7 +12,7 @@ pub(crate) struct Durations(Option<Histogram<u64>>);
 
 impl Durations {
     pub(crate) fn new() -> Self {
-        Self(Histogram::new_with_bounds(1, LONGEST, 3).ok())
+        Self(Histogram::new_with_bounds(1, MAX_VALUE, 3).ok())
     }
 
     pub(crate) fn record(&mut self, nanoseconds: u64) {

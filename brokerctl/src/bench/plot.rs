@@ -8,7 +8,7 @@ use super::watch::Sample;
 const WIDTH: f64 = 720.0;
 const HEIGHT: f64 = 240.0;
 const LEFT: f64 = 90.0;
-const GAP: f64 = 60.0;
+const SPACING: f64 = 60.0;
 const COLOURS: [&str; 4] = ["#0b6", "#06c", "#c40", "#808"];
 
 #[derive(Clone, Debug)]
@@ -70,13 +70,13 @@ impl Plot {
             let marks = ["0", "90", "99", "99.9", "99.99"].iter().enumerate();
             let marks = marks.map(|(nines, text)| (nines as f64, (*text).to_owned())).collect();
             diagram(&mut body, &Axes { top, label: "microseconds", below: "percentile", marks }, &self.curves);
-            top += HEIGHT + GAP;
+            top += HEIGHT + SPACING;
         }
         for (label, line) in &self.lines {
             let end = line.points.last().map_or(1.0, |point| point.0).max(0.001);
             let marks = (0..=4).map(|part| end * f64::from(part) / 4.0).map(|at| (at, format!("{at:.1}"))).collect();
             diagram(&mut body, &Axes { top, label, below: "seconds", marks }, std::slice::from_ref(line));
-            top += HEIGHT + GAP;
+            top += HEIGHT + SPACING;
         }
         let (width, title) = (LEFT + WIDTH + 30.0, &self.title);
         format!(

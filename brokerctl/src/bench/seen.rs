@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 
 /// Maximum number of words, each for 64 messages.
-const LONGEST: usize = 1 << 16;
+const MAX_LENGTH: usize = 1 << 16;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Seen {
@@ -30,7 +30,7 @@ impl Seen {
         let Some(offset) = number.checked_sub(self.base) else {
             return Arrival::Again;
         };
-        if offset >= 64 * LONGEST as u64 + self.words.len() as u64 * 64 {
+        if offset >= 64 * MAX_LENGTH as u64 + self.words.len() as u64 * 64 {
             // The number is too far ahead for the bitmap: start a new one.
             self.words.clear();
             self.base = number / 64 * 64;
@@ -46,7 +46,7 @@ impl Seen {
         self.words[word] |= bit;
         let is_late = number < self.next;
         self.next = self.next.max(number + 1);
-        while self.words.front() == Some(&u64::MAX) || self.words.len() > LONGEST {
+        while self.words.front() == Some(&u64::MAX) || self.words.len() > MAX_LENGTH {
             self.words.pop_front();
             self.base += 64;
         }
@@ -77,7 +77,7 @@ mod tests {
         for number in 1..8_000_000 {
             seen.record(number);
         }
-        assert!(seen.words.len() <= LONGEST);
+        assert!(seen.words.len() <= MAX_LENGTH);
         assert_eq!(seen.record(7_999_999), Arrival::Again);
     }
 }

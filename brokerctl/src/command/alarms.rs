@@ -38,7 +38,9 @@ enum What {
     /// - `clock`: the clock of a node is wrong
     /// - `protocol`: two nodes have no version of the peer protocol in common
     /// - `store_down`, `store_full`: the session store has failed or is full
-    /// - `no_quorum`: a node refuses persistent sessions because other nodes are missing
+    /// - `no_quorum`: a node without a majority refuses persistent sessions, and QoS 1 and 2
+    /// - `store_offline`: the sessions of a node and their replica are both unavailable
+    /// - `store_lost`: a node has returned without its latest data, and had no replica
     /// - `no_copy`: no other node has a replica of a node's sessions
     /// - `overload`: a node uses more memory than it should
     /// - `descriptors`: too many files and connections are open

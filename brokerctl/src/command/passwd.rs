@@ -17,7 +17,7 @@ use crate::output::json;
 use crate::session::Session;
 use crate::text::printable;
 use file::Change;
-use input::LONGEST;
+use input::MAX_LENGTH;
 
 /// Add, change or delete a user in a password file
 ///
@@ -89,8 +89,8 @@ pub(super) fn ask(user: &str, from_stdin: bool, err: &mut dyn Write) -> Result<V
     if password.ends_with(b" ") {
         writeln!(err, "the password ends with a space, which clients must send too: `echo` on Windows adds one")?;
     }
-    if password.is_empty() || password.len() > LONGEST {
-        return Err(Failure::Usage(format!("a password must have 1 to {LONGEST} bytes")));
+    if password.is_empty() || password.len() > MAX_LENGTH {
+        return Err(Failure::Usage(format!("a password must have 1 to {MAX_LENGTH} bytes")));
     }
     Ok(password)
 }
@@ -98,7 +98,7 @@ pub(super) fn ask(user: &str, from_stdin: bool, err: &mut dyn Write) -> Result<V
 /// Rejects names that the broker would read differently, or that clients cannot send.
 fn check_name(name: &str) -> Result<(), Failure> {
     let is_quoted = name.len() > 1 && ['"', '\''].iter().any(|mark| name.starts_with(*mark) && name.ends_with(*mark));
-    let fits = (1..=LONGEST).contains(&name.len()) && !name.contains(|c: char| c == ':' || files::is_hidden(c));
+    let fits = (1..=MAX_LENGTH).contains(&name.len()) && !name.contains(|c: char| c == ':' || files::is_hidden(c));
     if fits && !name.starts_with('#') && name.trim() == name && !is_quoted {
         return Ok(());
     }

@@ -30,8 +30,11 @@ impl BackgroundThread {
     }
 
     fn begin(name: &str, first: fn()) -> io::Result<Self> {
-        let runtime = Builder::new_current_thread().enable_all().build()?;
         let (lives, ended) = oneshot::channel();
+        if platform::simulation::is_active() {
+            return Ok(Self { runtime: Handle::current(), _lives: lives });
+        }
+        let runtime = Builder::new_current_thread().enable_all().build()?;
         let background = Self { runtime: runtime.handle().clone(), _lives: lives };
         let run = move || {
             first();

@@ -28,12 +28,14 @@ const SEEDS: &str = "seeds";
 const PEERS: &str = "peers";
 /// See [`DataDir::members`].
 const MEMBERS: &str = "members";
+/// The view of a cluster with replicas, and this node's vote.
+const VIEW: &str = "view";
 /// The most seeds to remember, without the oldest ones; and the most peers.
-const MOST_SEEDS: usize = 64;
+const MAX_SEEDS: usize = 64;
 /// A host name of 253 bytes, with its port.
-const LONGEST_SEED: usize = 260;
+const MAX_SEED: usize = 260;
 /// No file of this module is larger.
-const LARGEST: u64 = (MOST_SEEDS * (LONGEST_SEED + 1)) as u64;
+const LARGEST: u64 = (MAX_SEEDS * (MAX_SEED + 1)) as u64;
 
 const SECOND: u64 = 1000;
 const MINUTE: u64 = 60 * SECOND;
@@ -195,7 +197,7 @@ impl DataDir {
         let mut seeds = state.seeds.clone();
         seeds.retain(|known| known != seed);
         seeds.push(seed.to_owned());
-        let excess = seeds.len().saturating_sub(MOST_SEEDS);
+        let excess = seeds.len().saturating_sub(MAX_SEEDS);
         seeds.drain(..excess);
         self.write(SEEDS, &(seeds.join("\n") + "\n"))?;
         state.seeds = seeds;
@@ -207,10 +209,10 @@ impl DataDir {
         self.state.lock().peers.clone()
     }
 
-    /// Replaces the known addresses. Only the first `MOST_SEEDS` are saved.
+    /// Replaces the known addresses. Only the first `MAX_SEEDS` are saved.
     pub fn remember_peers(&self, peers: &[String]) -> Result<(), Error> {
         let mut state = self.state.lock();
-        let peers: Vec<String> = peers.iter().filter(|peer| is_seed(peer)).take(MOST_SEEDS).cloned().collect();
+        let peers: Vec<String> = peers.iter().filter(|peer| is_seed(peer)).take(MAX_SEEDS).cloned().collect();
         if state.peers != peers {
             self.write(PEERS, &peers.iter().fold(String::new(), |text, peer| text + peer + "\n"))?;
             state.peers = peers;
@@ -241,6 +243,24 @@ impl DataDir {
         self.write(SEEDS, "")?;
         state.seeds.clear();
         Ok(())
+    }
+
+    /// The text of the file `view`, which the crate `handoff` reads and writes.
+    pub fn view(&self) -> io::Result<Option<String>> {
+        match std::fs::read(self.path.join(VIEW)) {
+            Ok(bytes) => Ok(Some(String::from_utf8_lossy(&bytes).into_owned())),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    pub fn save_view(&self, text: &str) -> Result<(), Error> {
+        self.write(VIEW, text)
+    }
+
+    /// Keeps an unreadable view for inspection.
+    pub fn set_view_aside(&self) -> io::Result<()> {
+        std::fs::rename(self.path.join(VIEW), self.path.join("view.damaged"))
     }
 
     fn read<T>(&self, name: &str, parse: impl Fn(&str) -> Option<T>) -> Result<Option<T>, Error> {
@@ -368,7 +388,7 @@ fn members(text: &str) -> Option<Vec<(String, SocketAddr)>> {
 fn is_seed(text: &str) -> bool {
     let port = text.rsplit_once(':').filter(|(host, _)| !host.is_empty()).map(|(_, port)| port);
     let printable = text.bytes().all(|byte| byte.is_ascii_graphic());
-    printable && text.len() <= LONGEST_SEED && port.is_some_and(|port| port.parse::<u16>().is_ok_and(|port| port != 0))
+    printable && text.len() <= MAX_SEED && port.is_some_and(|port| port.parse::<u16>().is_ok_and(|port| port != 0))
 }
 
 #[cfg(test)]

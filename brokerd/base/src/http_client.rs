@@ -213,8 +213,8 @@ fn request(question: &Question<'_>, authority: &str) -> Result<Request<Full<Byte
 
 /// Truncates and escapes foreign text for a line of the log.
 pub fn shown(text: &str) -> String {
-    const LONGEST: usize = 200;
-    text.chars().take(LONGEST).flat_map(char::escape_debug).collect()
+    const MAX_LENGTH: usize = 200;
+    text.chars().take(MAX_LENGTH).flat_map(char::escape_debug).collect()
 }
 
 /// Reads the files again at each call, because rotation replaces them.

@@ -109,7 +109,7 @@ metrics! {
     DroppedPeerQueueFull = "messages.dropped.peer_queue_full":
         "QoS 0 messages dropped because the queue to another node was full: the link or the node is slow",
     DroppedPeerDown = "messages.dropped.peer_down":
-        "Messages for a down node that were dropped because its sessions were in memory, it did not come back, or `cluster.offline_queue` was full",
+        "Messages for a down node that were dropped because its sessions were in memory, it did not come back, its store was offline, or `cluster.offline_queue` was full",
     DeliveryDropped = "delivery.dropped": "Deliveries dropped, for any reason",
     DeliveryDroppedNoLocal = "delivery.dropped.no_local":
         "Deliveries skipped because the publisher itself subscribed with No Local",
@@ -215,6 +215,7 @@ metrics! {
     StoreMessagesExpired = "store.expired.messages": "Messages that expired in the store while no node owned them",
     StoreLate = "store.late": "Client requests that timed out waiting for the store",
     StorePaused = "store.paused": "Times a publisher was paused because the store was lagging",
+    OutboxFull = "cluster.outbox.full": "Messages that found an outbox full: their publisher was paused, or they were dropped for lack of a majority",
     CopiesDropped = "store.copies.dropped":
         "Replicas of other nodes' sessions deleted because they were unreadable or the disk was full",
     PublishersWaited = "delivery.publishers_waited": "Times publishers waited for a client whose queue was half full",

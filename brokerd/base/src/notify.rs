@@ -12,7 +12,7 @@ use rustix::time::{ClockId, clock_gettime};
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
 /// How long to wait for a manager that does not read. systemd has room for hundreds of messages.
-const PATIENCE: Duration = Duration::from_millis(100);
+const TIMEOUT: Duration = Duration::from_millis(100);
 /// The number of watchdog messages per timeout.
 const BEATS: u32 = 4;
 
@@ -87,7 +87,7 @@ impl Manager {
     fn send(&self, message: &str) {
         let Some(address) = &self.address else { return };
         let sent = UnixDatagram::unbound().and_then(|socket| {
-            socket.set_write_timeout(Some(PATIENCE))?;
+            socket.set_write_timeout(Some(TIMEOUT))?;
             socket.connect_addr(address)?;
             socket.send(message.as_bytes())
         });

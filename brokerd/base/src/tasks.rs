@@ -1,5 +1,6 @@
 //! Gives tasks a common type. Tokio compiles thousands of lines for each type of future or closure that becomes a task.
 
+use platform::simulation;
 use tokio::sync::oneshot;
 
 use crate::registry::Boxed;
@@ -15,7 +16,10 @@ pub struct Aborted;
 /// Starts work on a thread that may block. The work finishes even if nobody waits for it.
 pub fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Boxed<'static, Result<T, Aborted>> {
     let (done_tx, done_rx) = oneshot::channel();
-    start(Box::new(move || drop(done_tx.send(work()))));
+    start(Box::new(move || {
+        let result = work();
+        after_sync(Box::new(move || drop(done_tx.send(result))));
+    }));
     outcome(done_rx)
 }
 
@@ -24,5 +28,20 @@ fn outcome<T: Send + 'static>(done_rx: oneshot::Receiver<T>) -> Boxed<'static, R
 }
 
 fn start(work: Box<dyn FnOnce() + Send>) {
-    tokio::task::spawn_blocking(work);
+    if simulation::is_active() {
+        tokio::spawn(boxed(async move { work() }));
+    } else {
+        tokio::task::spawn_blocking(work);
+    }
+}
+
+/// A simulated disk does not block, so the answer waits for its syncs.
+fn after_sync(answer: Box<dyn FnOnce() + Send>) {
+    if !simulation::is_active() {
+        return answer();
+    }
+    tokio::spawn(boxed(async move {
+        simulation::synced().await;
+        answer();
+    }));
 }

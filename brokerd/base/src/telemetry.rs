@@ -29,7 +29,7 @@ use crate::config::{self, LogFormat};
 static OUTPUT: LazyLock<Lines> = LazyLock::new(|| Lines::to(std::io::stdout()));
 static LOG: LazyLock<Lines> = LazyLock::new(|| Lines::to(std::io::stderr()));
 /// How long to wait at the end until the last lines are read.
-const PATIENCE: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Applies a filter, if one is given, and returns the active one. It is global, because the process has one log.
 type Exchange = Box<dyn Fn(Option<EnvFilter>) -> Option<String> + Send + Sync>;
@@ -146,13 +146,13 @@ fn say_panic(panic: &PanicHookInfo<'_>) {
     let (thread, trace) = (std::thread::current(), Backtrace::capture());
     let trace = if trace.status() == BacktraceStatus::Captured { format!("{trace}\n") } else { String::new() };
     LOG.push(plain(format!("thread `{}` {panic}\n{trace}", thread.name().unwrap_or_default())).into());
-    LOG.flush(PATIENCE); // the process may end now
+    LOG.flush(TIMEOUT); // the process may end now
 }
 
 /// Waits until the last lines are written, unless nobody reads them.
 pub fn finish() {
-    OUTPUT.flush(PATIENCE);
-    LOG.flush(PATIENCE);
+    OUTPUT.flush(TIMEOUT);
+    LOG.flush(TIMEOUT);
 }
 
 /// The log lines that were dropped since the start, because nobody read them in time.

@@ -2,10 +2,11 @@
 //! certificates and other machines. It may jump at any moment, and be wrong until long after the start.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use mqtt::Time;
 use store::UnixMillis;
+use tokio::time::Instant;
 
 mod machine;
 

@@ -12,7 +12,7 @@ use crate::{Action, Direction, Envelope};
 const NAME: &str = "brokerd-rejected";
 /// Below the number of packet identifiers.
 const MAX_LETTERS: usize = 60_000;
-const LONGEST_REASON: usize = 300;
+const MAX_REASON: usize = 300;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Retry {
@@ -157,7 +157,7 @@ impl DeadLetters {
 fn encode(envelope: &Envelope, direction: Direction, why: &str, wall: u64) -> Message {
     let Envelope { id, at, message } = envelope;
     let direction = if direction == Direction::Out { "out" } else { "in" };
-    let why: String = why.chars().filter(|letter| *letter != '\0').take(LONGEST_REASON).collect();
+    let why: String = why.chars().filter(|letter| *letter != '\0').take(MAX_REASON).collect();
     let facts = format!("{id:032x} {direction} {at} {wall} {} {} {why}", message.qos as u8, u8::from(message.retain));
     let mut properties = Vec::new();
     codec::put_user_property(&mut properties, NAME, &facts);

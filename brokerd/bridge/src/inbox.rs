@@ -10,7 +10,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::{Action, Delivered, Envelope, LocalTerms};
 
 /// The most bytes that wait for this broker, and one more message.
-const MOST_BYTES: usize = 8 << 20;
+const MAX_BYTES: usize = 8 << 20;
 
 /// A PUBLISH of the target.
 #[derive(Debug)]
@@ -69,7 +69,7 @@ impl Inbox {
     }
 
     pub(crate) fn has_room(&self, window: usize) -> bool {
-        self.open.len() < window && self.bytes < MOST_BYTES
+        self.open.len() < window && self.bytes < MAX_BYTES
     }
 
     pub(crate) fn push(&mut self, open: Open) {

@@ -7,7 +7,7 @@ use mqtt::bridge_topic::{BridgeTopic, covers, overlap};
 use mqtt::{Qos, RetainHandling, Time};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::timers::{FIRST_PAUSE, LONGEST_FLAPPING_PAUSE, LONGEST_PAUSE};
+use crate::timers::{FIRST_PAUSE, MAX_FLAPPING_PAUSE, MAX_PAUSE};
 use crate::{Action, Note, Settings, Terms};
 
 #[derive(Debug, PartialEq, Eq)]
@@ -110,7 +110,7 @@ impl Subscriptions {
     pub(crate) fn disconnected(&mut self, why: Option<&str>, now: Time) -> bool {
         self.terms = None;
         let Some(((at, _), why)) = self.asked.take().zip(why) else { return false };
-        self.all[at].refuse(why, LONGEST_FLAPPING_PAUSE, now);
+        self.all[at].refuse(why, MAX_FLAPPING_PAUSE, now);
         true
     }
 
@@ -120,7 +120,7 @@ impl Subscriptions {
         one.note(result.is_ok(), actions);
         match result {
             Ok(()) => (one.state, one.refusals) = (State::Granted, 0),
-            Err(why) => one.refuse(why, LONGEST_PAUSE, now),
+            Err(why) => one.refuse(why, MAX_PAUSE, now),
         }
     }
 

@@ -3,12 +3,12 @@
 /// The first pause before connecting again, or after "try later".
 pub(crate) const FIRST_PAUSE: u64 = 1000;
 /// The longest pause while the target is unreachable or accepts nothing, so that the messages leave soon after an outage.
-pub(crate) const LONGEST_PAUSE: u64 = 15_000;
+pub(crate) const MAX_PAUSE: u64 = 15_000;
 /// The longest pause after connections that broke soon. Another client may have the same client id, and each
 /// disconnects the other.
-pub(crate) const LONGEST_FLAPPING_PAUSE: u64 = 60_000;
+pub(crate) const MAX_FLAPPING_PAUSE: u64 = 60_000;
 /// The longest `Retry-After` that is respected.
-pub(crate) const LONGEST_RETRY_AFTER: u64 = 3_600_000;
+pub(crate) const MAX_RETRY_AFTER: u64 = 3_600_000;
 /// A connection that lasts this long has not broken because of a message.
 pub(crate) const STABLE: u64 = 10_000;
 /// How long refused messages are passed at full speed in search of one that is accepted.
@@ -35,7 +35,7 @@ pub(crate) const FETCH: u64 = 300_000;
 /// The pause after `failures` failures in a row. It begins at 100 ms, and doubles with every second failure.
 pub(crate) fn backoff(failures: u32) -> u64 {
     let base = if failures.is_multiple_of(2) { 100 } else { 141 };
-    (base << (failures / 2).min(10)).min(LONGEST_PAUSE)
+    (base << (failures / 2).min(10)).min(MAX_PAUSE)
 }
 
 /// The number of failures from which [`backoff`] exceeds [`FIRST_PAUSE`].

@@ -8,7 +8,7 @@ use crate::Message;
 use crate::message::SharedMessage;
 
 /// The most messages in the pool. Receivers on other threads release theirs late.
-const MOST: usize = 128;
+const LIMIT: usize = 128;
 /// The largest message in the pool, in bytes.
 const LARGEST: usize = 1 << 10;
 
@@ -41,7 +41,7 @@ impl Pool {
         if message.capacity() > LARGEST {
             return;
         }
-        if self.used.len() == MOST {
+        if self.used.len() == LIMIT {
             self.used.pop_front();
         }
         self.used.push_back(message);

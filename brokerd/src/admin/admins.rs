@@ -14,7 +14,7 @@ use crate::identities::{
 };
 
 /// Limit for all administrators, because each change reads all of them.
-const MOST: usize = 1000;
+const LIMIT: usize = 1000;
 
 pub(super) async fn order(table: Option<&Identities>, order: AdminOrder) -> NodeAnswer {
     let Some(table) = table else { return refusal(OFF) };
@@ -55,7 +55,7 @@ fn answer(done: Result<(String, Told), Refusal>) -> NodeAnswer {
 fn all(table: &Identities) -> Vec<(Key, Row)> {
     let (mut rows, mut after) = (Vec::new(), Some(String::new()));
     while let Some(name) = after {
-        let (page, next) = table.page(Kind::Admin, "", &name, MOST);
+        let (page, next) = table.page(Kind::Admin, "", &name, LIMIT);
         rows.extend(page);
         after = next;
     }
@@ -123,7 +123,7 @@ async fn change(
         });
         return edit.await.map(|((), told)| (String::new(), told));
     }
-    if there >= MOST {
+    if there >= LIMIT {
         return Err(wrong("the limit of 1,000 is reached: delete one first"));
     }
     let (new, token) = match hash {

@@ -314,7 +314,11 @@ impl ThisNode {
         {
             alone.routes = self.local.filter_counts().0;
         }
-        wire::Members { members: members.into_iter().map(convert::member).collect() }
+        let view = self.nodes.get().and_then(Weak::upgrade).and_then(|nodes| nodes.view());
+        wire::Members {
+            members: members.into_iter().map(convert::member).collect(),
+            roles: view.iter().flat_map(convert::roles).collect(),
+        }
     }
 
     async fn reload_access(&self) -> wire::Reloaded {

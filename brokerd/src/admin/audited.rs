@@ -1,13 +1,12 @@
 //! Records changes through the management API, and their results, in the audit log. Does not alter answers.
 
-use std::time::Instant;
-
 use prost::Message;
 use proto::admin as wire;
 use proto::admin::ask_part::Part;
 use proto::admin::node_answer::Answer;
 use proto::admin::{AskPart, ListQuestion, NodeAnswer, PageCursor};
 use tokio::sync::mpsc;
+use tokio::time::Instant;
 use tonic::Status;
 
 use super::answer::{ThisNode, refusal, whole};

@@ -8,12 +8,12 @@ use proto::admin::{BanOrder, ListQuestion, NodeAnswer};
 use proto::lists::Rows;
 
 use super::answer::{refusal, whole};
-use super::identities::{MOST, OFF, told};
+use super::identities::{LIMIT, OFF, told};
 use crate::config::printable;
 use crate::identities::{Banned, Identities, Key, Refusal, Row, bans};
 
 /// Limit for a reason in bytes, because it must fit a line of a table.
-const LONGEST_REASON: usize = 256;
+const MAX_REASON: usize = 256;
 
 pub(super) async fn order(table: Option<&Identities>, order: BanOrder) -> NodeAnswer {
     let Some(table) = table else { return refusal(OFF) };
@@ -68,8 +68,8 @@ fn check(order: &BanOrder) -> Result<Banned, String> {
     if matches!(banned, Banned::Ip(_)) && !order.tenant.is_empty() {
         return Err(format!("`{banned}`: bans of addresses apply to all tenants: omit the tenant"));
     }
-    if order.reason.len() > LONGEST_REASON {
-        return Err(format!("the reason has {} bytes; at most {LONGEST_REASON} are allowed", order.reason.len()));
+    if order.reason.len() > MAX_REASON {
+        return Err(format!("the reason has {} bytes; at most {MAX_REASON} are allowed", order.reason.len()));
     }
     if let Some(hidden) = order.reason.chars().find(|c| c.is_control() || files::is_hidden(*c)) {
         return Err(format!("the reason contains the invisible character U+{:04X}", u32::from(hidden)));
@@ -89,7 +89,7 @@ fn check(order: &BanOrder) -> Result<Banned, String> {
 pub(super) fn list(table: Option<&Identities>, list: &ListQuestion) -> NodeAnswer {
     let Some(table) = table else { return refusal(OFF) };
     let Ok(after) = std::str::from_utf8(&list.cursor) else { return refusal("invalid cursor for this node") };
-    let limit = if list.limit == 0 { MOST } else { (list.limit as usize).min(MOST) };
+    let limit = if list.limit == 0 { LIMIT } else { (list.limit as usize).min(LIMIT) };
     let (now, (rows, next)) = (table.now(), table.bans_behind(after, limit));
     let view = |(key, row): (Key, Row)| {
         let ban = view(&Banned::of_name(&key.name)?, row, now)?;

@@ -5,6 +5,7 @@ use proto::admin as wire;
 use super::local::{Listener, Order};
 use crate::cluster::{Link, Member, MemberState};
 use crate::config::Setting;
+use crate::handoff::{Departure, StoreEntry, View};
 use crate::listener::Certificate;
 use crate::tickets::KeyView;
 use crate::worker::view::{ClientView, SubscriptionView};
@@ -110,6 +111,29 @@ pub(super) fn member(member: Member) -> wire::Member {
         since: member.since,
         link: member.link.map(link),
     }
+}
+
+/// One row for each name. An offline store matters more than a new process of its node.
+pub(super) fn roles(view: &View) -> Vec<wire::NodeRole> {
+    let row = |name: &str, role: &str, store: Option<&StoreEntry>, zone: &str| {
+        let replica =
+            store.and_then(|store| store.replica.as_ref()).map(|replica| replica.node.clone()).unwrap_or_default();
+        wire::NodeRole { name: name.into(), role: role.into(), replica, zone: zone.into() }
+    };
+    let offline = view.offline().map(|store| row(&store.node, "offline", Some(store), ""));
+    let members = view
+        .members
+        .iter()
+        .map(|it| row(&it.name, if it.is_voter { "voter" } else { "member" }, view.store(it.store), &it.zone));
+    let former = view.former.iter().filter_map(|it| match it.departure {
+        Departure::Fenced => Some(row(&it.name, "fenced", None, "")),
+        Departure::Stopped { .. } => Some(row(&it.name, "stopped", None, "")),
+        Departure::Left => None,
+    });
+    let mut rows: Vec<wire::NodeRole> = offline.chain(members).chain(former).collect();
+    rows.sort_by(|one, next| one.name.cmp(&next.name));
+    rows.dedup_by(|later, first| later.name == first.name);
+    rows
 }
 
 fn link(link: Link) -> wire::Link {

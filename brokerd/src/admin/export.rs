@@ -2,7 +2,7 @@
 //! large record again might give a different version of it.
 
 use std::collections::VecDeque;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use proto::admin as wire;
@@ -10,20 +10,21 @@ use proto::admin::ExportQuestion;
 use proto::admin::node_answer::Answer;
 use proto::admin::{NodeAnswer, Piece};
 use store::archive::{self, Head, VERSION, Wanted, export, export_identities};
+use tokio::time::Instant;
 
 use super::answer::{refusal, whole};
 use super::stored_data::StoredData;
 use crate::identities::Identities;
 
 /// Limit for an answer, in bytes.
-const MOST: usize = 1 << 20;
+const LIMIT: usize = 1 << 20;
 /// The first byte of a cursor: a position in the store, or a kept rest.
 const OF_STORE: u8 = 0;
 const OF_REST: u8 = 1;
 /// Limit for exports that are in the middle of a record.
 const RESTS: usize = 4;
 /// A rest is dropped if it is not read within this time.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// The mark of a node without a store, which never receives sessions.
 const NO_STORE: &[u8] = b"memory";
 
@@ -41,16 +42,16 @@ struct One {
 impl Rest {
     /// Cuts a piece to size and keeps the rest. Returns the cursor for what follows.
     fn cut(&self, bytes: &mut Vec<u8>, next: Option<Vec<u8>>) -> Vec<u8> {
-        if bytes.len() <= MOST {
+        if bytes.len() <= LIMIT {
             return next.map(|next| [&[OF_STORE][..], &next].concat()).unwrap_or_default();
         }
         let (last, rests) = &mut *self.0.lock();
         *last += 1;
-        rests.retain(|one| one.since.elapsed() < PATIENCE);
+        rests.retain(|one| one.since.elapsed() < TIMEOUT);
         if rests.len() == RESTS {
             rests.pop_front();
         }
-        rests.push_back(One { number: *last, since: Instant::now(), bytes: bytes.split_off(MOST), next });
+        rests.push_back(One { number: *last, since: Instant::now(), bytes: bytes.split_off(LIMIT), next });
         [&[OF_REST][..], &last.to_be_bytes()].concat()
     }
 
@@ -154,11 +155,11 @@ mod tests {
 
     #[test]
     fn large_record_comes_in_pieces() {
-        let (rest, whole) = (Rest::default(), (0..=255).cycle().take(2 * MOST + 7).collect::<Vec<u8>>());
+        let (rest, whole) = (Rest::default(), (0..=255).cycle().take(2 * LIMIT + 7).collect::<Vec<u8>>());
         let (mut bytes, mut got, mut next) = (whole.clone(), Vec::new(), Some(vec![9]));
         for answers in 1.. {
             let cursor = rest.cut(&mut bytes, next);
-            assert!(bytes.len() <= MOST);
+            assert!(bytes.len() <= LIMIT);
             got.extend_from_slice(&bytes);
             if cursor[0] == OF_STORE {
                 assert_eq!((answers, &cursor[1..]), (3, &[9][..]));
@@ -172,7 +173,7 @@ mod tests {
     #[test]
     fn parallel_exports_are_limited() {
         let rest = Rest::default();
-        let cursors: Vec<_> = (0..=RESTS).map(|one| rest.cut(&mut vec![one as u8; MOST + 1], None)).collect();
+        let cursors: Vec<_> = (0..=RESTS).map(|one| rest.cut(&mut vec![one as u8; LIMIT + 1], None)).collect();
         assert!(rest.take(&cursors[0][1..]).is_none());
         for (one, cursor) in cursors.iter().enumerate().skip(1) {
             assert_eq!(rest.take(&cursor[1..]).unwrap().0, [one as u8]);

@@ -15,7 +15,7 @@ use crate::identities::{
 use crate::time::wall_millis;
 
 /// Limit for the names in an order, and for the rows in an answer.
-pub(super) const MOST: usize = 1000;
+pub(super) const LIMIT: usize = 1000;
 pub(super) const OFF: &str =
     "this node has no user database: set `auth.identities = true` on every node, and restart it";
 
@@ -35,7 +35,7 @@ pub(super) async fn order(table: &Identities, mut order: IdentityOrder, may_be_f
     let (Some(kind), Ok(what)) = (kind(&order.kind), What::try_from(order.what)) else {
         return refusal("unsupported request of another version");
     };
-    if order.names.len() > MOST {
+    if order.names.len() > LIMIT {
         return refusal("a request can have at most 1,000 names");
     }
     let checked = check(table, &order).await;

@@ -4,7 +4,7 @@ use proto::admin::node_answer::Answer;
 use proto::admin::{IdentitiesImported, IdentityImport, ImportedIdentity, Mistake, NodeAnswer, Told};
 
 use super::answer::{refusal, whole};
-use super::identities::{MOST, about, has_no_rights, kind};
+use super::identities::{LIMIT, about, has_no_rights, kind};
 use crate::access::{check_hash, check_rules};
 use crate::identities::credential::Kind as CredentialKind;
 use crate::identities::{self, About, Identities, Key, Kind, New, Refusal, Row, Stamp, is_there, new_id, orders};
@@ -12,7 +12,7 @@ use crate::identities::{self, About, Identities, Key, Kind, New, Refusal, Row, S
 /// Imports on all nodes. `may_be_free` is `auth.unrestricted_users`.
 pub(super) async fn import(table: &Identities, asked: IdentityImport, may_be_free: bool) -> NodeAnswer {
     let Some(kind) = kind(&asked.kind) else { return refusal("unsupported import of another version") };
-    if asked.rows.len() > MOST {
+    if asked.rows.len() > LIMIT {
         return refusal("an import can have at most 1,000 rows at a time");
     }
     let mut imported = IdentitiesImported::default();

@@ -5,7 +5,7 @@ use proto::admin::node_answer::Answer;
 use proto::admin::{IdentityQuestion, NodeAnswer};
 
 use super::answer::{refusal, whole};
-use super::identities::{MOST, OFF, kind};
+use super::identities::{LIMIT, OFF, kind};
 use crate::identities::credential::{Fate, Kind as CredentialKind};
 use crate::identities::{self, About, Identities, Key, Kind, Row};
 
@@ -18,7 +18,7 @@ pub(super) fn list(table: Option<&Identities>, ask: &IdentityQuestion) -> NodeAn
         let rows = row.map(|(row, key)| view(table, &key, row, now)).into_iter().collect();
         return whole(Answer::Identities(wire::Identities { rows, next: String::new() }));
     }
-    let limit = if ask.limit == 0 { MOST } else { (ask.limit as usize).min(MOST) };
+    let limit = if ask.limit == 0 { LIMIT } else { (ask.limit as usize).min(LIMIT) };
     let (rows, next) = table.page(kind, &ask.tenant, &ask.after, limit);
     let wanted = rows.into_iter().filter(|(_, row)| is_wanted(ask, row, now));
     let rows = wanted.map(|(key, row)| view(table, &key, row, now)).collect();

@@ -1,7 +1,8 @@
 //! This node's data about itself, collected from its modules. Never asks another node.
 
 use std::sync::Arc;
-use std::time::Instant;
+
+use tokio::time::Instant;
 
 use super::page::ROWS;
 use crate::access::Rules;

@@ -10,6 +10,12 @@ use crate::registry::Boxed;
 pub trait Nodes: Send + Sync {
     /// All known members, including those that are down.
     fn members(&self) -> Vec<Member>;
+
+    /// The last agreed view, in a cluster with replicas.
+    fn view(&self) -> Option<crate::handoff::View> {
+        None
+    }
+
     /// Sends a request to another node's [`crate::cluster::Answer`], with a deadline of `timeout`.
     fn ask<'a>(&'a self, node: &'a str, question: Bytes, timeout: Duration) -> Boxed<'a, Result<Bytes, AskError>>;
     /// Joins a cluster through a seed. Completes when this node is in sync with all members, or fails with the reason.

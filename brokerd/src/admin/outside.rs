@@ -29,6 +29,7 @@ pub struct Outside {
     pub drain: Drain,
     pub alarms: Arc<Board>,
     pub cluster: Option<Cluster>,
+    pub handoff: Option<Arc<crate::handoff::Handoff>>,
     pub index: Arc<Index>,
     pub workers: Workers,
     pub server_reference: String,
@@ -136,7 +137,16 @@ impl Outside {
     fn forget(&self, forget: &wire::ForgetQuestion) -> NodeAnswer {
         let done = match &self.cluster {
             Some(_) if forget.node == self.node => Err(ForgetError::NotDown),
-            Some(cluster) => cluster.force_forget(&forget.node, forget.is_trial),
+            Some(cluster) => {
+                let done = cluster.force_forget(&forget.node, forget.is_trial);
+                // A node that has just started knows an absent member only from its view.
+                let is_absent = matches!(done, Ok(()) | Err(ForgetError::Unknown));
+                let is_in_view = self
+                    .handoff
+                    .as_ref()
+                    .is_some_and(|handoff| is_absent && handoff.remove(&forget.node, forget.is_trial));
+                if is_in_view { Ok(()) } else { done }
+            }
             None => Err(ForgetError::Unknown),
         };
         let is_found = done != Err(ForgetError::Unknown);

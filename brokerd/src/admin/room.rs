@@ -11,7 +11,7 @@ use proto::admin::{NodeAnswer, NodeQuestion, Nothing};
 use super::answer::ThisNode;
 use crate::cluster::MemberState;
 
-const PATIENCE: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);
 
 impl ThisNode {
     /// Whether another member is serving and its store accepts messages.
@@ -20,7 +20,7 @@ impl ThisNode {
         let others = nodes.members().into_iter().filter(|member| !member.is_self && member.state == MemberState::Up);
         let question = NodeQuestion { question: Some(Question::Node(Nothing {})) }.encode_to_vec();
         for other in others {
-            let answer = nodes.ask(&other.name, question.clone().into(), PATIENCE).await;
+            let answer = nodes.ask(&other.name, question.clone().into(), TIMEOUT).await;
             let answer = answer.ok().and_then(|bytes| NodeAnswer::decode(bytes).ok()?.answer);
             if let Some(Answer::Node(node)) = answer
                 && node.state == "started"

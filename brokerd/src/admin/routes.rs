@@ -15,7 +15,7 @@ use super::page::{ROWS, Wanted};
 use crate::cluster::{AskError, Cluster, RouteSum};
 
 /// The time that a member may take for all names of its routes.
-const PATIENCE: Duration = Duration::from_secs(4);
+const TIMEOUT: Duration = Duration::from_secs(4);
 
 impl Outside {
     pub(super) async fn route_sums(&self) -> NodeAnswer {
@@ -64,7 +64,7 @@ impl Outside {
         let gathering = match self.cluster.clone() {
             _ if owner == self.node => crate::blocking(move || index.local_filters()),
             Some(cluster) => {
-                let names = tokio::time::timeout(PATIENCE, names(&cluster, owner)).await;
+                let names = tokio::time::timeout(TIMEOUT, names(&cluster, owner)).await;
                 let names = names.map_err(|_| AskError::Silent(owner.to_owned()).to_string())??;
                 crate::blocking(move || cluster.held_routes(&of, &names))
             }
@@ -80,7 +80,7 @@ async fn names(cluster: &Cluster, owner: &str) -> Result<Vec<Arc<str>>, String> 
     let mut names = Vec::new();
     loop {
         let question = NodeQuestion { question: Some(Question::RoutesOf(list.clone())) }.encode_to_vec();
-        let answer = cluster.ask(owner, question.into(), PATIENCE).await.map_err(|error| error.to_string())?;
+        let answer = cluster.ask(owner, question.into(), TIMEOUT).await.map_err(|error| error.to_string())?;
         let answer = NodeAnswer::decode(answer).map_err(|error| error.to_string())?;
         match answer.answer {
             Some(Answer::Topics(topics)) => names.extend(topics.rows.into_iter().map(Arc::from)),

@@ -17,7 +17,7 @@ use super::topics::IsWanted;
 use crate::registry::Boxed;
 
 /// The longest time spent on one answer, because the caller waits and the node has other work.
-const LOOK: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 impl ThisNode {
     /// Returns the selected rows. `None` if this version does not know a column or an operator. The caller then gets
@@ -70,7 +70,7 @@ impl ThisNode {
                 rows.truncate(first);
             }
             let is_full = rows.len() >= ROWS || rows.iter().map(R::encoded_len).sum::<usize>() >= BYTES;
-            if page.next.is_empty() || is_full || begun.elapsed() > LOOK {
+            if page.next.is_empty() || is_full || begun.elapsed() > POLL_INTERVAL {
                 return Some(NodeAnswer { answer: Some(R::answer(rows)), next: page.next, total: matched });
             }
             ask::list(&mut question)?.cursor = page.next;

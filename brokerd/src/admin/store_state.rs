@@ -1,7 +1,7 @@
 //! The state and statistics of the store, for the API and the metrics. Never blocks.
 
 use proto::admin as wire;
-use store::{Commit, Progress, SYNC_BOUNDS_MICROS, State, Stats, Store};
+use store::{Commit, SYNC_BOUNDS_MICROS, State, Stats, Store};
 
 use super::stored_data::StoredData;
 use crate::metrics::{COMMIT, Histogram};
@@ -63,7 +63,7 @@ impl StoredData {
             ("store.pending.changes", stats.queued_ops),
             ("store.pending.bytes", stats.queued_bytes),
             ("store.disk.bytes", stats.backend.disk_bytes),
-            ("store.copies", u64::from(store.copies().is_some_and(|copies| copies.progress() == Progress::Whole))),
+            ("store.copies", u64::from(store.copies().is_some_and(|copies| copies.is_named()))),
             ("store.messages.shared", stats.backend.shared_messages),
         ]
     }

@@ -8,14 +8,14 @@ use crate::worker::view::ClientView;
 /// Sessions read in one turn of a worker.
 const PAGE: usize = 4_000;
 /// Limit for the clients of each criterion.
-const MOST: usize = 100;
+const LIMIT: usize = 100;
 
 const BY: [fn(&ClientView) -> u64; 4] =
     [|it| it.enqueued_msgs, |it| it.dropped_msgs, |it| it.received_msgs, |it| it.delivered_msgs];
 
 /// The clients with the highest values of each criterion, without duplicates.
 pub(super) async fn clients(local: &dyn Local, count: usize) -> Vec<ClientView> {
-    let count = count.min(MOST);
+    let count = count.min(LIMIT);
     let mut best: [Vec<ClientView>; BY.len()] = Default::default();
     let mut from = None;
     loop {

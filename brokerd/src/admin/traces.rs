@@ -12,10 +12,10 @@ use super::answer::{refusal, whole};
 use crate::telemetry;
 use crate::trace::{self, Detail, Line, Subject, Trace, Traces, Value, Wanted};
 
-const LONGEST: Duration = Duration::from_secs(24 * 3600);
-const MOST_LINES: u64 = 1_000_000;
+const MAX_DURATION: Duration = Duration::from_secs(24 * 3600);
+const MAX_LINES: u64 = 1_000_000;
 /// Names contain a client id of up to 65,535 bytes.
-const LONGEST_NAME: usize = 66_000;
+const MAX_NAME: usize = 66_000;
 const FOR_THE_LOG: &str = "log:";
 
 pub(super) fn answer(traces: &Traces, node: &str, order: &wire::TraceOrder) -> NodeAnswer {
@@ -82,7 +82,7 @@ fn raise(traces: &Traces, order: &wire::LogOrder) -> Result<(), String> {
 }
 
 fn lasts(millis: u64) -> Duration {
-    Duration::from_millis(millis).clamp(Duration::from_secs(1), LONGEST)
+    Duration::from_millis(millis).clamp(Duration::from_secs(1), MAX_DURATION)
 }
 
 fn listed(traces: &Traces) -> wire::Traces {
@@ -91,9 +91,9 @@ fn listed(traces: &Traces) -> wire::Traces {
 }
 
 fn start(traces: &Traces, order: &wire::TraceOrder) -> Result<std::sync::Arc<Trace>, String> {
-    if order.name.is_empty() || order.name.len() > LONGEST_NAME || order.name.starts_with(FOR_THE_LOG) {
+    if order.name.is_empty() || order.name.len() > MAX_NAME || order.name.starts_with(FOR_THE_LOG) {
         return Err(format!(
-            "the name of a trace must have 1 to {LONGEST_NAME} bytes, and must not begin with {FOR_THE_LOG}"
+            "the name of a trace must have 1 to {MAX_NAME} bytes, and must not begin with {FOR_THE_LOG}"
         ));
     }
     let unread = Some(Duration::from_millis(order.unread_ms)).filter(|time| !time.is_zero());
@@ -102,7 +102,7 @@ fn start(traces: &Traces, order: &wire::TraceOrder) -> Result<std::sync::Arc<Tra
         subject: Subject::parse(&order.kind, &order.value)?,
         has_payload: order.payload,
         lasts: lasts(order.for_ms),
-        lines: order.lines.clamp(1, MOST_LINES),
+        lines: order.lines.clamp(1, MAX_LINES),
         unread,
         log: None,
     })

@@ -3,13 +3,13 @@
 mod perform;
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bridge::{Envelope, Failure, Machine, Note, QueueLength};
 use mqtt::Time;
 use mqtt::codec::client::ServerPacket;
 use tokio::task::{JoinHandle, JoinSet};
-use tokio::time::sleep_until;
+use tokio::time::{Instant, sleep_until};
 
 use super::link::{Link, message_of};
 use super::queue::{self, Queue};

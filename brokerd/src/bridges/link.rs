@@ -1,7 +1,7 @@
 //! A connection of a bridge: it is an MQTT client both here and at the other broker. Owns the buffers and the keep alive.
 
 use std::io;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bridge::{Failure, Kind};
 use bytes::{Buf, BytesMut};
@@ -10,6 +10,7 @@ use mqtt::codec::{self, Framed, Limits, MAX_PACKET_LEN, Recipient};
 use mqtt::packet::{AckKind, Publish};
 use mqtt::{Message, PacketId, ReasonCode, Time, Version};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
+use tokio::time::Instant;
 
 use super::target::Stream;
 use crate::http_client::shown;

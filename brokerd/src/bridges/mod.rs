@@ -43,7 +43,7 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a list waits for the store to tell the age of a message.
 const AGE_TIMEOUT: Duration = Duration::from_millis(300);
 /// Further orders for one bridge fail.
-const MOST_ORDERS: usize = 64;
+const MAX_ORDERS: usize = 64;
 
 /// Decides whether this node runs the bridge with this session. The nodes of a cluster take turns.
 pub type IsHere = Arc<dyn Fn(Arc<str>) -> Boxed<'static, bool> + Send + Sync>;
@@ -155,7 +155,7 @@ impl Bridges {
             target: target_of(bridge),
         };
         let (bridge, stop, task) = (Arc::new(bridge.clone()), CancellationToken::new(), TaskTracker::new());
-        let (sender, orders) = mpsc::channel(MOST_ORDERS);
+        let (sender, orders) = mpsc::channel(MAX_ORDERS);
         let shared = self.shared.clone();
         let runner =
             Runner { bridge: bridge.clone(), settings, shared, status: status.clone(), orders, stop: stop.clone() };

@@ -1,7 +1,7 @@
 //! The connection to another MQTT broker. Turns actions into packets, and packets into events.
 
 use std::collections::VecDeque;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bridge::{Direction, Failure, Incoming, Kind, Machine, Marks, Outgoing, Terms};
 use mqtt::bridge_topic::overlap;
@@ -9,6 +9,7 @@ use mqtt::codec::client::{self, ConnectOut, ServerPacket, SubscribeOut};
 use mqtt::codec::{self, PublishOut};
 use mqtt::packet::{Ack, AckKind};
 use mqtt::{PacketId, Qos, ReasonCode, Time, Version};
+use tokio::time::Instant;
 
 use super::link::{Link, NoLink, message_of};
 use super::queue::Limits;

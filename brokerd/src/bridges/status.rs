@@ -1,10 +1,9 @@
 //! The state of a bridge, for operators. The list, the metrics and the alarms all read it.
 
-use std::time::Instant;
-
 use bridge::{Counters, Direction, Health};
 use mqtt::Time;
 use parking_lot::Mutex;
+use tokio::time::Instant;
 
 use crate::config::Bridge;
 use crate::http_client::shown;

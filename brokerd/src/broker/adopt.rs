@@ -88,7 +88,7 @@ impl Adopter {
         let is_ours = |head: &SessionHead| {
             let is_unknown = || is_patient && !live.contains(&*head.node) && heartbeats.is_silent(&head.node);
             let is_orphan = dead.contains(&*head.node) || is_unknown();
-            is_orphan && claims.heir(&head.client_id) == own
+            is_orphan && claims.successor(&head.client_id) == own
         };
         let (mut after, mut taking, mut count) = (None, JoinSet::new(), 0_u64);
         let mut are_settled = true;
@@ -134,7 +134,7 @@ impl Adopter {
         loop {
             let page = self.store.scan_delayed(after, PAGE).await?;
             for kept in page.items {
-                let heir = self.cluster.claims().heir(&format!("{:x}/{:x}", kept.id.origin, kept.id.sequence));
+                let heir = self.cluster.claims().successor(&format!("{:x}/{:x}", kept.id.origin, kept.id.sequence));
                 if !alive.contains(&kept.id.origin) && heir == own {
                     self.workers.adopt_delayed(kept);
                     count += 1;

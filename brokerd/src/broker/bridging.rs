@@ -11,7 +11,7 @@ use crate::bridges::{Bridges, IsHere, Phase, State};
 use crate::cluster::Cluster;
 use crate::drain::{self, Drain};
 use crate::health::Named;
-use crate::registry::Boxed;
+use crate::registry::{Boxed, Service};
 use crate::time::wall_millis;
 use crate::worker::Workers;
 
@@ -24,7 +24,10 @@ pub(super) fn is_here(workers: &Workers, cluster: Option<&Cluster>, drain: &Drai
         let (workers, cluster, drain) = (workers.clone(), cluster.clone(), drain.clone());
         Box::pin(async move {
             let is_leaving = matches!(drain.progress().phase, drain::Phase::Moving | drain::Phase::Drained);
-            !is_leaving && (workers.has_session(&session).await || cluster.claims().must_begin(&session).await)
+            !is_leaving
+                && cluster.service() != Service::Refusing
+                && (workers.has_session(&session).await
+                    || cluster.service().is_serving() && cluster.claims().must_begin(&session).await)
         })
     })
 }

@@ -86,6 +86,9 @@ impl Checkup {
             let infos = up.map(|it| Mate { name: it.name, version: it.version, secrets: it.secrets });
             found.extend(doctor::members(&infos.collect::<Vec<_>>()));
             checked.extend(["versions", "cluster secrets"]);
+            if cluster.service().is_replicated() && cluster.members().len() == 2 {
+                found.push(doctor::pair());
+            }
         }
         Report { findings: found, checked }
     }

@@ -10,7 +10,12 @@ use crate::time::wall_nanos;
 
 /// Starts the cluster of a node with a secret. `has_retained` means that retained messages were restored from an
 /// earlier run.
-pub(super) async fn start(config: &Config, base: &Foundation, has_retained: bool) -> Result<Cluster, StartError> {
+pub(super) async fn start(
+    config: &Config,
+    base: &Foundation,
+    has_retained: bool,
+    has_view: bool,
+) -> Result<Cluster, StartError> {
     let mut seeds = config.cluster.seeds.clone();
     seeds.extend(base.data.seeds().into_iter().filter(|seed| !config.cluster.seeds.contains(seed)));
     let [for_generation, for_seeds, for_peers] = std::array::from_fn(|_| base.data.clone());
@@ -33,13 +38,14 @@ pub(super) async fn start(config: &Config, base: &Foundation, has_retained: bool
         version: VERSION.to_owned(),
         alarms: base.alarms.clone(),
         tickets: base.tickets.clone(),
+        has_replicas: super::replicas::are_wanted(config, base),
         sessions_move: base.store.as_ref().is_some_and(|store| store.caps().is_shared),
     })
     .await?;
     if base.store.is_some() {
         cluster.sessions_survive();
     }
-    if base.keeps_for_itself() {
+    if base.keeps_for_itself() && !has_view {
         let data = base.data.clone();
         cluster.remember_members(data.members(), move |members| said(data.remember_members(members))).await;
     }

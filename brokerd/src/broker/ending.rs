@@ -22,7 +22,7 @@ impl Broker {
     /// Stops in phases. New clients are refused, and existing ones are disconnected and their wills sent. Then the
     /// peers are informed, and the management API stops.
     pub async fn stop(self) {
-        self.is_not_ready("stopping");
+        self.set_not_ready("stopping");
         self.upkeep.cancel();
         self.drain.end().await;
         self.tasks.close();
@@ -39,8 +39,13 @@ impl Broker {
                 tracing::warn!(%error, "the store lacks the last changes");
             }
             if let Some(cluster) = &self.cluster {
-                if has_no_sessions && self.workers.delayed() == 0 {
+                let is_empty = has_no_sessions && self.workers.delayed() == 0;
+                if is_empty {
                     cluster.note_empty();
+                }
+                if let Some((handoff, _)) = &self.handoff {
+                    cluster.drain().await;
+                    handoff.stop(is_empty).await;
                 }
                 cluster.stop().await;
             }

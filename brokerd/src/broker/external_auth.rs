@@ -2,8 +2,9 @@
 //! and raises alarms when a service does not answer.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::access::{Access, Silent};
@@ -26,6 +27,7 @@ pub(super) async fn run(access: Access, workers: Workers, alarms: Arc<Board>, st
         }
     };
     tokio::select! {
+        biased;
         () = stop.cancelled() => {}
         () = access.keep_keys() => {}
         () = close => {}

@@ -15,22 +15,66 @@ use crate::admin::{self, LocalParts, NodeInfo, Nodes, Outside, StoredData, ThisN
 use crate::cluster::{AskError, Cluster, JoinError, Member};
 use crate::config::Config;
 use crate::drain::{Drain, DrainParts, HandOver};
+use crate::handoff::{Departure, Handoff, View};
 use crate::limits;
 use crate::listener::{Listener, Listeners, State};
 use crate::registry::Boxed;
 use crate::sys::{Figures, Sources, Sys, heap};
 use crate::worker::{Reviewed, Workers};
 
+pub(super) struct Membership {
+    pub(super) cluster: Cluster,
+    pub(super) handoff: Option<Arc<Handoff>>,
+}
+
+impl Nodes for Membership {
+    fn members(&self) -> Vec<Member> {
+        self.cluster.members()
+    }
+
+    fn view(&self) -> Option<View> {
+        self.handoff.as_ref()?.view()
+    }
+
+    fn ask<'a>(&'a self, node: &'a str, question: Bytes, timeout: Duration) -> Boxed<'a, Result<Bytes, AskError>> {
+        Box::pin(self.cluster.ask(node, question, timeout))
+    }
+
+    fn join<'a>(&'a self, seed: &'a str) -> Boxed<'a, Result<(), JoinError>> {
+        Box::pin(self.cluster.join(seed))
+    }
+
+    fn leave(&self) -> Boxed<'_, Result<(), String>> {
+        Box::pin(async {
+            let handoff = self.handoff.as_ref().filter(|_| self.cluster.members().len() > 1);
+            if let Some(handoff) = handoff {
+                self.cluster.claims().take_wills_along().await;
+                handoff.depart(Departure::Left).await;
+            }
+            let left = if handoff.is_some() { self.cluster.leave_view() } else { Vec::new() };
+            self.cluster.leave().await;
+            if let Some(handoff) = handoff {
+                handoff.start_alone(left).await;
+            }
+            Ok(())
+        })
+    }
+}
+
+/// For programs that serve the management API for a cluster without replicas.
 impl Nodes for Cluster {
     fn members(&self) -> Vec<Member> {
         Self::members(self)
     }
+
     fn ask<'a>(&'a self, node: &'a str, question: Bytes, timeout: Duration) -> Boxed<'a, Result<Bytes, AskError>> {
         Box::pin(Self::ask(self, node, question, timeout))
     }
+
     fn join<'a>(&'a self, seed: &'a str) -> Boxed<'a, Result<(), JoinError>> {
         Box::pin(Self::join(self, seed))
     }
+
     fn leave(&self) -> Boxed<'_, Result<(), String>> {
         Box::pin(async {
             Self::leave(self).await;
@@ -188,7 +232,13 @@ pub(super) fn drain(
     })
 }
 
-pub(super) fn outside(config: &Config, base: &Foundation, cluster: Option<&Cluster>, drain: &Drain) -> Outside {
+pub(super) fn outside(
+    config: &Config,
+    base: &Foundation,
+    cluster: Option<&Cluster>,
+    handoff: Option<Arc<Handoff>>,
+    drain: &Drain,
+) -> Outside {
     let (ours, reread, lock) = (cluster.cloned(), base.reread.clone(), base.reload_lock.clone());
     let checkup = Arc::new(Checkup::new(config, base, cluster));
     let look = checkup.clone();
@@ -197,6 +247,7 @@ pub(super) fn outside(config: &Config, base: &Foundation, cluster: Option<&Clust
         drain: drain.clone(),
         alarms: base.alarms.clone(),
         cluster: cluster.cloned(),
+        handoff,
         index: base.index.clone(),
         workers: base.workers.clone(),
         server_reference: config.node.server_reference.clone().unwrap_or_default(),

@@ -2,21 +2,25 @@
 //! the store.
 
 use std::sync::Arc;
-use std::time::Instant;
 
 use store::{Batch, Op, SessionHead, Stamp, Store, StoreError, Survives};
+use tokio::time::Instant;
 
 use super::Foundation;
 use super::opening::until_it_answers;
+use crate::handoff::Handoff;
 use crate::registry::delaying;
 use crate::retain::{self, Change, Keeper, Retained, What};
 use crate::time::{NodeClock, Reading};
 use crate::worker::Restored;
 
 const PAGE: usize = 1000;
-pub(super) async fn restore(base: &Foundation) -> anyhow::Result<Vec<Restored>> {
+pub(super) async fn restore(base: &Foundation, has_replicas: bool) -> anyhow::Result<Vec<Restored>> {
     let mut restored: Vec<Restored> = (0..base.workers.workers()).map(|_| Restored::default()).collect();
     let Some(store) = &base.store else { return Ok(restored) };
+    if has_replicas && Handoff::is_labelled(store).await? {
+        return Ok(restored); // the view decides whether they are current
+    }
     let begun = Instant::now();
     sessions(base, store, &mut restored).await?;
     let delayed = delayed(base, store, &mut restored).await?;

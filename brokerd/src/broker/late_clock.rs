@@ -11,9 +11,9 @@ use crate::retain::{Keeper, Retained};
 use crate::time::Gap;
 use crate::worker::{CameBack, Restored, Workers};
 
-const LOOK: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// After this time, the clock counts as correct, and must have been ahead before.
-const PATIENCE: Duration = Duration::from_secs(86_400);
+const TIMEOUT: Duration = Duration::from_secs(86_400);
 
 pub(super) struct LateClock {
     gap: Arc<Gap>,
@@ -51,12 +51,12 @@ impl LateClock {
     /// Ends when the clock is correct, or with `stop`.
     pub(super) async fn run(self, stop: CancellationToken) {
         tracing::warn!("the clock is behind: stored data does not expire until the clock is corrected");
-        while self.gap.age() < PATIENCE {
+        while self.gap.age() < TIMEOUT {
             if let Some(millis) = self.gap.length() {
                 self.gap.close();
                 return self.catch_up(millis);
             }
-            if tokio::time::timeout(LOOK, stop.cancelled()).await.is_ok() {
+            if tokio::time::timeout(POLL_INTERVAL, stop.cancelled()).await.is_ok() {
                 return;
             }
         }

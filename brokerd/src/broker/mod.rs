@@ -4,7 +4,7 @@ mod adopt;
 mod bridging;
 mod checkup;
 mod clustered;
-mod copies;
+
 mod ending;
 mod expiry;
 mod external_auth;
@@ -16,6 +16,7 @@ mod late_clock;
 mod opening;
 mod ready;
 mod reload;
+mod replicas;
 mod restore;
 mod table;
 mod tasks;
@@ -41,7 +42,8 @@ use crate::cluster::Cluster;
 use crate::config::{self, Config};
 use crate::datadir::{self, DataDir};
 use crate::drain::Drain;
-use crate::health::{Health, Sign};
+use crate::handoff::Handoff;
+use crate::health::{Health, Sign, Subject};
 use crate::http::Http;
 use crate::identities::Identities;
 use crate::limits;
@@ -57,6 +59,7 @@ use crate::time::{self, Gap, NodeClock, wall_nanos};
 use crate::worker::{Parts, Restored, Workers};
 pub use bridging::bridge_metrics;
 pub use reload::Origin;
+use tokio_util::sync::DropGuard;
 pub use watch::Gauge;
 
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -67,6 +70,8 @@ pub struct Broker {
     listeners: Arc<Listeners>,
     metrics: Metrics,
     cluster: Option<Cluster>,
+    /// With its own token, because it works until the last commit of a stop.
+    handoff: Option<(Arc<Handoff>, DropGuard)>,
     admin: Admin,
     bridges: Arc<Bridges>,
     access: Access,
@@ -80,6 +85,7 @@ pub struct Broker {
     reread: Option<Reread>,
     reload_lock: ReloadLock,
     reloader: Option<Arc<Reloader>>,
+    status: Arc<dyn Subject>,
 }
 
 pub type Reread = Arc<dyn Fn() -> Result<Config, Vec<config::Problem>> + Send + Sync>;
@@ -169,25 +175,29 @@ impl Broker {
         base.open_store(config).await?;
         let retained = keep::retained(&base).await?;
         let serial = base.retained.serial();
+        replicas::tidy(config, &base).await?;
+        let view = replicas::saved_view(&base.data)?;
         let cluster = match config.cluster.secret {
-            Some(_) => Some(clustered::start(config, &base, retained > 0).await?),
+            Some(_) => Some(clustered::start(config, &base, retained > 0, view.is_some()).await?),
             None => None,
         };
-        let keeper = match &cluster {
-            Some(cluster) => copies::hold(config, &base, cluster)?,
-            None => None,
+        let handoff = match &cluster {
+            Some(cluster) if replicas::are_wanted(config, &base) => {
+                replicas::start(config, &base, cluster, view).await?
+            }
+            _ => None,
         };
-        if let (Some(cluster), Some(_)) = (&cluster, &keeper) {
-            copies::recover(config, &base, cluster).await?;
-        }
         let peers = cluster.as_ref().and_then(|cluster| table::share(base.identities.as_ref(), cluster));
         import::finish(&base).await?;
-        let restored = keep::restore(&base).await?;
+        let restored = keep::restore(&base, handoff.is_some()).await?;
         let late_clock = base.gap.clone().map(|gap| LateClock::new(&base, gap, &restored, serial));
         base.start_workers(config, cluster.as_ref(), restored).await?;
+        let handoff_stop = CancellationToken::new();
+        handoff.iter().for_each(|handoff| drop(tokio::spawn(crate::boxed(handoff.clone().run(handoff_stop.clone())))));
+        let handoff_stop = handoff_stop.drop_guard();
         let this_node = ThisNode::new(glue::info(&base), Arc::new(glue::local(&base, &listeners))).configured(settings);
         let drain = glue::drain(config, &base, cluster.as_ref(), &listeners);
-        let this_node = this_node.outside(glue::outside(config, &base, cluster.as_ref(), &drain));
+        let this_node = this_node.outside(glue::outside(config, &base, cluster.as_ref(), handoff.clone(), &drain));
         let is_here = bridging::is_here(&base.workers, cluster.as_ref(), &drain);
         let bridges = Bridges::new(config, &base.workers, base.retained.clone(), base.time, is_here);
         let this_node = this_node.bridging(Some(bridges.clone() as Arc<dyn Bridging>));
@@ -206,10 +216,13 @@ impl Broker {
         };
         let reloader = origin.map(|origin| Reloader::new(origin, &base, reached));
         reloader.iter().for_each(|reloader| this_node.reloads_with(Arc::<Reloader>::downgrade(reloader)));
-        let admin = base.serve_admin(config, admin_tls, cluster.as_ref(), &this_node).await?;
-        let nodes = cluster.clone().map(|cluster| Arc::new(cluster) as Arc<dyn Nodes>);
+        cluster.iter().for_each(|cluster| cluster.answer_with(this_node.clone()));
+        let nodes = cluster
+            .clone()
+            .map(|cluster| Arc::new(glue::Membership { cluster, handoff: handoff.clone() }) as Arc<dyn Nodes>);
+        let admin = base.serve_admin(config, admin_tls, nodes.clone(), &this_node).await?;
         let asker = Asker::new(this_node.clone(), nodes);
-        let watched = ready::Watched::new(&base, this_node.clone(), drain.clone(), cluster.clone(), keeper.is_some());
+        let watched = ready::Watched::new(&base, this_node.clone(), drain.clone(), cluster.clone(), handoff.clone());
         let watched = Arc::new(watched.bridging(Some(bridges.clone())));
         let sys = glue::sys(&base, this_node, &listeners);
         let tasks = TaskTracker::new();
@@ -219,9 +232,7 @@ impl Broker {
             tasks.spawn(crate::boxed(async move { drop(identities.spawn(work).await) }));
         }
         tasks::begin(&tasks, &upkeep, config, &base, cluster.as_ref());
-        if let (Some(cluster), Some(keeper)) = (&cluster, keeper) {
-            copies::begin(&tasks, &upkeep, &base, cluster, keeper);
-        }
+
         if let Some(late_clock) = late_clock {
             tasks.spawn(crate::boxed(late_clock.run(upkeep.clone())));
         }
@@ -231,6 +242,7 @@ impl Broker {
             listeners,
             metrics,
             cluster,
+            handoff: handoff.map(|handoff| (handoff, handoff_stop)),
             admin,
             bridges,
             access,
@@ -244,6 +256,7 @@ impl Broker {
             reread,
             reload_lock,
             reloader,
+            status: watched.clone(),
         };
         if broker.cluster.is_some() {
             waiting(&broker);
@@ -273,9 +286,10 @@ impl Broker {
 
     async fn join(&self) -> anyhow::Result<()> {
         let Some(cluster) = &self.cluster else { return Ok(()) };
-        self.is_not_ready("joining");
+        self.set_not_ready("joining");
         tokio::select! {
-            () = cluster.ready() => {}
+            biased;
+            () = async { cluster.ready().await; if let Some((handoff, _)) = &self.handoff { handoff.ready().await; } } => {}
             why = cluster.failed() => anyhow::bail!(why),
         }
         match self.store.as_ref().map(|store| store.caps().is_shared) {
@@ -304,6 +318,12 @@ impl Broker {
         self.metrics.totals()
     }
 
+    /// What `/readyz` and `/metrics` answer.
+    #[must_use]
+    pub fn status(&self) -> &dyn Subject {
+        &*self.status
+    }
+
     #[must_use]
     pub const fn workers(&self) -> &Workers {
         &self.workers
@@ -329,9 +349,9 @@ impl Broker {
         [self.health.as_ref().map(Health::bound), self.http.as_ref().map(Http::bound)]
     }
 
-    fn is_not_ready(&self, why: &'static str) {
+    fn set_not_ready(&self, why: &'static str) {
         if let Some(health) = &self.health {
-            health.is_not_ready(why);
+            health.set_not_ready(why);
         }
     }
 
@@ -504,13 +524,9 @@ impl Foundation {
         &self,
         config: &Config,
         tls: Option<Arc<Service>>,
-        cluster: Option<&Cluster>,
+        nodes: Option<Arc<dyn Nodes>>,
         this_node: &Arc<ThisNode>,
     ) -> anyhow::Result<Admin> {
-        let nodes = cluster.map(|cluster| {
-            cluster.answer_with(this_node.clone());
-            Arc::new(cluster.clone()) as Arc<dyn Nodes>
-        });
         let parts = AdminParts {
             listen: config.admin.listen.clone(),
             runtime_dir: proto::endpoint::runtime_dir(),

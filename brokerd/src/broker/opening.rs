@@ -11,9 +11,9 @@ use crate::config::{self, Config};
 use crate::health::Sign;
 use crate::limits;
 
-/// The pause after the first attempt. It doubles up to [`LONGEST_PAUSE`].
+/// The pause after the first attempt. It doubles up to [`MAX_PAUSE`].
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
-const LONGEST_PAUSE: Duration = Duration::from_secs(5);
+const MAX_PAUSE: Duration = Duration::from_secs(5);
 
 /// Retries until the store answers. Its server may start later than this node, or fail during the start.
 pub(super) async fn until_it_answers<T>(
@@ -24,13 +24,13 @@ pub(super) async fn until_it_answers<T>(
     loop {
         match ask().await {
             Err(StoreError::Unavailable(reason)) => {
-                sign.is_not_ready("waiting for the store, which does not answer");
+                sign.set_not_ready("waiting for the store, which does not answer");
                 tracing::warn!(reason, ?pause, "the store does not answer: waiting for it before serving clients");
                 tokio::time::sleep(pause).await;
-                pause = (pause * 2).min(LONGEST_PAUSE);
+                pause = (pause * 2).min(MAX_PAUSE);
             }
             answer => {
-                sign.is_not_ready("starting");
+                sign.set_not_ready("starting");
                 return answer;
             }
         }

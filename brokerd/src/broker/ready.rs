@@ -2,26 +2,28 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use store::{Progress, State, Store};
+use store::{State, Store};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::watch::LOOK;
+use super::watch::POLL_INTERVAL;
 use super::{Foundation, bridging};
 use crate::admin::ThisNode;
 use crate::bridges::Bridges;
 use crate::cluster::{Cluster, MemberState};
 use crate::drain::Drain;
+use crate::handoff::Handoff;
 use crate::health::{Figure, Named, Subject};
 use crate::metrics;
 use crate::overload::Overload;
 use crate::registry::{Boxed, Elsewhere};
 
 /// A node becomes ready after this time even if its sessions have no copy yet.
-const LONGEST_COPY: Duration = Duration::from_secs(300);
-/// The same if no other node takes copies, as in a cluster where this node is the first one with a new version.
-const LONGEST_SEARCH: Duration = Duration::from_secs(15);
+const MAX_COPY: Duration = Duration::from_secs(300);
+/// The same if no other node has space for a replica.
+const MAX_SEARCH: Duration = Duration::from_secs(15);
 
 pub(super) struct Watched {
     this_node: Arc<ThisNode>,
@@ -34,6 +36,7 @@ pub(super) struct Watched {
     /// Whether this node waits for the first copy of its sessions on another node, so that a rolling restart does not go on
     /// without it.
     awaits_copy: AtomicBool,
+    handoff: Option<Arc<Handoff>>,
     since: Instant,
     bridges: Option<Arc<Bridges>>,
 }
@@ -44,10 +47,10 @@ impl Watched {
         this_node: Arc<ThisNode>,
         drain: Drain,
         cluster: Option<Cluster>,
-        has_copies: bool,
+        handoff: Option<Arc<Handoff>>,
     ) -> Self {
         let (store, overload) = (base.store.clone(), base.overload.clone());
-        let (awaits_copy, since) = (AtomicBool::new(has_copies), Instant::now());
+        let (awaits_copy, since) = (AtomicBool::new(handoff.is_some()), Instant::now());
         Self {
             this_node,
             drain,
@@ -56,6 +59,7 @@ impl Watched {
             overload,
             is_full: AtomicBool::new(false),
             awaits_copy,
+            handoff,
             since,
             bridges: None,
         }
@@ -72,10 +76,11 @@ impl Watched {
         }
         let is_alone = self.cluster.as_ref().is_none_or(|cluster| Elsewhere::is_alone(&*cluster.claims()));
         let copies = self.store.as_ref().and_then(|store| store.copies());
-        let longest = match copies.map_or(Progress::Whole, |copies| copies.progress()) {
-            Progress::Begun if copies.is_some_and(|copies| copies.is_accepted()) => LONGEST_COPY,
-            Progress::None | Progress::Begun => LONGEST_SEARCH,
-            Progress::Whole => Duration::ZERO,
+        let is_replicated = self.cluster.as_ref().is_some_and(|cluster| cluster.service().is_replicated());
+        let longest = match copies {
+            _ if !is_replicated || self.handoff.as_ref().is_some_and(|handoff| handoff.has_replica()) => Duration::ZERO,
+            Some(copies) if copies.is_accepted() => MAX_COPY,
+            _ => MAX_SEARCH,
         };
         let awaits = !is_alone && self.since.elapsed() < longest;
         self.awaits_copy.store(awaits, Ordering::Relaxed);
@@ -86,7 +91,7 @@ impl Watched {
     /// Returning clients consume messages and free space, and a load balancer without any ready node would reject them
     /// all.
     pub(super) async fn look_for_room(self: Arc<Self>, store: Arc<Store>, stop: CancellationToken) {
-        while tokio::time::timeout(LOOK, stop.cancelled()).await.is_err() {
+        while tokio::time::timeout(POLL_INTERVAL, stop.cancelled()).await.is_err() {
             let is_full = store.stats().state == State::Full && self.this_node.has_room_elsewhere().await;
             self.is_full.store(is_full, Ordering::Relaxed);
         }
@@ -106,8 +111,11 @@ impl Subject for Watched {
         if let Some(why) = self.cluster.as_ref().and_then(Cluster::shut_out) {
             return Some(format!("not in the cluster: {why}"));
         }
-        if self.cluster.as_ref().is_some_and(Cluster::is_minority) {
-            return Some("no quorum: most nodes of the cluster do not answer".to_owned());
+        if let Some(why) = self.handoff.as_ref().and_then(|handoff| handoff.why_not_ready()) {
+            return Some(why.to_owned());
+        }
+        if self.cluster.as_ref().is_some_and(Cluster::lacks_offline_routes) {
+            return Some("a store is offline, and this node lacks its routes".to_owned());
         }
         if let Some(State::Down(why)) = self.store.as_ref().map(|store| store.stats().state) {
             return Some(format!("store down: {why}"));

@@ -79,6 +79,7 @@ pub(super) async fn run(upkeep: Upkeep, stop: CancellationToken) {
     let mut is_stopping = false;
     while !is_stopping {
         tokio::select! {
+            biased;
             () = stop.cancelled() => is_stopping = true,
             () = upkeep.clock.set_back() => {}
             () = tokio::time::sleep(PERIOD) => {}

@@ -2,9 +2,10 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use store::{State, Store};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::access::Access;
@@ -16,7 +17,7 @@ use crate::overload::Overload;
 use crate::telemetry;
 use crate::worker::Workers;
 
-pub(super) const LOOK: Duration = Duration::from_secs(1);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Alarms about events in bursts end after this time without one.
 const CALM: Duration = Duration::from_secs(10);
@@ -29,7 +30,7 @@ pub type Gauge = Box<dyn Fn() -> Option<u64> + Send + Sync>;
 
 /// Reports the state of the store until `stop`. `place` is the directory of a disk store.
 pub(super) async fn store(store: Arc<Store>, place: PathBuf, alarms: Arc<Board>, stop: CancellationToken) {
-    while tokio::time::timeout(LOOK, stop.cancelled()).await.is_err() {
+    while tokio::time::timeout(POLL_INTERVAL, stop.cancelled()).await.is_err() {
         alarms.report("store", trouble(&store, &place).into_iter().collect(), Instant::now());
     }
 }
@@ -75,7 +76,7 @@ pub(super) async fn descriptors(
     stop: CancellationToken,
 ) {
     let mut last = None;
-    while tokio::time::timeout(LOOK, stop.cancelled()).await.is_err() {
+    while tokio::time::timeout(POLL_INTERVAL, stop.cancelled()).await.is_err() {
         let refused = listeners.undescribed();
         let news = refused - counters.get(Metric::DescriptorsRefused);
         counters.add(Metric::DescriptorsRefused, news);
@@ -102,14 +103,14 @@ pub(super) async fn certificates(listeners: Arc<Listeners>, alarms: Arc<Board>, 
             kind("certificate", &subject, Description::of_error(&what), "brokerctl tls reload")
         };
         alarms.report("certificates", listeners.troubles().into_iter().map(alarm).collect(), Instant::now());
-        if tokio::time::timeout(LOOK, stop.cancelled()).await.is_ok() {
+        if tokio::time::timeout(POLL_INTERVAL, stop.cancelled()).await.is_ok() {
             return;
         }
     }
 }
 
 pub(super) async fn clients(repeats: Arc<Repeats>, alarms: Arc<Board>, stop: CancellationToken) {
-    while tokio::time::timeout(LOOK, stop.cancelled()).await.is_err() {
+    while tokio::time::timeout(POLL_INTERVAL, stop.cancelled()).await.is_err() {
         let now = Instant::now();
         alarms.report("clients", repeats.found(now), now);
     }
@@ -117,7 +118,7 @@ pub(super) async fn clients(repeats: Arc<Repeats>, alarms: Arc<Board>, stop: Can
 
 /// Reports queues that are full and refuse messages, and those of bridges that this node does not know, until `stop`.
 pub(super) async fn queues(workers: Workers, alarms: Arc<Board>, stop: CancellationToken) {
-    while tokio::time::timeout(LOOK, stop.cancelled()).await.is_err() {
+    while tokio::time::timeout(POLL_INTERVAL, stop.cancelled()).await.is_err() {
         let full = workers.full_queues().into_iter().map(full_queue).collect();
         alarms.report("full queues", full, Instant::now());
         let alarm = |session: String| {
@@ -157,7 +158,7 @@ fn full_queue(client: String) -> Found {
 
 /// Counts log lines that were dropped because nobody read them in time, until `stop`.
 pub(super) async fn log(counters: Arc<Counters>, stop: CancellationToken) {
-    while tokio::time::timeout(LOOK, stop.cancelled()).await.is_err() {
+    while tokio::time::timeout(POLL_INTERVAL, stop.cancelled()).await.is_err() {
         counters.add(Metric::LogDropped, telemetry::dropped() - counters.get(Metric::LogDropped));
     }
 }
@@ -187,7 +188,7 @@ pub(super) async fn memory(overload: Arc<Overload>, taken: Gauge, alarms: Arc<Bo
             )
         };
         alarms.report("overload", overload.state().map(alarm).into_iter().collect(), Instant::now());
-        if tokio::time::timeout(LOOK, stop.cancelled()).await.is_ok() {
+        if tokio::time::timeout(POLL_INTERVAL, stop.cancelled()).await.is_ok() {
             return;
         }
     }

@@ -29,6 +29,13 @@ pub fn members(infos: &[Mate]) -> Vec<Finding> {
 }
 
 /// Groups members by a value. `None` if all known values are equal.
+/// For a cluster of two nodes with replicas.
+#[must_use]
+pub fn pair() -> Finding {
+    let why = "two nodes cannot tell a network partition from a failure, so one that outlasts `cluster.pair_timeout` can lose messages: add a third node";
+    Finding::warning("pair", "the cluster has two nodes".to_owned(), why, "brokerctl cluster status")
+}
+
 fn by<'a>(infos: &'a [Mate], what: impl Fn(&'a Mate) -> &'a String) -> Option<String> {
     let mut groups: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for info in infos.iter().filter(|info| !what(info).is_empty()) {

@@ -5,7 +5,7 @@ mod members;
 mod server;
 
 pub use machine::{Machine, Needs, load, max_files};
-pub use members::{Mate, members};
+pub use members::{Mate, members, pair};
 pub use server::server_settings;
 
 use crate::alarms::Severity;

@@ -62,10 +62,15 @@ type Shared = Arc<RwLock<Phase>>;
 pub struct Sign(Option<Shared>);
 
 impl Sign {
-    pub fn is_not_ready(&self, why: &'static str) {
+    pub fn set_not_ready(&self, why: &'static str) {
         if let Some(phase) = &self.0 {
             *phase.write() = Phase::Not(why);
         }
+    }
+
+    /// The former name of [`Self::set_not_ready`].
+    pub fn is_not_ready(&self, why: &'static str) {
+        self.set_not_ready(why);
     }
 }
 
@@ -99,8 +104,13 @@ impl Health {
         self.bound
     }
 
+    pub fn set_not_ready(&self, why: &'static str) {
+        self.sign().set_not_ready(why);
+    }
+
+    /// The former name of [`Self::set_not_ready`].
     pub fn is_not_ready(&self, why: &'static str) {
-        self.sign().is_not_ready(why);
+        self.set_not_ready(why);
     }
 
     #[must_use]

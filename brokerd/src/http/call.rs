@@ -59,9 +59,9 @@ impl Call {
 
 /// Makes a caller's text printable and short enough for a message.
 pub(super) fn shown(text: &str) -> String {
-    const MOST: usize = 100;
+    const LIMIT: usize = 100;
     let printable = crate::config::printable(text);
-    match printable.char_indices().nth(MOST) {
+    match printable.char_indices().nth(LIMIT) {
         Some((end, _)) => format!("{}..", &printable[..end]),
         None => printable,
     }

@@ -19,9 +19,9 @@ use crate::config;
 const FREE: usize = 5;
 /// The first wait in milliseconds. Each further one is twice as long.
 const FIRST_WAIT: u64 = 60_000;
-const LONGEST_WAIT: u64 = 3_600_000;
+const MAX_WAIT: u64 = 3_600_000;
 /// Limit for remembered pairs of name and address. The one whose wait ends first is removed.
-const MOST: usize = 10_000;
+const LIMIT: usize = 10_000;
 /// Limit for the file, in bytes.
 const LARGEST: u64 = 16 << 20;
 const QUEUE: usize = 16;
@@ -192,11 +192,11 @@ fn proofs(file: &std::path::Path) -> HashMap<String, Vec<u8>> {
 }
 
 fn note(failed_logins: &mut HashMap<(String, IpAddr), FailedLogins>, who: (String, IpAddr), password: u64, now: u64) {
-    if failed_logins.len() >= MOST && !failed_logins.contains_key(&who) {
+    if failed_logins.len() >= LIMIT && !failed_logins.contains_key(&who) {
         failed_logins.retain(|_, failed_logins| now < failed_logins.until);
         let first =
             failed_logins.iter().min_by_key(|(_, failed_logins)| failed_logins.until).map(|(who, _)| who.clone());
-        if let Some(first) = first.filter(|_| failed_logins.len() >= MOST) {
+        if let Some(first) = first.filter(|_| failed_logins.len() >= LIMIT) {
             failed_logins.remove(&first);
         }
     }
@@ -205,7 +205,7 @@ fn note(failed_logins: &mut HashMap<(String, IpAddr), FailedLogins>, who: (Strin
         return;
     }
     if let Some(more) = failed_logins.wrong.len().checked_sub(FREE) {
-        failed_logins.until = now + (FIRST_WAIT << more.min(6)).min(LONGEST_WAIT);
+        failed_logins.until = now + (FIRST_WAIT << more.min(6)).min(MAX_WAIT);
     }
 }
 
@@ -232,9 +232,9 @@ mod tests {
     #[test]
     fn what_is_remembered_is_bounded() {
         let mut failed_logins = HashMap::new();
-        for number in 0..MOST + 10 {
+        for number in 0..LIMIT + 10 {
             note(&mut failed_logins, (number.to_string(), IpAddr::from([10, 0, 0, 1])), 1, 1000);
         }
-        assert!(failed_logins.len() <= MOST);
+        assert!(failed_logins.len() <= LIMIT);
     }
 }

@@ -10,7 +10,7 @@ use ring::rand::{SecureRandom, SystemRandom};
 /// The life of a link, in milliseconds.
 const LIFE: u64 = 60_000;
 /// Limit for unused links. The oldest one is removed.
-const MOST: usize = 16;
+const LIMIT: usize = 16;
 
 /// Hashes and expiry times of unused links.
 #[derive(Default)]
@@ -28,7 +28,7 @@ impl Links {
         let secret = URL_SAFE_NO_PAD.encode(bytes);
         let mut open = self.0.lock();
         open.retain(|(_, until)| now < *until);
-        if open.len() == MOST {
+        if open.len() == LIMIT {
             open.remove(0);
         }
         open.push((proof(&secret), now + LIFE));
@@ -55,9 +55,9 @@ mod tests {
         assert!(!links.open("", 1) && !links.open(&first[1..], 1));
         assert!(links.open(&first, LIFE - 1) && !links.open(&first, LIFE - 1));
         assert!(!links.open(&second, LIFE));
-        for _ in 0..2 * MOST {
+        for _ in 0..2 * LIMIT {
             links.make(0).unwrap();
         }
-        assert_eq!(links.0.lock().len(), MOST);
+        assert_eq!(links.0.lock().len(), LIMIT);
     }
 }

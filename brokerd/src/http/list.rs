@@ -15,7 +15,7 @@ use super::listings::{Asked, Listings, Place, Texts};
 use super::node::{Node, Whom};
 
 /// Limit for the rows of a page, as in EMQX.
-const MOST: u64 = 10_000;
+const LIMIT: u64 = 10_000;
 /// For lists with more rows, the first page reads only the first rows, because many callers need no other.
 const LONG: u64 = 20_000;
 /// Additional rows to read, because some may be gone before they are shown.
@@ -48,7 +48,7 @@ impl Page {
         };
         Ok(Self {
             page: number("page", "_page", 1, u64::from(u32::MAX))?,
-            limit: number("limit", "_limit", 100, MOST)?,
+            limit: number("limit", "_limit", 100, LIMIT)?,
         })
     }
 
@@ -114,7 +114,7 @@ impl Listings {
     fn show(&self, asked: &Asked, place: &Place) -> Answer {
         let limit = usize::try_from(asked.page.limit).unwrap_or(usize::MAX);
         let end = place.start.saturating_add(limit).min(place.end);
-        self.has_read(place, asked.page, end);
+        self.note_read(place, asked.page, end);
         let rows: Vec<&str> = (place.start..end).map(|row| place.rows.get(row)).collect();
         asked.page.answer(&rows.join(","), place.rows.len() as u64, end < place.rows.len())
     }
@@ -225,7 +225,7 @@ impl Node {
                 shown += 1;
             }
         }
-        self.listings.has_read(&place, asked.page, at);
+        self.listings.note_read(&place, asked.page, at);
         let has_next = at < place.rows.len() || total > asked.page.limit;
         Ok(asked.page.answer(&data, total.max(place.rows.len() as u64), has_next))
     }

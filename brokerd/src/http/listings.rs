@@ -3,9 +3,10 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use parking_lot::Mutex;
+use tokio::time::Instant;
 
 use super::answer::Refusal;
 use super::call::Call;
@@ -15,7 +16,7 @@ use super::list::Page;
 /// one.
 const BYTES: usize = 64 << 20;
 /// A list is dropped after this time without a reader.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Texts {
@@ -160,7 +161,7 @@ impl Listings {
     }
 
     /// Records that a page ends before the row `end`.
-    pub(super) fn has_read(&self, place: &Place, page: Page, end: usize) {
+    pub(super) fn note_read(&self, place: &Place, page: Page, end: usize) {
         let all = &mut self.0.lock().1;
         if let Some(listing) = all.iter_mut().find(|listing| listing.number == place.listing) {
             listing.starts.entry(page.number() + 1).or_insert(end);
@@ -169,9 +170,9 @@ impl Listings {
 
     async fn forget(self) {
         loop {
-            tokio::time::sleep(PATIENCE / 4).await;
+            tokio::time::sleep(TIMEOUT / 4).await;
             let all = &mut self.0.lock().1;
-            all.retain(|listing| listing.used.elapsed() < PATIENCE);
+            all.retain(|listing| listing.used.elapsed() < TIMEOUT);
             if all.is_empty() {
                 return;
             }
@@ -217,7 +218,7 @@ mod tests {
             rows.extend(Some(place.rows.get(at)).filter(|row| !gone.contains(row)).map(str::to_owned));
             at += 1;
         }
-        listings.has_read(&place, asked.page, at);
+        listings.note_read(&place, asked.page, at);
         rows
     }
 
@@ -242,7 +243,7 @@ mod tests {
     async fn a_long_list_gets_its_rows_with_the_second_page() {
         let listings = Listings::default();
         let part = listings.begin(&asked("limit=3"), numbers(4), true);
-        listings.has_read(&part, asked("limit=3").page, 3); // 0, 1, 2
+        listings.note_read(&part, asked("limit=3").page, 3); // 0, 1, 2
         let mut all = Texts::default();
         ["00", "1", "10", "2", "3", "4", "5"].iter().for_each(|row| all.push(row));
         let second = asked("limit=3&page=2");

@@ -15,7 +15,7 @@ use crate::time::wall_millis;
 /// How often to repeat revocations, for nodes that were away.
 const AGAIN: Duration = Duration::from_secs(60);
 /// How long a logout waits for the other nodes, in milliseconds.
-const PATIENCE: u32 = 2000;
+const WAIT_LIMIT: u32 = 2000;
 
 /// Ends these logins, or all logins of these names, on every node.
 pub(super) async fn end(node: &Node, logins: &[(String, u64)]) {
@@ -26,7 +26,7 @@ pub(super) async fn end(node: &Node, logins: &[(String, u64)]) {
 /// Exchanges revocations with the other nodes.
 async fn tell(node: &Node) {
     let known = LoginsEnded { until: node.gate.tokens.join(&HashMap::new(), wall_millis()) };
-    let (said, _) = hear(node, Question::LoginsEnded(known), PATIENCE).await;
+    let (said, _) = hear(node, Question::LoginsEnded(known), WAIT_LIMIT).await;
     for (_, said) in said {
         if let Said::LoginsEnded(theirs) = said {
             node.gate.tokens.join(&theirs.until, wall_millis());

@@ -1,10 +1,9 @@
 //! Records changes by HTTP in the log and the audit log. Includes only selected fields of the body, which may contain
 //! passwords or payloads.
 
-use std::time::Instant;
-
 use hyper::{Method, StatusCode};
 use serde_json::Value;
+use tokio::time::Instant;
 
 use super::answer::{Answer, Changed, Refusal};
 use super::api::AUTHENTICATOR;

@@ -23,7 +23,7 @@ use crate::time::wall_millis;
 use crate::transport::StdSocket;
 
 pub(super) const PATH: &str = "/mqtt";
-const MOST: usize = 16;
+const LIMIT: usize = 16;
 /// Limit for a worker's answer to the upgrade, in bytes.
 const HEAD: usize = 4096;
 
@@ -33,7 +33,7 @@ pub(super) struct Tryout(Arc<Mutex<Arc<Listener>>>);
 
 impl Tryout {
     pub(super) fn new(config: &Config) -> Self {
-        let listener = Listener::inside("dashboard", PATH, MOST, allows_anonymous(config), config.auth.asked());
+        let listener = Listener::inside("dashboard", PATH, LIMIT, allows_anonymous(config), config.auth.asked());
         Self(Arc::new(Mutex::new(listener)))
     }
 
@@ -63,7 +63,7 @@ pub(super) async fn open<B>(mut request: Request<B>, from: SocketAddr, node: &Ar
     let failed = |error: std::io::Error| Refusal::new(StatusCode::SERVICE_UNAVAILABLE, "BUSY", error.to_string());
     let ip = origin(from, request.headers(), node.gate.config.behind_proxy);
     let busy =
-        || Refusal::new(StatusCode::SERVICE_UNAVAILABLE, "BUSY", format!("all {MOST} test connections are in use"));
+        || Refusal::new(StatusCode::SERVICE_UNAVAILABLE, "BUSY", format!("all {LIMIT} test connections are in use"));
     let connected = node.tryout.0.lock().let_in(SocketAddr::new(ip, from.port())).ok_or_else(busy)?;
     let (ours, theirs) = std::os::unix::net::UnixStream::pair().map_err(failed)?;
     ours.set_nonblocking(true).and_then(|()| theirs.set_nonblocking(true)).map_err(failed)?;

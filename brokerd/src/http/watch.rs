@@ -31,7 +31,7 @@ const PAUSE: Duration = Duration::from_millis(250);
 /// Limit for the lines of a round, which gives 1,000 in a second.
 const LINES: usize = 250;
 /// The deadline for each node in a round, in milliseconds.
-const PATIENCE: u32 = 2000;
+const WAIT_LIMIT: u32 = 2000;
 /// A node ends its part of an unread trace after this time, in milliseconds.
 const UNREAD: u64 = 10_000;
 pub(super) const WATCHERS: usize = 8;
@@ -95,7 +95,7 @@ pub(super) async fn stream(node: &Arc<Node>, call: &Call) -> Result<Answer, Refu
             round = trace.round(&node).await;
         }
         let forget = TraceOrder { what: What::Forget.into(), name: trace.order.name, ..TraceOrder::default() };
-        hear(&node, Question::Trace(forget), PATIENCE).await; // otherwise the nodes end it later
+        hear(&node, Question::Trace(forget), WAIT_LIMIT).await; // otherwise the nodes end it later
         let _ = events.send(Bytes::from_static(b"event: end\ndata: {}\n\n")).await;
     }));
     let body = StreamBody::new(ReceiverStream::new(body).map(|event| Ok(Frame::data(event))));
@@ -121,7 +121,7 @@ impl Trace {
         let left = self.ends.saturating_duration_since(Instant::now());
         let for_ms = u64::try_from(left.as_millis()).unwrap_or(u64::MAX);
         let order = TraceOrder { after: self.after.clone(), for_ms, ..self.order.clone() };
-        let (said, silent): Heard = hear(node, Question::Trace(order), PATIENCE).await;
+        let (said, silent): Heard = hear(node, Question::Trace(order), WAIT_LIMIT).await;
         let (mut until, mut round) = (u64::MAX, Round { silent, left: left.as_secs(), ..Round::default() });
         for (of, said) in said {
             let Said::Traces(traces) = said else { continue };

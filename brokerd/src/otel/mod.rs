@@ -6,10 +6,11 @@ mod post;
 mod steps;
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use prost::Message;
 use proto::otlp::{AnyValue, InstrumentationScope, KeyValue, PartialSuccess, Resource, any_value};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::alarms::{Board, Description, Found, named};
@@ -20,7 +21,7 @@ use crate::metrics::{Counters, Metric};
 use crate::time::wall_nanos;
 use crate::trace::Ways;
 
-const LOOK: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 pub struct Parts {
     pub settings: config::Otel,
@@ -54,7 +55,7 @@ pub async fn run(parts: Parts, stop: CancellationToken) {
     }
     let (every, began) = (parts.settings.metrics, wall_nanos());
     let (mut told, mut of_steps, mut of_figures) = (Instant::now(), Fate::default(), Fate::default());
-    let look = LOOK.min(if every.is_zero() { LOOK } else { every });
+    let look = POLL_INTERVAL.min(if every.is_zero() { POLL_INTERVAL } else { every });
     while tokio::time::timeout(look, stop.cancelled()).await.is_err() {
         let telling = async {
             if let Some(to) = &steps {

@@ -10,6 +10,7 @@ use mqtt::{MessageId, PacketId, Qos};
 
 use crate::embedded::copy::Outgoing;
 use crate::error::StoreError;
+use crate::note::Note;
 use crate::op::{Entry, Op, Outcome};
 use crate::record::{SessionRecord, Sid, Stamp, UnixMillis};
 use crate::stats::BackendStats;
@@ -234,9 +235,9 @@ pub trait Backend: std::fmt::Debug + Send + Sync + 'static {
         None
     }
 
-    /// Takes rows back from the copy on another node. See [`crate::Held::rows`].
-    async fn refill(&self, _rows: &[u8], _is_last: bool) -> Result<(), StoreError> {
-        Err(StoreError::Down("it has no replicas".into()))
+    /// All notes, in the order of their keys.
+    async fn notes(&self) -> Result<Vec<Note>, StoreError> {
+        Ok(Vec::new())
     }
 
     /// Measurements of the store. Must return at once, without waiting for a disk.

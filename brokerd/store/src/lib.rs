@@ -14,6 +14,7 @@ mod format;
 mod front;
 #[cfg(feature = "mysql")]
 mod mysql;
+mod note;
 mod op;
 #[cfg(feature = "postgres")]
 mod postgres;
@@ -32,13 +33,14 @@ pub use self::redis::{RedisSettings, redis};
 pub use backend::{
     Backend, Caps, Claim, Claimed, Delayed, Expired, Opening, Page, Retained, SessionHead, Stored, Survives, Waiting,
 };
-pub use embedded::copy::{Held, Next, Outgoing, Piece, Progress, Taken};
+pub use embedded::copy::{DiskReplicas, Held, Next, Outgoing, Piece, Progress, Replicas, Taken};
 pub use embedded::{DiskSettings, disk};
 pub use embedded::{copied_memory, memory, shared_memory};
 pub use error::{State, StoreError};
 pub use front::{Batch, Coming, Commit, Done, Settings, Store};
 #[cfg(feature = "mysql")]
 pub use mysql::mysql;
+pub use note::{Label, Note, NoteKey, Receipts, Receiver, Unsettled};
 pub use op::{Body, Entry, Op, Outcome};
 #[cfg(feature = "postgres")]
 pub use postgres::{Insertion, Login, NotInserted, postgres};
@@ -55,9 +57,3 @@ pub use format::{
 #[cfg(any(feature = "redis", feature = "sql"))]
 const ANOTHER_SERVER: &str =
     "the store is now another server, or the same one after a restart: changes that it does not have are lost";
-
-/// A random number from the seed of the standard library's hash maps.
-fn random() -> u64 {
-    use std::hash::{BuildHasher, Hasher};
-    std::collections::hash_map::RandomState::new().build_hasher().finish()
-}

@@ -4,6 +4,7 @@ use mqtt::message::SharedMessage;
 use mqtt::{MessageId, PacketId, Qos};
 
 use crate::backend::Delayed;
+use crate::note::{Note, NoteKey};
 use crate::record::{SessionRecord, Sid, Stamp, UnixMillis};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -101,6 +102,9 @@ pub enum Op {
     },
     PutDelayed(Box<Delayed>),
     DropDelayed(MessageId),
+    /// Only for embedded stores.
+    PutNote(Box<Note>),
+    DropNote(NoteKey),
 }
 
 impl Op {
@@ -114,6 +118,10 @@ impl Op {
             Self::SaveSession { record, .. } => record.subscriptions.len() * 96 + 256,
             Self::PutRetained { topic, message, .. } => topic.len() + message.as_ref().map_or(0, |one| one.heap_size()),
             Self::DropRetained { topic, .. } => topic.len(),
+            Self::PutNote(note) => match &**note {
+                Note::Outbox(unsettled) => size_of::<Note>() + unsettled.message.heap_size(),
+                _ => size_of::<Note>(),
+            },
             _ => 0,
         };
         size_of::<Self>() + held
@@ -130,6 +138,11 @@ impl Op {
                 | Self::PutRetained { message: Some(_), .. }
                 | Self::PutDelayed(_)
         )
+    }
+
+    /// Whether a replica gets the change. All nodes have the retained messages already.
+    pub(crate) const fn is_replicated(&self) -> bool {
+        !matches!(self, Self::PutRetained { .. } | Self::DropRetained { .. })
     }
 
     #[must_use]

@@ -1652,6 +1652,23 @@ pub struct Count {
 pub struct Members {
     #[prost(message, repeated, tag = "1")]
     pub members: ::prost::alloc::vec::Vec<Member>,
+    /// Empty in a cluster without replicas.
+    #[prost(message, repeated, tag = "2")]
+    pub roles: ::prost::alloc::vec::Vec<NodeRole>,
+}
+/// A node in the agreed view.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct NodeRole {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// `voter`, `member`, `fenced`, `stopped`, or `offline` if no node has its sessions.
+    #[prost(string, tag = "2")]
+    pub role: ::prost::alloc::string::String,
+    /// The node with the replica of its sessions, if there is one.
+    #[prost(string, tag = "3")]
+    pub replica: ::prost::alloc::string::String,
+    #[prost(string, tag = "4")]
+    pub zone: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Member {

@@ -316,6 +316,9 @@ pub struct MemberRow {
     /// The sender has stopped, and has neither sessions nor delayed messages.
     #[prost(bool, tag = "7")]
     pub is_empty: bool,
+    /// The sender has replicas, and agrees on views.
+    #[prost(bool, tag = "8")]
+    pub replicates: bool,
 }
 /// Nested message and enum types in `MemberRow`.
 pub mod member_row {
@@ -447,6 +450,9 @@ pub struct Message {
     /// Replaces `flooded` if the receiver takes it: the 64 bit FNV-1a of each name.
     #[prost(fixed64, repeated, tag = "18")]
     pub flooded_ids: ::prost::alloc::vec::Vec<u64>,
+    /// The outbox of this message has settled all messages below this number.
+    #[prost(uint64, tag = "19")]
+    pub floor: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ForwardAck {

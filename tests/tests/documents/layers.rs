@@ -61,7 +61,10 @@ fn rust_files(folder: &Path, found: &mut Vec<PathBuf>) {
 /// The source folders of brokerd's crates. In all of them, a module is called `crate::MODULE`.
 fn sources() -> Vec<PathBuf> {
     let own = Path::new(env!("CARGO_MANIFEST_DIR")).join("../brokerd");
-    ["src", "access/src", "base/src", "cluster/src", "engine/src"].iter().map(|folder| own.join(folder)).collect()
+    ["src", "access/src", "base/src", "cluster/src", "engine/src", "handoff/src"]
+        .iter()
+        .map(|folder| own.join(folder))
+        .collect()
 }
 
 fn folder_of(module: &str) -> PathBuf {

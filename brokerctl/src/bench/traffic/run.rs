@@ -15,7 +15,7 @@ use crate::bench::visits::{Greeting, Visits};
 use crate::bench::watch::{Sample, Watch};
 use crate::failure::Failure;
 
-const LOOK: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Nanoseconds between two points of a plot.
 const POINT: u64 = 250_000_000;
 
@@ -100,7 +100,7 @@ fn observe(plan: &Plan, watch: &Watch, threads: usize) -> Option<Seen> {
     let mut progress = Progress::new();
     let (mut from, mut to, mut series) = (None, None, Vec::<Sample>::new());
     while watch.finished() < threads {
-        pause(LOOK);
+        pause(POLL_INTERVAL);
         let Some((start, at_start)) = watch.start() else {
             let all = plan.publishers + plan.subscribers;
             progress.draw("connecting", watch.attached() as u64, all as u64);

@@ -61,9 +61,10 @@ pub(crate) enum Cluster {
     Leave(Leaving),
     /// Remove a member that is permanently down
     ///
-    /// If other nodes have a replica of its sessions, or share its store, the command first waits
-    /// until they have taken the sessions over. The member's other sessions are discarded, along
-    /// with their messages and any messages that other nodes have queued for it.
+    /// Other nodes keep its sessions if they have a replica, or share its store. Its other sessions
+    /// are discarded, along with their messages and any messages that other nodes have queued for it.
+    /// If most nodes of a cluster with replicas are gone, run this for each of them. The remaining
+    /// nodes then serve again.
     #[command(
         name = "force-leave",
         after_help = "Example:
@@ -99,7 +100,7 @@ async fn join(session: &mut Session<'_>, seed: String) -> Result<(), Failure> {
     let mut api = own_node(session, "join").await?;
     let members = api.join(seed.clone()).await?;
     writeln!(session.err, "joined the cluster through `{}`", printable(&seed))?;
-    status::print(session, members, Vec::new())
+    status::print(session, proto::admin::Members { members, roles: Vec::new() }, Vec::new())
 }
 
 /// The options of `cluster leave`.
@@ -128,13 +129,13 @@ async fn leave(session: &mut Session<'_>, leaving: Leaving) -> Result<(), Failur
 }
 
 /// How long other nodes may take over the sessions of the member: `cluster.route_grace` and a minute, by default.
-const LONGEST_TAKEOVER: Duration = Duration::from_secs(120);
+const MAX_TAKEOVER: Duration = Duration::from_secs(120);
 
 /// Asks all nodes before removing the member, because one of them may still see it alive. Waits while they take over its
 /// sessions.
 async fn force_leave(session: &mut Session<'_>, node: String) -> Result<(), Failure> {
     let mut api = own_node(session, "force-leave").await?;
-    let until = Instant::now() + LONGEST_TAKEOVER;
+    let until = Instant::now() + MAX_TAKEOVER;
     let mut is_waiting = false;
     while let Some(why) = forget(&mut api, &node, true).await? {
         if !why.contains("taking over its sessions") || Instant::now() > until {

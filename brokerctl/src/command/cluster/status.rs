@@ -5,7 +5,7 @@ use std::io::Write;
 
 use proto::admin::node_answer::Answer;
 use proto::admin::node_question::Question;
-use proto::admin::{Member, Nothing, Sight};
+use proto::admin::{Member, Members, NodeRole, Nothing, Sight};
 use serde::Serialize;
 
 use crate::api::{Api, Scope};
@@ -21,7 +21,7 @@ pub(super) async fn status(session: &mut Session<'_>) -> Result<(), Failure> {
     let mut api = Api::connect(&session.global).await?;
     let mut gathered = api.ask_all(Scope::Here, Question::Members(Nothing {})).await?;
     let members = match gathered.answers.pop() {
-        Some((_, Answer::Members(members))) => members.members,
+        Some((_, Answer::Members(members))) => members,
         Some(_) => return Err(Failure::unexpected()),
         None => return Err(gathered.complete().err().unwrap_or_else(Failure::unexpected)),
     };
@@ -35,7 +35,7 @@ pub(super) async fn status(session: &mut Session<'_>) -> Result<(), Failure> {
 
 pub(super) fn print(
     session: &mut Session<'_>,
-    members: Vec<Member>,
+    Members { members, mut roles }: Members,
     sights: Vec<(String, Sight)>,
 ) -> Result<(), Failure> {
     let links = links(&sights);
@@ -43,13 +43,27 @@ pub(super) fn print(
     let mut nodes: Vec<MemberRow> =
         members.into_iter().map(|member| MemberRow::new(said.get(&member.name), member)).collect();
     nodes.sort_by(|a, b| a.name.cmp(&b.name));
-    render(Status { nodes, links }, session.global.output, session.layout(), session.out)
+    // The view remembers former members that everybody else has forgotten.
+    roles
+        .retain(|role| !matches!(&*role.role, "fenced" | "stopped") || nodes.iter().any(|node| node.name == role.name));
+    for node in &mut nodes {
+        if let Some(NodeRole { role, replica, zone, .. }) = roles.iter().find(|role| role.name == node.name).cloned() {
+            (node.role, node.replica, node.zone) = (
+                Some(role),
+                Some(replica).filter(|replica| !replica.is_empty()),
+                Some(zone).filter(|zone| !zone.is_empty()),
+            );
+        }
+    }
+    render(Status { nodes, links, roles }, session.global.output, session.layout(), session.out)
 }
 
 #[derive(Debug, Serialize)]
 struct Status {
     nodes: Vec<MemberRow>,
     links: Vec<LinkRow>,
+    #[serde(skip)]
+    roles: Vec<NodeRole>,
 }
 
 #[derive(Clone, Debug, Serialize)]
@@ -76,6 +90,13 @@ struct MemberRow {
     /// Milliseconds since 1970.
     since: u64,
     reason: String,
+    /// Its place in the agreed view. These three are left out where they do not apply.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    role: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    replica: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    zone: Option<String>,
 }
 
 impl MemberRow {
@@ -98,6 +119,9 @@ impl MemberRow {
             route_lag: member.route_version_known.saturating_sub(member.route_version),
             since: member.since,
             reason: member.reason,
+            role: None,
+            replica: None,
+            zone: None,
         }
     }
 
@@ -184,6 +208,14 @@ fn render(status: Status, format: Format, layout: Layout, out: &mut dyn Write) -
         ])?;
     }
     table.flush()?;
+    if status.roles.len() > 1 {
+        writeln!(out)?;
+        let mut table = table::Writer::new(out, &["NODE", "ROLE", "REPLICA", "ZONE"], layout);
+        for NodeRole { name, role, replica, zone } in status.roles {
+            table.push(vec![name, role, replica, zone])?;
+        }
+        table.flush()?;
+    }
     let closed: Vec<LinkRow> = status.links.into_iter().filter(|link| !link.is_open).collect();
     if closed.is_empty() {
         return Ok(());
@@ -239,7 +271,7 @@ mod tests {
         let said: BTreeMap<String, Sight> = sights.into_iter().collect();
         let nodes = [member("n1", "up", true), member("n2", "down", false)];
         let nodes = nodes.map(|member| MemberRow::new(said.get(&member.name), member)).into();
-        render(Status { nodes, links }, format, Layout::FULL, &mut out).unwrap();
+        render(Status { nodes, links, roles: Vec::new() }, format, Layout::FULL, &mut out).unwrap();
         String::from_utf8(out).unwrap()
     }
 

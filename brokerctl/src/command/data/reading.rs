@@ -18,7 +18,7 @@ const VERSION: u32 = 2;
 /// After the first round, reading all nodes takes milliseconds. Hardly any session moves in that time.
 const LOOKS: usize = 100;
 /// A busy node must not fail a backup.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// The counter of sessions that moved to a node.
 const CAME: &str = "session.followed";
 
@@ -199,7 +199,7 @@ impl<'a> Reading<'a> {
     async fn part(&mut self, node: &str, question: ExportQuestion, is_last: bool) -> Result<Part, Failure> {
         let question = ExportQuestion { part: self.parts + 1, version: VERSION, ..question };
         // Ask each node separately. One silent node ends the export, because an archive must be complete.
-        let (node, timeout) = (Some(node.to_owned()), self.global.timeout.max(PATIENCE));
+        let (node, timeout) = (Some(node.to_owned()), self.global.timeout.max(TIMEOUT));
         let mut api = Api::connect(&Global { node, timeout, ..self.global.clone() }).await?;
         let mut answers = api.ask(Scope::Cluster, Question::Export(question), 0).await?;
         let (mut part, before) = (Part::default(), self.bytes);

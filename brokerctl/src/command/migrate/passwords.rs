@@ -14,9 +14,9 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
     GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent),
 );
 /// The longest name that a client can send.
-const LONGEST: usize = 65_535;
+const MAX_LENGTH: usize = 65_535;
 /// The limits of brokerd for the cost of a hash.
-const MOST_ROUNDS: u32 = 1_000_000;
+const MAX_ROUNDS: u32 = 1_000_000;
 const MOST_ARGON2: [(&str, u32); 3] = [("m=", 1 << 20), ("t=", 64), ("p=", 16)];
 
 #[derive(Debug, Default)]
@@ -52,14 +52,14 @@ pub(super) fn read(text: &str, file: &str, add: &str, report: &mut Report) -> Pa
 fn is_name(name: &str) -> bool {
     let is_quoted = ['"', '\''].iter().any(|mark| name.len() > 1 && name.starts_with(*mark) && name.ends_with(*mark));
     let is_export = name.starts_with(['{', '[']) || name.starts_with("user_id,");
-    (1..=LONGEST).contains(&name.len()) && !is_quoted && !is_export && files::hidden(name).is_none()
+    (1..=MAX_LENGTH).contains(&name.len()) && !is_quoted && !is_export && files::hidden(name).is_none()
 }
 
 fn is_hash(hash: &str) -> bool {
     let has_bytes = |text: &str, least: usize| BASE64.decode(text).is_ok_and(|bytes| bytes.len() >= least);
     match hash.split('$').collect::<Vec<_>>()[..] {
         ["", "7", rounds, salt, hash] => {
-            rounds.parse().is_ok_and(|rounds: u32| (1..=MOST_ROUNDS).contains(&rounds))
+            rounds.parse().is_ok_and(|rounds: u32| (1..=MAX_ROUNDS).contains(&rounds))
                 && has_bytes(salt, 1)
                 && has_bytes(hash, 16)
         }

@@ -13,7 +13,7 @@ pub(super) const PASSWORDS: &str = "passwords";
 pub(super) const RULES: &str = "acl.conf";
 pub(super) const SECRET: &str = "cluster.secret";
 /// The longest path of a Unix socket.
-const LONGEST_SOCKET: usize = 107;
+const MAX_SOCKET: usize = 107;
 
 pub(super) struct Written<'a> {
     pub(super) main: &'a Path,
@@ -122,7 +122,7 @@ impl Written<'_> {
     /// Without any listener, brokerd would open its default one.
     fn closed(&self) -> Result<String, Failure> {
         let socket = self.dir.join("closed.sock");
-        if socket.as_os_str().len() > LONGEST_SOCKET {
+        if socket.as_os_str().len() > MAX_SOCKET {
             return Err(Failure::Usage(
                 "the path of the directory is too long: choose one with at most 95 bytes".into(),
             ));

@@ -10,7 +10,7 @@ use super::filter::{allowed, denied, is_shared, quoted, system_level};
 use super::report::Report;
 
 /// brokerd reads files of up to 16 MiB.
-const MOST: usize = 150_000;
+const LIMIT: usize = 150_000;
 
 const HEAD: &str = "# Rules from mosquitto. The first matching rule decides. If none matches, access is denied.\n";
 
@@ -61,7 +61,7 @@ pub(super) fn write(acl: &Acl, users: &[String], has_anonymous: bool, report: &m
         }
     }
     let named: BTreeSet<&str> = users.iter().chain(acl.users.iter().map(|(name, _)| name)).map(|it| &**it).collect();
-    let fits = named.len().saturating_mul(acl.patterns.len() + 1) <= MOST;
+    let fits = named.len().saturating_mul(acl.patterns.len() + 1) <= LIMIT;
     if !acl.anonymous.is_empty() && has_anonymous && fits {
         lines.text += "\n# The rules below the next comment are only for clients without a user name. If you add a\n\
                        # user, add `deny user NAME all #` for it here.\n";

@@ -8,7 +8,7 @@ use rustix::termios::{LocalModes, OptionalActions, SpecialCodeIndex, Termios, tc
 use crate::failure::Failure;
 
 /// MQTT carries no longer names or passwords.
-pub(super) const LONGEST: usize = 65_535;
+pub(super) const MAX_LENGTH: usize = 65_535;
 /// Ctrl-C and Ctrl-D, which the terminal passes on as bytes here.
 const GIVE_UP: [u8; 2] = [0x03, 0x04];
 /// The bytes that terminals send for Backspace.
@@ -16,7 +16,7 @@ const ERASE: [u8; 2] = [0x08, 0x7f];
 
 pub(super) fn from_stdin() -> Result<Vec<u8>, Failure> {
     let mut password = Vec::new();
-    let most = 2 * LONGEST as u64 + 7; // in UTF-16, with byte order mark, line end and one byte too many
+    let most = 2 * MAX_LENGTH as u64 + 7; // in UTF-16, with byte order mark, line end and one byte too many
     let read = io::stdin().lock().take(most).read_to_end(&mut password);
     read.map_err(|error| Failure::Failed(format!("cannot read standard input: {error}")))?;
     // Windows may add a byte order mark, which is not part of the password. Without one, any bytes are valid.
@@ -80,7 +80,7 @@ impl Silent {
                     while line.pop_if(|last| *last & 0xc0 == 0x80).is_some() {}
                     line.pop();
                 }
-                _ if line.len() > LONGEST => {} // rejected later for its length
+                _ if line.len() > MAX_LENGTH => {} // rejected later for its length
                 other => line.push(other),
             }
         };

@@ -18,7 +18,7 @@ use crate::table::{self, Layout};
 use crate::text::{printable, wrapped};
 use crate::time;
 
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of printed problems. `alarms list` shows all.
 const SHOWN: usize = 12;
 
@@ -56,7 +56,7 @@ impl Whole {
     /// Asks all nodes, or the one of `--node`. A missing answer becomes a problem in the result, because `info` has
     /// already arrived.
     pub(crate) async fn gather(api: &mut Api, info: &NodeInfo) -> Self {
-        api.lower_timeout(PATIENCE);
+        api.lower_timeout(TIMEOUT);
         let gathered = match api.ask_again(Scope::Cluster, Question::Sight(Nothing {})).await {
             Ok(gathered) => gathered,
             Err(why) => {

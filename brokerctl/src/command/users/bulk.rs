@@ -22,7 +22,7 @@ use crate::session::Session;
 use crate::time::millis;
 
 const TURN: Duration = Duration::from_millis(200);
-const MOST: u32 = 1000;
+const LIMIT: u32 = 1000;
 
 /// The options of `users rotate`.
 #[derive(Clone, Debug, clap::Args)]
@@ -97,7 +97,7 @@ impl Rotate {
         list.require_names(&mut api).await?;
         let (mut file, rotation, done) = self.open(path)?;
         let (mut after, mut count, mut failed, mut silent) = (String::new(), 0_usize, Vec::new(), BTreeMap::new());
-        let each = usize::try_from((self.rate / 5).clamp(1, MOST)).unwrap_or(1);
+        let each = usize::try_from((self.rate / 5).clamp(1, LIMIT)).unwrap_or(1);
         let mut turn = tokio::time::interval(TURN.max(Duration::from_secs(1) / self.rate));
         loop {
             let page = list.page(&mut api, after).await?;

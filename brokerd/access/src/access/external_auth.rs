@@ -15,9 +15,9 @@ use crate::identities::{self, Key};
 use crate::time::wall;
 
 /// The most statements with an expiry on one node.
-const MOST: usize = 1 << 21;
+const LIMIT: usize = 1 << 21;
 /// The interval between checks for expired statements.
-const LOOK: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What an external source says about a client.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -44,10 +44,10 @@ pub(super) struct Ends(Mutex<BTreeSet<(u64, Arc<str>)>>);
 impl Ends {
     fn note(&self, until: u64, name: &Arc<str>) -> bool {
         let mut ends = self.0.lock();
-        if ends.len() < MOST {
+        if ends.len() < LIMIT {
             ends.insert((until, name.clone()));
         }
-        ends.len() < MOST
+        ends.len() < LIMIT
     }
 
     fn take(&self, now: u64) -> HashSet<Box<str>> {
@@ -97,7 +97,7 @@ impl Access {
     /// connections.
     pub async fn ended(&self) -> HashSet<Box<str>> {
         loop {
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
             let ended = self.0.ends.take(wall().as_secs());
             if !ended.is_empty() {
                 return ended;

@@ -2,9 +2,10 @@
 //! bans are in the table of identities.
 
 use std::hash::{BuildHasher, RandomState};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use parking_lot::Mutex;
+use tokio::time::Instant;
 
 use super::Access;
 use super::latest::Latest;

@@ -5,9 +5,10 @@
 use std::hash::{BuildHasher, RandomState};
 use std::net::Ipv4Addr;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use parking_lot::Mutex;
+use tokio::time::Instant;
 
 use super::latest::Latest;
 use super::{Credentials, Denied};
@@ -18,12 +19,12 @@ const MINUTE: u64 = 60_000;
 const FREE: usize = 4;
 /// The first and the longest pause, in milliseconds. Each pause is twice as long as the last.
 const FIRST: u64 = 1000;
-const LONGEST: u64 = 30_000;
+const MAX_VALUE: u64 = 30_000;
 /// Different wrong passwords in a minute, for one name from one network, from which on clients take turns. A house full
 /// of devices with old passwords sends fewer.
 const CROWD: u32 = 20;
 /// The longest wait for a turn, in milliseconds.
-const PATIENCE: u64 = 5000;
+const WAIT_LIMIT: u64 = 5000;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Guesser {
@@ -68,7 +69,7 @@ impl Pace {
         // After a pause, the next one is twice as long, unless the client was quiet for a minute.
         let is_going_on = self.pause > 0 && now < self.until + MINUTE;
         if is_too_many || is_going_on {
-            self.pause = if is_going_on { (self.pause * 2).min(LONGEST) } else { FIRST };
+            self.pause = if is_going_on { (self.pause * 2).min(MAX_VALUE) } else { FIRST };
             self.until = now + self.pause;
         } else {
             self.pause = 0;
@@ -96,7 +97,7 @@ impl Crowd {
         }
         self.wrong += 1;
         if self.wrong >= CROWD || self.each > 0 {
-            self.each = (self.each * 5 / 4).clamp(FIRST, LONGEST);
+            self.each = (self.each * 5 / 4).clamp(FIRST, MAX_VALUE);
             self.until = now + MINUTE;
         }
     }
@@ -105,10 +106,10 @@ impl Crowd {
         now < self.until
     }
 
-    /// How long the next client waits; `None` if that is longer than `PATIENCE`.
+    /// How long the next client waits; `None` if that is longer than `WAIT_LIMIT`.
     fn wait(&mut self, now: u64) -> Option<u64> {
         let turn = now.max(self.turn + self.each);
-        let wait = (turn - now <= PATIENCE).then_some(turn - now)?;
+        let wait = (turn - now <= WAIT_LIMIT).then_some(turn - now)?;
         self.turn = turn;
         Some(wait)
     }
@@ -250,7 +251,7 @@ mod tests {
             now += crowd.each;
             crowd.note(now);
         }
-        assert_eq!(crowd.each, LONGEST);
+        assert_eq!(crowd.each, MAX_VALUE);
         assert!(!crowd.takes_turns(now + MINUTE));
         crowd.note(now + MINUTE);
         assert!(!crowd.takes_turns(now + MINUTE), "it begins anew");

@@ -14,9 +14,9 @@ use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use foreign::Foreign;
 
 /// The most memory for one check, in KiB. The pool uses up to `auth.hash_threads` times as much.
-const MOST_MEMORY: u32 = 1 << 20;
-const MOST_PASSES: u32 = 64;
-const MOST_LANES: u32 = 16;
+const MAX_MEMORY: u32 = 1 << 20;
+const MAX_PASSES: u32 = 64;
+const MAX_LANES: u32 = 16;
 /// The shortest hash, in bytes. A wrong password may fit a shorter one.
 const SHORTEST_HASH: usize = 16;
 
@@ -66,9 +66,9 @@ fn argon2id(text: &str) -> Result<Hash, String> {
         return Err("the hash is not argon2 version 19".into());
     }
     let params = Params::try_from(&head).map_err(unreadable)?;
-    if params.m_cost() > MOST_MEMORY || params.t_cost() > MOST_PASSES || params.p_cost() > MOST_LANES {
+    if params.m_cost() > MAX_MEMORY || params.t_cost() > MAX_PASSES || params.p_cost() > MAX_LANES {
         return Err(format!(
-            "the hash is more expensive than the maximum, m={MOST_MEMORY},t={MOST_PASSES},p={MOST_LANES}"
+            "the hash is more expensive than the maximum, m={MAX_MEMORY},t={MAX_PASSES},p={MAX_LANES}"
         ));
     }
     let (salt, hash) = decode(salt, hash)?;

@@ -4,9 +4,10 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use proto::identities::{Entries, List, answer, ask};
+use tokio::time::Instant;
 
 use super::Identities;
 use super::peers::{Peers, put};
@@ -127,7 +128,7 @@ impl Identities {
     }
 
     /// Other nodes exist, and this node has not seen their tables.
-    pub(super) fn is_not_whole(&self) {
+    pub(super) fn note_incomplete(&self) {
         self.0.is_whole.store(false, Ordering::Release);
     }
 

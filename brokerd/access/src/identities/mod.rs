@@ -149,7 +149,7 @@ impl Identities {
 
     /// Sends changes to these nodes from now on. Call this once, before the first change.
     pub fn share_with(&self, peers: Arc<dyn Peers>) {
-        self.is_not_whole();
+        self.note_incomplete();
         let _ = self.0.peers.set(peers);
     }
 

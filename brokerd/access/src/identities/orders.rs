@@ -14,7 +14,7 @@ pub const PASSWORDS: usize = 2;
 /// The number of ended credentials to remember, so that the other side of a network partition cannot revive them.
 const REMEMBERED: usize = 8;
 /// The most credentials in a row. Ended ones cannot be dropped while an older one is valid.
-const MOST: usize = 64;
+const LIMIT: usize = 64;
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
@@ -238,9 +238,9 @@ fn sum_up(row: &mut Row, now: u64) -> Result<(), Refusal> {
         row.floor = row.floor.max(below[last]);
     }
     row.credentials.retain(|one| one.made > row.floor);
-    if row.credentials.len() >= MOST {
+    if row.credentials.len() >= LIMIT {
         return Err(Refusal::Wrong(format!(
-            "the limit of {MOST} expired credentials is reached while an older one is active: revoke the older one \
+            "the limit of {LIMIT} expired credentials is reached while an older one is active: revoke the older one \
              first"
         )));
     }

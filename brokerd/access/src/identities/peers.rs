@@ -17,7 +17,7 @@ use super::{Heard, Identities, Told};
 use crate::registry::Boxed;
 use crate::retain::Buckets;
 
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 /// The bytes of rows in a question or an answer.
 pub(super) const BYTES: usize = 256 << 10;
 /// How often one answer takes the lock. Others have their turn in between.
@@ -36,8 +36,8 @@ pub(super) type Missed = Mutex<BTreeMap<String, BTreeSet<String>>>;
 
 pub(super) async fn put(peers: &dyn Peers, node: &str, what: ask::What) -> Result<answer::What, String> {
     let question = Ask { what: Some(what) }.encode_to_vec().into();
-    let answered = tokio::time::timeout(PATIENCE, peers.ask(node, question, PATIENCE)).await;
-    let bytes = answered.map_err(|_| format!("no answer in {} s", PATIENCE.as_secs()))??;
+    let answered = tokio::time::timeout(TIMEOUT, peers.ask(node, question, TIMEOUT)).await;
+    let bytes = answered.map_err(|_| format!("no answer in {} s", TIMEOUT.as_secs()))??;
     let answer = Answer::decode(bytes).ok().and_then(|answer| answer.what);
     answer.ok_or_else(|| "an answer of another version".to_owned())
 }

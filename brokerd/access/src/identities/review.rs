@@ -8,7 +8,7 @@ use super::{Identities, Key, Kind, known_as, tokens};
 use crate::registry::Boxed;
 
 /// The interval between checks for ended credentials.
-const LOOK: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Checks connected clients, and closes those that the table no longer accepts. Each method returns the number of
 /// closed connections.
@@ -67,7 +67,7 @@ impl Identities {
     /// Closes connections whose credential ends, until dropped.
     pub async fn watch_ends(&self) {
         loop {
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
             let now = self.now();
             let (forgotten, has_ended) = {
                 let mut table = self.0.table.write();

@@ -9,7 +9,7 @@ use super::{Banned, Identities, Key, bans};
 
 const WAITING: usize = 1024;
 /// The number of bans at which automatic bans stop. Operators can always add more.
-const MOST: usize = 100_000;
+const LIMIT: usize = 100_000;
 
 #[derive(Default)]
 pub(super) struct QueuedBans {
@@ -22,7 +22,7 @@ impl Identities {
     pub fn ban_soon(&self, tenant: &str, banned: &Banned, lasts: Duration, why: String) -> bool {
         let Ok(key) = banned.key_of(tenant) else { return false }; // no row can have this client id in its name
         let mut waiting = self.0.soon.waiting.lock();
-        if waiting.len() >= WAITING || self.bans() >= MOST {
+        if waiting.len() >= WAITING || self.bans() >= LIMIT {
             return false;
         }
         waiting.push((key, lasts, why));

@@ -9,7 +9,7 @@ use tokio::sync::Notify;
 
 use super::{Identities, Key, Row, Stamp, orders};
 
-const MOST: usize = 65_536;
+const LIMIT: usize = 65_536;
 /// The number of rows to write together.
 const TOGETHER: usize = 1000;
 /// How long uses are collected before the next write.
@@ -46,7 +46,7 @@ impl Identities {
     fn will_note(&self, name: &str, one: Use) {
         let uses = &self.0.uses;
         let mut waiting = uses.waiting.lock();
-        if waiting.len() < MOST {
+        if waiting.len() < LIMIT {
             waiting.insert(name.into(), one);
             uses.news.notify_one();
         }

@@ -1,7 +1,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::time::Instant;
 
 use parking_lot::Mutex;
+use tokio::time::Instant;
 
 use super::{Alarm, Found};
 use crate::time::wall_millis;
@@ -88,10 +88,10 @@ mod tests {
 
     use super::*;
 
-    const PATIENCE: Duration = Duration::from_secs(2);
+    const TIMEOUT: Duration = Duration::from_secs(2);
 
     fn cut(subject: &str) -> Found {
-        Found::critical("partition", subject, "no link".to_owned(), "brokerctl cluster status").after(PATIENCE)
+        Found::critical("partition", subject, "no link".to_owned(), "brokerctl cluster status").after(TIMEOUT)
     }
     fn subjects(board: &Board) -> Vec<String> {
         board.active().into_iter().map(|alarm| alarm.subject).collect()
@@ -102,19 +102,19 @@ mod tests {
         let (board, now) = (Board::default(), Instant::now());
         board.report("cluster", vec![cut("b")], now);
         assert!(subjects(&board).is_empty(), "at once");
-        board.report("cluster", vec![cut("b"), cut("c")], now + PATIENCE);
+        board.report("cluster", vec![cut("b"), cut("c")], now + TIMEOUT);
         assert_eq!(subjects(&board), ["b"], "c is new");
-        board.report("cluster", vec![cut("c")], now + PATIENCE * 2);
+        board.report("cluster", vec![cut("c")], now + TIMEOUT * 2);
         assert_eq!(subjects(&board), ["c"], "b is over");
-        board.report("cluster", vec![], now + PATIENCE * 3);
-        board.report("cluster", vec![cut("c")], now + PATIENCE * 4);
+        board.report("cluster", vec![], now + TIMEOUT * 3);
+        board.report("cluster", vec![cut("c")], now + TIMEOUT * 4);
         assert!(subjects(&board).is_empty(), "what comes again begins anew");
     }
 
     #[test]
     fn a_room_says_nothing_of_what_another_found() {
         let (board, now) = (Board::default(), Instant::now());
-        for at in [now, now + PATIENCE] {
+        for at in [now, now + TIMEOUT] {
             board.report("cluster", vec![cut("b")], at);
             board.report("store", vec![], at);
         }

@@ -4,12 +4,12 @@
 use std::borrow::Cow;
 
 /// Longer names are of no use on a screen.
-const LONGEST: usize = 120;
+const MAX_LENGTH: usize = 120;
 
 /// The text as one word for a shell; `None` if it cannot be typed or is too long.
 #[must_use]
 pub fn quoted(text: &str) -> Option<Cow<'_, str>> {
-    if text.len() > LONGEST || text.chars().any(files::is_hidden) {
+    if text.len() > MAX_LENGTH || text.chars().any(files::is_hidden) {
         return None;
     }
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "_./:@%+=,-".contains(c);

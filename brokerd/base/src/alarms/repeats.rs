@@ -1,9 +1,10 @@
 //! Counts problems that clients cause repeatedly, where they happen. It never disconnects a client.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use hashbrown::HashMap;
 use parking_lot::Mutex;
+use platform::hash::HashMap;
+use tokio::time::Instant;
 
 use super::{Description, Found};
 

@@ -14,7 +14,7 @@ use super::Change;
 const SIZE: u64 = 8 << 20;
 const FILES: usize = 10;
 /// The bytes to read for one page. No line is that long, because text from users is truncated before.
-const LOOK: u64 = 256 << 10;
+const CHECK_INTERVAL: u64 = 256 << 10;
 const ENDING: &str = "jsonl";
 
 /// A change, with a readable time for people who open the file.
@@ -115,7 +115,7 @@ pub(super) fn read(directory: &Path, after: Option<&str>, rows: usize) -> io::Re
     let mut file = File::open(path(directory, number))?;
     file.seek(SeekFrom::Start(from))?;
     let mut bytes = Vec::new();
-    file.take(LOOK).read_to_end(&mut bytes)?;
+    file.take(CHECK_INTERVAL).read_to_end(&mut bytes)?;
     let (mut page, mut looked) = (Page::default(), 0);
     for line in bytes.split_inclusive(|byte| *byte == b'\n').take_while(|line| line.ends_with(b"\n")) {
         if page.rows.len() == rows {
@@ -124,8 +124,8 @@ pub(super) fn read(directory: &Path, after: Option<&str>, rows: usize) -> io::Re
         looked += line.len() as u64;
         page.rows.extend(serde_json::from_slice::<Change>(line)); // skips incomplete lines
     }
-    if looked == 0 && bytes.len() as u64 == LOOK {
-        looked = LOOK; // none of our lines is that long
+    if looked == 0 && bytes.len() as u64 == CHECK_INTERVAL {
+        looked = CHECK_INTERVAL; // none of our lines is that long
     }
     let is_last = numbers.last() == Some(&number);
     page.next = match looked {

@@ -20,11 +20,11 @@ pub use files::Page;
 /// The most changes that wait for the disk. Further ones are lost, and counted.
 const QUEUE: usize = 1024;
 /// The longest text, in characters. Names can have 64 KiB.
-const LONGEST: usize = 300;
+const MAX_LENGTH: usize = 300;
 /// The bytes of names in one line. A page of the log has room for such a line, even with JSON escapes.
 const NAMES: usize = 16 << 10;
 /// How long a reader waits for earlier changes to be written.
-const PATIENCE: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -130,7 +130,7 @@ impl Audit {
         let Some(orders) = self.0.orders.get() else { return };
         let (told, written) = sync_channel(1);
         if orders.try_send(Order::Tell(told)).is_ok() {
-            let _ = written.recv_timeout(PATIENCE);
+            let _ = written.recv_timeout(TIMEOUT);
         }
     }
 
@@ -146,7 +146,7 @@ impl Audit {
 }
 
 fn cut(text: &mut String) {
-    if let Some((end, _)) = text.char_indices().nth(LONGEST) {
+    if let Some((end, _)) = text.char_indices().nth(MAX_LENGTH) {
         text.truncate(end);
         text.push_str("..");
     }

@@ -18,12 +18,12 @@ const TOPIC: &str =
     "a list of lines PATTERN [out|in|both [QOS [LOCAL-PREFIX REMOTE-PREFIX]]], as in [\"sensors/# out\"]";
 const HEADERS: &str = "a list of lines NAME: VALUE, without Host, Connection, Content-Length and Transfer-Encoding";
 const SYSTEM_CA: &str = "/etc/ssl/certs/ca-certificates.crt";
-const MOST_ADDRESSES: usize = 16;
+const MAX_ADDRESSES: usize = 16;
 const NAME: &str = "1 to 64 characters of A-Z a-z 0-9 . _ @ -";
 /// Each bridge has two connections and its own buffers.
-const MOST: usize = 64;
+const LIMIT: usize = 64;
 pub const DEFAULT_BRIDGE_QUEUE: usize = 256 << 20;
-const MOST_TOPICS: usize = 256;
+const MAX_TOPICS: usize = 256;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Bridge {
@@ -136,8 +136,8 @@ pub(super) fn read(r: &mut Reader) -> Vec<Bridge> {
         r.refuse_part(&key, |key| key.matches('.').count() == 1 && key.starts_with("bridges."), why);
     }
     let names = r.names("bridges");
-    if let Some(name) = names.iter().nth(MOST) {
-        let why = format!("is one of {} bridges; at most {MOST} are allowed", names.len());
+    if let Some(name) = names.iter().nth(LIMIT) {
+        let why = format!("is one of {} bridges; at most {LIMIT} are allowed", names.len());
         r.refuse_part(&format!("bridges.{name}"), |key| key.starts_with("bridges."), why);
         return Vec::new();
     }
@@ -203,7 +203,7 @@ fn bridge(r: &mut Reader, name: String) -> Bridge {
 /// Returns at least one address.
 fn addresses(r: &mut Reader, key: &str) -> Vec<Address> {
     let texts = r.read(key, ADDRESS, |entry| match &entry.value {
-        Value::List(items) if (1..=MOST_ADDRESSES).contains(&items.len()) => {
+        Value::List(items) if (1..=MAX_ADDRESSES).contains(&items.len()) => {
             items.iter().map(|item| if let Value::Text(text) = item { Some(text.clone()) } else { None }).collect()
         }
         Value::List(_) => None,
@@ -265,8 +265,8 @@ fn topics(r: &mut Reader, key: &str) -> Vec<BridgeTopic> {
     if !r.is_set(key) {
         r.refuse(key, format!("is missing: expected {TOPIC}"));
     }
-    if lines.len() > MOST_TOPICS {
-        r.refuse(key, format!("has {} lines; at most {MOST_TOPICS} are allowed", lines.len()));
+    if lines.len() > MAX_TOPICS {
+        r.refuse(key, format!("has {} lines; at most {MAX_TOPICS} are allowed", lines.len()));
     }
     let mut topics = Vec::new();
     for (line, number) in lines.iter().zip(1..) {

@@ -5,7 +5,7 @@ use super::reader::Reader;
 use super::rows::Row;
 
 /// Each session has the number of its limits in one byte, and bridges need some of these numbers.
-const MOST: usize = 128;
+const LIMIT: usize = 128;
 pub(super) const WHEN_FULL: &str = "drop_oldest or refuse";
 pub(super) const BYTES: std::ops::RangeInclusive<usize> = 64 << 10..=1 << 40;
 
@@ -20,8 +20,8 @@ pub struct ClientQueue {
 pub(super) fn read(r: &mut Reader) -> Vec<ClientQueue> {
     let allowed = "a list of at most 128 tables of clientid, queue_bytes and when_full";
     let queues = r.tables("queue", allowed, queue);
-    if queues.len() > MOST {
-        r.refuse("queue", format!("has {} tables; at most {MOST} are allowed", queues.len()));
+    if queues.len() > LIMIT {
+        r.refuse("queue", format!("has {} tables; at most {LIMIT} are allowed", queues.len()));
     }
     let is_repeated = |at: usize| queues[..at].iter().any(|other| other.client_id == queues[at].client_id);
     if let Some(at) = (0..queues.len()).find(|at| is_repeated(*at)) {

@@ -13,7 +13,7 @@ const NAME: &str = "a name of DNS: 1 to 253 characters of A-Z a-z 0-9 . _ -";
 const URL: &str = "http:// or https:// and a host, with a port if it is not 80 or 443";
 const PATH: &str = "a path";
 /// The most endpoints of etcd. A cluster of etcd has three or five.
-const MOST_ENDPOINTS: usize = 16;
+const MAX_ENDPOINTS: usize = 16;
 
 /// `cluster.discovery`
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -197,8 +197,8 @@ fn check_etcd(r: &mut Reader, etcd: &Etcd) {
             r.refuse(one, format!("also needs {other}"));
         }
     }
-    if etcd.endpoints.len() > MOST_ENDPOINTS {
-        r.refuse(endpoints, format!("has {} URLs; at most {MOST_ENDPOINTS} are allowed", etcd.endpoints.len()));
+    if etcd.endpoints.len() > MAX_ENDPOINTS {
+        r.refuse(endpoints, format!("has {} URLs; at most {MAX_ENDPOINTS} are allowed", etcd.endpoints.len()));
     }
     if etcd.login.is_some() && etcd.endpoints.iter().any(|url| is_open(url)) {
         r.refuse(endpoints, "would send the password unencrypted: use https");

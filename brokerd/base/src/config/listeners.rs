@@ -14,7 +14,7 @@ use super::{Authenticator, authenticators};
 /// Fits every table, and does not overflow when multiplied by the size of a row.
 const BILLION: usize = 1_000_000_000;
 /// Each listener is a task. More of them are the mistake of a configuration generator.
-const MOST_LISTENERS: usize = 64;
+const MAX_LISTENERS: usize = 64;
 const LARGEST_PACKET: u32 = 268_435_460;
 
 const ADDRESS: &str = "an IP address (or localhost) and a port, as in 127.0.0.1:1883; port 0 lets the kernel choose";
@@ -185,8 +185,8 @@ pub(super) fn read(r: &mut Reader) -> Listeners {
         refuse_nameless(r, &section);
         names.extend(r.names(&section).into_iter().map(|name| (kind, name)));
     }
-    if let Some((kind, name)) = names.get(MOST_LISTENERS) {
-        let why = format!("is one of {} listeners; at most {MOST_LISTENERS} are allowed", names.len());
+    if let Some((kind, name)) = names.get(MAX_LISTENERS) {
+        let why = format!("is one of {} listeners; at most {MAX_LISTENERS} are allowed", names.len());
         r.refuse_part(&format!("listeners.{}.{name}", kind.name()), |key| key.starts_with("listeners."), why);
         names.clear();
     }

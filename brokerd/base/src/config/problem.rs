@@ -61,9 +61,9 @@ impl std::error::Error for Problem {}
 
 /// At most 80 characters on one line, with control characters escaped.
 fn shorten(text: &str) -> String {
-    const LONGEST: usize = 80;
-    let mut shown: String = text.chars().take(LONGEST).flat_map(escaped).collect();
-    if text.chars().nth(LONGEST).is_some() {
+    const MAX_LENGTH: usize = 80;
+    let mut shown: String = text.chars().take(MAX_LENGTH).flat_map(escaped).collect();
+    if text.chars().nth(MAX_LENGTH).is_some() {
         shown.push_str("...");
     }
     shown

@@ -122,7 +122,7 @@ impl Reader {
         let rows = self.read(key, allowed, |entry| {
             let Value::List(items) = &entry.value else { return None };
             let row = |item: &Value| if let Value::Table(fields) = item { Some(fields.clone()) } else { None };
-            items.iter().map(row).collect::<Option<Vec<_>>>().filter(|rows| rows.len() <= rows::MOST)
+            items.iter().map(row).collect::<Option<Vec<_>>>().filter(|rows| rows.len() <= rows::LIMIT)
         });
         let mut taken = Vec::new();
         for (at, fields) in rows.unwrap_or_default().iter().enumerate() {

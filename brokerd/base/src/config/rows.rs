@@ -8,7 +8,7 @@ use super::notation::{has_foreign_value, is_filter, parse_size, show_size};
 use super::value::Value;
 
 /// The most tables in a list. Each is checked for many packets.
-pub(super) const MOST: usize = 256;
+pub(super) const LIMIT: usize = 256;
 
 const VALUES: &str = "client id and user name are %c and %u";
 

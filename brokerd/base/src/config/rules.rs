@@ -10,9 +10,9 @@ use super::{Bind, Config, Discovery, Endpoint, Listen, Secret, discovery};
 const SHORTEST_SECRET: usize = 16;
 /// Two additional secrets are enough for a replacement. A third lets the next replacement begin before the first has
 /// ended.
-const MOST_ACCEPTED: usize = 3;
+const MAX_ACCEPTED: usize = 3;
 /// One seed that answers is enough to join, and all are asked at every attempt.
-const MOST_SEEDS: usize = 64;
+const MAX_SEEDS: usize = 64;
 const NO_SECRET: &str = "clustering needs a secret: create one with `brokerctl cluster keygen`, and set \
                          cluster.secret_file or cluster.secret on every node";
 
@@ -61,7 +61,7 @@ fn secret(r: &mut Reader, config: &mut Config) {
 fn accepted(r: &mut Reader, config: &Config, key: &str) {
     let accepted = &config.cluster.accept_secrets;
     let key = if r.is_set("cluster.accept_secrets") { "cluster.accept_secrets" } else { key };
-    if accepted.len() > MOST_ACCEPTED {
+    if accepted.len() > MAX_ACCEPTED {
         let why = "secrets are accepted besides the first, and at most 3 are allowed: remove those that no node uses";
         r.refuse(key, format!("{} {why}", accepted.len()));
     }
@@ -109,8 +109,8 @@ fn cluster(r: &mut Reader, config: &Config) {
         r.refuse("cluster.discovery", NO_SECRET);
     }
     discovery::check(r, &cluster.discovery);
-    if cluster.seeds.len() > MOST_SEEDS {
-        r.refuse("cluster.seeds", format!("has {} addresses; at most {MOST_SEEDS} are allowed", cluster.seeds.len()));
+    if cluster.seeds.len() > MAX_SEEDS {
+        r.refuse("cluster.seeds", format!("has {} addresses; at most {MAX_SEEDS} are allowed", cluster.seeds.len()));
     }
     if has_secret && cluster.bind.ip().is_unspecified() && cluster.advertise.is_none() {
         r.refuse(

@@ -103,6 +103,7 @@ fn node(r: &mut Reader, sources: &Sources) -> Node {
         max_memory: r.is_set("node.max_memory").then_some(max_memory),
         server_reference: r
             .text("node.server_reference", REFERENCE, |text| is_reference(text).then(|| text.to_owned())),
+        zone: r.text("node.zone", ZONE, |text| is_zone(text).then(|| text.to_owned())).unwrap_or_default(),
         drain_rate: r.integer("node.drain_rate", 500, 1..=1_000_000),
         drain_wait: r.text("node.drain_wait", WAIT, wait).unwrap_or(secs(5)),
         drain_on_stop: r.text("node.drain_on_stop", WAIT, wait).unwrap_or(secs(5)),
@@ -337,6 +338,7 @@ fn cluster(r: &mut Reader) -> Cluster {
         // Peers send a ping every 500 ms. With a timeout below two pings, a healthy link would count as lost.
         peer_timeout: r.duration("cluster.peer_timeout", secs(2), secs(1)..=secs(3600)),
         down_after: r.duration("cluster.down_after", secs(5), secs(1)..=secs(3600)),
+        pair_timeout: r.duration("cluster.pair_timeout", secs(20), secs(1)..=secs(3600)),
         route_grace: r.duration("cluster.route_grace", secs(60), ms(0)..=secs(86_400)),
         tombstone_ttl: r.duration("cluster.tombstone_ttl", secs(7 * 86_400), secs(1)..=secs(365 * 86_400)),
         gossip_interval: r.duration("cluster.gossip_interval", secs(1), ms(50)..=secs(10)),
@@ -375,4 +377,10 @@ fn log(r: &mut Reader) -> Log {
         filter: r.text("log.filter", LOG_FILTERS, parse).unwrap_or_else(|| "info".into()),
         format: r.text("log.format", "text or json", format).unwrap_or_default(),
     }
+}
+
+const ZONE: &str = "a text of 1 to 63 bytes without blanks, as in eu-west-1a";
+
+fn is_zone(text: &str) -> bool {
+    text.len() <= 63 && is_reference(text)
 }

@@ -45,6 +45,8 @@ pub struct Node {
     pub max_memory: Option<u64>,
     /// The Server Reference for clients that are redirected to this node.
     pub server_reference: Option<String>,
+    /// Replicas go to a node of another zone.
+    pub zone: String,
     /// The clients per second that a drain disconnects.
     pub drain_rate: u32,
     /// How long a drain reports the node as not ready before the node stops accepting connections.
@@ -360,6 +362,8 @@ pub struct Cluster {
     pub peer_timeout: Duration,
     /// A node whose link is lost for this time is down, whatever gossip says.
     pub down_after: Duration,
+    /// How long one of two nodes waits for the other, which has the vote, before it goes on alone.
+    pub pair_timeout: Duration,
     /// How long the routes of a node that is down are kept for its return, unused.
     pub route_grace: Duration,
     /// How long to remember the deletion of a retained message.

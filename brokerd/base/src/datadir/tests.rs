@@ -119,21 +119,21 @@ fn the_seeds_are_bounded_and_the_oldest_goes() {
     let parent = parent();
     let dir = DataDir::open(parent.path()).unwrap();
     let longest = |n: usize| format!("{n:0>253}:65535");
-    for n in 0..=MOST_SEEDS {
+    for n in 0..=MAX_SEEDS {
         dir.remember_seed(&longest(n)).unwrap();
     }
     drop(dir);
     let seeds = DataDir::open(parent.path()).unwrap().seeds();
-    assert_eq!((seeds.len(), seeds[0].clone()), (MOST_SEEDS, longest(1)));
+    assert_eq!((seeds.len(), seeds[0].clone()), (MAX_SEEDS, longest(1)));
 }
 
 #[test]
 fn last_peers_are_remembered() {
     let parent = parent();
     let dir = DataDir::open(parent.path()).unwrap();
-    let many: Vec<String> = (1..=MOST_SEEDS + 1).map(|n| format!("a:{n}")).collect();
+    let many: Vec<String> = (1..=MAX_SEEDS + 1).map(|n| format!("a:{n}")).collect();
     dir.remember_peers(&many).unwrap();
-    assert_eq!(dir.peers(), many[..MOST_SEEDS]);
+    assert_eq!(dir.peers(), many[..MAX_SEEDS]);
     dir.remember_peers(&["[::1]:3".into(), "no address".into(), "b:2".into()]).unwrap();
     drop(dir);
     let dir = DataDir::open(parent.path()).unwrap();

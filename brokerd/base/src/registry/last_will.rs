@@ -70,6 +70,11 @@ pub const fn is_will(id: MessageId) -> bool {
     id.worker == WILLS
 }
 
+#[must_use]
+pub const fn is_delayed(id: MessageId) -> bool {
+    id.worker == DELAYED
+}
+
 /// The identity of a delayed message. It names the node that holds the message, even after a restart. `stamp` is from
 /// that node's clock, which never repeats a stamp.
 #[must_use]

@@ -28,13 +28,20 @@ pub struct Claim {
     pub known: Epoch,
 }
 
+impl Claim {
+    /// Whether the client resumes a session, or begins one that outlives its connection.
+    #[must_use]
+    pub const fn is_persistent(&self) -> bool {
+        !self.clean_start || self.session_expiry > 0
+    }
+}
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Grant {
     /// Higher than every known epoch of the id.
     pub epoch: Epoch,
     /// The previous owner, if it is another live node. It has been told of its loss. If the registrar is silent, this
-    /// is one of the nodes that may have owned the id. With copies, the claimant's own name means that any node may have
-    /// the session, or a copy of it.
+    /// is one of the nodes that may have owned the id.
     pub previous: Option<String>,
 }
 
@@ -89,6 +96,17 @@ pub trait Elsewhere: Send + Sync {
     fn collect(&self, _: String, _: Arc<str>, _: Epoch) -> Boxed<'_, ()> {
         Box::pin(std::future::ready(()))
     }
+    /// With replicas: completes with true when `node` has everything that any member had routed to it, and all members
+    /// have settled the messages that were in their outboxes.
+    fn barrier(&self, _node: String) -> Boxed<'_, bool> {
+        Box::pin(std::future::ready(false))
+    }
+
+    /// With replicas: asks the former node of a session to delete it. `None` without an answer.
+    fn ask_to_delete(&self, _node: String, _: Arc<str>, _: Epoch) -> Boxed<'_, Option<Deletion>> {
+        Box::pin(std::future::ready(None))
+    }
+
     /// Entrusts the will of a connecting client to another node. Completes when that node has it, or has been silent
     /// for long.
     fn entrust(&self, _: LastWill) -> Boxed<'_, ()> {
@@ -121,28 +139,12 @@ pub trait Elsewhere: Send + Sync {
     fn fetch(&self, _: String, _: Fetch) -> Boxed<'_, Option<Fetched>> {
         Box::pin(std::future::ready(None))
     }
-    /// The same from the copies that a node holds, except those of nodes that have answered this one.
-    fn fetch_copy(&self, _: String, _: Fetch, _heard: Vec<String>) -> Boxed<'_, Option<Fetched>> {
-        Box::pin(std::future::ready(None))
-    }
     /// Whether this node has a link to another one.
     fn hears(&self, _node: &str) -> bool {
         true
     }
     fn others(&self) -> Vec<String> {
         Vec::new()
-    }
-    /// Always complete without replicas.
-    fn quorum(&self) -> Quorum {
-        Quorum::Complete
-    }
-    /// Messages that nodes keep for one that is gone, as far as these filters match them.
-    fn kept(&self, _node: String, _filters: Vec<String>) -> Boxed<'_, Vec<mqtt::message::SharedMessage>> {
-        Box::pin(std::future::ready(Vec::new()))
-    }
-    /// This node's name, if it may hold copies of sessions: [`Elsewhere::fetch`] then finds them.
-    fn own_copies(&self) -> Option<String> {
-        None
     }
     /// Gives a session without a connection to another node, because this node leaves. Returns whether the other node
     /// has it.
@@ -193,9 +195,6 @@ pub struct MovingPage {
     pub up_to: u64,
     /// The last message that the former node received from each worker of each node. Sent with the end of the record.
     pub marks: Vec<mqtt::MessageId>,
-    /// The session's own node, if that is gone: other nodes may keep messages for it that the session lacks. Empty if not. Sent with
-    /// the end of the record.
-    pub lacking: String,
     /// The epoch of the session on the former node, sent with the end of the record; 0 if that node does not tell.
     pub epoch: Epoch,
     /// Sent with the end of the record.
@@ -208,8 +207,6 @@ pub struct Unfetched {
     pub node: String,
     /// The number of the last message that came from there.
     pub after: u64,
-    /// The epoch under which the session came from the replica of that node.
-    pub copied: Option<Epoch>,
 }
 
 impl MovingPage {
@@ -267,6 +264,14 @@ pub enum Reception {
     NotHere,
 }
 
+/// The answer of a session's former node. It is the commit point of a move.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Deletion {
+    Deleted,
+    /// The former node has taken the session back.
+    Refused,
+}
+
 /// Another node owns an id.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Loss {
@@ -318,6 +323,16 @@ pub trait Owners: Send + Sync {
     fn let_go(&self, _: &Arc<str>, _: Epoch) -> Boxed<'_, ()> {
         Box::pin(std::future::ready(()))
     }
+    /// Completes when the messages that are now in the outboxes are settled.
+    fn settle_outboxes(&self) -> Boxed<'_, ()> {
+        Box::pin(std::future::ready(()))
+    }
+
+    /// With replicas: deletes a session that is complete on its new node. `None` if the deletion is not committed.
+    fn delete(&self, _: &Arc<str>, _: Epoch) -> Boxed<'_, Option<Deletion>> {
+        Box::pin(std::future::ready(None))
+    }
+
     /// The wills that another node should have, in pages like those of [`Owners::owned`].
     fn wills(&self, _: u64, _: usize) -> Boxed<'_, WillPage> {
         Box::pin(std::future::ready((Vec::new(), None)))
@@ -334,25 +349,21 @@ pub trait Owners: Send + Sync {
     fn taken(&self, _: Owned, _: u32, _: String) -> Boxed<'_, bool> {
         Box::pin(std::future::ready(false))
     }
-    /// The same for a session whose node is gone, and of which `from` has a copy. False also if the client has a later session.
-    fn inherited(&self, owned: Owned, session_expiry: u32, from: String) -> Boxed<'_, bool> {
-        self.taken(owned, session_expiry, from)
-    }
 }
 
-mod copies;
 pub mod hlc;
 mod holder;
 mod last_will;
 mod presence;
-mod quorum;
+mod replication;
 
-pub use copies::Copies;
 pub use hlc::Clock;
 pub use holder::Holder;
-pub use last_will::{LastWill, WillPage, delayed_id, delaying, is_sent_once, is_will, kept_will_id, will_id};
+pub use last_will::{
+    LastWill, WillPage, delayed_id, delaying, is_delayed, is_sent_once, is_will, kept_will_id, will_id,
+};
 pub use presence::{ClientEvent, client_of, event_id, event_order, held_event, order_text};
-pub use quorum::Quorum;
+pub use replication::{Audience, Candidate, Replayed, Service, group_hash, is_from_outbox, outbox_id};
 
 /// The registry of a single node, which grants every claim itself.
 #[derive(Debug)]

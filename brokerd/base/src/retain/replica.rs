@@ -1,11 +1,11 @@
 //! Keeps the sets of several nodes equal: merges writes of other nodes, lists the content of buckets, and forgets old
 //! deletions. The communication is in `cluster`.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 
 use mqtt::Time;
 use mqtt::message::SharedMessage;
+use platform::hash::HashMap;
 
 use super::digest::{Buckets, Digests};
 use super::order::{Kept, Topic, by_level};

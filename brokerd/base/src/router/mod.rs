@@ -11,6 +11,8 @@ use mqtt::message::SharedMessage;
 use parking_lot::Mutex;
 use smallvec::SmallVec;
 
+use crate::registry::Service;
+
 pub use groups::{Chosen, Groups, Presence, Strategy, Target, Terms, Weight, publisher_key};
 pub use index::{Counts, Fingerprint, Index, full_queue_filter, is_of_full_queues};
 
@@ -159,6 +161,8 @@ pub struct Share {
     pub waits: bool,
     /// How often the message was sent to a node without finding a member there.
     pub hops: u8,
+    /// See [`ForGroup::floor`].
+    pub floor: u64,
 }
 
 #[derive(Clone, Debug)]
@@ -200,6 +204,16 @@ pub trait Forward: Send + Sync {
     fn unmet(&self) -> PeerSet {
         PeerSet::default()
     }
+    /// Read this after [`Forward::flood`], which leaves out the members for which the node pauses.
+    fn service(&self) -> Service {
+        Service::Unreplicated
+    }
+
+    /// The former peers whose routes are those of the offline stores. `None` if this node lacks some of these routes.
+    fn offline(&self) -> Option<PeerSet> {
+        Some(PeerSet::default())
+    }
+
     /// When this node was last suspended for so long that its clients may have taken their sessions to other nodes. 0
     /// means never. Only a change of the value has a meaning. This may read a clock.
     fn last_pause(&self) -> u64 {
@@ -246,6 +260,8 @@ pub struct ForGroup {
     pub group: Arc<str>,
     pub key: u64,
     pub hops: u8,
+    /// The outbox of the message has settled all messages below this number, so their receipts can go. 0 if unknown.
+    pub floor: u64,
 }
 
 type OnOutcome = Box<dyn FnOnce(Outcome) + Send + Sync>;

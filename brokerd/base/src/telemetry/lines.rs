@@ -9,7 +9,7 @@ use std::time::Duration;
 use parking_lot::{Condvar, Mutex};
 
 /// The most bytes that wait for a reader: some thousand lines.
-const MOST: usize = 1 << 20;
+const LIMIT: usize = 1 << 20;
 
 /// How long callers wait until their line is written, if the reader keeps up. The process may end next.
 const MOMENT: Duration = Duration::from_millis(20);
@@ -60,7 +60,7 @@ impl Lines {
     pub(super) fn push(&self, line: Vec<u8>) {
         let mut waiting = self.shared.waiting.lock();
         let keeps_up = self.is_waited_for && waiting.is_done();
-        if waiting.bytes + line.len() > MOST {
+        if waiting.bytes + line.len() > LIMIT {
             waiting.dropped += 1;
             waiting.untold += 1;
             return;

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use crate::time::wall_millis;
 
 /// The most raised rooms at a time.
-const MOST: usize = 32;
+const LIMIT: usize = 32;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Raised {
@@ -33,8 +33,8 @@ impl Filters {
     /// Raises the level of a target, or replaces an earlier raise. Fails if there are too many.
     pub(super) fn raise(&mut self, target: &str, level: &str, lasts: Duration) -> Result<(), String> {
         self.raised.retain(|one| one.target != target);
-        if self.raised.len() >= MOST {
-            return Err(format!("{MOST} modules have extra logging already: wait until one ends"));
+        if self.raised.len() >= LIMIT {
+            return Err(format!("{LIMIT} modules have extra logging already: wait until one ends"));
         }
         let until = wall_millis().saturating_add(u64::try_from(lasts.as_millis()).unwrap_or(u64::MAX));
         self.raised.push(Raised { target: target.into(), level: level.into(), until, ends: Instant::now() + lasts });

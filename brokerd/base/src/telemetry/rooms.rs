@@ -36,6 +36,7 @@ const ROOMS: &[(&str, &[&str])] = &[
     ),
     ("brokerd_cluster", &["cluster"]),
     ("brokerd_engine", &["listener", "transport", "worker"]),
+    ("brokerd_handoff", &["handoff"]),
 ];
 
 fn owner(room: &str) -> Option<&'static str> {
@@ -85,12 +86,13 @@ pub(super) fn named(text: &str) -> Cow<'_, str> {
 mod tests {
     use super::*;
 
-    const DECLARED: [(&str, &str); 5] = [
+    const DECLARED: [(&str, &str); 6] = [
         ("brokerd", include_str!("../../../src/lib.rs")),
         ("brokerd_access", include_str!("../../../access/src/lib.rs")),
         ("brokerd_base", include_str!("../lib.rs")),
         ("brokerd_cluster", include_str!("../../../cluster/src/lib.rs")),
         ("brokerd_engine", include_str!("../../../engine/src/lib.rs")),
+        ("brokerd_handoff", include_str!("../../../handoff/src/lib.rs")),
     ];
 
     #[test]

@@ -1,9 +1,10 @@
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use ring::hkdf::{HKDF_SHA256, Salt};
 use ring::rand::{SecureRandom, SystemRandom};
+use tokio::time::Instant;
 use zeroize::Zeroizing;
 
 use super::Given;
@@ -14,9 +15,9 @@ pub(super) const PERIOD: Duration = Duration::from_secs(6 * 3600);
 pub(super) const LIFE: Duration = Duration::from_secs(12 * 3600);
 /// The most live keys of another node. This is more than a node has, because a restarted one still has those of its
 /// earlier processes.
-pub(super) const MOST_OF_NODE: usize = 8;
+pub(super) const MAX_OF_NODE: usize = 8;
 /// The most live keys of all other nodes.
-pub(super) const MOST: usize = 64 * MOST_OF_NODE;
+pub(super) const LIMIT: usize = 64 * MAX_OF_NODE;
 
 pub(super) type Name = [u8; 16];
 pub(super) type Secret = Zeroizing<[u8; 32]>;
@@ -72,16 +73,16 @@ impl Keys {
     }
 
     pub(super) fn take(&mut self, from: &Arc<str>, given: impl IntoIterator<Item = Given>, now: Instant) {
-        for Given { name, secret, age } in given.into_iter().take(MOST_OF_NODE) {
+        for Given { name, secret, age } in given.into_iter().take(MAX_OF_NODE) {
             let is_known = self.others.iter().any(|(_, key)| key.name == name);
             let left = LIFE.saturating_sub(age);
             if is_known || left.is_zero() {
                 continue;
             }
             let is_its = |(node, _): &(Arc<str>, Key)| node == from;
-            if self.others.iter().filter(|other| is_its(other)).count() == MOST_OF_NODE {
+            if self.others.iter().filter(|other| is_its(other)).count() == MAX_OF_NODE {
                 self.others.remove(self.others.iter().position(is_its).unwrap_or_default());
-            } else if self.others.len() == MOST {
+            } else if self.others.len() == LIMIT {
                 self.others.remove(0);
             }
             self.others.push((from.clone(), Key { name, secret, until: now + left }));

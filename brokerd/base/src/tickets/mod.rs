@@ -11,12 +11,13 @@ mod tests;
 
 use std::fmt;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
+use platform::watch;
 use ring::digest::{SHA256, digest};
 use rustls::server::ProducesTickets;
-use tokio::sync::watch;
+use tokio::time::Instant;
 
 use self::keys::{Key, Keys, LIFE, Name, Opened, Profile, Secret};
 use crate::metrics::{Counters, Metric, Metrics};

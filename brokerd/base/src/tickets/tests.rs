@@ -1,6 +1,6 @@
 #![allow(clippy::unwrap_used)]
 
-use super::keys::{MOST, MOST_OF_NODE, PERIOD};
+use super::keys::{LIMIT, MAX_OF_NODE, PERIOD};
 use super::*;
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -95,11 +95,11 @@ fn restarted_node_keeps_earlier_keys() {
         b.take(&"c".into(), [Given { name, secret: Secret::default(), age: Duration::ZERO }], now);
     }
     assert_eq!(open(&b, &ticket, now), session(true));
-    assert_eq!(b.list(now).iter().filter(|key| key.node.as_deref() == Some("c")).count(), MOST_OF_NODE);
+    assert_eq!(b.list(now).iter().filter(|key| key.node.as_deref() == Some("c")).count(), MAX_OF_NODE);
     for number in 0..100 {
         b.take(&format!("n{number}").into(), (0..20).map(|_| Tickets::default().give(now).remove(0)), now);
     }
-    assert_eq!(b.0.keys.read().others.len(), MOST);
+    assert_eq!(b.0.keys.read().others.len(), LIMIT);
 }
 
 #[test]

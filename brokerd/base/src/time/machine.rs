@@ -5,6 +5,8 @@ use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use platform::simulation;
+
 /// In microseconds. A clock that moves by more than this against the uptime was set. Less is drift.
 const STEP: u64 = 1_000_000;
 /// Less drift than this is not recorded.
@@ -32,6 +34,9 @@ struct Clock {
 }
 
 pub(super) fn wall() -> Duration {
+    if let Some(wall) = simulation::with(|machine| machine.wall()) {
+        return wall;
+    }
     let (mut now, mut uptime) = read();
     if CLOCK.has_moved(micros(now), uptime) {
         (now, uptime) = read(); // the thread may have been delayed between the two clocks
@@ -41,6 +46,9 @@ pub(super) fn wall() -> Duration {
 
 /// Records the time of another node, in microseconds since 1970. A time that is ahead by more than `skew` is ignored.
 pub fn hear(time: u64, skew: Duration) {
+    if simulation::is_active() {
+        return; // nobody sets a simulated clock
+    }
     let (now, uptime) = read();
     CLOCK.hear(time, micros(now), uptime, micros(skew));
 }
@@ -48,6 +56,9 @@ pub fn hear(time: u64, skew: Duration) {
 /// If the clock was set and other nodes contradict it: by how many seconds it is ahead, or behind if negative.
 #[must_use]
 pub fn doubted() -> Option<i64> {
+    if simulation::is_active() {
+        return None;
+    }
     let (now, uptime) = read();
     let right = CLOCK.right(micros(now), uptime)?;
     Some((micros(now).cast_signed() - right.cast_signed()) / 1_000_000)

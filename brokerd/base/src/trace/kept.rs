@@ -1,15 +1,16 @@
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use mqtt::MessageId;
 use parking_lot::Mutex;
+use tokio::time::Instant;
 
 use super::{About, Detail, Fields, Line, Subject, Wanted};
 use crate::time::wall_millis;
 
 /// The most bytes of lines that a trace keeps.
-const MOST: usize = 4 << 20;
+const LIMIT: usize = 4 << 20;
 /// The most bytes of lines to return at once, unless a single line is larger. They take less when transmitted.
 const AT_ONCE: usize = 384 << 10;
 /// The most messages to follow.
@@ -162,7 +163,7 @@ impl Trace {
         kept.last += 1;
         kept.bytes += line.size();
         kept.lines.push_back(line);
-        while kept.bytes > MOST
+        while kept.bytes > LIMIT
             && let Some(oldest) = kept.lines.pop_front()
         {
             kept.bytes -= oldest.size();

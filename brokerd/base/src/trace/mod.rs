@@ -13,10 +13,11 @@ use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use mqtt::MessageId;
 use parking_lot::RwLock;
+use tokio::time::Instant;
 
 pub use fields::{Fields, LOG, Line, Value};
 pub use kept::{Page, Trace};
@@ -26,7 +27,7 @@ pub use sent::{Sent, sent};
 pub use subject::Subject;
 
 /// The most traces of a node, including ended ones.
-const MOST: usize = 32;
+const LIMIT: usize = 32;
 /// How long the lines of an ended trace are kept.
 const AFTERWARDS: Duration = Duration::from_secs(3600);
 
@@ -137,9 +138,9 @@ impl Traces {
         if let Some(known) = all.iter().find(|trace| trace.name() == wanted.name) {
             return Ok(known.clone());
         }
-        if all.len() >= MOST {
+        if all.len() >= LIMIT {
             let oldest = all.iter().position(|trace| !trace.is_running());
-            let too_many = || format!("{MOST} traces are running on this node: stop one (`brokerctl trace list`)");
+            let too_many = || format!("{LIMIT} traces are running on this node: stop one (`brokerctl trace list`)");
             all.remove(oldest.ok_or_else(too_many)?);
         }
         let trace = Arc::new(Trace::new(wanted));

@@ -93,7 +93,7 @@ fn who_reads_too_late_is_told_how_many_lines_are_lost() {
 #[test]
 fn traces_are_bounded_and_one_that_has_ended_makes_room() {
     let traces = Traces::default();
-    for number in 0..MOST {
+    for number in 0..LIMIT {
         traces.start(wanted(&number.to_string(), client("c"))).unwrap();
     }
     assert!(traces.start(wanted("more", client("c"))).is_err());

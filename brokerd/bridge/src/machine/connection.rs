@@ -3,11 +3,11 @@
 use mqtt::Time;
 
 use super::{Backlog, Machine, Queue, QueueLength, RemoteBacklog, Target};
-use crate::timers::{self, FIRST_PAUSE, LONGEST_FLAPPING_PAUSE, LONGEST_PAUSE, LONGEST_RETRY_AFTER, STABLE};
+use crate::timers::{self, FIRST_PAUSE, MAX_FLAPPING_PAUSE, MAX_PAUSE, MAX_RETRY_AFTER, STABLE};
 use crate::{Action, Failure, Kind, LocalTerms, Note, Terms, WINDOW};
 
 /// How often the timeout doubles while nothing is accepted. A proxy with a large buffer hides the progress of a slow line.
-const MOST_DOUBLINGS: u32 = 2;
+const MAX_DOUBLINGS: u32 = 2;
 
 #[derive(Debug, Default)]
 pub(super) struct Attempts {
@@ -75,7 +75,7 @@ impl Machine {
     }
 
     fn patience(&self) -> u64 {
-        self.settings.timeout << self.attempts.timeouts.min(MOST_DOUBLINGS)
+        self.settings.timeout << self.attempts.timeouts.min(MAX_DOUBLINGS)
     }
 
     pub(super) fn timeout(&self) -> Option<Time> {
@@ -130,8 +130,8 @@ impl Machine {
         attempts.has_failed_greeting |= is_answer;
         attempts.failed = (attempts.failed + 1) % self.settings.addresses;
         attempts.address = (attempts.address + 1) % self.settings.addresses;
-        let asked = if let Kind::Later(Some(asked)) = failure.kind { asked.min(LONGEST_RETRY_AFTER) } else { 0 };
-        let pause = if attempts.failed == 0 { attempts.pause(LONGEST_PAUSE).max(asked) } else { 0 };
+        let asked = if let Kind::Later(Some(asked)) = failure.kind { asked.min(MAX_RETRY_AFTER) } else { 0 };
+        let pause = if attempts.failed == 0 { attempts.pause(MAX_PAUSE).max(asked) } else { 0 };
         attempts.is_tested &= attempts.failed != 0;
         attempts.why = Some(failure.why);
         self.target = Target::Disconnected { until: self.now.after_millis(pause) };
@@ -225,7 +225,7 @@ impl Machine {
         }
         // The bridge finds a bad message or subscription only by trying again, so that comes sooner.
         let pause =
-            if is_suspicious { timers::backoff(attempts.suspicious) } else { attempts.pause(LONGEST_FLAPPING_PAUSE) };
+            if is_suspicious { timers::backoff(attempts.suspicious) } else { attempts.pause(MAX_FLAPPING_PAUSE) };
         attempts.suspicious += u32::from(is_suspicious);
         let was_useless = lasted < STABLE && self.outbox.accepted_at.is_none_or(|at| at < since);
         attempts.address = match (is_suspicious, was_useless) {

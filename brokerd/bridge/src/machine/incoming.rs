@@ -14,7 +14,7 @@ use crate::timers::FETCH;
 use crate::{Action, Direction, Envelope, Failure, Incoming, Kind};
 
 /// Further retained messages that return count as loops.
-const MOST_FETCHED: usize = 1 << 20;
+const MAX_FETCHED: usize = 1 << 20;
 
 impl Machine {
     /// Reports the SUBACK.
@@ -94,7 +94,7 @@ impl Machine {
         if !is_fetching {
             self.fetched = HashSet::new();
         }
-        is_fetching && message.retain && self.fetched.len() < MOST_FETCHED && self.fetched.insert(key_of(message))
+        is_fetching && message.retain && self.fetched.len() < MAX_FETCHED && self.fetched.insert(key_of(message))
     }
 
     pub(super) fn marked(&self, message: &Message) -> Vec<u8> {

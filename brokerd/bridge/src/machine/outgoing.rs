@@ -13,7 +13,7 @@ use crate::{Action, Delivered, Direction, Envelope, Failure, Kind};
 pub(super) const NO_LINE: &str = "no line of `topic` is about it";
 pub(super) const LOOP: &str = "it has passed this bridge before";
 /// Further retained messages of a backlog may be sent twice.
-const MOST_SEEN: usize = 100_000;
+const MAX_SEEN: usize = 100_000;
 
 impl Machine {
     /// Takes a message that the queue has handed out.
@@ -46,7 +46,7 @@ impl Machine {
 
     fn is_seen(&mut self, envelope: &Envelope) -> bool {
         let identity = (envelope.id, envelope.key(), xxh3_64(envelope.message.payload()));
-        self.retained_seen.len() < MOST_SEEN && !self.retained_seen.insert(identity)
+        self.retained_seen.len() < MAX_SEEN && !self.retained_seen.insert(identity)
     }
 
     fn leave_queue(&mut self, packet_id: Option<PacketId>) {

@@ -64,7 +64,7 @@ impl Pace {
     pub(super) fn pause_long(&mut self, now: Time, asked: Option<u64>) {
         self.failures = self.failures.max(SLOW);
         self.pause(now);
-        let asked = asked.unwrap_or(0).min(timers::LONGEST_RETRY_AFTER);
+        let asked = asked.unwrap_or(0).min(timers::MAX_RETRY_AFTER);
         self.paused_until = self.paused_until.max(now.after_millis(asked));
     }
 

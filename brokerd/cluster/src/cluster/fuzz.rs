@@ -4,13 +4,14 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use mqtt::Time;
 use prost::Message as _;
 use proto::claims::{Reply, Request, request};
 use proto::peer::frame::Body;
 use proto::peer::{Frame, Hello, Rows, TicketKeys};
+use tokio::time::Instant;
 
 use super::claims::wire;
 use super::{RouteSum, gossip, versions};

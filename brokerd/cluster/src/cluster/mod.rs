@@ -60,6 +60,40 @@ pub struct Member {
     pub link: Option<Link>,
 }
 
+/// One start of a node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Process {
+    pub name: String,
+    pub generation: u64,
+}
+
+impl Process {
+    fn is(&self, name: &str, generation: u64) -> bool {
+        self.name == name && self.generation == generation
+    }
+}
+
+/// Why a process is no longer in the view.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Departure {
+    Fenced,
+    Stopped { is_empty: bool },
+    Left,
+}
+
+/// What the agreement on views needs to know about a peer.
+#[derive(Clone, Debug)]
+pub struct Contact {
+    pub process: Process,
+    pub ip: std::net::IpAddr,
+    pub is_linked: bool,
+    pub is_down: bool,
+    /// Its process has stopped, or its address refuses connections.
+    pub has_ended: bool,
+    /// Whether it has replicas. `None` until it has said so.
+    pub replicates: Option<bool>,
+}
+
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Link {
     pub is_open: bool,

@@ -1,8 +1,9 @@
 //! Limits log lines that strangers or flapping members can cause, so that they cannot fill the disk.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use parking_lot::Mutex;
+use tokio::time::Instant;
 
 const PAUSE: Duration = Duration::from_secs(30);
 

@@ -4,10 +4,11 @@
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use parking_lot::{Mutex as Lock, RwLock};
 use tokio::sync::{Mutex, oneshot};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -18,7 +19,7 @@ use crate::config;
 use crate::tickets::Tickets;
 
 /// Interval between checks of certificate files and ticket keys.
-const LOOK: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_secs(60);
 
 #[derive(Debug, thiserror::Error)]
 pub enum ControlError {
@@ -132,7 +133,7 @@ impl Listeners {
         }
         let (this, ending) = (self.clone(), self.ending.clone());
         self.tasks.spawn(crate::boxed(async move {
-            while tokio::time::timeout(LOOK, ending.cancelled()).await.is_err() {
+            while tokio::time::timeout(POLL_INTERVAL, ending.cancelled()).await.is_err() {
                 this.reload_changed().await;
                 this.tickets.turn(Instant::now());
             }
@@ -167,8 +168,9 @@ impl Listeners {
         let (stopped, (over, is_over), socket) = (stop.clone(), oneshot::channel(), Arc::downgrade(&listening));
         self.clients.run(crate::boxed(async move {
             tokio::select! {
-                () = accept::accept(&listening, &listener, &*clients) => {}
+                biased;
                 () = stopped.cancelled() => {}
+                () = accept::accept(&listening, &listener, &*clients) => {}
             }
             drop(listening);
             let _ = over.send(()); // unblocks `hang_up`

@@ -31,6 +31,24 @@ struct Tasks {
     waiting: Slab<Arc<Mutex<State>>>,
 }
 
+/// The waiting tasks of a worker that shares its thread with others, as in the simulator.
+pub(crate) struct SharedThread(Option<Tasks>);
+
+impl SharedThread {
+    /// Takes over from the latest [`Sockets::new`].
+    pub(crate) fn take() -> Self {
+        Self(TASKS.take())
+    }
+
+    /// Gives the thread to this worker for the duration of `work`.
+    pub(crate) fn enter<T>(&mut self, work: impl FnOnce() -> T) -> T {
+        TASKS.set(self.0.take());
+        let result = work();
+        self.0 = TASKS.take();
+        result
+    }
+}
+
 pub struct Sockets {
     epoll: mio::Poll,
     events: Events,
@@ -77,6 +95,11 @@ impl Sockets {
                 wake(place, event.into());
             }
         }
+    }
+
+    /// Whether the last [`Self::wait`] found a ready socket.
+    pub fn has_events(&self) -> bool {
+        !self.events.is_empty()
     }
 
     /// The ready sockets with a number, from the last [`Self::wait`].

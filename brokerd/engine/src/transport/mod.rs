@@ -22,8 +22,8 @@ use mio::Registry;
 use parking_lot::Mutex;
 use rustls::ServerConfig;
 
-pub(crate) use self::epoll::Waits;
 pub use self::epoll::{Ready, Sockets};
+pub(crate) use self::epoll::{SharedThread, Waits};
 use self::layers::Layers;
 use self::socket::Socket;
 pub use self::socket::StdSocket;

@@ -22,11 +22,11 @@ const OVERHEAD: usize = 1024;
 /// Bytes per read during the handshake, when the reader supplies no buffer.
 const HANDSHAKE: usize = 4096;
 /// Maximum size of an incomplete handshake message. rustls accepts 64 KiB, in records of 16 KiB.
-const MOST_PARTIAL: usize = 80 * 1024;
+const MAX_PARTIAL: usize = 80 * 1024;
 /// Maximum size of an incomplete record after the handshake: 16 KiB, encryption overhead, and header.
-const MOST_RECORD: usize = (16 << 10) + 2048 + 5;
+const MAX_RECORD: usize = (16 << 10) + 2048 + 5;
 /// Maximum unsent protocol data, such as key updates, before the connection is closed.
-const MOST_UNSENT: usize = 128 * 1024;
+const MAX_UNSENT: usize = 128 * 1024;
 
 thread_local! {
     /// A buffer for encryption and decryption, shared by the thread's connections. Keeps no data between calls.
@@ -176,8 +176,8 @@ impl Tls {
         scratch.shrink_to(CHUNK + OVERHEAD);
         // Ignore a failed write, so that data sent before the client disconnected is still read, as without TLS.
         let _ = self.flush(socket);
-        let most = if self.is_handshaking() { MOST_PARTIAL } else { MOST_RECORD };
-        if self.partial.len() > most || self.unsent.len() > MOST_UNSENT {
+        let most = if self.is_handshaking() { MAX_PARTIAL } else { MAX_RECORD };
+        if self.partial.len() > most || self.unsent.len() > MAX_UNSENT {
             return Err(ErrorKind::InvalidData.into());
         }
         if given == 0 {

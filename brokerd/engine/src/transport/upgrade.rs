@@ -9,7 +9,7 @@ use tungstenite::http::{HeaderMap, HeaderValue, StatusCode, Uri};
 
 use super::Transport;
 
-pub(super) const MOST_REQUEST: usize = 8 * 1024;
+pub(super) const MAX_REQUEST: usize = 8 * 1024;
 /// The subprotocol of MQTT [MQTT-6.0.0-4], and its older name for clients that offer no other.
 const SUBPROTOCOLS: [&str; 2] = ["mqtt", "mqttv3.1"];
 
@@ -68,8 +68,8 @@ pub(super) struct Answer {
 /// Returns `None` while the request is incomplete.
 pub(super) fn answer(bytes: &[u8], path: &str, pages: Pages<'_>) -> Option<Answer> {
     let upgraded = match Request::try_parse(bytes) {
-        Ok(None) if bytes.len() < MOST_REQUEST => return None,
-        Ok(Some((length, request))) if length <= MOST_REQUEST => {
+        Ok(None) if bytes.len() < MAX_REQUEST => return None,
+        Ok(Some((length, request))) if length <= MAX_REQUEST => {
             upgrade(request, path, pages).map(|answer| (length, answer))
         }
         Ok(_) => Err((StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE, "the request is larger than 8 KiB".into())),
@@ -244,7 +244,7 @@ mod tests {
         ] {
             assert_eq!(status(&GOOD.replacen(from, to, 1)), expected, "{from} as {to}");
         }
-        let endless = format!("GET /mqtt HTTP/1.1\r\nX: {}", "x".repeat(MOST_REQUEST));
+        let endless = format!("GET /mqtt HTTP/1.1\r\nX: {}", "x".repeat(MAX_REQUEST));
         assert_eq!(status(&endless), "431");
         let many = format!("GET /mqtt HTTP/1.1\r\n{}\r\n", "a: b\r\n".repeat(200));
         assert_eq!(status(&many), "400");
@@ -285,7 +285,7 @@ mod tests {
             bytes[at] = byte;
             bytes.extend(tail);
             let _ = answer(&bytes, "/mqtt", Pages::Near);
-            bytes.resize(MOST_REQUEST, b'x');
+            bytes.resize(MAX_REQUEST, b'x');
             assert!(answer(&bytes, "/mqtt", Pages::Near).is_some(), "8 KiB are waited for");
         }
     }

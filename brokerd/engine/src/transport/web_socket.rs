@@ -8,11 +8,11 @@ use tungstenite::protocol::frame::FrameHeader;
 use tungstenite::protocol::frame::coding::{Control, Data, OpCode};
 
 /// The longest header from a client: 2 bytes, 8 for the length, 4 for the mask.
-const LONGEST_HEADER: usize = 14;
+const MAX_HEADER: usize = 14;
 /// Maximum payload of a control frame (5.5).
-const MOST_CONTROL: u64 = 125;
+const MAX_CONTROL: u64 = 125;
 /// Maximum size of waiting pongs. Further pings get no answer, as 5.5.3 allows.
-const MOST_WAITING: usize = 512;
+const MAX_WAITING: usize = 512;
 
 /// The reason for closing a connection, with its status code (7.4.1).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -35,7 +35,7 @@ enum Frame {
 pub(super) struct WebSocket {
     /// Bytes that arrived together with the upgrade request, not decoded yet.
     pub(super) unread: Vec<u8>,
-    header: [u8; LONGEST_HEADER],
+    header: [u8; MAX_HEADER],
     header_length: u8,
     frame: Frame,
     left: u64,
@@ -57,7 +57,7 @@ impl WebSocket {
     pub(super) fn new(unread: Vec<u8>, most: u64) -> Self {
         Self {
             unread,
-            header: [0; LONGEST_HEADER],
+            header: [0; MAX_HEADER],
             header_length: 0,
             frame: Frame::Header,
             left: 0,
@@ -155,7 +155,7 @@ impl WebSocket {
                 Frame::Data
             }
             OpCode::Control(control) => {
-                if !header.is_final || length > MOST_CONTROL {
+                if !header.is_final || length > MAX_CONTROL {
                     return Err(Broken::Protocol);
                 }
                 Frame::Control(control)
@@ -173,7 +173,7 @@ impl WebSocket {
     fn end_of_frame(&mut self) {
         let control = std::mem::take(&mut self.control);
         match std::mem::replace(&mut self.frame, Frame::Header) {
-            Frame::Control(Control::Ping) if self.out_control.len() < MOST_WAITING => {
+            Frame::Control(Control::Ping) if self.out_control.len() < MAX_WAITING => {
                 self.say(Control::Pong, &control);
             }
             Frame::Control(Control::Close) => {

@@ -77,12 +77,12 @@ pub fn certified(certificates: Vec<CertificateDer<'static>>, path: &Path) -> Res
 /// Returns a certificate and the authorities above it. Compares only names, not signatures.
 #[must_use]
 pub fn path<'c>(own: &'c [u8], known: &[&'c [u8]]) -> Vec<Facts<'c>> {
-    const LONGEST: usize = 8;
+    const MAX_LENGTH: usize = 8;
     let signer = |last: &Facts<'c>| {
         let known = known.iter().filter_map(|it| Facts::of(it)).filter(|_| last.issuer != last.subject);
         known.into_iter().find(|it| it.subject == last.issuer)
     };
-    std::iter::successors(Facts::of(own), signer).take(LONGEST).collect()
+    std::iter::successors(Facts::of(own), signer).take(MAX_LENGTH).collect()
 }
 
 /// Writes certificates as plain PEM, which every reader accepts.

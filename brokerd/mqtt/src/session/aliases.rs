@@ -6,7 +6,7 @@ use hashbrown::HashMap;
 /// The size of an alias property. An alias does not pay for a topic of this length.
 const PROPERTY: usize = 3;
 /// A longer topic never gets an alias, because each connection would store it.
-const LONGEST: usize = 1024;
+const MAX_LENGTH: usize = 1024;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Naming {
@@ -31,7 +31,7 @@ impl Aliases {
     }
 
     pub(super) fn naming(&self, topic: &[u8]) -> Naming {
-        if topic.len() <= PROPERTY || topic.len() > LONGEST {
+        if topic.len() <= PROPERTY || topic.len() > MAX_LENGTH {
             return Naming::Plain;
         }
         if let Some(alias) = self.known.get(topic) {

@@ -11,7 +11,7 @@ use proto::admin::{RejectedMessage, RejectedMessages, RejectedOrder};
 const PAGE_BYTES: usize = 256 << 10;
 /// The part of a row that is not text.
 const ROW_BYTES: usize = 100;
-const LONGEST_PAYLOAD: usize = 1 << 20;
+const MAX_PAYLOAD: usize = 1 << 20;
 
 pub(super) fn obey(machine: &mut Machine, order: &RejectedOrder) -> Result<RejectedMessages, &'static str> {
     let what = What::try_from(order.what).map_err(|_| "this node does not know the order: upgrade it")?;
@@ -51,7 +51,7 @@ pub(super) fn obey(machine: &mut Machine, order: &RejectedOrder) -> Result<Rejec
 
 fn row(letter: &DeadLetter, with_payload: bool) -> RejectedMessage {
     let message = &letter.envelope.message;
-    let shown = if with_payload { message.payload().len().min(LONGEST_PAYLOAD) } else { 0 };
+    let shown = if with_payload { message.payload().len().min(MAX_PAYLOAD) } else { 0 };
     RejectedMessage {
         id: uuid(letter.envelope.id),
         direction: if letter.direction == Direction::Out { "out" } else { "in" }.to_owned(),

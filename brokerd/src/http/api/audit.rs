@@ -33,7 +33,7 @@ pub(super) const FILTERS: &[&str] = &[
     "subject",
 ];
 /// Limit for rows in memory while finding the newest.
-const MOST: u64 = 100_000;
+const LIMIT: u64 = 100_000;
 
 #[derive(Debug, PartialEq, Serialize)]
 struct Row<'a> {
@@ -170,9 +170,9 @@ fn condition(subject: &str) -> Result<String, Refusal> {
 
 pub(super) async fn list(node: &Node, call: &Call) -> Result<Answer, Refusal> {
     let (page, filter) = (Page::of(call)?, Filter::of(call)?);
-    if page.end() > MOST {
+    if page.end() > LIMIT {
         return Err(Refusal::parameter(format!(
-            "`page` must end within {MOST} rows: find older ones with `lte_created_at`"
+            "`page` must end within {LIMIT} rows: find older ones with `lte_created_at`"
         )));
     }
     let first = if filter.is_of_time() { page.end() } else { 0 };

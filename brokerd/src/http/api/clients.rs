@@ -163,10 +163,10 @@ pub(super) async fn kick(node: &Node, call: &Call) -> Result<Answer, Refusal> {
 
 pub(super) async fn kick_many(node: &Node, call: &Call) -> Result<Answer, Refusal> {
     /// Each client requires a request to every node.
-    const MOST: usize = 1000;
+    const LIMIT: usize = 1000;
     let ids: Vec<String> = call.json()?;
-    if ids.len() > MOST {
-        let why = format!("the request has {} clients; at most {MOST} are allowed", ids.len());
+    if ids.len() > LIMIT {
+        let why = format!("the request has {} clients; at most {LIMIT} are allowed", ids.len());
         return Err(Refusal::new(StatusCode::BAD_REQUEST, "BAD_REQUEST", why));
     }
     for id in ids {

@@ -19,7 +19,7 @@ mod file;
 use file::User;
 
 /// Limit for the users in a request. A plain password takes about 25 ms.
-const MOST: usize = 1000;
+const LIMIT: usize = 1000;
 const NO_ALGORITHM: &str =
     "nothing was done: name the hash algorithm with `hash`, as in hash=sha256:prefix, which is EMQX's default";
 
@@ -69,7 +69,7 @@ fn mistake(at: usize, why: &str) -> Refusal {
 pub(super) async fn import(node: &Node, call: &Call) -> Result<Answer, Refusal> {
     check(node, call)?;
     let (secret, users) = (Secret::of(call)?, file::read(call)?);
-    if users.len() > MOST {
+    if users.len() > LIMIT {
         let why = "at most 1,000 are allowed: send several requests, or run `brokerctl users import`";
         return Err(Refusal::bad(format!("nothing was done: the request has {} users; {why}", users.len())));
     }

@@ -19,7 +19,7 @@ const WEEK: u64 = 7 * 24 * 3600;
 const POINTS: u64 = 360;
 const TEN: u64 = 10_000;
 /// The deadline for each node, in milliseconds.
-const PATIENCE: u32 = 3000;
+const WAIT_LIMIT: u32 = 3000;
 
 /// A figure of one node over time. Unknown values are `None`.
 type Line = Vec<Option<f32>>;
@@ -55,7 +55,7 @@ async fn past(node: &Node, seconds: u64) -> Past {
     // Align the steps, so that all callers get the same ones.
     let from = until.saturating_sub(seconds * 1000) / step * step;
     let question = HistoryQuestion { from, until, step_ms: step, of: String::new() };
-    let (said, silent) = hear(node, Question::History(question.clone()), PATIENCE).await;
+    let (said, silent) = hear(node, Question::History(question.clone()), WAIT_LIMIT).await;
     let mut gone = BTreeSet::new();
     for (_, said) in &said {
         gone.extend(if let Said::History(past) = said { past.others.clone() } else { Vec::new() });
@@ -66,7 +66,7 @@ async fn past(node: &Node, seconds: u64) -> Past {
     for of in gone {
         let question = HistoryQuestion { of: of.clone(), ..question.clone() };
         let has_left = !members.iter().any(|member| member.name == of);
-        let past = remembered(of, hear(node, Question::History(question), PATIENCE).await.0, step);
+        let past = remembered(of, hear(node, Question::History(question), WAIT_LIMIT).await.0, step);
         nodes.extend(past.map(|past| OfNode { has_left, ..past }));
     }
     nodes.extend(silent.into_iter().map(|(of, why)| OfNode::silent(of, &why)));

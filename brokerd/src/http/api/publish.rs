@@ -17,8 +17,8 @@ use crate::http::node::Node;
 use crate::worker::{Published, delayed_topic};
 
 /// How long a peer or the store may take to accept a message.
-const PATIENCE: Duration = Duration::from_secs(10);
-const MOST: usize = 1000;
+const TIMEOUT: Duration = Duration::from_secs(10);
+const LIMIT: usize = 1000;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -137,7 +137,7 @@ async fn publish(node: &Node, ready: Ready) -> (StatusCode, Value) {
     let publishing = node.workers.publish(&ready.name, ready.message, ready.expires_in);
     let refused =
         |reason: u8, why: &str| (StatusCode::SERVICE_UNAVAILABLE, json!({ "reason_code": reason, "message": why }));
-    match tokio::time::timeout(PATIENCE, publishing).await {
+    match tokio::time::timeout(TIMEOUT, publishing).await {
         Ok(Some(Published::Delivered(id))) => {
             let id = format!("{:016X}{:04X}{:012X}", id.origin, id.worker, id.sequence);
             (StatusCode::OK, json!({ "id": id }))
@@ -168,8 +168,8 @@ pub(super) async fn one(node: &Node, call: &Call) -> Result<Answer, Refusal> {
 /// Accepts all messages or none. Each has its own result, and the worst one determines the status.
 pub(super) async fn many(node: &Node, call: &Call) -> Result<Answer, Refusal> {
     let wishes: Vec<Wish> = call.json()?;
-    if wishes.len() > MOST {
-        return Err(Refusal::bad(format!("the request has {} messages; at most {MOST} are allowed", wishes.len())));
+    if wishes.len() > LIMIT {
+        return Err(Refusal::bad(format!("the request has {} messages; at most {LIMIT} are allowed", wishes.len())));
     }
     let ready: Result<Vec<Ready>, Refusal> = wishes.into_iter().map(Wish::ready).collect();
     let ready = match ready {

@@ -14,7 +14,7 @@ use crate::http::call::Call;
 use crate::http::node::{Node, Whom};
 
 /// Limit for a request, because each topic filter requires a request to every node.
-const MOST: usize = 1000;
+const LIMIT: usize = 1000;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -72,10 +72,10 @@ pub(super) async fn subscribe_many(node: &Node, call: &Call) -> Result<Answer, R
 }
 
 fn few<T>(wishes: Vec<T>) -> Result<Vec<T>, Refusal> {
-    if wishes.len() <= MOST {
+    if wishes.len() <= LIMIT {
         return Ok(wishes);
     }
-    Err(Refusal::bad(format!("the request has {} topic filters; at most {MOST} are allowed", wishes.len())))
+    Err(Refusal::bad(format!("the request has {} topic filters; at most {LIMIT} are allowed", wishes.len())))
 }
 
 #[derive(Deserialize)]

@@ -21,7 +21,7 @@ use crate::time::wall_millis;
 
 pub(super) const FILTERS: &[&str] = &["page", "limit", "_page", "_limit", "like_user_id", "is_superuser"];
 /// Limit for an MQTT password, in bytes.
-const LONGEST: usize = 65_535;
+const MAX_LENGTH: usize = 65_535;
 /// One at a time: a hash takes 19 MiB and about 25 ms.
 static HASHING: Semaphore = Semaphore::const_new(1);
 
@@ -203,8 +203,8 @@ pub(super) async fn hashed(password: Option<String>, is_superuser: bool) -> Resu
         ));
     }
     let Some(password) = password else { return Ok(String::new()) };
-    if password.is_empty() || password.len() > LONGEST {
-        return Err(Refusal::bad(format!("a password must have 1 to {LONGEST} bytes")));
+    if password.is_empty() || password.len() > MAX_LENGTH {
+        return Err(Refusal::bad(format!("a password must have 1 to {MAX_LENGTH} bytes")));
     }
     let _turn = HASHING.acquire().await;
     let hash = crate::blocking(move || {

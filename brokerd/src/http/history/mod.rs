@@ -28,7 +28,7 @@ const STEP: u64 = 10_000;
 const MINUTE: u64 = 60_000;
 /// 25 hours, and 8 days.
 const ROWS: (usize, usize) = (9_000, 11_520);
-const MOST: u64 = 1_000;
+const LIMIT: u64 = 1_000;
 
 struct Rings {
     tens: Ring,
@@ -105,7 +105,7 @@ impl Past {
 
     fn tell(&self, question: &HistoryQuestion) -> Told {
         let HistoryQuestion { from, until, step_ms, .. } = *question;
-        let step = step_ms.max(STEP).max(until.saturating_sub(from) / MOST);
+        let step = step_ms.max(STEP).max(until.saturating_sub(from) / LIMIT);
         let rings = self.0.lock();
         let is_recent = wall_millis().saturating_sub(from) <= STEP * ROWS.0 as u64;
         let ring = if is_recent && step < MINUTE { &rings.tens } else { &rings.minutes };
@@ -204,7 +204,7 @@ mod tests {
     fn whoever_asks_for_too_much_gets_longer_steps() {
         let question = HistoryQuestion { until: 1_000 * MINUTE * 60, step_ms: 1, ..HistoryQuestion::default() };
         let told = History::default().tell(&question);
-        assert!(told.rows[0].values.len() <= MOST as usize && told.step_ms == MINUTE * 60);
+        assert!(told.rows[0].values.len() <= LIMIT as usize && told.step_ms == MINUTE * 60);
     }
 
     #[test]

@@ -11,7 +11,7 @@ use proto::admin::node_answer::Answer as Said;
 use proto::admin::node_question::Question;
 use proto::admin::{History as Told, HistoryQuestion};
 
-use super::{MOST, Past, ROWS, STEP, write};
+use super::{LIMIT, Past, ROWS, STEP, write};
 use crate::cluster::MemberState;
 use crate::http::node::{Node, Whom, hear};
 use crate::time::wall_millis;
@@ -21,7 +21,7 @@ const FOLLOWED: usize = 4;
 /// Limit for stored nodes, including departed ones, at 3 MB each.
 const KEPT: usize = 8;
 /// The deadline for each node, in milliseconds.
-const PATIENCE: u32 = 3_000;
+const WAIT_LIMIT: u32 = 3_000;
 /// Other nodes may write their rows this much later.
 const LATE: u64 = 3 * STEP;
 /// How far back to ask: slightly less than the rows of ten seconds cover.
@@ -153,7 +153,7 @@ pub(super) async fn follow(node: &Arc<Node>) {
         }
         let Some(mut from) = node.history.others.lacks(name, until) else { continue };
         while from < until {
-            let end = until.min(from + STEP * MOST);
+            let end = until.min(from + STEP * LIMIT);
             let question = HistoryQuestion { from, until: end, step_ms: STEP, ..HistoryQuestion::default() };
             let Ok(said) = node.ask(Question::History(question), Whom::One(name)).await else { break };
             for (_, said) in said {
@@ -173,10 +173,10 @@ pub(super) async fn recall(node: &Node) {
     let until = wall_millis() / STEP * STEP;
     let mut from = until.saturating_sub(AGE);
     while from < until {
-        let end = until.min(from + STEP * MOST);
+        let end = until.min(from + STEP * LIMIT);
         let of = node.asker.name().to_owned();
         let question = HistoryQuestion { from, until: end, step_ms: STEP, of: of.clone() };
-        let (said, _) = hear(node, Question::History(question), PATIENCE).await;
+        let (said, _) = hear(node, Question::History(question), WAIT_LIMIT).await;
         for (_, said) in said {
             let Said::History(told) = said else { continue };
             if told.of == of && told.step_ms == STEP {

@@ -2,7 +2,7 @@
 //! the reason.
 
 use std::collections::{BTreeMap, HashMap};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use proto::admin::node_answer::Answer as Said;
 use proto::admin::node_question::Question;
@@ -10,6 +10,7 @@ use proto::admin::{Alarm, Client, NodeInfo, Nothing};
 use proto::lists::Rows;
 use serde::Serialize;
 use serde_json::{Value, json};
+use tokio::time::Instant;
 
 use super::rates::{Counters, Rates};
 use crate::cluster::{Member, MemberState};
@@ -18,7 +19,7 @@ use crate::http::node::{Node, hear};
 use crate::time::wall_millis;
 
 /// The deadline for each node, in milliseconds. Other nodes are shown without it.
-const PATIENCE: u32 = 1500;
+const WAIT_LIMIT: u32 = 1500;
 const WORST: u32 = 8;
 /// Finding the busiest clients reads all sessions. Limits its frequency, and its share of the time to one hundredth.
 const SEARCH: Duration = Duration::from_secs(10);
@@ -106,8 +107,8 @@ impl Watch {
             Question::Metrics(Nothing {}),
             Question::Alarms(Nothing {}),
         ]
-        .map(|question| hear(node, question, PATIENCE));
-        let bridges = hear(node, Question::Bridges(Nothing {}), PATIENCE);
+        .map(|question| hear(node, question, WAIT_LIMIT));
+        let bridges = hear(node, Question::Bridges(Nothing {}), WAIT_LIMIT);
         let (infos, stats, metrics, alarms, (bridges, _)) = tokio::join!(infos, stats, metrics, alarms, bridges);
         let now = u64::try_from(begun.elapsed().as_millis()).unwrap_or(u64::MAX);
         let mut found = Vec::new();
@@ -161,7 +162,7 @@ impl Watch {
         if self.next_search.is_some_and(|next| begun < next) {
             return;
         }
-        let (said, _) = hear(node, Question::TopClients(WORST), PATIENCE).await;
+        let (said, _) = hear(node, Question::TopClients(WORST), WAIT_LIMIT).await;
         let clients =
             said.into_iter().flat_map(|(of, said)| Client::of(said).into_iter().map(move |it| (of.clone(), it)));
         self.worst = clients.map(|(of, client)| shown(&of, &client)).collect();

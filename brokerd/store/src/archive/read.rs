@@ -7,7 +7,7 @@ use super::frame::{CHECKSUM, Frame, MAGIC, PREFIX};
 use super::{ArchiveError, Contents, Head, VERSION};
 
 /// No record reaches this size.
-const LONGEST: u64 = 1 << 30;
+const MAX_VALUE: u64 = 1 << 30;
 
 pub(super) struct Records<R> {
     source: R,
@@ -111,7 +111,7 @@ impl<R: BufRead> Records<R> {
         let prefix: [u8; PREFIX] = self.whole(PREFIX as u64)?.try_into().unwrap_or_default();
         let [kind, length @ ..] = prefix;
         let length = u64::from(u32::from_be_bytes(length));
-        if length > LONGEST {
+        if length > MAX_VALUE {
             return Err(ArchiveError::Damaged { at, what: "a record is too long" });
         }
         let rest = self.whole(length + CHECKSUM as u64)?;

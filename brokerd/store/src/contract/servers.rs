@@ -19,7 +19,7 @@ kill -9 "$pid" 2>/dev/null
 wait "$pid" 2>/dev/null
 [ "$word" = stop ] || rm -rf "$dir""#;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
@@ -109,7 +109,7 @@ impl Server {
     }
 
     pub fn go_on(&self) {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             let mut keeper = Command::new("sh");
             keeper.args(["-c", KEEPER, "keeper"]).arg(&self.dir);

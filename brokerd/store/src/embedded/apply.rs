@@ -2,10 +2,9 @@
 
 use std::ops::{Bound, ControlFlow};
 
-use foldhash::fast::RandomState;
-use hashbrown::{HashMap, HashSet};
 use mqtt::message::SharedMessage;
 use mqtt::{MessageId, PacketId};
+use platform::hash::{HashMap, HashSet};
 
 use super::engine::Engine;
 use super::keys::{self, GARBAGE, OWNER, SESSION, Table};
@@ -24,13 +23,13 @@ struct Commit<'a, E: Engine> {
     live: &'a mut Live,
     batch: E::Batch,
     /// Entries of this commit that refer to a message. The engine does not return them yet.
-    naming: HashMap<(Sid, u64), MessageId, RandomState>,
+    naming: HashMap<(Sid, u64), MessageId>,
     enqueued: Vec<(Sid, u64)>,
     /// Entries with a reference that this commit removes. The engine still returns them.
-    released: HashSet<(Sid, u64), RandomState>,
+    released: HashSet<(Sid, u64)>,
     /// Messages that may have no references after this commit.
     loose: Vec<MessageId>,
-    retained: HashMap<Box<str>, Option<Stamp>, RandomState>,
+    retained: HashMap<Box<str>, Option<Stamp>>,
     scratch: Vec<u8>,
 }
 
@@ -126,6 +125,12 @@ impl<E: Engine> Commit<'_, E> {
                 self.engine.put(&mut self.batch, Table::Delayed, &format::encode_id(delayed.id), &self.scratch);
             }
             Op::DropDelayed(id) => self.engine.remove(&mut self.batch, Table::Delayed, &format::encode_id(*id)),
+            Op::PutNote(note) => {
+                self.scratch.clear();
+                format::encode_note(note, &mut self.scratch);
+                self.engine.put(&mut self.batch, Table::Sessions, &format::encode_note_key(note.key()), &self.scratch);
+            }
+            Op::DropNote(key) => self.engine.remove(&mut self.batch, Table::Sessions, &format::encode_note_key(*key)),
         }
         Ok(())
     }

@@ -12,6 +12,7 @@ use super::copy::Outgoing;
 use super::engine::Engine;
 use crate::backend::{Backend, Caps, Claim, Claimed, Delayed, Expired, Page, Retained, SessionHead, Stored};
 use crate::error::StoreError;
+use crate::note::Note;
 use crate::op::{Op, Outcome};
 use crate::record::{Sid, UnixMillis};
 use crate::stats::BackendStats;
@@ -67,8 +68,8 @@ impl<E: Engine> Backend for Embedded<E> {
         self.engine.copies()
     }
 
-    async fn refill(&self, rows: &[u8], is_last: bool) -> Result<(), StoreError> {
-        self.refill_rows(rows, is_last)
+    async fn notes(&self) -> Result<Vec<Note>, StoreError> {
+        self.all_notes()
     }
 
     fn is_full(&self) -> bool {

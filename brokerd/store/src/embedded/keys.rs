@@ -5,7 +5,7 @@ use ring::digest::{SHA256, digest};
 use crate::record::Sid;
 
 /// The longest key in bytes. The disk engine panics with a longer one.
-pub(crate) const LONGEST: usize = 65_535;
+pub(crate) const MAX_LENGTH: usize = 65_535;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Table {
@@ -45,6 +45,11 @@ pub(crate) const GARBAGE: u8 = b'g';
 /// `b`: the first row of every batch on disk. Only the search for batches in a journal reads it.
 pub(crate) const BATCH: u8 = b'b';
 
+/// `y`: the number of durable commits, if the store is replicated. Of two copies, the one with more is later.
+pub(crate) const COMMITS: u8 = b'y';
+/// `z`: only in a complete replica. How far the calendar of its node is ahead of the calendar here.
+pub(crate) const COMPLETE: u8 = b'z';
+
 pub(crate) fn row(sid: Sid, seq: u64) -> [u8; 16] {
     let mut key = [0; 16];
     key[..8].copy_from_slice(&sid.0.to_be_bytes());
@@ -72,7 +77,7 @@ pub(crate) fn of_tagged(key: &[u8]) -> Sid {
 /// that no identifier contains.
 pub(crate) fn client(client_id: &str) -> Vec<u8> {
     let mut key = vec![CLIENT];
-    if client_id.len() < LONGEST {
+    if client_id.len() < MAX_LENGTH {
         key.extend_from_slice(client_id.as_bytes());
     } else {
         key.push(0);
@@ -84,7 +89,7 @@ pub(crate) fn client(client_id: &str) -> Vec<u8> {
 /// The key for an unreadable record. The longest keys lose their last byte.
 pub(crate) fn quarantine_key(table: Table, key: &[u8]) -> Vec<u8> {
     let mut quarantine_key = vec![table as u8];
-    quarantine_key.extend_from_slice(&key[..key.len().min(LONGEST - 1)]);
+    quarantine_key.extend_from_slice(&key[..key.len().min(MAX_LENGTH - 1)]);
     quarantine_key
 }
 

@@ -4,9 +4,8 @@
 use std::collections::VecDeque;
 use std::ops::{Bound, ControlFlow};
 
-use foldhash::fast::RandomState;
-use hashbrown::HashMap;
 use mqtt::MessageId;
+use platform::hash::HashMap;
 
 use super::engine::Engine;
 use super::keys::{self, GARBAGE, OWNER, Table};
@@ -33,12 +32,12 @@ pub(super) enum Counted {
 
 #[derive(Debug)]
 pub(super) struct Live {
-    pub(super) owners: HashMap<Sid, Owner, RandomState>,
+    pub(super) owners: HashMap<Sid, Owner>,
     pub(super) next_sid: u64,
     /// The number of entries that refer to each message.
-    pub(super) references: HashMap<MessageId, u32, RandomState>,
+    pub(super) references: HashMap<MessageId, u32>,
     /// The number of entries with a reference in each session. Sessions without any need not be read for a removal.
-    pub(super) naming: HashMap<Sid, u32, RandomState>,
+    pub(super) naming: HashMap<Sid, u32>,
     pub(super) counted: Counted,
     /// Sessions with rows to remove.
     pub(super) garbage: VecDeque<Sid>,

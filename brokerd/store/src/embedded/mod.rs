@@ -6,6 +6,7 @@ mod backend;
 mod claim;
 pub(crate) mod copy;
 mod disk;
+mod drive;
 mod engine;
 mod expire;
 mod keys;
@@ -31,7 +32,7 @@ use memory::Memory;
 
 pub use disk::DiskSettings;
 
-const MOST_SUSPECTS: usize = 1024;
+const MAX_SUSPECTS: usize = 1024;
 
 #[derive(Debug)]
 struct Embedded<E> {
@@ -96,7 +97,7 @@ impl<E: Engine> Embedded<E> {
     fn suspect(&self, table: Table, key: &[u8]) {
         let mut suspects = self.suspects.lock();
         let is_new = !suspects.iter().any(|known| known.0 == table && *known.1 == *key);
-        if is_new && suspects.len() < MOST_SUSPECTS {
+        if is_new && suspects.len() < MAX_SUSPECTS {
             tracing::error!(?table, key = %hex(key), "set aside a record that cannot be read");
             self.corrupt.fetch_add(1, Relaxed);
             suspects.push((table, key.into()));

@@ -3,10 +3,9 @@
 use std::ops::{Bound, ControlFlow};
 use std::sync::Arc;
 
-use foldhash::fast::RandomState;
-use hashbrown::HashMap;
 use mqtt::MessageId;
 use mqtt::message::SharedMessage;
+use platform::hash::HashMap;
 
 use super::Embedded;
 use super::engine::Engine;
@@ -15,10 +14,11 @@ use super::waiting::Unfinished;
 use crate::backend::{Delayed, Page, Retained, SessionHead, Stored};
 use crate::error::StoreError;
 use crate::format::{self, DecodeError, Reader, put_bytes};
+use crate::note::Note;
 use crate::op::Body;
 use crate::record::Sid;
 
-type Bodies = HashMap<MessageId, SharedMessage, RandomState>;
+type Bodies = HashMap<MessageId, SharedMessage>;
 
 pub(super) fn encode_owner(epoch: u64, node: &str, client_id: &str, out: &mut Vec<u8>) {
     out.push(format::VERSION);
@@ -138,6 +138,22 @@ impl<E: Engine> Embedded<E> {
             }
             ControlFlow::Continue(())
         })
+    }
+
+    pub(super) fn all_notes(&self) -> Result<Vec<Note>, StoreError> {
+        let mut notes = Vec::new();
+        self.engine.scan(
+            Table::Sessions,
+            (Bound::Included(&[format::NOTE]), Bound::Excluded(&[format::NOTE + 1])),
+            &mut |key, value| {
+                match format::decode_note(key, value) {
+                    Ok(note) => notes.push(note),
+                    Err(_) => self.suspect(Table::Sessions, key),
+                }
+                ControlFlow::Continue(())
+            },
+        )?;
+        Ok(notes)
     }
 
     pub(super) fn retained_page(

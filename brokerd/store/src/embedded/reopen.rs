@@ -10,13 +10,15 @@ use mqtt::MessageId;
 use parking_lot::{Mutex, RwLock};
 
 use super::copy::{Outgoing, Teed};
+use super::disk::DiskSettings;
 use super::disk::room::Room;
 use super::disk::size::DirectorySize;
-use super::disk::{Disk, DiskSettings};
+use super::drive::Drive;
 use super::live::Live;
 use super::{DISK, Embedded};
 use crate::backend::{Backend, Caps, Claim, Claimed, Delayed, Expired, Page, Retained, SessionHead, Stored};
 use crate::error::StoreError;
+use crate::note::Note;
 use crate::op::{Op, Outcome};
 use crate::record::{Sid, UnixMillis};
 use crate::stats::BackendStats;
@@ -28,7 +30,7 @@ pub(super) struct Reopening {
     size: DirectorySize,
     /// `None` if the engine failed and is not open again yet. The write lock is held while it opens, which takes as
     /// long as reading the journal.
-    store: RwLock<Option<Embedded<Teed<Disk>>>>,
+    store: RwLock<Option<Embedded<Teed<Drive>>>>,
     /// The last measurements, so that callers do not wait for a disk.
     stats: Mutex<BackendStats>,
     copies: Arc<Outgoing>,
@@ -44,7 +46,7 @@ impl Reopening {
         Ok(Self { settings: settings.clone(), room, size, store, stats: Mutex::default(), copies })
     }
 
-    fn read<T>(&self, ask: impl FnOnce(&Embedded<Teed<Disk>>) -> Result<T, StoreError>) -> Result<T, StoreError> {
+    fn read<T>(&self, ask: impl FnOnce(&Embedded<Teed<Drive>>) -> Result<T, StoreError>) -> Result<T, StoreError> {
         match &*self.store.read() {
             Some(store) if !store.engine.engine.is_dead() => ask(store).map_err(passing),
             _ => Err(StoreError::Unavailable("it failed and is being reopened".into())),
@@ -52,7 +54,7 @@ impl Reopening {
     }
 
     /// Changes the store. Only one caller may do so at a time. The first call after a failure reopens the engine.
-    fn write<T>(&self, ask: impl FnOnce(&Embedded<Teed<Disk>>) -> Result<T, StoreError>) -> Result<T, StoreError> {
+    fn write<T>(&self, ask: impl FnOnce(&Embedded<Teed<Drive>>) -> Result<T, StoreError>) -> Result<T, StoreError> {
         let has_failed = self.store.read().as_ref().is_none_or(|store| store.engine.engine.is_dead());
         if has_failed {
             self.reopen().map_err(passing)?;
@@ -78,8 +80,9 @@ fn open(
     room: &Arc<Room>,
     copies: &Arc<Outgoing>,
     has_failed: bool,
-) -> Result<Embedded<Teed<Disk>>, StoreError> {
-    let engine = Teed::new(Disk::open_again(settings, room.clone(), has_failed)?, copies.clone());
+) -> Result<Embedded<Teed<Drive>>, StoreError> {
+    let engine = Teed::new(Drive::open_again(settings, room.clone(), has_failed)?, copies.clone());
+    engine.resume_counting()?;
     let live = Live::load(&engine)?; // reads the owners, but no queues
     Ok(Embedded::with(engine, DISK, live))
 }
@@ -141,8 +144,8 @@ impl Backend for Reopening {
         self.write(Embedded::maintain_some)
     }
 
-    async fn refill(&self, rows: &[u8], is_last: bool) -> Result<(), StoreError> {
-        self.write(|store| store.refill_rows(rows, is_last))
+    async fn notes(&self) -> Result<Vec<Note>, StoreError> {
+        self.read(Embedded::all_notes)
     }
 
     fn is_full(&self) -> bool {

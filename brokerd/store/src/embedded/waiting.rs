@@ -2,9 +2,8 @@
 
 use std::ops::{Bound, ControlFlow};
 
-use foldhash::fast::RandomState;
-use hashbrown::HashMap;
 use mqtt::{PacketId, Qos};
+use platform::hash::HashMap;
 
 use super::Embedded;
 use super::engine::Engine;
@@ -27,13 +26,9 @@ enum Flight {
 
 impl<E: Engine> Embedded<E> {
     /// Returns the sessions from `first` to `last` that have unfinished deliveries.
-    pub(super) fn unfinished(
-        &self,
-        first: Sid,
-        last: Sid,
-    ) -> Result<HashMap<Sid, Unfinished, RandomState>, StoreError> {
-        let mut found: HashMap<Sid, Unfinished, RandomState> = HashMap::default();
-        let mut sent: HashMap<(Sid, u64), (PacketId, bool), RandomState> = HashMap::default();
+    pub(super) fn unfinished(&self, first: Sid, last: Sid) -> Result<HashMap<Sid, Unfinished>, StoreError> {
+        let mut found: HashMap<Sid, Unfinished> = HashMap::default();
+        let mut sent: HashMap<(Sid, u64), (PacketId, bool)> = HashMap::default();
         let (from, to) = (keys::sent(first, 0), keys::received(last, u16::MAX));
         self.engine.scan(Table::Flight, (Bound::Included(&from), Bound::Included(&to)), &mut |key, value| {
             let (sid, _) = keys::of_row(key);

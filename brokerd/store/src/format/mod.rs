@@ -4,6 +4,7 @@
 mod entry;
 mod later;
 mod message;
+mod note;
 mod session;
 mod wire;
 
@@ -12,6 +13,7 @@ pub(crate) use entry::{expiry, head, shared_id};
 pub(crate) use later::{decode_delayed, decode_retained, encode_delayed, encode_retained, retained_stamp};
 pub(crate) use message::{decode_id, encode_id};
 pub use message::{decode_message, encode_message};
+pub(crate) use note::{NOTE, decode_note, encode_note, encode_note_key};
 pub use session::{decode_session, encode_session};
 pub(crate) use wire::{Reader, put_bytes, put_varint, put_version};
 

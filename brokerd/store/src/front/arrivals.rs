@@ -4,14 +4,13 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use foldhash::fast::RandomState;
-use hashbrown::HashSet;
 use parking_lot::Mutex;
+use platform::hash::HashSet;
 
 use crate::record::Sid;
 
 /// The most sessions in the list. Older ones are only counted.
-const MOST: usize = 1 << 18;
+const LIMIT: usize = 1 << 18;
 
 /// A position in the list. It is invalid in another process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,7 +27,7 @@ pub(super) struct Arrivals {
 
 #[derive(Debug, Default)]
 struct State {
-    incoming: HashSet<Sid, RandomState>,
+    incoming: HashSet<Sid>,
     here: VecDeque<Sid>,
     /// The number of arrivals before the first in `here`.
     forgotten: u64,
@@ -43,7 +42,7 @@ pub struct Coming {
 
 impl Default for Arrivals {
     fn default() -> Self {
-        Self { process: crate::random(), state: Mutex::default() }
+        Self { process: platform::random(), state: Mutex::default() }
     }
 }
 
@@ -79,7 +78,7 @@ impl Drop for Coming {
     fn drop(&mut self) {
         let mut state = self.arrivals.state.lock();
         state.incoming.remove(&self.sid);
-        if state.here.len() == MOST {
+        if state.here.len() == LIMIT {
             state.here.pop_front();
             state.forgotten += 1;
         }
@@ -104,7 +103,7 @@ mod tests {
         let (second, end) = arrivals.since(seen, 9).unwrap();
         assert_eq!((first, second, end), (vec![Sid(1)], vec![Sid(2)], arrivals.seen()));
         assert!(arrivals.since(Seen { process: start.process ^ 1, ..start }, 9).is_none(), "of another process");
-        (0..MOST as u64).for_each(|sid| drop(arrivals.begin(Sid(sid))));
+        (0..LIMIT as u64).for_each(|sid| drop(arrivals.begin(Sid(sid))));
         assert!(arrivals.since(start, 9).is_none(), "forgotten");
         assert!(arrivals.since(end, 9).is_some());
     }

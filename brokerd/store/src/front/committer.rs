@@ -4,8 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use foldhash::fast::RandomState;
-use hashbrown::HashSet;
+use platform::hash::HashSet;
 
 use super::contain::contained;
 use super::queue::{Answer, Item, Queue, Work};
@@ -16,19 +15,19 @@ use crate::op::{Op, Outcome};
 
 const PROBE: Duration = Duration::from_secs(1);
 /// The most claims in one request. Other work waits for all of them.
-const MOST_CLAIMS: usize = 256;
+const MAX_CLAIMS: usize = 256;
 
 /// Claims for one request, with at most one for each client.
 #[derive(Default)]
 struct Claims {
     wanted: Vec<Claim>,
     answers: Vec<Answer<Claimed>>,
-    clients: HashSet<Box<str>, RandomState>,
+    clients: HashSet<Box<str>>,
 }
 
 impl Claims {
     fn takes(&self, claim: &Claim) -> bool {
-        self.wanted.len() < MOST_CLAIMS && !self.clients.contains(&claim.client_id)
+        self.wanted.len() < MAX_CLAIMS && !self.clients.contains(&claim.client_id)
     }
 
     fn push(&mut self, claim: Claim, answer: Answer<Claimed>) {
@@ -155,10 +154,7 @@ impl Committer {
                 self.note(result.as_ref().err());
                 let _ = answer.send(result);
             }
-            Work::Refill(rows, is_last, answer) => {
-                let result = contained(self.backend.refill(&rows, is_last)).await.flatten();
-                let _ = answer.send(result);
-            }
+
             Work::Flush(answer) => {
                 let result = match &self.dead {
                     Some(dead) => Err(dead.clone()),
@@ -187,7 +183,11 @@ impl Committer {
                     self.count(&outcome);
                     let done = batch.done;
                     match self.backend.copies() {
-                        Some(copies) => copies.when_copied(Box::new(move || done(Ok(outcome)))),
+                        Some(copies) => {
+                            let is_local = || !batch.ops.iter().any(Op::is_replicated);
+                            let reply = move |is_copied| done(if is_copied { Ok(outcome) } else { Err(no_replica()) });
+                            copies.when_copied(Box::new(reply), is_local);
+                        }
                         None => done(Ok(outcome)),
                     }
                 }
@@ -230,4 +230,8 @@ impl Committer {
             _ => self.queue.set_state(State::Ok),
         }
     }
+}
+
+fn no_replica() -> StoreError {
+    StoreError::Unavailable("this node cannot reach the replica of its sessions".into())
 }

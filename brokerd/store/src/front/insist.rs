@@ -2,7 +2,9 @@
 //! fails. Never gives up while the backend accepts no changes at all.
 
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 use super::Commit;
 use super::committer::Committer;
@@ -10,12 +12,12 @@ use super::contain::contained;
 use crate::error::StoreError;
 use crate::op::{Op, Outcome};
 
-/// The first pause between attempts. It doubles up to [`LONGEST_PAUSE`].
+/// The first pause between attempts. It doubles up to [`MAX_PAUSE`].
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
-const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+const MAX_PAUSE: Duration = Duration::from_secs(1);
 /// The most consecutive failures while the backend accepts other changes. After that, the commit itself must be the
 /// cause.
-const MOST_FAILURES: usize = 10;
+const MAX_FAILURES: usize = 10;
 
 impl Committer {
     /// Makes one commit. If the backend rejects it, tries each batch separately. Of a rejected batch, only the changes
@@ -61,7 +63,7 @@ impl Committer {
             return Err(dead.clone());
         }
         let is_durable = self.settings.commit != Commit::None;
-        let (begin, mut pause, mut failures) = (tokio::time::Instant::now(), FIRST_PAUSE, 0);
+        let (begin, mut pause, mut failures) = (Instant::now(), FIRST_PAUSE, 0);
         loop {
             let attempt = Instant::now();
             let result = contained(self.backend.apply(batches, is_durable)).await.flatten();
@@ -86,9 +88,9 @@ impl Committer {
             self.queue.counters.retries.fetch_add(1, Relaxed);
             self.queue.set_trouble(Some(&error));
             if is_late {
-                self.queue.is_late();
+                self.queue.report_late();
                 failures = if contained(self.backend.probe()).await.flatten().is_ok() { failures + 1 } else { 0 };
-                if failures >= MOST_FAILURES {
+                if failures >= MAX_FAILURES {
                     self.queue.set_trouble(None);
                     return Err(refused(&error.to_string()));
                 }
@@ -96,7 +98,7 @@ impl Committer {
             self.queue.set_busy(false);
             tokio::time::sleep(pause).await;
             self.queue.set_busy(true);
-            pause = (pause * 2).min(LONGEST_PAUSE);
+            pause = (pause * 2).min(MAX_PAUSE);
         }
     }
 }

@@ -15,8 +15,6 @@ mod watch;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-
 use crate::backend::{Backend, Caps, Claim, Claimed, Expired};
 use crate::embedded::copy::Outgoing;
 use crate::error::{State, StoreError};
@@ -113,6 +111,9 @@ impl Store {
                 }
             });
         }
+        if platform::simulation::is_active() {
+            return Ok(Self::on_runtime(queue, backend, settings, &tokio::runtime::Handle::current()));
+        }
         let committer = Committer::new(queue.clone(), backend.clone(), settings);
         let failed = |error: std::io::Error| StoreError::Down(error.to_string());
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().map_err(failed)?;
@@ -127,7 +128,15 @@ impl Store {
     /// Starts a store with an asynchronous backend on this runtime.
     #[must_use]
     pub fn remote(backend: Arc<dyn Backend>, settings: Settings, runtime: &tokio::runtime::Handle) -> Self {
-        let queue = Arc::new(Queue::new(settings));
+        Self::on_runtime(Arc::new(Queue::new(settings)), backend, settings, runtime)
+    }
+
+    fn on_runtime(
+        queue: Arc<Queue>,
+        backend: Arc<dyn Backend>,
+        settings: Settings,
+        runtime: &tokio::runtime::Handle,
+    ) -> Self {
         runtime.spawn(Committer::new(queue.clone(), backend.clone(), settings).run());
         let reads = Reads::on(runtime.clone());
         let (commit, arrivals) = (settings.commit, Arc::default());
@@ -234,14 +243,19 @@ impl Store {
         answered.await.unwrap_or_else(|_| Err(closed()))
     }
 
-    /// Takes rows back from the copy on another node, into an empty store.
+    /// Submits changes as soon as the queue has room, and waits for their answer.
     ///
     /// # Errors
-    /// The store failed, or the rows are unreadable.
-    pub async fn refill(&self, rows: Bytes, is_last: bool) -> Result<(), StoreError> {
+    /// The store failed, or has no space for them.
+    pub async fn write(&self, ops: Vec<Op>) -> Result<(), StoreError> {
         let (answer, answered) = tokio::sync::oneshot::channel();
-        self.ask(Work::Refill(rows, is_last, answer))?;
-        answered.await.unwrap_or_else(|_| Err(closed()))
+        let mut batch = Batch { ops, done: Box::new(move |result| drop(answer.send(result))) };
+        while let Err(refused) = self.submit(batch) {
+            batch = refused;
+            self.taken().await;
+        }
+        let outcome = answered.await.unwrap_or_else(|_| Err(closed()))?;
+        if outcome.is_full { Err(StoreError::Full) } else { Ok(()) }
     }
 
     /// Drops expired sessions and entries. Checks at most `limit` of each.

@@ -1,7 +1,6 @@
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
-use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
@@ -27,7 +26,6 @@ pub(super) enum Work {
     Expire(UnixMillis, usize, Answer<Expired>),
     Fence(Box<str>, Answer<()>),
     Flush(Answer<()>),
-    Refill(Bytes, bool, Answer<()>),
 }
 
 impl Work {
@@ -42,7 +40,7 @@ impl Work {
             Self::Batch(batch) => (batch.done)(Err(error.clone())),
             Self::Claim(_, answer) => drop(answer.send(Err(error.clone()))),
             Self::Expire(_, _, answer) => drop(answer.send(Err(error.clone()))),
-            Self::Fence(_, answer) | Self::Flush(answer) | Self::Refill(_, _, answer) => {
+            Self::Fence(_, answer) | Self::Flush(answer) => {
                 drop(answer.send(Err(error.clone())));
             }
         }
@@ -193,7 +191,7 @@ impl Queue {
                 self.wake.notify_one(); // the committer may have just finished, and must then correct the state
             }
             self.refuse_questions(&StoreError::Unavailable(why));
-            self.is_late();
+            self.report_late();
         }
     }
 
@@ -201,7 +199,7 @@ impl Queue {
         self.late.lock().push(tell);
     }
 
-    pub(super) fn is_late(&self) {
+    pub(super) fn report_late(&self) {
         self.late.lock().iter().for_each(|tell| tell());
     }
 

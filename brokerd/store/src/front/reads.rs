@@ -15,7 +15,7 @@ use crate::error::StoreError;
 use crate::record::Sid;
 
 /// The most reads in the queue of the thread.
-const MOST_WAITING: usize = 1024;
+const MAX_WAITING: usize = 1024;
 
 type Job = Pin<Box<dyn Future<Output = ()> + Send>>;
 
@@ -29,7 +29,7 @@ pub(super) enum Reads {
 
 impl Reads {
     pub(super) fn on_a_thread() -> std::io::Result<Self> {
-        let (sender, mut jobs) = mpsc::channel::<Job>(MOST_WAITING);
+        let (sender, mut jobs) = mpsc::channel::<Job>(MAX_WAITING);
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
         let thread = std::thread::Builder::new().name("store-read".into()).spawn(move || {
             runtime.block_on(async {
@@ -108,6 +108,15 @@ impl Store {
     ) -> Result<Page<Delayed, MessageId>, StoreError> {
         let backend = self.reader();
         self.reads.run(async move { backend.scan_delayed(after, limit).await }).await
+    }
+
+    /// All notes.
+    ///
+    /// # Errors
+    /// The store failed.
+    pub async fn notes(&self) -> Result<Vec<crate::note::Note>, StoreError> {
+        let backend = self.reader();
+        self.reads.run(async move { backend.notes().await }).await
     }
 
     /// See [`Backend::unsafe_settings`].

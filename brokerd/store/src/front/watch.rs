@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::queue::Queue;
 
-const LOOK: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The monitoring thread, which ends when this is dropped.
 #[derive(Debug)]
@@ -20,7 +20,7 @@ impl Watch {
     pub(super) fn start(queue: Arc<Queue>) -> std::io::Result<Self> {
         let (end, ended) = sync_channel(0);
         let thread = std::thread::Builder::new().name("store-watch".into()).spawn(move || {
-            while ended.recv_timeout(LOOK) == Err(RecvTimeoutError::Timeout) {
+            while ended.recv_timeout(POLL_INTERVAL) == Err(RecvTimeoutError::Timeout) {
                 queue.tell_if_overdue();
             }
         })?;

@@ -8,10 +8,10 @@ use crate::sql::statement::{Column, Known, Statement, Table, Value};
 const NOW: &str = "CAST(UNIX_TIMESTAMP(NOW(3)) * 1000 AS SIGNED)";
 
 /// The most rows and bytes in a statement. A larger row gets its own statement.
-const MOST_ROWS: usize = 1000;
-const MOST_BYTES: usize = 1 << 20;
+const MAX_ROWS: usize = 1000;
+const MAX_BYTES: usize = 1 << 20;
 /// The most keys in a condition. With more, servers scan the whole table.
-const MOST_KEYS: usize = 200;
+const MAX_KEYS: usize = 200;
 
 pub(super) fn of(statement: &Statement) -> Vec<String> {
     match statement {
@@ -24,20 +24,20 @@ pub(super) fn of(statement: &Statement) -> Vec<String> {
             let select = "SELECT sid, epoch, node FROM brokerd_session WHERE sid IN";
             vec![format!("{select} ({sids}) ORDER BY sid FOR UPDATE")]
         }
-        Statement::Clients(clients) => chunks(clients.len(), MOST_KEYS, |rows| {
+        Statement::Clients(clients) => chunks(clients.len(), MAX_KEYS, |rows| {
             let which = in_list("client", clients, rows);
             format!("SELECT sid, epoch, node, client FROM brokerd_session WHERE {which} ORDER BY sid FOR UPDATE")
         }),
         Statement::Touch(mids, millis) => {
             let head =
                 format!("UPDATE brokerd_message SET created_at = {NOW} WHERE created_at < {NOW} - {millis} AND ");
-            chunks(mids.len(), MOST_KEYS, |rows| format!("{head}{}", in_list("mid", mids, rows)))
+            chunks(mids.len(), MAX_KEYS, |rows| format!("{head}{}", in_list("mid", mids, rows)))
         }
         Statement::Insert(table, known, columns) => insert(table, *known, columns),
         Statement::Delete(table, columns) => match (table.key, columns.as_slice()) {
             ([key], [values]) => {
                 let head = format!("DELETE FROM {} WHERE ", table.name);
-                chunks(values.len(), MOST_KEYS, |rows| format!("{head}{}", in_list(key, values, rows)))
+                chunks(values.len(), MAX_KEYS, |rows| format!("{head}{}", in_list(key, values, rows)))
             }
             (key, columns) => delete(table.name, columns, |values| {
                 let each = key.iter().zip(values).map(|(name, value)| format!("{name}={value}"));
@@ -78,7 +78,7 @@ fn insert(table: &Table, known: Known, columns: &[Column]) -> Vec<String> {
         }
         one.push(')');
         // A large row gets its own statement, because the server limits the size of a packet.
-        if rows > 0 && (rows >= MOST_ROWS || text.len() + one.len() > MOST_BYTES) {
+        if rows > 0 && (rows >= MAX_ROWS || text.len() + one.len() > MAX_BYTES) {
             text.push_str(&tail);
             out.push(std::mem::take(&mut text));
             rows = 0;
@@ -104,7 +104,7 @@ fn delete(table: &str, columns: &[Column], which: impl Fn(&[String]) -> String) 
         which(&columns.iter().map(value).collect::<Vec<_>>())
     };
     let count = columns.first().map_or(0, Column::len);
-    chunks(count, MOST_KEYS, |rows| {
+    chunks(count, MAX_KEYS, |rows| {
         format!("DELETE FROM {table} WHERE {}", rows.map(one).collect::<Vec<_>>().join(" OR "))
     })
 }

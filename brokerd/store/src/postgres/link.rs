@@ -14,7 +14,7 @@ use crate::sql::server::{Fault, Link};
 use crate::sql::statement::{Reply, Row, Statement, Value};
 
 /// The most prepared statements of a connection, which exceeds the number of different texts.
-const MOST_PREPARED: usize = 256;
+const MAX_PREPARED: usize = 256;
 
 pub(crate) struct PostgresLink {
     client: Client,
@@ -47,7 +47,7 @@ impl PostgresLink {
             return Ok(known.clone());
         }
         let prepared = self.client.prepare(text).await?;
-        if self.prepared.len() < MOST_PREPARED {
+        if self.prepared.len() < MAX_PREPARED {
             self.prepared.insert(text.to_owned(), prepared.clone());
         }
         Ok(prepared)

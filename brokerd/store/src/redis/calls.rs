@@ -14,10 +14,10 @@ use crate::record::Sid;
 
 /// The most changes in a call, because the server does nothing else meanwhile. An indivisible part may have more, and
 /// is then a separate call.
-const MOST_OPS: usize = 512;
+const MAX_OPS: usize = 512;
 /// Larger batches are always divided. The server accepts about a million arguments, and a change takes three.
-const MOST_WHOLE: usize = 250_000;
-const MOST_BYTES: usize = 1 << 20;
+const MAX_WHOLE: usize = 250_000;
+const MAX_BYTES: usize = 1 << 20;
 /// Up to this size, the entries of a range are listed individually. This also removes flight records without an entry.
 const SHORT_RANGE: u64 = 64;
 
@@ -63,7 +63,7 @@ pub(super) fn of<'a>(batches: &[&'a [Op]]) -> Vec<Call<'a>> {
         }
         // Store a received PUBLISH together with its entries in all queues. If the batch is too large, store it after
         // them. A publisher that loses its connection in between sends the message again, and nothing is lost.
-        let is_whole = ops.len() <= MOST_WHOLE && parts.iter().any(Part::has_received);
+        let is_whole = ops.len() <= MAX_WHOLE && parts.iter().any(Part::has_received);
         parts.sort_by_key(Part::has_received);
         for (place, part) in parts.into_iter().enumerate() {
             let more = if is_whole { ops.len() } else { part.ops.len() };
@@ -81,7 +81,7 @@ pub(super) fn of<'a>(batches: &[&'a [Op]]) -> Vec<Call<'a>> {
 
 impl<'a> Call<'a> {
     fn is_full_with(&self, ops: usize) -> bool {
-        self.ops + ops > MOST_OPS || self.bytes > MOST_BYTES
+        self.ops + ops > MAX_OPS || self.bytes > MAX_BYTES
     }
 
     fn add(&mut self, part: Part<'a>, bodies: &HashMap<MessageId, &'a SharedMessage, RandomState>) {
@@ -197,6 +197,7 @@ fn write(op: &Op, command: &mut Cmd, scratch: &mut Vec<u8>) {
             put("Y", &format::encode_id(delayed.id), scratch);
         }
         Op::DropDelayed(id) => put("Z", &format::encode_id(*id), b""),
+        Op::PutNote(_) | Op::DropNote(_) => {} // a shared store has no replicas
     }
 }
 
@@ -230,7 +231,7 @@ mod tests {
         assert_eq!(sizes(&[&many[..100], &received, &many[..100]]), [100, 601, 100]);
         let few = [received[0].clone(), received[1].clone()];
         assert_eq!(sizes(&[&many[..511], &few]), [511, 2], "nor between two calls");
-        let more: Vec<Op> = received.iter().cloned().chain((0..MOST_WHOLE as u64).map(enqueue)).collect();
+        let more: Vec<Op> = received.iter().cloned().chain((0..MAX_WHOLE as u64).map(enqueue)).collect();
         let divided = of(&[&more]);
         assert!(
             divided.len() > 1 && divided.last().unwrap().parts.last().unwrap().has_received(),

@@ -52,7 +52,7 @@ impl Server {
             self.look_for_room(&open, &calls).await?;
         }
         if !calls.is_empty() {
-            self.has_answered();
+            self.note_answer();
         }
         if batches.iter().flat_map(|ops| ops.iter()).any(|op| matches!(op, Op::DropSession { .. })) {
             self.is_untidy.store(true, Relaxed);

@@ -37,7 +37,7 @@ impl Server {
         if let Some(Err(error @ StoreError::Unavailable(_))) = granted.iter().find(|one| is_unavailable(one)) {
             return Err(error.clone());
         }
-        self.has_answered();
+        self.note_answer();
         // Only this node may change the sessions now. Read on the same connection, because another server may not have
         // the claims yet.
         let sids: Vec<Sid> = granted.iter().filter_map(|one| one.as_ref().ok()).copied().collect();

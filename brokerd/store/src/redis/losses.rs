@@ -42,7 +42,7 @@ impl Server {
         Ok(if has_expired { 0 } else { answered.saturating_sub(known.unwrap_or(0)) })
     }
 
-    pub(super) fn has_answered(&self) {
+    pub(super) fn note_answer(&self) {
         self.answered.store(self.calls.load(Relaxed), Relaxed);
     }
 }

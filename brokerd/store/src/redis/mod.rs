@@ -115,7 +115,7 @@ async fn open(settings: &RedisSettings) -> Result<Arc<dyn Backend>, StoreError> 
         timeout: settings.timeout,
         changes: Link::new(settings)?,
         reads: Link::new(settings)?,
-        writer: format!("{:016x}", crate::random()),
+        writer: format!("{:016x}", platform::random()),
         calls: AtomicU64::new(0),
         answered: AtomicU64::new(0),
         greeted: AtomicU64::new(0),

@@ -40,7 +40,7 @@ impl<S: Server> Sql<S> {
         statements.push(Statement::Commit);
         let replies = connection.run(&statements).await?;
         connection.done();
-        self.has_changed();
+        self.note_change();
         let added = message_at.and_then(|at| replies.get(at)).map_or(0, |reply| reply.changed);
         self.shared.fetch_add(added, Relaxed);
         if drops_any {

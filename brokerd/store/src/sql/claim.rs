@@ -89,7 +89,7 @@ impl<S: Server> Sql<S> {
         let at = statements.len();
         statements.extend([find, Statement::Commit]);
         let mut replies = connection.run(&statements).await?;
-        self.has_raised(connection.server());
+        self.note_raise(connection.server());
         let made = rows(&mut replies, at).into_iter().find(|row| is_of(row, claim));
         Ok(made.map(|row| signed(row.int(0))))
     }

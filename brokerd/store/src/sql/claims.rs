@@ -94,7 +94,7 @@ impl<S: Server> Sql<S> {
         let at = statements.len();
         statements.extend([Statement::Clients(keys()), Statement::Commit]);
         let mut replies = connection.run(&statements).await?;
-        self.has_raised(connection.server());
+        self.note_raise(connection.server());
         Ok(found(rows(&mut replies, at)))
     }
 }

@@ -58,7 +58,7 @@ impl<S: Server> Sql<S> {
         let sql = Self {
             pool: ConnectionPool::new(server, settings.readers, settings.timeout),
             node: OnceLock::new(),
-            own_row: -signed(crate::random() >> 2) - 1,
+            own_row: -signed(platform::random() >> 2) - 1,
             is_unanswered: AtomicBool::new(false),
             raised: Mutex::default(),
             age: settings.age,

@@ -156,6 +156,7 @@ impl Plan {
                 self.delayed.entry(format::encode_id(delayed.id)).or_default().comes = Some(body);
             }
             Op::DropDelayed(id) => self.delayed.entry(format::encode_id(*id)).or_default().go(),
+            Op::PutNote(_) | Op::DropNote(_) => {} // a shared store has no replicas
         }
     }
 

@@ -38,7 +38,7 @@ impl<S: Server> Sql<S> {
         self.is_unanswered.swap(true, Relaxed)
     }
 
-    pub(super) fn has_changed(&self) {
+    pub(super) fn note_change(&self) {
         self.is_unanswered.store(false, Relaxed);
     }
 
@@ -59,7 +59,7 @@ impl<S: Server> Sql<S> {
     }
 
     /// Records that such a transaction was committed.
-    pub(super) fn has_raised(&self, server: Option<&Value>) {
+    pub(super) fn note_raise(&self, server: Option<&Value>) {
         let mut raised = self.raised.lock();
         if raised.as_ref() != server {
             *raised = server.cloned();

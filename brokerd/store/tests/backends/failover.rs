@@ -11,7 +11,7 @@ use crate::redis::faults::{claim, enqueue, queue};
 use crate::sql;
 
 /// The time limit for actions that the server does in the background.
-const PATIENCE: std::time::Duration = std::time::Duration::from_secs(20);
+const WAIT_LIMIT: std::time::Duration = std::time::Duration::from_secs(20);
 
 /// Repeats a request like the committer, while the server is unavailable.
 pub(crate) async fn again<T>(mut ask: impl AsyncFnMut() -> Result<T, StoreError>) -> T {
@@ -94,7 +94,7 @@ async fn only_reads(kind: Kind, switch: impl Fn(&Server, bool)) {
     assert_eq!(queue(&backend, sid).await, [0u64; 0], "there is a connection for reads");
     let until = async |is_so: bool| {
         let asked = async { while backend.probe().await.is_ok() != is_so {} };
-        assert!(tokio::time::timeout(PATIENCE, asked).await.is_ok(), "{kind:?} takes changes: {is_so}");
+        assert!(tokio::time::timeout(WAIT_LIMIT, asked).await.is_ok(), "{kind:?} takes changes: {is_so}");
     };
     switch(&server, true);
     until(false).await;

@@ -1,8 +1,8 @@
 use std::net::SocketAddr;
 
 use brokerd::cluster::discovery::Discovery;
+use platform::watch;
 use tests::discovery::{Etcd, Kubernetes, Names};
-use tokio::sync::watch;
 
 use super::place::{Place, at};
 

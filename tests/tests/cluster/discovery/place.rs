@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use brokerd::cluster::discovery::{Discovery, Own, Seeds, by};
 use brokerd::config;
+use platform::watch;
 use tests::discovery::{Etcd, Kubernetes, Names};
-use tokio::sync::watch;
 
 pub(crate) const NAME: &str = "brokerd.test";
 pub(crate) const SERVICE: &str = "_gossip._udp.brokerd.test";

@@ -3,7 +3,7 @@
 use super::{Acl, Rule, Who};
 
 /// The number of earlier rules to compare with. Broad rules usually come first.
-const MOST: usize = 64;
+const LIMIT: usize = 64;
 
 impl Acl {
     /// The index of an earlier rule that allows what this rule denies, to everybody whom this rule is about.
@@ -16,7 +16,7 @@ impl Acl {
             Who::Client(id) => self.by_client.get(id),
             Who::All | Who::ClientContaining(_) | Who::Ip(_) | Who::UserContaining(_) => None,
         };
-        let candidates = named.into_iter().flatten().take(MOST).chain(self.others.iter().take(MOST));
+        let candidates = named.into_iter().flatten().take(LIMIT).chain(self.others.iter().take(LIMIT));
         let mut places = candidates.filter_map(|place| usize::try_from(*place).ok());
         places.find(|place| self.rules.get(*place).is_some_and(|earlier| earlier.leaves_nothing_of(rule)))
     }

@@ -17,9 +17,9 @@ use ring::{digest, pbkdf2};
 use super::{CUT_SHORT, SHORTEST_HASH, decode};
 
 /// The most rounds of PBKDF2: about one second on one core.
-const MOST_ROUNDS: u32 = 1_000_000;
+const MAX_ROUNDS: u32 = 1_000_000;
 /// The highest cost of bcrypt, which computes 2^cost rounds: also about one second.
-const MOST_COST: u32 = 14;
+const MAX_COST: u32 = 14;
 const BCRYPT: usize = 60;
 
 pub(in crate::access) enum Foreign {
@@ -71,8 +71,8 @@ impl Foreign {
 /// Only checks the format. The crate parses the hash again for each password.
 fn bcrypt(text: &str) -> Result<Foreign, String> {
     let cost: u32 = text.get(4..6).and_then(|cost| cost.parse().ok()).ok_or(CUT_SHORT)?;
-    if cost > MOST_COST {
-        return Err(format!("the hash is more expensive than the maximum, bcrypt with cost {MOST_COST}"));
+    if cost > MAX_COST {
+        return Err(format!("the hash is more expensive than the maximum, bcrypt with cost {MAX_COST}"));
     }
     let is_of_it = |byte: u8| byte.is_ascii_alphanumeric() || b"./$".contains(&byte);
     let is_whole = text.len() == BCRYPT && text.bytes().all(is_of_it);
@@ -114,8 +114,8 @@ fn digest(
 }
 
 fn rounds(text: &str) -> Result<NonZeroU32, String> {
-    let rounds = text.parse().ok().filter(|rounds: &NonZeroU32| rounds.get() <= MOST_ROUNDS);
-    rounds.ok_or_else(|| format!("the number of rounds in the hash must be from 1 to {MOST_ROUNDS}"))
+    let rounds = text.parse().ok().filter(|rounds: &NonZeroU32| rounds.get() <= MAX_ROUNDS);
+    rounds.ok_or_else(|| format!("the number of rounds in the hash must be from 1 to {MAX_ROUNDS}"))
 }
 
 fn hexadecimal(text: &str) -> Option<Vec<u8>> {

@@ -4,11 +4,11 @@
 mod answer;
 
 use std::sync::Arc;
-use std::time::Instant;
 
 use answer::Verdict;
 use rustls::ClientConfig;
 use serde_json::{Value, json};
+use tokio::time::Instant;
 
 use super::external_auth::Statement;
 use super::file::AccessError;

@@ -8,7 +8,7 @@ use ring::signature::{self, RsaParameters, RsaPublicKeyComponents, UnparsedPubli
 use serde_json::Value;
 
 /// The most keys in a set. Each may be tried for one token.
-const MOST: usize = 32;
+const LIMIT: usize = 32;
 /// The shortest secret, in bytes. Shorter ones can be guessed (RFC 7518, 3.2).
 const SHORTEST_SECRET: usize = 32;
 
@@ -47,8 +47,8 @@ impl Keys {
     pub(super) fn parse(set: &[u8]) -> Result<Self, String> {
         let set: Value = serde_json::from_slice(set).map_err(|error| format!("is not JSON: {error}"))?;
         let listed = set["keys"].as_array().ok_or("is not a JSON Web Key Set: expected {\"keys\": [...]}")?;
-        if listed.len() > MOST {
-            return Err(format!("has {} keys; at most {MOST} are allowed", listed.len()));
+        if listed.len() > LIMIT {
+            return Err(format!("has {} keys; at most {LIMIT} are allowed", listed.len()));
         }
         let keys: Vec<Key> = listed.iter().filter_map(Key::parse).collect();
         if keys.is_empty() {
@@ -59,7 +59,7 @@ impl Keys {
 
     /// Secrets that this node shares with the issuer.
     pub(super) fn of_secrets(secrets: &[String]) -> Result<Self, String> {
-        if secrets.is_empty() || secrets.len() > MOST || secrets.iter().any(|it| it.len() < SHORTEST_SECRET) {
+        if secrets.is_empty() || secrets.len() > LIMIT || secrets.iter().any(|it| it.len() < SHORTEST_SECRET) {
             return Err(format!("each line must hold a secret of at least {SHORTEST_SECRET} bytes"));
         }
         let key = |secret: &String| Key {

@@ -9,11 +9,12 @@ pub(super) mod token;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use files::Others;
 use parking_lot::RwLock;
 use rustls::ClientConfig;
+use tokio::time::Instant;
 
 use super::external_auth::Statement;
 use super::file::AccessError;
@@ -31,7 +32,7 @@ pub(super) const PERIOD: Duration = Duration::from_secs(300);
 /// The shortest time between two reloads.
 const PAUSE: Duration = Duration::from_secs(10);
 /// The timeout for the service that has the keys.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 const LARGEST: usize = 64 << 10;
 
 pub(super) struct Jwt {
@@ -129,8 +130,8 @@ impl Jwt {
             is_guarded: true,
             ..Question::default()
         };
-        let answer = tokio::time::timeout(PATIENCE, http_client::send(question)).await;
-        let (status, body) = answer.map_err(|_| format!("no answer within {PATIENCE:?}"))??;
+        let answer = tokio::time::timeout(TIMEOUT, http_client::send(question)).await;
+        let (status, body) = answer.map_err(|_| format!("no answer within {TIMEOUT:?}"))??;
         if !status.is_success() {
             return Err(format!("it answered {status}"));
         }

@@ -9,7 +9,7 @@ use crate::config::Jwt;
 
 /// The tolerated difference between the clocks of the issuer and this node, in seconds.
 const SKEW: f64 = 60.0;
-const MOST_GROUPS: usize = 64;
+const MAX_GROUPS: usize = 64;
 
 #[derive(Debug)]
 pub(super) struct Token<'a> {
@@ -87,9 +87,7 @@ impl<'a> Token<'a> {
 pub(in crate::access) fn groups_of(value: &Value) -> Option<Vec<String>> {
     match value {
         Value::String(one) => Some(vec![one.clone()]),
-        Value::Array(all) if all.len() <= MOST_GROUPS => {
-            all.iter().map(|one| one.as_str().map(str::to_owned)).collect()
-        }
+        Value::Array(all) if all.len() <= MAX_GROUPS => all.iter().map(|one| one.as_str().map(str::to_owned)).collect(),
         _ => None,
     }
 }

@@ -6,7 +6,7 @@ use base64::prelude::BASE64_STANDARD;
 use super::keys::LENGTH;
 
 /// The longest nonce, in characters. Clients use 16 to 32.
-const LONGEST_NONCE: usize = 256;
+const MAX_NONCE: usize = 256;
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct First {
@@ -55,7 +55,7 @@ pub(super) fn last(data: &[u8]) -> Option<Last<'_>> {
 }
 
 fn is_nonce(text: &str) -> bool {
-    (1..=LONGEST_NONCE).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_graphic())
+    (1..=MAX_NONCE).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_graphic())
 }
 
 /// Names contain `,` as `=2C` and `=` as `=3D`.

@@ -5,8 +5,8 @@ use std::hash::BuildHasher;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-use foldhash::fast::{FixedState, RandomState};
-use hashbrown::HashMap;
+use foldhash::fast::FixedState;
+use platform::hash::{HashMap, RandomState};
 
 use super::super::{PeerSet, PeerSlot, Subscriber};
 use super::{Presence, Strategy, Target, Terms, Weight};
@@ -28,7 +28,7 @@ pub(super) struct Group {
     /// Where the ready members end in the list, and where the connected ones end.
     ends: [usize; 2],
     /// The places of the members, if there are more than a few.
-    places: Option<Box<HashMap<Key, usize, foldhash::fast::RandomState>>>,
+    places: Option<Box<HashMap<Key, usize>>>,
     remote: Vec<(PeerSlot, Weight)>,
     announced: Weight,
     /// One counter chooses among nodes, the other among members here. With a common counter, some members would never

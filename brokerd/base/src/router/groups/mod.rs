@@ -12,10 +12,11 @@ use std::hash::BuildHasher;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use foldhash::fast::{FixedState, RandomState};
+use foldhash::fast::FixedState;
 use mqtt::topic::parse_share;
 use mqtt::trie::Trie;
 use parking_lot::{RwLock, RwLockReadGuard};
+use platform::hash::RandomState;
 
 use super::{PeerSet, PeerSlot, Subscriber};
 use group::Group;

@@ -2,18 +2,18 @@
 
 use std::hash::{BuildHasher, Hasher};
 
-use foldhash::quality::RandomState;
+use platform::hash::QualityState;
 
 #[derive(Clone, Debug)]
 pub(super) struct Key {
-    state: RandomState,
+    state: QualityState,
     /// The bits of a hash that are used: all of them, except in tests.
     bits: u64,
 }
 
 impl Key {
     pub(super) fn new(bits: u64) -> Self {
-        Self { state: RandomState::default(), bits }
+        Self { state: QualityState::default(), bits }
     }
 
     #[inline]

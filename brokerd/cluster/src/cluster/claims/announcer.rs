@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use hashbrown::HashMap;
+use platform::hash::HashMap;
 use proto::claims::{Announce, AnnounceDone, Announced, Release, reply, request};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, sleep_until};
@@ -19,7 +19,7 @@ use crate::metrics::Metric;
 use crate::registry::{LastWill, Loss, Owned};
 
 /// The deadline for one page. A registrar informs the previous owners before it answers.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 /// The pause after an unanswered page. It is short at first. The link to a new peer opens within moments, and this node
 /// is not ready before.
 const RETRY_GAPS: std::ops::RangeInclusive<Duration> = Duration::from_millis(50)..=Duration::from_secs(1);
@@ -86,7 +86,7 @@ impl Claims {
             let (wanted, instance) = (engine.wants(peer), engine.instance);
             AnnounceDone { view: what.view.hash, wanted, instance, to: what.to }
         };
-        if self.ask(peer, request::What::AnnounceDone(done), Instant::now() + PATIENCE).await.is_none() {
+        if self.ask(peer, request::What::AnnounceDone(done), Instant::now() + TIMEOUT).await.is_none() {
             // The peer may have received this message and dropped rows that are not its own in this view.
             let _ = self.engine.lock().distrust(peer);
             return Err(Stopped::Silent);
@@ -103,7 +103,7 @@ impl Claims {
         if *self.engine.lock().view() != *what.view {
             return Err(Stopped::Overtaken);
         }
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + TIMEOUT;
         if self.entrust_to(peer, page, until).await { Ok(()) } else { Err(Stopped::Silent) }
     }
 
@@ -113,7 +113,7 @@ impl Claims {
         }
         let owned = self.engine.lock().to_wire(page);
         let announce = request::What::Announce(Announce { owned });
-        let answer = self.ask(peer, announce, Instant::now() + PATIENCE).await;
+        let answer = self.ask(peer, announce, Instant::now() + TIMEOUT).await;
         let Some(reply::What::Announced(Announced { stale, since })) = answer else {
             return Err(Stopped::Silent);
         };
@@ -134,7 +134,7 @@ impl Claims {
     /// Completes when all other nodes know what this node owns, and this node knows what it has lost to them. Gives up
     /// if a node does not answer.
     pub async fn await_announced(&self) {
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + TIMEOUT;
         while !self.engine.lock().is_known() && Instant::now() < until {
             sleep(*RETRY_GAPS.start()).await;
         }
@@ -202,12 +202,14 @@ pub(super) async fn report_events(claims: Weak<Claims>, mut news: mpsc::Receiver
     let (mut batch, mut unconfirmed) = (Vec::new(), UnconfirmedEnds::default());
     loop {
         tokio::select! {
-            count = news.recv_many(&mut batch, PAGE) => if count == 0 { return },
+            biased;
             () = unconfirmed.due() => batch.extend(unconfirmed.page().map(ClaimEvent::Released)),
+            count = news.recv_many(&mut batch, PAGE) => if count == 0 { return },
         }
         let Some(claims) = claims.upgrade() else { return };
         let view = claims.engine.lock().view();
-        let (mut ended, mut withdrawn) = (HashMap::<&str, Vec<Owned>>::new(), HashMap::<&str, Vec<Owned>>::new());
+        let (mut ended, mut withdrawn) =
+            (HashMap::<&str, Vec<Owned>>::default(), HashMap::<&str, Vec<Owned>>::default());
         let (mut waiting, mut asked) = (Vec::new(), Vec::new());
         for one in batch.drain(..) {
             match one {
@@ -238,7 +240,7 @@ pub(super) async fn report_events(claims: Weak<Claims>, mut news: mpsc::Receiver
 
 impl Claims {
     /// Completes when earlier events have been reported to other nodes, or an attempt has failed.
-    pub(crate) async fn has_told(&self) {
+    pub(crate) async fn await_reports(&self) {
         let (asked_tx, asked_rx) = oneshot::channel();
         if self.news.send(ClaimEvent::Asked(asked_tx)).await.is_ok() {
             let _ = asked_rx.await;

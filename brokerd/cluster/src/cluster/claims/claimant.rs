@@ -8,18 +8,10 @@ use tokio::time::Instant;
 
 use super::Claims;
 use crate::metrics::Metric;
-use crate::registry::{Claim, Elsewhere, Epoch, Grant, Loss, Quorum, Refusal};
+use crate::registry::{Claim, Epoch, Grant, Loss, Refusal};
 
 impl Claims {
     pub(super) async fn claim_here(self: Arc<Self>, mut claim: Claim) -> Result<Grant, Refusal> {
-        let quorum = self.quorum();
-        let resumes = !claim.clean_start && !claim.needs_registrar;
-        if quorum == Quorum::Minority && resumes && claim.known > Epoch(0) {
-            // The majority may have taken the session from its replica. With a new epoch, this one would replace it.
-            return Ok(Grant { epoch: Epoch(claim.known.0.saturating_add(1)), previous: None });
-        }
-        // A registrar knows nothing about the sessions of a missing node that was their registrar itself.
-        let may_be_unknown = quorum > Quorum::Complete && resumes && claim.known == Epoch(0);
         let until = Instant::now() + self.timeout();
         let _pending = Pending::new(self.clone(), claim.client_id.clone());
         loop {
@@ -34,15 +26,9 @@ impl Claims {
                 if claim.clean_start {
                     self.engine.lock().ends.note_clean(&claim.client_id, grant.epoch);
                 }
-                let had_owner = grant.previous.is_some();
+
                 grant.previous = grant.previous.filter(|previous| view.contains(previous));
-                if let Some(copies) = self.copies.get().filter(|_| grant.previous.is_none()) {
-                    if claim.clean_start {
-                        copies.let_go(&claim.client_id);
-                    } else if had_owner || may_be_unknown || self.found_copy(&claim.client_id).await.is_some() {
-                        grant.previous = Some(self.node.clone()); // the claimant also asks all others
-                    }
-                }
+
                 return Ok(grant);
             }
             claim.known = fence;
@@ -83,14 +69,11 @@ impl Claims {
             }
         }
         self.count(Metric::ClaimsTimedOut);
-        self.announce_again(&registrar);
         let mut grant = self.own_grant(claim)?;
+        self.announce_again(&registrar);
         // Only the registrar knew the owner. Any other node may have the session.
         let others: Vec<String> = self.engine.lock().others().map(str::to_owned).collect();
-        grant.previous = match self.copies.get() {
-            Some(_) => Some(self.node.clone()).filter(|_| !claim.clean_start),
-            None => others.iter().find(|node| **node != registrar).cloned(),
-        };
+        grant.previous = others.iter().find(|node| **node != registrar).cloned();
         let loss = Loss { epoch: grant.epoch, is_clean: claim.clean_start, is_awaited: true, is_alone: true };
         self.tell_all_others(others, claim.client_id.clone(), loss, until).await;
         self.send_wills_first(&claim.client_id, loss, true).await; // this node may hold the will

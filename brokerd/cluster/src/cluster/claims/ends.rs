@@ -9,14 +9,14 @@ use super::view::View;
 use crate::registry::{Epoch, Holder, Owned};
 
 /// Limit for departed nodes that may return. Replaced machines get new names, so the list would grow forever.
-const MOST_GONE: usize = 64;
+const MAX_GONE: usize = 64;
 
 pub(super) struct Ends {
     /// The latest ended epoch, by the hash of the id, for ids of which this node is or was the registrar.
     latest: Recent<u64, Epoch>,
     /// The latest epoch with which a client began a clean session, by the hash of the id.
     clean_since: Recent<u64, Epoch>,
-    hasher: foldhash::quality::RandomState,
+    hasher: platform::hash::QualityState,
     /// Nodes that have left the view and not returned.
     gone: VecDeque<String>,
     /// Sessions of this node that ended while nodes were missing. A returning node may be their registrar, with an
@@ -66,7 +66,7 @@ impl Ends {
     /// Returns the ended sessions to report again, because returning nodes have missed them.
     pub(super) fn on_view(&mut self, before: &View, now: &View) -> Vec<Owned> {
         self.gone.extend(before.names().filter(|name| !now.contains(name)).map(str::to_owned));
-        self.gone.drain(..self.gone.len().saturating_sub(MOST_GONE));
+        self.gone.drain(..self.gone.len().saturating_sub(MAX_GONE));
         let count = self.gone.len();
         self.gone.retain(|name| !now.contains(name));
         if self.gone.len() == count {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use mqtt::MessageId;
 use proto::claims::{self as pb, Done, page::How, reply, request};
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use super::Claims;
 use super::moving::HAND_OVER;
@@ -19,13 +19,10 @@ const REOPENS: Duration = Duration::from_millis(100);
 /// The same for the node that has the session. Waiting longer is worthwhile, because the client and its will depend on
 /// it.
 const REOPENS_FOR_A_SESSION: Duration = Duration::from_millis(500);
-const GAP: Duration = Duration::from_millis(20);
+const RETRY_DELAY: Duration = Duration::from_millis(20);
 
 impl Claims {
     pub(super) async fn fetch_from(&self, from: String, fetch: Fetch) -> Option<Fetched> {
-        if from == self.node {
-            return Some(self.copies.get()?.fetched(fetch).await);
-        }
         let (patience, reopens) =
             if fetch.is_drained { (HAND_OVER, HAND_OVER) } else { (self.timeout(), REOPENS_FOR_A_SESSION) };
         let what = request::What::Fetch(to_wire(&fetch));
@@ -34,25 +31,6 @@ impl Claims {
         match self.ask_once_open(&from, &what, until, reopened).await {
             Some(reply::What::Page(page)) => read(page),
             _ => None,
-        }
-    }
-
-    pub(super) async fn fetch_copy_from(&self, from: String, fetch: Fetch, heard: Vec<String>) -> Option<Fetched> {
-        if from == self.node {
-            return Some(self.copies.get()?.fetched_for_cut_off(fetch, heard).await);
-        }
-        let what = request::What::FetchCopy(pb::FetchCopy { fetch: Some(to_wire(&fetch)), heard });
-        match self.ask_any(&from, what, Instant::now() + self.timeout()).await {
-            Some(reply::What::Page(page)) => read(page),
-            Some(_) => Some(Fetched::NotHere), // an older node, which has no copies
-            None => None,
-        }
-    }
-
-    pub(super) async fn on_fetch_copy(&self, fetch: pb::Fetch, heard: Vec<String>) -> reply::What {
-        match self.copies.get() {
-            Some(copies) => write(copies.fetched_for_cut_off(from_wire(fetch), heard).await),
-            None => write(Fetched::NotHere),
         }
     }
 
@@ -75,12 +53,10 @@ impl Claims {
             if let Some(answer) = self.ask_any(node, what.clone(), until).await {
                 return self.used(node, answer);
             }
-            // With copies, another node has the sessions of a process that has ended.
-            let has_ended = self.copies.get().is_some() && self.peers.has_ended(node);
-            if has_ended || !self.engine.lock().view().contains(node) || Instant::now() + GAP >= reopened {
+            if !self.engine.lock().view().contains(node) || Instant::now() + RETRY_DELAY >= reopened {
                 return None;
             }
-            sleep(GAP).await;
+            sleep(RETRY_DELAY).await;
         }
     }
 
@@ -89,17 +65,7 @@ impl Claims {
             self.drain_peers(Instant::now() + HAND_OVER / 2).await;
         }
         let Some(owners) = self.owners.get() else { return write(Fetched::NotHere) };
-        let fetch = from_wire(fetch);
-        let Some(copies) = self.copies.get() else { return write(owners.fetched(fetch).await) };
-        // This node may have had the session before the node whose copy it holds.
-        let is_copy_later = self.has_later_copy(&fetch.client_id).await;
-        let first =
-            if is_copy_later { copies.fetched(fetch.clone()).await } else { owners.fetched(fetch.clone()).await };
-        write(match first {
-            Fetched::NotHere if is_copy_later => owners.fetched(fetch).await, // it asks for one before the copy
-            Fetched::NotHere => copies.fetched(fetch).await,
-            found => found,
-        })
+        write(owners.fetched(from_wire(fetch)).await)
     }
 
     pub(super) async fn give_to(&self, owned: Owned, session_expiry: u32, to: String) -> bool {
@@ -110,31 +76,13 @@ impl Claims {
         matches!(answer, Some(reply::What::Done(Done { held: 1 })))
     }
 
-    /// Has a node, which may be this one, take a session whose own node is gone and of which this node has a copy.
-    pub async fn bequeath(&self, owned: Owned, session_expiry: u32, to: &str) -> bool {
-        let Owned { client_id, epoch, holder } = owned.clone();
-        if *to == *self.node {
-            let Some(owners) = self.owners.get() else { return false };
-            return timeout(GIVING, owners.inherited(owned, session_expiry, self.node.clone())).await.unwrap_or(false);
-        }
-        let take = pb::Take {
-            client_id: client_id.to_string(),
-            holder: holder.0,
-            epoch: epoch.0,
-            session_expiry,
-            orphan: true,
-        };
-        let answer = self.ask(to, request::What::Take(take), Instant::now() + GIVING).await;
-        matches!(answer, Some(reply::What::Done(Done { held: 1 })))
-    }
-
     pub(super) async fn on_take(&self, from: &str, take: pb::Take) -> reply::What {
         let pb::Take { client_id, holder, epoch, session_expiry, orphan } = take;
         let owned = Owned { client_id: client_id.into(), epoch: Epoch(epoch), holder: Holder(holder) };
         let until = Instant::now() + GIVING;
         let is_taken = match self.owners.get() {
-            Some(owners) if orphan => timeout_at(until, owners.inherited(owned, session_expiry, from.to_owned())).await,
-            Some(_) if self.peers.is_draining() => Ok(false),
+            // Version 0.2 offers orphans from its replicas.
+            Some(_) if orphan || self.peers.is_draining() => Ok(false),
             Some(owners) => timeout_at(until, owners.taken(owned, session_expiry, from.to_owned())).await,
             None => Ok(false),
         };
@@ -189,12 +137,7 @@ fn read(page: pb::Page) -> Option<Fetched> {
         up_to: page.up_to,
         marks: page.marks.into_iter().map(mark).collect::<Option<_>>()?,
         epoch: Epoch(page.epoch),
-        lacking: page.lacking,
-        unfetched: page.unfetched.map(|pb::Unfetched { node, after, copied }| Unfetched {
-            node,
-            after,
-            copied: copied.map(Epoch),
-        }),
+        unfetched: page.unfetched.map(|pb::Unfetched { node, after, .. }| Unfetched { node, after }),
     })))
 }
 
@@ -202,7 +145,7 @@ fn mark(mark: pb::Mark) -> Option<MessageId> {
     Some(MessageId { origin: mark.origin, worker: u16::try_from(mark.worker).ok()?, sequence: mark.sequence })
 }
 
-fn write(fetched: Fetched) -> reply::What {
+pub(super) fn write(fetched: Fetched) -> reply::What {
     let empty = |how: How| pb::Page { how: how.into(), ..pb::Page::default() };
     let page = match fetched {
         Fetched::NotHere => empty(How::NotHere),
@@ -222,12 +165,8 @@ fn write(fetched: Fetched) -> reply::What {
                 .map(|id| pb::Mark { origin: id.origin, worker: id.worker.into(), sequence: id.sequence })
                 .collect(),
             epoch: page.epoch.0,
-            lacking: page.lacking,
-            unfetched: page.unfetched.map(|Unfetched { node, after, copied }| pb::Unfetched {
-                node,
-                after,
-                copied: copied.map(|epoch| epoch.0),
-            }),
+            unfetched: page.unfetched.map(|Unfetched { node, after }| pb::Unfetched { node, after, copied: None }),
+            ..pb::Page::default()
         },
     };
     reply::What::Page(page)

@@ -13,6 +13,7 @@ mod engine;
 mod fetching;
 mod moving;
 mod outdated;
+mod pinned;
 mod recent;
 mod registrar;
 mod rows;
@@ -43,8 +44,8 @@ use super::AskError;
 use super::quiet::Quiet;
 use crate::metrics::{Counters, Metric};
 use crate::registry::{
-    Boxed, Claim, Clock, Copies, Elsewhere, Epoch, Fetch, Fetched, Grant, Holder, LastWill, Loss, Owned, Owners,
-    Quorum, Refusal, Relayed,
+    Boxed, Claim, Clock, Deletion, Elsewhere, Epoch, Fetch, Fetched, Grant, Holder, LastWill, Loss, Owned, Owners,
+    Refusal, Relayed,
 };
 use crate::router::PeerSet;
 
@@ -55,20 +56,12 @@ const MAX_NEWS: usize = 65_536;
 pub trait Peers: Send + Sync {
     /// Sends a request, which [`Claims::handle`] answers on the other node. Gives up after `deadline`.
     fn request(&self, node: &str, body: Bytes, deadline: Duration) -> Boxed<'_, Result<Bytes, AskError>>;
-    /// See [`Elsewhere::kept`].
-    fn kept(&self, _node: String, _filters: Vec<String>) -> Boxed<'_, Vec<mqtt::message::SharedMessage>> {
-        Box::pin(std::future::ready(Vec::new()))
-    }
     /// The additional time for answers, because this node is late itself.
     fn strain(&self) -> Duration {
         Duration::ZERO
     }
     fn is_linked(&self, _node: &str) -> bool {
         true
-    }
-    /// The quorum of the linked nodes for which `is_in_view` holds.
-    fn quorum(&self, _is_in_view: &dyn Fn(&str) -> bool) -> Quorum {
-        Quorum::Complete
     }
     /// Whether this node moves its sessions to others.
     fn is_draining(&self) -> bool {
@@ -108,7 +101,7 @@ pub struct Claims {
     counters: Mutex<Arc<Counters>>,
     peers: Arc<dyn Peers>,
     owners: OnceLock<Arc<dyn Owners>>,
-    copies: OnceLock<Arc<dyn Copies>>,
+
     engine: Mutex<Engine>,
     news: mpsc::Sender<ClaimEvent>,
     scans: mpsc::Sender<scan::Order>,
@@ -144,7 +137,7 @@ impl Claims {
             counters: Mutex::new(counters),
             peers,
             owners: OnceLock::new(),
-            copies: OnceLock::new(),
+
             news,
             scans,
             seen_wills: Mutex::new(Recent::new()),
@@ -168,40 +161,14 @@ impl Claims {
         let _ = self.owners.set(owners);
     }
 
-    /// Connects the copies that this node holds of other nodes' sessions. To be called before [`Claims::serve`].
-    pub fn hold_copies(&self, copies: Arc<dyn Copies>) {
-        let _ = self.copies.set(copies);
-        self.engine.lock().has_copies = true;
-    }
-
-    /// The node that holds the copy of this node's sessions: any other one will do, and this is the same one each time.
-    #[must_use]
-    pub fn deputy(&self) -> Option<String> {
-        self.engine.lock().view().executor(&self.node, &self.node).map(str::to_owned)
-    }
-
-    /// No copy of a node's sessions is left anywhere: a registrar need not ask for them.
-    pub fn copies_are_over(&self, node: &str) {
-        self.engine.lock().copied.remove(node);
-    }
-
-    /// Whether sessions of a node that is gone may still have to be given to other nodes.
-    pub(crate) fn awaits_copies_of(&self, node: &str) -> bool {
-        self.engine.lock().copied.contains(node)
-    }
-
-    pub(super) async fn take_copy(&self, from: &str, part: Bytes) -> Option<Bytes> {
-        Some(self.copies.get()?.take(from, part).await)
-    }
-
-    pub(super) async fn give_back(&self, from: &str, ask: Bytes) -> Option<Bytes> {
-        Some(self.copies.get()?.give_back(from, ask).await)
-    }
-
     /// Applies a new set of live nodes. It always includes this node, named or not.
     pub fn on_view(&self, live: Vec<String>) {
+        let changes = self.engine.lock().set_live(live);
+        self.announce_changes(changes);
+    }
+
+    fn announce_changes(&self, (unannounced, ended): (Vec<String>, Vec<Owned>)) {
         let Some(claims) = self.this.upgrade() else { return };
-        let (unannounced, ended) = self.engine.lock().set_view(live);
         for Owned { client_id, epoch, .. } in ended {
             self.release(&client_id, epoch);
         }
@@ -212,21 +179,26 @@ impl Claims {
     }
 
     /// Other nodes were silent, and may have granted themselves client ids without asking this one.
-    pub fn has_missed(&self) {
+    pub fn note_silence(&self) {
         let mut engine = self.engine.lock();
         let others: Vec<String> = engine.others().map(str::to_owned).collect();
-        others.iter().for_each(|node| engine.has_missed(node));
+        others.iter().for_each(|node| engine.note_silence(node));
+    }
+
+    /// The former name of [`Self::note_silence`].
+    pub fn has_missed(&self) {
+        self.note_silence();
     }
 
     /// The same for one node.
-    pub(crate) fn has_missed_from(&self, node: &str) {
-        self.engine.lock().has_missed(node);
+    pub(crate) fn note_silence_of(&self, node: &str) {
+        self.engine.lock().note_silence(node);
     }
 
     /// A request of another node arrived after its deadline. If it was a claim, that node has decided alone.
-    pub(crate) fn is_late(&self, body: Bytes) {
+    pub(crate) fn note_late(&self, body: Bytes) {
         if let Ok(request::What::Claim(claim)) = self.read(body) {
-            self.engine.lock().is_late(claim.client_id.into());
+            self.engine.lock().note_late(claim.client_id.into());
         }
     }
 
@@ -238,8 +210,14 @@ impl Claims {
 
     /// The node that takes over a session when its owner fails.
     #[must_use]
-    pub fn heir(&self, client_id: &str) -> String {
+    pub fn successor(&self, client_id: &str) -> String {
         self.engine.lock().view().registrar(client_id).to_owned()
+    }
+
+    /// The former name of [`Self::successor`].
+    #[must_use]
+    pub fn heir(&self, client_id: &str) -> String {
+        self.successor(client_id)
     }
 
     /// Whether this node must begin the session of a client that is part of the cluster: no live node has the session,
@@ -294,7 +272,7 @@ impl Claims {
         let what = match what {
             Ok(what) => what,
             Err(reason) => {
-                if self.said_refused.allows(std::time::Instant::now()) {
+                if self.said_refused.allows(tokio::time::Instant::now()) {
                     tracing::warn!(node = from, reason, "refused a request about client ids");
                 }
                 reply::What::Refused(Refused { reason })
@@ -345,14 +323,16 @@ impl Claims {
                 done
             }
             request::What::Relay(relay) => self.on_relay(relay).await,
+            request::What::LetGo(pb::LetGo { client_id, epoch }) if self.is_pinned() => {
+                self.on_delete(&Arc::from(client_id), Epoch(epoch)).await
+            }
             request::What::LetGo(pb::LetGo { client_id, epoch }) => {
                 self.on_let_go(&Arc::from(client_id), Epoch(epoch)).await;
                 done
             }
             request::What::Fetch(fetch) => self.on_fetch(fetch).await,
-            request::What::FetchCopy(pb::FetchCopy { fetch, heard }) => {
-                self.on_fetch_copy(fetch.unwrap_or_default(), heard).await
-            }
+            // From version 0.2, which read sessions from replicas.
+            request::What::FetchCopy(_) => fetching::write(Fetched::NotHere),
             request::What::Take(take) => self.on_take(from, take).await,
             request::What::Outdated(pb::Outdated { client_id, epoch }) => {
                 self.on_outdated(&Arc::from(client_id), Epoch(epoch)).await
@@ -362,8 +342,7 @@ impl Claims {
                 reply::What::Done(Done { held })
             }
             request::What::Drain(pb::Drain { node }) => {
-                self.on_drain(&node).await;
-                done
+                reply::What::Done(Done { held: self.on_drain(&node).await.into() })
             }
             request::What::Entrust(_) => done, // unreachable: `handle` takes these
         }
@@ -372,7 +351,7 @@ impl Claims {
     async fn on_claim(self: &Arc<Self>, from: &str, claim: pb::Claim) -> reply::What {
         let view = self.engine.lock().view();
         let registrar = view.registrar(&claim.client_id);
-        if registrar != self.node && !claim.redirected {
+        if registrar != self.node && (!claim.redirected || self.is_pinned()) {
             return reply::What::Redirect(pb::Redirect { registrar: registrar.to_owned() });
         }
         let patience = Duration::from_millis(u64::from(claim.patience_ms)).min(self.timeout());
@@ -420,11 +399,11 @@ impl Claims {
         // Keep this order: a claim that ends in between has become a session.
         let is_claiming = self.is_claiming(&client_id).await;
         let here = self.found_here(&client_id).await;
-        let copy = self.found_copy(&client_id).await;
+
         // A claim whose node did not get the session leaves its row behind.
         let is_true = |row: &Found| row.owner != self.node || here.is_some();
         let row = self.engine.lock().found(&client_id).filter(is_true);
-        let found = row.into_iter().chain(copy).chain(here).max_by_key(|found| found.epoch);
+        let found = row.into_iter().chain(here).max_by_key(|found| found.epoch);
         let nothing = || Found { owner: String::new(), epoch: Epoch(0), holder: Holder::default() };
         (found.unwrap_or_else(nothing), is_claiming)
     }
@@ -435,18 +414,6 @@ impl Claims {
         }
         let Some(owners) = self.owners.get() else { return false };
         timeout(self.timeout(), owners.is_awaited(client_id)).await.unwrap_or(true)
-    }
-
-    /// Whether a copy has a later session of a client than this node itself.
-    async fn has_later_copy(&self, client_id: &Arc<str>) -> bool {
-        let Some(copy) = self.found_copy(client_id).await else { return false };
-        self.found_here(client_id).await.is_none_or(|here| here.epoch < copy.epoch)
-    }
-
-    /// The session of a node that is gone, if this node has a copy of it.
-    async fn found_copy(&self, client_id: &Arc<str>) -> Option<Found> {
-        let (epoch, holder) = timeout(self.timeout(), self.copies.get()?.owned(client_id)).await.ok()??;
-        Some(Found { owner: self.node.clone(), epoch, holder })
     }
 
     async fn found_here(&self, client_id: &Arc<str>) -> Option<Found> {
@@ -557,12 +524,19 @@ impl Elsewhere for Claims {
         Box::pin(self.collect_from(previous, client_id, epoch))
     }
 
-    fn fetch(&self, from: String, fetch: Fetch) -> Boxed<'_, Option<Fetched>> {
-        Box::pin(self.fetch_from(from, fetch))
+    fn barrier(&self, node: String) -> Boxed<'_, bool> {
+        match self.this.upgrade() {
+            Some(claims) => Box::pin(claims.drain_members(node)),
+            None => Box::pin(std::future::ready(false)),
+        }
     }
 
-    fn fetch_copy(&self, from: String, fetch: Fetch, heard: Vec<String>) -> Boxed<'_, Option<Fetched>> {
-        Box::pin(self.fetch_copy_from(from, fetch, heard))
+    fn ask_to_delete(&self, node: String, client_id: Arc<str>, epoch: Epoch) -> Boxed<'_, Option<Deletion>> {
+        Box::pin(self.delete_at(node, client_id, epoch))
+    }
+
+    fn fetch(&self, from: String, fetch: Fetch) -> Boxed<'_, Option<Fetched>> {
+        Box::pin(self.fetch_from(from, fetch))
     }
 
     fn hears(&self, node: &str) -> bool {
@@ -571,23 +545,6 @@ impl Elsewhere for Claims {
 
     fn others(&self) -> Vec<String> {
         self.engine.lock().others().map(str::to_owned).collect()
-    }
-
-    fn quorum(&self) -> Quorum {
-        if self.copies.get().is_none() {
-            return Quorum::Complete;
-        }
-        // Claims and searches ask only the nodes of the view, which follows the links a moment later.
-        let view = self.engine.lock().view();
-        self.peers.quorum(&|name| view.contains(name))
-    }
-
-    fn kept(&self, node: String, filters: Vec<String>) -> Boxed<'_, Vec<mqtt::message::SharedMessage>> {
-        self.peers.kept(node, filters)
-    }
-
-    fn own_copies(&self) -> Option<String> {
-        self.copies.get().map(|_| self.node.clone())
     }
 
     fn give(&self, owned: Owned, session_expiry: u32, to: String) -> Boxed<'_, bool> {

@@ -79,25 +79,6 @@ impl Claims {
         }
     }
 
-    /// Whether a live node has given away the sessions of a node that is gone: see [`Claims::set_adopted`].
-    pub async fn is_any_adopted(&self, node: &str) -> bool {
-        let others = {
-            let engine = self.engine.lock();
-            if engine.adopted.contains(node) {
-                return true;
-            }
-            engine.others().map(str::to_owned).collect::<Vec<_>>()
-        };
-        for other in others {
-            let asked = request::What::Adopted(pb::Adopted { node: node.to_owned() });
-            let answer = self.ask(&other, asked, Instant::now() + self.timeout()).await;
-            if matches!(answer, Some(reply::What::Done(pb::Done { held: 1 }))) {
-                return true;
-            }
-        }
-        false
-    }
-
     /// Whether every live node, including this one, has taken over its part of a failed node's sessions.
     pub async fn all_have_adopted(&self, node: &str) -> bool {
         let (is_here, others) = {
@@ -134,9 +115,6 @@ impl Claims {
 
     /// Asks the previous owner to forward everything that still arrives there.
     pub(super) async fn collect_from(&self, previous: String, client_id: Arc<str>, epoch: Epoch) {
-        if let Some(copies) = self.copies.get().filter(|_| previous == self.node) {
-            return copies.let_go(&client_id);
-        }
         let let_go = request::What::LetGo(LetGo { client_id: client_id.to_string(), epoch: epoch.0 });
         if self.ask(&previous, let_go, Instant::now() + HAND_OVER).await.is_none() {
             tracing::debug!(
@@ -168,19 +146,24 @@ impl Claims {
     pub(super) async fn on_let_go(self: &Arc<Self>, client_id: &Arc<str>, epoch: Epoch) {
         let until = Instant::now() + HAND_OVER * 4 / 5;
         self.drain_peers(until).await;
-        if let Some(copies) = self.copies.get() {
-            copies.let_go(client_id);
-        }
+
         if let Some(owners) = self.owners.get() {
             let _ = timeout_at(until, owners.let_go(client_id, epoch)).await; // late: its timer ends the session
         }
     }
 
     /// Completes when all messages from here to a node, matched or queued, have reached it.
-    pub(super) async fn on_drain(&self, node: &str) {
-        if let Some(owners) = self.owners.get() {
-            owners.end_turns().await;
-        }
-        let _ = timeout(HAND_OVER, self.peers.drained(node)).await; // the asking node has its own deadline
+    /// Returns false if that takes too long.
+    pub(super) async fn on_drain(&self, node: &str) -> bool {
+        let drained = async {
+            if let Some(owners) = self.owners.get() {
+                owners.end_turns().await;
+                if self.is_pinned() {
+                    owners.settle_outboxes().await;
+                }
+            }
+            self.peers.drained(node).await;
+        };
+        timeout(HAND_OVER, drained).await.is_ok()
     }
 }

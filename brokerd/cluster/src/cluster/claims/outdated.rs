@@ -51,8 +51,6 @@ impl Claims {
         if here.max(Some(self.engine.lock().ends.of(client_id))) > Some(epoch) {
             return Some(true);
         }
-        let copy = self.found_copy(client_id).await.map(|found| found.epoch);
-        let is_coming = is_claiming || copy > Some(epoch); // it may lack what the earlier session still has
-        (!is_coming).then_some(false)
+        (!is_claiming).then_some(false)
     }
 }

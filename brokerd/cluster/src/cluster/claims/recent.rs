@@ -3,12 +3,12 @@
 use std::hash::Hash;
 use std::time::Duration;
 
-use hashbrown::HashMap;
+use platform::hash::HashMap;
 use tokio::time::Instant;
 
-/// The minimum time to remember an entry, unless there are more than [`MOST`].
+/// The minimum time to remember an entry, unless there are more than [`LIMIT`].
 const MEMORY: Duration = Duration::from_secs(600);
-const MOST: usize = 65_536;
+const LIMIT: usize = 65_536;
 
 pub(super) struct Recent<K, V> {
     young: HashMap<K, V>,
@@ -18,11 +18,11 @@ pub(super) struct Recent<K, V> {
 
 impl<K: Hash + Eq, V> Recent<K, V> {
     pub(super) fn new() -> Self {
-        Self { young: HashMap::new(), old: HashMap::new(), since: Instant::now() }
+        Self { young: HashMap::default(), old: HashMap::default(), since: Instant::now() }
     }
 
     pub(super) fn note(&mut self, key: K, value: V) {
-        if self.young.len() >= MOST || self.since.elapsed() >= MEMORY {
+        if self.young.len() >= LIMIT || self.since.elapsed() >= MEMORY {
             self.old = std::mem::take(&mut self.young);
             self.since = Instant::now();
         }

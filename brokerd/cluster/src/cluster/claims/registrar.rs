@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use super::Claims;
 use super::engine::{Decided, Found, Lost, Step};
-use super::send_wills::PATIENCE;
+use super::send_wills::TIMEOUT;
 use crate::metrics::Metric;
 use crate::registry::{Claim, Epoch, Grant, Holder, Loss, Refusal};
 
@@ -50,6 +50,9 @@ impl Claims {
             let until = start + patience * 4 / 5;
             let loss = Loss { epoch, is_clean: claim.clean_start, is_awaited: true, is_alone: false };
             let (held, has_silent) = self.tell(&decided.losers, &claim.client_id, loss, until).await;
+            if has_silent && claim.is_persistent() && self.is_pinned() {
+                return Err(Refusal::Silent); // it may go on with its session
+            }
             is_silent |= has_silent;
             if held < epoch {
                 break;
@@ -85,11 +88,21 @@ impl Claims {
         start: Instant,
         patience: Duration,
     ) -> Result<Decided, Refusal> {
-        if claimant != self.node {
-            self.note_one(&claim.client_id).await; // the session may have been on this node's disk
-        }
         let (mut asked, mut gone) = (Asked::default(), Vec::new());
-        let mut step = self.engine.lock().begin(claimant, claim);
+        let mut step = if self.is_pinned() {
+            if claim.is_persistent() && !self.await_proof(start + patience * 3 / 5).await {
+                return Err(Refusal::Silent);
+            }
+            if claimant != self.node {
+                asked.found.extend(self.found_here(&claim.client_id).await); // own sessions are not announced
+            }
+            self.engine.lock().decide(claimant, claim, &asked.found, &[])
+        } else {
+            if claimant != self.node {
+                self.note_one(&claim.client_id).await; // the session may have been on this node's disk
+            }
+            self.engine.lock().begin(claimant, claim)
+        };
         loop {
             match step {
                 // A busy node may still have the session. The claimant will ask it, with a longer deadline.
@@ -152,7 +165,7 @@ impl Claims {
         }
         let mut all = Asked {
             is_claimed: claimant != self.node && self.is_claiming(client_id).await,
-            found: timeout_at(until, self.found_or_copied(client_id)).await.ok().flatten().into_iter().collect(),
+            found: timeout_at(until, self.found_here(client_id)).await.ok().flatten().into_iter().collect(),
             silent: Vec::new(),
         };
         while let Some(answer) = asked.join_next().await {
@@ -205,7 +218,7 @@ impl Claims {
     /// Whether a client has connected to any node since epoch `since`. The caller may have been away. Its links must
     /// open first. If it is the registrar, it may have missed claims and therefore asks all nodes.
     pub(super) async fn has_connected_since(self: Arc<Self>, client_id: Arc<str>, since: Epoch) -> bool {
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + TIMEOUT;
         let (view, others) = {
             let engine = self.engine.lock();
             (engine.view(), engine.others().map(str::to_owned).collect())
@@ -308,18 +321,11 @@ impl Claims {
         }
         // The client may have begun anew while this node was down, and have reconnected since.
         loss.is_clean |= here.is_some_and(|here| self.engine.lock().ends.clean_since(client_id) > here);
-        if let Some(copies) = self.copies.get().filter(|_| loss.is_clean) {
-            copies.let_go(client_id);
-        }
+
         self.engine.lock().fence(client_id, loss.epoch);
         if let Some(owners) = self.owners.get() {
             owners.superseded(client_id, loss).await;
         }
         Epoch(0)
-    }
-
-    async fn found_or_copied(&self, client_id: &Arc<str>) -> Option<Found> {
-        let (here, copy) = (self.found_here(client_id).await, self.found_copy(client_id).await);
-        here.into_iter().chain(copy).max_by_key(|found| found.epoch)
     }
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use hashbrown::HashMap;
+use platform::hash::HashMap;
 
 use crate::registry::{Epoch, Holder};
 
@@ -29,8 +29,8 @@ pub(super) struct Ownership<'a> {
 
 #[derive(Default)]
 pub(super) struct Rows {
-    shards: Vec<HashMap<Arc<str>, Row, foldhash::fast::RandomState>>,
-    hasher: foldhash::fast::RandomState,
+    shards: Vec<HashMap<Arc<str>, Row>>,
+    hasher: platform::hash::RandomState,
     /// Names of owners. They are few and never removed.
     owners: Vec<Arc<str>>,
 }
@@ -77,6 +77,14 @@ impl Rows {
         let shard = &mut self.shards[shard];
         shard.retain(|id, _| keep(id));
         shard.shrink_to(shard.len() * 2);
+    }
+
+    pub(super) fn remove_owners(&mut self, names: &[String]) {
+        let is_removed: Vec<bool> =
+            self.owners.iter().map(|owner| names.iter().any(|name| **name == **owner)).collect();
+        if is_removed.contains(&true) {
+            self.shards.iter_mut().for_each(|shard| shard.retain(|_, row| !is_removed[usize::from(row.owner)]));
+        }
     }
 
     pub(super) fn len(&self) -> usize {

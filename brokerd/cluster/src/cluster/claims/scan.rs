@@ -3,7 +3,7 @@
 
 use std::sync::{Arc, Weak};
 
-use hashbrown::HashMap;
+use platform::hash::HashMap;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
 
@@ -114,7 +114,7 @@ impl Pass<'_> {
     /// `None` if the pass is useless, because the view has changed or no peer waits any more.
     async fn distribute<T: Item>(&mut self) -> Option<()> {
         let (owners, node) = (self.claims.owners()?, &self.claims.node);
-        let (mut pages, mut cursor) = (HashMap::<&str, (Vec<T>, usize)>::new(), Some(0));
+        let (mut pages, mut cursor) = (HashMap::<&str, (Vec<T>, usize)>::default(), Some(0));
         while let Some(at) = cursor {
             self.orders.retain(|_, order| !order.pages.is_closed());
             if self.orders.is_empty() || self.claims.engine.lock().view() != self.view {

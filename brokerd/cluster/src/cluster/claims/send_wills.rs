@@ -4,8 +4,8 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use hashbrown::HashMap;
 use mqtt::MessageId;
+use platform::hash::HashMap;
 use proto::claims::{Done, Entrust, reply, request};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -20,10 +20,10 @@ use crate::registry::{Epoch, LastWill, Loss, Owned, client_of, event_order};
 /// Larger wills stay on their own node.
 pub(super) const LARGEST: usize = 256 << 10;
 /// How long a due will waits until all nodes have announced their sessions. One of them may have the client.
-pub(super) const PATIENCE: Duration = Duration::from_secs(5);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a CONNECT waits for another node to store its will. A silent node gets the will later.
 const AT_ONCE: Duration = Duration::from_millis(250);
-const LOOK: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How often to repeat a withdrawal that was not confirmed, once a second.
 const RETRIES: u32 = 10;
 const RETRY_GAP: Duration = Duration::from_secs(1);
@@ -39,7 +39,7 @@ impl Claims {
     /// Sends wills to the nodes that must hold them. A silent node gets them later, with an announcement.
     pub(super) async fn entrust_now(self: Arc<Self>, wills: Vec<LastWill>) {
         let view = self.engine.lock().view();
-        let mut pages = HashMap::<&str, (Vec<LastWill>, usize)>::new();
+        let mut pages = HashMap::<&str, (Vec<LastWill>, usize)>::default();
         for will in wills {
             let Some(executor) = view.executor(&self.node, &will.client_id) else { return };
             if will.size() > LARGEST {
@@ -221,15 +221,16 @@ pub(super) async fn run(claims: Weak<Claims>, news: Arc<Notify>) {
         };
         if at > Instant::now() {
             tokio::select! {
+                biased;
                 () = sleep_until(at) => {}
                 () = news.notified() => {}
             }
             continue;
         }
         let Some(claims) = claims.upgrade() else { return };
-        if !claims.is_in_sync() && at.elapsed() < PATIENCE {
+        if !claims.is_in_sync() && at.elapsed() < TIMEOUT {
             drop(claims);
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
             continue;
         }
         let due = claims.engine.lock().wills.take_due();

@@ -21,6 +21,11 @@ impl View {
         Self { nodes, hash }
     }
 
+    /// The same nodes in another round are another view, so that each announces its sessions for that round.
+    pub(super) fn in_round(self, round: u64) -> Self {
+        Self { hash: mix(self.hash ^ round), ..self }
+    }
+
     pub(super) fn contains(&self, name: &str) -> bool {
         self.place(name).is_some()
     }

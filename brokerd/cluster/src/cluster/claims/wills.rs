@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hashbrown::HashMap;
 use mqtt::MessageId;
+use platform::hash::HashMap;
 use tokio::time::Instant;
 
 use super::recent::Recent;
@@ -48,7 +48,7 @@ pub(super) struct Wills {
 
 impl Wills {
     pub(super) fn new(limit: usize) -> Self {
-        let (held, due, by_client) = (HashMap::new(), BTreeMap::new(), HashMap::new());
+        let (held, due, by_client) = (HashMap::default(), BTreeMap::new(), HashMap::default());
         Self { held, due, by_client, number: 0, bytes: 0, limit, over: Recent::new() }
     }
 

@@ -45,7 +45,7 @@ impl Claims {
     pub(super) fn used(&self, node: &str, answer: reply::What) -> Option<reply::What> {
         match answer {
             reply::What::Refused(Refused { reason }) => {
-                if self.said_unused.allows(std::time::Instant::now()) {
+                if self.said_unused.allows(Instant::now()) {
                     tracing::warn!(node, reason, "ignored an answer about a client id");
                 }
                 None

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::watch;
+use platform::watch;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -135,6 +135,7 @@ impl One {
     async fn run(mut self) {
         let leaving = self.leaving.clone();
         tokio::select! {
+            biased;
             () = self.search() => {}
             () = leaving.cancelled() => {}
         }
@@ -159,6 +160,7 @@ impl One {
                 self.is_joined.wait_for(|is_joined| !is_joined).await.is_ok()
             };
             let goes_on = tokio::select! {
+                biased;
                 () = sleep(pause) => true,
                 () = self.way.prompted() => true,
                 goes_on = has_lost_all => goes_on,

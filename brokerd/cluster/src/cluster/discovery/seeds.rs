@@ -4,7 +4,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use tokio::sync::watch;
+use platform::watch;
 use tokio::task::JoinSet;
 
 use super::{DEADLINE, Discovery, Found, MOST, in_time};

@@ -7,7 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::sync::{mpsc, watch};
+use platform::watch;
+use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use super::search::Plan;

@@ -18,7 +18,7 @@ use chitchat::transport::{RecvOutcome, Socket, UdpSocket};
 use tokio::time::{Instant, timeout, timeout_at};
 
 /// A datagram on loopback has arrived when the send returns, or is lost. This limits the wait for a lost one.
-const PATIENCE: Duration = Duration::from_millis(200);
+const TIMEOUT: Duration = Duration::from_millis(200);
 
 pub(super) struct Codec {
     chitchat: UdpSocket,
@@ -54,7 +54,7 @@ impl Codec {
     /// Encodes a message. `None` if the kernel has lost it.
     pub(super) async fn encode(&mut self, message: ChitchatEnvelope) -> anyhow::Result<Option<&[u8]>> {
         let sent = self.chitchat.send(self.feeder_addr, message).await;
-        let received = timeout(PATIENCE, self.feeder.recv(&mut self.encoded)).await;
+        let received = timeout(TIMEOUT, self.feeder.recv(&mut self.encoded)).await;
         let length = match (sent, received) {
             (Ok(sent), Ok(Ok(length))) if sent.num_bytes_sent == length => length,
             _ => {
@@ -69,7 +69,7 @@ impl Codec {
     /// Feeds bytes whose message [`Codec::decoded`] returns. False if the kernel has no room.
     pub(super) fn feed(&mut self, plain: &[u8]) -> bool {
         let is_fed = matches!(self.feeder.try_send(plain), Ok(length) if length == plain.len());
-        self.expected_until = is_fed.then(|| Instant::now() + PATIENCE);
+        self.expected_until = is_fed.then(|| Instant::now() + TIMEOUT);
         is_fed
     }
 

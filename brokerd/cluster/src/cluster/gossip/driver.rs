@@ -5,7 +5,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use chitchat::ChitchatHandle;
-use tokio::sync::{Notify, watch};
+use platform::watch;
+use tokio::sync::Notify;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 
 use super::greeting::{self, Greetings};
@@ -112,7 +113,7 @@ impl Driver {
     }
 
     fn push_to_all(&self) {
-        self.pulses.thinning.lock().push(std::time::Instant::now());
+        self.pulses.thinning.lock().push(Instant::now());
         let own = self.chitchat.chitchat_id();
         let members = self.members.borrow().clone();
         for member in members.values().filter(|member| member.alive && *member.name != *own.node_id) {

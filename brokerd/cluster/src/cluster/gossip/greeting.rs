@@ -9,7 +9,7 @@ use super::member::GossipMember;
 
 pub(super) const PAUSE: Duration = Duration::from_millis(50);
 /// A new node that has not answered by then is left to the usual rounds.
-const MOST: u32 = 20;
+const LIMIT: u32 = 20;
 
 /// The exchanges left for each node that is not alive yet, by name and generation. Nodes that died have none left.
 #[derive(Debug, Default)]
@@ -19,9 +19,9 @@ impl Greetings {
     pub(super) fn see(&mut self, members: &BTreeMap<String, GossipMember>) {
         self.0.retain(|name, _| members.contains_key(name));
         for member in members.values() {
-            let known = self.0.entry(member.name.clone()).or_insert((member.generation, MOST));
+            let known = self.0.entry(member.name.clone()).or_insert((member.generation, LIMIT));
             if known.0 != member.generation {
-                *known = (member.generation, MOST);
+                *known = (member.generation, LIMIT);
             }
             if member.alive {
                 known.1 = 0;
@@ -79,6 +79,6 @@ mod tests {
         assert!(rounds(&mut greetings, &seen(&[("a", 1, true), ("b", 1, true)])).is_empty());
         assert!(rounds(&mut greetings, &both).is_empty(), "it died, so the usual rounds look for it");
         let restarted = seen(&[("a", 1, true), ("b", 2, false)]);
-        assert_eq!(rounds(&mut greetings, &restarted), [1; MOST as usize], "it never answers");
+        assert_eq!(rounds(&mut greetings, &restarted), [1; LIMIT as usize], "it never answers");
     }
 }

@@ -140,7 +140,15 @@ pub(super) fn keys(chitchat: &Chitchat) -> u64 {
 }
 
 fn read(id: &ChitchatId, state: &NodeState, alive: bool) -> Result<GossipMember, String> {
-    let key = |key: &str| state.get(key).ok_or_else(|| format!("`{key}` is missing"));
+    parse(id, |key| state.get(key), alive)
+}
+
+pub(super) fn parse<'a>(
+    id: &ChitchatId,
+    get: impl Fn(&str) -> Option<&'a str>,
+    alive: bool,
+) -> Result<GossipMember, String> {
+    let key = |key: &str| get(key).ok_or_else(|| format!("`{key}` is missing"));
     let name = id.node_id.to_string();
     if name.is_empty() || name.len() > MAX_NAME || name.chars().any(char::is_control) {
         return Err("its name is empty, too long, or contains control characters".to_owned());
@@ -151,7 +159,7 @@ fn read(id: &ChitchatId, state: &NodeState, alive: bool) -> Result<GossipMember,
     if version.len() > MAX_VERSION || !version.chars().all(|c| c.is_ascii_graphic()) {
         return Err("`sw` is not a valid version".to_owned());
     }
-    let secrets = state.get(KEY_SECRETS).unwrap_or_default();
+    let secrets = get(KEY_SECRETS).unwrap_or_default();
     if secrets.len() > MAX_SECRETS || !secrets.chars().all(|c| c.is_ascii_hexdigit() || c == ',') {
         return Err("`sk` is not a list of ids".to_owned());
     }

@@ -9,6 +9,7 @@ mod greeting;
 mod member;
 mod pulses;
 mod seal;
+mod simulated;
 #[cfg(test)]
 mod tests;
 mod thinning;
@@ -20,7 +21,8 @@ use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use chitchat::{ChitchatConfig, ChitchatHandle, ChitchatId, FailureDetectorConfig, ProtocolVersion, spawn_chitchat};
-use tokio::sync::{Notify, watch};
+use platform::watch;
+use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
 pub use self::member::{GossipMember, Members, PublishedState, RouteHead};
@@ -53,7 +55,8 @@ pub struct GossipSettings {
     pub interval: Duration,
     pub ring: watch::Receiver<Ring>,
     pub protocol: u32,
-    pub socket: tokio::net::UdpSocket,
+    /// `None` on a simulated machine.
+    pub socket: Option<tokio::net::UdpSocket>,
     pub version: String,
     /// A block of counters that nothing else uses.
     pub counters: Arc<Counters>,
@@ -68,7 +71,8 @@ pub struct GossipError(anyhow::Error);
 
 /// This node's gossip. Dropping it ends gossip without a farewell, like a crash.
 pub struct Gossip {
-    chitchat: Arc<ChitchatHandle>,
+    /// `None` on a simulated machine, which supplies the lists of members.
+    chitchat: Option<Arc<ChitchatHandle>>,
     members: watch::Receiver<Members>,
     unusable: watch::Receiver<member::Unusable>,
     head: watch::Sender<RouteHead>,
@@ -77,7 +81,7 @@ pub struct Gossip {
     pulses: Arc<Pulses>,
     search: Search,
     tasks: JoinSet<()>,
-    _on_change: chitchat::ListenerHandle,
+    _on_change: Option<chitchat::ListenerHandle>,
 }
 
 impl Gossip {
@@ -85,31 +89,21 @@ impl Gossip {
     ///
     /// # Errors
     /// If the loopback sockets of the codec cannot be opened.
-    pub async fn start(settings: GossipSettings) -> Result<Self, GossipError> {
+    pub async fn start(mut settings: GossipSettings) -> Result<Self, GossipError> {
         let config = chitchat_config(&settings);
-        let GossipSettings {
-            generation,
-            interval,
-            ring,
-            socket,
-            version,
-            counters,
-            metrics,
-            protocol,
-            keys: known,
-            ..
-        } = settings;
-        let sealed = transport::SealedTransport::new(socket, ring.clone(), counters, interval).await;
-        let (transport, pulses) = sealed.map_err(GossipError)?;
-        let head = RouteHead { generation, ..RouteHead::default() };
+        let head = RouteHead { generation: settings.generation, ..RouteHead::default() };
         let keys = [
-            (KEY_PROTOCOL, protocol.to_string()),
+            (KEY_PROTOCOL, settings.protocol.to_string()),
             (KEY_STATE, PublishedState::Joining.as_str().to_owned()),
             (KEY_ROUTES, head.to_string()),
-            (KEY_SOFTWARE, version),
-            (KEY_SECRETS, ring.borrow().to_string()),
+            (KEY_SOFTWARE, settings.version.clone()),
+            (KEY_SECRETS, settings.ring.borrow().to_string()),
         ];
         let keys = keys.map(|(key, value)| (key.to_owned(), value)).to_vec();
+        let Some(socket) = settings.socket.take() else { return Self::simulate(settings, head, keys) };
+        let GossipSettings { interval, ring, counters, metrics, keys: known, .. } = settings;
+        let sealed = transport::SealedTransport::new(socket, ring.clone(), counters, interval).await;
+        let (transport, pulses) = sealed.map_err(GossipError)?;
         let chitchat = Arc::new(spawn_chitchat(config, keys, &transport).await.map_err(GossipError)?);
 
         let (seeds, seeds_rx) = watch::channel(settings.seeds);
@@ -126,8 +120,8 @@ impl Gossip {
             interval,
             metrics,
         });
-        let mut gossip = Self::run((chitchat, pulses), head, (seeds, search, joined_tx), interval, known).await;
-        gossip.tasks.spawn(tell_of_secrets(gossip.chitchat.clone(), ring, gossip.push.clone()));
+        let mut gossip = Self::run((chitchat.clone(), pulses), head, (seeds, search, joined_tx), interval, known).await;
+        gossip.tasks.spawn(tell_of_secrets(chitchat, ring, gossip.push.clone()));
         Ok(gossip)
     }
 
@@ -165,7 +159,18 @@ impl Gossip {
         let own_name = chitchat.chitchat_id().node_id.to_string();
         tasks.spawn(watch_for_others(members.clone(), own_name, joined_tx));
         tasks.spawn(driver.run());
-        Self { chitchat, members, unusable, head, seeds, push, pulses, search, tasks, _on_change: on_change }
+        Self {
+            chitchat: Some(chitchat),
+            members,
+            unusable,
+            head,
+            seeds,
+            push,
+            pulses,
+            search,
+            tasks,
+            _on_change: Some(on_change),
+        }
     }
 
     /// The current members, including this node, and all changes.
@@ -181,7 +186,8 @@ impl Gossip {
     }
 
     pub async fn set_state(&self, state: PublishedState) {
-        self.chitchat.with_chitchat(|chitchat| chitchat.self_node_state().set(KEY_STATE, state.as_str())).await;
+        let Some(chitchat) = &self.chitchat else { return simulated::publish(KEY_STATE, state.as_str(), true) };
+        chitchat.with_chitchat(|chitchat| chitchat.self_node_state().set(KEY_STATE, state.as_str())).await;
         self.push.notify_one();
     }
 
@@ -196,9 +202,10 @@ impl Gossip {
 
     /// Gossips with an address now, whether it belongs to a member or not.
     pub async fn contact(&self, address: SocketAddr) {
-        self.pulses.thinning.lock().push(std::time::Instant::now());
+        let Some(chitchat) = &self.chitchat else { return simulated::contact(address) };
+        self.pulses.thinning.lock().push(tokio::time::Instant::now());
         // Fails only if chitchat's task has ended, which `failed` reports.
-        let _ = self.chitchat.gossip(address);
+        let _ = chitchat.gossip(address);
     }
 
     /// Replaces the seeds and contacts the new ones at once.
@@ -221,10 +228,11 @@ impl Gossip {
 
     /// Completes with the reason if gossip ends unexpectedly. Without gossip this node must stop.
     pub async fn failed(&self) -> String {
+        let Some(chitchat) = &self.chitchat else { return std::future::pending().await };
         let mut members = self.members.clone();
         let view_ended = async { while members.changed().await.is_ok() {} };
         tokio::select! {
-            ended = self.chitchat.termination_watcher() => match ended {
+            ended = chitchat.termination_watcher() => match ended {
                 Ok(()) => "the chitchat task has ended".to_owned(),
                 Err(error) => format!("{error:#}"),
             },
@@ -235,8 +243,10 @@ impl Gossip {
     /// Stops gossip and waits for its end. Does not notify other nodes: call `set_state(Leaving)` before.
     pub async fn shutdown(mut self) {
         self.tasks.shutdown().await;
-        let _ = self.chitchat.initiate_shutdown();
-        let _ = self.chitchat.termination_watcher().await;
+        if let Some(chitchat) = &self.chitchat {
+            let _ = chitchat.initiate_shutdown();
+            let _ = chitchat.termination_watcher().await;
+        }
     }
 }
 

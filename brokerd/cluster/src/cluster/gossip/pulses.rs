@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 
@@ -16,15 +17,23 @@ pub(super) const MARK: u8 = 0xff;
 type Handler = Box<dyn Fn(&[u8]) -> bool + Send + Sync>;
 
 pub(crate) struct Pulses {
-    pub(crate) socket: Arc<Datagrams>,
+    /// `None` on a simulated machine, whose datagrams need no seal.
+    socket: Option<Arc<Datagrams>>,
     pub(super) sealer: Mutex<Sealer>,
     pub(super) thinning: Mutex<Thinning>,
     handler: OnceLock<Handler>,
 }
 
 impl Pulses {
-    pub(super) const fn new(socket: Arc<Datagrams>, sealer: Sealer, thinning: Thinning) -> Self {
+    pub(super) const fn new(socket: Option<Arc<Datagrams>>, sealer: Sealer, thinning: Thinning) -> Self {
         Self { socket, sealer: Mutex::new(sealer), thinning: Mutex::new(thinning), handler: OnceLock::new() }
+    }
+
+    /// See [`Datagrams::gather_for`].
+    pub(crate) fn gather_for(&self, time: Duration) {
+        if let Some(socket) = &self.socket {
+            socket.gather_for(time);
+        }
     }
 
     /// Sets the handler for messages of other nodes. It must not block.
@@ -38,10 +47,14 @@ impl Pulses {
 
     /// Sends a message unless the kernel has no room for it.
     pub(crate) fn send(&self, to: SocketAddr, message: &impl prost::Message) {
+        let Some(socket) = &self.socket else {
+            platform::simulation::with(|machine| machine.send_datagram(to, message.encode_to_vec()));
+            return;
+        };
         let (mut plain, mut sealed) = (Vec::with_capacity(1 + message.encoded_len()), Vec::new());
         plain.push(MARK);
         if message.encode(&mut plain).is_ok() && self.sealer.lock().seal(&plain, &mut sealed) {
-            self.socket.try_send(&sealed, to).ok();
+            socket.try_send(&sealed, to).ok();
         }
     }
 }

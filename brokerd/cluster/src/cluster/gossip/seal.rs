@@ -11,7 +11,7 @@
 
 use std::collections::VecDeque;
 
-use hashbrown::HashMap;
+use platform::hash::HashMap;
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use ring::hkdf::Prk;
 use ring::rand::{SecureRandom, SystemRandom};

@@ -9,7 +9,7 @@ use tokio::time::timeout;
 use super::*;
 use crate::metrics::{Counters, Metric, Metrics};
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 const SECRET: &str = "a secret of sixteen";
 
 struct Node {
@@ -49,7 +49,7 @@ async fn start_at(
         interval,
         ring: ring.subscribe(),
         protocol: 7,
-        socket,
+        socket: Some(socket),
         version: "1.2.3".to_owned(),
         counters: counters.clone(),
         metrics: Metrics::default(),
@@ -62,9 +62,9 @@ async fn start_at(
 impl Node {
     async fn sees(&self, what: &str, mut is_seen: impl FnMut(&Members) -> bool) -> Members {
         let mut members = self.gossip.members();
-        let seen = timeout(PATIENCE, members.wait_for(|members| is_seen(members))).await;
+        let seen = timeout(TIMEOUT, members.wait_for(|members| is_seen(members))).await;
         let Ok(seen) = seen else { panic!("never saw {what}, but {:#?}", *self.gossip.members().borrow()) };
-        seen.unwrap().clone()
+        seen.unwrap()
     }
 
     async fn sees_alive(&self, names: &[&str]) -> Members {
@@ -97,7 +97,7 @@ impl Tap {
 
     async fn receive(&self) -> (Vec<u8>, SocketAddr) {
         let mut bytes = vec![0; 65_536];
-        let (length, from) = timeout(PATIENCE, self.0.recv_from(&mut bytes)).await.unwrap().unwrap();
+        let (length, from) = timeout(TIMEOUT, self.0.recv_from(&mut bytes)).await.unwrap().unwrap();
         bytes.truncate(length);
         (bytes, from)
     }
@@ -148,7 +148,7 @@ async fn three_nodes_gossip_one_view() {
 
 #[tokio::test]
 async fn new_nodes_meet_before_next_round() {
-    let start = async |name, seeds: &[SocketAddr]| start_at(PATIENCE * 2, "test", name, 1, SECRET, seeds).await;
+    let start = async |name, seeds: &[SocketAddr]| start_at(TIMEOUT * 2, "test", name, 1, SECRET, seeds).await;
     let a = start("a", &[]).await;
     let b = start("b", &[a.address]).await;
     let c = start("c", &[a.address]).await;
@@ -290,7 +290,7 @@ async fn other_gossip_versions_are_members() {
         chitchat.self_node_state().set("of-a-later-version", "whatever it means");
         chitchat.self_node_state().delete(KEY_SECRETS); // missing in an earlier version
     };
-    b.gossip.chitchat.with_chitchat(said).await;
+    b.gossip.chitchat.as_ref().unwrap().with_chitchat(said).await;
     let members = a.sees("that it tells of no secrets", |members| members["b"].secrets.is_empty()).await;
     assert_eq!((members.len(), a.gossip.unusable().len()), (2, 0));
 }
@@ -342,7 +342,7 @@ async fn a_node_that_stops_is_seen_dead_and_stays_listed() {
     let a = start("a", 1, SECRET, &[]).await;
     let b = start("b", 1, SECRET, &[a.address]).await;
     a.sees_alive(&["a", "b"]).await;
-    timeout(PATIENCE, b.gossip.shutdown()).await.expect("shutdown ends");
+    timeout(TIMEOUT, b.gossip.shutdown()).await.expect("shutdown ends");
     let members = a.sees_alive(&["a"]).await;
     assert!(!members["b"].alive);
 }
@@ -380,7 +380,7 @@ async fn a_seed_that_starts_later_is_found() {
         interval: Duration::from_millis(20),
         ring: watch::Sender::new(Ring::derive(SECRET, [], "test")).subscribe(),
         protocol: 7,
-        socket: late,
+        socket: Some(late),
         version: "1.2.3".to_owned(),
         counters: Metrics::default().block(),
         metrics: Metrics::default(),
@@ -395,7 +395,12 @@ async fn unreadable_gossip_member_is_reported() {
     let a = start("a", 1, SECRET, &[]).await;
     let b = start("b", 1, SECRET, &[a.address]).await;
     a.sees_alive(&["a", "b"]).await;
-    b.gossip.chitchat.with_chitchat(|chitchat| chitchat.self_node_state().set(KEY_STATE, "dancing")).await;
+    b.gossip
+        .chitchat
+        .as_ref()
+        .unwrap()
+        .with_chitchat(|chitchat| chitchat.self_node_state().set(KEY_STATE, "dancing"))
+        .await;
     a.sees_alive(&["a"]).await;
     assert_eq!(a.gossip.unusable(), [("b".to_owned(), "`st` is not a known state".to_owned())]);
 }
@@ -403,8 +408,8 @@ async fn unreadable_gossip_member_is_reported() {
 #[tokio::test]
 async fn the_end_of_chitchats_task_is_noticed() {
     let a = start("a", 1, SECRET, &[]).await;
-    a.gossip.chitchat.abort();
-    timeout(PATIENCE, a.gossip.failed()).await.expect("the end of the gossip was not noticed");
+    a.gossip.chitchat.as_ref().unwrap().abort();
+    timeout(TIMEOUT, a.gossip.failed()).await.expect("the end of the gossip was not noticed");
 }
 
 #[tokio::test]
@@ -417,13 +422,13 @@ async fn pulses_arrive_once_and_only_with_the_secret() {
         true
     }));
     stranger.gossip.pulses().send(b.address, &"from a stranger".to_owned());
-    let rejected = timeout(PATIENCE, async {
+    let rejected = timeout(TIMEOUT, async {
         while b.rejected() == 0 {
             tokio::task::yield_now().await;
         }
     });
     rejected.await.unwrap();
     a.gossip.pulses().send(b.address, &"from a friend".to_owned());
-    let heard = timeout(PATIENCE, heard_rx.recv()).await.unwrap().unwrap();
+    let heard = timeout(TIMEOUT, heard_rx.recv()).await.unwrap().unwrap();
     assert_eq!(<String as prost::Message>::decode(&*heard).unwrap(), "from a friend");
 }

@@ -3,15 +3,16 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::Context;
 use async_trait::async_trait;
 use chitchat::transport::{RecvOutcome, SendOutcome, Socket, Transport};
 use chitchat::{ChitchatEnvelope, ChitchatMessage};
 use parking_lot::Mutex;
+use platform::watch;
 use tokio::net::UdpSocket;
-use tokio::sync::watch;
+use tokio::time::Instant;
 
 use super::codec::{Codec, is_transient};
 use super::datagrams::{Datagrams, Inbox};
@@ -36,10 +37,12 @@ impl SealedTransport {
         let sealer = sealer.context("the system provides no random numbers")?;
         let mut opener = Opener::default();
         opener.ignore_session(sealer.session());
-        let shared = Arc::new(Pulses::new(Datagrams::new(udp)?, sealer, Thinning::new(interval)));
+        let datagrams = Datagrams::new(udp)?;
+        let shared = Arc::new(Pulses::new(Some(datagrams.clone()), sealer, Thinning::new(interval)));
         let socket = SealedSocket {
             shared: shared.clone(),
-            inbox: Inbox::new(shared.socket.clone()),
+            inbox: Inbox::new(datagrams.clone()),
+            datagrams,
             codec: Codec::open().await.context("the gossip codec on loopback")?,
             ring,
             opener,
@@ -63,6 +66,7 @@ impl Transport for SealedTransport {
 
 struct SealedSocket {
     shared: Arc<Pulses>,
+    datagrams: Arc<Datagrams>,
     inbox: Inbox,
     codec: Codec,
     ring: watch::Receiver<Ring>,
@@ -139,7 +143,7 @@ impl SealedSocket {
 #[async_trait]
 impl Socket for SealedSocket {
     fn local_addr(&self) -> anyhow::Result<SocketAddr> {
-        Ok(self.shared.socket.local_addr()?)
+        Ok(self.datagrams.local_addr()?)
     }
 
     async fn send(&mut self, to: SocketAddr, message: ChitchatEnvelope) -> anyhow::Result<SendOutcome> {
@@ -158,7 +162,7 @@ impl Socket for SealedSocket {
             return Ok(SendOutcome { num_bytes_sent: 0 });
         }
         // Treat an unreachable network like a lost datagram.
-        let sent = self.shared.socket.send(&self.sealed, to).await;
+        let sent = self.datagrams.send(&self.sealed, to).await;
         let num_bytes_sent = sent.unwrap_or_else(|error| {
             tracing::debug!(%to, %error, "cannot send a gossip datagram");
             0

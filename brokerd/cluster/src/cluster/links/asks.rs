@@ -1,13 +1,14 @@
 //! Open requests to one peer, at most 256. Each ends with its answer, its deadline or its link. Never retries, because
 //! the peer may have executed the request.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
-use hashbrown::HashMap;
 use parking_lot::Mutex;
+use platform::hash::HashMap;
 use proto::peer::{Request, Response, frame::Body};
 use tokio::sync::{mpsc, oneshot};
+use tokio::time::Instant;
 
 use super::frames::MAX_BODY;
 use crate::cluster::AskError;
@@ -23,9 +24,8 @@ pub(crate) enum Kind {
     Retained = 3,
     Rematch = 4,
     Identities = 5,
-    Copies = 6,
-    Kept = 7,
-    OwnCopy = 8,
+    // 6 to 8 were the replicas of version 0.2.
+    Handoff = 9,
 }
 
 #[derive(Debug, Default)]

@@ -3,12 +3,12 @@
 
 use std::sync::Arc;
 
+use platform::watch;
 use ring::hmac;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{CryptoProvider, ring as provider, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer, ServerName, UnixTime};
 use rustls::{ClientConfig, DigitallySignedStruct, ServerConfig, SignatureScheme};
-use tokio::sync::watch;
 
 use crate::cluster::secret::{KeyId, Keys, Ring};
 
@@ -79,12 +79,12 @@ impl Identity {
     }
 
     /// Completes when this node no longer proves itself with this secret.
-    pub(crate) async fn is_superseded(&self, id: KeyId) {
+    pub(crate) async fn await_superseded(&self, id: KeyId) {
         self.until(|ring| ring.current().id() != id).await;
     }
 
     /// Completes when this node no longer accepts this secret.
-    pub(crate) async fn is_dropped(&self, id: KeyId) {
+    pub(crate) async fn await_dropped(&self, id: KeyId) {
         self.until(|ring| ring.find(id).is_none()).await;
     }
 
@@ -212,7 +212,7 @@ mod tests {
     fn replaced_or_dropped_secret_is_signalled() {
         let ours = identity(OLD, &[NEW]);
         let old = ours.ring().current().id();
-        let (mut superseded, mut dropped) = (Box::pin(ours.is_superseded(old)), Box::pin(ours.is_dropped(old)));
+        let (mut superseded, mut dropped) = (Box::pin(ours.await_superseded(old)), Box::pin(ours.await_dropped(old)));
         let mut context = Context::from_waker(Waker::noop());
         assert!(superseded.as_mut().poll(&mut context).is_pending());
         assert!(dropped.as_mut().poll(&mut context).is_pending());

@@ -1,7 +1,7 @@
 //! Measures how late a peer's frames arrive. Never compares the clocks of two nodes: the fastest frame of the link so
 //! far is the reference.
 
-use std::time::Instant;
+use tokio::time::Instant;
 
 #[derive(Debug)]
 pub(crate) struct Lateness {

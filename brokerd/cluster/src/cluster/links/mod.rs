@@ -7,10 +7,11 @@ pub(super) mod frames;
 pub(super) mod identity;
 pub(super) mod late;
 pub(super) mod outlet;
+pub(super) mod port;
 
 use tokio::io::WriteHalf;
-use tokio::net::TcpStream;
-use tokio_rustls::TlsStream;
 
-pub(crate) type Writer = frames::FrameWriter<WriteHalf<TlsStream<TcpStream>>>;
-pub(crate) type Outlet = outlet::Outlet<WriteHalf<TlsStream<TcpStream>>>;
+/// TLS over TCP, or a connection of the simulator.
+pub(crate) type Stream = Box<dyn platform::simulation::Stream>;
+pub(crate) type Writer = frames::FrameWriter<WriteHalf<Stream>>;
+pub(crate) type Outlet = outlet::Outlet<WriteHalf<Stream>>;

@@ -7,12 +7,15 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
+use platform::watch;
 use proto::peer::{MemberRow, refused::Reason};
-use tokio::sync::{Notify, watch};
+use tokio::sync::Notify;
+use tokio::time::Instant;
 
+use super::agreed::Agreed;
 use super::awake::Awake;
 use super::handlers::Handlers;
 use super::peer::Peer;
@@ -69,6 +72,8 @@ pub(crate) struct Parts {
     pub(crate) tally: Tally,
     /// Whether sessions of a failed node return on other nodes.
     pub(crate) sessions_move: bool,
+    /// Whether the configuration asks for replicas.
+    pub(crate) has_replicas: bool,
     pub(crate) alarms: Arc<Board>,
     pub(crate) tickets: Tickets,
 }
@@ -112,8 +117,7 @@ pub(crate) struct Core {
     pub(crate) stranger: Mutex<Option<(IpAddr, Instant)>>,
     /// Whether sessions outlive their node's process.
     pub(crate) sessions_survive: AtomicBool,
-    /// Whether another node may have sessions of one that returns.
-    pub(crate) sessions_are_copied: AtomicBool,
+    pub(crate) agreed: Mutex<Agreed>,
     session: AtomicU64,
     pub(super) said_full: Quiet,
 }
@@ -167,7 +171,7 @@ impl Core {
             seeds_said: Mutex::default(),
             stranger: Mutex::default(),
             sessions_survive: AtomicBool::new(false),
-            sessions_are_copied: AtomicBool::new(false),
+            agreed: Mutex::default(),
             session: AtomicU64::new(0),
             said_full: Quiet::default(),
         }
@@ -206,18 +210,18 @@ impl Core {
         let awake = self.awake.time(now);
         let silence = awake.saturating_sub(peer.heard_awake.swap(awake, Ordering::Relaxed));
         if Duration::from_millis(silence) > self.parts.settings.claim_timeout / 2 {
-            self.has_missed_claims(peer);
+            self.note_missed_claims(peer);
         }
         match self.parts.clock.hear(stamp) {
             Ok(()) => {
                 if peer.is_ahead.load(Ordering::Relaxed) && peer.is_ahead.swap(false, Ordering::Relaxed) {
-                    peer.standing.lock().trouble.clear();
+                    peer.status.lock().trouble.clear();
                 }
             }
             Err(error) => {
                 if !peer.is_ahead.swap(true, Ordering::Relaxed) {
                     tracing::error!(peer = %peer.name, "{error}");
-                    peer.standing.lock().trouble = error.to_string();
+                    peer.status.lock().trouble = error.to_string();
                 }
             }
         }
@@ -261,14 +265,14 @@ impl Core {
     }
 
     pub(crate) fn linked(&self, peer: &Peer) {
-        let mut standing = peer.standing.lock();
-        standing.linked();
+        let mut status = peer.status.lock();
+        status.linked();
         self.parts.tally.add(Metric::LinkOpened, 1);
         if !peer.is_ahead.load(Ordering::Relaxed) {
-            standing.trouble.clear();
+            status.trouble.clear();
         }
-        let was_down = standing.down_since.take().is_some();
-        drop(standing);
+        let was_down = status.down_since.take().is_some();
+        drop(status);
         peer.asking.lock().due = Some(Instant::now());
         self.link_opened.notify_one();
         peer.has_new_link.store(true, Ordering::Release);
@@ -276,6 +280,9 @@ impl Core {
         if was_down {
             self.hot.set_held(peer.slot, false);
             self.rejoin(peer);
+            if self.parts.has_replicas {
+                self.parts.mailboxes.uncongested(); // the pause may be over
+            }
             tracing::info!(peer = %peer.name, "a peer is up again");
         }
         self.changed.notify_one();
@@ -287,16 +294,16 @@ impl Core {
         *peer.asking.lock() = Asking::default();
         self.end_lease(peer);
         peer.pending_requests.disconnect();
-        let mut standing = peer.standing.lock();
-        if standing.gone_since.is_none() {
-            standing.gone_since = Some(now);
-            standing.silent_since = now.checked_sub(silence).or(Some(now));
+        let mut status = peer.status.lock();
+        if status.gone_since.is_none() {
+            status.gone_since = Some(now);
+            status.silent_since = now.checked_sub(silence).or(Some(now));
             self.parts.tally.add(Metric::LinkLost, 1);
         }
-        let has_stopped = standing.has_stopped(&peer.name);
-        standing.trouble = if has_stopped { "it was stopped".to_owned() } else { trouble };
-        standing.refused_since = if is_refused { standing.refused_since.or(Some(now)) } else { None };
-        drop(standing);
+        let has_stopped = status.has_stopped(&peer.name);
+        status.trouble = if has_stopped { "it was stopped".to_owned() } else { trouble };
+        status.refused_since = if is_refused { status.refused_since.or(Some(now)) } else { None };
+        drop(status);
         if is_refused && peer.has_hung_up.load(Ordering::Relaxed) {
             self.forget_answers(peer); // its lease has ended with its process
         }
@@ -307,11 +314,11 @@ impl Core {
     /// snapshot. This node floods the peer until the snapshot arrives.
     pub(crate) fn needs_snapshot(&self, peer: &Peer, generation: u64, head: Head, now: Instant) -> bool {
         {
-            let mut standing = peer.standing.lock();
-            if standing.generation != generation {
+            let mut status = peer.status.lock();
+            if status.generation != generation {
                 return false;
             }
-            standing.newest = standing.newest.max(head.version);
+            status.newest = status.newest.max(head.version);
         }
         let mut remote = peer.remote.lock();
         let applied = remote.head();

@@ -1,6 +1,5 @@
 //! How much longer than usual a node waits for its peers while it is late itself. [`super::awake`] measures the delay.
 
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::core::Core;
@@ -24,7 +23,7 @@ impl Core {
 
     /// Zero in a small cluster, where flooding is cheap. Also zero if the configuration asks for quick SUBACKs.
     pub(crate) fn longest_grace_of_lease(&self) -> Duration {
-        let is_wanted = self.lease == lease::LONGEST && gather::is_large(self.hot.up().len());
+        let is_wanted = self.lease == lease::MAX_DURATION && gather::is_large(self.hot.up().len());
         if is_wanted { self.parts.settings.down_after } else { Duration::ZERO }
     }
 
@@ -34,9 +33,9 @@ impl Core {
         self.awake.runs(self.time().0, pause);
     }
 
-    /// See [`crate::router::Forward::last_pause`]. A replica serves a session as soon as the links to its node time out.
+    /// See [`crate::router::Forward::last_pause`]. The other members may fence a node whose links have timed out.
     pub(crate) fn last_pause(&self) -> u64 {
-        if !self.sessions_are_copied.load(Ordering::Relaxed) {
+        if !self.parts.has_replicas {
             return 0;
         }
         let has_peers = !self.hot.up().union(self.hot.away()).is_empty();

@@ -1,9 +1,10 @@
 //! What this node knows about another member, and the state that follows from it. Pure: time is an argument.
 
 use std::net::SocketAddr;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use proto::peer::{MemberRow, member_row::State as Told, refused::Reason};
+use tokio::time::Instant;
 
 use super::list::MemberList;
 use crate::cluster::MemberState;
@@ -36,7 +37,7 @@ impl Objection {
 }
 
 #[derive(Clone, Debug)]
-pub(crate) struct Standing {
+pub(crate) struct PeerStatus {
     pub(crate) generation: u64,
     pub(crate) address: SocketAddr,
     pub(crate) version: String,
@@ -67,7 +68,7 @@ pub(crate) struct Standing {
     pub(crate) reported: (MemberState, u64),
 }
 
-impl Standing {
+impl PeerStatus {
     pub(crate) fn new(generation: u64, address: SocketAddr, now: Instant) -> Self {
         Self {
             generation,
@@ -204,21 +205,21 @@ mod tests {
     const REFUSED_AFTER: Duration = Duration::from_secs(2);
     const DOWN_AFTER: Duration = Duration::from_secs(5);
 
-    fn is_lost(peer: &Standing, now: Instant) -> bool {
+    fn is_lost(peer: &PeerStatus, now: Instant) -> bool {
         peer.is_lost(now, REFUSED_AFTER, DOWN_AFTER)
     }
 
-    fn standing(now: Instant) -> Standing {
-        let mut standing = Standing::new(1, SocketAddr::from(([127, 0, 0, 1], 1)), now);
-        standing.is_proven = true;
-        standing.was_synced = true;
-        standing
+    fn status(now: Instant) -> PeerStatus {
+        let mut status = PeerStatus::new(1, SocketAddr::from(([127, 0, 0, 1], 1)), now);
+        status.is_proven = true;
+        status.was_synced = true;
+        status
     }
 
     #[test]
     fn trap_12_conditions_for_down() {
         let now = Instant::now();
-        let mut peer = standing(now);
+        let mut peer = status(now);
         assert!(!is_lost(&peer, now + REFUSED_AFTER), "gone for a moment");
         assert!(is_lost(&peer, now + DOWN_AFTER), "gone for long, whatever gossip says");
         peer.gone_since = Some(now + REFUSED_AFTER);
@@ -237,7 +238,7 @@ mod tests {
     #[test]
     fn who_was_never_seen_alive_has_not_died() {
         let now = Instant::now();
-        let mut peer = standing(now);
+        let mut peer = status(now);
         peer.see(false);
         assert!(!is_lost(&peer, now), "it is new to the detector");
         assert!(is_lost(&peer, now + DOWN_AFTER));
@@ -250,7 +251,7 @@ mod tests {
     #[test]
     fn what_gossip_said_before_the_streams_were_back_counts_no_more() {
         let now = Instant::now();
-        let mut peer = standing(now);
+        let mut peer = status(now);
         peer.see(true);
         peer.see(false);
         assert!(is_lost(&peer, now));
@@ -265,7 +266,7 @@ mod tests {
 
     #[test]
     fn a_member_is_up_once_in_sync_and_once_it_says_so_itself() {
-        let mut peer = standing(Instant::now());
+        let mut peer = status(Instant::now());
         peer.published = Some(PublishedState::Joining);
         assert_eq!(peer.state("b"), MemberState::Joining);
         peer.list = list(&[("b", 1, Told::Up)]);

@@ -1,5 +1,6 @@
 //! The members of the cluster as this node sees them, and state shared by its tasks. Performs no I/O.
 
+pub(super) mod agreed;
 pub(super) mod awake;
 pub(super) mod core;
 mod grace;

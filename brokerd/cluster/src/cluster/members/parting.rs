@@ -3,10 +3,11 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Instant;
 
-use super::core::Core;
-use super::liveness::Standing;
+use tokio::time::Instant;
+
+use super::core::{Core, Refusal};
+use super::liveness::PeerStatus;
 use super::peer::Peer;
 
 impl Core {
@@ -14,14 +15,33 @@ impl Core {
     ///
     /// With a shared store, the peer's sessions survive there. Messages for them are held until the new process is met.
     /// The old generation's routes select these messages until the new snapshot replaces them.
-    pub(crate) fn renew(&self, peer: &Peer, generation: u64, address: SocketAddr, now: Instant) {
+    pub(crate) fn renew(
+        &self,
+        peer: Arc<Peer>,
+        generation: u64,
+        address: SocketAddr,
+        now: Instant,
+    ) -> Result<Arc<Peer>, Refusal> {
+        if self.is_member(&peer) {
+            self.retire(&peer);
+            self.forget_answers(&peer); // its lease has ended with its process
+            return self.find_or_make(&peer.name, generation, address, now);
+        }
+        self.reset(&peer, generation, address, now);
+        Ok(peer)
+    }
+
+    fn reset(&self, peer: &Peer, generation: u64, address: SocketAddr, now: Instant) {
         let (is_up, is_unmet) = (self.hot.up().contains(peer.slot), self.hot.unmet().contains(peer.slot));
         if self.parts.sessions_move && (is_up || peer.remote.lock().len() > 0) {
             self.hot.set_held(peer.slot, is_up);
             self.end_lease(peer);
             peer.remote.lock().distrust();
             self.orphan_queue(peer);
-        } else if self.sessions_survive.load(Ordering::Relaxed) && (is_unmet || peer.remote.lock().len() > 0) {
+        } else if self.sessions_survive.load(Ordering::Relaxed)
+            && !self.is_replicated()
+            && (is_unmet || peer.remote.lock().len() > 0)
+        {
             self.part(peer);
             peer.remote.lock().distrust();
         } else {
@@ -31,7 +51,7 @@ impl Core {
         peer.fence.close_before(generation);
         peer.is_compared.store(false, Ordering::Release);
         peer.pair.lock().cancel();
-        *peer.standing.lock() = Standing::new(generation, address, now);
+        *peer.status.lock() = PeerStatus::new(generation, address, now);
         peer.redial.notify_one();
     }
 
@@ -54,7 +74,7 @@ impl Core {
         self.hot.with_queue(peer.slot, |queue| {
             self.hot.set_up(peer.slot, true);
             self.hot.set_away(peer.slot, false);
-            queue.come_back(self.sessions_are_copied.load(Ordering::Relaxed));
+            queue.come_back();
         });
     }
 
@@ -74,40 +94,25 @@ impl Core {
         }
     }
 
-    /// Other nodes have the sessions of a peer that was expected back, and get what was kept for it.
-    pub(crate) fn release_kept_messages(&self, peer: &Peer) {
-        self.orphan_queue(peer);
-        self.clear_rows(peer);
-    }
-
     /// Whether a peer is down and not expected back soon: nothing listens at its address, or it has been silent for
     /// `cluster.route_grace`. Always false while another node reaches it.
     pub(crate) fn is_over(&self, node: &str) -> bool {
         let Some(peer) = self.peer(node) else { return true };
         let settings = &self.parts.settings;
         let (is_silent, generation) = {
-            let standing = peer.standing.lock();
+            let status = peer.status.lock();
             let lasts = |since: Option<Instant>, most| since.is_some_and(|since| since.elapsed() >= most);
-            let has_ended = standing.has_stopped(&peer.name) || lasts(standing.refused_since, settings.down_after);
-            let is_silent = has_ended || lasts(standing.down_since, settings.route_grace);
-            (is_silent && standing.down_since.is_some(), standing.generation)
+            let has_ended = status.has_stopped(&peer.name) || lasts(status.refused_since, settings.down_after);
+            let is_silent = has_ended || lasts(status.down_since, settings.route_grace);
+            (is_silent && status.down_since.is_some(), status.generation)
         };
         is_silent && !self.is_reached_by_others(node, generation)
     }
 
-    /// Whether a peer is down here, although another node reaches it. After a partition, its link is about to return.
-    pub(crate) fn lacks_a_link(&self) -> bool {
-        let away = self.hot.away();
-        self.all_peers().iter().filter(|peer| away.contains(peer.slot)).any(|peer| {
-            let generation = peer.standing.lock().generation;
-            self.is_reached_by_others(&peer.name, generation)
-        })
-    }
-
     fn is_reached_by_others(&self, node: &str, generation: u64) -> bool {
         let reaches_it = |other: &Arc<Peer>| {
-            let standing = other.standing.lock();
-            *other.name != *node && standing.gone_since.is_none() && standing.list.has(node, generation)
+            let status = other.status.lock();
+            *other.name != *node && status.gone_since.is_none() && status.list.has(node, generation)
         };
         self.all_peers().iter().any(reaches_it)
     }
@@ -128,7 +133,10 @@ impl Core {
         }
     }
 
-    pub(crate) fn forget(&self, peer: &Peer) {
+    pub(crate) fn forget(&self, peer: &Arc<Peer>) {
+        if self.is_member(peer) {
+            return self.retire(peer);
+        }
         peer.gone.cancel();
         self.drop_peer(peer);
         self.clear_rows(peer);

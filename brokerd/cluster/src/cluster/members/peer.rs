@@ -9,7 +9,7 @@ use proto::peer::frame::Body;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
-use super::liveness::Standing;
+use super::liveness::PeerStatus;
 use super::roster::Role;
 use crate::cluster::links::asks::PendingRequests;
 use crate::cluster::links::fence::Fence;
@@ -23,8 +23,8 @@ use crate::router::PeerSlot;
 pub(crate) struct Peer {
     pub(crate) name: Arc<str>,
     pub(crate) slot: PeerSlot,
-    pub(crate) standing: Mutex<Standing>,
-    /// Unlike its standing, this outlasts a restart of the peer.
+    pub(crate) status: Mutex<PeerStatus>,
+    /// Unlike its status, this outlasts a restart of the peer.
     pub(crate) role: Mutex<Role>,
     pub(crate) remote: Mutex<Remote>,
     /// Until when this node may assume that `remote` is complete.
@@ -68,16 +68,16 @@ pub(crate) struct Peer {
 impl Peer {
     /// Requests the changes since the applied version, or a snapshot.
     pub(crate) fn pull(&self, snapshot: bool) -> Body {
-        let generation = self.standing.lock().generation;
+        let generation = self.status.lock().generation;
         let applied = self.remote.lock().applied();
         Body::Pull(Pull { generation, version: applied.unwrap_or(0), snapshot: snapshot || applied.is_none() })
     }
 
-    pub(crate) fn new(name: &str, slot: PeerSlot, standing: Standing) -> Self {
+    pub(crate) fn new(name: &str, slot: PeerSlot, status: PeerStatus) -> Self {
         Self {
             name: name.into(),
             slot,
-            standing: Mutex::new(standing),
+            status: Mutex::new(status),
             role: Mutex::default(),
             remote: Mutex::default(),
             lease: Mutex::default(),

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use hashbrown::{HashMap, HashSet};
+use platform::hash::{HashMap, HashSet};
 
 use super::list::MemberList;
 
@@ -21,9 +21,9 @@ pub(crate) fn missing(me: (&str, u64), peers: &[PeerSight]) -> Option<BTreeSet<S
     if peers.is_empty() {
         return None;
     }
-    let (mut names, mut met) = (BTreeSet::new(), HashSet::new());
+    let (mut names, mut met) = (BTreeSet::new(), HashSet::default());
     // Whether a list has this node, by the hash of the list: equal lists are read once.
-    let mut read = HashMap::new();
+    let mut read = HashMap::default();
     for peer in peers {
         names.insert(&*peer.name);
         let lists_me = *read.entry(peer.list.hash()).or_insert_with(|| {

@@ -1,22 +1,20 @@
 //! The other nodes that may have persistent sessions. A node remembers them across its restarts. It waits for them at
-//! its start, keeps messages for them, and counts them for its [`Quorum`]. Performs no I/O.
+//! its start, and keeps messages for them. With replicas, the view replaces this. Performs no I/O.
 //!
 //! A node enters the roster when it is up. It leaves the roster when its sessions are on other nodes, when an operator
-//! removes it, or when a majority has waited for it for `cluster.offline_time`.
+//! removes it, or when this node has waited for it for `cluster.offline_time`.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
-use std::time::Instant;
 
-use tokio::sync::watch;
+use platform::watch;
+use tokio::time::Instant;
 
 use super::core::Core;
-use super::liveness::Standing;
+
 use super::peer::Peer;
 use crate::cluster::MemberState;
-use crate::registry::Quorum;
 
 /// Names and addresses, ordered by name.
 pub type Members = Vec<(String, SocketAddr)>;
@@ -28,8 +26,6 @@ pub(crate) enum Role {
     Empty,
     /// The peer may have sessions.
     Counted,
-    /// An operator has removed the peer. It is forgotten once its replica has been handed out.
-    Removed,
 }
 
 #[derive(Debug)]
@@ -54,42 +50,11 @@ impl Peer {
 
     /// The peer no longer has sessions that anybody must wait for.
     pub(crate) fn release(&self) {
-        let mut role = self.role.lock();
-        if *role == Role::Counted {
-            *role = Role::Empty;
-        }
+        *self.role.lock() = Role::Empty;
     }
 }
 
 impl Core {
-    /// `is_reached` decides for each counted peer.
-    pub(crate) fn quorum(&self, is_reached: impl Fn(&str, &Standing) -> bool) -> Quorum {
-        if !self.sessions_are_copied.load(Ordering::Relaxed) {
-            return Quorum::Complete;
-        }
-        let awaited = self.roster.lock().as_ref().map_or(0, |roster| roster.awaited.len());
-        let (mut reached, mut missing, mut has_unmet) = (1, awaited, awaited > 0);
-        for peer in self.all_peers().iter().filter(|peer| peer.is_counted()) {
-            if is_reached(&peer.name, &peer.standing.lock()) {
-                reached += 1;
-            } else {
-                missing += 1;
-                has_unmet |= self.hot.unmet().contains(peer.slot);
-            }
-        }
-        Quorum::of(reached, missing, has_unmet)
-    }
-
-    /// The quorum of the peers that have links now.
-    pub(crate) fn linked_quorum(&self) -> Quorum {
-        self.quorum(|_, standing| standing.gone_since.is_none())
-    }
-
-    /// The quorum of the peers that are not down. A link that closes for a moment does not change it.
-    pub(crate) fn steady_quorum(&self) -> Quorum {
-        self.quorum(|_, standing| standing.down_since.is_none())
-    }
-
     pub(crate) fn awaits_members(&self) -> bool {
         self.roster.lock().as_ref().is_some_and(|roster| !roster.awaited.is_empty())
     }
@@ -100,9 +65,9 @@ impl Core {
         let peers = self.all_peers();
         for peer in &peers {
             let (state, is_linked, is_empty) = {
-                let standing = peer.standing.lock();
-                let is_empty = standing.list.has_stopped_empty(&peer.name, standing.generation);
-                (standing.state(&peer.name), standing.gone_since.is_none(), is_empty)
+                let status = peer.status.lock();
+                let is_empty = status.list.has_stopped_empty(&peer.name, status.generation);
+                (status.state(&peer.name), status.gone_since.is_none(), is_empty)
             };
             if is_empty || state == MemberState::Leaving {
                 awaited.remove(&*peer.name);
@@ -112,13 +77,13 @@ impl Core {
             }
         }
         awaited.retain(|name, _| !is_accounted_for(name, &peers));
-        let is_missing = |peer: &&Arc<Peer>| peer.is_counted() && peer.standing.lock().down_since.is_some();
+        let is_missing = |peer: &&Arc<Peer>| peer.is_counted() && peer.status.lock().down_since.is_some();
         for peer in peers.iter().filter(is_missing).filter(|peer| is_accounted_for(&peer.name, &peers)) {
             self.release_accounted(peer);
         }
         let counted = peers.iter().filter(|peer| peer.is_counted());
         let mut members = awaited.clone();
-        members.extend(counted.map(|peer| (peer.name.to_string(), peer.standing.lock().address)));
+        members.extend(counted.map(|peer| (peer.name.to_string(), peer.status.lock().address)));
         let members: Members = members.into_iter().collect();
         if let Some(roster) = &mut *self.roster.lock() {
             roster.awaited = awaited;
@@ -126,12 +91,9 @@ impl Core {
         }
     }
 
-    fn release_accounted(&self, peer: &Peer) {
+    fn release_accounted(&self, peer: &Arc<Peer>) {
         peer.release();
         if self.hot.unmet().contains(peer.slot) {
-            if self.sessions_are_copied.load(Ordering::Relaxed) {
-                self.release_kept_messages(peer); // its sessions may have moved only now
-            }
             self.forget(peer);
         }
     }
@@ -140,12 +102,12 @@ impl Core {
     /// node keeps every message for them.
     pub(crate) fn stop_awaiting(&self, now: Instant) {
         let awaited = self.roster.lock().as_ref().map(|roster| roster.awaited.clone());
-        for (name, address) in awaited.unwrap_or_default() {
+        for (name, address) in awaited.filter(|_| !self.is_replicated()).unwrap_or_default() {
             let Ok(peer) = self.find_or_make(&name, 0, address, now) else { continue };
             *peer.role.lock() = Role::Counted;
             if !self.hot.up().contains(peer.slot) {
                 tracing::warn!(peer = name, %address, "a former member has not answered: keeping all messages for it");
-                peer.standing.lock().down_since.get_or_insert(now);
+                peer.status.lock().down_since.get_or_insert(now);
                 self.part(&peer);
                 self.hot.set_unmet(peer.slot);
             }
@@ -159,8 +121,8 @@ impl Core {
 /// Whether a peer has seen the end of a node: it misses nobody who may have sessions, and yet does not list the node.
 fn is_accounted_for(name: &str, peers: &[Arc<Peer>]) -> bool {
     peers.iter().filter(|peer| peer.is_counted()).any(|peer| {
-        let standing = peer.standing.lock();
-        let misses_nobody = standing.own_row(&peer.name).is_some_and(|row| !row.misses_member);
-        standing.gone_since.is_none() && misses_nobody && standing.list.names().all(|listed| listed != name)
+        let status = peer.status.lock();
+        let misses_nobody = status.own_row(&peer.name).is_some_and(|row| !row.misses_member);
+        status.gone_since.is_none() && misses_nobody && status.list.names().all(|listed| listed != name)
     })
 }

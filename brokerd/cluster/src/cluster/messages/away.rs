@@ -47,9 +47,9 @@ impl Queue {
     }
 
     /// Messages that were kept for the peer, or sent to it while other nodes may have its sessions, and that it has not
-    /// acknowledged since. With `is_gone`, its link is closed, and these are all that wait for it.
-    pub(crate) fn of_away(&self, is_gone: bool) -> impl Iterator<Item = &Outbound> {
-        let is_all = is_gone || self.away.is_some();
+    /// acknowledged since.
+    pub(crate) fn of_away(&self) -> impl Iterator<Item = &Outbound> {
+        let is_all = self.away.is_some();
         let last = self.kept.max(self.doubted);
         let sent = self.sent.iter().filter(move |sent| !sent.is_done && (is_all || sent.from < last));
         let kept = usize::try_from(last.saturating_sub(self.framed)).unwrap_or(usize::MAX);
@@ -57,14 +57,10 @@ impl Queue {
         sent.flat_map(|sent| &sent.messages).chain(waiting)
     }
 
-    /// The peer is back. It has to acknowledge what was kept for it. With `is_doubted`, some of its sessions may be on other
-    /// nodes, which get those messages afterwards.
-    pub(crate) fn come_back(&mut self, is_doubted: bool) {
+    /// The peer is back. It has to acknowledge what was kept for it.
+    pub(crate) fn come_back(&mut self) {
         if self.away.take().is_some() {
             self.kept = self.mark();
-            if is_doubted {
-                self.doubted = self.doubted.max(self.kept);
-            }
         }
     }
 }
@@ -123,7 +119,7 @@ mod tests {
         let mut released = Released::default();
         queue.keep(&mut vec![outbound(4, Qos::AtLeastOnce), outbound(5, Qos::AtMostOnce)], &mut released);
         assert_eq!((tokens(&released), released.lost), (vec![4, 5], 0));
-        queue.come_back(false);
+        queue.come_back();
         queue.resume(0);
         assert_eq!(rest(&mut queue), [(1, true), (2, true), (4, true)]);
         queue.acked(&ForwardAck { up_to: queue.number, ..ForwardAck::default() });
@@ -137,49 +133,20 @@ mod tests {
         assert_eq!(later.last(), Some(&(8, false)), "nobody waits for it any more");
     }
 
-    #[test]
-    fn messages_that_a_doubted_peer_takes_go_to_others_too() {
-        let mut queue = Queue::new(1 << 20);
-        queue.part(1 << 20);
-        queue.keep(&mut vec![outbound(1, Qos::AtLeastOnce)], &mut Released::default());
-        queue.come_back(true);
-        let number = queue.next().unwrap().number;
-        let acked = queue.acked(&ForwardAck { up_to: number, ..ForwardAck::default() });
-        assert_eq!((acked.settled.len(), acked.doubted.len()), (0, 1));
-    }
-
-    #[test]
-    fn messages_after_those_that_were_kept_are_not_doubted() {
-        let mut queue = Queue::new(1 << 20);
-        queue.part(1 << 20);
-        queue.keep(&mut (1..=100).map(|token| outbound(token, Qos::AtLeastOnce)).collect(), &mut Released::default());
-        queue.come_back(true);
-        let frame = queue.next().unwrap();
-        assert_eq!(frame.messages.len(), 100);
-        assert_eq!(queue.of_away(false).count(), 100);
-        let acked = queue.acked(&ForwardAck { up_to: frame.number, ..ForwardAck::default() });
-        assert_eq!(acked.doubted.len(), 100);
-        queue.push(&mut vec![outbound(101, Qos::AtLeastOnce)]);
-        assert_eq!(queue.of_away(false).count(), 0, "it was not kept");
-        let frame = queue.next().unwrap();
-        let acked = queue.acked(&ForwardAck { up_to: frame.number, ..ForwardAck::default() });
-        assert_eq!((acked.settled.len(), acked.doubted.len()), (1, 0));
-    }
-
     /// A session that moves meanwhile gets them from here: this node does not know its new place yet.
     #[test]
     fn messages_for_a_doubted_peer_count_as_kept() {
         let mut queue = Queue::new(1 << 20);
         queue.doubt(true);
         queue.push(&mut vec![outbound(1, Qos::AtLeastOnce)]);
-        assert_eq!(queue.of_away(false).count(), 1);
+        assert_eq!(queue.of_away().count(), 1);
         let number = queue.next().unwrap().number;
-        assert_eq!(queue.of_away(false).count(), 1);
+        assert_eq!(queue.of_away().count(), 1);
         queue.doubt(false);
         queue.push(&mut vec![outbound(2, Qos::AtLeastOnce)]);
-        assert_eq!(queue.of_away(false).count(), 1, "the second one is for the peer alone");
+        assert_eq!(queue.of_away().count(), 1, "the second one is for the peer alone");
         queue.acked(&ForwardAck { up_to: number, ..ForwardAck::default() });
-        assert_eq!(queue.of_away(false).count(), 0);
+        assert_eq!(queue.of_away().count(), 0);
     }
 
     #[test]
@@ -190,7 +157,7 @@ mod tests {
         queue.keep(&mut (1..=20).map(|token| outbound(token, Qos::AtLeastOnce)).collect(), &mut released);
         assert_eq!(released.settled.len(), 20);
         assert!(released.lost > 10 && !queue.is_above());
-        queue.come_back(false);
+        queue.come_back();
         assert!(queue.is_above(), "until it has caught up");
         assert_eq!(rest(&mut queue).len() as u64, 20 - released.lost);
     }
@@ -216,7 +183,7 @@ mod tests {
         queue.push(&mut vec![shared(1, true), shared(2, false)]);
         let released = queue.part(1 << 20);
         assert_eq!((released.for_groups.len(), released.lost), (2, 0));
-        queue.come_back(false);
+        queue.come_back();
         let frame = queue.next().unwrap();
         assert_eq!(frame.messages.len(), 1);
         let share = frame.messages[0].share.as_ref().unwrap();

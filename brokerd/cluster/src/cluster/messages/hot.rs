@@ -2,17 +2,20 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
+use tokio::time::Instant;
 
 use super::flood::Flood;
 use super::queue::Queue;
 use super::shared_set::SharedSet;
 use crate::cluster::links::Outlet;
 use crate::metrics::{Counters, Metric};
+use crate::registry::Service;
 use crate::router::{PeerSet, PeerSlot};
+use std::sync::atomic::AtomicU8;
 
 /// Counters behind a lock, for the workers and the control runtime.
 #[derive(Debug)]
@@ -41,6 +44,10 @@ pub(crate) struct Hot {
     unmet: SharedSet,
     congested: SharedSet,
     pub(crate) flood: Flood,
+    /// An index of [`Service::ALL`].
+    service: AtomicU8,
+    /// See [`crate::router::Forward::offline`].
+    offline: Mutex<Option<PeerSet>>,
     /// Until when this node is in sync with each peer, in nanoseconds after `started`.
     leases: [AtomicU64; PeerSet::CAPACITY],
     queues: [Mutex<Queue>; PeerSet::CAPACITY],
@@ -59,6 +66,8 @@ impl Hot {
             unmet: SharedSet::default(),
             congested: SharedSet::default(),
             flood: Flood::default(),
+            service: AtomicU8::new(0),
+            offline: Mutex::new(Some(PeerSet::default())),
             leases: std::array::from_fn(|_| AtomicU64::new(0)),
             queues: std::array::from_fn(|_| Mutex::new(Queue::new(bound))),
             queued: std::array::from_fn(|_| Notify::new()),
@@ -71,6 +80,22 @@ impl Hot {
     }
     pub(crate) fn set_up(&self, slot: PeerSlot, is_up: bool) {
         self.up.set(slot, is_up);
+    }
+
+    pub(crate) fn service(&self) -> Service {
+        Service::ALL[usize::from(self.service.load(Ordering::Acquire))]
+    }
+
+    pub(crate) fn set_service(&self, service: Service) {
+        self.service.store(service as u8, Ordering::Release);
+    }
+
+    pub(crate) fn offline(&self) -> Option<PeerSet> {
+        *self.offline.lock()
+    }
+
+    pub(crate) fn set_offline(&self, offline: Option<PeerSet>) {
+        *self.offline.lock() = offline;
     }
 
     pub(crate) fn held(&self) -> PeerSet {

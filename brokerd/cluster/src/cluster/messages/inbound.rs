@@ -62,6 +62,7 @@ pub(crate) fn encode(messages: &[Outbound], now: Time) -> Vec<peer::Message> {
             publisher_key: share.key,
             only_groups: share.only_groups,
             hops: u32::from(share.hops),
+            floor: share.floor,
         }
     };
     messages.iter().map(encode).collect()
@@ -130,7 +131,15 @@ fn for_group(incoming: &Incoming<'_>, index: &Index, group: Arc<str>) -> (u16, D
     };
     let hops = u8::try_from(incoming.sent.hops).unwrap_or(u8::MAX);
     let worker = subscribers.first().map_or(0, |member| member.worker);
-    (worker, Delivery { message, subscribers, shared: Some(ForGroup { group, key, hops }), publisher: 0 })
+    (
+        worker,
+        Delivery {
+            message,
+            subscribers,
+            shared: Some(ForGroup { group, key, hops, floor: incoming.sent.floor }),
+            publisher: 0,
+        },
+    )
 }
 
 /// Hands messages to the workers of their local subscribers, in order. `done` is dropped once all are carried out, or

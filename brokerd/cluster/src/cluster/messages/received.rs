@@ -7,9 +7,9 @@ use proto::peer::forward_refused::Why;
 use proto::peer::{ForwardAck, ForwardRefused};
 
 /// Limit for messages whose refusal was reported, kept to repeat the report on a new link.
-const MOST_REFUSED: usize = 65_536;
+const MAX_REFUSED: usize = 65_536;
 /// An acknowledgement ends after this many refused messages. Each takes a dozen bytes, and control frames are limited.
-const MOST_TOLD: usize = 4_096;
+const MAX_TOLD: usize = 4_096;
 
 /// The frames of one generation of a peer. The peer's unacknowledged frames limit its size.
 #[derive(Debug, Default)]
@@ -57,7 +57,7 @@ impl Received {
         self.refused.push_back((number, count, why));
         self.untold_refused += 1;
         self.refused_messages += count;
-        while self.refused_messages > MOST_REFUSED && self.refused.len() > self.untold_refused {
+        while self.refused_messages > MAX_REFUSED && self.refused.len() > self.untold_refused {
             self.refused_messages -= self.refused.pop_front().map_or(0, |(_, count, _)| count);
         }
     }
@@ -94,7 +94,7 @@ impl Received {
         let (mut frames, mut refused) = (Vec::new(), Vec::new());
         let told = self.refused.len() - self.untold_refused;
         for &(number, count, why) in self.refused.range(told..) {
-            if refused.len() >= MOST_TOLD {
+            if refused.len() >= MAX_TOLD {
                 break;
             }
             let one = |index| ForwardRefused { number, index, why: why.into() };
@@ -224,6 +224,6 @@ mod tests {
         assert_eq!(received.refused.len(), 500);
         assert!(kept(&mut received, 512).0.is_empty());
         refuse(&mut received, 501..=501);
-        assert_eq!(received.refused.len(), MOST_REFUSED / 512);
+        assert_eq!(received.refused.len(), MAX_REFUSED / 512);
     }
 }

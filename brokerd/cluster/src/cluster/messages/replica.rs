@@ -1,14 +1,14 @@
 //! This node's part in replicating retained messages: changes from peers, and the last agreement with each of them.
 //! Never sends a message.
 
-use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Instant;
 
 use mqtt::message::SharedMessage;
 use parking_lot::Mutex;
+use platform::hash::{HashMap, HashSet};
 use tokio::sync::Notify;
+use tokio::time::Instant;
 
 use super::hot::Tally;
 use super::inbound::BadMessage;

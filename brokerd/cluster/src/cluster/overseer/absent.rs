@@ -1,15 +1,16 @@
 //! Alarms for members without a link, with the cause as far as this node can tell. Never advises to forget a member
 //! that may be alive.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use proto::peer::refused::Reason;
+use tokio::time::Instant;
 
 use crate::alarms::{Description, Found, named};
 use crate::cluster::MemberState;
-use crate::cluster::members::liveness::{Objection, Sight, Standing};
+use crate::cluster::members::liveness::{Objection, PeerStatus, Sight};
 
-pub(super) const LOOK: &str = "brokerctl cluster status";
+pub(super) const STATUS_COMMAND: &str = "brokerctl cluster status";
 /// The alarm for a node with another secret.
 pub(super) const STRANGER: &str = "stranger";
 /// A member that was stopped on purpose causes an alarm after this time.
@@ -28,54 +29,54 @@ pub(super) struct Patience {
 /// member either.
 pub(super) fn alarm(
     name: &str,
-    standing: &Standing,
+    status: &PeerStatus,
     is_cut_off: bool,
     now: Instant,
     patience: Patience,
 ) -> Option<Found> {
-    let is_down = standing.state(name) == MemberState::Down;
-    if standing.has_stopped(name) {
-        return is_down.then(|| stopped(name, standing));
+    let is_down = status.state(name) == MemberState::Down;
+    if status.has_stopped(name) {
+        return is_down.then(|| stopped(name, status));
     }
-    if let Some(objection) = standing.objection {
-        return objected(name, standing, objection, patience);
+    if let Some(objection) = status.objection {
+        return objected(name, status, objection, patience);
     }
-    let gone_for = standing.gone_since.map_or(Duration::ZERO, |since| now.saturating_duration_since(since));
-    let is_refused = standing.refused_since.is_some();
+    let gone_for = status.gone_since.map_or(Duration::ZERO, |since| now.saturating_duration_since(since));
+    let is_refused = status.refused_since.is_some();
     // The kernel refuses connections for a dead process, but some firewalls do so too. Gossip can tell them apart, but
     // later.
     let settled = if is_refused { patience.settled * 2 } else { patience.settled };
-    match standing.sight {
-        Sight::Alive if gone_for >= settled => Some(cut(name, standing)),
+    match status.sight {
+        Sight::Alive if gone_for >= settled => Some(cut(name, status)),
         Sight::Alive if !is_refused => None,
         _ if !is_down => None,
-        _ if is_refused => Some(ended(name, standing)),
-        _ => Some(silent(name, standing, is_cut_off)),
+        _ if is_refused => Some(ended(name, status)),
+        _ => Some(silent(name, status, is_cut_off)),
     }
 }
 
-fn stopped(name: &str, standing: &Standing) -> Found {
-    let (address, removal) = (standing.address.ip(), removal(name));
+fn stopped(name: &str, status: &PeerStatus) -> Found {
+    let (address, removal) = (status.address.ip(), removal(name));
     let what = Description::new(
         format!("`{name}` was stopped and has not returned"),
         format!("Start it on {address}.{removal}"),
     );
-    Found::critical("member_down", name, what, LOOK).after(STOPPED)
+    Found::critical("member_down", name, what, STATUS_COMMAND).after(STOPPED)
 }
 
-fn ended(name: &str, standing: &Standing) -> Found {
-    let address = standing.address;
-    let removal = if standing.sight == Sight::Alive { String::new() } else { removal(name) };
+fn ended(name: &str, status: &PeerStatus) -> Found {
+    let address = status.address;
+    let removal = if status.sight == Sight::Alive { String::new() } else { removal(name) };
     let what = Description::new(
         format!("`{name}` is down: nothing listens at {address}"),
         format!("Look for the reason in its log there, and start it again.{removal}"),
     );
-    Found::critical("member_down", name, what, LOOK)
+    Found::critical("member_down", name, what, STATUS_COMMAND)
 }
 
 /// The member does not even refuse connections, so nobody can know from here whether it is alive.
-fn silent(name: &str, standing: &Standing, is_cut_off: bool) -> Found {
-    let address = standing.address.ip();
+fn silent(name: &str, status: &PeerStatus, is_cut_off: bool) -> Found {
+    let address = status.address.ip();
     let whose = if is_cut_off {
         "This node reaches no other member: check its own network first".to_owned()
     } else {
@@ -87,21 +88,21 @@ fn silent(name: &str, standing: &Standing, is_cut_off: bool) -> Found {
             "Its machine is off, its process hangs, or there is a network partition. {whose}. `{name}` rejoins by itself."
         ),
     );
-    Found::critical("member_down", name, what, LOOK)
+    Found::critical("member_down", name, what, STATUS_COMMAND)
 }
 
-fn cut(name: &str, standing: &Standing) -> Found {
-    let (trouble, address) = (&standing.trouble, standing.address);
+fn cut(name: &str, status: &PeerStatus) -> Found {
+    let (trouble, address) = (&status.trouble, status.address);
     let what = Description::new(
         format!("`{name}` is alive according to gossip, but this node has no link to it: {trouble}"),
         format!("Allow both TCP and UDP from this node to {address}."),
     );
-    Found::critical("partition", name, what, LOOK)
+    Found::critical("partition", name, what, STATUS_COMMAND)
 }
 
 /// The member answers, but one node refuses the other.
-fn objected(name: &str, standing: &Standing, objection: Objection, patience: Patience) -> Option<Found> {
-    let (address, trouble) = (standing.address, &standing.trouble);
+fn objected(name: &str, status: &PeerStatus, objection: Objection, patience: Patience) -> Option<Found> {
+    let (address, trouble) = (status.address, &status.trouble);
     let found = match objection.reason {
         Reason::Clock => {
             let is = if objection.is_theirs { "behind" } else { "ahead of" };
@@ -130,12 +131,12 @@ fn objected(name: &str, standing: &Standing, objection: Objection, patience: Pat
                 ),
                 "Upgrade the older node.",
             );
-            Found::critical("protocol", name, what, LOOK)
+            Found::critical("protocol", name, what, STATUS_COMMAND)
         }
         // the alarm `same_name` reports these
         Reason::Namesake | Reason::SameName => return None,
         // Most other reasons pass on their own, such as an older link or generation.
-        _ => return Some(cut(name, standing).after(patience.settled)),
+        _ => return Some(cut(name, status).after(patience.settled)),
     };
     Some(found.after(patience.silence))
 }
@@ -156,17 +157,17 @@ mod tests {
 
     /// The alarm for a member that was up, so many seconds after its links closed, and whether it mentions
     /// `force-leave`.
-    fn said(after: u64, change: impl FnOnce(&mut Standing, Instant)) -> Option<(&'static str, bool)> {
+    fn said(after: u64, change: impl FnOnce(&mut PeerStatus, Instant)) -> Option<(&'static str, bool)> {
         let gone = Instant::now();
         let now = gone + Duration::from_secs(after);
-        let mut standing = Standing::new(1, SocketAddr::from(([127, 0, 0, 1], 1)), gone);
-        (standing.is_proven, standing.was_synced) = (true, true);
-        standing.sight = Sight::Alive;
-        change(&mut standing, gone);
-        if standing.is_lost(now, PATIENCE.silence, Duration::from_secs(5)) {
-            standing.down_since = Some(now);
+        let mut status = PeerStatus::new(1, SocketAddr::from(([127, 0, 0, 1], 1)), gone);
+        (status.is_proven, status.was_synced) = (true, true);
+        status.sight = Sight::Alive;
+        change(&mut status, gone);
+        if status.is_lost(now, PATIENCE.silence, Duration::from_secs(5)) {
+            status.down_since = Some(now);
         }
-        let found = alarm("c", &standing, false, now, PATIENCE)?;
+        let found = alarm("c", &status, false, now, PATIENCE)?;
         assert!(!found.next.contains("force-leave"), "{found:?}");
         Some((found.name, found.what.contains("force-leave c")))
     }
@@ -174,7 +175,7 @@ mod tests {
     #[test]
     fn a_killed_member_is_down_and_never_a_partition() {
         let killed =
-            |after, sight| said(after, |standing, gone| (standing.refused_since, standing.sight) = (Some(gone), sight));
+            |after, sight| said(after, |status, gone| (status.refused_since, status.sight) = (Some(gone), sight));
         assert_eq!(killed(1, Sight::Alive), None, "it may be starting again");
         let look = Some(("member_down", false));
         assert_eq!(killed(3, Sight::Alive), look, "gossip has not noticed yet");
@@ -188,11 +189,11 @@ mod tests {
         let look = |name| Some((name, false));
         assert_eq!(said(7, |_, _| {}), None, "gossip has not noticed a death yet, if it is one");
         assert_eq!(said(12, |_, _| {}), look("partition"), "UDP reaches it, and TCP does not");
-        assert_eq!(said(7, |standing, _| standing.sight = Sight::Dead), look("member_down"), "silent");
+        assert_eq!(said(7, |status, _| status.sight = Sight::Dead), look("member_down"), "silent");
         for reason in [Reason::Clock, Reason::Secret, Reason::Protocol, Reason::Full, Reason::Namesake] {
             for is_theirs in [false, true] {
-                let found = said(60, |standing, _| {
-                    (standing.sight, standing.objection) = (Sight::Dead, Some(Objection { reason, is_theirs }));
+                let found = said(60, |status, _| {
+                    (status.sight, status.objection) = (Sight::Dead, Some(Objection { reason, is_theirs }));
                 });
                 assert!(found.is_none_or(|(name, removes)| name != "member_down" && !removes), "{reason:?}");
             }

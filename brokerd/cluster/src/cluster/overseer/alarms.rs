@@ -3,17 +3,18 @@
 
 use std::net::IpAddr;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use hashbrown::HashMap;
+use platform::hash::HashMap;
 use proto::peer::refused::Reason;
+use tokio::time::Instant;
 
-use super::absent::{self, LOOK, Patience, STRANGER};
+use super::absent::{self, Patience, STATUS_COMMAND, STRANGER};
 use crate::alarms::{Description, Found};
 use crate::cluster::MemberState;
 use crate::cluster::gossip;
 use crate::cluster::members::core::{Core, Refusal};
-use crate::cluster::members::liveness::Standing;
+use crate::cluster::members::liveness::PeerStatus;
 use crate::time;
 
 /// How long to report a node that was refused for its secret. It tries again within this time.
@@ -21,11 +22,11 @@ const KNOCKS: Duration = Duration::from_secs(15);
 
 /// A member that does not see more others than this has one alarm for all of them. A large cluster that starts on busy
 /// machines would otherwise have thousands.
-const MOST_PAIRS: usize = 4;
+const MAX_PAIRS: usize = 4;
 
 pub(crate) struct Seen<'a> {
     pub(crate) name: &'a str,
-    pub(crate) standing: &'a Standing,
+    pub(crate) status: &'a PeerStatus,
     pub(crate) is_ahead: bool,
 }
 
@@ -33,32 +34,28 @@ impl Core {
     pub(crate) fn report_alarms(&self, now: Instant) {
         let own = self.own.lock().clone();
         let peers = self.all_peers();
-        let standings: Vec<Standing> = peers.iter().map(|peer| peer.standing.lock().clone()).collect();
+        let standings: Vec<PeerStatus> = peers.iter().map(|peer| peer.status.lock().clone()).collect();
         let seen: Vec<Seen<'_>> = peers
             .iter()
             .zip(&standings)
-            .map(|(peer, standing)| Seen {
-                name: &peer.name,
-                standing,
-                is_ahead: peer.is_ahead.load(Ordering::Relaxed),
-            })
+            .map(|(peer, status)| Seen { name: &peer.name, status, is_ahead: peer.is_ahead.load(Ordering::Relaxed) })
             .collect();
         let settings = &self.parts.settings;
         let settled = settings.down_after.max(gossip::detection(settings.gossip_interval, peers.len() + 1));
         let patience = Patience { silence: settings.peer_timeout, settled };
         let mut found = found(&seen, now, patience, settings.down_after);
         // A node that is late cannot tell whether the others are silent or late too.
-        let has_ended = |name: &str| seen.iter().any(|seen| seen.name == name && seen.standing.has_ended());
+        let has_ended = |name: &str| seen.iter().any(|seen| seen.name == name && seen.status.has_ended());
         for found in found.iter_mut().filter(|found| !has_ended(&found.subject)) {
             found.patience += 2 * self.grace();
         }
         if !own.trouble.is_empty() {
-            let is_disowned = standings.iter().any(|standing| standing.disowns.is_some());
+            let is_disowned = standings.iter().any(|status| status.disowns.is_some());
             // A node with a new address counts as another node until its old links time out.
             let node = &self.parts.identity.node;
             found.push(if is_disowned {
                 let what = Description::new(own.trouble, "Give each node its own `node.name`.");
-                Found::critical("same_name", node, what, LOOK).after(settings.peer_timeout)
+                Found::critical("same_name", node, what, STATUS_COMMAND).after(settings.peer_timeout)
             } else {
                 alone(node, own.trouble, self.refused_by().map(|Refusal(reason, _)| reason))
             });
@@ -97,53 +94,52 @@ impl Core {
 /// change later.
 fn found(peers: &[Seen<'_>], now: Instant, patience: Patience, dispute: Duration) -> Vec<Found> {
     let mut found = Vec::new();
-    let is_linked = |seen: &Seen<'_>| seen.standing.gone_since.is_none();
-    let is_here = |seen: &&Seen<'_>| is_linked(seen) && seen.standing.state(seen.name) == MemberState::Up;
+    let is_linked = |seen: &Seen<'_>| seen.status.gone_since.is_none();
+    let is_here = |seen: &&Seen<'_>| is_linked(seen) && seen.status.state(seen.name) == MemberState::Up;
     let here: Vec<&Seen<'_>> = peers.iter().filter(is_here).collect();
     // The members that a list lacks, by the hash of the list.
-    let mut lacking = HashMap::new();
-    let answers = |seen: &Seen<'_>| is_linked(seen) || seen.standing.answers();
+    let mut lacking = HashMap::default();
+    let answers = |seen: &Seen<'_>| is_linked(seen) || seen.status.answers();
     let is_cut_off = peers.len() > 1 && !peers.iter().any(answers);
-    for seen @ Seen { name, standing, is_ahead } in peers {
-        if standing.state(name) == MemberState::Leaving {
+    for seen @ Seen { name, status, is_ahead } in peers {
+        if status.state(name) == MemberState::Leaving {
             continue;
         }
-        if let Some((refused, _)) = standing.namesake {
+        if let Some((refused, _)) = status.namesake {
             let what = Description::new(
                 format!(
                     "two nodes are named `{name}`: the one at {} is a member, the one at {refused} is refused",
-                    standing.address
+                    status.address
                 ),
                 "Change the `node.name` of the refused one, because the sessions of the member belong to its name.",
             );
-            found.push(Found::critical("same_name", name, what, LOOK).after(patience.silence));
+            found.push(Found::critical("same_name", name, what, STATUS_COMMAND).after(patience.silence));
         }
         if !is_linked(seen) {
-            found.extend(absent::alarm(name, standing, is_cut_off, now, patience));
+            found.extend(absent::alarm(name, status, is_cut_off, now, patience));
             continue;
         }
         if *is_ahead {
             let what = Description::new(
-                format!("the clock of `{name}` differs: {}", standing.trouble),
+                format!("the clock of `{name}` differs: {}", status.trouble),
                 "Correct the wrong clock.",
             );
             found.push(Found::warning("clock", name, what, "brokerctl doctor"));
         }
-        if standing.list.is_empty() {
+        if status.list.is_empty() {
             continue; // it has not sent its list yet
         }
-        let lacks = |other: &&Seen<'_>| !standing.list.has(other.name, other.standing.generation);
-        let lacking = lacking
-            .entry(standing.list.hash())
-            .or_insert_with(|| here.iter().copied().filter(lacks).collect::<Vec<_>>());
+        let lacks = |other: &&Seen<'_>| !status.list.has(other.name, other.status.generation);
+        let lacking =
+            lacking.entry(status.list.hash()).or_insert_with(|| here.iter().copied().filter(lacks).collect::<Vec<_>>());
         let lacking: Vec<_> = lacking.iter().filter(|other| other.name != *name).collect();
-        if lacking.len() > MOST_PAIRS {
+        if lacking.len() > MAX_PAIRS {
             let what = Description::new(
                 format!("`{name}` does not see several members that this node sees"),
                 format!("Check the network between `{name}` and the others."),
             )
             .field("unseen_members", lacking.len());
-            found.push(Found::critical("partition", name, what, LOOK).after(dispute));
+            found.push(Found::critical("partition", name, what, STATUS_COMMAND).after(dispute));
             continue;
         }
         for other in lacking {
@@ -152,7 +148,7 @@ fn found(peers: &[Seen<'_>], now: Instant, patience: Patience, dispute: Duration
                 "Check the network between those two.",
             );
             let subject = format!("{name}-{}", other.name);
-            found.push(Found::critical("partition", &subject, what, LOOK).after(dispute));
+            found.push(Found::critical("partition", &subject, what, STATUS_COMMAND).after(dispute));
         }
     }
     found
@@ -177,7 +173,7 @@ fn alone(node: &str, trouble: String, reason: Option<Reason>) -> Found {
             "brokerctl cluster secrets reload",
         ),
         Some(Reason::Clock) => ("Correct the clock, for example with NTP.", "timedatectl status"),
-        _ => ("Check that the other nodes run, and that this node reaches them by TCP and UDP.", LOOK),
+        _ => ("Check that the other nodes run, and that this node reaches them by TCP and UDP.", STATUS_COMMAND),
     };
     Found::critical("alone", node, Description::new(trouble, cure), next)
 }
@@ -192,19 +188,18 @@ mod tests {
     use crate::cluster::members::list::list;
     use crate::cluster::members::liveness::Sight;
 
-    fn up(names: &[&str]) -> Standing {
-        let mut standing = Standing::new(1, SocketAddr::from(([127, 0, 0, 1], 1)), Instant::now());
-        standing.is_proven = true;
-        standing.was_synced = true;
-        standing.gone_since = None;
-        standing.sight = Sight::Alive;
-        standing.list = list(&names.iter().map(|name| (*name, 1, Told::Up)).collect::<Vec<_>>());
-        standing
+    fn up(names: &[&str]) -> PeerStatus {
+        let mut status = PeerStatus::new(1, SocketAddr::from(([127, 0, 0, 1], 1)), Instant::now());
+        status.is_proven = true;
+        status.was_synced = true;
+        status.gone_since = None;
+        status.sight = Sight::Alive;
+        status.list = list(&names.iter().map(|name| (*name, 1, Told::Up)).collect::<Vec<_>>());
+        status
     }
 
-    fn names(peers: &[(&str, Standing)]) -> Vec<(&'static str, String)> {
-        let seen: Vec<Seen<'_>> =
-            peers.iter().map(|(name, standing)| Seen { name, standing, is_ahead: false }).collect();
+    fn names(peers: &[(&str, PeerStatus)]) -> Vec<(&'static str, String)> {
+        let seen: Vec<Seen<'_>> = peers.iter().map(|(name, status)| Seen { name, status, is_ahead: false }).collect();
         let patience = Patience { silence: Duration::from_secs(2), settled: Duration::from_secs(10) };
         let found = found(&seen, Instant::now(), patience, Duration::from_secs(5));
         found.into_iter().map(|found| (found.name, found.subject)).collect()

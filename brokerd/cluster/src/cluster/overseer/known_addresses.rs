@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use tokio::sync::watch;
+use platform::watch;
 
 use crate::cluster::MemberState;
 use crate::cluster::members::peer::Peer;
@@ -28,8 +28,8 @@ impl KnownPeers {
 
     pub(crate) fn look(&mut self, peers: &[Arc<Peer>]) {
         let seen = peers.iter().map(|peer| {
-            let standing = peer.standing.lock();
-            (peer.name.clone(), standing.state(&peer.name), standing.address)
+            let status = peer.status.lock();
+            (peer.name.clone(), status.state(&peer.name), status.address)
         });
         self.see(&seen.collect::<Vec<_>>());
     }

@@ -6,16 +6,16 @@ mod absent;
 pub(super) mod alarms;
 pub(super) mod known_addresses;
 mod pace;
-mod quorum;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use platform::watch;
 use proto::peer::{MemberRow, member_row::State as Told};
-use tokio::sync::watch;
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 
 use self::known_addresses::KnownPeers;
 use self::pace::{Calm, Pace};
@@ -24,13 +24,13 @@ use super::claims::Claims;
 use super::discovery::Outlook;
 use super::gossip::{Gossip, Members, PublishedState, RouteHead};
 use crate::cluster::members::core::{Core, Refusal};
-use crate::cluster::members::liveness::{Sight, Standing};
+use crate::cluster::members::liveness::{PeerStatus, Sight};
 use crate::cluster::members::peer::Peer;
 use crate::cluster::members::ready;
 use crate::cluster::members::ready::PeerSight;
 use crate::cluster::peering::dial;
 use crate::metrics::Metric;
-use crate::registry::{Boxed, Quorum};
+use crate::registry::Boxed;
 use crate::time::wall_millis;
 
 /// How long to list a member that has left.
@@ -66,7 +66,7 @@ impl GossipPublisher for Gossip {
     }
 }
 
-pub(super) struct Overseer {
+pub(super) struct Monitor {
     pub(super) core: Arc<Core>,
     pub(super) members: watch::Receiver<Members>,
     pub(super) publisher: Arc<dyn GossipPublisher>,
@@ -89,7 +89,7 @@ pub(super) struct Overseer {
     pub(super) known_peers: KnownPeers,
 }
 
-impl Overseer {
+impl Monitor {
     /// Runs until it is dropped, which also closes the links that this node dialed.
     pub(super) async fn run(mut self) {
         let mut dialers = JoinSet::new();
@@ -112,7 +112,7 @@ impl Overseer {
             self.core.review_roster();
             self.check_ready(Instant::now());
             self.core.report_alarms(Instant::now());
-            self.core.report_quorum(Instant::now());
+            self.core.release_retired(now);
             pace.set_strain(self.core.strain());
             self.tell(&mut pace);
             for peer in self.core.all_peers() {
@@ -134,6 +134,7 @@ impl Overseer {
                 let pause = pace.pause(calm == Calm::Settled, Instant::now());
                 self.core.runs(pause);
                 tokio::select! {
+                    biased;
                     () = tokio::time::sleep(pause) => if !pace.is_late(Instant::now()) { continue },
                     () = self.core.changed.notified() => {}
                     // If gossip has ended, its owner reports that.
@@ -155,10 +156,10 @@ impl Overseer {
             self.core.sighted(member, now);
         }
         for peer in self.core.all_peers() {
-            let mut standing = peer.standing.lock();
-            let is_forgotten = standing.sight != Sight::Unseen && !members.contains_key(&*peer.name);
+            let mut status = peer.status.lock();
+            let is_forgotten = status.sight != Sight::Unseen && !members.contains_key(&*peer.name);
             if is_forgotten {
-                standing.sight = Sight::Dead;
+                status.sight = Sight::Dead;
             }
         }
     }
@@ -170,12 +171,12 @@ impl Overseer {
         };
         let grace = self.core.parts.settings.route_grace;
         let of_peer = |peer: &Arc<Peer>| {
-            let standing = peer.standing.lock();
-            match standing.down_since {
+            let status = peer.status.lock();
+            match status.down_since {
                 Some(since) if now.saturating_duration_since(since) > grace => Calm::Settled,
                 Some(_) => Calm::Waiting,
-                None if standing.gone_since.is_some() => Calm::Deciding,
-                None if standing.state(&peer.name) == MemberState::Up => Calm::Settled,
+                None if status.gone_since.is_some() => Calm::Deciding,
+                None if status.state(&peer.name) == MemberState::Up => Calm::Settled,
                 None => Calm::Waiting,
             }
         };
@@ -187,49 +188,53 @@ impl Overseer {
     fn judge(&self, now: Instant, may_judge: bool) {
         for peer in self.core.all_peers() {
             self.judge_one(&peer, now, may_judge);
-            let mut standing = peer.standing.lock();
-            let state = standing.state(&peer.name);
-            if state != standing.reported.0 || standing.reported.1 == 0 {
+            let mut status = peer.status.lock();
+            let state = status.state(&peer.name);
+            if state != status.reported.0 || status.reported.1 == 0 {
                 tracing::info!(peer = %peer.name, ?state, "the state of a member has changed");
-                standing.reported = (state, wall_millis());
+                status.reported = (state, wall_millis());
             }
         }
     }
 
-    fn judge_one(&self, peer: &Peer, now: Instant, may_judge: bool) {
+    fn judge_one(&self, peer: &Arc<Peer>, now: Instant, may_judge: bool) {
         let (core, settings) = (&self.core, &self.core.parts.settings);
-        let standing = {
-            let mut standing = peer.standing.lock();
-            standing.namesake.take_if(|(_, refused)| now.saturating_duration_since(*refused) > NAMESAKE);
-            standing.clone()
+        let status = {
+            let mut status = peer.status.lock();
+            status.namesake.take_if(|(_, refused)| now.saturating_duration_since(*refused) > NAMESAKE);
+            status.clone()
         };
-        if standing.is_leaving(&peer.name) {
+        let is_member = core.is_member(peer);
+        if status.is_leaving(&peer.name) {
+            if is_member {
+                return core.retire(peer);
+            }
             if !peer.gone.is_cancelled() {
                 peer.gone.cancel();
                 core.drop_peer(peer);
                 core.clear_rows(peer);
                 peer.fence.close_before(u64::MAX);
-                peer.standing.lock().gone_since = Some(now);
+                peer.status.lock().gone_since = Some(now);
             }
-            let is_over = standing.gone_since.is_some_and(|since| now.duration_since(since) > FAREWELL);
+            let is_over = status.gone_since.is_some_and(|since| now.duration_since(since) > FAREWELL);
             if is_over {
                 core.forget(peer);
             }
             return;
         }
-        let Some(down_since) = standing.down_since else {
-            let has_stopped = standing.has_stopped(&peer.name);
-            let is_excused = |since| !standing.has_ended() && now.saturating_duration_since(since) < core.grace();
-            let may_judge = may_judge && !standing.gone_since.is_some_and(is_excused);
-            let down_after = settings.down_after + if standing.was_synced { Duration::ZERO } else { core.grace() };
-            if has_stopped || (may_judge && standing.is_lost(now, settings.peer_timeout, down_after)) {
+        let Some(down_since) = status.down_since else {
+            let has_stopped = status.has_stopped(&peer.name);
+            let is_excused = |since| !status.has_ended() && now.saturating_duration_since(since) < core.grace();
+            let may_judge = may_judge && !status.gone_since.is_some_and(is_excused);
+            let down_after = settings.down_after + if status.was_synced { Duration::ZERO } else { core.grace() };
+            if has_stopped || (may_judge && status.is_lost(now, settings.peer_timeout, down_after)) {
                 tracing::warn!(peer = %peer.name, has_stopped, "a member is down");
                 core.parts.tally.add(Metric::PeerDown, 1);
-                peer.standing.lock().down_since = Some(now);
-                if core.parts.sessions_move && core.hot.up().contains(peer.slot) {
+                peer.status.lock().down_since = Some(now);
+                if (core.parts.sessions_move || is_member) && core.hot.up().contains(peer.slot) {
                     core.hot.set_held(peer.slot, true);
                     core.end_lease(peer);
-                } else if is_expected_back(core, &standing, has_stopped) {
+                } else if is_expected_back(core, &status, has_stopped) {
                     core.part(peer);
                 } else {
                     core.drop_peer(peer);
@@ -242,14 +247,10 @@ impl Overseer {
         };
         let is_away = core.hot.away().contains(peer.slot);
         let grace = if is_away { settings.away_time.max(settings.route_grace) } else { settings.route_grace };
-        if now.saturating_duration_since(down_since) < grace {
+        if is_member || now.saturating_duration_since(down_since) < grace {
             return;
         }
-        // A minority that forgot the others would take itself for the cluster.
-        let must_count = peer.is_counted() && core.linked_quorum() == Quorum::Minority;
-        if !must_count {
-            peer.release();
-        }
+        peer.release();
         if core.hot.held().contains(peer.slot) || is_away {
             core.drop_peer(peer);
             core.give_up(&peer.name);
@@ -258,7 +259,7 @@ impl Overseer {
             core.clear_rows(peer);
         }
         let is_known = self.members.borrow().contains_key(&*peer.name);
-        if !is_known && !must_count {
+        if !is_known && !core.is_offline(&peer.name) {
             core.forget(peer);
         }
     }
@@ -279,7 +280,7 @@ impl Overseer {
         let is_starting = !*self.ready_tx.borrow();
         let patience = settings.join_timeout + if is_starting { self.core.strain() } else { Duration::ZERO };
         let is_late = now.saturating_duration_since(self.began) >= patience;
-        let has_links = self.core.all_peers().iter().any(|peer| peer.standing.lock().gone_since.is_none());
+        let has_links = self.core.all_peers().iter().any(|peer| peer.status.lock().gone_since.is_none());
         let disowned = self.disowned();
         let is_disowned = disowned.is_some();
         let trouble = match disowned {
@@ -324,18 +325,18 @@ impl Overseer {
         }
         let (mut may_live, mut why) = (false, self.core.refused_by().map(|Refusal(_, why)| why));
         for peer in self.core.all_peers() {
-            let standing = peer.standing.lock();
-            let Some(gone_since) = standing.gone_since else {
+            let status = peer.status.lock();
+            let Some(gone_since) = status.gone_since else {
                 self.is_let_in = true;
                 return None;
             };
-            if standing.is_leaving(&peer.name) || standing.has_stopped(&peer.name) || !standing.may_live() {
+            if status.is_leaving(&peer.name) || status.has_stopped(&peer.name) || !status.may_live() {
                 continue;
             }
             may_live = true;
             let is_late = now.saturating_duration_since(gone_since) >= self.core.parts.settings.peer_timeout;
             if is_late && why.is_none() {
-                why = Some(format!("`{}` is alive, but this node has no link to it: {}", peer.name, standing.trouble));
+                why = Some(format!("`{}` is alive, but this node has no link to it: {}", peer.name, status.trouble));
             }
         }
         let is_serving = self.core.own.lock().state == PublishedState::Ready;
@@ -348,8 +349,8 @@ impl Overseer {
     /// The peer that refuses this node because of another one with its name, and the reason.
     fn disowned(&self) -> Option<String> {
         let by = |peer: &Arc<Peer>| {
-            let standing = peer.standing.lock();
-            let why = standing.disowns.as_ref()?;
+            let status = peer.status.lock();
+            let why = status.disowns.as_ref()?;
             Some(format!("`{}` refuses this node: {why}", peer.name))
         };
         self.core.all_peers().iter().find_map(by)
@@ -380,13 +381,14 @@ impl Overseer {
             misses_member: self.core.awaits_members(),
             is_draining: own.is_draining,
             is_empty: own.is_empty,
+            replicates: self.core.parts.has_replicas,
         }];
         for peer in self.core.all_peers() {
             let is_counted = peer.is_counted();
-            let standing = peer.standing.lock();
+            let status = peer.status.lock();
             // List only members that this node has met. A node known only from gossip may no longer exist.
-            let state = match standing.state(&peer.name) {
-                MemberState::Joining if standing.is_proven => Told::Joining,
+            let state = match status.state(&peer.name) {
+                MemberState::Joining if status.is_proven => Told::Joining,
                 MemberState::Up => Told::Up,
                 MemberState::Joining | MemberState::Leaving | MemberState::Down => {
                     rows[0].misses_member |= is_counted;
@@ -395,9 +397,9 @@ impl Overseer {
             };
             rows.push(MemberRow {
                 node: peer.name.to_string(),
-                generation: standing.generation,
+                generation: status.generation,
                 state: state.into(),
-                address: standing.address.to_string(),
+                address: status.address.to_string(),
                 ..MemberRow::default()
             });
         }
@@ -416,11 +418,11 @@ impl Core {
     pub(super) fn missing(&self, now: Instant) -> Option<BTreeSet<String>> {
         let mut peers = Vec::new();
         for peer in self.all_peers() {
-            let standing = peer.standing.lock();
-            let counts = !matches!(standing.state(&peer.name), MemberState::Down | MemberState::Leaving);
+            let status = peer.status.lock();
+            let counts = !matches!(status.state(&peer.name), MemberState::Down | MemberState::Leaving);
             if counts {
-                let in_sync = standing.gone_since.is_none() && self.hot.is_in_sync(peer.slot, now);
-                peers.push(PeerSight { name: peer.name.clone(), in_sync, list: standing.list.clone() });
+                let in_sync = status.gone_since.is_none() && self.hot.is_in_sync(peer.slot, now);
+                peers.push(PeerSight { name: peer.name.clone(), in_sync, list: status.list.clone() });
             }
         }
         ready::missing((&self.parts.identity.node, self.generation()), &peers)
@@ -434,9 +436,9 @@ impl Core {
 }
 
 /// Whether a peer may return with the sessions that it had. Those in memory end with its process.
-fn is_expected_back(core: &Core, standing: &Standing, has_stopped: bool) -> bool {
-    let has_ended = has_stopped || standing.refused_since.is_some();
-    !core.parts.sessions_move && (!has_ended || core.sessions_survive.load(Ordering::Relaxed))
+fn is_expected_back(core: &Core, status: &PeerStatus, has_stopped: bool) -> bool {
+    let has_ended = has_stopped || status.refused_since.is_some();
+    !core.parts.sessions_move && !core.is_replicated() && (!has_ended || core.sessions_survive.load(Ordering::Relaxed))
 }
 
 /// Why this node serves without being in sync with all members.

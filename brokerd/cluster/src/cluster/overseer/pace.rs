@@ -1,13 +1,15 @@
 //! When the overseer looks again, and how a node that was late itself treats the others. Pure: time is an argument.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 /// The time between two looks while a member is missing or a rule is about to apply.
 const UNSETTLED: Duration = Duration::from_millis(100);
 /// The same in a quiet cluster, where a change causes a look at once.
 const SETTLED: Duration = Duration::from_millis(500);
 /// Changes within this time cause one look, so that many changes do not fill the thread.
-const GAP: Duration = Duration::from_millis(10);
+const RETRY_DELAY: Duration = Duration::from_millis(10);
 /// The same while this node is late. Peers must still learn of a stop in time.
 const BUSY_GAP: Duration = Duration::from_millis(250);
 /// A smaller delay is usual on a busy machine, and no verdict depends on it.
@@ -57,7 +59,7 @@ impl Pace {
 
     /// The shortest time between two looks.
     pub(super) fn gap(&self) -> Duration {
-        (self.strain / 8).clamp(GAP, BUSY_GAP)
+        (self.strain / 8).clamp(RETRY_DELAY, BUSY_GAP)
     }
 
     /// Whether a change of other members may be sent now.
@@ -103,7 +105,7 @@ impl Pace {
 mod tests {
     use super::*;
 
-    const LONGEST: Duration = Duration::from_secs(5);
+    const MAX_DURATION: Duration = Duration::from_secs(5);
 
     fn ms(millis: u64) -> Duration {
         Duration::from_millis(millis)
@@ -112,7 +114,7 @@ mod tests {
     #[test]
     fn late_node_waits_before_it_judges() {
         let start = Instant::now();
-        let mut pace = Pace::new(start, LONGEST);
+        let mut pace = Pace::new(start, MAX_DURATION);
         let due = start + pace.pause(false, start);
         assert!(pace.may_judge(due + ms(50)));
         let due = due + pace.pause(false, due);
@@ -133,27 +135,27 @@ mod tests {
     fn late_node_of_large_cluster_lets_changes_gather() {
         let lists = |strain| {
             let start = Instant::now();
-            let mut pace = Pace::new(start, LONGEST);
+            let mut pace = Pace::new(start, MAX_DURATION);
             pace.set_strain(ms(strain));
             ((1..=100).filter(|look| pace.may_list(start + ms(100) * *look)).count(), pace.gap())
         };
-        assert_eq!(lists(0), (100, GAP));
+        assert_eq!(lists(0), (100, RETRY_DELAY));
         assert_eq!([lists(1_000), lists(5_000)], [(10, ms(125)), (2, BUSY_GAP)]);
     }
 
     #[test]
     fn suspended_node_waits_for_longest_time_at_most() {
         let start = Instant::now();
-        let mut pace = Pace::new(start, LONGEST);
+        let mut pace = Pace::new(start, MAX_DURATION);
         let woken = start + ms(3_600_000);
         assert!(!pace.may_judge(woken));
-        assert!(pace.may_judge(woken + LONGEST));
+        assert!(pace.may_judge(woken + MAX_DURATION));
     }
 
     #[test]
     fn node_that_is_always_late_still_judges() {
         let mut now = Instant::now();
-        let mut pace = Pace::new(now, LONGEST);
+        let mut pace = Pace::new(now, MAX_DURATION);
         let judged = (0..10).filter(|_| {
             now += pace.pause(false, now) + ms(300);
             pace.may_judge(now)

@@ -1,14 +1,15 @@
 //! The peer port. Admits nodes that prove the cluster secret, and limits the cost of strangers.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 
 use super::handshake;
 use super::serve;
+use crate::cluster::links::port::Port;
 use crate::cluster::members::core::Core;
 use crate::cluster::quiet::Quiet;
 use crate::metrics::Metric;
@@ -17,13 +18,13 @@ use crate::metrics::Metric;
 const HANDSHAKES: usize = 128;
 
 /// Accepts connections until it is dropped, which also closes the links.
-pub(crate) async fn run(core: Arc<Core>, listener: TcpListener) {
+pub(crate) async fn run(core: Arc<Core>, mut listener: Port) {
     let handshakes = Arc::new(Semaphore::new(HANDSHAKES));
     let mut links = JoinSet::new();
     let quiet = Quiet::default();
     loop {
         let accepted = tokio::select! {
-            accepted = listener.accept() => accepted,
+            biased;
             Some(refused) = links.join_next() => {
                 if let Ok(Some(refused)) = refused {
                     core.parts.tally.add(Metric::PeerRefused, 1);
@@ -33,9 +34,10 @@ pub(crate) async fn run(core: Arc<Core>, listener: TcpListener) {
                 }
                 continue;
             }
+            accepted = listener.accept() => accepted,
         };
         let socket = match accepted {
-            Ok((socket, _)) => socket,
+            Ok(socket) => socket,
             Err(error) => {
                 // For example, no more file descriptors. This may pass, or needs the operator.
                 tracing::error!("cannot accept connections of peers: {error}");

@@ -5,10 +5,11 @@
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use proto::peer::{ForwardAck, Link, Members, Rows, RowsAck, frame::Body, refused::Reason};
 use tokio::sync::mpsc;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::forward::settle;
@@ -34,6 +35,7 @@ pub(crate) async fn keep(core: Arc<Core>, peer: Arc<Peer>) {
     loop {
         let began = Instant::now();
         let ended = tokio::select! {
+            biased;
             () = gone.cancelled() => {
                 core.unlinked(&peer, String::new(), false, Duration::ZERO, Instant::now());
                 return;
@@ -48,9 +50,9 @@ pub(crate) async fn keep(core: Arc<Core>, peer: Arc<Peer>) {
         let silence = if is(io::ErrorKind::TimedOut) { most + core.grace() } else { Duration::ZERO };
         core.unlinked(&peer, format!("the link is closed: {ended}"), is_refused, silence, Instant::now());
         {
-            let mut standing = peer.standing.lock();
-            standing.objection = ended.objection();
-            standing.disowns = match &ended {
+            let mut status = peer.status.lock();
+            status.objection = ended.objection();
+            status.disowns = match &ended {
                 HandshakeError::Refused(refused) if refused.reason() == Reason::Namesake => Some(refused.text.clone()),
                 _ => None,
             };
@@ -65,10 +67,11 @@ pub(crate) async fn keep(core: Arc<Core>, peer: Arc<Peer>) {
             core.parts.tally.add(Metric::PeerRefused, 1);
         }
         tracing::debug!(peer = %peer.name, "the link is closed: {ended}");
-        let is_down = peer.standing.lock().down_since.is_some();
+        let is_down = peer.status.lock().down_since.is_some();
         let longest = if is_down { *PAUSES.end() } else { PAUSE_BEFORE_DOWN };
         pause = if began.elapsed() > *PAUSES.end() { *PAUSES.start() } else { (pause * 2).min(longest) };
         tokio::select! {
+            biased;
             () = gone.cancelled() => return,
             () = peer.redial.notified() => pause = *PAUSES.start(),
             () = tokio::time::sleep(pause) => {}
@@ -82,6 +85,7 @@ async fn pair(core: &Core, peer: &Peer) -> HandshakeError {
     let key = core.parts.identity.ring().current().id();
     let run = async {
         let opened = tokio::select! {
+            biased;
             opened = open(core, peer) => opened,
             // The peer has a new address.
             () = token.cancelled() => return Err(io::Error::from(io::ErrorKind::ConnectionAborted).into()),
@@ -93,12 +97,13 @@ async fn pair(core: &Core, peer: &Peer) -> HandshakeError {
         peer.takes_pulses.store(false, Ordering::Relaxed);
         core.linked(peer);
         let ended: io::Result<()> = tokio::select! {
-            ended = read_control(core, peer, control.reader) => ended,
+            biased; // the busiest branch comes late, so that it cannot use up the budget of the others
             ended = write_control(core, peer, control.writer, outbox_rx) => ended,
-            ended = write_messages(core, peer, messages.writer) => ended,
+            ended = read_control(core, peer, control.reader) => ended,
             ended = watch_messages(messages.reader) => ended,
+            ended = write_messages(core, peer, messages.writer) => ended,
             () = token.cancelled() => Err(io::ErrorKind::ConnectionAborted.into()),
-            () = core.parts.identity.is_superseded(key) => Err(io::Error::other("this node now uses another secret")),
+            () = core.parts.identity.await_superseded(key) => Err(io::Error::other("this node now uses another secret")),
         };
         ended.map_err(HandshakeError::Io)
     };
@@ -109,7 +114,7 @@ async fn pair(core: &Core, peer: &Peer) -> HandshakeError {
 }
 
 async fn open(core: &Core, peer: &Peer) -> Result<(Dialed, Dialed), HandshakeError> {
-    let (address, session) = (peer.standing.lock().address, core.next_session());
+    let (address, session) = (peer.status.lock().address, core.next_session());
     let control = handshake::dial(core, address, Link::Control, session).await?;
     let welcome = &control.welcome;
     if *welcome.node != *peer.name {
@@ -201,7 +206,7 @@ fn synced(core: &Core, peer: &Peer, until: Option<Instant>) {
     if !peer.is_returned.load(Ordering::Acquire) {
         core.hot.set_lease(peer.slot, Some(until));
     }
-    let is_first = !std::mem::replace(&mut peer.standing.lock().was_synced, true);
+    let is_first = !std::mem::replace(&mut peer.status.lock().was_synced, true);
     if is_first {
         core.changed.notify_one();
     }
@@ -211,7 +216,7 @@ pub(crate) fn lease_answered(core: &Core, peer: &Peer, answer: &proto::peer::Hea
     let Some(hash) = answer.hash.first_chunk::<16>() else {
         return;
     };
-    if answer.generation != peer.standing.lock().generation {
+    if answer.generation != peer.status.lock().generation {
         return;
     }
     let head = Head { version: answer.version, hash: u128::from_be_bytes(*hash) };
@@ -240,7 +245,7 @@ fn acknowledged(core: &Core, peer: &Peer, ack: &ForwardAck) {
 
 fn members_told(core: &Core, peer: &Peer, mut members: Members) {
     members.members.truncate(2 * PeerSet::CAPACITY); // no cluster is larger
-    peer.standing.lock().list = members.members.into();
+    peer.status.lock().list = members.members.into();
     core.changed.notify_one();
 }
 
@@ -252,6 +257,7 @@ async fn write_control(
 ) -> io::Result<()> {
     loop {
         tokio::select! {
+            biased;
             () = peer.rows_applied.notified() => {
                 let applied = peer.remote.lock().applied();
                 if let Some(version) = applied.filter(|_| !core.keeps_ack_back(peer)) {

@@ -3,9 +3,10 @@
 
 use std::io;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use proto::peer::frame::Body;
+use tokio::time::Instant;
 
 use crate::cluster::links::Writer;
 use crate::cluster::members::core::Core;
@@ -13,6 +14,7 @@ use crate::cluster::messages::inbound;
 use crate::cluster::messages::queue::{Batch, Queue, Released};
 use crate::cluster::routes::gather;
 use crate::metrics::Metric;
+use crate::registry::Service;
 use crate::router::{
     Delivery, ForGroup, Forward, Mailboxes, OnDelivered, Outbound, Outcome, PeerSet, PeerSlot, Subscribers, Ticket,
     Weight,
@@ -59,7 +61,7 @@ impl Core {
             let again = |group: &Arc<str>| Delivery {
                 message: message.clone(),
                 subscribers: Subscribers::new(),
-                shared: Some(ForGroup { group: group.clone(), key: share.key, hops: share.hops }),
+                shared: Some(ForGroup { group: group.clone(), key: share.key, hops: share.hops, floor: 0 }),
                 publisher: 0,
             };
             self.parts.mailboxes.deliver(0, share.serve.iter().map(again).collect(), Some(done));
@@ -100,6 +102,14 @@ impl Forward for Core {
         self.hot.unmet()
     }
 
+    fn service(&self) -> Service {
+        Self::service(self)
+    }
+
+    fn offline(&self) -> Option<PeerSet> {
+        self.hot.offline()
+    }
+
     fn last_pause(&self) -> u64 {
         Self::last_pause(self)
     }
@@ -121,6 +131,11 @@ impl Forward for Core {
 
     fn forward(&self, peer: PeerSlot, batch: &mut Vec<Outbound>) {
         let (count, mut may_gather) = (batch.len() as u64, self.may_gather(batch));
+        if self.parts.has_replicas && self.hot.held().contains(peer) {
+            // Its queue would fill and hold up the publishers of QoS 0, who need no majority.
+            batch.retain(|outbound| outbound.message.qos != mqtt::Qos::AtMostOnce);
+            self.parts.tally.add(Metric::DroppedPeerDown, count - batch.len() as u64);
+        }
         // Check under the queue's lock whether the peer is up. Once a peer is down, its queue was released or is kept.
         let (mut released, mut kept) = (Released::default(), 0);
         let (dropped, _) = self.hot.with_queue(peer, |queue| {
@@ -180,6 +195,7 @@ async fn run_barrier(core: &Core) {
         settle(&*core.parts.mailboxes, settled);
         let pause = next.map_or(IDLE, |next| next.saturating_duration_since(now));
         tokio::select! {
+            biased;
             () = core.barrier_moved.notified() => {}
             () = tokio::time::sleep(pause) => {}
         }

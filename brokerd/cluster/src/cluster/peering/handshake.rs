@@ -3,19 +3,22 @@
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use platform::simulation;
 use proto::peer::{Hello, Link, Refused, Welcome, frame::Body, refused::Reason};
 use rustls::pki_types::ServerName;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::ReadHalf;
 use tokio::net::{TcpSocket, TcpStream};
-use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
+use tokio::time::Instant;
+use tokio_rustls::{TlsAcceptor, TlsConnector};
 
-use crate::cluster::links::Writer;
 use crate::cluster::links::fence::LinkPermit;
 use crate::cluster::links::frames::{FrameReader, FrameWriter, MAX_CONTROL, MAX_MESSAGES};
 use crate::cluster::links::identity::{Role, exporter};
+use crate::cluster::links::port::Incoming;
+use crate::cluster::links::{Stream, Writer};
 use crate::cluster::members::core::{Core, Refusal, Visitor};
 use crate::cluster::members::liveness::Objection;
 use crate::cluster::members::peer::Peer;
@@ -23,16 +26,18 @@ use crate::cluster::secret::{KeyId, Keys};
 use crate::cluster::versions;
 
 /// The deadline from the connection to the welcome.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(5);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(5);
+/// Simulated connections have no TLS session to which a proof could be bound.
+const NO_EXPORTER: [u8; 32] = [0; 32];
 const MAX_NAME: usize = 256;
 
-pub(crate) type Reader = FrameReader<ReadHalf<TlsStream<TcpStream>>>;
+pub(crate) type Reader = FrameReader<ReadHalf<Stream>>;
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum HandshakeError {
     #[error("{0}")]
     Io(#[from] io::Error),
-    #[error("no answer within {} s", PATIENCE.as_secs())]
+    #[error("no answer within {} s", TIMEOUT.as_secs())]
     Slow,
     #[error("it does not speak the peer protocol")]
     NotAPeer,
@@ -81,15 +86,8 @@ pub(crate) struct Admitted {
 
 pub(crate) async fn dial(core: &Core, to: SocketAddr, link: Link, session: u64) -> Result<Dialed, HandshakeError> {
     let dialing = async {
-        let socket = connect(core.parts.settings.bind, to).await?;
-        socket.set_nodelay(true)?;
-        if link == Link::Control {
-            end_if_silent(&socket, core.parts.settings.peer_timeout)?;
-        }
-        let name = ServerName::try_from("brokerd").map_err(io::Error::other)?;
-        let stream = TlsConnector::from(core.parts.identity.client.clone()).connect(name, socket).await?;
-        let exporter = exporter(stream.get_ref().1)?;
-        let (reader, writer) = tokio::io::split(TlsStream::Client(stream));
+        let (stream, exporter) = open(core, to, link).await?;
+        let (reader, writer) = tokio::io::split(stream);
         let (mut reader, mut writer) = (FrameReader::new(reader), FrameWriter::new(writer));
         writer.send(core.parts.clock.now(), Body::Hello(hello(core, link, session, &exporter))).await?;
         let frame = reader.next().await?.ok_or(HandshakeError::NotAPeer)?;
@@ -109,7 +107,37 @@ pub(crate) async fn dial(core: &Core, to: SocketAddr, link: Link, session: u64) 
         reader.trust(MAX_CONTROL);
         Ok(Dialed { reader, writer, welcome })
     };
-    tokio::time::timeout(PATIENCE, dialing).await.unwrap_or(Err(HandshakeError::Slow))
+    tokio::time::timeout(TIMEOUT, dialing).await.unwrap_or(Err(HandshakeError::Slow))
+}
+
+/// Opens a TLS session, and returns it with its exporter.
+async fn open(core: &Core, to: SocketAddr, link: Link) -> Result<(Stream, [u8; 32]), HandshakeError> {
+    let user_timeout = (link == Link::Control).then_some(core.parts.settings.peer_timeout);
+    if let Some(connecting) = simulation::with(|machine| machine.connect(to, user_timeout)) {
+        return Ok((connecting.await?, NO_EXPORTER));
+    }
+    let socket = connect(core.parts.settings.bind, to).await?;
+    socket.set_nodelay(true)?;
+    if let Some(user_timeout) = user_timeout {
+        end_if_silent(&socket, user_timeout)?;
+    }
+    let name = ServerName::try_from("brokerd").map_err(io::Error::other)?;
+    let stream = TlsConnector::from(core.parts.identity.client.clone()).connect(name, socket).await?;
+    let exporter = exporter(stream.get_ref().1)?;
+    Ok((Box::new(stream), exporter))
+}
+
+/// Accepts a TLS session, and returns it with its exporter and its source address.
+async fn secure(core: &Core, incoming: Incoming) -> Result<(Stream, [u8; 32], IpAddr), HandshakeError> {
+    let socket = match incoming {
+        Incoming::Tcp(socket) => socket,
+        Incoming::Simulated((stream, from)) => return Ok((stream, NO_EXPORTER, from.ip())),
+    };
+    socket.set_nodelay(true)?;
+    let from = socket.peer_addr()?.ip();
+    let stream = TlsAcceptor::from(core.parts.identity.server.clone()).accept(socket).await?;
+    let exporter = exporter(stream.get_ref().1)?;
+    Ok((Box::new(stream), exporter, from))
 }
 
 /// Lets the kernel notice a connection that no longer carries anything, although datagrams still arrive. Its pings wake
@@ -151,16 +179,13 @@ fn hello(core: &Core, link: Link, session: u64, exporter: &[u8; 32]) -> Hello {
 }
 
 /// Accepts a connection. Returns `None` after a successful probe.
-pub(crate) async fn admit(core: &Core, socket: TcpStream) -> Result<Option<Admitted>, HandshakeError> {
-    tokio::time::timeout(PATIENCE, admit_unhurried(core, socket)).await.unwrap_or(Err(HandshakeError::Slow))
+pub(crate) async fn admit(core: &Core, socket: Incoming) -> Result<Option<Admitted>, HandshakeError> {
+    tokio::time::timeout(TIMEOUT, admit_unhurried(core, socket)).await.unwrap_or(Err(HandshakeError::Slow))
 }
 
-async fn admit_unhurried(core: &Core, socket: TcpStream) -> Result<Option<Admitted>, HandshakeError> {
-    socket.set_nodelay(true)?;
-    let from = socket.peer_addr()?.ip();
-    let stream = TlsAcceptor::from(core.parts.identity.server.clone()).accept(socket).await?;
-    let exporter = exporter(stream.get_ref().1)?;
-    let (reader, writer) = tokio::io::split(TlsStream::Server(stream));
+async fn admit_unhurried(core: &Core, socket: Incoming) -> Result<Option<Admitted>, HandshakeError> {
+    let (stream, exporter, from) = secure(core, socket).await?;
+    let (reader, writer) = tokio::io::split(stream);
     let (mut reader, mut writer) = (FrameReader::new(reader), FrameWriter::new(writer));
     let frame = reader.next().await?.ok_or(HandshakeError::NotAPeer)?;
     let Some(Body::Hello(hello)) = frame.body else {
@@ -183,7 +208,7 @@ async fn admit_unhurried(core: &Core, socket: TcpStream) -> Result<Option<Admitt
                 reason: reason.into(),
                 text: text.clone(),
                 cluster: core.parts.identity.cluster.clone(),
-                generation: seen.map_or(own, |peer| peer.standing.lock().generation),
+                generation: seen.map_or(own, |peer| peer.status.lock().generation),
             };
             writer.send(core.parts.clock.now(), Body::Refused(refused)).await?;
             return Err(HandshakeError::Unwanted(Refusal(reason, text)));

@@ -5,7 +5,6 @@ pub(super) mod dial;
 mod flooding;
 pub(super) mod forward;
 pub(super) mod handshake;
-pub(super) mod kept;
 pub(super) mod orphans;
 pub(super) mod pulse;
 pub(super) mod requests;

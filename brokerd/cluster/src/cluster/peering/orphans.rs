@@ -28,10 +28,7 @@ use crate::router::{Outbound, Outcome, PeerSet, PeerSlot};
 const FRAME: usize = 1024;
 const FRAME_BYTES: usize = 256 << 10;
 /// The deadline for a node to store them.
-const PATIENCE: Duration = Duration::from_secs(5);
-/// The longest wait for the remaining links after a partition, and the pause between two checks.
-const LINK_TIMEOUT: Duration = Duration::from_secs(3);
-const LINK_INTERVAL: Duration = Duration::from_millis(20);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 fn next_frame(left: &mut Peekable<impl Iterator<Item = Outbound>>) -> Vec<Outbound> {
     let (mut frame, mut bytes) = (Vec::new(), 0);
@@ -51,7 +48,7 @@ impl Drop for UnderWay<'_> {
     fn drop(&mut self) {
         let mut orphans = self.0.orphans.lock();
         if let Some(held) = orphans.get_mut(self.1) {
-            held.under_way = Vec::new();
+            held.under_way = 0;
             if held.messages.is_empty() {
                 orphans.remove(self.1);
             }
@@ -87,6 +84,14 @@ impl Core {
         names
     }
 
+    /// The messages that are kept for failed nodes, or for the new owners of their sessions.
+    pub(crate) fn kept_count(&self) -> u64 {
+        let orphans = self.orphans.lock(); // messages move there from the queue
+        let queued = |peer: Arc<Peer>| self.hot.with_queue(peer.slot, |queue| queue.of_away().count()).0;
+        let queued: usize = self.all_peers().into_iter().map(queued).sum();
+        (queued + orphans.values().map(|held| held.under_way + held.messages.len()).sum::<usize>()) as u64
+    }
+
     /// Refuses the held messages, because nobody took over the sessions in time.
     pub(crate) fn give_up(&self, node: &str) {
         let left = self.orphans.lock().remove(node).unwrap_or_default();
@@ -105,13 +110,10 @@ impl Core {
         if let Some(peer) = self.peer(node).filter(|peer| self.hot.held().contains(peer.slot)) {
             self.drop_peer(&peer);
         }
-        if let Some(peer) = self.peer(node).filter(|peer| self.hot.away().contains(peer.slot)) {
-            self.release_kept_messages(&peer);
-        }
-        self.await_links(node).await;
+
         let returned = self.returned(node);
         let held = self.orphans.lock().get_mut(node).map(|held| {
-            held.under_way = held.all().collect();
+            held.under_way = held.messages.len();
             (std::mem::replace(&mut held.since, Instant::now()), std::mem::take(&mut held.messages))
         });
         if held.is_none() && returned.is_none() {
@@ -146,26 +148,10 @@ impl Core {
         }
     }
 
-    /// Links return one by one after a partition. A session of `node` may have moved to a peer that is not linked yet.
-    async fn await_links(&self, node: &str) {
-        let until = Instant::now() + LINK_TIMEOUT;
-        let has_messages = self.orphans.lock().contains_key(node);
-        while has_messages && self.lacks_a_link() {
-            if Instant::now() >= until {
-                return tracing::warn!(
-                    peer = node,
-                    "only some links have returned: a session that moved from this peer to a node without a link \
-                     misses the messages kept here. Check the network between all nodes"
-                );
-            }
-            tokio::time::sleep(LINK_INTERVAL).await;
-        }
-    }
-
     /// The peer if it has restarted and serves again.
     fn returned(&self, node: &str) -> Option<Arc<Peer>> {
         let is_returned = |peer: &Arc<Peer>| {
-            peer.is_returned.load(Ordering::Acquire) && peer.standing.lock().state(&peer.name) == MemberState::Up
+            peer.is_returned.load(Ordering::Acquire) && peer.status.lock().state(&peer.name) == MemberState::Up
         };
         self.peer(node).filter(is_returned)
     }
@@ -239,7 +225,7 @@ impl Core {
             if self.hot.up().contains(peer.slot) && !held.contains(peer.slot) {
                 let body = body.clone();
                 asked.spawn(crate::boxed(async move {
-                    peer.pending_requests.ask(&peer.name, Kind::Rematch, body, PATIENCE).await
+                    peer.pending_requests.ask(&peer.name, Kind::Rematch, body, TIMEOUT).await
                 }));
             }
         }

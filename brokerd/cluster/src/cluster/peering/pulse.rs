@@ -2,10 +2,11 @@
 //! frame. A question that stays without an answer is asked again on the link, which also serves older nodes.
 
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use prost::Message as _;
 use proto::peer::{Applied, Head, Probe, Pulse, RowsAck, frame::Body};
+use tokio::time::Instant;
 
 use super::{dial, serve, silence};
 use crate::cluster::members::core::Core;
@@ -20,18 +21,14 @@ const GATHER: u32 = 20;
 pub(crate) async fn run(core: &Core) {
     loop {
         if let Some(pulses) = core.pulses.read().upgrade() {
-            pulses.socket.gather_for(if gather::is_large(core.hot.up().len()) {
-                core.lease / GATHER
-            } else {
-                Duration::ZERO
-            });
+            pulses.gather_for(if gather::is_large(core.hot.up().len()) { core.lease / GATHER } else { Duration::ZERO });
         }
         let (now, peers) = (Instant::now(), core.all_peers());
         peers.iter().for_each(|peer| core.wake_if_silent(peer));
-        let look = core.hot.together(now, silence::LOOK);
+        let look = core.hot.together(now, silence::POLL_INTERVAL);
         let next = peers.iter().filter_map(|peer| core.ask_if_due(peer, now)).fold(look, Instant::min);
         drop(peers);
-        tokio::time::timeout_at(next.into(), core.link_opened.notified()).await.ok();
+        tokio::time::timeout_at(next, core.link_opened.notified()).await.ok();
     }
 }
 
@@ -75,8 +72,8 @@ impl Core {
     fn send_pulse(&self, peer: &Peer, question: Option<(u64, Duration)>, head: Option<Head>) -> bool {
         let Some(pulses) = self.pulses.read().upgrade() else { return false };
         let (address, theirs) = {
-            let standing = peer.standing.lock();
-            (standing.address, standing.generation)
+            let status = peer.status.lock();
+            (status.address, status.generation)
         };
         // Read this after the generation, so that rows of the former one never count for the next.
         let version = peer.remote.lock().applied().unwrap_or(0);
@@ -92,7 +89,7 @@ impl Core {
     pub(crate) fn receive_pulse(&self, bytes: &[u8]) -> bool {
         let Ok(pulse) = Pulse::decode(bytes) else { return false };
         let Some(peer) = self.peer(&pulse.node) else { return true };
-        if peer.standing.lock().generation != pulse.generation {
+        if peer.status.lock().generation != pulse.generation || self.is_fenced(&pulse.node, pulse.generation) {
             return true;
         }
         self.hear(&peer, pulse.hlc);

@@ -4,7 +4,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
-use proto::peer::{KeptAsk, Request, Response};
+use proto::peer::{Request, Response};
 
 use super::retained;
 use crate::cluster::AskError;
@@ -12,9 +12,9 @@ use crate::cluster::claims;
 use crate::cluster::links::asks::Kind;
 use crate::cluster::members::core::Core;
 use crate::cluster::members::handlers::Handlers;
-use crate::cluster::members::liveness::Standing;
+
 use crate::cluster::members::peer::Peer;
-use crate::registry::{Boxed, Quorum};
+use crate::registry::{Boxed, Service};
 
 /// Answers a request within its deadline. Refuses it if its kind has no handler, the deadline passes, or the answer is
 /// too long for a link.
@@ -26,11 +26,7 @@ pub(crate) async fn answer(handlers: Handlers, core: &Core, peer: &Peer, request
             kind if kind == Kind::Claims as u32 => {
                 Some(handlers.claims.upgrade()?.handle(&peer.name, request.body).await)
             }
-            kind if kind == Kind::Copies as u32 => handlers.claims.upgrade()?.take_copy(&peer.name, request.body).await,
-            kind if kind == Kind::OwnCopy as u32 => {
-                handlers.claims.upgrade()?.give_back(&peer.name, request.body).await
-            }
-            kind if kind == Kind::Kept as u32 => Some(handlers.core.upgrade()?.on_kept(request.body)),
+            kind if kind == Kind::Handoff as u32 => Some(handlers.handoff.as_ref()?.answer(request.body).await),
             kind if kind == Kind::Retained as u32 => retained::answer(core, peer, request.body).await,
             kind if kind == Kind::Rematch as u32 => Some(handlers.core.upgrade()?.on_rematch(request.body).await),
             kind if kind == Kind::Identities as u32 => Some(handlers.identities.as_ref()?.answer(request.body).await),
@@ -59,28 +55,13 @@ impl claims::Peers for ClaimLinks {
         })
     }
 
-    fn kept(&self, node: String, filters: Vec<String>) -> Boxed<'_, Vec<mqtt::message::SharedMessage>> {
-        let core = self.0.upgrade();
-        Box::pin(async move {
-            match core {
-                Some(core) => core.gather_kept(KeptAsk { node, filters, ..KeptAsk::default() }).await,
-                None => Vec::new(),
-            }
-        })
-    }
-
     fn strain(&self) -> Duration {
         self.0.upgrade().map_or(Duration::ZERO, |core| core.strain())
     }
 
     fn is_linked(&self, node: &str) -> bool {
         let peer = self.0.upgrade().and_then(|core| core.peer(node));
-        peer.is_some_and(|peer| peer.standing.lock().gone_since.is_none())
-    }
-
-    fn quorum(&self, is_in_view: &dyn Fn(&str) -> bool) -> Quorum {
-        let is_reached = |name: &str, standing: &Standing| standing.gone_since.is_none() && is_in_view(name);
-        self.0.upgrade().map_or(Quorum::Complete, |core| core.quorum(is_reached))
+        peer.is_some_and(|peer| peer.status.lock().gone_since.is_none())
     }
 
     fn is_draining(&self) -> bool {
@@ -88,24 +69,27 @@ impl claims::Peers for ClaimLinks {
     }
 
     fn has_ended(&self, node: &str) -> bool {
-        self.0.upgrade().and_then(|core| core.peer(node)).is_some_and(|peer| peer.standing.lock().has_ended())
+        self.0.upgrade().and_then(|core| core.peer(node)).is_some_and(|peer| peer.status.lock().has_ended())
     }
 
     fn may_return(&self) -> bool {
         self.0.upgrade().is_some_and(|core| {
-            let is_down = |peer: &Arc<Peer>| peer.standing.lock().down_since.is_some();
+            if core.is_replicated() {
+                return core.service() != Service::Serving;
+            }
+            let is_down = |peer: &Arc<Peer>| peer.status.lock().down_since.is_some();
             core.all_peers().iter().any(|peer| is_down(peer) && !core.is_over(&peer.name))
         })
     }
 
     fn drained(&self, node: &str) -> Boxed<'_, ()> {
-        const LOOK: Duration = Duration::from_millis(2);
+        const POLL_INTERVAL: Duration = Duration::from_millis(2);
         let Some(core) = self.0.upgrade() else { return Box::pin(std::future::ready(())) };
         let Some(peer) = core.peer(node) else { return Box::pin(std::future::ready(())) };
         Box::pin(async move {
             let mark = core.hot.with_queue(peer.slot, |queue| queue.mark()).0;
             while !core.hot.with_queue(peer.slot, |queue| queue.is_past(mark)).0 {
-                tokio::time::sleep(LOOK).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         })
     }
@@ -113,18 +97,18 @@ impl claims::Peers for ClaimLinks {
 
 impl Core {
     /// Reports that a peer was silent.
-    pub(crate) fn has_missed_claims(&self, peer: &Peer) {
+    pub(crate) fn note_missed_claims(&self, peer: &Peer) {
         if let Some(claims) = self.handlers.read().claims.upgrade() {
-            claims.has_missed_from(&peer.name);
+            claims.note_silence_of(&peer.name);
         }
     }
 
     /// Reports that a request arrived after its deadline.
-    pub(crate) fn is_late(&self, request: &Request) {
+    pub(crate) fn note_late(&self, request: &Request) {
         if request.kind == Kind::Claims as u32
             && let Some(claims) = self.handlers.read().claims.upgrade()
         {
-            claims.is_late(request.body.clone());
+            claims.note_late(request.body.clone());
         }
     }
 }

@@ -5,13 +5,13 @@
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Instant;
 
 use parking_lot::Mutex;
 use proto::peer::forward_refused::Why;
 use proto::peer::{Forward, Head, Pull, Request, Response, frame::Body, member_row::State};
 use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 
 use super::handshake::{Admitted, Reader};
 use super::requests;
@@ -44,9 +44,10 @@ pub(crate) async fn serve(core: Arc<Core>, admitted: Admitted) {
         }
     };
     let ended = tokio::select! {
+        biased;
         ended = work => ended,
         () = permit.token.cancelled() => Err(io::Error::other("a newer link replaced this one")),
-        () = core.parts.identity.is_dropped(key) => Err(io::Error::other("its secret is no longer accepted")),
+        () = core.parts.identity.await_dropped(key) => Err(io::Error::other("its secret is no longer accepted")),
     };
     if let Err(error) = ended {
         tracing::debug!(peer = %peer.name, ?link, "a link of this peer ended: {error}");
@@ -83,7 +84,7 @@ async fn read_control(
 ) -> io::Result<()> {
     let mut answering = JoinSet::new();
     let mut lateness = Lateness::new(Instant::now());
-    core.has_missed_claims(peer);
+    core.note_missed_claims(peer);
     loop {
         let Some(frame) = core.next_frame(peer, &mut reader).await? else { return Ok(()) };
         core.hear(peer, frame.hlc);
@@ -155,7 +156,7 @@ fn answer_request(
     // Refuse a late claim. Its claimant has already decided alone, and the claim would evict the current owner of the
     // client id.
     if request.deadline_ms == 0 {
-        core.is_late(&request);
+        core.note_late(&request);
     }
     if request.deadline_ms == 0 || answering.len() >= IN_FLIGHT {
         let refused = Response { id: request.id, refused: true, ..Response::default() };
@@ -213,6 +214,8 @@ async fn write_control(
             return std::future::pending().await; // the peer closes the link when it has read everything
         }
         tokio::select! {
+            biased;
+            Ok(()) = tickets_rx.changed() => writer.push(stamp, core.ticket_keys())?,
             body = outbox_rx.recv() => match body {
                 Some(body) => writer.push(stamp, body)?,
                 None => return Ok(()),
@@ -220,7 +223,6 @@ async fn write_control(
             () = peer.carried_out.notified() => {}
             () = outbox.pulled.notified() => {}
             changed = list_rx.changed() => changed.map(|()| list_rx.mark_changed()).map_err(io::Error::other)?,
-            Ok(()) = tickets_rx.changed() => writer.push(stamp, core.ticket_keys())?,
             changed = departures_rx.changed() => changed.map_err(io::Error::other)?,
         }
     }

@@ -2,9 +2,10 @@
 
 use std::io;
 use std::pin::pin;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use proto::peer::Frame;
+use tokio::time::Instant;
 
 use super::handshake::Reader;
 use crate::cluster::members::core::Core;
@@ -13,11 +14,11 @@ use crate::cluster::members::peer::Peer;
 /// After this node was late itself, signs of life may still be unread. It waits this much longer for them.
 const UNREAD: Duration = Duration::from_millis(100);
 /// The longest time between two calls of [`Core::wake_if_silent`].
-pub(super) const LOOK: Duration = Duration::from_millis(500);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 impl Core {
     pub(super) fn wake_if_silent(&self, peer: &Peer) {
-        if self.silence(peer) + LOOK >= self.parts.settings.peer_timeout {
+        if self.silence(peer) + POLL_INTERVAL >= self.parts.settings.peer_timeout {
             peer.fell_silent.notify_waiters();
         }
     }
@@ -38,8 +39,8 @@ impl Core {
             tokio::select! {
                 biased;
                 frame = &mut next => return frame,
-                () = peer.fell_silent.notified(), if left > LOOK => {}
-                () = async { tokio::time::sleep(left).await }, if left <= LOOK => {}
+                () = peer.fell_silent.notified(), if left > POLL_INTERVAL => {}
+                () = async { tokio::time::sleep(left).await }, if left <= POLL_INTERVAL => {}
             }
         }
     }

@@ -9,19 +9,23 @@ use crate::cluster::members::core::Core;
 const DRAINING: Duration = Duration::from_secs(1);
 /// The deadline for all peers to learn about the stop.
 const TELLING: Duration = Duration::from_millis(500);
-const LOOK: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 impl Core {
     /// Call this after all clients are disconnected and their wills are sent.
     pub(crate) async fn farewell(&self) {
+        self.drain_for_stop().await;
+        if tokio::time::timeout(TELLING, self.announce_stop()).await.is_err() {
+            tracing::warn!("not all peers learned within {} ms that this node is stopping", TELLING.as_millis());
+        }
+    }
+
+    pub(crate) async fn drain_for_stop(&self) {
         if tokio::time::timeout(DRAINING, self.drained()).await.is_err() {
             tracing::warn!(
                 "stopping although peers have not acknowledged all messages within {} s",
                 DRAINING.as_secs()
             );
-        }
-        if tokio::time::timeout(TELLING, self.announce_stop()).await.is_err() {
-            tracing::warn!("not all peers learned within {} ms that this node is stopping", TELLING.as_millis());
         }
     }
 
@@ -30,10 +34,10 @@ impl Core {
     async fn drained(&self) {
         let claims = self.handlers.read().claims.upgrade();
         if let Some(claims) = claims {
-            claims.has_told().await;
+            claims.await_reports().await;
         }
         while self.hot.up().iter().any(|slot| !self.hot.with_queue(slot, |queue| queue.is_empty()).0) {
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 

@@ -1,9 +1,10 @@
 //! Exchanges the keys of TLS session tickets between nodes. They use only the authenticated control links, never
 //! gossip.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use proto::peer::{TicketKey, TicketKeys, frame::Body};
+use tokio::time::Instant;
 
 use crate::cluster::members::core::Core;
 use crate::cluster::members::peer::Peer;

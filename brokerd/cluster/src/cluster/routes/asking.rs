@@ -1,7 +1,9 @@
 //! When this node asks a peer for a lease next. An answer and an acknowledgement of rows can share the datagram of that
 //! question. Reads no clock.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 #[derive(Debug, Default)]
 pub(crate) struct Asking {

@@ -2,7 +2,9 @@
 //! no clock and never waits itself. It returns the tickets that are ready, and when to check again.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 use super::lease::Answers;
 use crate::router::{Outcome, PeerSlot, Ticket};

@@ -5,8 +5,7 @@
 //! So until the peer's digest confirms the counts, the index keeps every fingerprint. A surplus one costs at most a
 //! message that the peer does not need.
 
-use foldhash::fast::RandomState;
-use hashbrown::{HashMap, HashSet};
+use platform::hash::{HashMap, HashSet};
 
 use super::digest;
 use super::peer_index::PeerIndex;
@@ -22,12 +21,12 @@ pub(super) struct Exact {
     /// The sum of the filters' digests.
     hash: u128,
     /// The fingerprints of several filters, with the number of further ones.
-    further: HashMap<Fingerprint, u32, RandomState>,
+    further: HashMap<Fingerprint, u32>,
     is_unconfirmed: bool,
     /// Fingerprints to remove from the index once the counts are confirmed.
-    leaving: HashSet<Fingerprint, RandomState>,
+    leaving: HashSet<Fingerprint>,
     /// The fingerprints of an incomplete snapshot.
-    listed: HashSet<Fingerprint, RandomState>,
+    listed: HashSet<Fingerprint>,
     /// The sum of the fingerprints that the index should have.
     sum: u64,
 }
@@ -143,7 +142,7 @@ fn sum<'a>(fingerprints: impl IntoIterator<Item = &'a Fingerprint>) -> u64 {
 mod tests {
     use std::collections::BTreeSet;
     use std::sync::Arc;
-    use std::time::Instant;
+    use tokio::time::Instant;
 
     use proto::peer::Pull;
 

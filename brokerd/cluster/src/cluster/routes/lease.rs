@@ -3,12 +3,14 @@
 //! clock.
 
 use std::collections::VecDeque;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 /// The duration of the shortest lease, counted from the question.
 pub(crate) const LEASE: Duration = Duration::from_millis(400);
 /// That of the longest. A longer one would not save much.
-pub(crate) const LONGEST: Duration = Duration::from_secs(2);
+pub(crate) const MAX_DURATION: Duration = Duration::from_secs(2);
 /// The shortest time between two questions.
 pub(crate) const PROBE: Duration = Duration::from_millis(100);
 /// The longest. The questions are also signs of life.
@@ -24,7 +26,7 @@ const REMEMBERED: usize = 32;
 /// lease has ended. The lease also ends within `peer_timeout`, so that a suspended peer notices that it may have been
 /// given up.
 pub(crate) fn granted(subscribe_timeout: Duration, peer_timeout: Duration) -> Duration {
-    subscribe_timeout.saturating_sub(2 * MARGIN).min(peer_timeout).clamp(LEASE, LONGEST)
+    subscribe_timeout.saturating_sub(2 * MARGIN).min(peer_timeout).clamp(LEASE, MAX_DURATION)
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -86,7 +88,7 @@ impl Lease {
         grace: Duration,
         applied: Option<u64>,
     ) -> Option<Instant> {
-        self.length = if length.is_zero() { LEASE } else { length.min(LONGEST) };
+        self.length = if length.is_zero() { LEASE } else { length.min(MAX_DURATION) };
         while let Some((asked, stamp)) = self.asked.front().copied() {
             if asked > id {
                 break;
@@ -296,19 +298,19 @@ mod tests {
     #[test]
     fn late_peer_with_long_lease_gets_no_more_questions() {
         let mut lease = Lease::default();
-        ask(&mut lease, LONGEST, true);
-        assert_eq!(ask(&mut lease, LONGEST, false), (500, 500, false));
-        assert_eq!(ask(&mut lease, LONGEST, false), (500, 500, false), "the answer may be on its way");
-        assert_eq!(ask(&mut lease, LONGEST, true), (500, 500, true));
-        assert_eq!(ask(&mut lease, LONGEST, true), (500, 500, false));
+        ask(&mut lease, MAX_DURATION, true);
+        assert_eq!(ask(&mut lease, MAX_DURATION, false), (500, 500, false));
+        assert_eq!(ask(&mut lease, MAX_DURATION, false), (500, 500, false), "the answer may be on its way");
+        assert_eq!(ask(&mut lease, MAX_DURATION, true), (500, 500, true));
+        assert_eq!(ask(&mut lease, MAX_DURATION, true), (500, 500, false));
     }
 
     #[test]
     fn grace_prolongs_lease_on_both_sides() {
-        let (mut lease, mut answers, start) = (Lease::default(), Answers::new(LONGEST), Instant::now());
+        let (mut lease, mut answers, start) = (Lease::default(), Answers::new(MAX_DURATION), Instant::now());
         let id = lease.ask(start, SIGN).id;
         answers.told(3, ms(1_200), start);
-        assert_eq!(lease.answered(id, 3, LONGEST, ms(1_200), Some(3)), Some(start + ms(3_200)));
+        assert_eq!(lease.answered(id, 3, MAX_DURATION, ms(1_200), Some(3)), Some(start + ms(3_200)));
         answers.told(3, NONE, start + ms(500));
         assert_eq!(answers.live(start + ms(3_200)).0, 3, "a later, shorter lease does not end the long one");
         let is_late = [100, 600, 1_100, 1_600].map(|at| lease.ask(start + ms(at), SIGN).is_late);

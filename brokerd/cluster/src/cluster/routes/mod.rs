@@ -14,10 +14,11 @@ use std::collections::{BTreeSet, VecDeque};
 use std::ops::Bound;
 use std::sync::Arc;
 
-use hashbrown::HashMap;
 use parking_lot::Mutex;
+use platform::hash::HashMap;
+use platform::watch;
 use proto::peer::{Pull, Row, Rows};
-use tokio::sync::{Notify, watch};
+use tokio::sync::Notify;
 
 use crate::router::Weight;
 
@@ -47,7 +48,7 @@ pub(super) fn digest(filter: &str) -> u128 {
 pub(super) struct OwnTable {
     head: Head,
     rows: BTreeSet<Arc<str>>,
-    weights: HashMap<Arc<str>, Weight, foldhash::fast::RandomState>,
+    weights: HashMap<Arc<str>, Weight>,
     log: VecDeque<(Arc<str>, bool)>,
     log_bytes: usize,
     log_limit: usize,

@@ -1,9 +1,9 @@
 //! The part of the index that belongs to one peer.
 
-use std::collections::HashSet;
 use std::sync::Arc;
 
 use mqtt::topic::is_shared;
+use platform::hash::HashSet;
 
 use crate::router::{Fingerprint, Index, PeerSlot, Weight};
 
@@ -32,7 +32,7 @@ impl PeerIndex<'_> {
     /// The filters of the peer whose text is known here or in `names`. The last line counts the others.
     pub(crate) fn texts(&self, names: &[Arc<str>]) -> Vec<Arc<str>> {
         let held: HashSet<Fingerprint> = self.whole.fingerprints(self.peer).into_iter().collect();
-        let (mut texts, mut named) = (self.whole.remote_texts(self.peer), HashSet::new());
+        let (mut texts, mut named) = (self.whole.remote_texts(self.peer), HashSet::default());
         for name in names {
             if let Some(fingerprint) = self.fingerprint(name).filter(|fingerprint| held.contains(fingerprint)) {
                 named.insert(fingerprint);

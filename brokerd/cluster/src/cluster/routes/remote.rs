@@ -1,12 +1,13 @@
 //! The rows of one peer that are applied here. Only that peer's stream writes them. The lease decides whether they are
 //! complete. This node knows the text of filters with a wildcard and of shared groups, but not that of [`Exact`] ones.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use hashbrown::HashMap;
 use hashbrown::hash_map::Entry;
 use mqtt::topic;
+use platform::hash::HashMap;
 use proto::peer::{Row, Rows};
+use tokio::time::Instant;
 
 use super::exact::Exact;
 use super::peer_index::PeerIndex;
@@ -43,7 +44,7 @@ pub(crate) struct Remote {
     version: u64,
     exact: Exact,
     /// The other rows, each with the number of the snapshot that last contained it.
-    texts: HashMap<Box<str>, u32, foldhash::fast::RandomState>,
+    texts: HashMap<Box<str>, u32>,
     /// The sum of the digests of `texts`.
     hash: u128,
     mark: u32,

@@ -4,12 +4,13 @@ use std::collections::BTreeSet;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use platform::watch;
 use proto::peer::{Link, member_row::State as Told, refused::Reason};
 use tokio::net::UdpSocket;
-use tokio::sync::watch;
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 
 use super::{Cluster, Membership, Shared};
 use crate::cluster::discovery::Outlook;
@@ -20,7 +21,7 @@ use crate::cluster::peering::handshake;
 use crate::cluster::peering::handshake::HandshakeError;
 use crate::cluster::{JoinError, MemberState};
 
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 /// How often a lone node asks its seeds, and how many of them.
 const ASK: Duration = Duration::from_secs(2);
 const ASKED: usize = 4;
@@ -37,7 +38,7 @@ pub(crate) async fn restart_when_outdated(shared: Weak<Shared>, mut outlived: wa
         let seen = *outlived.borrow_and_update();
         let Some(shared) = shared.upgrade() else { return };
         if seen >= shared.core.generation() {
-            Cluster { shared }.begin_later(seen).await;
+            Cluster { shared }.begin_later(seen, Vec::new()).await;
         }
     }
 }
@@ -101,7 +102,11 @@ impl Cluster {
 
     /// Starts again after a leave. A new generation distinguishes this node from the one that left.
     async fn begin_again(&self, seeds: Vec<String>, peers: &[String], seen: u64) -> Result<Membership, String> {
-        let socket = UdpSocket::bind(self.shared.bound).await.map_err(|error| error.to_string())?;
+        let socket = if platform::simulation::is_active() {
+            None
+        } else {
+            Some(UdpSocket::bind(self.shared.bound).await.map_err(|error| error.to_string())?)
+        };
         let own = &self.shared.core.own;
         let before = own.lock().generation.max(seen);
         own.lock().generation = (self.shared.next_generation)(before).max(before + 1);
@@ -176,10 +181,10 @@ impl Cluster {
             if waiting.is_empty() {
                 return Ok(());
             }
-            let left = PATIENCE.saturating_sub(began.elapsed());
+            let left = TIMEOUT.saturating_sub(began.elapsed());
             if tokio::time::timeout(left, looked_rx.changed()).await.is_err() || left.is_zero() {
                 let waiting_for = waiting.into_iter().collect::<Vec<_>>().join("`, `");
-                return Err(JoinError::Slow { waiting_for, seconds: PATIENCE.as_secs() });
+                return Err(JoinError::Slow { waiting_for, seconds: TIMEOUT.as_secs() });
             }
         }
     }
@@ -194,9 +199,9 @@ impl Cluster {
             names.insert(seed.to_owned());
         }
         for peer in core.all_peers() {
-            let standing = peer.standing.lock();
-            let counts = !matches!(standing.state(&peer.name), MemberState::Down | MemberState::Leaving);
-            let sees_this_node = standing.told(&core.parts.identity.node, generation) == Some(Told::Up);
+            let status = peer.status.lock();
+            let counts = !matches!(status.state(&peer.name), MemberState::Down | MemberState::Leaving);
+            let sees_this_node = status.told(&core.parts.identity.node, generation) == Some(Told::Up);
             if (counts || *peer.name == *seed) && !sees_this_node {
                 names.insert(peer.name.to_string());
             }
@@ -227,14 +232,18 @@ impl Cluster {
 
     /// Rejoins with a later generation, because other nodes know a later one. This happens if the node lost its data
     /// directory and its clock was behind. Clients are not affected.
-    async fn begin_later(&self, seen: u64) {
+    pub(super) async fn begin_later(&self, seen: u64, mut addresses: Vec<String>) {
         let mut membership = self.shared.membership.lock().await;
         let Some(left) = membership.take() else { return };
-        tracing::warn!(seen, "other nodes know a later start of this node: joining with a new generation");
-        let peers = self.shared.core.all_peers().into_iter().map(|peer| peer.standing.lock().address.to_string());
-        let (seeds, peers) = (left.seeds.clone(), peers.collect::<Vec<_>>());
+        tracing::warn!(
+            seen,
+            "other nodes know a later start of this node, or have fenced it: joining with a new generation"
+        );
+        let peers = self.shared.core.all_peers().into_iter().map(|peer| peer.status.lock().address.to_string());
+        addresses.extend(peers);
+        let seeds = left.seeds.clone();
         self.be_alone(left).await;
-        match self.begin_again(seeds, &peers, seen).await {
+        match self.begin_again(seeds, &addresses, seen).await {
             Ok(begun) => *membership = Some(begun),
             Err(why) => drop(self.shared.failed_tx.send_replace(Some(format!("cannot restart gossip: {why}")))),
         }
@@ -266,6 +275,6 @@ impl Cluster {
     }
 
     fn is_unlinked(&self) -> bool {
-        self.shared.core.all_peers().iter().all(|peer| peer.standing.lock().gone_since.is_some())
+        self.shared.core.all_peers().iter().all(|peer| peer.status.lock().gone_since.is_some())
     }
 }

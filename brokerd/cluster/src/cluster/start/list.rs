@@ -66,7 +66,7 @@ impl Cluster {
 
 impl Core {
     fn member(&self, peer: &Peer) -> Member {
-        let standing = peer.standing.lock().clone();
+        let status = peer.status.lock().clone();
         let (rows, head) = {
             let remote = peer.remote.lock();
             (remote.len() as u64, remote.head())
@@ -74,11 +74,11 @@ impl Core {
         let (queued, queued_bytes) = self.hot.with_queue(peer.slot, |queue| queue.depth()).0;
         let heard = peer.heard.load(Ordering::Relaxed);
         let link = Link {
-            is_open: standing.gone_since.is_none(),
+            is_open: status.gone_since.is_none(),
             frame_age: (heard > 0).then(|| Duration::from_millis(self.time().0.saturating_sub(heard))),
             queued,
             queued_bytes,
-            gossip: match standing.sight {
+            gossip: match status.sight {
                 Sight::Unseen => "unseen",
                 Sight::Alive => "alive",
                 Sight::Dead => "dead",
@@ -86,17 +86,17 @@ impl Core {
         };
         Member {
             name: peer.name.to_string(),
-            generation: standing.generation,
-            state: standing.state(&peer.name),
-            address: standing.address.to_string(),
+            generation: status.generation,
+            state: status.state(&peer.name),
+            address: status.address.to_string(),
             is_self: false,
-            is_empty: standing.list.has_stopped_empty(&peer.name, standing.generation),
+            is_empty: status.list.has_stopped_empty(&peer.name, status.generation),
             routes: rows,
-            route_version: (head.version, head.version.max(standing.newest)),
-            reason: standing.trouble,
-            version: standing.version,
-            secrets: standing.secrets,
-            since: standing.reported.1,
+            route_version: (head.version, head.version.max(status.newest)),
+            reason: status.trouble,
+            version: status.version,
+            secrets: status.secrets,
+            since: status.reported.1,
             link: Some(link),
         }
     }

@@ -1,6 +1,7 @@
 //! Builds the cluster part of a node, binds its port, and gives the rest of the broker access to it. Makes no decisions
 //! about members. `join_and_leave` handles joining and leaving.
 
+mod agreed;
 pub(super) mod join_and_leave;
 pub(super) mod list;
 pub(super) mod repair;
@@ -10,21 +11,24 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
+use platform::watch;
 use tokio::net::{TcpListener, UdpSocket};
-use tokio::sync::{Mutex as Turn, watch};
+use tokio::sync::Mutex as Turn;
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 
 use super::claims::{ClaimSettings, Claims};
 use super::gossip::{Gossip, GossipError, GossipSettings};
-use super::overseer::{GossipPublisher, Overseer, Registry};
+use super::overseer::{GossipPublisher, Monitor, Registry};
 use super::secret::Ring;
 use super::{Answer, AskError, discovery};
 use crate::alarms::Board;
 use crate::cluster::links::asks::Kind;
 use crate::cluster::links::identity::{Identity, IdentityError};
+use crate::cluster::links::port::Port;
 use crate::cluster::members::core::{Core, Parts};
 use crate::cluster::messages::hot::Tally;
 use crate::cluster::messages::replica::{Replica, RetainedParts};
@@ -68,6 +72,8 @@ pub struct Inputs {
     pub version: String,
     /// Whether all nodes share a store, so that another node can take over the sessions of a failed one.
     pub sessions_move: bool,
+    /// Whether the configuration asks for replicas.
+    pub has_replicas: bool,
     pub alarms: Arc<Board>,
     /// Keys of TLS session tickets, shared by all nodes.
     pub tickets: Tickets,
@@ -123,9 +129,7 @@ impl Cluster {
     pub async fn start(inputs: Inputs) -> Result<Self, StartError> {
         let secret = inputs.settings.secret.as_ref().ok_or(StartError::NoSecret)?;
         let identity = Identity::new(&inputs.node, &inputs.settings.name, ring(secret, &inputs.settings))?;
-        let (listener, socket) = bind(inputs.settings.bind).await?;
-        let failed = |error| StartError::Bind { address: inputs.settings.bind, error };
-        let bound = listener.local_addr().map_err(failed)?;
+        let (listener, socket, bound) = open_port(inputs.settings.bind).await?;
         let address = inputs.settings.advertise.unwrap_or(bound);
         let parts = Parts {
             identity,
@@ -138,6 +142,7 @@ impl Cluster {
             mailboxes: inputs.mailboxes,
             tally: Tally::new(inputs.metrics.block()),
             sessions_move: inputs.sessions_move,
+            has_replicas: inputs.has_replicas,
             alarms: inputs.alarms,
             tickets: inputs.tickets,
         };
@@ -177,10 +182,13 @@ impl Cluster {
         let mut tasks = shared.tasks.lock().await;
         tasks.spawn(crate::boxed(accept::run(core.clone(), listener)));
         tasks.spawn(crate::boxed(retained::run(core.clone())));
-        tasks.spawn(crate::boxed(join_and_leave::restart_when_outdated(
-            Arc::downgrade(&shared),
-            core.outlived_tx.subscribe(),
-        )));
+        if !core.parts.has_replicas {
+            // With replicas, the node has to give up its sessions first.
+            tasks.spawn(crate::boxed(join_and_leave::restart_when_outdated(
+                Arc::downgrade(&shared),
+                core.outlived_tx.subscribe(),
+            )));
+        }
         tasks.spawn(crate::boxed(async move { forward::run(&core).await }));
         drop(tasks);
         Ok(Self { shared })
@@ -216,7 +224,7 @@ impl Cluster {
     pub fn failed(&self) -> impl Future<Output = String> + Send + 'static {
         let mut failed_rx = self.shared.failed_tx.subscribe();
         async move {
-            match failed_rx.wait_for(Option::is_some).await.map(|why| why.clone()) {
+            match failed_rx.wait_for(Option::is_some).await {
                 Ok(why) => why.unwrap_or_default(),
                 Err(_) => std::future::pending().await,
             }
@@ -251,47 +259,29 @@ impl Cluster {
         self.shared.core.handlers.write().identities = Some(answer);
     }
 
-    /// Sends a part of the copy of this node's sessions to the node that holds it.
-    ///
-    /// # Errors
-    /// Like [`Self::ask`], and if the other node holds no copies.
-    pub async fn send_copy(&self, node: &str, part: Bytes, deadline: Duration) -> Result<Bytes, AskError> {
-        let peer = self.shared.core.peer(node).ok_or_else(|| AskError::NotUp(node.to_owned()))?;
-        peer.pending_requests.ask(node, Kind::Copies, part, deadline).await
-    }
-
-    /// Asks another node for rows of the copy that it holds of this node's sessions.
-    ///
-    /// # Errors
-    /// Like [`Self::send_copy`].
-    pub async fn ask_own_copy(&self, node: &str, ask: Bytes, deadline: Duration) -> Result<Bytes, AskError> {
-        let peer = self.shared.core.peer(node).ok_or_else(|| AskError::NotUp(node.to_owned()))?;
-        peer.pending_requests.ask(node, Kind::OwnCopy, ask, deadline).await
-    }
-
     /// Whether this node has links to another one.
     #[must_use]
     pub fn hears(&self, node: &str) -> bool {
-        self.shared.core.peer(node).is_some_and(|peer| peer.standing.lock().gone_since.is_none())
+        self.shared.core.peer(node).is_some_and(|peer| peer.status.lock().gone_since.is_none())
     }
 
     /// The time since the links to a node closed. Zero while they are open.
     #[must_use]
     pub fn lost_for(&self, node: &str) -> Duration {
-        let since = self.shared.core.peer(node).and_then(|peer| peer.standing.lock().gone_since);
+        let since = self.shared.core.peer(node).and_then(|peer| peer.status.lock().gone_since);
         since.map_or(Duration::ZERO, |since| since.elapsed())
     }
 
     /// Whether a node's process has ended. It may be starting again.
     #[must_use]
     pub fn has_ended(&self, node: &str) -> bool {
-        self.shared.core.peer(node).is_some_and(|peer| peer.standing.lock().has_ended())
+        self.shared.core.peer(node).is_some_and(|peer| peer.status.lock().has_ended())
     }
 
     /// Differs at each start of a node. `None` if the node is not known.
     #[must_use]
     pub fn generation(&self, node: &str) -> Option<u64> {
-        self.shared.core.peer(node).map(|peer| peer.standing.lock().generation)
+        self.shared.core.peer(node).map(|peer| peer.status.lock().generation)
     }
 
     /// Whether a node is down and not expected back soon.
@@ -352,11 +342,6 @@ impl Cluster {
         self.shared.core.sessions_survive.store(true, std::sync::atomic::Ordering::Relaxed);
     }
 
-    /// Says that nodes hold copies of each other's sessions: what was kept for a node that returns goes to other nodes too.
-    pub fn sessions_are_copied(&self) {
-        self.shared.core.sessions_are_copied.store(true, std::sync::atomic::Ordering::Relaxed);
-    }
-
     /// The registry of client ids. Call its `serve` with the workers before waiting for [`Cluster::ready`].
     #[must_use]
     pub fn claims(&self) -> Arc<Claims> {
@@ -387,7 +372,7 @@ impl Shared {
     /// Boxed, because programs would otherwise compile gossip again.
     pub(super) fn begin<'a>(
         self: &'a Arc<Self>,
-        socket: UdpSocket,
+        socket: Option<UdpSocket>,
         seeds: Vec<String>,
         peers: &'a [String],
     ) -> Boxed<'a, Result<Membership, GossipError>> {
@@ -396,7 +381,7 @@ impl Shared {
 
     async fn start_gossip(
         self: &Arc<Self>,
-        socket: UdpSocket,
+        socket: Option<UdpSocket>,
         seeds: Vec<String>,
         peers: &[String],
     ) -> Result<Membership, GossipError> {
@@ -434,7 +419,7 @@ impl Shared {
             .pulses()
             .receive_with(Box::new(move |bytes| pulsed.upgrade().is_none_or(|core| core.receive_pulse(bytes))));
         let (known_peers, known_peers_rx) = KnownPeers::new();
-        let overseer = Overseer {
+        let overseer = Monitor {
             core: core.clone(),
             members: gossip.members(),
             publisher: gossip.clone() as Arc<dyn GossipPublisher>,
@@ -472,7 +457,17 @@ fn ring(secret: &config::Secret, settings: &config::Cluster) -> Ring {
 /// # Errors
 /// If it is not.
 pub async fn try_bind(address: SocketAddr) -> Result<(), StartError> {
-    bind(address).await.map(drop)
+    open_port(address).await.map(drop)
+}
+
+/// Also returns the bound address. A simulated machine has no socket for gossip.
+async fn open_port(address: SocketAddr) -> Result<(Port, Option<UdpSocket>, SocketAddr), StartError> {
+    if let Some(accepted) = platform::simulation::with(|machine| machine.listen()) {
+        return Ok((Port::Simulated(accepted), None, address));
+    }
+    let (listener, socket) = bind(address).await?;
+    let bound = listener.local_addr().map_err(|error| StartError::Bind { address, error })?;
+    Ok((Port::Tcp(listener), Some(socket), bound))
 }
 
 /// Binds the same port for TCP and UDP.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::Cluster;
 use crate::cluster::members::core::Core;
 use crate::cluster::members::peer::Peer;
-use crate::cluster::members::roster::Role;
+
 use crate::cluster::routes::sum::RouteSum;
 use crate::cluster::{ForgetError, MemberState};
 use crate::metrics::Metric;
@@ -19,19 +19,14 @@ impl Cluster {
     pub fn force_forget(&self, name: &str, is_trial: bool) -> Result<(), ForgetError> {
         let core = &self.shared.core;
         let peer = core.peer(name).ok_or(ForgetError::Unknown)?;
-        let standing = peer.standing.lock().clone();
-        if standing.state(&peer.name) != MemberState::Down || standing.may_live() {
+        let status = peer.status.lock().clone();
+        if status.state(&peer.name) != MemberState::Down || status.may_live() {
             return Err(ForgetError::NotDown);
         }
-        let awaits_failover = self.shared.claims.awaits_copies_of(name);
-        // A minority begins no failover by itself, so the operator would wait for ever.
-        if core.hot.held().contains(peer.slot) || (awaits_failover && self.may_fail_over(name)) {
+        if core.hot.held().contains(peer.slot) && !core.is_member(&peer) {
             return Err(ForgetError::HasSessions);
         }
-        if !is_trial && awaits_failover {
-            *peer.role.lock() = Role::Removed;
-            core.changed.notify_one();
-        } else if !is_trial {
+        if !is_trial {
             core.remove(&peer);
         }
         Ok(())
@@ -52,7 +47,7 @@ impl Cluster {
     pub fn owners(&self) -> Vec<Arc<str>> {
         let peers = self.shared.core.all_peers();
         let is_there = |peer: &&Arc<Peer>| {
-            peer.standing.lock().state(&peer.name) != MemberState::Leaving && peer.remote.lock().applied().is_some()
+            peer.status.lock().state(&peer.name) != MemberState::Leaving && peer.remote.lock().applied().is_some()
         };
         peers.iter().filter(is_there).map(|peer| peer.name.clone()).collect()
     }
@@ -86,7 +81,7 @@ impl Cluster {
 
 impl Core {
     /// Forgets a member on request of an operator.
-    pub(super) fn remove(&self, peer: &Peer) {
+    pub(super) fn remove(&self, peer: &Arc<Peer>) {
         self.forget(peer);
         self.give_up(&peer.name);
         self.parts.tally.add(Metric::PeerForgotten, 1);
@@ -111,8 +106,8 @@ impl Core {
     /// covers regular announcements. Weights of shared groups correct themselves.
     pub(crate) fn announce_again(&self) {
         let index = &self.parts.index;
-        let live: std::collections::HashSet<Arc<str>> = index.local_filters().into_iter().collect();
-        let announced: std::collections::HashSet<Arc<str>> = self.routes.all().into_iter().collect();
+        let live: platform::hash::HashSet<Arc<str>> = index.local_filters().into_iter().collect();
+        let announced: platform::hash::HashSet<Arc<str>> = self.routes.all().into_iter().collect();
         let differing: Vec<&Arc<str>> = live.symmetric_difference(&announced).collect();
         for filter in &differing {
             index.with_presence(filter, |is_present| {

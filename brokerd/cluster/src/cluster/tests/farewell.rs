@@ -1,9 +1,10 @@
 //! An orderly stop of a node. Its peers do not wait for it, keep its routes, and use it again.
 
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use proto::peer::{Link, member_row::State};
+use tokio::time::Instant;
 
 use super::super::MemberState;
 use super::super::members::list::list;
@@ -35,11 +36,11 @@ async fn stopping_peer_is_down_at_once() {
     b.core.farewell().await;
     a.until("the tickets are released", || a.settled().len() == 5).await;
     let peer = a.peer(&b);
-    assert_eq!(peer.standing.lock().state("b"), MemberState::Down);
+    assert_eq!(peer.status.lock().state("b"), MemberState::Down);
     assert!(!a.is_up(&b));
     assert!(a.core.parts.index.holders("x").1.contains(peer.slot), "its rows are kept for a while, masked");
-    a.until("its links are closed", || peer.standing.lock().gone_since.is_some()).await;
-    assert_eq!(peer.standing.lock().trouble, "it was stopped", "as `cluster status` says");
+    a.until("its links are closed", || peer.status.lock().gone_since.is_some()).await;
+    assert_eq!(peer.status.lock().trouble, "it was stopped", "as `cluster status` says");
     let version = a.subscribe("y", 1);
     assert!(a.core.when_live(version, Ticket { worker: 0, token: 9 }), "a SUBACK does not wait for it either");
     assert!(a.settled().iter().all(|(_, outcome)| *outcome == Outcome::Done));
@@ -52,7 +53,7 @@ async fn killed_peer_delays_no_suback() {
         connect(&[&a, &b]).await;
         let peer = a.peer(&b);
         drop(b);
-        a.until("it has ended", || peer.standing.lock().has_ended()).await;
+        a.until("it has ended", || peer.status.lock().has_ended()).await;
         // A firewall may refuse connections too. The peer then still believes its lease.
         peer.has_hung_up.store(has_hung_up, Ordering::Relaxed);
         let (now, never) = (Instant::now(), Instant::now() + Duration::from_secs(600));
@@ -79,12 +80,12 @@ async fn a_peer_that_another_node_reaches_is_not_over() {
     b.core.farewell().await;
     let (gone, other) = (a.peer(&b), a.peer(&c));
     a.until("it is down everywhere", || {
-        let listed = other.standing.lock().list.clone();
-        gone.standing.lock().down_since.is_some() && listed.has("c", 1) && !listed.has("b", 1)
+        let listed = other.status.lock().list.clone();
+        gone.status.lock().down_since.is_some() && listed.has("c", 1) && !listed.has("b", 1)
     })
     .await;
     assert!(a.core.is_over("b"));
-    other.standing.lock().list = list(&[("b", 1, State::Up), ("c", 1, State::Up)]);
+    other.status.lock().list = list(&[("b", 1, State::Up), ("c", 1, State::Up)]);
     assert!(!a.core.is_over("b"));
 }
 
@@ -94,12 +95,12 @@ async fn restarted_peer_is_used_again() {
     connect(&[&a, &b]).await;
     b.core.farewell().await;
     a.until("it is down", || !a.is_up(&b)).await;
-    let last_words = a.peer(&b).standing.lock().list.clone();
+    let last_words = a.peer(&b).status.lock().list.clone();
     assert!(!last_words.is_empty());
     drop(b);
     let b = patient("b", 2).await;
     connect(&[&a, &b]).await;
-    a.peer(&b).standing.lock().list = last_words;
+    a.peer(&b).status.lock().list = last_words;
     a.core.changed.notify_one();
     let mut looked_rx = a.looks();
     for _ in 0..2 {

@@ -1,9 +1,10 @@
 //! Flooding in a large cluster. Each test has one thread, so nothing else runs between two of its awaits.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use mqtt::{Message, Qos};
+use tokio::time::Instant;
 
 use super::node::{Node, connect};
 use crate::cluster::messages::queue::Queue;

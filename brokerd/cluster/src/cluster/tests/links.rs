@@ -1,11 +1,12 @@
 //! Routes, leases, refusals and readiness over real streams.
 
 use std::net::IpAddr;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use proto::peer::Link;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
+use tokio::time::Instant;
 
 use super::super::MemberState;
 use super::super::gossip::PublishedState;
@@ -111,7 +112,7 @@ async fn trap_1_sync_needs_rows_of_the_question() {
     let hash = peer.remote.lock().head().hash;
     dial::lease_answered(&a.core, &peer, &answer(ask(), 5, 8, hash));
     assert!(!floods());
-    a.core.renew(&peer, 6, address, Instant::now());
+    a.core.renew(peer.clone(), 6, address, Instant::now()).unwrap();
     assert!(a.core.parts.index.holders("x").1.is_empty());
     assert!(!a.core.up().contains(peer.slot), "until the hello of the new generation");
 }
@@ -188,7 +189,7 @@ async fn a_new_generation_starts_anew_and_the_old_rows_are_gone() {
     connect(&[&a, &again]).await;
     assert!(a.core.parts.index.holders("old").1.is_empty());
     assert!(a.core.parts.index.holders("new").1.contains(a.slot(&again)));
-    assert_eq!(a.peer(&again).standing.lock().generation, 2);
+    assert_eq!(a.peer(&again).status.lock().generation, 2);
 }
 
 #[tokio::test]
@@ -214,10 +215,10 @@ async fn duplicate_node_name_is_refused() {
         "{why}"
     );
     assert!(!*copy.ready_rx.borrow(), "its clients would be alone");
-    assert!(a.is_synced(&b) && a.peer(&b).standing.lock().address == b.address, "the first one stays");
+    assert!(a.is_synced(&b) && a.peer(&b).status.lock().address == b.address, "the first one stays");
     drop(b);
     a.until("the other one has its place", || a.is_synced(&copy)).await;
-    assert_eq!(a.peer(&copy).standing.lock().generation, 2);
+    assert_eq!(a.peer(&copy).status.lock().generation, 2);
     a.until("the alarm is over", || !is_told(&a)).await;
     // Generations are comparable only on one machine. The first node returns although its generation is lower.
     drop(copy);
@@ -226,7 +227,7 @@ async fn duplicate_node_name_is_refused() {
         node.sees(&[a.sight(), again.sight()]);
     }
     a.until("the first one is back", || a.is_synced(&again)).await;
-    assert_eq!(a.peer(&again).standing.lock().generation, 1);
+    assert_eq!(a.peer(&again).status.lock().generation, 1);
 }
 
 #[tokio::test]
@@ -292,7 +293,7 @@ async fn trap_16_joiner_waits_for_members_of_its_seed() {
     let c = Node::start_as("c", Plan { has_seeds: true, ..Plan::default() }).await;
     c.sees(&[c.sight(), a.sight()]);
     c.until("it is in sync with its seed, which lists it", || {
-        let lists_both = |node: &Node| node.peer(&a).standing.lock().list.names().count() == 3;
+        let lists_both = |node: &Node| node.peer(&a).status.lock().list.names().count() == 3;
         c.is_synced(&a) && lists_both(&c)
     })
     .await;
@@ -300,7 +301,7 @@ async fn trap_16_joiner_waits_for_members_of_its_seed() {
     c.sees(&[c.sight(), a.sight(), b.sight()]);
     c.until("it is ready", || *c.ready_rx.borrow()).await;
     assert!(c.is_synced(&b));
-    b.until("c is up there too", || b.peer(&c).standing.lock().state("c") == MemberState::Up).await;
+    b.until("c is up there too", || b.peer(&c).status.lock().state("c") == MemberState::Up).await;
 }
 
 #[tokio::test]
@@ -325,11 +326,11 @@ async fn trap_12_killed_peer_is_down_after_gossip() {
     sight.alive = false;
     a.sees(&[a.sight(), sight.clone()]);
     let peer = a.peer(&b);
-    a.until("it has heard gossip", || peer.standing.lock().sight == Sight::Dead).await;
+    a.until("it has heard gossip", || peer.status.lock().sight == Sight::Dead).await;
     assert!(a.is_up(&b), "gossip alone does not make it down: its stream is there");
     drop(b);
     a.until("it is down", || !a.core.up().contains(peer.slot)).await;
-    assert_eq!(peer.standing.lock().state("b"), MemberState::Down);
+    assert_eq!(peer.status.lock().state("b"), MemberState::Down);
     assert!(a.core.parts.index.holders("x").1.contains(peer.slot), "its rows are kept for a while, masked");
 }
 
@@ -362,7 +363,7 @@ async fn down_peer_is_masked_until_it_answers() {
     wrong.address.set_port(1);
     let peer = a.peer(&b);
     a.sees(&[a.sight(), wrong.clone()]);
-    a.until("it has heard it", || peer.standing.lock().address == wrong.address).await;
+    a.until("it has heard it", || peer.status.lock().address == wrong.address).await;
     a.cut(&b);
     a.until("b is down", || !a.is_up(&b)).await;
     assert!(a.core.parts.index.holders("x").1.contains(peer.slot), "masked, not forgotten");
@@ -387,7 +388,7 @@ async fn rows_of_a_peer_that_stays_down_are_forgotten_after_the_grace() {
     drop(b);
     a.until("the row is forgotten", || a.core.parts.index.holders("x").1.is_empty()).await;
     assert!(killed.elapsed() >= Duration::from_millis(400));
-    let is_listed = a.core.peer("b").is_some_and(|peer| peer.standing.lock().state("b") == MemberState::Down);
+    let is_listed = a.core.peer("b").is_some_and(|peer| peer.status.lock().state("b") == MemberState::Down);
     assert!(is_listed, "as long as gossip knows of it");
 }
 

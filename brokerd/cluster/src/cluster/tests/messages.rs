@@ -52,7 +52,7 @@ async fn returned_peer_is_flooded_until_sessions_settle() {
     let b = Node::start_as("b", Plan { generation: 2, ..Plan::default() }).await;
     a.sees(&[a.sight(), b.sight()]);
     b.sees(&[a.sight(), b.sight()]);
-    let is_up = || a.peer(&b).standing.lock().state("b") == MemberState::Up;
+    let is_up = || a.peer(&b).status.lock().state("b") == MemberState::Up;
     a.until("it is up, and has no rows", || is_up() && a.peer(&b).remote.lock().len() == 0).await;
     a.forward(&b, "x", 1..3);
     a.until("they are held for others", || a.core.orphaned().len() == 1 && a.count("messages.forward.acked") == 2)
@@ -187,7 +187,7 @@ async fn isolated_node_catches_up_in_order() {
     b.until("it has them", || b.post.delivered.lock().len() == 5).await;
     let slot = a.slot(&b);
     a.core.part(&a.peer(&b));
-    a.peer(&b).standing.lock().down_since = Some(std::time::Instant::now());
+    a.peer(&b).status.lock().down_since = Some(tokio::time::Instant::now());
     a.until("nobody waits", || a.settled().len() == 5).await;
     assert!(a.core.away().contains(slot) && !a.core.up().contains(slot));
     a.forward(&b, "x", 6..9);

@@ -5,17 +5,19 @@ use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use mqtt::{Message, MessageId, Qos};
 use parking_lot::Mutex;
+use platform::watch;
 use tokio::net::TcpListener;
-use tokio::sync::{Notify, watch};
+use tokio::sync::Notify;
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 
 use super::super::discovery::Outlook;
 use super::super::gossip::{GossipMember, Members, PublishedState, RouteHead};
-use super::super::overseer::{GossipPublisher, Overseer, Registry};
+use super::super::overseer::{GossipPublisher, Monitor, Registry};
 use super::super::secret::Ring;
 use super::super::versions;
 use crate::cluster::links::identity::Identity;
@@ -179,6 +181,7 @@ pub(super) fn settings(cluster: &str, secret: &str) -> config::Cluster {
         claim_timeout: Duration::from_millis(500),
         join_timeout: Duration::from_secs(60),
         peer_timeout: Duration::from_secs(2),
+        pair_timeout: Duration::from_secs(20),
         down_after: Duration::from_secs(5),
         route_grace: Duration::from_secs(60),
         tombstone_ttl: Duration::from_secs(3600),
@@ -204,6 +207,7 @@ impl Node {
         (plan.settings)(&mut settings);
         let parts = Parts {
             sessions_move: plan.sessions_move,
+            has_replicas: false,
             alarms: Arc::default(),
             tickets: Default::default(),
             identity: Identity::new(name, plan.cluster, Ring::derive(plan.secret, [], plan.cluster)).unwrap(),
@@ -229,7 +233,7 @@ impl Node {
         let (ready_tx, ready_rx) = watch::channel(false);
         let (failed_tx, failed_rx) = watch::channel(None);
         let (looked_tx, looked_rx) = watch::channel(0);
-        let overseer = Overseer {
+        let overseer = Monitor {
             core: core.clone(),
             members: members_tx.subscribe(),
             publisher: Arc::new(Silent),
@@ -246,7 +250,7 @@ impl Node {
             known_peers: KnownPeers::new().0,
         };
         let mut tasks = JoinSet::new();
-        tasks.spawn(accept::run(core.clone(), listener));
+        tasks.spawn(accept::run(core.clone(), crate::cluster::links::port::Port::Tcp(listener)));
         tasks.spawn(retained::run(core.clone()));
         tasks.spawn(overseer.run());
         let for_rows = core.clone();
@@ -320,7 +324,7 @@ impl Node {
     }
     pub(super) fn is_synced(&self, other: &Self) -> bool {
         self.core.peer(&other.name).is_some_and(|peer| {
-            let is_this_life = peer.standing.lock().generation == other.core.generation();
+            let is_this_life = peer.status.lock().generation == other.core.generation();
             is_this_life && self.core.up().contains(peer.slot) && self.core.hot.is_in_sync(peer.slot, Instant::now())
         })
     }

@@ -44,6 +44,7 @@ async fn start_as(generation: u64, node: &str, cluster: &str, secret: &str, seed
     let (seeds_of_node, generations) = (remembered.clone(), AtomicU64::new(100));
     let inputs = Inputs {
         sessions_move: false,
+        has_replicas: false,
         alarms: Arc::default(),
         tickets: Default::default(),
         clock: Arc::new(Clock::new(0, settings.max_clock_skew)),

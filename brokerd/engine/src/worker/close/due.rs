@@ -21,7 +21,7 @@ fn is_sending(entry: &mut Entry) -> bool {
 impl Shard {
     pub(crate) fn session_due(&mut self, slot: u32) {
         let (now, write_buffer) = (self.turn.now, self.shared.settings.session.write_buffer);
-        let Some(entry) = self.sessions.at_mut(slot).filter(|entry| !entry.is_departing) else {
+        let Some(entry) = self.sessions.at_mut(slot).filter(|entry| !entry.is_moving()) else {
             return;
         };
         match entry.session.due(now) {
@@ -35,8 +35,8 @@ impl Shard {
             Due::Unauthenticated => self.close(slot, Closing::Server(ReasonCode::NotAuthorized)),
             Due::Will(message) => {
                 let (client_id, identity) = (entry.session.client_id().clone(), entry.identity.clone());
-                let epoch = entry.will_epoch;
-                self.send_own_will(&client_id, &identity, epoch, message);
+                let (epoch, is_stored) = (entry.will_epoch, entry.sid().is_some());
+                self.send_own_will(&client_id, &identity, epoch, message, is_stored);
                 self.save(slot);
             }
             Due::Expired => self.end(slot, Metric::SessionTerminated),

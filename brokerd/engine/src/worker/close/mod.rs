@@ -73,7 +73,7 @@ impl Shard {
         self.intake.paced.forget(entry.handle(slot));
         self.intake.greedy -= usize::from(conn.is_greedy);
         let (client_id, identity) = (entry.session.client_id().clone(), entry.identity.clone());
-        let (had_will, epoch) = (entry.session.will().is_some(), entry.will_epoch);
+        let (had_will, epoch, is_stored) = (entry.session.will().is_some(), entry.will_epoch, entry.sid().is_some());
         let will = entry.session.detach(closing, now);
         let will_is_deleted = had_will && will.is_none() && entry.session.will().is_none();
         let (is_over, has_own_queue) = (entry.session.expiry() == 0, entry.own_queue() != 0);
@@ -93,9 +93,9 @@ impl Shard {
         match will {
             // The new owner of the session waits for this will.
             Some(will) if closing == Closing::Server(ReasonCode::SessionTakenOver) => {
-                self.send_will(&client_id, &identity, epoch, will);
+                self.send_will(&client_id, &identity, epoch, will, is_stored);
             }
-            Some(will) => self.send_own_will(&client_id, &identity, epoch, will),
+            Some(will) => self.send_own_will(&client_id, &identity, epoch, will, is_stored),
             None if will_is_deleted => self.withdraw_will(&client_id, epoch),
             None => self.will_waits(slot),
         }
@@ -128,7 +128,7 @@ impl Shard {
         let (client_id, identity) = (entry.session.client_id().clone(), entry.identity.clone());
         let of_others: Vec<Granted> = entry.session.subscriptions_of_others().cloned().collect();
         let gone = entry.session.end_subscriptions();
-        let (epoch, will_epoch) = (entry.epoch, entry.will_epoch);
+        let (epoch, will_epoch, is_stored) = (entry.epoch, entry.will_epoch, entry.sid().is_some());
         self.turn.paused.remove(&entry.handle(slot));
         let left = self.reclaim(slot, of_others.iter().cloned(), true);
         self.forget(slot);
@@ -138,7 +138,7 @@ impl Shard {
         self.counters.inc(why);
         self.pass_on(slot, left);
         if let Some(will) = will {
-            self.send_own_will(&client_id, &identity, will_epoch, will);
+            self.send_own_will(&client_id, &identity, will_epoch, will, is_stored);
         }
         if !self.claims.wills.ends(&client_id, epoch) {
             self.shared.elsewhere.release(&client_id, epoch);

@@ -13,11 +13,11 @@ use crate::worker::shard::handle::Handle;
 use crate::worker::shard::intake::PARTING;
 
 /// Long enough for the client to receive and read the last packet over a slow network.
-const PATIENCE: Duration = Duration::from_secs(3);
+const TIMEOUT: Duration = Duration::from_secs(3);
 /// The limit while the node stops.
 const LAST_PATIENCE: Duration = Duration::from_millis(500);
 /// A client that is sending an oversized packet reads nothing before it has sent all of it.
-const MOST: usize = 16 << 20;
+const LIMIT: usize = 16 << 20;
 /// Says goodbye to a client without a session, and closes its socket in a separate task.
 pub(crate) fn close_without_session(shard: &Handle, transport: Transport) {
     transport.close();
@@ -28,7 +28,7 @@ pub(crate) async fn part(shard: Handle, transport: Transport) {
     let places = shard.look().intake.parting.clone();
     if let Ok(_place) = places.try_acquire() {
         transport.end(); // only after all other work for the closed connection is done
-        let _ = timeout(PATIENCE, drop_rest(&shard, &transport)).await;
+        let _ = timeout(TIMEOUT, drop_rest(&shard, &transport)).await;
     }
 }
 
@@ -38,7 +38,7 @@ pub(crate) async fn all_parted(shard: &Handle) {
 }
 
 async fn drop_rest(shard: &Handle, transport: &Transport) -> io::Result<()> {
-    let mut left = MOST;
+    let mut left = LIMIT;
     loop {
         poll_fn(|cx| transport.poll_socket_ready(cx)).await?;
         let read = transport.skip(&mut shard.look().intake.buffer);

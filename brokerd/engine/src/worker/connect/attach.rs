@@ -12,7 +12,7 @@ use super::refuse::refuse;
 use crate::access::Identity;
 use crate::listener::Connected;
 use crate::metrics::Metric;
-use crate::registry::{Claim, Epoch, Grant, Loss};
+use crate::registry::{Claim, Epoch, Grant, Loss, Refusal, Service};
 use crate::time::wall_millis;
 use crate::transport::Transport;
 use crate::worker::sessions::connection::Conn;
@@ -20,9 +20,9 @@ use crate::worker::sessions::history::History;
 use crate::worker::shard::Shard;
 use crate::worker::shard::handle::Handle;
 use crate::worker::shard::new_connections::{Client, Handover};
-use crate::worker::shard::refusals::{ANOTHERS, Caller};
+use crate::worker::shard::refusals::{ANOTHERS, Caller, OUT_OF_REACH};
 use crate::worker::takeover::claiming::{By, Claiming};
-use crate::worker::takeover::{locate, resume, shared_store};
+use crate::worker::takeover::{locate, resume, shared_store, transfer};
 
 const NEEDS_LOGIN: &str = "its listener requires a login since a reload";
 
@@ -38,21 +38,39 @@ pub(crate) async fn attach(shard: Handle, transport: Transport, client: Client) 
     let caller = || Caller::of(&connected, &client_id, negotiated.username.as_deref());
     let denied = || Caller { cause: Some(ANOTHERS), ..caller() };
     // Check before claiming: a refused client must not take the id from its owner.
-    let unavailable =
-        || Some((ReasonCode::ServerUnavailable, Some(shard.borrow().unavailability(&negotiated, &connected)?)));
+    let unavailable = || Some((ReasonCode::ServerUnavailable, Some(shard.borrow().unavailability(&connected)?)));
     let refusal = shard.borrow().refusal(&client_id, &identity).or_else(unavailable);
     if let Some((reason, cause)) = refusal {
         return refuse(&shard, transport, recipient, Caller { cause, ..caller() }, &reason.into()).await;
     }
     // A new user must not get the session of a deleted user with the same name.
     negotiated.clean_start |= shard.borrow().has_former_session(&client_id);
-    let Taken { granted, place, entrusted, ended } = take(&shard, &negotiated, &identity).await;
+    let (taken, in_progress) = loop {
+        let is_persistent = (!negotiated.clean_start && !negotiated.is_assigned) || negotiated.session_expiry > 0;
+        let admitted = if is_persistent { transfer::admit(&shard).await } else { Ok(None) };
+        let Ok(in_progress) = admitted else {
+            let caller = Caller { cause: Some(OUT_OF_REACH), ..caller() };
+            return refuse(&shard, transport, recipient, caller, &ReasonCode::ServerUnavailable.into()).await;
+        };
+        let taken = take(&shard, &negotiated, &identity, in_progress.is_some()).await;
+        let has_failed = matches!(taken.granted, Err(Refusal::Silent)) || (taken.place.is_err() && taken.ended.is_ok());
+        // A change of the view has interrupted the attempt.
+        if !(has_failed && in_progress.is_some() && shard.borrow().shared.forward.service() == Service::Paused) {
+            break (taken, in_progress);
+        }
+    };
+    let Taken { granted, place, entrusted, ended } = taken;
+    if granted == Err(Refusal::Silent) {
+        let caller = Caller { cause: Some(OUT_OF_REACH), ..caller() };
+        return refuse(&shard, transport, recipient, caller, &ReasonCode::ServerUnavailable.into()).await;
+    }
     let Ok(grant) = granted else {
         // On another node, the client id belongs to another user's session.
         return refuse(&shard, transport, recipient, denied(), &ReasonCode::NotAuthorized.into()).await;
     };
     let given_up = || withdraw(&shard, &client_id, entrusted);
-    let is_elsewhere = place.is_err() && grant.previous.is_some();
+    // With replicas, the session may be in an offline store. A release would tell the registrar that it has ended.
+    let is_elsewhere = place.is_err() && (grant.previous.is_some() || in_progress.is_some());
     if let Err(loss) = ended {
         // Another node got the client id after the grant. This connection has lost, and the session's data here moves
         // on to that node.
@@ -98,7 +116,7 @@ pub(crate) async fn attach(shard: Handle, transport: Transport, client: Client) 
 }
 
 struct Taken {
-    granted: Result<Grant, crate::registry::Refusal>,
+    granted: Result<Grant, Refusal>,
     /// The session's number in the store, if the session is new.
     place: Result<Option<Sid>, StoreError>,
     /// The epoch under which another node holds the will, or 0.
@@ -107,10 +125,10 @@ struct Taken {
     ended: Result<(), Loss>,
 }
 
-async fn take(shard: &Handle, negotiated: &Negotiated, identity: &Identity) -> Taken {
+async fn take(shard: &Handle, negotiated: &Negotiated, identity: &Identity, is_replicated: bool) -> Taken {
     let (shared, claim) = {
         let shard = shard.borrow();
-        (shard.shared.clone(), shard.claim(negotiated, identity))
+        (shard.shared.clone(), Claim { needs_registrar: is_replicated, ..shard.claim(negotiated, identity) })
     };
     let (claiming, mut granted) = Claiming::ask(shard, claim.clone(), By::Client).await;
     let mut place = match &mut granted {
@@ -162,6 +180,7 @@ async fn settle(
         // Clients that need nothing from the store may still connect.
         Some(_) if negotiated.session_expiry > 0 && is_far_behind => Err(StoreError::Full),
         Some(store) if store.caps().is_shared => shared_store::ready(shard, &store, negotiated, claim, grant).await,
+        Some(store) if claim.needs_registrar => transfer::ready(shard, &store, negotiated, grant).await,
         store => locate::ready(shard, store.as_ref(), negotiated, grant).await,
     }
 }

@@ -3,15 +3,14 @@
 use std::sync::Arc;
 
 use mqtt::ReasonCode;
-use mqtt::session::Negotiated;
 
 use crate::access::{Identity, Standing};
 use crate::listener::{Connected, State};
 use crate::metrics::Metric;
 use crate::overload::Step;
-use crate::registry::{Epoch, Quorum};
+use crate::registry::Epoch;
 use crate::worker::shard::Shard;
-use crate::worker::shard::refusals::{ANOTHERS, OUT_OF_REACH};
+use crate::worker::shard::refusals::ANOTHERS;
 
 impl Shard {
     /// Why a client gets no session. Under memory pressure, clients with an existing session may still connect, because
@@ -28,17 +27,9 @@ impl Shard {
     }
 
     /// Why this node is the wrong place for a client's session at the moment.
-    pub(crate) fn unavailability(&self, negotiated: &Negotiated, connected: &Connected) -> Option<&'static str> {
+    pub(crate) fn unavailability(&self, connected: &Connected) -> Option<&'static str> {
         if connected.through().state() == State::Drained {
             return Some("its listener was drained before its CONNECT arrived"); // the node may be about to leave
-        }
-        let resumes = !negotiated.clean_start && !negotiated.is_assigned;
-        if (resumes || negotiated.session_expiry > 0) && self.shared.elsewhere.quorum() == Quorum::Minority {
-            let entry = self.sessions.find(&negotiated.client_id).and_then(|slot| self.sessions.at(slot));
-            if !resumes || entry.is_none_or(|entry| entry.is_departing) {
-                self.counters.inc(Metric::NoQuorumRefused);
-                return Some(OUT_OF_REACH);
-            }
         }
         None
     }

@@ -8,7 +8,7 @@ use store::Op;
 
 use crate::access::Identity;
 use crate::metrics::Metric;
-use crate::registry::{delayed_id, is_sent_once, is_will};
+use crate::registry::{Service, delayed_id, is_delayed, is_sent_once, is_will};
 use crate::router::Outcome;
 use crate::time::wall_millis;
 use crate::worker::journal::records;
@@ -17,13 +17,13 @@ use crate::worker::shard::delayed::Held;
 use crate::worker::shard::turn::Waiting;
 
 /// The longest delay, 497 days as in EMQX. A larger number is a time in seconds since 1970.
-const LONGEST: u64 = 42_949_670;
+const MAX_VALUE: u64 = 42_949_670;
 /// Due messages per turn, so that many of them at once do not delay other work.
 const AT_ONCE: usize = 256;
 
 /// How many milliseconds due messages wait for room in the store. After that they are published anyway, because they
 /// may be what fills the store.
-const PATIENCE: u64 = 60_000;
+const WAIT_LIMIT: u64 = 60_000;
 
 /// Stands for the client id in delayed messages of operators, to whom no rules apply. No client has an empty id.
 pub(super) const OPERATOR: &str = "";
@@ -37,8 +37,8 @@ pub fn delayed_topic(name: &str) -> Option<&str> {
 /// Returns the delay in seconds and the inner topic. `now` is in seconds since 1970.
 pub(crate) fn parse(name: &str, now: u64) -> Option<(u64, &str)> {
     let (number, inner) = topic::parse_delayed(name)?;
-    let delay = if number <= LONGEST { number } else { number.saturating_sub(now) };
-    (delay <= LONGEST).then_some((delay, inner))
+    let delay = if number <= MAX_VALUE { number } else { number.saturating_sub(now) };
+    (delay <= MAX_VALUE).then_some((delay, inner))
 }
 
 impl Shard {
@@ -105,7 +105,7 @@ impl Shard {
             self.delayed.full_since = None;
             return false;
         }
-        let is_patient = now.since(*self.delayed.full_since.get_or_insert(now)) < PATIENCE;
+        let is_patient = now.since(*self.delayed.full_since.get_or_insert(now)) < WAIT_LIMIT;
         if is_patient {
             self.delayed.not_before = now.after_secs(1);
         }
@@ -123,7 +123,8 @@ impl Shard {
     /// not wait.
     pub(crate) fn publish_once(&mut self, id: MessageId, client_id: &str, identity: &Identity, message: Message) {
         // Another node may have considered this one dead and published the message.
-        if is_sent_once(message.id) && !self.shared.elsewhere.is_first_copy(message.id) {
+        let is_only_here = self.turn.service.is_replicated() && is_delayed(message.id);
+        if is_sent_once(message.id) && !is_only_here && !self.shared.elsewhere.is_first_copy(message.id) {
             return self.forget_delayed(id);
         }
         let (qos, size, is_will) = (message.qos, message.heap_size(), is_will(id));
@@ -135,9 +136,12 @@ impl Shard {
             is_awaited.then(|| shard.turn.wait(shard.worker, waiting))
         };
         let routed = self.publish_late(client_id, identity, message, ticket);
-        // If all receivers are here, the joint QoS 2 batch reaches the store before this worker's next changes. So the
+        // If all receivers are here, the transaction QoS 2 batch reaches the store before this worker's next changes. So the
         // stored copy can be removed now.
-        let is_kept_first = routed.is_all_here && qos == Qos::ExactlyOnce;
+        let is_kept_first = match routed.is_in_outbox {
+            true => !is_will,
+            false => routed.is_all_here && qos == Qos::ExactlyOnce && !(is_will && self.turn.service.is_replicated()),
+        };
         match routed.ticket {
             Some(_) if !is_kept_first => {
                 if is_will {
@@ -153,6 +157,9 @@ impl Shard {
 
     pub(crate) fn released(&mut self, id: MessageId, size: usize) {
         self.shared.delayed.give_back(size);
+        if let Some(client_id) = self.claims.wills.client_of(id).filter(|_| self.turn.service.is_replicated()) {
+            self.shared.elsewhere.withdraw(client_id, crate::registry::Epoch(id.sequence));
+        }
         self.forget_delayed(id);
     }
 
@@ -161,7 +168,9 @@ impl Shard {
         if let Some((client_id, epoch)) = self.claims.wills.over(id) {
             self.shared.elsewhere.release(&client_id, epoch);
         }
-        if self.shared.store.is_some() {
+        // A commit would fail, and close the connections of clean sessions that wait for it.
+        let is_refused = is_will(id) && self.turn.service == Service::Refusing;
+        if self.shared.store.is_some() && !is_refused {
             self.note(Op::DropDelayed(id));
         }
     }

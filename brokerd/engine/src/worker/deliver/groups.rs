@@ -52,7 +52,7 @@ impl Shard {
     ) {
         for Chosen { group, target } in chosen {
             if let Target::Here(member) = target {
-                let for_group = ForGroup { group: group.clone(), key, hops: 0 };
+                let for_group = ForGroup { group: group.clone(), key, hops: 0, floor: self.outbox.floor() };
                 if member.worker == self.worker {
                     self.deliver_to_member(message, Some(member), &for_group, None);
                 } else {
@@ -72,15 +72,15 @@ impl Shard {
             if let Target::There(peer) = one.target
                 && chosen.iter().all(|other| other.group != one.group)
             {
-                self.keep_for_member(peer, message, ForGroup { group: one.group.clone(), key, hops: 0 });
+                self.keep_for_member(peer, message, ForGroup { group: one.group.clone(), key, hops: 0, floor: 0 });
                 chosen.push(one);
             }
         }
     }
 
     fn keep_for_member(&mut self, peer: PeerSlot, message: &SharedMessage, for_group: ForGroup) {
-        let ForGroup { group, key, hops } = for_group;
-        let share = Share { serve: vec![group], key, hops, only_groups: true, waits: true, ..Share::default() };
+        let ForGroup { group, key, hops, floor } = for_group;
+        let share = Share { serve: vec![group], key, hops, floor, only_groups: true, waits: true, ..Share::default() };
         let outbound =
             Outbound { message: message.clone(), ticket: None, share: Some(Arc::new(share)), retained_at: 0 };
         self.turn.send(peer, outbound);
@@ -110,6 +110,14 @@ impl Shard {
         let Some(member) = member.filter(is_here) else {
             return self.redispatch(message, for_group, done);
         };
+        if self.turn.service.is_replicated() && message.qos != Qos::AtMostOnce {
+            // Of the two sessions that exist during a move, one is deleted.
+            if let Some(entry) = self.sessions.at(member.session).filter(|entry| entry.is_moving()) {
+                return self.queue_for_group(message, for_group, Some(entry.handle(member.session)), done);
+            }
+            self.note_receipt(message, for_group);
+            self.receipt(done.cloned());
+        }
         let retain = message.retain && member.flags & Subscriber::RETAIN_AS_PUBLISHED != 0;
         let subscription_ids =
             if member.subscription_id == 0 { Box::default() } else { [member.subscription_id].into() };
@@ -135,7 +143,20 @@ impl Shard {
         for_group: &ForGroup,
         done: Option<&Arc<OnDelivered>>,
     ) {
-        let ForGroup { group, key, hops } = for_group;
+        if self.turn.service.is_replicated() && message.qos != Qos::AtMostOnce {
+            self.queue_for_group(message, for_group, None, done);
+        } else {
+            self.choose_again(message, for_group, done);
+        }
+    }
+
+    pub(super) fn choose_again(
+        &mut self,
+        message: &SharedMessage,
+        for_group: &ForGroup,
+        done: Option<&Arc<OnDelivered>>,
+    ) {
+        let ForGroup { group, key, hops, floor } = for_group;
         let (groups, forward) = (self.shared.index.groups(), &self.shared.forward);
         // Read first, so that a peer that is returning right now is in one of the two sets.
         let away = if message.qos == Qos::AtMostOnce { PeerSet::default() } else { forward.away() };
@@ -166,7 +187,7 @@ impl Shard {
             return;
         };
         self.counters.inc(Metric::SharedRedispatched);
-        let for_group = ForGroup { group: group.clone(), key: *key, hops: hops + 1 };
+        let for_group = ForGroup { group: group.clone(), key: *key, hops: hops + 1, floor: *floor };
         match target {
             Target::Here(member) if member.worker == self.worker => {
                 self.deliver_to_member(message, Some(&member), &for_group, done);
@@ -180,8 +201,8 @@ impl Shard {
             Target::There(peer) => {
                 let waiting = Waiting::Redispatched { done: done.cloned() };
                 let ticket = (message.qos != Qos::AtMostOnce).then(|| self.turn.wait(self.worker, waiting));
-                let ForGroup { group, key, hops } = for_group;
-                let share = Share { serve: vec![group], key, hops, only_groups: true, ..Share::default() };
+                let ForGroup { group, key, hops, floor } = for_group;
+                let share = Share { serve: vec![group], key, hops, floor, only_groups: true, ..Share::default() };
                 let outbound =
                     Outbound { message: message.clone(), ticket, share: Some(Arc::new(share)), retained_at: 0 };
                 self.turn.send(peer, outbound);
@@ -198,15 +219,15 @@ pub(crate) fn share(
     plain: PeerSet,
     flooded: PeerSet,
     chosen: &[Chosen],
-    key: u64,
+    (key, floor): (u64, u64),
 ) -> Option<Arc<Share>> {
     let is_its = |chosen: &&Chosen| chosen.target == Target::There(peer);
     let serve: Vec<Arc<str>> = chosen.iter().filter(is_its).map(|chosen| chosen.group.clone()).collect();
     if !flooded.contains(peer) {
-        let share = Share { serve, key, only_groups: !plain.contains(peer), ..Share::default() };
+        let share = Share { serve, key, floor, only_groups: !plain.contains(peer), ..Share::default() };
         return (!share.serve.is_empty()).then(|| Arc::new(share));
     }
     let served = chosen.iter().filter(|chosen| !is_its(chosen)).map(|chosen| chosen.group.clone()).collect();
     let is_guess = serve.is_empty() && !plain.contains(peer);
-    Some(Arc::new(Share { serve, served, flooded, is_guess, key, ..Share::default() }))
+    Some(Arc::new(Share { serve, served, flooded, is_guess, key, floor, ..Share::default() }))
 }

@@ -10,7 +10,7 @@ use crate::metrics::Metric;
 use crate::registry::is_will;
 use crate::router::{self, OnDelivered, Subscriber, publisher_key};
 use crate::time::wall_millis;
-use crate::worker::journal::transaction::Joint;
+use crate::worker::journal::transaction::Transaction;
 use crate::worker::shard::Shard;
 use crate::worker::shard::own_queues::NEEDS_RECEIPT;
 
@@ -19,7 +19,7 @@ impl Shard {
         &mut self,
         batch: Vec<router::Delivery>,
         done: Option<Arc<OnDelivered>>,
-        joint: Option<Arc<Joint>>,
+        transaction: Option<Arc<Transaction>>,
     ) {
         let mark = self.journal.mark();
         self.out.overflows = false;
@@ -42,15 +42,15 @@ impl Shard {
         if let Some(done) = done.as_ref().filter(|_| self.out.overflows) {
             done.fail(); // the publishers were accepted too late
         }
-        if let Some(joint) = joint {
-            self.journal.join(joint, self.worker, mark);
+        if let Some(transaction) = transaction {
+            self.journal.join(transaction, self.worker, mark);
             self.flush_soon();
         }
         self.receipt(done);
     }
 
     /// The publisher's own session, if it has moved here and uses No Local.
-    fn own_among(&self, subscribers: &[Subscriber], publisher: u64) -> Option<u32> {
+    pub(crate) fn own_among(&self, subscribers: &[Subscriber], publisher: u64) -> Option<u32> {
         let is_own = |one: &&Subscriber| {
             let entry = self.sessions.at(one.session);
             one.flags & Subscriber::NO_LOCAL != 0

@@ -6,11 +6,12 @@ use std::time::Duration;
 use mqtt::session::Granted;
 
 use crate::router::Presence;
+use crate::worker::sessions::entry::Stay;
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;
 
 /// Milliseconds between checks of a member with waiting messages, if `persistence.queue_wait` is 0.
-const LOOK: u64 = 1_000;
+const CHECK_INTERVAL: u64 = 1_000;
 
 impl Shard {
     pub(crate) fn members_return(&self, slot: u32) {
@@ -58,7 +59,7 @@ impl Shard {
     fn look_later(&self, member: SessionHandle) {
         let Some(entry) = self.sessions.get(member) else { return };
         let due = entry.history.delivered + (entry.session.depths().2 as u64).div_ceil(2);
-        let wait = Some(self.shared.settings.queue_wait).filter(|wait| *wait > 0).unwrap_or(LOOK);
+        let wait = Some(self.shared.settings.queue_wait).filter(|wait| *wait > 0).unwrap_or(CHECK_INTERVAL);
         self.later(Duration::from_millis(wait), move |shard| shard.look_at_member(member, due));
     }
 
@@ -89,7 +90,8 @@ impl Shard {
     /// Gives a member's waiting messages to other members. This applies to groups with another member of at least this
     /// presence. `in_flight` includes unacknowledged messages.
     fn leave_to_others(&mut self, slot: u32, presence: Presence, in_flight: bool) {
-        let Some(entry) = self.sessions.at(slot) else { return };
+        // The former node of a session that is not settled may have the same messages.
+        let Some(entry) = self.sessions.at(slot).filter(|entry| entry.stay == Stay::Settled) else { return };
         let granted = entry.session.shared_subscriptions().filter(|granted| self.has(&granted.filter, presence));
         let with_others: Vec<Granted> = granted.cloned().collect();
         if !with_others.is_empty() {

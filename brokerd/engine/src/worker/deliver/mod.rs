@@ -1,11 +1,13 @@
 //! Delivers messages to all receivers: sessions of this worker, other workers, and peers.
 
+pub(super) mod after_crash;
 pub(super) mod delayed;
 pub(super) mod flush;
 pub(super) mod groups;
 pub(super) mod here;
 pub(super) mod members;
 pub(super) mod message_traces;
+mod outbox;
 pub(super) mod passing;
 pub(super) mod presence;
 pub(super) mod publish;

@@ -39,7 +39,9 @@ impl Shard {
     /// would miss the confirmation.
     pub(crate) fn pass_on(&mut self, slot: u32, left: Option<Left>) {
         let Some(Left { of_groups, gone }) = left else { return };
-        let entry = self.sessions.at(slot).filter(|entry| !entry.is_departing && !self.is_stopping);
+        // With replicas, the same commit puts them into the outbox.
+        let may_wait = !self.is_stopping && !self.turn.service.is_replicated();
+        let entry = self.sessions.at(slot).filter(|entry| !entry.is_departing && may_wait);
         let Some(sid) = entry.and_then(|entry| entry.sid()).filter(|_| !gone.is_empty()) else {
             self.remove(slot, gone);
             return self.give_to_others(of_groups, None);
@@ -62,7 +64,7 @@ impl Shard {
 
     fn give_to_others(&mut self, left: Vec<(Arc<str>, Vec<SharedMessage>)>, done: Option<&Arc<OnDelivered>>) {
         for (group, messages) in left {
-            let for_group = ForGroup { group, key: 0, hops: 0 };
+            let for_group = ForGroup { group, key: 0, hops: 0, floor: 0 };
             for message in messages {
                 self.redispatch(&message, &for_group, done);
             }

@@ -8,6 +8,7 @@ use mqtt::{Message, Qos};
 
 use crate::metrics::Metric;
 use crate::registry::{ClientEvent, Epoch, LastWill, event_id, held_event, order_text};
+use crate::router::OnDelivered;
 use crate::time::wall_millis;
 use crate::worker::shard::story::ending;
 use crate::worker::shard::turn::Waiting;
@@ -92,7 +93,7 @@ impl Shard {
         let Some(entry) = self.sessions.at(slot) else { return };
         let epoch = entry.epoch;
         self.last_event += 1;
-        self.publish_event(event.clone(), epoch, Some(self.last_event));
+        self.publish_event(event.clone(), epoch, Some(self.last_event), None);
     }
 
     /// Tells that a connection has ended. `event` was made before that.
@@ -101,12 +102,25 @@ impl Shard {
         let epoch = entry.epoch;
         let event = ClientEvent { reason: Some(ending(closing).1), ..event };
         let held = held_event(&event.client);
-        self.publish_event(event, epoch, None);
-        self.shared.elsewhere.withdraw(&held, epoch);
+        let elsewhere = self.shared.elsewhere.clone();
+        let withdraw = OnDelivered::patient(move |_| elsewhere.withdraw(&held, epoch));
+        // With replicas, the other node keeps the event until all receivers have it.
+        self.publish_event(
+            event,
+            epoch,
+            None,
+            (self.turn.service.is_replicated() && !self.is_stopping).then(|| withdraw.clone()),
+        );
     }
 
     /// The last event of a connection has no number.
-    pub(crate) fn publish_event(&mut self, event: ClientEvent, epoch: Epoch, number: Option<u64>) {
+    pub(crate) fn publish_event(
+        &mut self,
+        event: ClientEvent,
+        epoch: Epoch,
+        number: Option<u64>,
+        done: Option<Arc<OnDelivered>>,
+    ) {
         let id = event_id(&event.client, epoch, number.map(|number| number as u32));
         let mut message = message(&ClientEvent { order: order_text(epoch, number), ..event });
         message.id = id;
@@ -115,7 +129,7 @@ impl Shard {
         }
         self.counters.inc(Metric::PresenceEvents);
         // Nobody waits for an event, but peers must confirm it, so that it outlives a broken link.
-        let ticket = |shard: &mut Self, _| Some(shard.turn.wait(shard.worker, Waiting::Redispatched { done: None }));
+        let ticket = |shard: &mut Self, _| Some(shard.turn.wait(shard.worker, Waiting::Redispatched { done }));
         let under_pressure = self.turn.under_pressure;
         let message = Arc::new(message);
         self.route(&message, message.topic(), 0, None, None, ticket);
@@ -136,7 +150,7 @@ impl Workers {
         let event = ClientEvent { at: wall_millis(), ..event };
         let send = move |shard: &mut Shard| {
             shard.begin_turn();
-            shard.publish_event(event, last.epoch, None);
+            shard.publish_event(event, last.epoch, None, None);
         };
         let _ = self.ask(self.worker_of(&client), send).await; // the node may stop meanwhile
     }

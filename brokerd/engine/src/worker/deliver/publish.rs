@@ -51,7 +51,11 @@ type Routed = (Option<MessageId>, Option<oneshot::Receiver<bool>>);
 impl Shard {
     fn publish_of_operator(&mut self, mut message: Message, expires_in: Option<u32>) -> Result<Routed, ReasonCode> {
         self.begin_turn();
-        if let Some(reason) = self.store_trouble().filter(|_| message.qos != Qos::AtMostOnce) {
+        if let Some(reason) = self
+            .store_trouble()
+            .or_else(|| self.cluster_trouble(message.topic()))
+            .filter(|_| message.qos != Qos::AtMostOnce)
+        {
             return Err(reason);
         }
         self.identify(&mut message);

@@ -11,7 +11,7 @@ use super::delayed::OPERATOR;
 use super::groups::share;
 use crate::access::{Action, Identity};
 use crate::metrics::Metric;
-use crate::registry::is_will;
+use crate::registry::{Service, is_will};
 use crate::retain::Full;
 use crate::router::{
     self, Chosen, ForGroup, Mailboxes, Matches, Outbound, PeerSet, PeerSlot, Share, Subscriber, Target, Ticket,
@@ -26,6 +26,8 @@ pub(crate) struct Routed {
     pub(crate) ticket: Option<Ticket>,
     /// Whether all receivers are on this node, and none is a shared group member, which might pass the message on.
     pub(crate) is_all_here: bool,
+    /// Whether this turn commits the message to the outbox.
+    pub(crate) is_in_outbox: bool,
 }
 
 /// Where bridges of mosquitto publish their status, also as a will (`notifications`, on by default).
@@ -131,6 +133,23 @@ impl Shard {
         publisher: Option<u64>,
         ticket: impl FnOnce(&mut Self, u32) -> Option<Ticket>,
     ) -> Routed {
+        if self.turn.service.is_replicated() && self.must_queue(message) {
+            let ticket = ticket(self, 1);
+            return self.queue(message, retained_at, (from, publisher), ticket);
+        }
+        self.route_now(message, topic, retained_at, from, publisher, ticket)
+    }
+
+    #[inline]
+    pub(super) fn route_now(
+        &mut self,
+        message: &SharedMessage,
+        topic: &str,
+        retained_at: u64,
+        from: Option<u32>,
+        publisher: Option<u64>,
+        ticket: impl FnOnce(&mut Self, u32) -> Option<Ticket>,
+    ) -> Routed {
         let message_trace = self.message_trace(message).map(|message_trace| (message_trace, wall_nanos()));
         let mut matches = std::mem::take(&mut self.turn.matches);
         matches.clear();
@@ -163,10 +182,16 @@ impl Shard {
         if let Some(message_trace) = message_trace {
             self.note_received(message_trace, message, from, &matches, peers);
         }
+        if self.turn.service == Service::Degraded
+            && message.qos != Qos::AtMostOnce
+            && self.may_concern_offline_store(topic)
+        {
+            self.counters.inc(Metric::DroppedPeerDown); // a will, or a message that was accepted before the store went offline
+        }
         let is_all_here = peers.is_empty() && !is_kept && matches.shared.is_empty();
         let elsewhere = self.kept_elsewhere(&matches);
-        if message.qos == Qos::ExactlyOnce {
-            self.journal.begin_joint();
+        if message.qos == Qos::ExactlyOnce && !self.turn.service.is_replicated() {
+            self.journal.begin_transaction();
         }
         let count = peers.len() + elsewhere;
         // A will does not wait for slow consumers, because a CONNECT may wait for the will.
@@ -192,7 +217,9 @@ impl Shard {
         self.serve_members(message, &matches.shared, key, from, ticket);
         if !peers.is_empty() {
             let told = publisher.map(|key| Arc::new(Share { key, ..Share::default() }));
-            let share = |peer, flooded| share(peer, plain, flooded, &matches.shared, key).or_else(|| told.clone());
+            let floor = self.outbox.floor();
+            let share =
+                |peer, flooded| share(peer, plain, flooded, &matches.shared, (key, floor)).or_else(|| told.clone());
             self.hand_to_peers(message, retained_at, peers, ticket, from, share);
         }
         self.wait_for(&held, ticket);
@@ -200,7 +227,7 @@ impl Shard {
             self.turn.receipts[usize::from(self.worker)].extend(ticket);
         }
         self.turn.matches = matches;
-        Routed { ticket, is_all_here }
+        Routed { ticket, is_all_here, is_in_outbox: false }
     }
 
     /// Keeps a message for the sessions of peers that are down. Returns whether they may have plain subscribers.
@@ -294,14 +321,14 @@ impl Shard {
     pub(crate) fn post_to_workers(&mut self) {
         for (worker, batch) in self.turn.to_workers.iter_mut().enumerate() {
             if !batch.is_empty() {
-                let joint = self.journal.joint().inspect(|joint| joint.invite()).cloned();
+                let transaction = self.journal.transaction().inspect(|transaction| transaction.invite()).cloned();
                 let tickets = std::mem::take(&mut self.turn.receipts[worker]);
                 let done = (!tickets.is_empty()).then(|| self.shared.boxes.receipt(tickets));
                 let worker = u16::try_from(worker).unwrap_or(0);
-                self.shared.boxes.deliver_jointly(worker, std::mem::take(batch), done, joint);
+                self.shared.boxes.deliver_in_transaction(worker, std::mem::take(batch), done, transaction);
             }
         }
-        if self.journal.close_joint(self.worker) {
+        if self.journal.close_transaction(self.worker) {
             self.submit_ready(); // no other worker takes part, or all have already joined
         }
     }

@@ -10,7 +10,7 @@ use store::{Op, State, Store};
 use tokio::sync::oneshot;
 
 use crate::access::{Identity, Principal};
-use crate::registry::{Epoch, LastWill, WillPage, is_will, kept_will_id, will_id};
+use crate::registry::{Epoch, LastWill, WillPage, delayed_id, is_will, kept_will_id, will_id};
 use crate::worker::journal::records;
 use crate::worker::shard::mailbox::Mail;
 use crate::worker::shard::turn::Waiting;
@@ -27,11 +27,11 @@ fn last_will(client_id: &Arc<str>, identity: &Identity, epoch: Epoch, will: &Wil
 }
 
 impl Shard {
-    /// The will that another node should hold for this CONNECT. For a session in a shared store there is none, because
+    /// The will that another node should hold for this CONNECT. For a session in a shared or replicated store there is none, because
     /// the node that adopts the session also publishes its will.
     pub(crate) fn to_entrust(&self, negotiated: &Negotiated, identity: &Identity, epoch: Epoch) -> Option<LastWill> {
         let will = negotiated.will.as_ref()?;
-        let is_adopted = self.journal.moves.is_store_shared && negotiated.session_expiry > 0;
+        let is_adopted = self.wills_move_with_sessions() && negotiated.session_expiry > 0;
         (!is_adopted).then(|| last_will(&negotiated.client_id, identity, epoch, will, negotiated.session_expiry))
     }
 
@@ -40,7 +40,7 @@ impl Shard {
     pub(crate) fn keep_will(&mut self, slot: u32) {
         let is_up = |store: &Arc<Store>| !matches!(store.state(), State::Down(_));
         let has_store = self.shared.store.as_ref().is_some_and(is_up) && self.store_trouble().is_none();
-        if !has_store || !self.shared.elsewhere.is_alone() {
+        if !has_store || !self.turn.service.is_serving() || !self.shared.elsewhere.is_alone() {
             return;
         }
         let Some(entry) = self.sessions.at(slot).filter(|entry| entry.sid().is_none()) else { return };
@@ -58,9 +58,13 @@ impl Shard {
         self.note(Op::PutDelayed(Box::new(kept)));
     }
 
+    const fn wills_move_with_sessions(&self) -> bool {
+        self.journal.moves.is_store_shared || self.turn.service.is_replicated()
+    }
+
     fn entrusted(&self, entry: &Entry) -> Option<LastWill> {
         let session = &entry.session;
-        let is_adopted = self.journal.moves.is_store_shared && entry.sid().is_some();
+        let is_adopted = self.wills_move_with_sessions() && entry.sid().is_some();
         let will = session.will().filter(|_| !is_adopted && !entry.is_departing)?;
         let mut last = last_will(session.client_id(), &entry.identity, entry.will_epoch, will, session.expiry());
         if session.connection().is_none() {
@@ -103,9 +107,17 @@ impl Shard {
 
     /// Publishes the will of a lost connection. If this node is not in sync with all others, it may have been
     /// suspended. Its client may then have reconnected elsewhere, so the node asks first.
-    pub(crate) fn send_own_will(&mut self, client_id: &Arc<str>, identity: &Identity, epoch: Epoch, will: Message) {
-        if self.is_stopping || !self.shared.forward.may_have_been_away() {
-            return self.send_will(client_id, identity, epoch, will);
+    pub(crate) fn send_own_will(
+        &mut self,
+        client_id: &Arc<str>,
+        identity: &Identity,
+        epoch: Epoch,
+        will: Message,
+        is_stored: bool,
+    ) {
+        let is_only_here = is_stored && self.turn.service.is_replicated();
+        if self.is_stopping || is_only_here || !self.shared.forward.may_have_been_away() {
+            return self.send_will(client_id, identity, epoch, will, is_stored);
         }
         self.decide_will(client_id, false); // the will of an earlier connection is void by now
         let id = kept_will_id(&self.shared.node, epoch);
@@ -129,17 +141,31 @@ impl Shard {
             return;
         };
         if is_due {
-            self.send_will(&client_id, &identity, epoch, will);
+            self.send_will(&client_id, &identity, epoch, will, false);
         } else {
             self.withdraw_will(&client_id, epoch);
         }
     }
 
     /// Publishes a client's will, unless another node has done so or the client has lost the right to.
-    pub(crate) fn send_will(&mut self, client_id: &Arc<str>, identity: &Identity, epoch: Epoch, mut will: Message) {
-        will.id = will_id(client_id, epoch);
-        self.publish_once(kept_will_id(&self.shared.node, epoch), client_id, identity, will);
-        self.shared.elsewhere.withdraw(client_id, epoch);
+    pub(crate) fn send_will(
+        &mut self,
+        client_id: &Arc<str>,
+        identity: &Identity,
+        epoch: Epoch,
+        mut will: Message,
+        is_stored: bool,
+    ) {
+        let (is_replicated, id) = (self.turn.service.is_replicated(), kept_will_id(&self.shared.node, epoch));
+        // No other node sends the will of a replicated session. So it is a delayed message that is due now.
+        will.id =
+            if is_stored && is_replicated { delayed_id(&self.shared.node, epoch.0) } else { will_id(client_id, epoch) };
+        self.publish_once(id, client_id, identity, will);
+        // With replicas, the other node keeps a will until all receivers have it.
+        let is_under_way = self.claims.wills.client_of(id).is_some() || !self.turn.service.is_serving();
+        if !(is_replicated && (is_stored || is_under_way)) {
+            self.shared.elsewhere.withdraw(client_id, epoch);
+        }
     }
 }
 
@@ -173,7 +199,7 @@ impl Workers {
         let send = move |shard: &mut Shard| {
             shard.begin_turn();
             let message = will.publish(shard.turn.now);
-            shard.send_will(&client_id, &identity, epoch, message);
+            shard.send_will(&client_id, &identity, epoch, message, false);
             shard.claims.wills.hold(&client_id, &Arc::new(done));
         };
         self.boxes.of(worker).post(Mail::Ask(Box::new(send)));

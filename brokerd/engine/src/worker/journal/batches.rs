@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use hashbrown::HashMap;
 use mqtt::MessageId;
+use platform::hash::HashMap;
 use store::{Batch, Body, Entry, Op, Outcome, StoreError};
 
-use super::transaction::Joint;
+use super::transaction::Transaction;
 use crate::router::OnDelivered;
 
 /// Minimum payload for storing a body once for several sessions. Smaller messages are stored inline, because a separate
@@ -18,8 +18,8 @@ pub(crate) struct Kept {
     pub(crate) result: Result<Outcome, StoreError>,
     /// Confirmations for other workers and nodes that are still open.
     pub(crate) receipts: Vec<Arc<OnDelivered>>,
-    /// Joints with refused operations.
-    pub(crate) joints: Vec<Arc<Joint>>,
+    /// Transactions with refused operations.
+    pub(crate) transactions: Vec<Arc<Transaction>>,
     /// Receipts of QoS 2 messages that were not stored because an entry was refused.
     pub(crate) unreceived: Vec<Op>,
 }
@@ -27,13 +27,13 @@ pub(crate) struct Kept {
 pub(crate) struct Ready {
     pub(crate) number: u64,
     pub(crate) batch: Batch,
-    /// Joints that must reach the store before this batch, and are confirmed with it.
-    pub(crate) joints: Vec<Arc<Joint>>,
+    /// Transactions that must reach the store before this batch, and are confirmed with it.
+    pub(crate) transactions: Vec<Arc<Transaction>>,
 }
 
 /// Stores the body of a message only once if several sessions wait for it.
 pub(crate) fn share_bodies(ops: &mut Vec<Op>) {
-    let mut copies: HashMap<MessageId, usize, foldhash::fast::RandomState> = HashMap::default();
+    let mut copies: HashMap<MessageId, usize> = HashMap::default();
     for op in &*ops {
         if let Some(message) = shareable(op) {
             *copies.entry(message).or_default() += 1;

@@ -11,14 +11,14 @@ pub(super) mod transactions;
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
 
-use hashbrown::HashSet;
+use platform::hash::HashSet;
 use store::Op;
 use tokio::sync::oneshot;
 
 use self::batches::Ready;
 use self::moves::Moves;
-use self::transaction::Joint;
-use self::transactions::Joints;
+use self::transaction::Transaction;
+use self::transactions::Transactions;
 use crate::router::OnDelivered;
 use crate::worker::sessions::table::SessionHandle;
 
@@ -27,20 +27,20 @@ use crate::worker::sessions::table::SessionHandle;
 pub(super) struct Journal {
     pub(super) ops: Vec<Op>,
     /// Sessions whose records are saved at the end of the turn.
-    pub(super) unsaved: HashSet<SessionHandle, foldhash::fast::RandomState>,
+    pub(super) unsaved: HashSet<SessionHandle>,
     /// Confirmations for deliveries from elsewhere that this turn has performed.
     pub(super) receipts: Vec<Arc<OnDelivered>>,
     /// The numbers of the last created and the last answered batch.
     pub(super) last: u64,
     pub(super) answered: u64,
     /// Whether this turn has QoS 2 changes that must be committed together with those of other workers.
-    is_joint: bool,
+    has_transaction: bool,
     /// Shared by all workers. `None` without a store, or with a single worker.
-    joints: Option<Arc<Joints>>,
-    opened: Option<Arc<Joint>>,
-    /// Joints that must reach the store before the next batch.
-    pub(super) joined: Vec<Arc<Joint>>,
-    /// Batches that wait for their joints, or behind one that the store refused for lack of room. Joints take only as
+    transactions: Option<Arc<Transactions>>,
+    opened: Option<Arc<Transaction>>,
+    /// Transactions that must reach the store before the next batch.
+    pub(super) joined: Vec<Arc<Transaction>>,
+    /// Batches that wait for their transactions, or behind one that the store refused for lack of room. Transactions take only as
     /// long as other workers need to read their mail.
     pub(super) ready: VecDeque<Ready>,
     /// Callers that wait until a batch has reached the store.
@@ -61,8 +61,8 @@ pub(super) struct Journal {
 }
 
 impl Journal {
-    pub(super) fn new(is_store_shared: bool, joints: Option<Arc<Joints>>) -> Self {
-        Self { moves: Moves::new(is_store_shared), joints, ..Self::default() }
+    pub(super) fn new(is_store_shared: bool, transactions: Option<Arc<Transactions>>) -> Self {
+        Self { moves: Moves::new(is_store_shared), transactions, ..Self::default() }
     }
 
     /// The batch that must be committed before output written now may leave.
@@ -83,43 +83,43 @@ impl Journal {
         self.ops.len()
     }
 
-    /// Commits the changes since `mark` together with a joint of another worker.
-    pub(super) fn join(&mut self, joint: Arc<Joint>, worker: u16, mark: usize) {
-        if let Some(joints) = &self.joints {
-            joints.join(&joint, worker, transaction::split_added(&mut self.ops, mark, |_| true));
-            self.joined.push(joint);
+    /// Commits the changes since `mark` together with a transaction of another worker.
+    pub(super) fn join(&mut self, transaction: Arc<Transaction>, worker: u16, mark: usize) {
+        if let Some(transactions) = &self.transactions {
+            transactions.join(&transaction, worker, transaction::split_added(&mut self.ops, mark, |_| true));
+            self.joined.push(transaction);
         }
     }
 
-    /// Opens a joint for a QoS 2 publication. This also happens if all receivers are on this worker. The publisher's
+    /// Opens a transaction for a QoS 2 publication. This also happens if all receivers are on this worker. The publisher's
     /// next message may have others, and must be stored after this one.
-    pub(super) const fn begin_joint(&mut self) {
-        self.is_joint = self.joints.is_some();
+    pub(super) const fn begin_transaction(&mut self) {
+        self.has_transaction = self.transactions.is_some();
     }
 
-    /// Moves the changes by QoS 2 publications of this turn into its joint. `by` identifies this node and worker.
-    pub(super) fn split_joint(&mut self, by: (u64, u16)) {
-        if self.is_joint
-            && let Some(joints) = &self.joints
+    /// Moves the changes by QoS 2 publications of this turn into its transaction. `by` identifies this node and worker.
+    pub(super) fn split_transaction(&mut self, by: (u64, u16)) {
+        if self.has_transaction
+            && let Some(transactions) = &self.transactions
         {
-            let joint = self.opened.get_or_insert_with(|| joints.open());
-            joint.add(transaction::split_added(&mut self.ops, 0, |id| (id.origin, id.worker) == by));
-            self.joined.push(joint.clone());
+            let transaction = self.opened.get_or_insert_with(|| transactions.open());
+            transaction.add(transaction::split_added(&mut self.ops, 0, |id| (id.origin, id.worker) == by));
+            self.joined.push(transaction.clone());
         }
     }
 
-    pub(super) const fn joint(&self) -> Option<&Arc<Joint>> {
+    pub(super) const fn transaction(&self) -> Option<&Arc<Transaction>> {
         self.opened.as_ref()
     }
 
-    /// Ends the turn's joint, to which no further workers are invited. Returns whether there was one.
-    pub(super) fn close_joint(&mut self, worker: u16) -> bool {
-        self.is_joint = false;
-        let joint = self.opened.take();
-        if let (Some(joints), Some(joint)) = (&self.joints, &joint) {
-            joints.join(joint, worker, Vec::new());
+    /// Ends the turn's transaction, to which no further workers are invited. Returns whether there was one.
+    pub(super) fn close_transaction(&mut self, worker: u16) -> bool {
+        self.has_transaction = false;
+        let transaction = self.opened.take();
+        if let (Some(transactions), Some(transaction)) = (&self.transactions, &transaction) {
+            transactions.join(transaction, worker, Vec::new());
         }
-        joint.is_some()
+        transaction.is_some()
     }
 
     /// Returns a receiver that fires when all current changes have reached the store, or `None` if they have.

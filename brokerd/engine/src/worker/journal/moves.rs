@@ -4,12 +4,12 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use hashbrown::HashMap;
 use mqtt::ReasonCode;
+use platform::hash::HashMap;
 use store::{Op, Sid};
 use tokio::sync::oneshot;
 
-use super::transaction::Joint;
+use super::transaction::Transaction;
 use crate::router::OnDelivered;
 
 /// The store's answer to a batch, while messages refused by it are still on their way.
@@ -19,9 +19,9 @@ pub(crate) struct Answer {
     pub(crate) receipts: Vec<Arc<OnDelivered>>,
     /// How many sessions still wait for their refused messages to reach the new owner.
     pub(crate) relays: usize,
-    /// Joints with refused operations, and QoS 2 receipts that were not stored. Both are completed once all messages
+    /// Transactions with refused operations, and QoS 2 receipts that were not stored. Both are completed once all messages
     /// have arrived.
-    pub(crate) joints: Vec<Arc<Joint>>,
+    pub(crate) transactions: Vec<Arc<Transaction>>,
     pub(crate) unreceived: Vec<Op>,
     /// The batch that stores those receipts.
     pub(crate) after: Option<u64>,
@@ -88,7 +88,7 @@ impl Moves {
     pub(crate) fn unreceived(&mut self) -> Option<Vec<Op>> {
         let answer = self.answers.front_mut().filter(|answer| answer.relays == 0)?;
         let mut ops = std::mem::take(&mut answer.unreceived);
-        answer.joints.drain(..).for_each(|joint| ops.extend(joint.is_done()));
+        answer.transactions.drain(..).for_each(|transaction| ops.extend(transaction.is_done()));
         Some(ops).filter(|ops| !ops.is_empty() && answer.failure.is_none())
     }
 

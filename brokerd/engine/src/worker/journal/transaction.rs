@@ -1,9 +1,9 @@
-//! A joint: changes of several workers that the store commits together or not at all. It contains a received QoS 2
-//! message, its entries in the queues of all receivers, and its retained copy. `Joints` hands it to the store once all
+//! A transaction: changes of several workers that the store commits together or not at all. It contains a received QoS 2
+//! message, its entries in the queues of all receivers, and its retained copy. `Transactions` hands it to the store once all
 //! workers have joined.
 //!
-//! A joint only adds data. Operations that remove or update entries stay in the journal of their worker. Its batches
-//! follow the joints that they depend on, so nothing is removed before it is stored.
+//! A transaction only adds data. Operations that remove or update entries stay in the journal of their worker. Its batches
+//! follow the transactions that they depend on, so nothing is removed before it is stored.
 
 use std::sync::atomic::{AtomicU8, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -20,11 +20,11 @@ const SUBMITTED: u8 = 1;
 const KEPT: u8 = 2;
 const FAILED: u8 = 3;
 
-pub(crate) struct Joint {
+pub(crate) struct Transaction {
     parts: Mutex<Parts>,
     state: AtomicU8,
     refused: OnceLock<Refused>,
-    /// How many workers have not finished with the joint.
+    /// How many workers have not finished with the transaction.
     at_work: AtomicUsize,
 }
 
@@ -46,8 +46,8 @@ struct Parts {
 
 pub(crate) type Whole = (Batch, Vec<u16>);
 
-impl Joint {
-    /// Creates a joint for its first worker, which must also join.
+impl Transaction {
+    /// Creates a transaction for its first worker, which must also join.
     pub(crate) fn open() -> Arc<Self> {
         let parts = Mutex::new(Parts { missing: 1, ..Parts::default() });
         let (state, at_work) = (AtomicU8::new(OPEN), AtomicUsize::new(0));
@@ -76,8 +76,8 @@ impl Joint {
         share_bodies(&mut ops);
         self.at_work.store(workers.len(), Ordering::Release);
         let received = if is_store_shared { records::received(&ops) } else { Vec::new() };
-        let joint = self.clone();
-        let done = Box::new(move |result| joint.answered(result, received));
+        let transaction = self.clone();
+        let done = Box::new(move |result| transaction.answered(result, received));
         parts.whole = Some((Batch { ops, done }, workers));
         true
     }
@@ -98,12 +98,12 @@ impl Joint {
         self.state.store(if is_kept { KEPT } else { FAILED }, Ordering::Release);
     }
 
-    /// Marks the joint as handed to the store, unless it was answered already.
+    /// Marks the transaction as handed to the store, unless it was answered already.
     pub(crate) fn submitted(&self) {
         let _ = self.state.compare_exchange(OPEN, SUBMITTED, Ordering::AcqRel, Ordering::Acquire);
     }
 
-    /// Whether the store has the joint, so that dependent batches may follow.
+    /// Whether the store has the transaction, so that dependent batches may follow.
     pub(crate) fn is_submitted(&self) -> bool {
         self.state.load(Ordering::Acquire) != OPEN
     }
@@ -125,7 +125,7 @@ impl Joint {
     }
 }
 
-/// Extracts the operations that belong in a joint: QoS 2 entries, receipts and retained messages. QoS 1 entries stay in
+/// Extracts the operations that belong in a transaction: QoS 2 entries, receipts and retained messages. QoS 1 entries stay in
 /// the journal, which keeps their order. So do messages that are not `its`, because they arrived by another path.
 pub(crate) fn split_added(ops: &mut Vec<Op>, from: usize, is_its: impl Fn(MessageId) -> bool) -> Vec<Op> {
     let is_added = |op: &mut Op| match op {
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn joint_takes_only_its_own_changes() {
+    fn transaction_takes_only_its_own_changes() {
         let (one, two) = (Qos::AtLeastOnce, Qos::ExactlyOnce);
         let ack = || Op::Ack { sid: Sid(1), epoch: 1, seq: 1 };
         let stamp = store::Stamp { hlc: 1, node: 1 };

@@ -1,5 +1,5 @@
-//! The joints of all workers, in the order of their creation. So the store gets a publisher's QoS 2 messages in their
-//! order, wherever the receivers are. Joints never wait for batches of a worker. Workers wait only until the others
+//! The transactions of all workers, in the order of their creation. So the store gets a publisher's QoS 2 messages in their
+//! order, wherever the receivers are. Transactions never wait for batches of a worker. Workers wait only until the others
 //! have read their mail, so there is no deadlock.
 
 use std::collections::VecDeque;
@@ -8,38 +8,38 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use store::{Op, Outcome, Store};
 
-use super::transaction::{Joint, Whole};
+use super::transaction::{Transaction, Whole};
 
-pub(crate) struct Joints {
+pub(crate) struct Transactions {
     waiting: Mutex<Waiting>,
     store: Arc<Store>,
-    /// Notifies a worker that the store has one of its joints.
+    /// Notifies a worker that the store has one of its transactions.
     tell: Box<dyn Fn(u16) + Send + Sync>,
 }
 
 #[derive(Default)]
 struct Waiting {
-    joints: VecDeque<Arc<Joint>>,
+    transactions: VecDeque<Arc<Transaction>>,
     /// The first batch, if the store had no room for it. It is tried again once the store has taken operations from its
     /// queue.
     refused: Option<Whole>,
 }
 
-impl Joints {
+impl Transactions {
     pub(crate) fn new(store: Arc<Store>, tell: impl Fn(u16) + Send + Sync + 'static) -> Arc<Self> {
         Arc::new(Self { waiting: Mutex::default(), store, tell: Box::new(tell) })
     }
 
-    pub(crate) fn open(&self) -> Arc<Joint> {
-        let joint = Joint::open();
-        self.waiting.lock().joints.push_back(joint.clone());
-        joint
+    pub(crate) fn open(&self) -> Arc<Transaction> {
+        let transaction = Transaction::open();
+        self.waiting.lock().transactions.push_back(transaction.clone());
+        transaction
     }
 
-    /// Adds a worker's operations to a joint. If it was the last worker, complete joints go to the store. This worker
+    /// Adds a worker's operations to a transaction. If it was the last worker, complete transactions go to the store. This worker
     /// is not notified of them.
-    pub(crate) fn join(self: &Arc<Self>, joint: &Arc<Joint>, worker: u16, ops: Vec<Op>) {
-        if !joint.join(worker, ops, self.store.caps().is_shared) {
+    pub(crate) fn join(self: &Arc<Self>, transaction: &Arc<Transaction>, worker: u16, ops: Vec<Op>) {
+        if !transaction.join(worker, ops, self.store.caps().is_shared) {
             return;
         }
         let mut waiting = self.waiting.lock();
@@ -52,8 +52,8 @@ impl Joints {
 
     fn await_room(self: &Arc<Self>, is_refused: bool) {
         if is_refused {
-            let joints = self.clone();
-            self.store.when_taken(move || joints.room());
+            let transactions = self.clone();
+            self.store.when_taken(move || transactions.room());
         }
     }
 
@@ -62,7 +62,7 @@ impl Joints {
         self.await_room(is_refused);
     }
 
-    /// Hands over joints in order, up to the first incomplete one. Returns false if the store had no room.
+    /// Hands over transactions in order, up to the first incomplete one. Returns false if the store had no room.
     fn hand_over(&self, waiting: &mut Waiting, by: Option<u16>) -> bool {
         while let Some((batch, workers)) = waiting.next() {
             if batch.ops.is_empty() {
@@ -71,8 +71,8 @@ impl Joints {
                 waiting.refused = Some((batch, workers));
                 return false;
             }
-            if let Some(joint) = waiting.joints.pop_front() {
-                joint.submitted();
+            if let Some(transaction) = waiting.transactions.pop_front() {
+                transaction.submitted();
             }
             let others = workers.into_iter().filter(|worker| Some(*worker) != by);
             others.for_each(|worker| (self.tell)(worker));
@@ -83,7 +83,7 @@ impl Joints {
 
 impl Waiting {
     fn next(&mut self) -> Option<Whole> {
-        self.refused.take().or_else(|| self.joints.front()?.whole())
+        self.refused.take().or_else(|| self.transactions.front()?.whole())
     }
 }
 
@@ -97,9 +97,9 @@ mod tests {
 
     use super::*;
 
-    fn joints_of(store: &Arc<Store>) -> (Arc<Joints>, Receiver<u16>) {
+    fn transactions_of(store: &Arc<Store>) -> (Arc<Transactions>, Receiver<u16>) {
         let (tell, told) = channel(8);
-        (Joints::new(store.clone(), move |worker| tell.try_send(worker).unwrap()), told)
+        (Transactions::new(store.clone(), move |worker| tell.try_send(worker).unwrap()), told)
     }
 
     fn all(told: &mut Receiver<u16>) -> Vec<u16> {
@@ -131,22 +131,22 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn joint_commits_after_the_last_worker() {
+    async fn transaction_commits_after_the_last_worker() {
         let store = Arc::new(Store::embedded(store::memory(), Settings::default()).unwrap());
         let (publisher, receiver) = (claim(&store, "publisher").await, claim(&store, "receiver").await);
-        let (joints, mut told) = joints_of(&store);
-        let joint = joints.open();
-        joint.add(vec![received(publisher)]);
-        joint.invite();
-        joints.join(&joint, 0, Vec::new());
-        assert_eq!((joint.is_submitted(), kept(&store).await), (false, (0, 0)), "worker 1 has not joined");
-        joints.join(&joint, 1, vec![enqueue(receiver)]);
-        assert_eq!((joint.is_submitted(), kept(&store).await, joint.is_kept()), (true, (1, 1), true));
+        let (transactions, mut told) = transactions_of(&store);
+        let transaction = transactions.open();
+        transaction.add(vec![received(publisher)]);
+        transaction.invite();
+        transactions.join(&transaction, 0, Vec::new());
+        assert_eq!((transaction.is_submitted(), kept(&store).await), (false, (0, 0)), "worker 1 has not joined");
+        transactions.join(&transaction, 1, vec![enqueue(receiver)]);
+        assert_eq!((transaction.is_submitted(), kept(&store).await, transaction.is_kept()), (true, (1, 1), true));
         assert_eq!(all(&mut told), [0], "worker 0 hears that it may go on");
     }
 
     #[tokio::test]
-    async fn full_store_delays_joints() {
+    async fn full_store_delays_transactions() {
         let settings = Settings { max_ops: 1, ..Settings::default() };
         let store = Arc::new(Store::embedded(store::memory(), settings).unwrap());
         let receiver = claim(&store, "receiver").await;
@@ -160,32 +160,32 @@ mod tests {
         store.submit(Batch { ops: vec![enqueue(receiver)], done }).unwrap();
         begins.recv().unwrap();
         store.submit(Batch { ops: vec![enqueue(receiver)], done: Box::new(|_| ()) }).unwrap();
-        let (joints, mut told) = joints_of(&store);
-        let joint = joints.open();
-        joints.join(&joint, 1, vec![received(receiver)]);
-        assert!(!joint.is_submitted() && all(&mut told).is_empty(), "nothing may follow it yet");
+        let (transactions, mut told) = transactions_of(&store);
+        let transaction = transactions.open();
+        transactions.join(&transaction, 1, vec![received(receiver)]);
+        assert!(!transaction.is_submitted() && all(&mut told).is_empty(), "nothing may follow it yet");
         drop(let_go);
         assert_eq!(told.recv().await, Some(1), "also the last one hears of it");
-        assert!(joint.is_submitted());
+        assert!(transaction.is_submitted());
         while store.flush().await.is_err() {
             store.taken().await;
         }
-        assert!(joint.is_kept());
+        assert!(transaction.is_kept());
     }
 
     #[tokio::test]
-    async fn joints_commit_in_order() {
+    async fn transactions_commit_in_order() {
         let store = Arc::new(Store::embedded(store::memory(), Settings::default()).unwrap());
-        let (joints, mut told) = joints_of(&store);
+        let (transactions, mut told) = transactions_of(&store);
         let receiver = claim(&store, "receiver").await;
-        let (first, second) = (joints.open(), joints.open());
+        let (first, second) = (transactions.open(), transactions.open());
         first.invite();
         second.invite();
-        joints.join(&first, 0, Vec::new());
-        joints.join(&second, 0, Vec::new());
-        joints.join(&second, 1, vec![enqueue(receiver)]);
+        transactions.join(&first, 0, Vec::new());
+        transactions.join(&second, 0, Vec::new());
+        transactions.join(&second, 1, vec![enqueue(receiver)]);
         assert_eq!((second.is_submitted(), kept(&store).await), (false, (0, 0)), "the first waits for worker 2");
-        joints.join(&first, 2, vec![received(receiver)]);
+        transactions.join(&first, 2, vec![received(receiver)]);
         assert!(first.is_submitted() && second.is_submitted());
         assert_eq!(kept(&store).await, (1, 1));
         let told = all(&mut told);

@@ -115,7 +115,7 @@ impl Workers {
 impl Shard {
     fn enqueue(&mut self, slot: u32, messages: Vec<Message>) -> Option<oneshot::Receiver<bool>> {
         self.begin_turn();
-        if self.store_trouble().is_some() || self.sessions.at(slot)?.is_departing {
+        if self.store_trouble().is_some() || self.sessions.at(slot)?.is_moving() {
             return None;
         }
         for mut message in messages {

@@ -52,10 +52,6 @@ impl Workers {
         }
         closed
     }
-
-    fn numbers(&self) -> impl Iterator<Item = u16> + use<> {
-        (0..=u16::MAX).take(self.workers())
-    }
 }
 
 impl Shard {

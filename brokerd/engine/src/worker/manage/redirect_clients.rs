@@ -11,7 +11,7 @@ use crate::worker::shard::Shard;
 use crate::worker::shard::workers::Workers;
 
 /// Sessions visited per turn, which takes about a millisecond.
-const LOOK: usize = 64 * 1024;
+const SCAN_LIMIT: usize = 64 * 1024;
 
 /// What the DISCONNECT for MQTT 5 clients contains. MQTT 3 clients are just closed.
 #[derive(Clone, Debug)]
@@ -54,7 +54,7 @@ impl Shard {
         self.begin_turn();
         let (mut slots, mut looked, mut next) = (Vec::new(), 0, 0);
         for at in from..self.sessions.places() {
-            if slots.len() == at_most || looked == LOOK {
+            if slots.len() == at_most || looked == SCAN_LIMIT {
                 next = at;
                 break;
             }

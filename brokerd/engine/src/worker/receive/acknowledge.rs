@@ -42,6 +42,7 @@ impl Shard {
                 self.release_or_close(session, number, failure);
             }
         }
+        self.route_outbox();
     }
 
     fn release_or_close(&mut self, session: SessionHandle, number: u64, failure: Option<ReasonCode>) {
@@ -96,7 +97,8 @@ impl Shard {
                 Some(
                     Waiting::Routed { remaining, worst, .. }
                     | Waiting::Released { remaining, worst, .. }
-                    | Waiting::Published { remaining, worst, .. },
+                    | Waiting::Published { remaining, worst, .. }
+                    | Waiting::Outbox { remaining, worst, .. },
                 ) => {
                     *remaining = remaining.saturating_sub(1);
                     *worst = outcome.max(*worst);
@@ -124,7 +126,8 @@ impl Shard {
                 }
                 Some(Waiting::Live { session, answer }) => self.answer_subscribe(session, *answer),
                 Some(Waiting::Published { told, worst, .. }) => drop(told.send(!worst.is_refusal())),
-                Some(Waiting::Arrived(known)) => drop(known.send(())), // its CONNECT may have been abandoned
+                Some(Waiting::Outbox { id, ticket, worst, .. }) => self.settle_row(id, ticket, worst),
+                Some(Waiting::Arrived(known)) => drop(known.send(outcome)), // its CONNECT may have been abandoned
                 Some(Waiting::Redispatched { done: Some(done) }) if outcome.is_refusal() => done.fail(),
                 Some(Waiting::Redispatched { done: None }) if outcome.is_refusal() => self.count_not_kept(1),
                 Some(Waiting::Redispatched { .. }) | None => {}

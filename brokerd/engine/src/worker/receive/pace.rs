@@ -17,7 +17,7 @@ const TURN: usize = 256 * 1024;
 const LEAST_SHARE: usize = 4096;
 /// Minimum milliseconds between reports of clients that send without a pause. If there are many, each is reported too
 /// rarely to raise an alarm.
-const LOOK: u64 = 50;
+const CHECK_INTERVAL: u64 = 50;
 
 /// The maximum number of bytes for one read from a session's connection. `room` is the free space in the buffer.
 pub(crate) fn at_once(entry: &Entry, conn: &Conn, overload: &Overload, room: usize) -> usize {
@@ -40,7 +40,7 @@ impl Shard {
             self.intake.greedy = if is_greedy { self.intake.greedy + 1 } else { self.intake.greedy - 1 };
         }
         if is_greedy && self.turn.now >= self.turn.floods_from {
-            self.turn.floods_from = self.turn.now.after_millis(LOOK);
+            self.turn.floods_from = self.turn.now.after_millis(CHECK_INTERVAL);
             self.report_flood(slot);
         }
         is_greedy

@@ -1,11 +1,11 @@
 //! Processes a client's publication: counts, authorizes, retains and routes it.
 
 use std::sync::Arc;
-use std::time::Instant;
 
 use mqtt::message::SharedMessage;
 use mqtt::session::Closing;
 use mqtt::{Message, Qos, ReasonCode, Version, topic};
+use tokio::time::Instant;
 
 use crate::access::Action;
 use crate::metrics::Metric;
@@ -39,6 +39,12 @@ impl Shard {
                 self.log_denied(slot, "publish", topic);
             }
             return self.deny_publish(session, token, is_notice);
+        }
+        if token.is_some()
+            && self.turn.service.is_replicated()
+            && let Some(reason) = self.cluster_trouble(topic)
+        {
+            return self.refuse(session, token, reason);
         }
         if topic::is_delayed(topic) {
             return self.publish_delayed(slot, &message, token);

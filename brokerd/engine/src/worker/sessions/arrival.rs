@@ -1,11 +1,9 @@
 //! Detects duplicate messages for a session that has moved here from another node.
 
-use std::sync::Arc;
-
 use mqtt::session::CopyId;
 
 use super::seen::Seen;
-use super::watermarks::Marks;
+use super::watermarks::Watermarks;
 
 #[derive(Debug)]
 pub(crate) struct Arrival {
@@ -16,11 +14,7 @@ pub(crate) struct Arrival {
     pub(crate) serials: u32,
     pub(crate) seen: Seen,
     /// What the session had received on its previous node.
-    pub(crate) marks: Marks,
-    /// The session's own node, if that is gone and other nodes may keep messages for it that the session lacks.
-    pub(crate) lacking: Option<Arc<str>>,
-    /// The last messages that the session got from those nodes.
-    pub(crate) caught_up: Marks,
+    pub(crate) marks: Watermarks,
     /// Whether the previous owner still forwards messages.
     pub(crate) is_collecting: bool,
     /// Whether `seen` contains the messages that were queued at the arrival.
@@ -28,7 +22,7 @@ pub(crate) struct Arrival {
 }
 
 impl Arrival {
-    pub(crate) fn has_read(&mut self, queued: Vec<CopyId>) {
+    pub(crate) fn note_read(&mut self, queued: Vec<CopyId>) {
         self.is_read = true;
         for copy in queued {
             self.seen.note(copy); // a full filter is counted with the next delivery

@@ -1,7 +1,7 @@
 //! A pool of unused write buffers with a limited size.
 
 /// Maximum total size of the pool in bytes.
-const MOST: usize = 8 << 20;
+const LIMIT: usize = 8 << 20;
 const LARGEST: usize = 256 << 10;
 
 #[derive(Debug, Default)]
@@ -19,7 +19,7 @@ impl BufferPool {
 
     pub(crate) fn keep(&mut self, mut buffer: Vec<u8>) {
         let capacity = buffer.capacity();
-        if capacity != 0 && capacity <= LARGEST && self.bytes + capacity <= MOST {
+        if capacity != 0 && capacity <= LARGEST && self.bytes + capacity <= LIMIT {
             buffer.clear();
             self.bytes += capacity;
             self.buffers.push(buffer);
@@ -41,11 +41,11 @@ mod tests {
     #[test]
     fn what_is_kept_is_bounded_in_bytes_and_goes_by_halves() {
         let mut buffer_pool = BufferPool::default();
-        (0..2 * MOST / LARGEST).for_each(|_| buffer_pool.keep(vec![0; LARGEST]));
+        (0..2 * LIMIT / LARGEST).for_each(|_| buffer_pool.keep(vec![0; LARGEST]));
         buffer_pool.keep(vec![0; LARGEST + 1]);
-        assert_eq!((buffer_pool.buffers.len(), buffer_pool.bytes), (MOST / LARGEST, MOST));
+        assert_eq!((buffer_pool.buffers.len(), buffer_pool.bytes), (LIMIT / LARGEST, LIMIT));
         buffer_pool.halve();
-        assert_eq!((buffer_pool.buffers.len(), buffer_pool.bytes), (MOST / LARGEST / 2, MOST / 2));
+        assert_eq!((buffer_pool.buffers.len(), buffer_pool.bytes), (LIMIT / LARGEST / 2, LIMIT / 2));
         assert!(buffer_pool.take().is_empty());
     }
 }

@@ -29,13 +29,30 @@ pub(crate) struct Entry {
     pub(crate) armed: Time,
     /// Whether another node owns the session now. This node still forwards late messages to it.
     pub(crate) is_departing: bool,
+    pub(crate) stay: Stay,
     /// Whether the client connected with Clean Session or Clean Start.
     pub(crate) clean_start: bool,
     /// Maximum bytes per read, if the identity has a rate limit; otherwise 0.
     pub(crate) at_once: u16,
 }
 
+/// Whether a session is certain to belong to this node. Until it is, its timers wait and no other node gets it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Stay {
+    Settled,
+    /// It is moving here and may lack messages. The store has no record of it, so a crash deletes it.
+    Incomplete,
+    /// It has moved here, but its former node may still have it too.
+    Complete,
+    /// It was loaded from a store, and the change of the view has not ended.
+    Loaded,
+}
+
 impl Entry {
+    pub(crate) fn is_moving(&self) -> bool {
+        self.is_departing || self.stay != Stay::Settled
+    }
+
     pub(crate) fn sid(&self) -> Option<Sid> {
         Some(Sid(self.number)).filter(|sid| sid.0 != 0)
     }

@@ -7,7 +7,7 @@ use hashbrown::HashTable;
 #[derive(Default)]
 pub(crate) struct Ids {
     places: HashTable<Place>,
-    hasher: foldhash::fast::RandomState,
+    hasher: platform::hash::RandomState,
 }
 
 /// Contains the hash, so that the table can grow without access to the sessions.

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use hashbrown::HashMap;
 use mqtt::session::Session;
+use platform::hash::HashMap;
 use slab::Slab;
 use store::Sid;
 
@@ -27,7 +27,7 @@ pub(crate) struct Sessions {
     /// Boxed, so that free slots are small and ended sessions return their memory.
     places: Slab<Box<Entry>>,
     by_id: Ids,
-    by_sid: HashMap<Sid, u32, foldhash::fast::RandomState>,
+    by_sid: HashMap<Sid, u32>,
     last_incarnation: u32,
     /// The slots of this broker's bridges, which operators do not see as clients.
     bridges: Vec<u32>,
@@ -92,6 +92,7 @@ impl Sessions {
             history,
             armed: NEVER,
             is_departing: false,
+            stay: super::entry::Stay::Settled,
             at_once: 0,
             clean_start: false,
         }));

@@ -1,8 +1,8 @@
 //! The highest message number that this worker has received from each worker of each node. Messages of a worker arrive
 //! in order, so one number per worker shows what a session had received before it moved.
 
-use hashbrown::HashMap;
 use mqtt::MessageId;
+use platform::hash::HashMap;
 
 use crate::registry::is_sent_once;
 
@@ -11,19 +11,19 @@ use crate::registry::is_sent_once;
 const MAX_WORKERS: usize = 4_096;
 
 #[derive(Debug, Default)]
-pub(crate) struct Marks {
-    of_workers: HashMap<(u64, u16), Mark, foldhash::fast::RandomState>,
+pub(crate) struct Watermarks {
+    of_workers: HashMap<(u64, u16), Watermark>,
     notes: u64,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-struct Mark {
+struct Watermark {
     last: u64,
     /// The value of `notes` at the last message.
     noted: u64,
 }
 
-impl Marks {
+impl Watermarks {
     /// Notes a received message. Wills and delayed messages are skipped, because they are outside the order.
     pub(crate) fn hear(&mut self, id: MessageId) {
         if id.sequence == 0 || is_sent_once(id) {
@@ -36,7 +36,7 @@ impl Marks {
         }
         self.notes += 1;
         let mark = self.of_workers.entry(worker).or_default();
-        *mark = Mark { last: id.sequence.max(mark.last), noted: self.notes };
+        *mark = Watermark { last: id.sequence.max(mark.last), noted: self.notes };
     }
 
     pub(crate) fn has(&self, id: MessageId) -> bool {
@@ -56,11 +56,11 @@ mod tests {
     #[test]
     fn what_came_is_known_by_its_worker_and_its_number() {
         let id = |origin, worker, sequence| MessageId { origin, worker, sequence };
-        let mut marks = Marks::default();
+        let mut marks = Watermarks::default();
         [id(1, 0, 5), id(1, 0, 3), id(1, 1, 9), id(2, 0, 0)].into_iter().for_each(|id| marks.hear(id));
         assert!(marks.has(id(1, 0, 5)) && marks.has(id(1, 0, 4)) && marks.has(id(1, 1, 9)));
         assert!(!marks.has(id(1, 0, 6)) && !marks.has(id(2, 0, 1)) && !marks.has(id(1, 0, 0)));
-        let mut copy = Marks::default();
+        let mut copy = Watermarks::default();
         marks.all().for_each(|id| copy.hear(id));
         assert!(copy.has(id(1, 0, 5)) && copy.has(id(1, 1, 9)) && !copy.has(id(1, 0, 6)));
         for origin in 0..MAX_WORKERS as u64 {

@@ -9,9 +9,11 @@ const AWAKE: u8 = 0;
 const ASLEEP: u8 = 1;
 const RUNG: u8 = 2;
 
+type WakeThread = Box<dyn Fn() + Send + Sync>;
+
 pub(crate) struct Alarm {
     state: AtomicU8,
-    thread: OnceLock<mio::Waker>,
+    thread: OnceLock<WakeThread>,
 }
 
 impl Default for Alarm {
@@ -22,7 +24,7 @@ impl Default for Alarm {
 }
 
 impl Alarm {
-    pub(crate) fn wakes(&self, thread: mio::Waker) {
+    pub(crate) fn wakes(&self, thread: WakeThread) {
         let _ = self.thread.set(thread);
     }
 
@@ -30,7 +32,7 @@ impl Alarm {
         if self.state.swap(RUNG, Ordering::SeqCst) == ASLEEP
             && let Some(thread) = self.thread.get()
         {
-            let _ = thread.wake(); // writing to an eventfd cannot fail here
+            thread();
         }
     }
 

@@ -6,10 +6,11 @@ use mqtt::session::CopyId;
 
 use super::Shard;
 use crate::metrics::Metric;
+use crate::registry::is_from_outbox;
 use crate::router;
 use crate::worker::sessions::arrival::Arrival;
 use crate::worker::sessions::seen::{Noted, Seen};
-use crate::worker::sessions::watermarks::Marks;
+use crate::worker::sessions::watermarks::Watermarks;
 
 impl Shard {
     pub(crate) fn arrived(&mut self, slot: u32, after: u64, is_collecting: bool) {
@@ -19,9 +20,7 @@ impl Shard {
             after,
             serials,
             seen: Seen::default(),
-            marks: Marks::default(),
-            lacking: None,
-            caught_up: Marks::default(),
+            marks: Watermarks::default(),
             is_collecting,
             is_read: false,
         };
@@ -67,29 +66,38 @@ impl Shard {
 
     /// Whether the session had received a message on its previous node, which the message reached sooner.
     pub(crate) fn had_on_previous_node(&self, slot: u32, id: MessageId) -> bool {
-        self.arrival(slot)
-            .is_some_and(|arrival| !(self.turn.is_rematch && arrival.lacking.is_some()) && arrival.marks.has(id))
+        self.arrival(slot).is_some_and(|arrival| arrival.marks.has(id))
     }
 
     /// Notes how far the messages of other workers have arrived. A node without peers skips this, because no session
     /// can move.
     pub(crate) fn hear(&mut self, batch: &[router::Delivery]) {
         // The last turn may have begun before the first peer was up.
-        if self.turn.up.is_empty() && self.shared.forward.up().is_empty() {
+        if self.turn.up.is_empty() && !self.shared.settings.has_replicas && self.shared.forward.up().is_empty() {
             return;
         }
         let worker = |delivery: &router::Delivery| (delivery.message.id.origin, delivery.message.id.worker);
         let runs = batch.chunk_by(|one, next| worker(one) == worker(next));
-        let ids = runs.filter_map(|run| run.iter().map(|delivery| delivery.message.id).max_by_key(|id| id.sequence));
-        ids.for_each(|id| self.heard.hear(id));
+        // A group's message may have come by way of another member, ahead of earlier messages.
+        let last = |run: &[router::Delivery]| {
+            run.iter().filter(|one| one.shared.is_none()).map(|one| one.message.id).max_by_key(|id| id.sequence)
+        };
+        runs.filter_map(last).for_each(|id| self.hear_one(id));
+    }
+
+    pub(crate) fn hear_one(&mut self, id: MessageId) {
+        self.heard.hear(id);
+        if is_from_outbox(id) {
+            self.outbox.advance(id);
+        }
     }
 
     /// What a departing session has received: everything that this worker has received, and what the session had before
     /// it arrived here.
-    pub(crate) fn marks_of(&self, slot: u32) -> Vec<MessageId> {
+    pub(crate) fn watermarks_of(&self, slot: u32) -> Vec<MessageId> {
         let own = MessageId { origin: self.shared.origin, worker: self.worker, sequence: self.last_sequence };
         let before = self.arrival(slot).into_iter();
-        let before = before.flat_map(|arrival| arrival.marks.all().chain(arrival.caught_up.all()));
+        let before = before.flat_map(|arrival| arrival.marks.all());
         self.heard.all().chain(before).chain([own]).collect()
     }
 

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use hashbrown::HashMap;
 use mqtt::Time;
 use parking_lot::Mutex;
+use platform::hash::HashMap;
 
 use crate::router::{OnDelivered, Ticket};
 use crate::worker::sessions::table::SessionHandle;
@@ -34,12 +34,12 @@ pub(crate) struct WaitingPublishers {
 /// Such sessions of one worker.
 #[derive(Default)]
 pub(crate) struct Backlog {
-    pub(crate) sessions: HashMap<u32, Flow, foldhash::fast::RandomState>,
+    pub(crate) sessions: HashMap<u32, Flow>,
     pub(crate) until: Timers,
     /// Full queues that refuse messages, with the filters of this in the index.
-    pub(crate) full: HashMap<u32, Vec<Arc<str>>, foldhash::fast::RandomState>,
+    pub(crate) full: HashMap<u32, Vec<Arc<str>>>,
     /// Shared group members with waiting messages, and whether their groups skip them.
-    pub(crate) members: HashMap<SessionHandle, bool, foldhash::fast::RandomState>,
+    pub(crate) members: HashMap<SessionHandle, bool>,
     /// Sessions whose queues grew in this turn, and whether they are half full.
     pub(crate) to_watch: Vec<(u32, bool)>,
 }

@@ -4,8 +4,8 @@
 use std::collections::VecDeque;
 use std::sync::{Arc, LazyLock};
 
-use hashbrown::HashMap;
 use mqtt::session::Negotiated;
+use platform::hash::HashMap;
 
 use super::Shard;
 use super::sent_wills::SentWills;
@@ -15,7 +15,7 @@ use crate::registry::{Claim, Epoch, Holder};
 
 #[derive(Debug, Default)]
 pub(crate) struct PendingClaims {
-    ids: HashMap<Arc<str>, Pending, foldhash::fast::RandomState>,
+    ids: HashMap<Arc<str>, Pending>,
     /// The numbers of these claims, in order.
     open: VecDeque<u64>,
     last: u64,

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 
-use hashbrown::HashSet;
 use mqtt::{Message, MessageId, Time};
+use platform::hash::HashSet;
 
 use crate::access::Identity;
 

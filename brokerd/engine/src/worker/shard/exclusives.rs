@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
-use hashbrown::HashMap;
 use parking_lot::Mutex;
+use platform::hash::HashMap;
 use slab::Slab;
 
 use crate::registry::{Epoch, Holder, Owned};
@@ -15,7 +15,7 @@ pub(crate) struct Exclusives(Mutex<Table>);
 
 #[derive(Default)]
 struct Table {
-    places: HashMap<Arc<str>, usize, foldhash::fast::RandomState>,
+    places: HashMap<Arc<str>, usize>,
     rows: Slab<Row>,
 }
 

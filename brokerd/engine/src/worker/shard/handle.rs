@@ -49,4 +49,20 @@ impl Handle {
     }
 }
 
+/// Lends the state like [`Handle::lend`], until this is dropped. For a worker that sleeps in an await.
+pub(crate) struct Loan<'a>(&'a Handle, &'a Lent);
+
+impl<'a> Loan<'a> {
+    pub(crate) fn new(shard: &'a Handle, lent: &'a Lent) -> Self {
+        *lent.lock() = shard.0.take();
+        Self(shard, lent)
+    }
+}
+
+impl Drop for Loan<'_> {
+    fn drop(&mut self) {
+        self.0.0.replace(self.1.lock().take());
+    }
+}
+
 const AWAKE: &str = "tasks run only while their worker is awake, and has its shard";

@@ -56,9 +56,9 @@ impl Intake {
 #[derive(Default)]
 pub(crate) struct Paced {
     /// What rate-limited connections have sent.
-    pub(crate) sent: hashbrown::HashMap<SessionHandle, Sent, foldhash::fast::RandomState>,
+    pub(crate) sent: platform::hash::HashMap<SessionHandle, Sent>,
     /// Rate limits of identities, and what their clients have sent.
-    pub(crate) quotas: hashbrown::HashMap<SessionHandle, (Pace, Sent), foldhash::fast::RandomState>,
+    pub(crate) quotas: platform::hash::HashMap<SessionHandle, (Pace, Sent)>,
     pub(crate) until: Timers,
 }
 

@@ -17,23 +17,15 @@ use super::new_connections::{Accepted, Handover};
 use crate::registry::{Boxed, Fetch, Fetched, Loss, Owned};
 use crate::router::{Delivery, Mailboxes, OnDelivered, Outcome, Ticket};
 use crate::worker::journal::batches::Kept;
-use crate::worker::journal::transaction::Joint;
-
-/// The node that gives a session away.
-#[derive(Debug)]
-pub(crate) struct SourceNode {
-    pub(crate) node: String,
-    /// Whether it has only a copy, because the session's own node is gone.
-    pub(crate) has_only_copy: bool,
-}
+use crate::worker::journal::transaction::Transaction;
 
 pub(crate) enum Mail {
     Run(Boxed<'static, ()>),
     Accepted(Accepted),
     /// A connection whose session belongs to this worker.
     Attach(Box<Handover>),
-    Deliver(Vec<Delivery>, Option<Arc<OnDelivered>>, Option<Arc<Joint>>),
-    /// The store has a joint that this worker has joined.
+    Deliver(Vec<Delivery>, Option<Arc<OnDelivered>>, Option<Arc<Transaction>>),
+    /// The store has a transaction that this worker has joined.
     Joined,
     Settled(Vec<(u64, Outcome)>),
     /// Queues to peers and mailboxes have room again.
@@ -47,8 +39,6 @@ pub(crate) enum Mail {
     Ask(Box<dyn FnOnce(&mut Shard) + Send>),
     /// Messages of a lost node for sessions that moved here. The answer says whether they are stored.
     Rematch(Vec<SharedMessage>, oneshot::Sender<bool>),
-    /// Another node is linked again. Says whether it was only cut off.
-    Rejoin(Arc<str>, bool),
     /// Sessions that their new owners have not fetched wait for a decision.
     Unclaimed,
     /// Adopts a session of a lost node. The answer is sent when other nodes know its routes.
@@ -57,7 +47,7 @@ pub(crate) enum Mail {
     Fetch(Box<Fetch>, oneshot::Sender<Fetched>),
     /// A departing node gives this one a session, with its expiry and the node's name. The answer says whether it has
     /// arrived.
-    Take(Box<Owned>, u32, SourceNode, oneshot::Sender<bool>),
+    Take(Box<Owned>, u32, String, oneshot::Sender<bool>),
     /// Disconnects all clients, then notifies the sender.
     Shutdown(oneshot::Sender<()>),
 }
@@ -151,28 +141,22 @@ impl Boxes {
 
     /// The worker of a client id. The hash is fixed, so that a client finds its session.
     pub(crate) fn worker_of(&self, client_id: &str) -> u16 {
-        let mut hash = 0xcbf2_9ce4_8422_2325_u64; // FNV-1a
-        for byte in client_id.bytes() {
-            hash = (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
-        }
-        // Mix the bits, because FNV-1a changes only the low ones if ids differ in the last character.
-        let mixed = (hash ^ (hash >> 32)).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32;
-        u16::try_from(mixed % self.boxes.len() as u64).unwrap_or(0)
+        worker_among(client_id, self.boxes.len())
     }
 
-    /// Delivers messages to a worker. Its changes are committed with `joint`, if given.
-    pub(crate) fn deliver_jointly(
+    /// Delivers messages to a worker. Its changes are committed with `transaction`, if given.
+    pub(crate) fn deliver_in_transaction(
         &self,
         worker: u16,
         batch: Vec<Delivery>,
         done: Option<Arc<OnDelivered>>,
-        joint: Option<Arc<Joint>>,
+        transaction: Option<Arc<Transaction>>,
     ) {
         let mailbox = self.of(worker);
         let bytes: usize = batch.iter().map(|delivery| delivery.message.heap_size()).sum();
         let receivers: usize = batch.iter().map(|delivery| delivery.subscribers.len()).sum();
         let is_small = receivers <= SMALL && bytes * receivers <= SMALL_BYTES;
-        mailbox.give(Mail::Deliver(batch, done, joint), bytes, is_small);
+        mailbox.give(Mail::Deliver(batch, done, transaction), bytes, is_small);
     }
 
     /// Reports to the waiting worker once a batch is stored. All tickets must belong to the same worker.
@@ -193,7 +177,7 @@ impl Boxes {
         Mailboxes::is_open(self) && !self.boxes.iter().any(Mailbox::is_full)
     }
 
-    pub(crate) fn has_drained(&self) {
+    pub(crate) fn announce_drained(&self) {
         self.drained.notify_waiters();
         self.uncongested();
     }
@@ -205,7 +189,7 @@ impl Mailboxes for Boxes {
     }
 
     fn deliver(&self, worker: u16, batch: Vec<Delivery>, done: Option<Arc<OnDelivered>>) {
-        self.deliver_jointly(worker, batch, done, None);
+        self.deliver_in_transaction(worker, batch, done, None);
     }
 
     fn settled(&self, worker: u16, tickets: Vec<(u64, Outcome)>) {
@@ -240,6 +224,17 @@ impl Mailboxes for Boxes {
             mailbox.post(Mail::Uncongested);
         }
     }
+}
+
+/// Stored watermarks rely on this hash too.
+pub(crate) fn worker_among(client_id: &str, workers: usize) -> u16 {
+    let mut hash = 0xcbf2_9ce4_8422_2325_u64; // FNV-1a
+    for byte in client_id.bytes() {
+        hash = (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
+    }
+    // Mix the bits, because FNV-1a changes only the low ones if ids differ in the last character.
+    let mixed = (hash ^ (hash >> 32)).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32;
+    u16::try_from(mixed % workers.max(1) as u64).unwrap_or(0)
 }
 
 #[cfg(test)]

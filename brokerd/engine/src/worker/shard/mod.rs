@@ -14,6 +14,7 @@ pub(super) mod limit_texts;
 pub(super) mod lines;
 pub(super) mod mailbox;
 pub(super) mod new_connections;
+pub(super) mod outbox;
 pub(super) mod own_queues;
 pub(super) mod refusals;
 pub(super) mod repeated_errors;
@@ -32,11 +33,11 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
-use hashbrown::HashMap;
 use mio::Registry;
 use mqtt::codec::Limits;
 use mqtt::session::{Outputs, ServerLimits, Session, SessionLimits};
 use mqtt::{Message, MessageId, Time, Version};
+use platform::hash::HashMap;
 use store::Store;
 use tokio::runtime;
 use tokio_util::sync::CancellationToken;
@@ -59,13 +60,13 @@ use crate::access::{Access, Identity, Rules};
 use crate::alarms::Repeats;
 use crate::metrics::{Counters, Metric};
 use crate::overload::Overload;
-use crate::registry::{Clock, Elsewhere, Epoch};
+use crate::registry::{Clock, Elsewhere};
 use crate::retain::Retained;
 use crate::router::{Forward, Index, PeerSet};
 use crate::time::{NodeClock, Reading};
 use crate::trace::Traces;
 use crate::worker::journal::passing::Passing;
-use crate::worker::journal::transactions::Joints;
+use crate::worker::journal::transactions::Transactions;
 use crate::worker::sessions::arrival::Arrival;
 use crate::worker::sessions::buffers::BufferPool;
 use crate::worker::sessions::connected::ConnectedClients;
@@ -74,7 +75,7 @@ use crate::worker::sessions::history::History;
 use crate::worker::sessions::offline::Offline;
 use crate::worker::sessions::table::{SessionHandle, Sessions};
 use crate::worker::sessions::timers::Timers;
-use crate::worker::sessions::watermarks::Marks;
+use crate::worker::sessions::watermarks::Watermarks;
 pub(super) use crate::worker::shard::own_queues::OwnQueues;
 
 /// A reload gives each worker a copy with new settings, so that no message takes a lock for them.
@@ -99,7 +100,7 @@ pub(crate) struct Shared {
     /// `None` if sessions live in memory only.
     pub(super) store: Option<Arc<Store>>,
     /// Commits of several workers together. `None` without a store, or with a single worker.
-    pub(super) joints: Option<Arc<Joints>>,
+    pub(super) transactions: Option<Arc<Transactions>>,
     pub(super) delayed: Arc<Budget>,
     pub(super) backlogs: Arc<AllBacklogs>,
     /// The number of sessions without a connection, for all workers.
@@ -117,8 +118,6 @@ pub(crate) struct Shared {
     pub(super) background: Arc<BackgroundThread>,
     /// The hybrid clock for stamps of retained messages.
     pub(super) hybrid: Arc<Clock>,
-    /// Sessions with an earlier epoch were restored at the start, and have not been used since.
-    pub(super) started: Epoch,
     pub(super) node: Arc<str>,
     /// Identifies this node and its generation in message ids.
     pub(super) origin: u64,
@@ -176,12 +175,14 @@ pub(crate) struct Shard {
     pub(super) rules: Arc<Rules>,
     pub(super) sessions: Sessions,
     /// Sessions that have recently moved here from other nodes, to filter duplicates.
-    pub(super) arrivals: HashMap<SessionHandle, Arrival, foldhash::fast::RandomState>,
+    pub(super) arrivals: HashMap<SessionHandle, Arrival>,
     pub(super) offline: Offline,
     pub(super) claims: Claims,
     pub(super) timers: Timers,
     pub(super) delayed: Delayed,
     pub(super) passing: Passing,
+    pub(super) outbox: outbox::Outbox,
+    pub(super) recovered: outbox::Recovered,
     pub(super) indexing: Indexing,
     pub(super) backlog: Backlog,
     /// The current limits, which are lower under memory pressure.
@@ -201,7 +202,7 @@ pub(crate) struct Shard {
     /// The number of the last event about a client.
     pub(super) last_event: u64,
     /// The last message received from each worker of each node.
-    pub(super) heard: Marks,
+    pub(super) heard: Watermarks,
     pub(super) watching: Watching,
 }
 
@@ -225,10 +226,12 @@ impl Shard {
             limits: shared.settings.session.clone(),
             delayed: Delayed::default(),
             passing: Passing::default(),
+            outbox: outbox::Outbox::default(),
+            recovered: outbox::Recovered::default(),
             turn: Turn::new(workers),
             journal: Journal::new(
                 shared.store.as_ref().is_some_and(|store| store.caps().is_shared),
-                shared.joints.clone(),
+                shared.transactions.clone(),
             ),
             out: Outputs::default(),
             buffer_pool: BufferPool::default(),
@@ -237,7 +240,7 @@ impl Shard {
             is_stopping: false,
             last_sequence: 0,
             last_event: 0,
-            heard: Marks::default(),
+            heard: Watermarks::default(),
             watching: Watching::of(&shared.traces),
             shared,
         }
@@ -303,5 +306,8 @@ impl Shard {
         self.turn.living = held.iter().fold(self.turn.up, PeerSet::without);
         self.turn.away = self.shared.forward.away();
         self.turn.flood = if self.turn.up.is_empty() { PeerSet::default() } else { self.shared.forward.flood() };
+        if self.shared.settings.has_replicas {
+            self.turn.service = self.shared.forward.service();
+        }
     }
 }

@@ -2,7 +2,8 @@
 //! deliveries.
 
 use std::fmt::Display;
-use std::time::Instant;
+
+use tokio::time::Instant;
 
 use super::Shard;
 use crate::access::{Action, Remedy};

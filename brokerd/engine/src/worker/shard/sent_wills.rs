@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
-use hashbrown::HashMap;
 use mqtt::{Message, MessageId};
+use platform::hash::HashMap;
 use tokio::sync::oneshot;
 
 use crate::access::Identity;
@@ -12,10 +12,10 @@ use crate::registry::Epoch;
 
 #[derive(Default)]
 pub(crate) struct SentWills {
-    clients: HashMap<MessageId, Arc<str>, foldhash::fast::RandomState>,
-    awaited: HashMap<Arc<str>, Awaited, foldhash::fast::RandomState>,
+    clients: HashMap<MessageId, Arc<str>>,
+    awaited: HashMap<Arc<str>, Awaited>,
     /// Wills that another node may have sent. This node is asking the others.
-    pub(crate) doubted: HashMap<Arc<str>, (Identity, Epoch, Message), foldhash::fast::RandomState>,
+    pub(crate) doubted: HashMap<Arc<str>, (Identity, Epoch, Message)>,
 }
 
 #[derive(Default)]
@@ -45,6 +45,10 @@ impl SentWills {
         }
         let ended = self.awaited.remove(&client_id)?.ended?;
         Some((client_id, ended))
+    }
+
+    pub(crate) fn client_of(&self, id: MessageId) -> Option<&Arc<str>> {
+        self.clients.get(&id)
     }
 
     /// Keeps `done` until all wills of this client are delivered.

@@ -78,8 +78,7 @@ pub(crate) fn settings(config: &Config, queue_troubles: Arc<QueueTroubles>) -> S
         max_connect_size: mqtt.max_connect_size,
         max_partial_bytes: mqtt.max_partial_bytes,
         connect_timeout: mqtt.connect_timeout,
-        // Messages for a node that is silent go to its sessions elsewhere after `cluster.route_grace`.
-        arrival: ARRIVAL + if persistence.copies > 0 { config.cluster.route_grace } else { Duration::ZERO },
+        arrival: ARRIVAL,
         has_replicas: persistence.copies > 0 && config.cluster.secret.is_some(),
         max_offline_sessions: persistence.max_offline_sessions,
         queue_wait: u64::try_from(persistence.queue_wait.as_millis()).unwrap_or(u64::MAX),

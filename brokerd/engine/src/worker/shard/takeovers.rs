@@ -4,34 +4,36 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use hashbrown::HashMap;
 use mqtt::Time;
+use platform::hash::HashMap;
 use tokio::time::Instant;
 
 use crate::registry::{Epoch, Fetch, Holder, Owned};
 use crate::worker::sessions::table::SessionHandle;
 
 /// A session that changes owners faster than they can fetch it has few of them.
-const MOST_TAKERS: usize = 8;
+const MAX_TAKERS: usize = 8;
 /// No session has a message after this number. A request for those only looks at the session, and begins no transfer.
 pub(crate) const NO_MESSAGE: u64 = u64::MAX / 2;
 
 #[derive(Debug, Default)]
 pub(crate) struct Takeovers {
     /// Claims without an answer. Their epochs may turn out lower than any other.
-    claiming: HashMap<Arc<str>, Vec<u64>, foldhash::fast::RandomState>,
+    claiming: HashMap<Arc<str>, Vec<u64>>,
     pub(crate) last_claim: u64,
     /// The epochs under which this node is fetching each session.
-    coming: HashMap<Arc<str>, Vec<Epoch>, foldhash::fast::RandomState>,
-    leaving: HashMap<Arc<str>, Leaving, foldhash::fast::RandomState>,
+    coming: HashMap<Arc<str>, Vec<Epoch>>,
+    leaving: HashMap<Arc<str>, Leaving>,
     /// Sessions whose transfer did not end in time.
-    pub(crate) unfinished: HashMap<Arc<str>, Unfinished, foldhash::fast::RandomState>,
+    pub(crate) unfinished: HashMap<Arc<str>, Unfinished>,
     /// Sessions that their new owners did not fetch in time.
     pub(crate) unclaimed: Vec<SessionHandle>,
     /// Whether a task is deciding about them.
     pub(crate) is_settling: bool,
+    /// The CONNECTs and moves of persistent sessions that a change of the view has to wait for.
+    pub(crate) in_progress: usize,
     /// Sessions for which another node still has messages.
-    pub(crate) apart: HashMap<Arc<str>, Apart, foldhash::fast::RandomState>,
+    pub(crate) apart: HashMap<Arc<str>, Apart>,
 }
 
 #[derive(Clone, Debug)]
@@ -48,20 +50,9 @@ pub(crate) struct Apart {
     pub(crate) node: Arc<str>,
     /// The last message that came from there.
     pub(crate) after: u64,
-    /// The epoch under which the session came from the copy of `node`.
-    pub(crate) copied: Option<Epoch>,
-    /// Whether `node` has a new process. The old one had stored nothing that is not in the copy.
-    pub(crate) has_restarted: bool,
     /// Whether a task is fetching them.
     pub(crate) is_asked: bool,
     pub(crate) since: Instant,
-}
-
-impl Apart {
-    /// The epoch of the session if `node` has nothing for it, and must only learn that it lives on here.
-    pub(crate) fn lives_on(&self) -> Option<Epoch> {
-        self.copied.filter(|_| self.has_restarted)
-    }
 }
 
 /// A session that another node owns now.
@@ -142,7 +133,7 @@ impl Takeovers {
         leaving.asked = Some(now);
         // After a mere look, this session is no part of the later one. Its messages would arrive a second time.
         if fetch.after != NO_MESSAGE && !leaving.takers.contains(&fetch.epoch) {
-            leaving.takers.truncate(MOST_TAKERS - 1);
+            leaving.takers.truncate(MAX_TAKERS - 1);
             leaving.takers.insert(0, fetch.epoch);
         }
         leaving.is_told |= fetch.is_drained;
@@ -180,7 +171,7 @@ impl Takeovers {
         !self.leaving.is_empty()
     }
 
-    pub(crate) fn has_left(&mut self, client_id: &str) {
+    pub(crate) fn end_departure(&mut self, client_id: &str) {
         self.leaving.remove(client_id);
     }
 

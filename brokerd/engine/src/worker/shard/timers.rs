@@ -8,7 +8,7 @@ impl Shard {
     /// packet.
     pub(crate) fn arm(&mut self, slot: u32) {
         // The new owner handles the timeouts of a departing session. A timer here would remain overdue forever.
-        let Some(entry) = self.sessions.at_mut(slot).filter(|entry| !entry.is_departing) else {
+        let Some(entry) = self.sessions.at_mut(slot).filter(|entry| !entry.is_moving()) else {
             return;
         };
         let Some(next) = entry.session.next_timeout() else {

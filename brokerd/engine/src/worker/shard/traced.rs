@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use hashbrown::HashMap;
 use mqtt::packet::Packet;
+use platform::hash::HashMap;
 
 use super::Shard;
 use crate::trace::{self, About, Fields, Traces, Ways};
@@ -56,7 +56,7 @@ impl Watching {
 pub(crate) struct Shown {
     /// Changes when traces start again after a pause, which invalidates the positions.
     pub(crate) round: u64,
-    pub(crate) places: HashMap<u32, Place, foldhash::fast::RandomState>,
+    pub(crate) places: HashMap<u32, Place>,
 }
 
 #[derive(Clone, Copy)]

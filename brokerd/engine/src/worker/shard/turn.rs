@@ -2,11 +2,13 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use hashbrown::{HashMap, HashSet};
 use mqtt::{MessageId, Time};
+use platform::hash::{HashMap, HashSet};
+use tokio::time::Instant;
 
+use crate::registry::Service;
 use crate::router::{self, Matches, OnDelivered, Outbound, Outcome, PeerSet, PeerSlot, Ticket};
 use crate::worker::sessions::table::SessionHandle;
 
@@ -22,16 +24,15 @@ pub(crate) struct Turn {
     pub(crate) late: VecDeque<SessionHandle>,
     pub(crate) promised: Vec<SessionHandle>,
     /// Connections that are not read until there is room.
-    pub(crate) paused: HashSet<SessionHandle, foldhash::fast::RandomState>,
+    pub(crate) paused: HashSet<SessionHandle>,
     /// Peers that are connected, and those that must get all messages. Read once per turn.
     pub(crate) up: PeerSet,
     /// The peers in `up` that are not considered lost.
     pub(crate) living: PeerSet,
     /// Peers that are down and may return.
     pub(crate) away: PeerSet,
-    /// Whether it delivers messages that were kept for a node that is gone.
-    pub(crate) is_rematch: bool,
     pub(crate) flood: PeerSet,
+    pub(crate) service: Service,
     pub(crate) matches: Matches,
     pub(crate) to_workers: Vec<Vec<router::Delivery>>,
     /// For each worker, the tickets that wait until its batch is stored.
@@ -47,7 +48,7 @@ pub(crate) struct Turn {
     /// When to check again for clients that send without a pause.
     pub(crate) floods_from: Time,
     /// By ticket.
-    pub(crate) waiting: HashMap<u64, Waiting, foldhash::fast::RandomState>,
+    pub(crate) waiting: HashMap<u64, Waiting>,
     last_token: u64,
 }
 
@@ -104,7 +105,14 @@ pub(crate) enum Waiting {
         answer: Box<super::indexing::Answer>,
     },
     /// A session that has arrived from another node, until all peers know its routes.
-    Arrived(tokio::sync::oneshot::Sender<()>),
+    Arrived(tokio::sync::oneshot::Sender<Outcome>),
+    /// A message from the outbox, until `remaining` receivers have confirmed it. `ticket` waits for that.
+    Outbox {
+        id: MessageId,
+        ticket: Option<Ticket>,
+        remaining: u32,
+        worst: Outcome,
+    },
     /// A shared group's message on its way to another member. `done` waits with it.
     Redispatched {
         done: Option<Arc<OnDelivered>>,
@@ -125,7 +133,7 @@ impl Turn {
             up: PeerSet::default(),
             living: PeerSet::default(),
             away: PeerSet::default(),
-            is_rematch: false,
+            service: Service::Unreplicated,
             flood: PeerSet::default(),
             matches: Matches::default(),
             to_workers: (0..workers).map(|_| Vec::new()).collect(),

@@ -92,6 +92,10 @@ impl Workers {
         self.boxes.clone()
     }
 
+    pub(crate) fn numbers(&self) -> impl Iterator<Item = u16> + use<> {
+        (0..=u16::MAX).take(self.workers())
+    }
+
     /// Runs a function on a worker and returns its result, or `None` if the worker has ended.
     pub(crate) async fn ask<T: Send + 'static>(
         &self,

@@ -1,6 +1,5 @@
 //! Starts and stops the worker threads, and runs their main loop.
 
-mod after_crash;
 pub(super) mod rounds;
 pub(super) mod sweep;
 pub(super) mod timers;
@@ -10,8 +9,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use mqtt::message::SharedMessage;
+use platform::simulation;
 use store::Store;
-use tokio::sync::oneshot;
+use tokio::sync::{Notify, oneshot};
 use tokio_util::sync::CancellationToken;
 
 use super::shard::{Shard, Shared};
@@ -23,24 +23,25 @@ use crate::listener::{Clients, Connected, Place};
 use crate::metrics::{Counters, Metrics};
 use crate::overload::Overload;
 use crate::registry::{
-    Boxed, Clock, Elsewhere, Epoch, Fetch, Fetched, Holder, LastWill, Loss, Owned, OwnedPage, Owners, Reception,
-    Relayed, WillPage, exclusive_filter,
+    Boxed, Clock, Deletion, Elsewhere, Epoch, Fetch, Fetched, Holder, LastWill, Loss, Owned, OwnedPage, Owners,
+    Reception, Relayed, WillPage, exclusive_filter,
 };
 use crate::retain::Retained;
 use crate::router::{Forward, Index};
 use crate::time::NodeClock;
-use crate::transport::{Sockets, StdSocket};
+use crate::transport::{SharedThread, Sockets, StdSocket};
 use crate::worker::close::parting;
 use crate::worker::connect::{attach, greet};
-use crate::worker::journal::transactions::Joints;
+use crate::worker::deliver::after_crash;
+use crate::worker::journal::transactions::Transactions;
 use crate::worker::shard::handle::Handle;
-use crate::worker::shard::mailbox::{Mail, Mailbox, SourceNode};
+use crate::worker::shard::mailbox::{Mail, Mailbox};
 use crate::worker::shard::new_connections::Accepted;
 use crate::worker::shard::rewrite::{Automatic, Rewrite};
 use crate::worker::shard::settings::settings;
 use crate::worker::shard::workers::Workers;
 use crate::worker::takeover::restore::Restored;
-use crate::worker::takeover::{evacuate, rejoin, relay, serve, shared_store, unclaimed};
+use crate::worker::takeover::{evacuate, relay, serve, shared_store, unclaimed};
 
 pub struct Parts {
     pub index: Arc<Index>,
@@ -74,9 +75,9 @@ impl Workers {
         let is_store_shared = parts.store.as_ref().is_some_and(|store| store.caps().is_shared);
         self.is_store_shared.store(is_store_shared, Ordering::Relaxed);
         let are_many = self.workers() > 1;
-        let joints = parts.store.clone().filter(|_| are_many).map(|store| {
+        let transactions = parts.store.clone().filter(|_| are_many).map(|store| {
             let boxes = self.boxes.clone();
-            Joints::new(store, move |worker| boxes.of(worker).post(Mail::Joined))
+            Transactions::new(store, move |worker| boxes.of(worker).post(Mail::Joined))
         });
         let shared = Arc::new(Shared {
             handle_while_asleep: Shard::handle_while_asleep,
@@ -91,7 +92,7 @@ impl Workers {
             overload: parts.overload,
             repeats: parts.repeats,
             store: parts.store,
-            joints,
+            transactions,
             delayed: self.delayed.clone(),
             backlogs: Arc::default(),
             offline: Arc::default(),
@@ -106,7 +107,7 @@ impl Workers {
             background: Arc::new(BackgroundThread::start("workers")?),
             origin: parts.origin,
             node: parts.node,
-            started: Epoch(parts.clock.now()),
+
             hybrid: parts.clock,
         });
         if let Some(store) = &shared.store {
@@ -120,6 +121,10 @@ impl Workers {
             let restored = restored.next().unwrap_or_default();
             let (ready, is_ready) = oneshot::channel();
             waits.push(is_ready);
+            if simulation::is_active() {
+                start_task(worker, shared, counters, restored, ready)?;
+                continue;
+            }
             let thread = std::thread::Builder::new().name(format!("worker-{worker}")).spawn(move || {
                 let begun = Sockets::new().and_then(|sockets| Ok((sockets.registry()?, sockets.waker()?, sockets)));
                 match begun {
@@ -204,6 +209,14 @@ impl Owners for Workers {
         Box::pin(self.let_go_of(client_id.clone(), epoch))
     }
 
+    fn settle_outboxes(&self) -> Boxed<'_, ()> {
+        Box::pin(self.await_outboxes())
+    }
+
+    fn delete(&self, client_id: &Arc<str>, epoch: Epoch) -> Boxed<'_, Option<Deletion>> {
+        Box::pin(self.delete_moved(client_id.clone(), epoch))
+    }
+
     fn wills(&self, cursor: u64, limit: usize) -> Boxed<'_, WillPage> {
         Box::pin(self.wills_page(cursor, limit))
     }
@@ -217,11 +230,7 @@ impl Owners for Workers {
     }
 
     fn taken(&self, owned: Owned, session_expiry: u32, from: String) -> Boxed<'_, bool> {
-        Box::pin(self.take_given(owned, session_expiry, SourceNode { node: from, has_only_copy: false }))
-    }
-
-    fn inherited(&self, owned: Owned, session_expiry: u32, from: String) -> Boxed<'_, bool> {
-        Box::pin(self.take_given(owned, session_expiry, SourceNode { node: from, has_only_copy: true }))
+        Box::pin(self.take_given(owned, session_expiry, from))
     }
 
     fn owned(&self, cursor: u64, limit: usize) -> Boxed<'_, OwnedPage> {
@@ -253,13 +262,46 @@ fn run(
     ready: oneshot::Sender<std::io::Result<()>>,
 ) {
     let _timers = shared.background.runtime().enter();
-    let (shard, mailbox) = (Shard::new(worker, shared.clone(), counters, registry), shared.boxes.of(worker));
-    let shard = Handle::new(shard);
-    let former = if shared.settings.presence { after_crash::connected_before(&restored) } else { Vec::new() };
-    shard.borrow_mut().restore(restored);
-    mailbox.alarm.wakes(waker);
+    let (shard, former) = restore(worker, shared, counters, restored, registry);
+    let mailbox = shared.boxes.of(worker);
+    mailbox.alarm.wakes(Box::new(move || drop(waker.wake()))); // writing to an eventfd cannot fail here
     let _ = ready.send(Ok(())); // the caller may be gone
     rounds::go(&shard, mailbox, &mut sockets, live(shard.clone(), shared, mailbox, former));
+}
+
+/// Like [`run`], for a simulated node, whose workers are tasks of one thread.
+fn start_task(
+    worker: u16,
+    shared: Arc<Shared>,
+    counters: Arc<Counters>,
+    restored: Restored,
+    ready: oneshot::Sender<std::io::Result<()>>,
+) -> std::io::Result<()> {
+    let mut sockets = Sockets::new()?;
+    let (registry, mut thread, wake) = (sockets.registry()?, SharedThread::take(), Arc::new(Notify::new()));
+    simulation::with(|machine| machine.watch_clients(wake.clone()));
+    let mut work = Box::pin(async move {
+        let (shard, former) = restore(worker, &shared, counters, restored, registry);
+        let (mailbox, rung) = (shared.boxes.of(worker), wake.clone());
+        mailbox.alarm.wakes(Box::new(move || rung.notify_one()));
+        let _ = ready.send(Ok(())); // the caller may be gone
+        rounds::go_as_task(&shard, mailbox, &mut sockets, &wake, live(shard.clone(), &shared, mailbox, former)).await;
+    });
+    tokio::task::spawn_local(std::future::poll_fn(move |context| thread.enter(|| work.as_mut().poll(context))));
+    Ok(())
+}
+
+fn restore(
+    worker: u16,
+    shared: &Arc<Shared>,
+    counters: Arc<Counters>,
+    restored: Restored,
+    registry: mio::Registry,
+) -> (Handle, after_crash::Former) {
+    let shard = Handle::new(Shard::new(worker, shared.clone(), counters, registry));
+    let former = if shared.settings.presence { after_crash::connected_before(&restored.sessions) } else { Vec::new() };
+    shard.borrow_mut().restore(restored);
+    (shard, former)
 }
 
 async fn live(shard: Handle, shared: &Shared, mailbox: &Mailbox, former: after_crash::Former) {
@@ -282,9 +324,7 @@ async fn live(shard: Handle, shared: &Shared, mailbox: &Mailbox, former: after_c
                 Mail::Rematch(messages, done) => {
                     drop(tokio::task::spawn_local(relay::rematch(shard.clone(), messages, done)));
                 }
-                Mail::Rejoin(node, was_cut_off) => {
-                    drop(tokio::task::spawn_local(rejoin::rejoin(shard.clone(), node, was_cut_off)));
-                }
+
                 Mail::Unclaimed => drop(tokio::task::spawn_local(unclaimed::settle_all(shard.clone()))),
                 Mail::Adopt(head, done) => {
                     drop(tokio::task::spawn_local(shared_store::adopt(shard.clone(), *head, done)));
@@ -311,7 +351,7 @@ async fn live(shard: Handle, shared: &Shared, mailbox: &Mailbox, former: after_c
             }
         }
         if was_full {
-            shared.boxes.has_drained();
+            shared.boxes.announce_drained();
         }
     }
 }
@@ -338,13 +378,16 @@ impl Shard {
     fn handle(&mut self, mail: Mail) {
         self.refresh_now();
         match mail {
-            Mail::Deliver(batch, done, joint) => self.delivered(batch, done, joint),
+            Mail::Deliver(batch, done, transaction) => self.delivered(batch, done, transaction),
             Mail::Joined => self.submit_ready(),
             Mail::Settled(tickets) => self.settled(tickets),
             Mail::Kept(kept) => self.kept(kept),
             Mail::Room => self.room(),
             Mail::Late => self.late(),
-            Mail::Uncongested => self.resume_paused(),
+            Mail::Uncongested => {
+                self.resume_paused();
+                self.route_outbox();
+            }
             Mail::Superseded(client_id, loss, done) => self.superseded(&client_id, loss, done),
             Mail::Ask(question) => question(self),
             // `live` handles these, because they need the runtime.
@@ -353,7 +396,6 @@ impl Shard {
             | Mail::Attach(_)
             | Mail::Shutdown(_)
             | Mail::Rematch(..)
-            | Mail::Rejoin(..)
             | Mail::Unclaimed
             | Mail::Adopt(..) => {}
             Mail::Fetch(..) | Mail::Take(..) => {}
@@ -395,7 +437,7 @@ impl Shard {
         let (client_id, identity) = (entry.session.client_id().clone(), entry.identity.clone());
         let epoch = entry.will_epoch;
         if let Some(will) = will {
-            self.send_will(&client_id, &identity, epoch, will);
+            self.send_will(&client_id, &identity, epoch, will, false);
         }
     }
 }

@@ -5,12 +5,13 @@ use std::pin::pin;
 use std::task::{Context, Waker};
 use std::time::Duration;
 
+use tokio::sync::Notify;
 use tokio::task::LocalSet;
 
 use crate::transport::Sockets;
 use crate::worker::close::parting::part;
 use crate::worker::shard::Shard;
-use crate::worker::shard::handle::Handle;
+use crate::worker::shard::handle::{Handle, Loan};
 use crate::worker::shard::indexing::{AT_ONCE, Late, PIECE};
 use crate::worker::shard::mailbox::Mailbox;
 
@@ -23,14 +24,7 @@ pub(crate) fn go(shard: &Handle, mailbox: &Mailbox, sockets: &mut Sockets, life:
         if mailbox.alarm.has_rung() && life.as_mut().poll(&mut woken).is_ready() {
             return;
         }
-        // Handle mail before sockets. If a packet depends on a message from another worker, that message is then
-        // already here.
-        let rest = shard.borrow_mut().go_round(sockets);
-        for mut transport in std::mem::take(&mut shard.look().intake.parted) {
-            if transport.unname().is_ok() {
-                tasks.spawn_local(part(shard.clone(), transport));
-            }
-        }
+        let rest = round(shard, sockets, &tasks);
         if rest.is_zero() || !mailbox.alarm.may_sleep() {
             sockets.wait(Duration::ZERO);
         } else if shard.look().is_stopping {
@@ -39,6 +33,49 @@ pub(crate) fn go(shard: &Handle, mailbox: &Mailbox, sockets: &mut Sockets, life:
             shard.lend(&mailbox.lent, || sockets.wait(rest));
         }
     }
+}
+
+/// Like [`go`], as a task of a simulated node. `wake` is notified by the alarm and by clients.
+pub(crate) async fn go_as_task(
+    shard: &Handle,
+    mailbox: &Mailbox,
+    sockets: &mut Sockets,
+    wake: &Notify,
+    life: impl Future<Output = ()>,
+) {
+    let tasks = LocalSet::new();
+    let mut life = pin!(tasks.run_until(life));
+    let waker = Waker::from(mailbox.alarm.clone());
+    loop {
+        if mailbox.alarm.has_rung() && life.as_mut().poll(&mut Context::from_waker(&waker)).is_ready() {
+            return;
+        }
+        let rest = round(shard, sockets, &tasks);
+        sockets.wait(Duration::ZERO);
+        if rest.is_zero() || sockets.has_events() || !mailbox.alarm.may_sleep() {
+            tokio::task::coop::consume_budget().await;
+            continue;
+        }
+        let is_stopping = shard.look().is_stopping;
+        let loan = (!is_stopping).then(|| Loan::new(shard, &mailbox.lent));
+        let _ = tokio::time::timeout(rest, wake.notified()).await;
+        drop(loan);
+        sockets.wait(Duration::ZERO);
+    }
+}
+
+/// Returns how long the worker may sleep.
+#[inline]
+fn round(shard: &Handle, sockets: &Sockets, tasks: &LocalSet) -> Duration {
+    // Handle mail before sockets. If a packet depends on a message from another worker, that message is then
+    // already here.
+    let rest = shard.borrow_mut().go_round(sockets);
+    for mut transport in std::mem::take(&mut shard.look().intake.parted) {
+        if transport.unname().is_ok() {
+            tasks.spawn_local(part(shard.clone(), transport));
+        }
+    }
+    rest
 }
 
 impl Shard {

@@ -9,13 +9,14 @@ use store::{Batch, Done, Op, Outcome, State, Store, StoreError};
 use crate::router::OnDelivered;
 use crate::worker::journal::batches::{Kept, Ready, share_bodies};
 use crate::worker::journal::records;
-use crate::worker::journal::transaction::Joint;
+use crate::worker::journal::transaction::Transaction;
+use crate::worker::sessions::entry::Stay;
 use crate::worker::shard::Shard;
 use crate::worker::shard::mailbox::Mail;
 
 /// Batches that may wait before the worker refuses a CONNECT that needs the store. Connected clients are not read
 /// meanwhile, so only work in progress adds more.
-const MOST_BEHIND: usize = 64;
+const MAX_BEHIND: usize = 64;
 
 impl Shard {
     /// Turns the changes into a batch, and hands over all batches that may go. The store's answer arrives as mail.
@@ -25,7 +26,9 @@ impl Shard {
         }
         for session in std::mem::take(&mut self.journal.unsaved) {
             let clock = self.shared.clock();
-            let Some(entry) = self.sessions.get(session) else { continue };
+            let Some(entry) = self.sessions.get(session).filter(|entry| entry.stay != Stay::Incomplete) else {
+                continue;
+            };
             let Some(sid) = entry.sid() else { continue };
             let op = Op::SaveSession { sid, epoch: entry.epoch.0, record: Box::new(records::record(entry, clock)) };
             self.journal.ops.push(op);
@@ -34,7 +37,10 @@ impl Shard {
         if !tickets.is_empty() {
             self.journal.receipts.push(self.shared.boxes.receipt(tickets));
         }
-        self.journal.split_joint((self.shared.origin, self.worker));
+        if !self.outbox.unsaved.is_empty() && !self.journal.ops.is_empty() {
+            self.save_watermarks();
+        }
+        self.journal.split_transaction((self.shared.origin, self.worker));
         let journal = &mut self.journal;
         let receipts = std::mem::take(&mut journal.receipts);
         if journal.ops.is_empty() && journal.joined.is_empty() {
@@ -42,7 +48,7 @@ impl Shard {
         }
         journal.last += 1;
         journal.has_submitted = true;
-        let (mut ops, joints) = (std::mem::take(&mut journal.ops), std::mem::take(&mut journal.joined));
+        let (mut ops, transactions) = (std::mem::take(&mut journal.ops), std::mem::take(&mut journal.joined));
         let number = journal.last;
         journal.moves.submitted(number);
         if !receipts.is_empty() {
@@ -50,27 +56,56 @@ impl Shard {
         }
         share_bodies(&mut ops);
         let received = if journal.moves.is_store_shared { records::received(&ops) } else { Vec::new() };
-        let done = self.answer_to(number, receipts, joints.clone(), received);
-        self.journal.ready.push_back(Ready { number, batch: Batch { ops, done }, joints });
+        let done = self.answer_to(number, receipts, transactions.clone(), received);
+        self.journal.ready.push_back(Ready { number, batch: Batch { ops, done }, transactions });
         self.submit_ready();
+    }
+
+    /// Adds to this turn's changes how far the messages from each outbox have arrived.
+    fn save_watermarks(&mut self) {
+        for ((origin, worker), sequence) in std::mem::take(&mut self.outbox.unsaved) {
+            self.outbox.saved.insert((origin, worker));
+            let note = store::Note::Watermark(self.receiver(), mqtt::MessageId { origin, worker, sequence });
+            self.journal.ops.push(Op::PutNote(Box::new(note)));
+        }
+    }
+
+    pub(crate) fn receiver(&self) -> store::Receiver {
+        let count = u16::try_from(self.shared.boxes.iter().len()).unwrap_or(u16::MAX);
+        store::Receiver { tenure: self.outbox.tenure, count, worker: self.worker }
+    }
+
+    /// Reports whether everything that this worker has changed so far is committed, with replicas on both nodes.
+    pub(crate) fn when_committed(&mut self) -> tokio::sync::oneshot::Receiver<bool> {
+        let (tell, told) = tokio::sync::oneshot::channel();
+        self.journal.receipts.push(OnDelivered::patient(move |outcome| {
+            let _ = tell.send(!outcome.is_refusal()); // the caller may have given up
+        }));
+        if self.journal.ops.is_empty() && (self.journal.pending().is_some() || self.journal.has_failed) {
+            self.note(Op::DropDelayed(mqtt::MessageId::default())); // a batch without changes would not follow the earlier ones
+        }
+        self.flush();
+        told
     }
 
     fn answer_to(
         &self,
         number: u64,
         receipts: Vec<Arc<OnDelivered>>,
-        mut joints: Vec<Arc<Joint>>,
+        mut transactions: Vec<Arc<Transaction>>,
         received: Vec<Op>,
     ) -> Done {
         let (worker, boxes) = (self.worker, self.shared.boxes.clone());
         Box::new(move |mut result: Result<Outcome, StoreError>| {
             let mut unreceived = Vec::new();
             if let Ok(outcome) = &mut result {
-                outcome.is_full |= !joints.iter().all(|joint| joint.is_kept());
-                outcome.fenced.extend(joints.iter().filter_map(|joint| joint.refused()).flat_map(|one| &one.fenced));
+                outcome.is_full |= !transactions.iter().all(|transaction| transaction.is_kept());
+                outcome.fenced.extend(
+                    transactions.iter().filter_map(|transaction| transaction.refused()).flat_map(|one| &one.fenced),
+                );
                 unreceived = if outcome.is_unreceived { received } else { unreceived };
             }
-            joints.retain(|joint| joint.refused().is_some());
+            transactions.retain(|transaction| transaction.refused().is_some());
             if !matches!(&result, Ok(outcome) if !outcome.is_full) {
                 receipts.iter().for_each(|receipt| receipt.fail());
             }
@@ -78,14 +113,14 @@ impl Shard {
             // owner.
             let has_moved = matches!(&result, Ok(outcome) if !outcome.fenced.is_empty());
             let receipts = if has_moved { receipts } else { Vec::new() };
-            boxes.of(worker).post(Mail::Kept(Kept { number, result, receipts, joints, unreceived }));
+            boxes.of(worker).post(Mail::Kept(Kept { number, result, receipts, transactions, unreceived }));
         })
     }
 
-    /// Hands over batches in order, each after its joints.
+    /// Hands over batches in order, each after its transactions.
     pub(crate) fn submit_ready(&mut self) {
         let Some(store) = self.shared.store.clone() else { return };
-        let may_go = |ready: &mut Ready| ready.joints.iter().all(|joint| joint.is_submitted());
+        let may_go = |ready: &mut Ready| ready.transactions.iter().all(|transaction| transaction.is_submitted());
         while !self.journal.is_stuck
             && let Some(ready) = self.journal.ready.pop_front_if(may_go)
         {
@@ -96,7 +131,7 @@ impl Shard {
         }
     }
 
-    /// Hands over all batches, because the worker ends. Joints that are still incomplete are neither stored nor
+    /// Hands over all batches, because the worker ends. Transactions that are still incomplete are neither stored nor
     /// acknowledged. Returns false if the store had no room, so that the caller must try again.
     pub(crate) fn submit_all(&mut self) -> bool {
         let Some(store) = self.shared.store.clone() else { return true };
@@ -110,11 +145,11 @@ impl Shard {
     }
 
     /// A refused batch stays at the front, so that answers keep the order of turns.
-    fn submit_one(&mut self, store: &Store, Ready { number, batch, joints }: Ready) {
+    fn submit_one(&mut self, store: &Store, Ready { number, batch, transactions }: Ready) {
         match store.submit(batch) {
             Ok(()) => self.journal.submitted(number),
             Err(batch) => {
-                self.journal.ready.push_front(Ready { number, batch, joints });
+                self.journal.ready.push_front(Ready { number, batch, transactions });
                 self.journal.is_stuck = true;
             }
         }
@@ -147,7 +182,7 @@ impl Shard {
 
     /// Whether so many batches wait that clients needing the store are refused.
     pub(crate) fn is_far_behind(&self) -> bool {
-        self.journal.is_stuck && self.journal.ready.len() >= MOST_BEHIND
+        self.journal.is_stuck && self.journal.ready.len() >= MAX_BEHIND
     }
 
     /// Whether publishers must pause because the store is behind. Also checks the store itself, because other workers

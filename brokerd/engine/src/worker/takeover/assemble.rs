@@ -13,8 +13,9 @@ use crate::access::Identity;
 use crate::registry::{Epoch, Fetch, MovingMessage, MovingPage, Unfetched};
 use crate::time::Reading;
 use crate::worker::journal::records;
+use crate::worker::sessions::entry::Stay;
 use crate::worker::sessions::table::SessionHandle;
-use crate::worker::sessions::watermarks::Marks;
+use crate::worker::sessions::watermarks::Watermarks;
 use crate::worker::shard::Shard;
 use crate::worker::shard::handle::Handle;
 
@@ -26,10 +27,8 @@ pub(crate) struct Building<'a> {
     epoch: Epoch,
     begun: Option<Begun>,
     after: u64,
-    marks: Marks,
-    lacking: Option<Arc<str>>,
-    /// The epoch in the replica, if the session comes from there.
-    copied: Option<Epoch>,
+    marks: Watermarks,
+
     unfetched: Option<Unfetched>,
     /// The received part of a record or message that spans several pages.
     piece: Vec<u8>,
@@ -52,9 +51,8 @@ impl<'a> Building<'a> {
             epoch,
             begun: None,
             after: 0,
-            marks: Marks::default(),
-            lacking: None,
-            copied: None,
+            marks: Watermarks::default(),
+
             unfetched: None,
             piece: Vec::new(),
         }
@@ -87,8 +85,7 @@ impl<'a> Building<'a> {
             let record = std::mem::take(&mut self.piece);
             ops = self.begin(&record, &page.received, clock).await?;
             page.marks.iter().for_each(|id| self.marks.hear(*id));
-            self.lacking = (!page.lacking.is_empty()).then(|| page.lacking.as_str().into());
-            self.copied = page.marks.is_empty().then_some(page.epoch); // an owner always has marks
+
             self.unfetched = page.unfetched.filter(|earlier| *earlier.node != *self.shard.borrow().shared.node);
         }
         let Some(begun) = &mut self.begun else { return Err("its beginning is missing") };
@@ -102,7 +99,8 @@ impl<'a> Building<'a> {
             self.after = message.seq;
         }
         self.after = self.after.max(page.up_to);
-        if let (true, Some(sid)) = (page.is_last, begun.sid) {
+        let is_complete = page.is_last && !self.shard.borrow().turn.service.is_replicated();
+        if let (true, Some(sid)) = (is_complete, begun.sid) {
             // With the last page, the session becomes one of this node's.
             ops.push(Op::SaveSession { sid, epoch: self.epoch.0, record: Box::new(begun.record.clone()) });
         }
@@ -167,25 +165,33 @@ impl<'a> Building<'a> {
             }
         }
         let detached_at = record.detached_at.unwrap_or_default();
-        let (slot, version) = shard.settle_in(session, identity, sid, self.epoch, detached_at);
+        let (slot, version) = {
+            let stay = if shard.turn.service.is_replicated() { Stay::Incomplete } else { Stay::Settled };
+            shard.settle_in(session, identity, sid, (self.epoch, stay), detached_at)
+        };
         shard.arrived(slot, self.after, true);
-        if let (Some(epoch), Some(entry)) = (self.copied, shard.sessions.at_mut(slot)) {
-            entry.will_epoch = epoch; // another node may have sent the will already, with this identity
-        }
-        if let Some(node) = self.lacking.clone().filter(|_| self.copied.is_some()) {
-            shard.is_apart(&self.client_id, node, self.after, Some(self.epoch));
-        } else if let Some(Unfetched { node, after, copied }) = self.unfetched {
-            shard.is_apart(&self.client_id, node.into(), after, copied);
+        if let Some(Unfetched { node, after }) = self.unfetched {
+            shard.expect_late_messages(&self.client_id, node.into(), after);
         }
         shard.trace_session(slot, "a session has arrived from another node");
         if let Some(arrival) = shard.arrival_mut(slot) {
-            (arrival.marks, arrival.lacking) = (self.marks, self.lacking);
+            arrival.marks = self.marks;
         }
         Some((shard.sessions.handle(slot)?, version, incoming))
     }
 }
 
 impl Shard {
+    /// Frees the place of an outdated session in the store. It goes on collecting messages until the later session is live.
+    fn free_place(&mut self, client_id: &str) {
+        let is_outdated = |slot: &u32| self.sessions.at(*slot).is_some_and(|entry| entry.is_departing);
+        let Some(slot) = self.sessions.find(client_id).filter(is_outdated) else { return };
+        self.forget(slot);
+        if let Some(entry) = self.sessions.at_mut(slot) {
+            entry.session.keep(true); // its messages keep their numbers
+        }
+    }
+
     fn journal_drop(&mut self, sid: Option<Sid>, epoch: Epoch) {
         if let Some(sid) = sid {
             self.note(Op::DropSession { sid, epoch: epoch.0 });

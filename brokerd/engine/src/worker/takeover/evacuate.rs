@@ -1,55 +1,48 @@
 //! Transfers offline sessions from a departing node to others. The drain decides where they go.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use tokio::sync::oneshot;
-use tokio::time::{Instant, sleep};
 
 use super::claiming::{By, Claiming};
 use super::fetch::Taking;
-use crate::registry::{Claim, Epoch, Holder, Owned};
+use crate::registry::{Claim, Holder, Owned};
 use crate::worker::journal::records;
 use crate::worker::shard::claims::holder_of;
 use crate::worker::shard::handle::Handle;
-use crate::worker::shard::mailbox::{Mail, SourceNode};
+use crate::worker::shard::mailbox::Mail;
 use crate::worker::shard::workers::{Cursor, Page, Workers};
 use crate::worker::shard::{Entry, Shard, Shared};
 
-/// How long this node tries to get a session that it has claimed.
-const LONGEST: Duration = Duration::from_secs(60);
-/// The pause between two attempts.
-const PAUSE: Duration = Duration::from_secs(1);
-
-pub(crate) async fn take(
-    shard: Handle,
-    owned: Owned,
-    session_expiry: u32,
-    from: SourceNode,
-    done: oneshot::Sender<bool>,
-) {
+pub(crate) async fn take(shard: Handle, owned: Owned, session_expiry: u32, from: String, done: oneshot::Sender<bool>) {
     let _ = done.send(take_one(&shard, owned, session_expiry, from).await); // the caller may have given up
 }
 
-async fn take_one(shard: &Handle, owned: Owned, session_expiry: u32, from: SourceNode) -> bool {
+async fn take_one(shard: &Handle, owned: Owned, session_expiry: u32, from: String) -> bool {
     let Owned { client_id, epoch, holder } = owned;
     if !shard.borrow().lacks_session(&client_id) || shard.borrow().claims.adopting.has(&client_id) {
         return false; // or an earlier request is still trying
     }
+    let Ok(in_progress) = super::transfer::admit(shard).await else { return false };
     let claim = Claim {
         client_id: client_id.clone(),
         holder,
         needs_registrar: true,
-        is_orphan: from.has_only_copy,
+        is_orphan: false,
         clean_start: false,
         session_expiry,
         known: epoch,
     };
-    let (claiming, granted) =
-        Claiming::ask(shard, claim, if from.has_only_copy { By::Adoption } else { By::Client }).await;
+    let (claiming, granted) = Claiming::ask(shard, claim, By::Client).await;
     if let Ok(grant) = &granted {
         // Without the session, this node answers that it has not taken it.
-        bring(shard, &client_id, grant.epoch, grant.previous.as_deref().unwrap_or(&from.node)).await;
+        let (taking, previous) =
+            (Taking::of(shard, &client_id, grant.epoch), grant.previous.as_deref().unwrap_or(&from));
+        let _ = if in_progress.is_some() {
+            taking.transfer(Some(previous)).await
+        } else {
+            taking.run(Some(previous)).await
+        };
     }
     let ended = claiming.end(granted.as_ref().ok().map(|grant| grant.epoch));
     if granted.is_err() {
@@ -60,28 +53,13 @@ async fn take_one(shard: &Handle, owned: Owned, session_expiry: u32, from: Sourc
         shard.superseded(&client_id, loss, oneshot::channel().0);
         return false;
     }
-    let slot = shard.sessions.find(&client_id); // without it, the first node takes the session back
+    let slot =
+        shard.sessions.find(&client_id).filter(|slot| shard.sessions.at(*slot).is_some_and(|entry| !entry.is_moving())); // without it, the first node takes the session back
     if let Some(slot) = slot {
         shard.unload(slot);
         shard.will_waits(slot);
     }
     slot.is_some()
-}
-
-/// Fetches the session. With copies, tries again until it is here or a later owner has it: the claim makes every other part of
-/// the session outdated, also that of its first node when this returns.
-async fn bring(shard: &Handle, client_id: &Arc<str>, epoch: Epoch, from: &str) {
-    let until = Instant::now() + LONGEST;
-    loop {
-        let taking = Taking::of(shard, client_id, epoch);
-        let _ = taking.run(Some(from)).await; // its first node may be about to return with it
-        let has_copies = shard.borrow().shared.elsewhere.own_copies().is_some();
-        let is_elsewhere = shard.borrow().claims.adopting.is_superseded(client_id, epoch);
-        if !has_copies || is_elsewhere || !shard.borrow().lacks_session(client_id) || Instant::now() > until {
-            return;
-        }
-        sleep(PAUSE).await;
-    }
 }
 
 impl Workers {
@@ -95,7 +73,7 @@ impl Workers {
         let offline = move |shard: &mut Shard| {
             let slot = shard.sessions.find(&id)?;
             let entry = shard.sessions.at(slot)?;
-            let is_free = entry.conn.is_none() && !entry.is_departing && !shard.claims.pending.has(&id);
+            let is_free = entry.conn.is_none() && !entry.is_moving() && !shard.claims.pending.has(&id);
             let holder = holder_of(&entry.identity.principal);
             let owned = Owned { client_id: id, epoch: entry.epoch, holder };
             is_free.then(|| (owned, entry.session.expiry(), shard.shared.elsewhere.clone()))
@@ -135,8 +113,8 @@ impl Workers {
         self.page(from, limit, row).await
     }
 
-    /// See [`crate::registry::Owners::taken`] and [`crate::registry::Owners::inherited`].
-    pub(crate) async fn take_given(&self, owned: Owned, session_expiry: u32, from: SourceNode) -> bool {
+    /// See [`crate::registry::Owners::taken`] .
+    pub(crate) async fn take_given(&self, owned: Owned, session_expiry: u32, from: String) -> bool {
         let worker = self.boxes.worker_of(&owned.client_id);
         let (done, is_done) = oneshot::channel();
         self.boxes.of(worker).post(Mail::Take(Box::new(owned), session_expiry, from, done));

@@ -14,63 +14,47 @@ use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;
 
 impl Taking {
-    /// Collects messages that reached the previous node before all nodes knew the new route. Returns the node that had them. `None`
-    /// if it did not answer: it keeps them until it is asked again.
-    pub(super) async fn collect(
-        &self,
-        node: &str,
-        session: SessionHandle,
-        mut after: u64,
-        until: Instant,
-    ) -> Option<String> {
-        let mut holder = node.to_owned();
-        let is_done = self.deliver_rest(&mut holder, session, &mut after, until, true).await.is_ok();
+    /// Collects messages that reached the previous node before all nodes knew the new route. False if it did not answer: it keeps
+    /// them until it is asked again.
+    pub(super) async fn collect(&self, node: &str, session: SessionHandle, mut after: u64, until: Instant) -> bool {
+        let is_done = self.deliver_rest(node, session, &mut after, true, until).await.is_ok();
         let mut shard = self.shard.borrow_mut();
-        // The owner of a replica has all of its messages and later ones. It is asked when it answers again.
-        let apart = shard.claims.takeovers.apart.get(&self.client_id);
-        let awaits_owner = apart.is_some_and(|apart| apart.copied == Some(self.epoch));
-        if !is_done && !awaits_owner {
+        if !is_done {
             shard.counters.inc(Metric::TakeoverFailed);
             tracing::warn!(
                 client = &*self.client_id,
                 node,
                 "the previous node did not transfer the latest changes of a session yet: asking again"
             );
-            shard.is_apart(&self.client_id, node.into(), after, None);
+            shard.expect_late_messages(&self.client_id, node.into(), after);
         }
-        shard.has_collected(session);
-        shard.is_here(session);
-        is_done.then_some(holder)
+        shard.end_collecting(session);
+        shard.complete_transfer(session);
+        is_done
     }
 
-    /// Fetches the messages that the first node of a session has accepted since it was cut off. False if that node does not answer.
-    /// `after` becomes the number of the last one.
+    /// Asks the previous node again. False if it does not answer. `after` becomes the number of the last message.
     pub(super) async fn bring_late(&self, node: &str, session: SessionHandle, after: &mut u64, until: Instant) -> bool {
-        let mut node = node.to_owned();
-        match self.deliver_rest(&mut node, session, after, until, false).await {
-            Ok(()) => self.release(vec![node], None).await,
+        match self.deliver_rest(node, session, after, true, until).await {
+            Ok(()) => self.release(node, None).await,
             Err(outcome) => return outcome == TransferResult::Gone, // it has the session no more
         }
         true
     }
 
-    /// Delivers the messages that `node` has for the session after number `after`, and raises that. With `has_copy`, its copy replaces
-    /// a node that does not answer, and `node` becomes the holder.
-    async fn deliver_rest(
+    /// Delivers the messages that `node` has for the session after number `after`, and raises that. See [`Fetch::is_drained`].
+    pub(super) async fn deliver_rest(
         &self,
-        node: &mut String,
+        node: &str,
         session: SessionHandle,
         after: &mut u64,
+        is_drained: bool,
         until: Instant,
-        has_copy: bool,
     ) -> Result<(), TransferResult> {
-        let mut next = Fetch { is_drained: true, ..self.first(*after) };
+        let mut next = Fetch { is_drained, ..self.first(*after) };
         let mut piece = Vec::new();
         loop {
-            let page = match self.page(node, next.clone(), until).await {
-                Err(_) if has_copy => self.page_of_copy(node, session, &next, until).await?,
-                page => page?,
-            };
+            let page = self.page(node, next.clone(), until).await?;
             next.is_drained = false;
             let is_last = page.is_last;
             (next.after, next.offset) =
@@ -82,49 +66,18 @@ impl Taking {
         }
     }
 
-    /// Lets other nodes delete their parts of the session, once everything is stored here and on the node with the copy.
-    pub(super) async fn release(&self, nodes: Vec<String>, incoming: Option<store::Coming>) {
+    /// Lets the previous node delete the session, once everything is stored here.
+    pub(super) async fn release(&self, node: &str, incoming: Option<store::Coming>) {
         if let Some(store) = &self.store
             && let Err(error) = settled(&self.shard, store).await
         {
             return tracing::warn!(%error, client = &*self.client_id, "a transferred session is not stored yet");
         }
         drop(incoming); // before the previous node deletes the session
-        // The client does not wait for this.
-        for node in nodes {
-            let elsewhere = self.shard.borrow().shared.elsewhere.clone();
-            let copies = self.store.as_ref().and_then(|store| store.copies().cloned());
-            let (client_id, epoch) = (self.client_id.clone(), self.epoch);
-            drop(tokio::task::spawn_local(async move {
-                if let Some(copies) = copies {
-                    copies.copied().await;
-                }
-                elsewhere.collect(node, client_id, epoch).await;
-            }));
-        }
-    }
-
-    /// The next page from the copy of a node that has died while it handed the session over. `node` becomes the holder.
-    async fn page_of_copy(
-        &self,
-        node: &mut String,
-        session: SessionHandle,
-        next: &Fetch,
-        until: Instant,
-    ) -> Result<MovingPage, TransferResult> {
         let elsewhere = self.shard.borrow().shared.elsewhere.clone();
-        let Some(own) = elsewhere.own_copies() else { return Err(TransferResult::Late) };
-        if let Some(arrival) = self.shard.borrow_mut().arrival_mut(session.slot) {
-            arrival.lacking.get_or_insert_with(|| node.as_str().into());
-        }
-        for holder in elsewhere.others().into_iter().chain([own]).filter(|holder| holder != node) {
-            let fetch = Fetch { is_drained: false, ..next.clone() };
-            if let Ok(page) = self.page(&holder, fetch, until).await {
-                *node = holder;
-                return Ok(page);
-            }
-        }
-        Err(TransferResult::Late)
+        let (node, client_id, epoch) = (node.to_owned(), self.client_id.clone(), self.epoch);
+        // The client does not wait for this.
+        drop(tokio::task::spawn_local(async move { elsewhere.collect(node, client_id, epoch).await }));
     }
 }
 
@@ -165,7 +118,7 @@ impl Shard {
 
     /// Completes a transfer. If another node owns the session by now, its messages keep their numbers, because that
     /// node requests them by number.
-    pub(crate) fn is_here(&mut self, session: SessionHandle) {
+    pub(crate) fn complete_transfer(&mut self, session: SessionHandle) {
         self.counters.inc(Metric::SessionFollowed);
         let Some(entry) = self.sessions.get_mut(session).filter(|entry| !entry.is_departing) else { return };
         if entry.sid().is_none() {

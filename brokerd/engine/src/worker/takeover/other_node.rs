@@ -12,15 +12,16 @@ use tokio::sync::oneshot;
 use super::fetch::TransferResult;
 use crate::metrics::Metric;
 use crate::registry::{Boxed, Epoch, Loss, exclusive_filter};
+use crate::worker::sessions::entry::Stay;
 use crate::worker::shard::Shard;
 use crate::worker::shard::mailbox::Mail;
 use crate::worker::shard::workers::Workers;
 
 /// How long a transferred session stays if its new owner does not confirm it.
-const LONGEST_DEPARTURE: Duration = Duration::from_secs(10);
+const MAX_DEPARTURE: Duration = Duration::from_secs(10);
 /// Microseconds after which no CONNECT waits for the previous node any more.
 const LATE: u64 = 1_000_000;
-const LOOK: Duration = Duration::from_millis(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 impl Shard {
     /// Handles the news that another node owns the client id. `done` is dropped when all receivers have the will of the
@@ -51,7 +52,10 @@ impl Shard {
         self.claims.adopting.superseded(client_id, loss.epoch);
         let Some(slot) = self.sessions.find(client_id) else { return };
         let Some(entry) = self.sessions.at(slot).filter(|entry| entry.epoch < loss.epoch) else { return };
-        let session = entry.handle(slot);
+        if entry.stay == Stay::Incomplete {
+            return; // its move is aborted
+        }
+        let (session, is_stored) = (entry.handle(slot), entry.sid().is_some());
         if entry.conn.is_some() {
             self.counters.inc(Metric::SessionTakenover);
             self.say_and_drop(slot, ReasonCode::SessionTakenOver);
@@ -68,10 +72,14 @@ impl Shard {
             }
         } else if self.sessions.get(session).is_some() {
             self.end(slot, Metric::SessionDiscarded);
+            if self.turn.service.is_replicated() && is_stored {
+                self.submit(); // the session must not return with a failover
+                self.journal.moves.flushes.push_back((self.journal.last(), done.clone()));
+            }
         }
     }
 
-    /// Marks an offline session as owned by another node. It stays while messages for it may still arrive here.
+    /// Watermarks an offline session as owned by another node. It stays while messages for it may still arrive here.
     pub(crate) fn depart(&mut self, slot: u32) {
         let is_store_shared = self.journal.moves.is_store_shared;
         if is_store_shared {
@@ -89,7 +97,7 @@ impl Shard {
         entry.session.unload();
         self.delete_will(slot); // its new owner has it
         self.members_away(slot);
-        self.later(LONGEST_DEPARTURE, move |shard| {
+        self.later(MAX_DEPARTURE, move |shard| {
             let is_there = shard.sessions.get(session).is_some_and(|entry| entry.is_departing);
             if is_there {
                 tracing::debug!(worker, slot, "no node confirmed a transferred session: deleting it here");
@@ -105,10 +113,18 @@ impl Shard {
         if !self.journal.moves.is_store_shared {
             self.forget(slot);
             self.delete_will(slot); // its new owner has it
-            self.claims.takeovers.has_left(&self.sessions.client_id(slot));
+            self.claims.takeovers.end_departure(&self.sessions.client_id(slot));
         }
         self.trace_session(slot, "deleted a session that has moved");
-        let Some(entry) = self.sessions.at_mut(slot) else { return };
+        let Some((client_id, epoch)) = self.take_away(slot) else { return };
+        self.counters.inc(Metric::SessionMoved);
+        // If the registrar did not learn of the new owner, it still lists this node.
+        self.shared.elsewhere.release(&client_id, epoch);
+    }
+
+    /// Removes a session without a connection from this worker. The store and other nodes are not told.
+    pub(super) fn take_away(&mut self, slot: u32) -> Option<(Arc<str>, Epoch)> {
+        let entry = self.sessions.at_mut(slot)?;
         let (client_id, session, epoch) = (entry.session.client_id().clone(), entry.handle(slot), entry.epoch);
         entry.session.keep(false);
         let of_others: Vec<Granted> = entry.session.subscriptions_of_others().cloned().collect();
@@ -117,10 +133,8 @@ impl Shard {
         self.unindex_all(slot, &of_others, gone);
         self.sessions.remove(slot);
         self.offline.remove();
-        self.counters.inc(Metric::SessionMoved);
-        // If the registrar did not learn of the new owner, it still lists this node.
-        self.shared.elsewhere.release(&client_id, epoch);
         self.sweep_timers();
+        Some((client_id, epoch))
     }
 
     /// Keeps a session that was about to leave, unless it was live elsewhere and has ended there. Returns whether there
@@ -147,7 +161,7 @@ impl Shard {
             }
             self.members_away(slot);
         }
-        self.claims.takeovers.has_left(&client_id);
+        self.claims.takeovers.end_departure(&client_id);
         self.arm(slot);
         true
     }
@@ -188,13 +202,6 @@ impl Shard {
         let last = *last.get_or_insert(self.journal.last());
         let is_over = self.journal.has_answered(last);
         if is_over {
-            // The new owner took the session from a replica, and never fetched what the groups have sent here since.
-            let is_unfetched = !self.journal.moves.is_store_shared && !self.claims.takeovers.is_told(client_id);
-            if is_unfetched {
-                self.leave_groups(slot);
-                let left = self.reclaim(slot, self.groups_of(slot), false);
-                self.pass_on(slot, left);
-            }
             self.drop_moved(slot);
         }
         is_over
@@ -243,7 +250,7 @@ impl Workers {
                 Some((false, known)) => last = known,
                 Some((true, _)) | None => return,
             }
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 }

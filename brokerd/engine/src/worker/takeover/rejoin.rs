@@ -1,5 +1,5 @@
-//! Sessions whose previous node still has messages for them. It was only cut off from this node, which took the session from its
-//! copy, or it was too busy to send the latest messages. This node fetches them as soon as the other one answers.
+//! Sessions whose previous node still has messages for them. That node was too busy to send the latest
+//! ones, and this node fetches them as soon as it answers. Only in clusters without replicas.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,54 +7,38 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-use super::fetch::{LONGEST, Taking, TransferResult};
+use super::fetch::{MAX_DURATION, Taking};
 use crate::metrics::Metric;
-use crate::registry::{Epoch, Fetch, Unfetched};
+use crate::registry::{Epoch, Unfetched};
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;
 use crate::worker::shard::handle::Handle;
-use crate::worker::shard::mailbox::Mail;
-use crate::worker::shard::takeovers::{Apart, NO_MESSAGE};
-use crate::worker::shard::workers::Workers;
+
+use crate::worker::shard::takeovers::Apart;
 
 /// The most sessions that are asked for at a time.
 const AT_A_TIME: usize = 32;
 /// How long a session waits for them before it may move on.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// The pause before a busy node is asked again.
 const PAUSE: Duration = Duration::from_secs(1);
 /// The most sessions of a worker that are remembered. Others miss those messages.
 const MAX_APART: usize = 100_000;
 
-/// The node is linked again, or is no longer a member. With `was_cut_off`, its process is still the one that had the sessions.
-/// Otherwise, this node still has to tell it that they live on here, or it would report their messages as lost.
-pub(crate) async fn rejoin(shard: Handle, node: Arc<str>, was_cut_off: bool) {
+/// Asks the node until it has no messages left, or has no link.
+pub(crate) async fn rejoin(shard: Handle, node: Arc<str>) {
     let elsewhere = shard.borrow().shared.elsewhere.clone();
-    if !was_cut_off {
-        if !elsewhere.hears(&node) {
-            return shard.borrow_mut().forget_apart(&node); // it is no longer a member
-        }
-        shard.borrow_mut().has_restarted(&node);
-        sleep(PAUSE).await; // it is still starting
-    }
     loop {
         if !elsewhere.hears(&node) {
-            if elsewhere.own_copies().is_none() {
-                shard.borrow_mut().forget_apart(&node); // nobody reports its return
-            }
-            return;
+            return shard.borrow_mut().forget_apart(&node);
         }
         let apart = shard.borrow_mut().ask_apart(&node);
         if apart.is_empty() {
             return;
         }
         let mut asking = JoinSet::new();
-        for (client_id, after, copied) in apart {
-            let (shard, node) = (shard.clone(), node.clone());
-            match copied {
-                Some(epoch) => asking.spawn_local(report_alive(shard, node, client_id, epoch)),
-                None => asking.spawn_local(fetch_late(shard, node, client_id, after)),
-            };
+        for (client_id, after) in apart {
+            asking.spawn_local(fetch_late(shard.clone(), node.clone(), client_id, after));
             if asking.len() >= AT_A_TIME {
                 let _ = asking.join_next().await; // a panic there was reported where it happened
             }
@@ -64,26 +48,12 @@ pub(crate) async fn rejoin(shard: Handle, node: Arc<str>, was_cut_off: bool) {
     }
 }
 
-/// Has a restarted node delete a session that went on here, and may have moved on since.
-async fn report_alive(shard: Handle, node: Arc<str>, client_id: Arc<str>, epoch: Epoch) {
-    let taking = Taking::of(&shard, &client_id, epoch);
-    let asked = Fetch { is_head: true, ..taking.first(NO_MESSAGE) };
-    let is_over = match taking.page(&node, asked, Instant::now() + LONGEST).await {
-        Ok(_) => {
-            taking.release(vec![node.to_string()], None).await;
-            true
-        }
-        Err(outcome) => outcome == TransferResult::Gone,
-    };
-    shard.borrow_mut().was_asked(&node, &client_id, 0, is_over);
-}
-
 async fn fetch_late(shard: Handle, node: Arc<str>, client_id: Arc<str>, mut after: u64) {
     let found = shard.borrow_mut().expects_late(&client_id, after);
     let is_over = match found {
         Some((session, epoch)) => {
             let taking = Taking::of(&shard, &client_id, epoch);
-            taking.bring_late(&node, session, &mut after, Instant::now() + LONGEST).await
+            taking.bring_late(&node, session, &mut after, Instant::now() + MAX_DURATION).await
         }
         None => true,
     };
@@ -92,10 +62,10 @@ async fn fetch_late(shard: Handle, node: Arc<str>, client_id: Arc<str>, mut afte
 
 impl Shard {
     /// `node` still has messages for a session of this node, after number `after`.
-    pub(crate) fn is_apart(&mut self, client_id: &Arc<str>, node: Arc<str>, after: u64, copied: Option<Epoch>) {
+    pub(crate) fn expect_late_messages(&mut self, client_id: &Arc<str>, node: Arc<str>, after: u64) {
         let apart = &mut self.claims.takeovers.apart;
         if apart.len() < MAX_APART || apart.contains_key(client_id) {
-            let one = Apart { node, after, copied, has_restarted: false, is_asked: false, since: Instant::now() };
+            let one = Apart { node, after, is_asked: false, since: Instant::now() };
             apart.insert(client_id.clone(), one);
         } else {
             self.counters.inc(Metric::LateMessagesMissed);
@@ -104,18 +74,12 @@ impl Shard {
         }
     }
 
-    fn has_restarted(&mut self, node: &str) {
-        let apart = self.claims.takeovers.apart.values_mut();
-        apart.filter(|one| *one.node == *node).for_each(|one| one.has_restarted = true);
-    }
-
-    /// Returns the sessions about which `node` is to be asked, unless a task is doing so. With an epoch, it has no messages, and only
-    /// has to learn that the session lives on.
-    fn ask_apart(&mut self, node: &str) -> Vec<(Arc<str>, u64, Option<Epoch>)> {
+    /// Returns the sessions about which `node` is to be asked, unless a task is doing so.
+    fn ask_apart(&mut self, node: &str) -> Vec<(Arc<str>, u64)> {
         let apart = self.claims.takeovers.apart.iter_mut().filter(|(_, one)| *one.node == *node && !one.is_asked);
         let ask = |(client_id, one): (&Arc<str>, &mut Apart)| {
             one.is_asked = true;
-            (client_id.clone(), one.after, one.lives_on())
+            (client_id.clone(), one.after)
         };
         apart.map(ask).collect()
     }
@@ -136,14 +100,14 @@ impl Shard {
 
     /// Whether messages for a session are still to come from a node that is linked. The session can move on afterwards.
     pub(super) fn lacks_late(&self, client_id: &str) -> bool {
-        let apart = self.claims.takeovers.apart.get(client_id).filter(|apart| apart.lives_on().is_none());
-        apart.is_some_and(|apart| apart.since.elapsed() < PATIENCE && self.shared.elsewhere.hears(&apart.node))
+        let apart = self.claims.takeovers.apart.get(client_id);
+        apart.is_some_and(|apart| apart.since.elapsed() < TIMEOUT && self.shared.elsewhere.hears(&apart.node))
     }
 
     /// What the next node of a session has to fetch in place of this one.
     pub(super) fn unfetched(&self, client_id: &str) -> Option<Unfetched> {
-        let apart = self.claims.takeovers.apart.get(client_id).filter(|apart| apart.lives_on().is_none())?;
-        Some(Unfetched { node: apart.node.to_string(), after: apart.after, copied: apart.copied })
+        let apart = self.claims.takeovers.apart.get(client_id)?;
+        Some(Unfetched { node: apart.node.to_string(), after: apart.after })
     }
 
     /// Recognises from now on messages that reach the session on two paths. `None` if it has ended or moved on.
@@ -156,12 +120,5 @@ impl Shard {
             self.arrived(slot, after, false);
         }
         Some(found)
-    }
-}
-
-impl Workers {
-    /// Another node is linked again: see the function `rejoin` of this file.
-    pub fn rejoin(&self, node: &Arc<str>, was_cut_off: bool) {
-        self.boxes.iter().for_each(|mailbox| mailbox.post(Mail::Rejoin(node.clone(), was_cut_off)));
     }
 }

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use hashbrown::HashMap;
 use mqtt::ReasonCode;
 use mqtt::message::SharedMessage;
 use mqtt::session::{CopyId, Delivery};
+use platform::hash::HashMap;
 use store::{Body, Sid, Store, StoreError};
 use tokio::sync::oneshot;
 
@@ -25,7 +25,7 @@ use crate::worker::shard::handle::Handle;
 use crate::worker::shard::mailbox::Mail;
 use crate::worker::shard::workers::Workers;
 
-const LOOK: Duration = Duration::from_millis(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 impl Shard {
     /// Handles sessions that another node owns, according to the store. Releases them here, and forwards their messages
@@ -35,7 +35,7 @@ impl Shard {
             return 0;
         }
         let copies = self.journal.moves.copies_of(batch);
-        let mut relays: HashMap<Sid, Relayed> = HashMap::new();
+        let mut relays: HashMap<Sid, Relayed> = HashMap::default();
         for copy in copies.into_iter().filter(|copy| fenced.contains(&copy.sid)) {
             let relayed = relays.entry(copy.sid).or_insert_with(|| Relayed {
                 client_id: copy.client_id.clone(),
@@ -165,7 +165,7 @@ impl Shard {
     /// Delivers these messages to recently arrived sessions that lack them.
     fn rematch(&mut self, messages: &[SharedMessage], done: Arc<OnDelivered>) {
         self.begin_turn();
-        self.turn.is_rematch = true;
+
         for message in messages {
             let mut matches = Matches::default();
             self.shared.index.matches(message.topic(), &mut matches);
@@ -177,7 +177,7 @@ impl Shard {
             matches.local.sort_unstable_by_key(|one| (one.session, one.serial));
             self.deliver_here(message, &matches.local, None, true);
         }
-        self.turn.is_rematch = false;
+
         self.receipt(Some(done));
     }
 
@@ -185,7 +185,7 @@ impl Shard {
     /// forwarded first.
     pub(crate) fn kept(&mut self, kept: Kept) {
         self.begin_turn();
-        let Kept { number, result, receipts, joints, unreceived } = kept;
+        let Kept { number, result, receipts, transactions, unreceived } = kept;
         let failure = match &result {
             Ok(outcome) if outcome.is_full => Some(ReasonCode::QuotaExceeded),
             Ok(_) => None,
@@ -194,7 +194,15 @@ impl Shard {
         };
         let fenced = result.map(|outcome| outcome.fenced).unwrap_or_default();
         let relays = self.relay_fenced(number, &fenced);
-        self.journal.moves.answered(Answer { number, failure, receipts, relays, joints, unreceived, after: None });
+        self.journal.moves.answered(Answer {
+            number,
+            failure,
+            receipts,
+            relays,
+            transactions,
+            unreceived,
+            after: None,
+        });
         self.finish_answers();
     }
 }
@@ -213,7 +221,7 @@ pub(crate) async fn rematch(shard: Handle, messages: Vec<SharedMessage>, kept: o
         claims.pending.has_earlier(connecting) || claims.adopting.has_earlier(adopted)
     };
     while is_arriving() {
-        tokio::time::sleep(LOOK).await; // the caller has its own deadline
+        tokio::time::sleep(POLL_INTERVAL).await; // the caller has its own deadline
     }
     let unread = shard.borrow_mut().unread(&messages);
     for (session, sid) in unread {
@@ -226,7 +234,7 @@ pub(crate) async fn rematch(shard: Handle, messages: Vec<SharedMessage>, kept: o
             return;
         }
         if let Some(arrival) = shard.arrival_mut(session.slot) {
-            arrival.has_read(known);
+            arrival.note_read(known);
         }
     }
     let done = OnDelivered::new(move |outcome| {

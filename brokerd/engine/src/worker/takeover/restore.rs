@@ -11,6 +11,7 @@ use crate::metrics::Metric;
 use crate::registry::{Epoch, is_will, kept_will_id};
 use crate::time::{Reading, wall_millis};
 use crate::worker::journal::records;
+use crate::worker::sessions::entry::Stay;
 use crate::worker::sessions::history::History;
 use crate::worker::shard::Shard;
 use crate::worker::shard::delayed::Held;
@@ -27,7 +28,7 @@ impl Shard {
     pub(crate) fn restore(&mut self, restored: Restored) {
         self.begin_turn();
         for head in restored.sessions {
-            let Some((slot, _)) = self.restore_session(head) else { continue };
+            let Some((slot, _)) = self.restore_session(head, Stay::Settled) else { continue };
             if self.journal.moves.is_store_shared {
                 self.start_duplicate_filter(slot);
             }
@@ -37,7 +38,7 @@ impl Shard {
     }
 
     /// Restores a session with its subscriptions and timers. Returns its slot and the version of its routes.
-    pub(crate) fn restore_session(&mut self, head: SessionHead) -> Option<(u32, u64)> {
+    pub(crate) fn restore_session(&mut self, head: SessionHead, stay: Stay) -> Option<(u32, u64)> {
         let record = head.record?; // without a record, the session was never confirmed to its client
         let clock = self.shared.clock();
         let client_id: Arc<str> = (*head.client_id).into();
@@ -49,7 +50,7 @@ impl Shard {
         let messages = head.queue.into_iter().map(|waiting| message(waiting, clock));
         let session = Session::restore(client_id, kept, head.received, messages, clock.now);
         self.counters.inc(Metric::SessionRestored);
-        Some(self.settle_in(session, identity, Some(head.sid), Epoch(head.epoch), detached_at))
+        Some(self.settle_in(session, identity, Some(head.sid), (Epoch(head.epoch), stay), detached_at))
     }
 
     /// Inserts an offline session, and adds its subscriptions and timers. Returns its slot and the version of its
@@ -59,13 +60,13 @@ impl Shard {
         session: Session,
         identity: Identity,
         sid: Option<Sid>,
-        epoch: Epoch,
+        (epoch, stay): (Epoch, Stay),
         detached_at: UnixMillis,
     ) -> (u32, u64) {
         let gone_for = self.shared.clock().wall.saturating_sub(detached_at);
         let slot = self.insert(session, identity, History::new(0, wall_millis().saturating_sub(gone_for)));
         if let Some(entry) = self.sessions.at_mut(slot) {
-            (entry.epoch, entry.will_epoch) = (epoch, epoch);
+            (entry.epoch, entry.will_epoch, entry.stay) = (epoch, epoch, stay);
         }
         self.sessions.set_sid(slot, sid);
         self.offline.add();
@@ -83,7 +84,7 @@ impl Shard {
         version.unwrap_or(0)
     }
 
-    fn restore_delayed(&mut self, kept: store::Delayed) {
+    pub(super) fn restore_delayed(&mut self, kept: store::Delayed) {
         if !self.delayed.taken_up.insert(kept.id) {
             return;
         }
@@ -125,7 +126,7 @@ impl Shard {
             last_seq: 0,
         };
         let session = Session::restore(client_id, session, [], [], clock.now);
-        self.settle_in(session, records::identity(kept.principal, kept.ip), None, epoch, clock.wall);
+        self.settle_in(session, records::identity(kept.principal, kept.ip), None, (epoch, Stay::Settled), clock.wall);
     }
 }
 
@@ -144,9 +145,7 @@ impl Workers {
         let worker = self.boxes.worker_of(&kept.client_id);
         let take = move |shard: &mut Shard| {
             shard.counters.inc(Metric::DelayedAdopted);
-            if !shard.journal.moves.is_store_shared {
-                shard.note(Op::PutDelayed(Box::new(kept.clone()))); // so far, only the copy of its node has it
-            }
+
             shard.restore_delayed(kept);
         };
         self.boxes.of(worker).post(Mail::Ask(Box::new(take)));

@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
-use hashbrown::HashMap;
 use mqtt::ReasonCode;
 use mqtt::session::{Delivery, Moving, Stage};
+use platform::hash::HashMap;
 use store::{Sid, Store, StoreError};
 use tokio::sync::oneshot;
 
@@ -14,6 +14,7 @@ use crate::metrics::Metric;
 use crate::registry::{Fetch, Fetched, MovingMessage, MovingPage};
 use crate::time::Reading;
 use crate::worker::journal::records;
+use crate::worker::sessions::entry::Stay;
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;
 use crate::worker::shard::handle::Handle;
@@ -24,7 +25,7 @@ const PAGE: usize = 1_024;
 /// Bytes per page. Larger messages are split.
 const PAGE_BYTES: usize = MovingPage::BYTES;
 /// How long a session stays after it moved, and how long its new owner may take to request it.
-pub(super) const PATIENCE: Duration = Duration::from_secs(10);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
 /// How long it stays after the last request, if the transfer did not end: its client was refused and tries again.
 const UNFINISHED: Duration = Duration::from_secs(15);
 /// How many milliseconds the transfer waits for the routing of the client's own publications.
@@ -92,7 +93,7 @@ async fn read_bodies(shard: &Handle, draft: &mut Draft) -> Result<(), StoreError
     let read = store.fetch(sid, first - 1, PAGE, PAGE_BYTES).await?;
     let last = read.last().map(|stored| stored.seq);
     let clock = draft.clock;
-    let mut bodies: HashMap<u64, Delivery, foldhash::fast::RandomState> =
+    let mut bodies: HashMap<u64, Delivery> =
         read.into_iter().map(|stored| (stored.seq, records::delivery(stored, clock))).collect();
     for (message, body) in &mut draft.messages {
         if body.is_none() {
@@ -128,6 +129,15 @@ impl Shard {
             return Err(Fetched::Busy); // it is still arriving here, and can move on afterwards
         }
         self.claims.pending.superseded(&fetch.client_id, fetch.epoch);
+        if self.turn.service.is_replicated() {
+            let entry = self.sessions.find(&fetch.client_id).and_then(|slot| self.sessions.at(slot));
+            // "Not here" would count as proof that there is no session.
+            if !self.turn.service.is_serving()
+                || entry.is_some_and(|entry| entry.stay != Stay::Settled || entry.epoch >= fetch.epoch)
+            {
+                return Err(Fetched::Busy);
+            }
+        }
         let slot = self.sessions.find(&fetch.client_id).ok_or(Fetched::NotHere)?;
         let entry = self.sessions.at(slot).filter(|entry| entry.epoch < fetch.epoch);
         let (session, is_connected) =
@@ -184,13 +194,8 @@ impl Shard {
         if page.record_missing == 0 {
             page.epoch = entry.epoch;
             page.received = entry.session.received_ids().map(mqtt::PacketId::get).collect();
-            page.marks = self.marks_of(slot);
+            page.marks = self.watermarks_of(slot);
             page.unfetched = self.unfetched(&fetch.client_id);
-            let lacking = match self.may_lack_messages(entry.epoch) {
-                true => Some(&*self.shared.node),
-                false => self.arrival(slot).and_then(|arrival| arrival.lacking.as_deref()),
-            };
-            page.lacking = lacking.unwrap_or_default().to_owned();
         }
     }
 
@@ -201,7 +206,7 @@ impl Shard {
             entry.session.number();
         }
         self.claims.takeovers.leaves(&client_id, now);
-        self.look_after(session, PATIENCE);
+        self.look_after(session, TIMEOUT);
     }
 
     pub(super) fn look_after(&self, session: SessionHandle, patience: Duration) {
@@ -214,10 +219,10 @@ impl Shard {
             }
             let client_id = shard.sessions.client_id(session.slot);
             let takeovers = &shard.claims.takeovers;
-            let patience = if takeovers.is_told(&client_id) { PATIENCE } else { UNFINISHED };
+            let patience = if takeovers.is_told(&client_id) { TIMEOUT } else { UNFINISHED };
             match takeovers.silence(&client_id, now) {
                 Some(silence) if silence < patience => shard.look_after(session, patience - silence),
-                _ => shard.is_unclaimed(session),
+                _ => shard.queue_unclaimed(session),
             }
         });
     }

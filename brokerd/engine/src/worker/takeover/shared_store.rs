@@ -74,10 +74,10 @@ pub(crate) async fn ready(
             elsewhere.collect(previous, negotiated.client_id.clone(), grant.epoch).await;
         }
         resume::load_all(shard, store, negotiated).await?;
-        shard.borrow_mut().has_collected(session);
+        shard.borrow_mut().end_collecting(session);
     }
     resume::load_all(shard, store, negotiated).await?;
-    shard.borrow_mut().has_loaded(&negotiated.client_id);
+    shard.borrow_mut().sort_loaded(&negotiated.client_id);
     Ok(None)
 }
 
@@ -129,7 +129,8 @@ fn has_ended(record: &store::SessionRecord) -> bool {
 }
 
 /// Waits until every peer routes to this node or sends it everything, or until `cluster.subscribe_timeout`.
-pub(crate) async fn known_everywhere(shard: &Handle, version: u64) {
+/// Returns false if a peer may not know them.
+pub(crate) async fn known_everywhere(shard: &Handle, version: u64) -> bool {
     let (known_tx, known) = oneshot::channel();
     {
         let mut shard = shard.borrow_mut();
@@ -139,10 +140,10 @@ pub(crate) async fn known_everywhere(shard: &Handle, version: u64) {
         };
         if shard.shared.forward.when_live(version, ticket) {
             shard.turn.give_up(ticket);
-            return;
+            return true;
         }
     }
-    let _ = known.await; // a worker that stops waits for nobody
+    known.await == Ok(crate::router::Outcome::Done)
 }
 
 /// Takes over a session of a lost node, unless its client has connected or is connecting here. `done` reports whether
@@ -344,7 +345,7 @@ impl Shard {
             queue,
             received,
         };
-        let (slot, version) = self.restore_session(head)?;
+        let (slot, version) = self.restore_session(head, crate::worker::sessions::entry::Stay::Settled)?;
         let entry = self.sessions.at_mut(slot)?;
         if is_connecting {
             let _ = entry.session.missing(); // from now on, new messages keep their bodies in memory
@@ -356,7 +357,7 @@ impl Shard {
 
     /// Sorts the queue after loading. A node that was killed while it collected messages may have stored late ones out
     /// of order.
-    pub(super) fn has_loaded(&mut self, client_id: &str) {
+    pub(super) fn sort_loaded(&mut self, client_id: &str) {
         self.begin_turn();
         let Some(slot) = self.sessions.find(client_id) else { return };
         let is_away = self.sessions.at(slot).is_some_and(|entry| entry.conn.is_none() && !entry.is_departing);
@@ -366,7 +367,7 @@ impl Shard {
     }
 
     /// All messages from the previous owner have arrived. Sorts them for each publisher, and removes duplicates.
-    pub(crate) fn has_collected(&mut self, session: SessionHandle) {
+    pub(crate) fn end_collecting(&mut self, session: SessionHandle) {
         self.begin_turn();
         if self.sessions.get_mut(session).is_none() {
             return; // another session may have its slot

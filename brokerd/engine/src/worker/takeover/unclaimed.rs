@@ -4,7 +4,7 @@
 use tokio::task::JoinSet;
 
 use super::claiming::{By, Claiming};
-use super::serve::PATIENCE;
+use super::serve::TIMEOUT;
 use crate::metrics::Metric;
 use crate::registry::{Claim, Epoch};
 use crate::worker::sessions::table::SessionHandle;
@@ -43,7 +43,7 @@ async fn settle(shard: Handle, session: SessionHandle) {
         None => false,
     };
     if !is_settled {
-        shard.borrow().look_after(session, PATIENCE);
+        shard.borrow().look_after(session, TIMEOUT);
     }
 }
 
@@ -52,12 +52,12 @@ async fn take_back(shard: &Handle, session: SessionHandle, claim: Claim) -> bool
     let epoch = granted.ok().map(|grant| grant.epoch);
     let ended = claiming.end(epoch);
     let (Some(epoch), Ok(())) = (epoch, ended) else { return false }; // another node claims it again
-    shard.borrow_mut().is_back(session, epoch);
+    shard.borrow_mut().take_session_back(session, epoch);
     true
 }
 
 impl Shard {
-    pub(crate) fn is_unclaimed(&mut self, session: SessionHandle) {
+    pub(crate) fn queue_unclaimed(&mut self, session: SessionHandle) {
         let takeovers = &mut self.claims.takeovers;
         takeovers.unclaimed.push(session);
         if !std::mem::replace(&mut takeovers.is_settling, true) {
@@ -79,7 +79,7 @@ impl Shard {
         })
     }
 
-    fn is_back(&mut self, session: SessionHandle, epoch: Epoch) {
+    fn take_session_back(&mut self, session: SessionHandle, epoch: Epoch) {
         self.begin_turn();
         let Some(entry) = self.sessions.get_mut(session).filter(|entry| entry.is_departing) else { return };
         entry.epoch = entry.epoch.max(epoch);
@@ -99,7 +99,7 @@ impl Shard {
         tracing::warn!(client = &*client_id, lost, "deleted a session that another node owns and did not request");
         self.counters.add(Metric::DeliveryDropped, lost);
         self.counters.add(Metric::DroppedSuperseded, lost);
-        self.claims.takeovers.has_left(&client_id);
+        self.claims.takeovers.end_departure(&client_id);
         self.end(session.slot, Metric::SessionTerminated);
     }
 }

@@ -27,7 +27,7 @@ fn unfinished_transfer_keeps_what_arrived() {
     let whole = |shard: &mut Shard| {
         let slot = shard.sessions.find("panel").unwrap();
         let session = shard.sessions.handle(slot).unwrap();
-        shard.is_here(session);
+        shard.complete_transfer(session);
     };
     node.ask(node.worker_of("panel"), whole);
     let client_id = "panel".into();
@@ -67,7 +67,7 @@ fn a_node_that_is_starting_hands_over_a_session_without_sending_its_will() {
         let (identity, mut kept) = records::kept(record, clock);
         kept.will = Some(Will { message: Message::new("t", &[], b"offline"), delay: 0, expiry: None });
         let session = Session::restore("panel".into(), kept, [], [], clock.now);
-        shard.settle_in(session, identity, None, Epoch(1), clock.wall);
+        shard.settle_in(session, identity, None, (Epoch(1), crate::worker::sessions::entry::Stay::Settled), clock.wall);
     });
     let fetch =
         Fetch { client_id: "panel".into(), epoch: Epoch(2), after: 0, is_head: true, is_drained: false, offset: 0 };

@@ -178,7 +178,7 @@ impl Node {
     }
 
     fn until(&self, what: &str, mut is_so: impl FnMut() -> bool) {
-        let begin = std::time::Instant::now();
+        let begin = tokio::time::Instant::now();
         while !is_so() {
             assert!(begin.elapsed() < Duration::from_secs(10), "in ten seconds: not {what}");
             self.ask(0, |_| ()); // gives the worker time to work

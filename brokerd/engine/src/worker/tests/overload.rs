@@ -1,6 +1,8 @@
 //! Rate limits delay clients without losing messages, and memory pressure disables features step by step.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 use super::packets::*;
 use super::*;

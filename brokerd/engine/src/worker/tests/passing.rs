@@ -142,7 +142,11 @@ fn message_for_a_departed_member_waits_for_a_peer_that_is_down() {
         let mut message = mqtt::Message::new("t", &[], b"job");
         message.qos = mqtt::Qos::AtLeastOnce;
         shard.begin_turn();
-        shard.redispatch(&message.into(), &crate::router::ForGroup { group: GROUP.into(), key: 0, hops: 0 }, None);
+        shard.redispatch(
+            &message.into(),
+            &crate::router::ForGroup { group: GROUP.into(), key: 0, hops: 0, floor: 0 },
+            None,
+        );
         shard.flush();
     });
     let groups: Vec<_> = peer.0.lock().iter().map(|kept| kept.share.as_ref().unwrap().serve.clone()).collect();

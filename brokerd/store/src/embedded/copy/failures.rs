@@ -1,75 +1,13 @@
-//! What happens to a copy if a commit fails, or if its holder has to begin anew.
+//! What happens to a replica that is incomplete, sealed or out of reach.
 #![allow(clippy::unwrap_used)]
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
-use super::held::{Tables, Taken};
-use super::outgoing::{Outgoing, Progress};
+use super::held::{Held, Tables, Taken};
+use super::outgoing::{Outgoing, Piece};
 use super::rows;
-use super::teed::Teed;
-use crate::embedded::engine::{Engine, Range, Visit};
 use crate::embedded::keys::Table;
 use crate::embedded::memory::Memory;
-use crate::error::StoreError;
-
-#[derive(Debug, Default)]
-struct Failing {
-    engine: Memory,
-    has_failed: AtomicBool,
-}
-
-impl Engine for Failing {
-    type Batch = <Memory as Engine>::Batch;
-
-    fn batch(&self) -> Self::Batch {
-        self.engine.batch()
-    }
-    fn put(&self, batch: &mut Self::Batch, table: Table, key: &[u8], value: &[u8]) {
-        self.engine.put(batch, table, key, value);
-    }
-    fn remove(&self, batch: &mut Self::Batch, table: Table, key: &[u8]) {
-        self.engine.remove(batch, table, key);
-    }
-    fn commit(&self, batch: Self::Batch, is_durable: bool) -> Result<(), StoreError> {
-        if self.has_failed.load(Relaxed) {
-            return Err(StoreError::Down("no space left on device".into()));
-        }
-        self.engine.commit(batch, is_durable)
-    }
-    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
-        self.engine.get(table, key)
-    }
-    fn scan(&self, table: Table, range: Range<'_>, visit: Visit<'_>) -> Result<(), StoreError> {
-        self.engine.scan(table, range, visit)
-    }
-    fn last_key(&self, table: Table) -> Result<Option<Vec<u8>>, StoreError> {
-        self.engine.last_key(table)
-    }
-    fn tidy(&self) {
-        self.engine.tidy();
-    }
-    fn has_room(&self) -> bool {
-        self.engine.has_room()
-    }
-}
-
-/// The holder already has the change that failed here.
-#[tokio::test]
-async fn a_failed_commit_begins_a_new_copy() {
-    let copies = Arc::<Outgoing>::default();
-    let store = Teed::new(Failing::default(), copies.clone());
-    copies.start();
-    while store.copy_some().unwrap() {}
-    let piece = copies.next().await;
-    copies.acked(piece.at + piece.rows.len() as u64);
-    assert_eq!(copies.progress(), Progress::Whole);
-    store.engine.has_failed.store(true, Relaxed);
-    let mut batch = store.batch();
-    store.put(&mut batch, Table::Sessions, b"key", b"value");
-    assert!(store.commit(batch, true).is_err());
-    assert_eq!(copies.progress(), Progress::Begun);
-}
 
 #[test]
 fn rows_that_were_read_for_an_earlier_copy_are_not_in_the_next() {
@@ -84,10 +22,44 @@ fn rows_that_were_read_for_an_earlier_copy_are_not_in_the_next() {
 /// A reply must not rely on them: the holder writes a commit only when it has all of it.
 #[test]
 fn a_part_of_a_commit_does_not_count_as_held() {
-    let held = Tables::new(Memory::default());
+    let held = empty();
     let mut commit = Vec::new();
     rows::write(&mut commit, Table::Sessions, b"key", Some(b"value"));
     let (first, rest) = commit.split_at(7);
-    assert_eq!(held.take(0, first, false, false).unwrap(), Taken::UpTo(0));
-    assert_eq!(held.take(7, rest, true, false).unwrap(), Taken::UpTo(commit.len() as u64));
+    assert_eq!(held.take(&piece(0, first, false), 0).unwrap(), Taken::UpTo(0));
+    assert_eq!(held.take(&piece(7, rest, true), 0).unwrap(), Taken::UpTo(commit.len() as u64));
+}
+
+fn empty() -> Tables<Memory> {
+    Tables::open(Memory::default(), "replica".into(), true).unwrap()
+}
+
+fn piece(at: u64, rows: &[u8], ends: bool) -> Piece {
+    Piece { at, rows: rows.to_vec().into(), ends, is_whole: false }
+}
+
+#[test]
+fn sealed_replica_takes_nothing() {
+    let held = empty();
+    assert_eq!(held.commits(), None);
+    held.take(&Piece { is_whole: true, ..piece(0, &[], true) }, -5).unwrap();
+    assert_eq!((held.commits(), held.seal().unwrap()), (Some(0), -5));
+    assert_eq!(held.take(&piece(0, b"rows", false), 0).unwrap(), Taken::Missing);
+}
+
+#[test]
+fn suspension_fails_what_waits_for_the_replica() {
+    let (copies, replies) = (Outgoing::default(), Arc::new(parking_lot::Mutex::new(Vec::new())));
+    let ask = |is_local| {
+        let replies = replies.clone();
+        copies.when_copied(Box::new(move |is_copied| replies.lock().push(is_copied)), || is_local);
+    };
+    copies.start();
+    copies.read(&copies.cursor().unwrap(), b"rows", None);
+    ask(false);
+    assert!(replies.lock().is_empty());
+    copies.suspend(true);
+    ask(false);
+    ask(true);
+    assert_eq!(*replies.lock(), [false, false, true]);
 }

@@ -1,142 +1,83 @@
-//! The copy that this node holds of another node's sessions. It is written without a sync, because it does not outlive this
-//! process.
+//! The replica that this node holds of another node's store.
 
 use std::path::{Path, PathBuf};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 
-use hashbrown::HashSet;
 use mqtt::MessageId;
 use parking_lot::Mutex;
 
-use super::outgoing::Next;
+use super::outgoing::Piece;
 use super::rows;
 use crate::backend::{Delayed, Page, SessionHead, Stored};
-use crate::embedded::disk::Disk;
+use crate::embedded::drive::Drive;
 use crate::embedded::engine::Engine;
-use crate::embedded::keys::{self, Table};
+use crate::embedded::keys::{COMMITS, COMPLETE, Table};
 use crate::embedded::live::Live;
 use crate::embedded::{DISK, DiskSettings, Embedded};
 use crate::error::StoreError;
+use crate::note::Note;
 use crate::record::Sid;
 
 /// The answer to a piece.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Taken {
-    /// Everything up to this position is in the copy.
+    /// Everything up to this position is in the replica.
     UpTo(u64),
-    /// A piece before this one is missing: the sender has to begin a new copy.
+    /// A piece before this one is missing, or the replica is sealed: the sender has to begin a new one.
     Missing,
 }
 
-/// A copy of the sessions, queues and delayed messages of one other node.
-#[derive(Debug)]
-pub struct Held(Tables<Disk>, PathBuf);
-
-#[derive(Debug)]
-pub(super) struct Tables<E> {
-    pub(super) store: Embedded<E>,
-    stream: Mutex<Stream>,
-    /// Sessions that another node has taken.
-    gone: Mutex<HashSet<Sid>>,
-}
-
-#[derive(Debug, Default)]
-struct Stream {
-    at: u64,
-    /// How far its rows are written. The sender's promises rely on this position.
-    written: u64,
-    /// Rows whose last piece has not come.
-    rows: Vec<u8>,
-    is_whole: bool,
-}
-
-impl Held {
-    /// Makes an empty copy in a directory, and removes what is there.
-    ///
-    /// # Errors
-    /// The directory cannot be written.
-    pub fn open(settings: &DiskSettings) -> Result<Self, StoreError> {
-        remove(&settings.directory)?;
-        Ok(Self(Tables::new(Disk::open(settings)?), settings.directory.clone()))
-    }
-
-    /// Takes the next piece of the stream.
-    ///
-    /// # Errors
-    /// The piece is unreadable, the disk failed, or only its reserve is free.
-    pub fn take(&self, at: u64, rows: &[u8], ends: bool, is_whole: bool) -> Result<Taken, StoreError> {
-        if !self.0.store.engine.has_room() {
-            let why = "the disk has no free space beyond `persistence.disk.reserve`";
-            return Err(StoreError::ReadOnly(self.1.display().to_string(), why.to_owned()));
-        }
-        self.0.take(at, rows, ends, is_whole)
-    }
-
-    /// Whether it has everything that its node had.
-    #[must_use]
-    pub fn is_whole(&self) -> bool {
-        self.0.stream.lock().is_whole
-    }
-
-    /// The session of a client, with its queue.
-    ///
-    /// # Errors
-    /// The disk failed.
-    pub fn find(&self, client_id: &str) -> Result<Option<SessionHead>, StoreError> {
-        self.0.find(client_id)
-    }
-
-    /// Sessions after `after`, without their queues.
-    ///
-    /// # Errors
-    /// The disk failed.
-    pub fn sessions(&self, after: Option<Sid>, limit: usize) -> Result<Page<SessionHead, Sid>, StoreError> {
-        let mut page = self.0.store.session_page(after, limit, false)?;
-        let gone = self.0.gone.lock();
-        page.items.retain(|head| head.record.is_some() && !gone.contains(&head.sid));
-        Ok(page)
-    }
-
+/// A replica of the sessions, queues, delayed messages and notes of one other node. All calls but [`Held::commits`] may
+/// block, and fail if the disk does.
+#[allow(clippy::missing_errors_doc)]
+pub trait Held: std::fmt::Debug + Send + Sync {
+    /// Takes the next piece of the stream. The sender's calendar is `ahead` milliseconds ahead of this node's.
+    fn take(&self, piece: &Piece, ahead: i64) -> Result<Taken, StoreError>;
+    /// The number of the last commit. `None` until the replica is complete.
+    fn commits(&self) -> Option<u64>;
+    /// Takes no further piece. Returns the last `ahead`.
+    fn seal(&self) -> Result<i64, StoreError>;
+    /// Sessions after `after`, with their queues.
+    fn sessions(&self, after: Option<Sid>, limit: usize) -> Result<Page<SessionHead, Sid>, StoreError>;
     /// Queued messages after the number `after`.
-    ///
-    /// # Errors
-    /// The disk failed.
-    pub fn fetch(&self, sid: Sid, after: u64, limit: usize, max_bytes: usize) -> Result<Vec<Stored>, StoreError> {
-        self.0.store.fetch_page(sid, after, limit, max_bytes)
-    }
-
-    /// Delayed messages after one.
-    ///
-    /// # Errors
-    /// The disk failed.
-    pub fn delayed(&self, after: Option<MessageId>, limit: usize) -> Result<Page<Delayed, MessageId>, StoreError> {
-        self.0.store.delayed_page(after, limit)
-    }
-
-    /// The rows of a table after a key, for the node itself, and where to read on.
-    ///
-    /// # Errors
-    /// The disk failed.
-    pub fn rows(&self, table: usize, after: Option<&[u8]>) -> Result<(Vec<u8>, Next), StoreError> {
-        rows::page(&self.0.store.engine, table, after)
-    }
-
-    /// The sessions that other nodes have taken.
-    #[must_use]
-    pub fn gone(&self) -> Vec<Sid> {
-        self.0.gone.lock().iter().copied().collect()
-    }
-
-    /// Another node has the session now.
-    pub fn forget(&self, sid: Sid) {
-        self.0.gone.lock().insert(sid);
-    }
+    fn fetch(&self, sid: Sid, after: u64, limit: usize, max_bytes: usize) -> Result<Vec<Stored>, StoreError>;
+    fn delayed(&self, after: Option<MessageId>, limit: usize) -> Result<Page<Delayed, MessageId>, StoreError>;
+    fn notes(&self) -> Result<Vec<Note>, StoreError>;
 }
 
-impl Drop for Held {
-    fn drop(&mut self) {
-        if let Err(error) = remove(&self.1) {
-            tracing::warn!(%error, "cannot remove the replica of another node's sessions");
-        }
+/// The place of a node's replicas. All calls may block.
+#[allow(clippy::missing_errors_doc)]
+pub trait Replicas: Send + Sync {
+    fn names(&self) -> Vec<String>;
+    /// Opens a replica, or creates an empty one.
+    fn open(&self, name: &str) -> Result<Box<dyn Held>, StoreError>;
+    /// Deletes a replica that is not open.
+    fn remove(&self, name: &str) -> Result<(), StoreError>;
+}
+
+/// Replicas in the subdirectories of `settings.directory`.
+#[derive(Debug)]
+pub struct DiskReplicas {
+    pub settings: DiskSettings,
+    /// Whether each piece is synced.
+    pub is_durable: bool,
+}
+
+impl Replicas for DiskReplicas {
+    fn names(&self) -> Vec<String> {
+        let entries = std::fs::read_dir(&self.settings.directory).into_iter().flatten().flatten();
+        entries.filter_map(|entry| entry.file_name().into_string().ok()).collect()
+    }
+
+    fn open(&self, name: &str) -> Result<Box<dyn Held>, StoreError> {
+        let directory = self.settings.directory.join(name);
+        let engine = Drive::open(&DiskSettings { directory: directory.clone(), ..self.settings.clone() })?;
+        Ok(Box::new(Tables::open(engine, directory, self.is_durable)?))
+    }
+
+    fn remove(&self, name: &str) -> Result<(), StoreError> {
+        remove(&self.settings.directory.join(name))
     }
 }
 
@@ -149,37 +90,99 @@ fn remove(directory: &Path) -> Result<(), StoreError> {
     }
 }
 
+/// Stands for the number of commits of an incomplete replica.
+const INCOMPLETE: u64 = u64::MAX;
+
+#[derive(Debug)]
+pub(in crate::embedded) struct Tables<E> {
+    pub(super) store: Embedded<E>,
+    place: PathBuf,
+    is_durable: bool,
+    stream: Mutex<Stream>,
+    commits: AtomicU64,
+}
+
+#[derive(Debug, Default)]
+struct Stream {
+    at: u64,
+    /// How far its rows are written. The sender's acknowledgements rely on this position.
+    written: u64,
+    /// Rows whose last piece has not come.
+    rows: Vec<u8>,
+    is_sealed: bool,
+}
+
 impl<E: Engine> Tables<E> {
-    pub(super) fn new(engine: E) -> Self {
+    /// A replica that was complete before is sealed, because the position in its stream is unknown.
+    pub(in crate::embedded) fn open(engine: E, place: PathBuf, is_durable: bool) -> Result<Self, StoreError> {
         let store = Embedded::with(engine, DISK, Live::default());
-        Self { store, stream: Mutex::default(), gone: Mutex::default() }
+        let tables = Self { store, place, is_durable, stream: Mutex::default(), commits: AtomicU64::new(INCOMPLETE) };
+        if rows::number(&tables.store.engine, COMPLETE)?.is_some() {
+            tables.stream.lock().is_sealed = true;
+            tables.read_commits()?;
+        }
+        Ok(tables)
     }
 
-    pub(super) fn take(&self, at: u64, rows: &[u8], ends: bool, is_whole: bool) -> Result<Taken, StoreError> {
+    fn read_commits(&self) -> Result<(), StoreError> {
+        self.commits.store(rows::number(&self.store.engine, COMMITS)?.unwrap_or(0), Relaxed);
+        Ok(())
+    }
+}
+
+impl<E: Engine> Held for Tables<E> {
+    fn take(&self, piece: &Piece, ahead: i64) -> Result<Taken, StoreError> {
+        if !self.store.engine.has_room() {
+            let why = "the disk has no free space beyond `persistence.disk.reserve`";
+            return Err(StoreError::ReadOnly(self.place.display().to_string(), why.to_owned()));
+        }
         let mut stream = self.stream.lock();
-        if at > stream.at {
+        if stream.is_sealed || piece.at > stream.at {
             return Ok(Taken::Missing);
         }
-        if at + rows.len() as u64 > stream.at {
-            stream.at = at + rows.len() as u64;
-            stream.rows.extend_from_slice(rows);
-            if ends {
-                let rows = std::mem::take(&mut stream.rows);
-                rows::take(&self.store.engine, &rows)?;
+        if piece.at == stream.at {
+            stream.at += piece.rows.len() as u64;
+            stream.rows.extend_from_slice(&piece.rows);
+            if piece.ends {
+                let mut rows = std::mem::take(&mut stream.rows);
+                let is_complete = piece.is_whole || self.commits().is_some();
+                if is_complete {
+                    rows::write(&mut rows, Table::Sessions, &[COMPLETE], Some(&ahead.to_be_bytes()));
+                }
+                // Later pieces must not follow a gap.
+                rows::take(&self.store.engine, &rows, self.is_durable && is_complete)
+                    .inspect_err(|_| stream.is_sealed = true)?;
                 stream.written = stream.at;
+                if is_complete {
+                    self.read_commits()?;
+                }
             }
         }
-        stream.is_whole |= is_whole;
         Ok(Taken::UpTo(stream.written))
     }
 
-    pub(super) fn find(&self, client_id: &str) -> Result<Option<SessionHead>, StoreError> {
-        let row = self.store.engine.get(Table::Sessions, &keys::client(client_id))?;
-        let Some(sid) = row.and_then(|row| row.try_into().ok()).map(|row| Sid(u64::from_be_bytes(row))) else {
-            return Ok(None);
-        };
-        let page = self.store.session_page(sid.0.checked_sub(1).map(Sid), 1, true)?;
-        let is_it = |head: &SessionHead| head.sid == sid && head.record.is_some() && *head.client_id == *client_id;
-        Ok(page.items.into_iter().find(is_it).filter(|_| !self.gone.lock().contains(&sid)))
+    fn commits(&self) -> Option<u64> {
+        Some(self.commits.load(Relaxed)).filter(|commits| *commits != INCOMPLETE)
+    }
+
+    fn seal(&self) -> Result<i64, StoreError> {
+        self.stream.lock().is_sealed = true;
+        Ok(rows::number(&self.store.engine, COMPLETE)?.unwrap_or(0).cast_signed())
+    }
+
+    fn sessions(&self, after: Option<Sid>, limit: usize) -> Result<Page<SessionHead, Sid>, StoreError> {
+        self.store.session_page(after, limit, true)
+    }
+
+    fn fetch(&self, sid: Sid, after: u64, limit: usize, max_bytes: usize) -> Result<Vec<Stored>, StoreError> {
+        self.store.fetch_page(sid, after, limit, max_bytes)
+    }
+
+    fn delayed(&self, after: Option<MessageId>, limit: usize) -> Result<Page<Delayed, MessageId>, StoreError> {
+        self.store.delayed_page(after, limit)
+    }
+
+    fn notes(&self) -> Result<Vec<Note>, StoreError> {
+        self.store.all_notes()
     }
 }

@@ -10,22 +10,6 @@ mod teed;
 #[cfg(test)]
 mod tests;
 
-pub use held::{Held, Taken};
+pub use held::{DiskReplicas, Held, Replicas, Taken};
 pub use outgoing::{Next, Outgoing, Piece, Progress};
 pub(super) use teed::Teed;
-
-use super::Embedded;
-use super::engine::Engine;
-use super::live::Live;
-use crate::error::StoreError;
-
-impl<E: Engine> Embedded<E> {
-    /// Takes rows of the copy on another node back. `is_last` says that these are the last ones.
-    pub(super) fn refill_rows(&self, rows: &[u8], is_last: bool) -> Result<(), StoreError> {
-        rows::take(&self.engine, rows)?;
-        if is_last {
-            *self.live.lock() = Live::load(&self.engine)?;
-        }
-        Ok(())
-    }
-}

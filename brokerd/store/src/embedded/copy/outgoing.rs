@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::sync::OnceLock;
+use std::sync::atomic::AtomicU64;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use bytes::Bytes;
@@ -11,11 +12,12 @@ use tokio::sync::Notify;
 /// The most bytes of one piece.
 const PIECE: usize = 1 << 20;
 /// The committer pauses while more bytes than this wait.
-const MOST: usize = 8 << 20;
+const LIMIT: usize = 8 << 20;
 /// Rows for a new copy are read while fewer bytes than this wait.
 const AHEAD: usize = 1 << 20;
 
-type Reply = Box<dyn FnOnce() + Send>;
+/// Learns whether the change may be acknowledged.
+type Reply = Box<dyn FnOnce(bool) + Send>;
 
 /// How far the copy is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -82,6 +84,12 @@ pub struct Outgoing {
     /// Taken before `state`. Keeps replies in the order of their commits.
     replying: Mutex<()>,
     is_on: AtomicBool,
+    /// See [`Outgoing::suspend`].
+    is_suspended: AtomicBool,
+    /// See [`Outgoing::count_commits`].
+    is_counting: AtomicBool,
+    is_named: AtomicBool,
+    commits: AtomicU64,
     why_missing: Mutex<String>,
     changed: Notify,
     has_room: Notify,
@@ -101,6 +109,10 @@ impl Default for Outgoing {
             state: Mutex::new(State::new(Phase::Off, 0)),
             replying: Mutex::default(),
             is_on: AtomicBool::new(false),
+            is_suspended: AtomicBool::new(false),
+            is_counting: AtomicBool::new(false),
+            is_named: AtomicBool::new(false),
+            commits: AtomicU64::new(0),
             why_missing: Mutex::default(),
             changed: Notify::new(),
             has_room: Notify::new(),
@@ -121,6 +133,44 @@ impl Outgoing {
         self.reset(false);
     }
 
+    /// While a node has no majority, nobody waits for its replica: changes that the replica needs are answered with an
+    /// error. They are still applied and sent.
+    pub fn suspend(&self, is_suspended: bool) {
+        let _replying = self.replying.lock();
+        self.is_suspended.store(is_suspended, Relaxed);
+        let waiting = if is_suspended { std::mem::take(&mut self.state.lock().waiting) } else { VecDeque::new() };
+        waiting.into_iter().for_each(|(_, reply)| reply(false));
+    }
+
+    /// Numbers the durable commits from now on. A store without replicas saves this row.
+    pub fn count_commits(&self) {
+        self.is_counting.store(true, Relaxed);
+    }
+
+    /// Notes whether the view of the cluster names the replica. Only then does a failover use it.
+    pub fn set_named(&self, is_named: bool) {
+        self.is_named.store(is_named, Relaxed);
+    }
+
+    #[must_use]
+    pub fn is_named(&self) -> bool {
+        self.is_named.load(Relaxed)
+    }
+
+    /// The number of the last durable commit.
+    #[must_use]
+    pub fn commits(&self) -> u64 {
+        self.commits.load(Relaxed)
+    }
+
+    pub(super) fn is_counting(&self) -> bool {
+        self.is_counting.load(Relaxed)
+    }
+
+    pub(super) fn set_commits(&self, commits: u64) {
+        self.commits.store(commits, Relaxed);
+    }
+
     fn reset(&self, is_on: bool) {
         let _replying = self.replying.lock();
         let waiting = {
@@ -131,7 +181,7 @@ impl Outgoing {
             std::mem::replace(&mut *state, State::new(phase, copy)).waiting
         };
         self.has_room.notify_one();
-        waiting.into_iter().for_each(|(_, reply)| reply());
+        waiting.into_iter().for_each(|(_, reply)| reply(true));
     }
 
     #[must_use]
@@ -194,13 +244,16 @@ impl Outgoing {
             }
         }
         let count = ready.len();
-        ready.into_iter().for_each(|reply| reply());
+        ready.into_iter().for_each(|reply| reply(true));
         count
     }
 
     /// Replies once the holder has everything that was committed so far, or at once without a whole copy.
-    pub(crate) fn when_copied(&self, reply: Reply) {
+    pub(crate) fn when_copied(&self, reply: Reply, is_local: impl FnOnce() -> bool) {
         let _replying = self.replying.lock();
+        if self.is_suspended.load(Relaxed) {
+            return reply(is_local());
+        }
         {
             let mut state = self.state.lock();
             if matches!(state.phase, Phase::Whole) && state.acked < state.written {
@@ -208,24 +261,15 @@ impl Outgoing {
                 return state.waiting.push_back((at, reply));
             }
         }
-        reply();
+        reply(true);
     }
 
     /// Waits while too much waits for the holder. The committer calls it: a slow holder slows publishers, as a slow disk does.
     /// The holder writes on a thread of its own, so two nodes never wait for each other.
     pub(crate) async fn room(&self) {
-        while self.state.lock().bytes() > MOST {
+        while self.state.lock().bytes() > LIMIT {
             self.has_room.notified().await;
         }
-    }
-
-    /// Waits until the holder has everything that was committed so far, if there is a whole copy.
-    pub async fn copied(&self) {
-        let (copied_tx, copied_rx) = tokio::sync::oneshot::channel();
-        self.when_copied(Box::new(move || {
-            let _ = copied_tx.send(()); // the caller may have given up
-        }));
-        let _ = copied_rx.await; // cannot fail, because every reply is called
     }
 
     pub(crate) fn wake_by(&self, wake: impl Fn() + Send + Sync + 'static) {

@@ -2,11 +2,11 @@
 
 use std::ops::{Bound, ControlFlow};
 
-use hashbrown::HashMap;
+use platform::hash::HashMap;
 
 use super::outgoing::Next;
 use crate::embedded::engine::Engine;
-use crate::embedded::keys::{BATCH, TABLES, Table};
+use crate::embedded::keys::{BATCH, MAX_LENGTH, TABLES, Table};
 use crate::error::StoreError;
 use crate::format::{DecodeError, Reader};
 
@@ -63,8 +63,8 @@ pub(super) fn page<E: Engine>(engine: &E, table: usize, after: Option<&[u8]>) ->
 }
 
 /// Writes rows of another node to an engine, in one commit.
-pub(super) fn take<E: Engine>(engine: &E, written: &[u8]) -> Result<(), StoreError> {
-    let (mut reader, mut last) = (Reader::new(written), HashMap::new());
+pub(super) fn take<E: Engine>(engine: &E, written: &[u8], is_durable: bool) -> Result<(), StoreError> {
+    let (mut reader, mut last) = (Reader::new(written), HashMap::default());
     let unreadable = |error: DecodeError| StoreError::Damaged("the replica of another node".into(), error.to_string());
     // The rows of several commits may change a key more than once. In one batch, the engine on disk does not keep their order.
     while let Some(row) = read(&mut reader).map_err(unreadable)? {
@@ -77,9 +77,14 @@ pub(super) fn take<E: Engine>(engine: &E, written: &[u8]) -> Result<(), StoreErr
             None => engine.remove(&mut batch, table, key),
         }
     }
-    engine.commit(batch, false)?;
+    engine.commit(batch, is_durable)?;
     engine.tidy();
     Ok(())
+}
+
+/// The number in the row with this tag.
+pub(super) fn number<E: Engine>(engine: &E, tag: u8) -> Result<Option<u64>, StoreError> {
+    Ok(engine.get(Table::Sessions, &[tag])?.and_then(|value| value.try_into().ok()).map(u64::from_be_bytes))
 }
 
 /// The next row, or `None` at the end.
@@ -91,6 +96,9 @@ pub(super) fn read<'a>(rows: &mut Reader<'a>) -> Result<Option<Row<'a>>, DecodeE
     let (table, _) = *TABLES.get(number).ok_or(DecodeError::Malformed)?;
     let (key, value) = (length(rows)?, length(rows)?);
     let key = rows.take(key as usize)?;
+    if key.is_empty() || key.len() > MAX_LENGTH {
+        return Err(DecodeError::Malformed); // the engine would panic
+    }
     let value = if value == REMOVED { None } else { Some(rows.take(value as usize)?) };
     if is_copied(table, key) { Ok(Some(Row { table, key, value })) } else { Err(DecodeError::Malformed) }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::outgoing::Outgoing;
 use super::rows;
 use crate::embedded::engine::{Engine, Range, Visit};
-use crate::embedded::keys::Table;
+use crate::embedded::keys::{COMMITS, Table};
 use crate::error::StoreError;
 
 #[derive(Debug)]
@@ -15,44 +15,70 @@ pub(in crate::embedded) struct Teed<E> {
     copies: Arc<Outgoing>,
 }
 
+pub(in crate::embedded) struct TeedBatch<B> {
+    own: B,
+    /// The rows for the replica, if there is one.
+    rows: Option<Vec<u8>>,
+    /// Whether a replica would get any.
+    has_rows: bool,
+}
+
+impl<B> TeedBatch<B> {
+    fn add(&mut self, table: Table, key: &[u8], value: Option<&[u8]>) {
+        if rows::is_copied(table, key) {
+            self.has_rows = true;
+            if let Some(rows) = &mut self.rows {
+                rows::write(rows, table, key, value);
+            }
+        }
+    }
+}
+
 impl<E: Engine> Teed<E> {
     pub(in crate::embedded) const fn new(engine: E, copies: Arc<Outgoing>) -> Self {
         Self { engine, copies }
     }
+
+    /// Continues with the number of commits that the engine has stored.
+    pub(in crate::embedded) fn resume_counting(&self) -> Result<(), StoreError> {
+        self.copies.set_commits(rows::number(&self.engine, COMMITS)?.unwrap_or(0).max(self.copies.commits()));
+        Ok(())
+    }
 }
 
 impl<E: Engine> Engine for Teed<E> {
-    /// The rows for the copy are `None` while there is none.
-    type Batch = (E::Batch, Option<Vec<u8>>);
+    type Batch = TeedBatch<E::Batch>;
 
     fn batch(&self) -> Self::Batch {
-        (self.engine.batch(), self.copies.is_on().then(Vec::new))
+        TeedBatch { own: self.engine.batch(), rows: self.copies.is_on().then(Vec::new), has_rows: false }
     }
 
-    fn put(&self, (batch, copied): &mut Self::Batch, table: Table, key: &[u8], value: &[u8]) {
-        self.engine.put(batch, table, key, value);
-        if let Some(copied) = copied.as_mut().filter(|_| rows::is_copied(table, key)) {
-            rows::write(copied, table, key, Some(value));
-        }
+    fn put(&self, batch: &mut Self::Batch, table: Table, key: &[u8], value: &[u8]) {
+        self.engine.put(&mut batch.own, table, key, value);
+        batch.add(table, key, Some(value));
     }
 
-    fn remove(&self, (batch, copied): &mut Self::Batch, table: Table, key: &[u8]) {
-        self.engine.remove(batch, table, key);
-        if let Some(copied) = copied.as_mut().filter(|_| rows::is_copied(table, key)) {
-            rows::write(copied, table, key, None);
-        }
+    fn remove(&self, batch: &mut Self::Batch, table: Table, key: &[u8]) {
+        self.engine.remove(&mut batch.own, table, key);
+        batch.add(table, key, None);
     }
 
-    fn commit(&self, (batch, copied): Self::Batch, is_durable: bool) -> Result<(), StoreError> {
-        // Before the own commit, so that the holder writes at the same time.
-        if let Some(copied) = copied.filter(|rows| !rows.is_empty()) {
-            self.copies.write(&copied);
+    fn commit(&self, mut batch: Self::Batch, is_durable: bool) -> Result<(), StoreError> {
+        let commits = self.copies.commits() + 1;
+        let is_counted = is_durable && batch.has_rows && self.copies.is_counting();
+        if is_counted {
+            self.put(&mut batch, Table::Sessions, &[COMMITS], &commits.to_be_bytes());
         }
-        let committed = self.engine.commit(batch, is_durable);
-        if committed.is_err() && self.copies.is_on() {
-            self.copies.start(); // the copy has a change that this store lacks
+        // Before the own commit, so that the replica node writes at the same time. If the own commit fails, the committer
+        // repeats its changes.
+        if let Some(rows) = batch.rows.filter(|rows| !rows.is_empty()) {
+            self.copies.write(&rows);
         }
-        committed
+        self.engine.commit(batch.own, is_durable)?;
+        if is_counted {
+            self.copies.set_commits(commits);
+        }
+        Ok(())
     }
 
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use mqtt::{Message, MessageId, Qos};
 
-use super::held::{Tables, Taken};
+use super::held::{Held, Tables, Taken};
 use super::outgoing::{Outgoing, Piece, Progress};
 use super::rows::is_copied;
 use super::teed::Teed;
@@ -27,7 +27,7 @@ fn rows<E: Engine>(engine: &E) -> Rows {
     let mut rows = Vec::new();
     for (table, _) in TABLES {
         let visit = &mut |key: &[u8], value: &[u8]| {
-            if is_copied(table, key) {
+            if is_copied(table, key) && *key != [crate::embedded::keys::COMPLETE] {
                 rows.push((table as u8, key.to_vec(), value.to_vec()));
             }
             ControlFlow::Continue(())
@@ -120,7 +120,7 @@ async fn compare<E: Engine>(seeds: std::ops::Range<u64>, empty: impl Fn() -> Tab
                 _ => {
                     if let Some(piece) = next(&copies).await {
                         for _ in 0..1 + random.below(2) {
-                            let taken = held.take(piece.at, &piece.rows, piece.ends, piece.is_whole).unwrap();
+                            let taken = held.take(&piece, 0).unwrap();
                             let Taken::UpTo(up_to) = taken else { panic!("seed {seed}: a piece is missing") };
                             copies.acked(up_to);
                         }
@@ -140,7 +140,7 @@ async fn compare<E: Engine>(seeds: std::ops::Range<u64>, empty: impl Fn() -> Tab
                 }
                 break;
             };
-            let taken = held.take(piece.at, &piece.rows, piece.ends, piece.is_whole).unwrap();
+            let taken = held.take(&piece, 0).unwrap();
             let Taken::UpTo(up_to) = taken else { panic!("seed {seed}: a piece is missing") };
             copies.acked(up_to);
         }
@@ -150,7 +150,7 @@ async fn compare<E: Engine>(seeds: std::ops::Range<u64>, empty: impl Fn() -> Tab
 
 #[tokio::test]
 async fn a_copy_that_is_made_under_changes_is_its_store_in_the_end() {
-    compare(0..200, || Tables::new(Memory::default())).await;
+    compare(0..200, || Tables::open(Memory::default(), "replica".into(), false).unwrap()).await;
 }
 
 #[tokio::test]
@@ -158,7 +158,7 @@ async fn so_is_a_copy_on_disk() {
     let (directory, number) = (tempfile::tempdir().unwrap(), AtomicUsize::new(0));
     let empty = || {
         let settings = DiskSettings::new(directory.path().join(number.fetch_add(1, Relaxed).to_string()));
-        Tables::new(Disk::open(&DiskSettings { reserve: 0, ..settings }).unwrap())
+        Tables::open(Disk::open(&DiskSettings { reserve: 0, ..settings }).unwrap(), "replica".into(), false).unwrap()
     };
     compare(0..5, empty).await;
 }
@@ -170,7 +170,10 @@ async fn copied_changes_wait_for_the_holder() {
     let replies = Arc::new(AtomicUsize::new(0));
     let reply = |number: usize| {
         let replies = replies.clone();
-        copies.when_copied(Box::new(move || assert_eq!(replies.fetch_add(1, Relaxed), number)));
+        copies.when_copied(
+            Box::new(move |is_copied| assert!(is_copied && replies.fetch_add(1, Relaxed) == number)),
+            || false,
+        );
     };
     let sid = claim(&store, 1);
     reply(0);
@@ -182,23 +185,23 @@ async fn copied_changes_wait_for_the_holder() {
     store.apply_all(&[&[enqueue(sid, 1, 10)]], false).unwrap();
     reply(2);
     let first = next(&copies).await.unwrap();
-    let mut copied = std::pin::pin!(copies.copied());
-    assert!(now(copied.as_mut()).await.is_none());
+
     store.apply_all(&[&[enqueue(sid, 2, 10)]], false).unwrap();
     reply(3);
     assert_eq!(replies.load(Relaxed), 2);
     copies.acked(first.at + first.rows.len() as u64);
     assert_eq!(replies.load(Relaxed), 3);
-    assert!(now(copied).await.is_some());
+
     copies.stop();
     assert_eq!(replies.load(Relaxed), 4, "nobody holds a copy any more");
 }
 
 #[test]
 fn a_gap_and_nonsense_are_refused() {
-    let held = Tables::new(Memory::default());
-    assert_eq!(held.take(0, b"", true, false).unwrap(), Taken::UpTo(0));
-    assert_eq!(held.take(7, b"later", true, false).unwrap(), Taken::Missing);
-    assert!(held.take(0, b"nonsense", true, false).is_err());
-    assert!(held.find("c1").unwrap().is_none());
+    let held = Tables::open(Memory::default(), "replica".into(), false).unwrap();
+    let take = |at, rows: &'static [u8]| held.take(&Piece { at, rows: rows.into(), ends: true, is_whole: false }, 0);
+    assert_eq!(take(0, b"").unwrap(), Taken::UpTo(0));
+    assert_eq!(take(7, b"later").unwrap(), Taken::Missing);
+    assert!(take(0, b"nonsense").is_err());
+    assert!(held.sessions(None, 1).unwrap().items.is_empty());
 }

@@ -22,7 +22,7 @@ const ROW: u64 = 32;
 /// entries were removed, or if removals have stopped.
 const AGAIN: usize = 600;
 /// The time limit for a running compaction after the engine has failed.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Default)]
 pub(super) struct Compaction {
@@ -168,7 +168,7 @@ impl Drop for Compaction {
         self.need.is_closing.store(true, Relaxed);
         let Some(thread) = self.thread.lock().take() else { return };
         thread.thread().unpark();
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + TIMEOUT;
         while self.need.has_failed.load(Relaxed) && !thread.is_finished() {
             if Instant::now() >= until {
                 return tracing::error!("compaction is still running: the store is reopened when it ends");

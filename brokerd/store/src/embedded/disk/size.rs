@@ -24,6 +24,9 @@ impl DirectorySize {
     pub(in crate::embedded) fn start(directory: PathBuf) -> std::io::Result<Self> {
         let bytes = Arc::new(AtomicU64::new(allocated_bytes(&directory)));
         let (stop, stopped) = sync_channel(0);
+        if platform::simulation::is_active() {
+            return Ok(Self { bytes, _stop: stop });
+        }
         let latest = bytes.clone();
         std::thread::Builder::new().name("store-size".into()).spawn(move || {
             while stopped.recv_timeout(MEASURE_INTERVAL) == Err(RecvTimeoutError::Timeout) {

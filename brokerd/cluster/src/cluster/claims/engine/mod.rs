@@ -6,7 +6,7 @@ mod hearing;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hashbrown::{HashMap, HashSet};
+use platform::hash::{HashMap, HashSet};
 use tokio::time::Instant;
 
 use super::ends::Ends;
@@ -35,15 +35,13 @@ pub(super) struct Engine {
     peers: HashMap<String, Peer>,
     /// Failed nodes whose sessions this node has taken over, as far as the current view assigns them to it.
     pub(super) adopted: HashSet<String>,
-    /// Whether nodes hold copies of each other's sessions.
-    pub(super) has_copies: bool,
-    /// Nodes that are gone and of whose sessions another node may have a copy. Until that is over, all nodes are asked for the
-    /// session of a client.
-    pub(super) copied: HashSet<String>,
     /// Ids that this node is claiming: the number of claims, and the highest epoch at which another node has claimed
     /// the id meanwhile.
     pending: HashMap<Arc<str>, (usize, Epoch)>,
     pub(super) ends: Ends,
+    /// The nodes that are up. They are the view, unless it is pinned to the members of an agreed one.
+    live: Vec<String>,
+    is_pinned: bool,
     /// Ids whose claims reached this node too late, and until when their claimants may own them unreported.
     late: Recent<Arc<str>, Instant>,
 }
@@ -112,9 +110,9 @@ impl Engine {
     pub(super) fn new(node: String, clock: Arc<Clock>, max_wills_bytes: usize) -> Self {
         let view = Arc::new(View::new(vec![node.clone()]));
         let instance = clock.now();
-        let (rows, peers, pending) = (Rows::new(), HashMap::new(), HashMap::new());
+        let (rows, peers, pending) = (Rows::new(), HashMap::default(), HashMap::default());
         let wills = Wills::new(max_wills_bytes);
-        let (cancelled, adopted, ends, late) = (0, HashSet::new(), Ends::new(), Recent::new());
+        let (cancelled, adopted, ends, late) = (0, HashSet::default(), Ends::new(), Recent::new());
         Self {
             node,
             clock,
@@ -128,8 +126,8 @@ impl Engine {
             pending,
             ends,
             late,
-            has_copies: false,
-            copied: HashSet::new(),
+            live: Vec::new(),
+            is_pinned: false,
         }
     }
 
@@ -139,9 +137,41 @@ impl Engine {
 
     /// Applies a new set of live nodes. Returns the peers that need a task for announcements, and this node's ended
     /// sessions to report again.
-    pub(super) fn set_view(&mut self, mut live: Vec<String>) -> (Vec<String>, Vec<Owned>) {
+    pub(super) fn set_live(&mut self, mut live: Vec<String>) -> (Vec<String>, Vec<Owned>) {
         live.push(self.node.clone());
-        let view = View::new(live);
+        self.live.clone_from(&live);
+        if self.is_pinned { <_>::default() } else { self.set_view(View::new(live)) }
+    }
+
+    pub(super) fn pin(
+        &mut self,
+        members: Vec<String>,
+        round: u64,
+        removed: &[String],
+        has_loaded: bool,
+    ) -> (Vec<String>, Vec<Owned>) {
+        self.is_pinned = true;
+        // Their rows would make the loaded sessions look outdated.
+        self.rows.remove_owners(removed);
+        for peer in self.peers.values_mut().filter(|_| has_loaded) {
+            peer.announced = None;
+            peer.distrusted += 1;
+        }
+        self.set_view(View::new(members).in_round(round))
+    }
+
+    pub(super) fn unpin(&mut self) -> (Vec<String>, Vec<Owned>) {
+        if std::mem::take(&mut self.is_pinned) {
+            self.wills.clear();
+        }
+        self.set_live(self.live.clone())
+    }
+
+    pub(super) const fn is_pinned(&self) -> bool {
+        self.is_pinned
+    }
+
+    fn set_view(&mut self, view: View) -> (Vec<String>, Vec<Owned>) {
         if view == *self.view {
             return <_>::default();
         }
@@ -152,11 +182,8 @@ impl Engine {
         }
         for gone in self.view.names().filter(|name| !view.contains(name)) {
             self.wills.lost(gone);
-            if self.has_copies {
-                self.copied.insert(gone.to_owned());
-            }
         }
-        self.copied.retain(|name| !view.contains(name));
+
         let again = self.ends.on_view(&self.view, &view);
         self.view = Arc::new(view);
         self.adopted.clear(); // the new view distributes the sessions differently
@@ -182,23 +209,22 @@ impl Engine {
     }
 
     /// Claims of a node may have been lost. Until it has announced its own decisions, every claim asks it.
-    pub(super) fn has_missed(&mut self, node: &str) {
+    pub(super) fn note_silence(&mut self, node: &str) {
         self.peers.entry_ref(node).or_default().doubtful_until = Some(Instant::now() + DOUBT);
     }
 
     /// A claim arrived after its claimant had stopped waiting. Until the claimant has announced its own decision, claims
     /// of this id ask all nodes.
-    pub(super) fn is_late(&mut self, client_id: Arc<str>) {
+    pub(super) fn note_late(&mut self, client_id: Arc<str>) {
         self.late.note(client_id, Instant::now() + DOUBT);
     }
 
     pub(super) fn begin(&mut self, claimant: &str, claim: &Claim) -> Step {
-        // With copies, a node that returns may announce a session that has continued elsewhere, before its owner does.
-        let is_known = !self.has_copies && self.rows.get(&claim.client_id).is_some();
+        let is_known = self.rows.get(&claim.client_id).is_some();
         let now = Instant::now();
         let was_late = self.late.get(&claim.client_id).is_some_and(|until| now < *until);
         // An orphan's node has failed. Its client may be connecting to a node that could not reach this one.
-        let asks_all = claim.is_orphan || was_late || !self.copied.is_empty();
+        let asks_all = claim.is_orphan || was_late;
         let has_announced = |peer: &Peer| is_known || peer.done == Some(self.view.hash);
         let is_sure = |name: &str| match self.peers.get(name) {
             Some(peer) => has_announced(peer) && !peer.is_doubtful(now),
@@ -226,9 +252,10 @@ impl Engine {
         }
         let floor = known.first().map_or(Epoch(0), |found| found.epoch).max(claim.known);
         let epoch = Epoch(self.clock.above(floor.0));
-        // The claimant may have the latest session in a copy, while a node that has returned has an older one.
-        let is_copy = |found: &Found| self.has_copies && (claim.is_orphan || found.epoch > claim.known);
-        let previous = known.iter().find(|found| found.owner != claimant || is_copy(found));
+
+        // The row of a claimant without a session is from a failed move, so the session may be on any node.
+        let is_unknown = self.is_pinned && claim.known == Epoch(0);
+        let previous = known.iter().find(|found| found.owner != claimant || is_unknown);
         let previous = previous.map(|found| found.owner.clone());
         let mut losers: Vec<String> = Vec::new();
         for Found { owner, .. } in known {

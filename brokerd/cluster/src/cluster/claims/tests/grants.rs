@@ -1,5 +1,4 @@
 //! Claims and their answers while the view does not change.
-use super::super::engine::Step;
 use super::*;
 
 #[tokio::test(start_paused = true)]
@@ -355,7 +354,7 @@ async fn a_registrar_that_may_have_missed_a_claim_asks_who_has_the_id() {
     sim.cut_off("c");
     sim.claim("a", &id).await;
     sim.net.cut.lock().clear();
-    sim.nodes["c"].claims.has_missed_from("a");
+    sim.nodes["c"].claims.note_silence_of("a");
     let grant = sim.claim("b", &id).await;
     assert_eq!(grant.previous.as_deref(), Some("a"), "whose session is the later one");
 }
@@ -369,13 +368,13 @@ async fn only_nodes_that_may_have_the_id_are_asked() {
     let (id, other) = (id_of(&names, "d", &["a", "b"], "a"), id_of(&names, "d", &["a", "b"], "b"));
     sim.claim("a", &id).await;
     assert_eq!(searched(), 0, "all have announced their sessions");
-    registrar.claims.has_missed_from("b");
+    registrar.claims.note_silence_of("b");
     sim.claim("c", &id).await;
     assert_eq!(searched(), 1, "only b was silent");
     sim.settled().await;
     let claim = pb::Claim { client_id: id.clone(), ..pb::Claim::default() };
     let late = pb::Request { hlc: 0, what: Some(request::What::Claim(claim)) };
-    registrar.claims.is_late(late.encode_to_vec().into());
+    registrar.claims.note_late(late.encode_to_vec().into());
     sim.claim("a", &other).await;
     assert_eq!(searched(), 1, "no claim of this id was late");
     sim.claim("a", &id).await;
@@ -386,36 +385,12 @@ async fn only_nodes_that_may_have_the_id_are_asked() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_copy_at_the_claimant_is_later_than_the_session_of_a_returned_node() {
-    let sim = Sim::of(&["a", "b", "c"]).await;
-    let mut registrar = sim.nodes["b"].claims.engine.lock();
-    registrar.has_copies = true;
-    let found = |owner: &str, epoch| Found { owner: owner.to_owned(), epoch: Epoch(epoch), holder: Holder::default() };
-    // An orphan's claim comes from its copy and knows the epoch. That of a client does not.
-    for (is_orphan, known) in [(true, 9), (false, 0)] {
-        let claim = Claim {
-            client_id: "pump".into(),
-            holder: Holder::default(),
-            needs_registrar: is_orphan,
-            is_orphan,
-            clean_start: false,
-            session_expiry: 0,
-            known: Epoch(known),
-        };
-        let step = registrar.decide("a", &claim, &[found("a", 9), found("c", 5)], &[]);
-        let Step::Decided(decided) = step else { panic!("nobody else has it") };
-        assert_eq!(decided.previous.as_deref(), Some("a"));
-        registrar.rows.release("a", "pump", Epoch(u64::MAX));
-    }
-}
-
-#[tokio::test(start_paused = true)]
 async fn late_decision_leaves_no_row() {
     let names = ["a", "b", "c"];
     let sim = Sim::of(&names).await;
     let id = id_of(&names, "b", &names, "b");
     let registrar = &sim.nodes["b"].claims;
-    registrar.has_missed_from("c"); // it asks that node first, which takes all the time
+    registrar.note_silence_of("c"); // it asks that node first, which takes all the time
     let claim = Claim {
         client_id: id.as_str().into(),
         holder: Holder::default(),

@@ -1,7 +1,6 @@
 //! Several nodes in one process, with links that can be cut, in paused time.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
-mod copies;
 mod grants;
 mod history;
 mod holders;

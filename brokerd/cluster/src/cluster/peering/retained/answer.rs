@@ -30,7 +30,7 @@ const LARGE: usize = 1 << 20;
 /// How long to wait for room in the peer's queue, and the interval for checking it. The peer waits longer for the
 /// answer.
 const ROOM: Duration = Duration::from_secs(1);
-const LOOK: Duration = Duration::from_millis(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Answers a request. `None` if it is invalid.
 pub(crate) async fn answer(core: &Core, peer: &Peer, body: Bytes) -> Option<Bytes> {
@@ -118,7 +118,7 @@ async fn messages(core: &Core, peer: &Peer, ask: RetainedFetch) -> Option<Retain
 async fn has_room(core: &Core, peer: &Peer) -> bool {
     let is_free = async {
         while !core.hot.with_queue(peer.slot, |queue| queue.is_below_half()).0 {
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     };
     tokio::time::timeout(ROOM, is_free).await.is_ok()

@@ -1,17 +1,18 @@
 //! Compares retained messages with a peer, whenever a link opens and periodically. Sends one request at a time, so that
 //! at most one answer is in transit.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
+use platform::hash::HashMap;
 use prost::Message as _;
 use proto::peer::{
     RetainedAnswer, RetainedAsk, RetainedCompare, RetainedFetch, RetainedHead, RetainedList, RetainedPage,
     RetainedState, retained_answer, retained_ask,
 };
+use tokio::time::Instant;
 
 use super::answer::{ANSWER, TOPICS};
 use crate::cluster::AskError;
@@ -26,10 +27,10 @@ use crate::retain::{BUCKETS, Buckets, Change, Head, Stamp, What};
 /// The time until the next comparison with a peer after a success.
 const PERIOD: Duration = Duration::from_secs(10);
 /// The shortest time between two such comparisons, so that their cost does not grow with the cluster.
-const GAP: Duration = Duration::from_millis(2_500);
+const RETRY_DELAY: Duration = Duration::from_millis(2_500);
 /// The time until the next comparison after a failure.
 const RETRY: Duration = Duration::from_secs(1);
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 /// A full node stops a comparison after fetching this many messages of known topics without having room for them.
 const IN_VAIN: usize = 16;
 
@@ -43,13 +44,13 @@ pub(crate) enum RoundError {
 
 /// Compares with every peer that is up, one after the other. Runs until it is dropped.
 pub(crate) async fn run(core: Arc<Core>) {
-    let mut due: HashMap<Arc<str>, Instant> = HashMap::new();
+    let mut due: HashMap<Arc<str>, Instant> = HashMap::default();
     loop {
         let up = core.hot.up();
         let peers: Vec<_> = core.all_peers().into_iter().filter(|peer| up.contains(peer.slot)).collect();
         due.retain(|name, _| peers.iter().any(|peer| peer.name == *name));
         for peer in peers {
-            let is_linked = peer.standing.lock().gone_since.is_none();
+            let is_linked = peer.status.lock().gone_since.is_none();
             let is_due = due.get(&peer.name).is_none_or(|at| *at <= Instant::now());
             let is_new = peer.has_new_link.swap(false, Ordering::AcqRel);
             if !is_linked {
@@ -61,8 +62,8 @@ pub(crate) async fn run(core: Arc<Core>) {
             let next = match round(&core, &peer).await {
                 Ok(()) => {
                     let (now, others) = (Instant::now(), due.iter().filter(|(name, _)| **name != peer.name));
-                    let after_all = others.map(|(_, at)| *at + GAP).max().unwrap_or(now);
-                    after_all.min(now + GAP * up.len()).max(now + PERIOD)
+                    let after_all = others.map(|(_, at)| *at + RETRY_DELAY).max().unwrap_or(now);
+                    after_all.min(now + RETRY_DELAY * up.len()).max(now + PERIOD)
                 }
                 Err(error) => {
                     tracing::debug!(peer = %peer.name, "cannot compare retained messages: {error}");
@@ -74,6 +75,7 @@ pub(crate) async fn run(core: Arc<Core>) {
         let next = due.values().min().copied();
         let pause = next.map_or(PERIOD, |at| at.saturating_duration_since(Instant::now()));
         tokio::select! {
+            biased;
             () = core.replica.wake.notified() => {}
             () = tokio::time::sleep(pause.max(Duration::from_millis(10))) => {}
         }
@@ -303,6 +305,6 @@ async fn compare(peer: &Peer, total: u64) -> Result<RetainedState, RoundError> {
 
 async fn ask(peer: &Peer, what: retained_ask::What) -> Result<retained_answer::What, RoundError> {
     let body = RetainedAsk { what: Some(what) }.encode_to_vec().into();
-    let answer = peer.pending_requests.ask(&peer.name, Kind::Retained, body, PATIENCE).await?;
+    let answer = peer.pending_requests.ask(&peer.name, Kind::Retained, body, TIMEOUT).await?;
     RetainedAnswer::decode(answer).ok().and_then(|answer| answer.what).ok_or(RoundError::Nonsense)
 }

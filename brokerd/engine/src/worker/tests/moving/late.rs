@@ -7,7 +7,6 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use super::super::peers::{Peer, settle as answer};
 use super::super::slow_store::Slow;
 use super::*;
-use crate::registry::{Holder, Owned, Owners};
 
 fn early_and_late() -> Part {
     Part { queue: vec![message(1, "early")], late: vec![message(2, "late")], ..Part::default() }
@@ -18,36 +17,6 @@ fn from(old: Part) -> Others {
         "old" => old.page(fetch),
         _ => Some(Fetched::NotHere),
     })
-}
-
-/// The copy of a node that died while it took the session over from `older`.
-fn from_copy(copied: Vec<SharedMessage>, older: Part) -> Others {
-    let copy = Part { epoch: 2, copy_of: "dead", queue: copied, ..Part::default() };
-    Others::new(Some("here"), &["holder", "older"], move |node, fetch| match node {
-        "holder" => copy.page(fetch),
-        "older" => older.page(fetch),
-        _ => Some(Fetched::NotHere),
-    })
-}
-
-/// A second copy of a message would push an older one out of the queue.
-#[test]
-fn messages_that_reach_the_owner_before_a_dead_one_are_not_lost() {
-    let older = Part { queue: vec![message(2, "second")], late: vec![message(3, "late")], ..Part::default() };
-    let others = Arc::new(from_copy(vec![message(1, "first"), message(2, "second")], older));
-    assert_eq!(texts(&beside(&others, memory())), ["first", "second", "late"]);
-}
-
-#[test]
-fn a_session_that_arrives_without_its_client_is_in_order() {
-    let older = Part { late: vec![message(1, "first")], ..Part::default() };
-    let others = Arc::new(from_copy(vec![message(2, "second")], older));
-    let node = beside(&others, memory());
-    let owned = Owned { client_id: "panel".into(), epoch: Epoch(2), holder: Holder::default() };
-    assert!(node.runtime.block_on(node.workers.inherited(owned, 3600, "holder".to_owned())));
-    node.ask(node.worker_of("panel"), |shard| shard.arrivals.clear()); // as after a while
-    *others.owner.lock() = None;
-    assert_eq!(texts(&node), ["first", "second"]);
 }
 
 #[test]
@@ -111,44 +80,6 @@ fn the_old_owner_deletes_nothing_before_it_is_stored_here() {
     may.add_permits(1); // the end of a failed test needs the store too
     assert_eq!(deleted, 0);
     node.until("the old owner may delete the session", || others.count("old may delete") > 0);
-}
-
-/// This node could die before its copy has them.
-#[test]
-fn the_old_owner_deletes_nothing_before_it_is_copied() {
-    let store = Arc::new(Store::embedded(store::copied_memory(), Settings::default()).unwrap());
-    let copies = store.copies().unwrap().clone();
-    copies.start();
-    let others = Arc::new(from(early_and_late()));
-    let node = beside(&others, Some(store));
-    let mut client = node.unconnected_client(V5);
-    client.send(panel().bytes());
-    let next = || {
-        node.runtime.block_on(async {
-            tokio::select! {
-                biased;
-                piece = copies.next() => Some(piece.at + piece.rows.len() as u64),
-                () = tokio::task::yield_now() => None,
-            }
-        })
-    };
-    let mut held = 0;
-    node.until("the late messages are on their way to the copy", || {
-        let Some(end) = next() else { return false };
-        if others.count("old late") == 0 {
-            copies.acked(end);
-            return false;
-        }
-        held = end;
-        true
-    });
-    settle(&node);
-    assert_eq!(others.count("old may delete"), 0);
-    copies.acked(held);
-    node.until("the old owner may delete the session", || {
-        next().map(|end| copies.acked(end));
-        others.count("old may delete") > 0
-    });
 }
 
 /// An owner that is busy until the test lets it go on.

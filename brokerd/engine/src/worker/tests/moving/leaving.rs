@@ -18,7 +18,7 @@ fn alone(is_outdated: bool) -> (Node, Arc<Others>) {
 #[test]
 fn a_session_moves_on_once_it_has_its_late_messages() {
     let (node, others) = alone(false);
-    node.ask(node.worker_of("panel"), |shard| shard.is_apart(&"panel".into(), "old".into(), 0, None));
+    node.ask(node.worker_of("panel"), |shard| shard.expect_late_messages(&"panel".into(), "old".into(), 0));
     assert_eq!(take(&node, head(others.clock.above(0))), Fetched::Busy);
 }
 
@@ -67,7 +67,7 @@ fn an_unclaimed_session_ends_only_if_a_later_one_exists() {
         node.runtime.block_on(node.workers.superseded(&"panel".into(), loss));
         node.ask(node.worker_of("panel"), |shard| {
             let slot = shard.sessions.find("panel").unwrap();
-            shard.is_unclaimed(shard.sessions.handle(slot).unwrap());
+            shard.queue_unclaimed(shard.sessions.handle(slot).unwrap());
         });
         node.until("it is decided", || node.look("panel", |entry| entry.is_departing) != Some(true));
         assert_eq!(node.count().0, left);

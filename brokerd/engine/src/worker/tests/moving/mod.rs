@@ -1,7 +1,5 @@
 //! A node takes a session over. The other nodes exist only as their answers, and as a log of what this node asks of them.
 
-mod copies;
-mod here;
 mod late;
 mod leaving;
 
@@ -19,15 +17,13 @@ type Answers = Box<dyn Fn(&str, &Fetch) -> Option<Fetched> + Send + Sync>;
 
 struct Others {
     clock: Clock,
-    /// The owner that the registrar names. This node's own name means that any node may have the session.
+    /// The owner that the registrar names.
     owner: Mutex<Option<&'static str>>,
     names: &'static [&'static str],
     /// Those to which this node has no link.
     silent: &'static [&'static str],
-    /// What a node answers. Its copies answer as `copies of NAME`.
+    /// What a node answers.
     answers: Answers,
-    /// Messages that the other nodes keep for one that is gone.
-    kept: Vec<SharedMessage>,
     is_outdated: bool,
     log: Mutex<Vec<String>>,
 }
@@ -44,7 +40,7 @@ impl Others {
             names,
             silent: &[],
             answers: Box::new(answers),
-            kept: Vec::new(),
+
             is_outdated: false,
             log: Mutex::default(),
         }
@@ -82,20 +78,11 @@ impl Elsewhere for Others {
     fn fetch(&self, node: String, fetch: Fetch) -> Boxed<'_, Option<Fetched>> {
         self.answer(&node, &fetch)
     }
-    fn fetch_copy(&self, node: String, fetch: Fetch, _: Vec<String>) -> Boxed<'_, Option<Fetched>> {
-        self.answer(&format!("copies of {node}"), &fetch)
-    }
     fn hears(&self, node: &str) -> bool {
         self.names.contains(&node) && !self.silent.contains(&node)
     }
     fn others(&self) -> Vec<String> {
         self.names.iter().map(ToString::to_string).collect()
-    }
-    fn kept(&self, _: String, _: Vec<String>) -> Boxed<'_, Vec<SharedMessage>> {
-        Box::pin(std::future::ready(self.kept.clone()))
-    }
-    fn own_copies(&self) -> Option<String> {
-        Some("here".to_owned())
     }
 }
 
@@ -103,8 +90,6 @@ impl Elsewhere for Others {
 #[derive(Clone, Default)]
 struct Part {
     epoch: u64,
-    /// The node that is gone, if this is a copy.
-    copy_of: &'static str,
     marks: Vec<MessageId>,
     queue: Vec<SharedMessage>,
     /// Messages that come only with the request that waits for them.
@@ -122,7 +107,7 @@ impl Part {
             let mut written = Vec::new();
             store::encode_session(&subscribed(&fetch.client_id), &mut written);
             (page.record, page.epoch) = (written.into(), Epoch(self.epoch));
-            (page.marks, page.lacking) = (self.marks.clone(), self.copy_of.to_owned());
+            page.marks = self.marks.clone();
         }
         let late = if fetch.is_drained { &*self.late } else { &[] };
         let all = self.queue.iter().chain(late).map(|message| moving(message.clone()));
@@ -175,10 +160,6 @@ fn subscribed(client_id: &str) -> SessionRecord {
     let options = SubscriptionOptions { qos: Q1, ..SubscriptionOptions::default() };
     let subscriptions = vec![Granted { filter: "t".into(), options, id: 0, serial: 1 }];
     SessionRecord { subscriptions, first_serial: 1, serials: 1, ..session(client_id) }
-}
-
-fn memory() -> Option<Arc<Store>> {
-    Some(Arc::new(Store::embedded(store::memory(), Settings::default()).unwrap()))
 }
 
 /// A queue has room for three messages.

@@ -1,0 +1,88 @@
+//! What the workers, the cluster and the crate `handoff` tell each other in a cluster with replicas.
+
+use std::sync::Arc;
+
+use mqtt::MessageId;
+use mqtt::message::SharedMessage;
+
+use super::{Epoch, Holder, is_sent_once};
+
+/// What a node does with persistent sessions, and with messages at QoS 1 and 2.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Service {
+    /// The cluster has no replicas, and each node decides for itself.
+    #[default]
+    Unreplicated,
+    Serving,
+    /// The node serves, but a store is offline. What may concern its sessions is refused.
+    Degraded,
+    /// They wait, because a member does not answer or the view is changing.
+    Paused,
+    /// They are refused, because the node has no majority or is not a member.
+    Refusing,
+}
+
+impl Service {
+    pub const ALL: [Self; 5] = [Self::Unreplicated, Self::Serving, Self::Degraded, Self::Paused, Self::Refusing];
+
+    #[must_use]
+    #[inline]
+    pub const fn is_replicated(self) -> bool {
+        !matches!(self, Self::Unreplicated)
+    }
+
+    #[must_use]
+    #[inline]
+    pub const fn is_serving(self) -> bool {
+        !matches!(self, Self::Paused | Self::Refusing)
+    }
+}
+
+/// A session that a second store may have too. The later one stays, or else the one with the longer queue.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Candidate {
+    pub client_id: Arc<str>,
+    pub epoch: Epoch,
+    pub queued: u64,
+}
+
+/// A message that is routed again after a failure.
+#[derive(Clone, Debug)]
+pub struct Replayed {
+    pub message: SharedMessage,
+    /// See [`crate::router::publisher_key`].
+    pub publisher: u64,
+    /// The stamp under which the message is retained, or 0.
+    pub retained_at: u64,
+    pub audience: Audience,
+}
+
+/// The plain subscribers that may lack a replayed message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Audience {
+    /// The message is for shared groups only.
+    Nobody,
+    /// The sessions of the failed nodes.
+    Recovered,
+    /// Its own node has failed.
+    Everybody,
+}
+
+/// Marks the number of a worker in the identity of a message from its outbox. These have their own sequence.
+const OUTBOX: u16 = 0x8000;
+
+#[must_use]
+pub const fn outbox_id(origin: u64, worker: u16, sequence: u64) -> MessageId {
+    MessageId { origin, worker: worker | OUTBOX, sequence }
+}
+
+#[must_use]
+pub const fn is_from_outbox(id: MessageId) -> bool {
+    id.worker & OUTBOX != 0 && !is_sent_once(id)
+}
+
+/// Names a shared group in a receipt.
+#[must_use]
+pub fn group_hash(group: &str) -> u64 {
+    Holder::of(group).0
+}

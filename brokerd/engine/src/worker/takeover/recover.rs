@@ -1,0 +1,354 @@
+//! The workers' part in a change of the view: they pause, load sessions, take replayed messages, and resume. The crate
+//! `handoff` calls these steps in order.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use mqtt::message::SharedMessage;
+use mqtt::{MessageId, ReasonCode};
+use store::{NoteKey, Op, Receipts, SessionHead};
+use tokio::sync::oneshot;
+
+use crate::metrics::Metric;
+use crate::registry::{Audience, Candidate, Epoch, Replayed, Service, is_from_outbox};
+use crate::router::{ForGroup, Mailboxes, Matches, Outcome, Subscriber, Terms, Ticket};
+use crate::worker::sessions::entry::{Entry, Stay};
+use crate::worker::sessions::seen::{Noted, Seen};
+use crate::worker::shard::Shard;
+use crate::worker::shard::mailbox::worker_among;
+use crate::worker::shard::outbox::{Outbox, Receivers, Recovered, RecoveredSession};
+use crate::worker::shard::turn::Waiting;
+use crate::worker::shard::workers::Workers;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
+
+impl Workers {
+    /// Runs a step on all workers at once. Those that have ended give no result.
+    async fn on_each<T: Send + 'static>(&self, step: impl Fn(&mut Shard) -> T + Clone + Send + 'static) -> Vec<T> {
+        let ask = |worker| {
+            let step = step.clone();
+            self.ask_a_piece(worker, move |shard| {
+                shard.begin_turn();
+                step(shard)
+            })
+        };
+        let mut results = Vec::new();
+        for answer in self.numbers().map(ask).collect::<Vec<_>>() {
+            results.extend(answer.await);
+        }
+        results
+    }
+
+    /// The same with a part of `items` for each worker, chosen by a client id.
+    async fn on_parts<I: Send + 'static, T: Send + 'static>(
+        &self,
+        items: Vec<I>,
+        client_id: fn(&I) -> &str,
+        step: impl Fn(&mut Shard, Vec<I>) -> T + Clone + Send + 'static,
+    ) -> Vec<T> {
+        let mut parts: Vec<Vec<I>> = self.numbers().map(|_| Vec::new()).collect();
+        items.into_iter().for_each(|item| parts[usize::from(self.worker_of(client_id(&item)))].push(item));
+        let parts = Arc::new(parking_lot::Mutex::new(parts));
+        let take = move |shard: &mut Shard| {
+            let part = std::mem::take(&mut parts.lock()[usize::from(shard.worker)]);
+            step(shard, part)
+        };
+        self.on_each(take).await
+    }
+
+    /// Acts on a new [`Service`].
+    pub fn follow_service(&self) {
+        self.numbers().for_each(|worker| drop(self.ask_a_piece(worker, Shard::follow_service)));
+    }
+
+    /// Completes when no persistent session is about to begin or move, and all routed messages are in their queues.
+    pub async fn quiesce(&self) {
+        while self.on_each(|shard| shard.claims.takeovers.in_progress > 0).await.contains(&true) {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        self.on_each(Shard::flush).await; // what the other workers have just handed over
+    }
+
+    /// Returns whether everything that the workers have changed is committed.
+    pub async fn commit(&self) -> bool {
+        let mut is_committed = true;
+        for committed in self.on_each(Shard::when_committed).await {
+            is_committed &= committed.await == Ok(true);
+        }
+        is_committed
+    }
+
+    /// Names this node's ownership of its store, before anything is loaded.
+    pub async fn begin_tenure(&self, tenure: u64) {
+        self.on_each(move |shard| shard.outbox.tenure = tenure).await;
+    }
+
+    /// Loads stored sessions. They take messages, but wait for [`Self::resume`] in all else.
+    pub async fn load_sessions(&self, heads: Vec<SessionHead>, receipts: Arc<Receipts>) {
+        let load = move |shard: &mut Shard, heads: Vec<SessionHead>| {
+            heads.into_iter().for_each(|head| shard.load_session(head, &receipts))
+        };
+        self.on_parts(heads, |head| &head.client_id, load).await;
+    }
+
+    pub async fn load_delayed(&self, delayed: Vec<store::Delayed>) {
+        self.on_parts(delayed, |kept| &kept.client_id, |shard, delayed| shard.recovered.delayed.extend(delayed)).await;
+    }
+
+    /// Returns whether every peer knows the present routes of this node, or sends it all messages.
+    pub async fn await_routes(&self, version: u64) -> bool {
+        let (known_tx, known) = oneshot::channel();
+        let wait = move |shard: &mut Shard| {
+            let ticket = shard.turn.wait(shard.worker, Waiting::Arrived(known_tx));
+            if shard.shared.forward.when_live(version, ticket) {
+                shard.settled(vec![(ticket.token, Outcome::Done)]);
+            }
+        };
+        self.ask(0, wait).await;
+        known.await != Ok(Outcome::TimedOut)
+    }
+
+    /// The stored sessions that another store may have too: those that were loaded or moving, or else `all`.
+    pub async fn candidates(&self, all: bool) -> Vec<Candidate> {
+        let list = move |shard: &mut Shard| {
+            let mut found = Vec::new();
+            shard.sessions.walk(0, usize::MAX, |_, entry| {
+                found.extend((entry.sid().is_some() && (all || entry.is_moving())).then(|| candidate(entry)));
+            });
+            found
+        };
+        self.on_each(list).await.into_iter().flatten().collect()
+    }
+
+    /// Compares sessions of another store with those here, and deletes the own ones that lose. Returns the others that lose.
+    pub async fn contest(&self, theirs: Vec<Candidate>, wins_ties: bool, counts_loss: bool) -> Vec<Candidate> {
+        let contest = move |shard: &mut Shard, mut theirs: Vec<Candidate>| {
+            theirs.retain(|other| {
+                let Some(slot) = shard.sessions.find(&other.client_id) else { return false };
+                let Some(own) = shard.sessions.at(slot).map(candidate) else { return false };
+                let wins = (own.epoch, own.queued, wins_ties) > (other.epoch, other.queued, !wins_ties);
+                if !wins {
+                    shard.lose(slot, counts_loss);
+                }
+                wins
+            });
+            theirs
+        };
+        self.on_parts(theirs, |candidate| &candidate.client_id, contest).await.into_iter().flatten().collect()
+    }
+
+    /// Deletes sessions that have lost against those of another store.
+    pub async fn concede(&self, losers: Vec<Candidate>, counts_loss: bool) {
+        let concede = move |shard: &mut Shard, losers: Vec<Candidate>| {
+            for Candidate { client_id, epoch, .. } in losers {
+                let has_lost = |slot: &u32| shard.sessions.at(*slot).is_some_and(|entry| entry.epoch == epoch);
+                if let Some(slot) = shard.sessions.find(&client_id).filter(has_lost) {
+                    shard.lose(slot, counts_loss);
+                }
+            }
+        };
+        self.on_parts(losers, |candidate| &candidate.client_id, concede).await;
+    }
+
+    /// Delivers messages to the plain subscribers that lack them. Returns the shared groups that have got them here: the
+    /// place of each message, and the hash of the group.
+    pub async fn replay(&self, messages: Arc<[Replayed]>) -> Vec<(usize, u64)> {
+        self.on_each(move |shard| shard.replay(&messages)).await.into_iter().flatten().collect()
+    }
+
+    /// The shared groups that match a topic and have a member on any node.
+    pub async fn groups(&self, messages: Vec<SharedMessage>) -> Vec<Vec<Arc<str>>> {
+        let list = move |shard: &mut Shard| {
+            let groups = |message: &SharedMessage| {
+                let (terms, mut chosen) = (
+                    Terms { topic: message.topic(), key: 0, peers: shard.shared.forward.up(), here: true },
+                    Vec::new(),
+                );
+                shard.shared.index.groups().choose(&terms, &mut chosen);
+                chosen.into_iter().map(|chosen| chosen.group).collect()
+            };
+            messages.iter().map(groups).collect()
+        };
+        self.ask(0, list).await.unwrap_or_default()
+    }
+
+    /// Puts messages into an outbox, each for one member of a group. The last value is the key of the publisher.
+    pub async fn pass_to_groups(&self, messages: Vec<(SharedMessage, Arc<str>, u64)>) {
+        let pass = move |shard: &mut Shard| {
+            shard.begin_turn();
+            for (message, group, key) in messages {
+                shard.redispatch(&message, &ForGroup { group, key, hops: 0, floor: 0 }, None);
+            }
+        };
+        self.ask(0, pass).await;
+    }
+
+    /// Ends the waits for messages that a former member did not acknowledge.
+    pub fn settle_tickets(&self, tickets: Vec<(Ticket, Outcome)>) {
+        for worker in self.numbers() {
+            let own = tickets.iter().filter(|(ticket, _)| ticket.worker == worker);
+            self.boxes.settled(worker, own.map(|(ticket, outcome)| (ticket.token, *outcome)).collect());
+        }
+    }
+
+    /// Ends a change of the view. Outboxes that are not in `origins` never route a message again.
+    pub async fn resume(&self, origins: Option<Vec<u64>>) {
+        let origins: Option<Arc<[u64]>> = origins.map(Into::into);
+        self.on_each(move |shard| shard.resume(origins.as_deref())).await;
+    }
+
+    /// Closes all connections, and removes the stored sessions from memory, because this node has been fenced. The store
+    /// keeps them.
+    pub async fn evict(&self) {
+        self.on_each(Shard::close_all).await;
+        self.quiesce().await;
+        self.on_each(Shard::evict).await;
+    }
+}
+
+fn candidate(entry: &Entry) -> Candidate {
+    let (in_flight, _, queued, _) = entry.session.depths();
+    Candidate { client_id: entry.session.client_id().clone(), epoch: entry.epoch, queued: (in_flight + queued) as u64 }
+}
+
+impl Shard {
+    fn slots_where(&self, is_wanted: impl Fn(&Entry) -> bool) -> Vec<u32> {
+        let mut slots = Vec::new();
+        self.sessions.walk(0, usize::MAX, |slot, entry| slots.extend(is_wanted(entry).then_some(slot)));
+        slots
+    }
+
+    fn follow_service(&mut self) {
+        self.begin_turn();
+        if self.turn.service == Service::Refusing {
+            let needs_majority =
+                |entry: &Entry| entry.conn.is_some() && (entry.sid().is_some() || entry.session.owed() > 0);
+            for slot in self.slots_where(needs_majority) {
+                self.say_and_drop(slot, ReasonCode::ServerUnavailable);
+            }
+            self.refuse_rows(|row| {
+                row.batch.is_none() && matches!(row.receivers, Receivers::All { from: Some(_), .. })
+            });
+        }
+        self.route_outbox();
+    }
+
+    fn load_session(&mut self, head: SessionHead, receipts: &Arc<Receipts>) {
+        let (client_id, epoch) = (Arc::<str>::from(&*head.client_id), Epoch(head.epoch));
+        if let Some(slot) = self.sessions.find(&client_id) {
+            if self.sessions.at(slot).is_some_and(|entry| entry.epoch > epoch) {
+                return self.note(Op::DropSession { sid: head.sid, epoch: head.epoch }); // a clean start has ended it
+            }
+            self.lose(slot, false);
+        }
+        let was_connected = head.record.as_ref().is_some_and(|record| record.detached_at.is_none());
+        let Some(handle) = self.restore_session(head, Stay::Loaded).and_then(|(slot, _)| self.sessions.handle(slot))
+        else {
+            return;
+        };
+        let recovered = RecoveredSession { handle, receipts: receipts.clone(), replayed: Seen::default() };
+        self.recovered.sessions.insert(handle.slot, recovered);
+        if was_connected && self.shared.settings.presence {
+            self.recovered.connected.push((client_id, epoch));
+        }
+    }
+
+    /// Deletes a session because another store has a later one.
+    fn lose(&mut self, slot: u32, counts_loss: bool) {
+        let Some(session) = self.sessions.handle(slot) else { return };
+        if self.sessions.at(slot).is_some_and(|entry| entry.conn.is_some()) {
+            self.counters.inc(Metric::SessionTakenover);
+            self.say_and_drop(slot, ReasonCode::SessionTakenOver);
+        }
+        let Some(Candidate { client_id, queued, .. }) = self.sessions.get(session).map(candidate) else { return };
+        if counts_loss && queued > 0 {
+            tracing::warn!(
+                client = &*client_id,
+                lost = queued,
+                "deleted a session, because another node has a later one"
+            );
+            self.counters.add(Metric::DeliveryDropped, queued);
+            self.counters.add(Metric::DroppedSuperseded, queued);
+        }
+        self.drop_moved(slot);
+    }
+
+    fn replay(&mut self, messages: &[Replayed]) -> Vec<(usize, u64)> {
+        let (mut matches, mut receipts) = (Matches::default(), Vec::new());
+        for (place, Replayed { message, publisher, audience, .. }) in messages.iter().enumerate() {
+            receipts.extend(self.outbox.groups(message.id).map(|group| (place, group)));
+            if *audience == Audience::Nobody {
+                continue;
+            }
+            matches.clear();
+            self.shared.index.matches(message.topic(), &mut matches);
+            matches.local.retain(|one| one.worker == self.worker);
+            matches.local.sort_unstable_by_key(|one| (one.session, one.serial));
+            let of_sessions = matches.local.chunk_by(|one, next| one.session == next.session);
+            let lacking = of_sessions.filter(|of| self.lacks_replayed(of[0].session, message.id, *audience));
+            let subscribers: Vec<Subscriber> = lacking.flatten().copied().collect();
+            self.deliver_here(message, &subscribers, self.own_among(&subscribers, *publisher), true);
+            if *audience == Audience::Everybody {
+                self.hear_one(message.id);
+            }
+        }
+        receipts
+    }
+
+    /// Whether a session lacks a replayed message. Call this once for each replay.
+    fn lacks_replayed(&mut self, slot: u32, id: MessageId, audience: Audience) -> bool {
+        let Some(entry) = self.sessions.at(slot) else { return false };
+        let Some(recovered) = self.recovered.sessions.get_mut(&slot).filter(|one| one.handle == entry.handle(slot))
+        else {
+            return audience == Audience::Everybody && !self.heard.has(id);
+        };
+        let worker_of = |workers| worker_among(entry.session.client_id(), usize::from(workers));
+        !(is_from_outbox(id) && recovered.receipts.has(id, worker_of))
+            && recovered.replayed.note((id, None)) != Noted::Duplicate
+    }
+
+    fn resume(&mut self, origins: Option<&[u64]>) {
+        let Recovered { delayed, connected, .. } = std::mem::take(&mut self.recovered);
+        for slot in self.slots_where(Entry::is_moving) {
+            self.settle_stay(slot);
+            if let Some(entry) = self.sessions.at(slot).filter(|entry| entry.is_departing) {
+                self.queue_unclaimed(entry.handle(slot)); // its registrar may name the node that has claimed it
+            }
+        }
+        delayed.into_iter().for_each(|kept| self.restore_delayed(kept));
+        self.tell_failure_soon(connected);
+        let Some(origins) = origins else { return };
+        let receiver = self.receiver();
+        let Outbox { saved, unsaved, receipts, .. } = &mut self.outbox;
+        unsaved.retain(|(origin, _), _| origins.contains(origin));
+        let watermarks = saved.extract_if(.., |(origin, _)| !origins.contains(origin));
+        let watermarks = watermarks.map(|(origin, worker)| NoteKey::Watermark(receiver, origin, worker));
+        let receipts = receipts.extract_if(.., |((origin, _), ..)| !origins.contains(origin));
+        let receipts = receipts
+            .map(|((origin, worker), sequence, group)| NoteKey::Receipt(MessageId { origin, worker, sequence }, group));
+        self.journal.ops.extend(watermarks.chain(receipts).map(Op::DropNote));
+        self.flush_soon();
+    }
+
+    fn close_all(&mut self) {
+        for slot in self.slots_where(|entry| entry.conn.is_some()) {
+            self.say_and_drop(slot, ReasonCode::ServerUnavailable);
+        }
+    }
+
+    fn evict(&mut self) {
+        self.submit();
+        for slot in self.slots_where(|entry| entry.sid().is_some()) {
+            if let Some((client_id, _)) = self.take_away(slot) {
+                self.claims.takeovers.end_departure(&client_id);
+            }
+        }
+        // The next owner of the store routes its outbox, and the majority has sent the wills of clean sessions.
+        self.outbox.stored.clear();
+        self.refuse_rows(|_| true);
+        self.outbox = Outbox { last: self.outbox.last, ..Outbox::default() };
+        self.recovered = Recovered::default();
+        self.delayed.taken_up.clear();
+        self.delayed.heap.drain().for_each(|held| self.shared.delayed.give_back(held.message.heap_size()));
+    }
+}

@@ -1,0 +1,279 @@
+//! Moves a session to this node, in a cluster with replicas.
+//!
+//! 1. This node stores the pages of the session, but not its record. It announces the routes.
+//! 2. All members confirm that the former node has everything that they had routed there.
+//! 3. This node fetches the rest and commits the record. From now on, its copy wins in a change of the view.
+//! 4. The former node deletes its copy. Only then does the client get the session.
+//!
+//! Both nodes take messages meanwhile. Any failure before step 3 leaves the session where it was.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use mqtt::session::Negotiated;
+use store::{Sid, Store, StoreError};
+use tokio::time::{Instant, sleep};
+use tracing::Instrument;
+
+use super::fetch::{GAP, MAX_DURATION, Taking, TransferResult};
+use super::locate::{self, Search};
+use super::resume::in_time;
+use super::shared_store::known_everywhere;
+use crate::metrics::Metric;
+use crate::registry::{Deletion, Epoch, Grant, Service};
+use crate::worker::sessions::entry::Stay;
+use crate::worker::sessions::table::SessionHandle;
+use crate::worker::shard::Shard;
+use crate::worker::shard::handle::Handle;
+use crate::worker::shard::refusals::OUT_OF_REACH;
+use crate::worker::shard::workers::Workers;
+
+/// How often a CONNECT checks whether the node serves again, and the pause before a node is asked again.
+const RETRY_DELAY: Duration = Duration::from_millis(25);
+
+/// Holds a change of the view back until it is dropped.
+pub(crate) struct InProgress(Handle);
+
+impl Drop for InProgress {
+    fn drop(&mut self) {
+        // If the worker is being dropped, its state may be borrowed. Nobody waits then.
+        if let Some(mut shard) = self.0.try_borrow_mut() {
+            shard.claims.takeovers.in_progress -= 1;
+        }
+    }
+}
+
+fn out_of_reach(shard: &Handle) -> StoreError {
+    shard.borrow().counters.inc(Metric::NoQuorumRefused);
+    StoreError::Unavailable(OUT_OF_REACH.into())
+}
+
+/// Waits until this node may begin or take a persistent session. Returns `None` in a cluster without replicas.
+///
+/// # Errors
+/// The node has no majority, or stays paused for `mqtt.connect_timeout`.
+pub(crate) async fn admit(shard: &Handle) -> Result<Option<InProgress>, StoreError> {
+    if !shard.borrow().shared.settings.has_replicas {
+        return Ok(None);
+    }
+    let until = Instant::now() + shard.borrow().shared.settings.connect_timeout;
+    loop {
+        shard.borrow_mut().begin_turn();
+        let service = shard.borrow().turn.service;
+        match service {
+            Service::Unreplicated => return Ok(None),
+            Service::Serving | Service::Degraded => {
+                shard.borrow_mut().claims.takeovers.in_progress += 1;
+                return Ok(Some(InProgress(shard.clone())));
+            }
+            Service::Paused if Instant::now() < until => sleep(RETRY_DELAY).await,
+            Service::Paused | Service::Refusing => return Err(out_of_reach(shard)),
+        }
+    }
+}
+
+/// Like [`locate::ready`].
+///
+/// # Errors
+/// The session may exist, but is not here.
+pub(crate) async fn ready(
+    shard: &Handle,
+    store: &Arc<Store>,
+    negotiated: &Negotiated,
+    grant: &Grant,
+) -> Result<Option<Sid>, StoreError> {
+    let taking = Taking::of(shard, &negotiated.client_id, grant.epoch);
+    if negotiated.clean_start || negotiated.is_assigned {
+        taking.begin(Instant::now() + MAX_DURATION).await?;
+    } else {
+        taking.transfer(grant.previous.as_deref()).await?;
+    }
+    locate::place(shard, Some(store), negotiated, grant).await
+}
+
+impl Taking {
+    /// Completes when the session is settled here, or when all members have said that there is none.
+    pub(super) async fn transfer(&self, previous: Option<&str>) -> Result<(), StoreError> {
+        let mut until = Instant::now() + MAX_DURATION;
+        let _transfer = self.begin(until).await?;
+        let mut source = previous.filter(|previous| **previous != *self.shard.borrow().shared.node).map(str::to_owned);
+        let mut must_search = previous.is_some() || self.here().is_some_and(|(_, is_departing)| is_departing);
+        while !self.must_abort() && Instant::now() < until {
+            if self.here().is_some_and(|(stay, _)| stay != Stay::Settled) {
+                sleep(GAP).await; // an earlier move or a change of the view has not ended here
+            } else if let Some(node) = source.take() {
+                let span = tracing::debug_span!("move", client = &*self.client_id, from = node, epoch = self.epoch.0);
+                match self.move_from(&node, &mut until).instrument(span).await {
+                    TransferResult::Here => must_search = false,
+                    TransferResult::Gone => {}
+                    TransferResult::Late | TransferResult::Unfinished => break,
+                }
+            } else if must_search {
+                match self.latest_elsewhere().await {
+                    Search::Found(node) => source = Some(node),
+                    Search::Busy => sleep(RETRY_DELAY).await,
+                    Search::Nowhere => must_search = false,
+                }
+            } else {
+                let mut shard = self.shard.borrow_mut();
+                shard.keep_departing_session(&self.client_id, TransferResult::Late);
+                if shard.sessions.find(&self.client_id).is_some() || shard.turn.service != Service::Degraded {
+                    return Ok(());
+                }
+                drop(shard);
+                return Err(out_of_reach(&self.shard));
+            }
+        }
+        self.shard.borrow().counters.inc(Metric::TakeoverFailed);
+        Err(StoreError::Unavailable("the session is still on another node".into()))
+    }
+
+    /// The state of the client's session on this node, and whether another node has claimed it.
+    fn here(&self) -> Option<(Stay, bool)> {
+        let shard = self.shard.borrow();
+        shard.sessions.at(shard.sessions.find(&self.client_id)?).map(|entry| (entry.stay, entry.is_departing))
+    }
+
+    async fn move_from(&self, node: &str, until: &mut Instant) -> TransferResult {
+        let building = match self.build(node, until).await {
+            Ok(building) => building,
+            Err(outcome) => return outcome,
+        };
+        let after = building.last_seq();
+        let Some((session, version, incoming)) = building.take_up() else { return TransferResult::Unfinished };
+        let is_complete = self.complete(node, session, (version, after), *until).await.is_some();
+        if !self.shard.borrow_mut().end_fetch(session, is_complete) {
+            return TransferResult::Unfinished;
+        }
+        let taking = Self::of(&self.shard, &self.client_id, self.epoch);
+        let finish = tokio::task::spawn_local(taking.finish(node.to_owned(), session, incoming).in_current_span());
+        match tokio::time::timeout_at(*until, finish).await {
+            Ok(Ok(Some(Deletion::Deleted))) => TransferResult::Here,
+            _ => TransferResult::Unfinished,
+        }
+    }
+
+    /// Fetches what the former node has got since the last page.
+    async fn complete(
+        &self,
+        node: &str,
+        session: SessionHandle,
+        (version, after): (u64, u64),
+        until: Instant,
+    ) -> Option<()> {
+        let elsewhere = self.shard.borrow().shared.elsewhere.clone();
+        let barrier = async || (!self.must_abort() && elsewhere.barrier(node.to_owned()).await).then_some(());
+        known_everywhere(&self.shard, version).await.then_some(())?;
+        barrier().await?;
+        let mut last = after;
+        self.deliver_rest(node, session, &mut last, false, until).await.ok()?;
+        if last > after {
+            // The watermarks of this node do not cover these messages, so no outbox may route them again.
+            barrier().await?;
+        }
+        (!self.must_abort()).then_some(())
+    }
+
+    /// Has the former node delete the session. If the view changes first, the comparison of the stores decides.
+    async fn finish(
+        self,
+        node: String,
+        session: SessionHandle,
+        mut incoming: Option<store::Coming>,
+    ) -> Option<Deletion> {
+        let elsewhere = self.shard.borrow().shared.elsewhere.clone();
+        let is_open = || self.shard.borrow().sessions.get(session).is_some_and(|entry| entry.stay == Stay::Complete);
+        while is_open() && self.shard.borrow().shared.forward.service().is_serving() {
+            let committed = self.shard.borrow_mut().when_committed();
+            if in_time(&self.shard, committed).await.is_ok_and(|committed| committed == Ok(true)) {
+                incoming.take(); // an export finds the session on one of the nodes
+                if let Some(deletion) = elsewhere.ask_to_delete(node.clone(), self.client_id.clone(), self.epoch).await
+                {
+                    if is_open() {
+                        self.shard.borrow_mut().end_move(session, deletion);
+                    }
+                    return Some(deletion);
+                }
+            }
+            sleep(RETRY_DELAY).await;
+        }
+        if is_open() {
+            // A pause may also end without a change of the view.
+            let again = async move {
+                sleep(RETRY_DELAY).await;
+                Box::pin(self.finish(node, session, incoming)).await
+            };
+            drop(tokio::task::spawn_local(again));
+        }
+        None
+    }
+}
+
+impl Shard {
+    /// Saves the record of a complete session, or discards an incomplete one. Returns whether the move goes on.
+    fn end_fetch(&mut self, session: SessionHandle, is_complete: bool) -> bool {
+        let Some(entry) = self.sessions.get_mut(session) else { return false };
+        if is_complete {
+            entry.stay = Stay::Complete;
+            self.end_collecting(session);
+            self.save(session.slot);
+        } else {
+            self.discard(session.slot);
+        }
+        is_complete
+    }
+
+    fn end_move(&mut self, session: SessionHandle, deletion: Deletion) {
+        self.begin_turn();
+        if deletion == Deletion::Refused {
+            return self.discard(session.slot);
+        }
+        self.counters.inc(Metric::SessionFollowed);
+        self.settle_stay(session.slot);
+    }
+
+    /// The session belongs to this node for certain.
+    pub(super) fn settle_stay(&mut self, slot: u32) {
+        let Some(entry) = self.sessions.at_mut(slot) else { return };
+        entry.stay = Stay::Settled;
+        if !entry.is_departing {
+            self.members_away(slot);
+            self.arm(slot);
+            self.claim_exclusives(slot);
+        }
+    }
+
+    /// Deletes a session that another store has. The registrar is not told, because the session has not ended.
+    pub(super) fn discard(&mut self, slot: u32) {
+        self.trace_session(slot, "discarded a session that another node has");
+        self.forget(slot);
+        if let Some((client_id, _)) = self.take_away(slot) {
+            self.claims.takeovers.end_departure(&client_id);
+        }
+    }
+
+    fn delete_moved(&mut self, client_id: &str, epoch: Epoch) -> Deletion {
+        self.begin_turn();
+        let Some(slot) = self.sessions.find(client_id) else { return Deletion::Deleted };
+        match self.sessions.at(slot) {
+            Some(entry) if entry.is_departing && entry.epoch < epoch => self.drop_moved(slot),
+            // A clean session has taken its place.
+            Some(entry) if entry.sid().is_none() => {}
+            _ => return Deletion::Refused,
+        }
+        Deletion::Deleted
+    }
+}
+
+impl Workers {
+    /// See [`crate::registry::Owners::delete`].
+    pub(crate) async fn delete_moved(&self, client_id: Arc<str>, epoch: Epoch) -> Option<Deletion> {
+        let worker = self.worker_of(&client_id);
+        let delete = move |shard: &mut Shard| {
+            shard.begin_turn();
+            shard.turn.service.is_serving().then(|| (shard.delete_moved(&client_id, epoch), shard.when_committed()))
+        };
+        let (deletion, committed) = self.ask(worker, delete).await??;
+        committed.await.ok()?.then_some(deletion)
+    }
+}

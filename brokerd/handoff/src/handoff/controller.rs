@@ -1,0 +1,291 @@
+//! Computes the next view from the reports of the nodes. Pure.
+
+#[cfg(test)]
+mod tests;
+
+use super::view::{Departure, Former, Member, StoreEntry, View, new_id};
+use super::wire::Status;
+
+/// The view names the most recent ones. An earlier process learns from any poll that it is no member, and an earlier
+/// store or cluster is merged or deleted like an unknown one.
+const MAX_FORMER: usize = 128;
+const MAX_ABANDONED: usize = 256;
+const MAX_ANCESTORS: usize = 256;
+
+pub(super) struct Survey<'a> {
+    /// All nodes that have answered with this view, members or not.
+    pub(super) statuses: &'a [Status],
+    /// Whether links are still opening. Nobody is fenced for a missing link then.
+    pub(super) is_patient: bool,
+}
+
+/// The next view. `None` if nothing has to change, or if a member has neither answered nor failed.
+pub(super) fn next(view: &View, survey: &Survey<'_>) -> Option<View> {
+    let mut next = View { number: view.number + 1, ..view.clone() };
+    remove_members(&mut next, survey)?;
+    let joiners = joiners(&next, survey)?;
+    let is_same = next.members.len() == view.members.len() && joiners.is_empty();
+    let has_moved = assign_stores(&mut next, &joiners, survey);
+    if !is_same || has_moved {
+        next.round += 1;
+        choose_voters(&mut next);
+    }
+    let needs_view = update_replicas(&mut next, survey);
+    trim(&mut next.former, MAX_FORMER);
+    trim(&mut next.abandoned, MAX_ABANDONED);
+    trim(&mut next.ancestors, MAX_ANCESTORS);
+    let has_changed = needs_view || View { number: view.number, ..next.clone() } != *view;
+    Some(next).filter(|next| has_changed && !next.members.is_empty())
+}
+
+/// The view after the last step of a round.
+pub(super) fn settled(view: &View) -> View {
+    let mut next = View { number: view.number + 1, served_round: view.round, is_merge: false, ..view.clone() };
+    next.stores.retain(|store| store.importer.is_none());
+    next.lost.clear();
+    for store in &mut next.stores {
+        store.is_new = false;
+        // Its owner has restarted, and makes a new replica.
+        if view.members.iter().any(|member| member.store == store.id && member.joined > view.served_round) {
+            store.replica = None;
+        }
+    }
+    next
+}
+
+/// The view from which nodes without a majority go on.
+pub(super) fn forced(view: &View, cluster: u64) -> View {
+    let mut forced = View { cluster, forced: view.forced + 1, ..view.clone() };
+    forced.ancestors.push((view.cluster, view.round));
+    forced
+}
+
+fn trim<T>(list: &mut Vec<T>, most: usize) {
+    list.drain(..list.len().saturating_sub(most));
+}
+
+impl Survey<'_> {
+    fn named(&self, name: &str) -> Option<&Status> {
+        self.statuses.iter().find(|status| status.name == name)
+    }
+
+    fn of(&self, member: &Member) -> Option<&Status> {
+        self.named(&member.name).filter(|status| status.generation == member.generation)
+    }
+
+    fn is_removed(&self, name: &str) -> bool {
+        self.named(name).is_none()
+            && self.statuses.iter().any(|status| status.removed.iter().any(|removed| removed == name))
+    }
+}
+
+fn remove(view: &mut View, name: &str, departure: Departure) {
+    view.former.retain(|former| former.name != name);
+    for Member { name, generation, store, .. } in view.members.extract_if(.., |member| member.name == name) {
+        if matches!(departure, Departure::Left | Departure::Stopped { is_empty: true }) {
+            view.stores.retain(|entry| entry.id != store);
+        }
+        view.stores.iter_mut().for_each(|entry| drop(entry.importer.take_if(|importer| *importer == name)));
+        view.former.push(Former { name, generation, departure });
+    }
+}
+
+/// Removes members until all of them have answered, and have links to each other.
+fn remove_members(view: &mut View, survey: &Survey<'_>) -> Option<()> {
+    for member in view.members.clone() {
+        match (survey.of(&member), survey.named(&member.name)) {
+            (Some(Status { departure: Some(departure), .. }), _) => remove(view, &member.name, *departure),
+            (None, Some(_)) => remove(view, &member.name, Departure::Fenced), // it has restarted
+            (None, None) if survey.is_removed(&member.name) => remove(view, &member.name, Departure::Fenced),
+            _ => {}
+        }
+    }
+    while let Some(name) = worst_connected(view, survey) {
+        if survey.is_patient {
+            return None;
+        }
+        remove(view, &name, Departure::Fenced);
+    }
+    view.members.iter().all(|member| survey.of(member).is_some()).then_some(())
+}
+
+/// The member with the most broken links. Of equal ones, a silent one goes first, then one with a replica.
+fn worst_connected(view: &View, survey: &Survey<'_>) -> Option<String> {
+    let statuses: Vec<(&Member, Option<&Status>)> =
+        view.members.iter().map(|member| (member, survey.of(member))).collect();
+    let says_down =
+        |status: Option<&Status>, member: &Member| status.is_some_and(|status| status.down.contains(&member.name));
+    let rank = |(member, status): &(&Member, Option<&Status>)| {
+        let is_broken =
+            |(other, of_other): &&(&Member, Option<&Status>)| says_down(*status, other) || says_down(*of_other, member);
+        // After a power cut, no member is left to say so.
+        let is_linked = || {
+            statuses
+                .iter()
+                .filter_map(|(_, status)| *status)
+                .any(|status| is_linked(status, &member.name, member.generation))
+        };
+        let is_absent =
+            status.is_none() && !is_linked() && survey.statuses.iter().any(|status| says_down(Some(status), member));
+        let broken = if is_absent { usize::MAX } else { statuses.iter().filter(is_broken).count() };
+        let has_replica = view.store(member.store).is_some_and(|store| store.replica.is_some());
+        (broken, status.is_none(), has_replica, member.name.clone())
+    };
+    statuses.iter().map(rank).max().filter(|(broken, ..)| *broken > 0).map(|(.., name)| name)
+}
+
+fn is_linked(status: &Status, name: &str, generation: u64) -> bool {
+    status.linked.iter().any(|(linked, its)| linked == name && *its == generation)
+}
+
+/// The nodes that have links to all members, and to each other.
+fn joiners<'a>(view: &View, survey: &'a Survey<'_>) -> Option<Vec<&'a Status>> {
+    let mut all: Vec<&Status> = view.members.iter().filter_map(|member| survey.of(member)).collect();
+    let was_member = |status: &Status| {
+        view.former.iter().any(|former| former.name == status.name && former.generation >= status.generation)
+    };
+    let wants_in =
+        |status: &&Status| view.member(&status.name).is_none() && status.departure.is_none() && !was_member(status);
+    for status in survey.statuses.iter().filter(wants_in) {
+        let fits = |other: &&Status| {
+            let are_linked =
+                is_linked(status, &other.name, other.generation) && is_linked(other, &status.name, status.generation);
+            are_linked && other.directory != status.directory
+        };
+        let has_copy = |store: &StoreEntry| {
+            !view.is_owned(store) && (store.id == status.store || replica_commits(store, status).is_some())
+        };
+        if all.iter().all(fits) {
+            all.push(status);
+        } else if survey.is_patient && view.stores.iter().any(has_copy) {
+            return None; // its copy may be the best one
+        }
+    }
+    Some(all.split_off(view.members.len()))
+}
+
+fn replica_commits(store: &StoreEntry, status: &Status) -> Option<u64> {
+    let id = store.replica.as_ref()?.id;
+    status.replicas.iter().find(|(replica, _)| *replica == id).map(|(_, commits)| *commits)
+}
+
+/// Admits the joiners, and gives each store without an owner to the node with its best copy. Returns whether an importer
+/// has changed, or an offline store is gone.
+fn assign_stores(view: &mut View, joiners: &[&Status], survey: &Survey<'_>) -> bool {
+    let members = view.members.iter().filter_map(|member| survey.of(member));
+    let present: Vec<&Status> = members.chain(joiners.iter().copied()).collect();
+    let (mut owners, mut has_moved) = (Vec::new(), false);
+    for mut store in std::mem::take(&mut view.stores) {
+        let can_import =
+            |name: &String| survey.named(name).is_some_and(|status| replica_commits(&store, status).is_some());
+        if view.is_owned(&store) || store.importer.as_ref().is_some_and(can_import) {
+            view.stores.push(store);
+            continue;
+        }
+        has_moved |= store.importer.take().is_some();
+        let own =
+            joiners.iter().filter(|status| status.store == store.id).map(|status| (status.commits, true, &status.name));
+        let replicas =
+            present.iter().filter_map(|status| Some((replica_commits(&store, status)?, false, &status.name)));
+        let best = own.chain(replicas).max();
+        let is_back = |name: &String| present.iter().any(|status| status.name == *name) || survey.is_removed(name);
+        let is_hopeless = store.replica.as_ref().is_none_or(|replica| is_back(&replica.node)) && is_back(&store.node);
+        let is_gone = store.is_new || !store.is_durable || is_hopeless || survey.is_removed(&store.node);
+        if is_hopeless
+            && store.is_durable
+            && !store.is_new
+            && !survey.is_removed(&store.node)
+            && best.is_none_or(|best| best.0 < store.commits)
+        {
+            view.lost.push(store.node.clone());
+        }
+        match best.filter(|best| best.0 >= store.commits || is_hopeless) {
+            Some((commits, true, name)) => {
+                owners.push((name.clone(), store.id));
+                view.stores.push(StoreEntry { node: name.clone(), commits, ..store });
+            }
+            Some((_, false, name)) => {
+                has_moved = true;
+                view.stores.push(StoreEntry { importer: Some(name.clone()), ..store });
+            }
+            None if is_gone => {
+                has_moved = true;
+                view.abandoned.push(store.id);
+            }
+            None => view.stores.push(store),
+        }
+    }
+    for status in joiners {
+        admit(view, status, owners.iter().find(|(name, _)| *name == status.name).map(|(_, store)| *store));
+    }
+    has_moved
+}
+
+fn admit(view: &mut View, status: &Status, store: Option<u64>) {
+    let Status { name, generation, directory, origin, zone, is_durable, .. } = status.clone();
+    let store = store.unwrap_or_else(|| {
+        let id = new_id(&name, generation, format_args!("store/{}/{}", view.cluster, view.number));
+        view.stores.push(StoreEntry { id, node: name.clone(), is_new: true, is_durable, ..StoreEntry::default() });
+        id
+    });
+    if let Some(merged) = &status.merged {
+        view.ancestors.retain(|(cluster, _)| *cluster != merged.cluster);
+        view.ancestors.push((merged.cluster, merged.round));
+        view.abandoned.retain(|id| !merged.stores.contains(id));
+        view.abandoned.extend(&merged.stores);
+    }
+    view.is_merge |= status.brings_sessions;
+    view.members.push(Member {
+        name,
+        generation,
+        directory,
+        origin,
+        zone,
+        is_voter: false,
+        store,
+        joined: view.round + 1,
+    });
+    view.members.sort_by(|one, next| one.name.cmp(&next.name));
+}
+
+/// One voter for up to two members, three for up to four, and else five. They are spread over the zones.
+fn choose_voters(view: &mut View) {
+    let count = match view.members.len() {
+        0..=2 => 1,
+        3 | 4 => 3,
+        _ => 5,
+    };
+    let were_voters: Vec<bool> = view.members.iter_mut().map(|member| std::mem::take(&mut member.is_voter)).collect();
+    for _ in 0..count {
+        let rank = |place: &usize| {
+            (view.voters().filter(|voter| voter.zone == view.members[*place].zone).count(), !were_voters[*place])
+        };
+        if let Some(place) = (0..view.members.len()).filter(|place| !view.members[*place].is_voter).min_by_key(rank) {
+            view.members[place].is_voter = true;
+        }
+    }
+}
+
+/// Names the replica for which each owner waits, if its node is a member. Returns whether an owner needs a view even so.
+fn update_replicas(view: &mut View, survey: &Survey<'_>) -> bool {
+    let mut needs_view = false;
+    // The replica of an owner that has just restarted counts until the round has ended.
+    for member in view.members.iter().filter(|member| member.joined <= view.served_round) {
+        let (Some(status), Some(store)) =
+            (survey.of(member), view.stores.iter_mut().find(|store| store.id == member.store))
+        else {
+            continue;
+        };
+        let is_held =
+            |name: &str| view.members.iter().any(|holder| holder.name == name && holder.joined <= view.served_round);
+        let replica = status.replica.clone().filter(|replica| is_held(&replica.node));
+        needs_view |= status.needs_view;
+        if store.replica != replica {
+            // The last commit may not have reached a new replica yet.
+            let held = replica.as_ref().and_then(|replica| survey.named(&replica.node));
+            store.replica = replica;
+            store.commits = held.and_then(|held| replica_commits(store, held)).unwrap_or(u64::MAX).min(status.commits);
+        }
+    }
+    needs_view
+}

@@ -1,0 +1,137 @@
+#![allow(clippy::unwrap_used)]
+
+use super::{Survey, next, settled};
+use crate::handoff::view::{Departure, Replica, View};
+use crate::handoff::wire::Status;
+
+/// Nodes with links to each other.
+fn nodes(names: &[&str]) -> Vec<Status> {
+    let node = |(directory, name): (u64, &&str)| Status {
+        name: (*name).into(),
+        generation: 1,
+        directory,
+        is_durable: true,
+        ..Status::default()
+    };
+    let mut all: Vec<Status> = (1..).zip(names).map(node).collect();
+    link(&mut all);
+    all
+}
+
+fn link(all: &mut [Status]) {
+    let linked: Vec<(String, u64)> = all.iter().map(|status| (status.name.clone(), status.generation)).collect();
+    all.iter_mut().for_each(|status| status.linked.clone_from(&linked));
+}
+
+fn decide(view: &View, statuses: &[Status]) -> Option<View> {
+    next(view, &Survey { statuses, is_patient: false }).inspect(|next| assert!(next.is_valid(), "{next:?}"))
+}
+
+/// A serving cluster in which each store has 10 commits, and a replica on the next node.
+fn cluster(names: &[&str]) -> (View, Vec<Status>) {
+    let mut all = nodes(names);
+    let view = settled(&decide(&View::default(), &all).unwrap());
+    for (place, member) in view.members.iter().enumerate() {
+        let holder = (place + 1) % names.len();
+        all[holder].replicas.push((member.store, 10));
+        (all[place].store, all[place].commits) = (member.store, 10);
+        all[place].replica = Some(Replica { node: names[holder].into(), id: member.store });
+    }
+    (decide(&view, &all).unwrap(), all)
+}
+
+fn fail(all: &mut Vec<Status>, name: &str) -> Status {
+    let failed = all.remove(all.iter().position(|status| status.name == name).unwrap());
+    all.iter_mut().for_each(|status| status.down.push(name.into()));
+    link(all);
+    failed
+}
+
+fn restart(all: &mut Vec<Status>, status: Status) {
+    all.push(Status { generation: 2, replica: None, ..status });
+    link(all);
+}
+
+fn importers(view: &View) -> Vec<(&str, &str)> {
+    view.stores.iter().filter_map(|store| Some((&*store.node, store.importer.as_deref()?))).collect()
+}
+
+#[test]
+fn healthy_cluster_keeps_its_view() {
+    let (view, all) = cluster(&["a", "b", "c"]);
+    assert!(view.is_settled() && view.stores.iter().all(|store| store.replica.is_some()));
+    assert_eq!(decide(&view, &all), None);
+}
+
+#[test]
+fn silent_member_is_awaited_until_it_is_down() {
+    let (view, mut all) = cluster(&["a", "b", "c"]);
+    assert_eq!(decide(&view, &all[..2]), None);
+    fail(&mut all, "c");
+    assert_eq!(next(&view, &Survey { statuses: &all, is_patient: true }), None);
+    let after = decide(&view, &all).unwrap();
+    assert_eq!(importers(&after), [("c", "a")]);
+    assert_eq!(after.store(all[1].store).unwrap().replica, None);
+    assert_eq!(settled(&after).stores.len(), 2);
+}
+
+#[test]
+fn copy_with_more_commits_wins() {
+    for (commits, expected) in [(9, vec![("c", "a")]), (10, vec![]), (11, vec![])] {
+        let (view, mut all) = cluster(&["a", "b", "c"]);
+        let c = fail(&mut all, "c");
+        restart(&mut all, Status { commits, ..c.clone() });
+        let after = decide(&view, &all).unwrap();
+        assert_eq!(importers(&after), expected);
+        assert_eq!(after.member("c").unwrap().store == c.store, expected.is_empty());
+    }
+}
+
+#[test]
+fn one_broken_link_fences_one_node() {
+    let (view, mut all) = cluster(&["a", "b", "c", "d"]);
+    all[0].down = vec!["b".into(), "c".into()];
+    let after = decide(&view, &all).unwrap();
+    assert_eq!(after.former.iter().map(|former| &*former.name).collect::<Vec<_>>(), ["a"]);
+}
+
+#[test]
+fn store_without_a_copy_is_offline_until_an_operator_removes_it() {
+    let (view, mut all) = cluster(&["a", "b", "c", "d", "e"]);
+    let b = fail(&mut all, "b");
+    fail(&mut all, "c");
+    let after = settled(&decide(&view, &all).unwrap());
+    assert_eq!(after.offline().map(|store| &*store.node).collect::<Vec<_>>(), ["b"]);
+    all[0].replica = None;
+    all[0].removed.push("b".into());
+    let after = decide(&after, &all).unwrap();
+    assert!(after.offline().next().is_none() && after.abandoned == [b.store] && after.lost.is_empty());
+}
+
+#[test]
+fn outdated_copy_is_used_only_when_both_nodes_are_back() {
+    let (view, mut all) = cluster(&["a", "b", "c", "d", "e"]);
+    let (b, c) = (fail(&mut all, "b"), fail(&mut all, "c"));
+    restart(&mut all, Status { commits: 3, ..b.clone() });
+    assert_eq!(decide(&view, &all).unwrap().offline().count(), 1);
+    restart(&mut all, Status { replicas: Vec::new(), ..c });
+    let after = decide(&view, &all).unwrap();
+    assert_eq!((after.member("b").unwrap().store, &after.lost[..]), (b.store, &["b".to_owned()][..]));
+}
+
+#[test]
+fn stopping_node_hands_over_its_vote() {
+    let (view, mut all) = cluster(&["a", "b"]);
+    assert!(view.member("a").unwrap().is_voter);
+    all[0].departure = Some(Departure::Stopped { is_empty: true });
+    let after = decide(&view, &all).unwrap();
+    assert!(after.member("b").unwrap().is_voter && after.stores.len() == 1);
+}
+
+#[test]
+fn voters_are_spread_over_zones() {
+    let mut all = nodes(&["a", "b", "c", "d"]);
+    all.iter_mut().zip(["x", "x", "x", "y"]).for_each(|(status, zone)| status.zone = zone.into());
+    let view = decide(&View::default(), &all).unwrap();
+    assert_eq!(view.voters().map(|voter| &*voter.name).collect::<Vec<_>>(), ["a", "b", "d"]);
+}

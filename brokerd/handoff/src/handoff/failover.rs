@@ -1,0 +1,202 @@
+//! A member's steps in a round. The cluster is paused meanwhile: no session moves, and no message at QoS 1 or 2 is
+//! routed. If the members change again, a new round repeats the steps, and keeps what this one has loaded.
+
+use std::sync::Arc;
+
+use store::{Label, Note, Op};
+use tokio::time::{Instant, sleep};
+use tracing::Instrument;
+
+use super::node::{Groups, Handoff, InDoubt, Role, State, names};
+use super::timeouts;
+use super::view::{Member, View};
+use super::wire::{self, Contest, Session, Step};
+use crate::registry::{Audience, Candidate, Epoch, Replayed};
+use crate::router::{Outbound, Outcome};
+
+/// The most sessions in one request, and the most bytes of their client ids.
+const PAGE: usize = 4096;
+const PAGE_BYTES: usize = 256 << 10;
+
+enum Work {
+    Step(Step),
+    /// A round in which this node was a member has settled.
+    Resume,
+}
+
+impl Handoff {
+    pub(super) async fn take_steps(self: Arc<Self>) {
+        loop {
+            self.wait_for(|state| self.work(state).map(drop)).await;
+            let stepping = self.stepping.lock().await;
+            let Some((work, view)) = self.work(&self.state.lock()) else { continue };
+            let Some(own) = self.own(&view) else { continue };
+            let span = tracing::info_span!("failover", round = view.round);
+            match work {
+                Work::Resume => self.resume(&view, own).instrument(span).await,
+                Work::Step(step) => {
+                    let began = Instant::now();
+                    if self.take_step(step, &view, own).instrument(span).await.is_none() {
+                        drop(stepping);
+                        sleep(timeouts::TICK).await;
+                        continue;
+                    }
+                    tracing::debug!(round = view.round, ?step, took = ?began.elapsed(), "took a step of a round");
+                    self.update(|state| {
+                        state.round.done = if is_current(state, &view) { step } else { state.round.done }
+                    });
+                }
+            }
+        }
+    }
+
+    fn work(&self, state: &State) -> Option<(Work, View)> {
+        let view = state.saved.view.as_ref().filter(|_| state.role == Role::Member)?;
+        let work = if view.served_round >= self.own(view)?.joined && state.round.served != view.served_round {
+            Work::Resume
+        } else {
+            Work::Step(state.round.done.next().filter(|step| *step <= state.round.target && !view.is_settled())?)
+        };
+        Some((work, view.clone()))
+    }
+
+    /// Runs work that depends on other nodes, until the round ends.
+    pub(super) async fn in_round<T>(&self, view: &View, work: impl Future<Output = T>) -> Option<T> {
+        tokio::select! {
+            biased;
+            () = self.wait_for(|state| (!is_current(state, view)).then_some(())) => None,
+            result = work => Some(result),
+        }
+    }
+
+    async fn take_step(self: &Arc<Self>, step: Step, view: &View, own: &Member) -> Option<()> {
+        let (host, network) = (&self.parts.host, &self.parts.network);
+        match step {
+            Step::None => Some(()),
+            Step::Flush => {
+                self.in_round(view, host.quiesce()).await?;
+                let in_doubt = network.take_in_doubt().into_iter().map(unacknowledged);
+                self.state.lock().round.in_doubt.extend(in_doubt);
+                self.in_round(view, network.flush_members()).await
+            }
+            Step::Load => {
+                self.load(view, own).await?;
+                // This also waits until the leases of fenced nodes have ended.
+                self.in_round(view, host.await_routes()).await?.then_some(())
+            }
+            Step::Compare => self.in_round(view, self.compare(view, own)).await?,
+            Step::Replay => {
+                self.pin(view);
+                self.in_round(view, self.replay(view)).await?
+            }
+        }
+    }
+
+    /// Sets the registrars of the round.
+    fn pin(&self, view: &View) {
+        let round = &mut self.state.lock().round;
+        let before =
+            round.pinned.replace((view.round, view.members.clone())).map(|(_, members)| members).unwrap_or_default();
+        let is_gone = |member: &Member| view.process(&member.name, member.generation).is_none();
+        let removed: Vec<Member> = before.into_iter().filter(is_gone).collect();
+        self.parts.network.pin(names(&view.members), view.round, &names(&removed), !round.loaded.is_empty());
+    }
+
+    /// Finds sessions that two stores have, because a move was interrupted or two clusters have met.
+    async fn compare(&self, view: &View, own: &Member) -> Option<()> {
+        let (host, mut page) =
+            (&self.parts.host, Contest { round: view.round, node: own.name.clone(), sessions: Vec::new() });
+        let mut candidates = host.candidates(own.joined > view.served_round).await.into_iter().peekable();
+        while candidates.peek().is_some() {
+            let mut bytes = 0;
+
+            page.sessions.clear();
+            while page.sessions.len() < PAGE
+                && bytes < PAGE_BYTES
+                && let Some(candidate) = candidates.next()
+            {
+                bytes += candidate.client_id.len();
+                page.sessions.push(session(&candidate));
+            }
+            let request = wire::protobuf(wire::CONTEST, &page);
+            for member in view.members.iter().filter(|member| member.name != own.name) {
+                let answer = self.parts.network.ask(&member.name, request.clone(), timeouts::PAGE).await?;
+                let losers = wire::read_protobuf::<Contest>(wire::CONTEST, &answer)?.sessions;
+                if !losers.is_empty() {
+                    host.concede(losers.into_iter().map(candidate).collect(), view.is_merge).await;
+                }
+            }
+        }
+        Some(())
+    }
+
+    pub(super) async fn on_contest(&self, Contest { round, node, sessions }: Contest) -> Option<Contest> {
+        let is_merge =
+            self.state.lock().saved.view.as_ref().filter(|view| view.round == round && !view.is_settled())?.is_merge;
+        let losers = self
+            .parts
+            .host
+            .contest(sessions.into_iter().map(candidate).collect(), self.name() < &*node, is_merge)
+            .await;
+        Some(Contest { sessions: losers.iter().map(session).collect(), ..Contest::default() })
+    }
+
+    /// Ends a round: the loaded sessions belong to this node, and the replayed messages are acknowledged.
+    async fn resume(self: &Arc<Self>, view: &View, own: &Member) {
+        let label = Label { cluster: view.cluster, store: own.store };
+        let (in_doubt, mut ops) = self.update(|state| {
+            state.round.loaded.clear();
+            state.saved.merged.take().inspect(|_| state.last_saved = None);
+            let mut ops: Vec<Op> = state.round.old_notes.drain(..).map(Op::DropNote).collect();
+            ops.extend((state.label.replace(label) != Some(label)).then(|| Op::PutNote(Box::new(Note::Label(label)))));
+            (std::mem::take(&mut state.round.in_doubt), ops)
+        });
+        let has_offline = view.offline().next().is_some();
+        let has_failed =
+            |one: &InDoubt| one.has_failed || view.offline().any(|store| one.receiver.as_deref() == Some(&store.node));
+        let outcome = |one: &InDoubt| if has_failed(one) { Outcome::Full } else { Outcome::Done };
+        let dropped = in_doubt.iter().filter(|one| has_failed(one)).count();
+        self.count(crate::metrics::Metric::DroppedPeerDown, dropped as u64);
+        self.parts.host.settle_tickets(in_doubt.iter().filter_map(|one| Some((one.ticket?, outcome(one)))).collect());
+        // An offline store may still have an outbox.
+        self.parts
+            .host
+            .resume(
+                (!has_offline && view.is_settled()).then(|| view.members.iter().map(|member| member.origin).collect()),
+            )
+            .await;
+        if !ops.is_empty() {
+            let (store, ops) = (self.parts.store.clone(), std::mem::take(&mut ops));
+            tokio::spawn(crate::boxed(async move { drop(store.write(ops).await) })); // the next load finds what is left
+        }
+        self.update(|state| state.round.served = view.served_round);
+    }
+}
+
+pub(super) fn is_current(state: &State, view: &View) -> bool {
+    state.role == Role::Member
+        && state.saved.view.as_ref().is_some_and(|now| (now.cluster, now.round) == (view.cluster, view.round))
+}
+
+/// A message of this node that a former member has not acknowledged.
+fn unacknowledged((node, Outbound { message, ticket, share, .. }): (Arc<str>, Outbound)) -> InDoubt {
+    let share = share.as_deref().cloned().unwrap_or_default();
+    let audience = if share.only_groups { Audience::Nobody } else { Audience::Recovered };
+    // That member may also have had groups that this node did not know.
+    let groups = if share.flooded.is_empty() { Groups::Only(share.serve) } else { Groups::AllBut(share.served) };
+    InDoubt {
+        replayed: Replayed { message, publisher: share.key, retained_at: 0, audience },
+        groups,
+        ticket,
+        has_failed: false,
+        receiver: Some(node),
+    }
+}
+
+fn session(candidate: &Candidate) -> Session {
+    Session { client_id: candidate.client_id.to_string(), epoch: candidate.epoch.0, queued: candidate.queued }
+}
+
+fn candidate(session: Session) -> Candidate {
+    Candidate { client_id: session.client_id.into(), epoch: Epoch(session.epoch), queued: session.queued }
+}

@@ -1,0 +1,355 @@
+//! Gives the sessions of a store to the workers: those of the own store after a start, or those of a replica after a
+//! failure. A replica is first copied into the own store, and stays until the round has settled.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use store::{Body, Claim, Delayed, Held, Label, Note, Op, Receipts, SessionHead, Sid, StoreError, Unsettled};
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+use super::node::{Groups, Handoff, InDoubt, Role};
+use super::timeouts;
+use super::view::{Member, StoreEntry, View};
+use crate::metrics::Metric;
+use crate::registry::{Audience, Candidate, Epoch, Replayed};
+
+const PAGE: usize = 1000;
+/// The messages that are read, and the changes that are written, at a time.
+const PAGE_BYTES: usize = 2 << 20;
+
+/// What a store has, with times in this node's calendar.
+#[derive(Default)]
+struct Contents {
+    sessions: Vec<SessionHead>,
+    delayed: Vec<Delayed>,
+    notes: Vec<Note>,
+}
+
+/// Stands for the node in the sessions that are imported from a store. While that store is in the view, they do not count.
+fn import_mark(store: u64) -> Box<str> {
+    format!("import/{store:x}").into()
+}
+
+async fn read<T: Send + 'static>(
+    held: &Arc<dyn Held>,
+    read: impl FnOnce(&dyn Held) -> Result<T, StoreError> + Send + 'static,
+) -> Result<T, StoreError> {
+    let held = held.clone();
+    crate::blocking(move || read(&*held)).await.map_err(|aborted| StoreError::Down(aborted.to_string()))?
+}
+
+impl Handoff {
+    /// Loads what the view assigns to this node. It is not interrupted by another round, which would need the same.
+    pub(super) async fn load(self: &Arc<Self>, view: &View, own: &Member) -> Option<()> {
+        if self.state.lock().label.is_none_or(|label| label.store != own.store) || !self.state.lock().is_loaded {
+            self.load_own(view, own)
+                .await
+                .inspect_err(|error| tracing::error!(%error, "cannot load the sessions of this node"))
+                .ok()?;
+        }
+        for store in view.stores.iter().filter(|store| store.importer.as_ref() == Some(&own.name)) {
+            let held = {
+                let state = self.state.lock();
+                if state.round.loaded.contains_key(&store.id) {
+                    continue;
+                }
+                let held = state.held.get(&store.replica.as_ref()?.id)?;
+                held.unfit.is_none_or(|(until, _)| until <= Instant::now()).then(|| held.held.clone())?
+            };
+            let began = Instant::now();
+            let mut contents = Contents::default();
+            if let Err(error) = self.import(store, &held, view.is_merge, &mut contents).await {
+                tracing::error!(%error, node = store.node, "cannot import the replica of a failed node");
+                self.abandon_import(store, contents).await;
+                return None;
+            }
+            tracing::info!(node = store.node, sessions = contents.sessions.len(), took = ?began.elapsed(), "imported the replica of a failed node");
+            self.count(Metric::SessionAdopted, contents.sessions.len() as u64);
+            self.count(Metric::DelayedAdopted, contents.delayed.len() as u64);
+            self.hand_to_workers(store.id, contents).await;
+        }
+        Some(())
+    }
+
+    /// Works as a node without replicas, because a peer has none.
+    pub(super) async fn serve_unreplicated(self: &Arc<Self>) {
+        let _stepping = self.stepping.lock().await;
+        if !self.state.lock().is_loaded {
+            let Ok(contents) = self.read_own(&View::default()).await else { return };
+            self.hand_to_workers(0, contents).await;
+            self.parts.host.resume(None).await;
+        }
+        self.update(|state| {
+            state.is_loaded = true;
+            if state.saved.view.is_none() && state.role == Role::Joining {
+                tracing::warn!(
+                    "another node has no replicas or an earlier version: this node works without replicas too"
+                );
+                state.role = Role::Unreplicated;
+            }
+        });
+    }
+
+    async fn load_own(self: &Arc<Self>, view: &View, own: &Member) -> Result<(), StoreError> {
+        let (is_loaded, is_superseded) = {
+            let state = self.state.lock();
+            let is_own = state.label.is_some_and(|label| label.store == own.store);
+            (state.is_loaded, !is_own && Self::is_superseded(&state, view))
+        };
+        self.outgoing.count_commits();
+        self.parts.host.begin_tenure(own.generation).await;
+        if is_superseded && !is_loaded {
+            self.clear(view).await?;
+        }
+        let contents = if is_loaded { None } else { Some(self.read_own(view).await?) };
+        self.set_label(Label { cluster: view.cluster, store: own.store }).await?;
+        if let Some(contents) = contents {
+            tracing::info!(
+                sessions = contents.sessions.len(),
+                delayed = contents.delayed.len(),
+                "restored sessions and messages from the store"
+            );
+            let old_notes = contents.notes.iter().filter(|note| !matches!(note, Note::Label(_))).map(Note::key);
+            self.state.lock().round.old_notes = old_notes.collect();
+            self.hand_to_workers(own.store, contents).await;
+        }
+        self.state.lock().is_loaded = true;
+        Ok(())
+    }
+
+    async fn set_label(&self, label: Label) -> Result<(), StoreError> {
+        if self.state.lock().label != Some(label) {
+            self.parts.store.write(vec![Op::PutNote(Box::new(Note::Label(label)))]).await?;
+            self.state.lock().label = Some(label);
+        }
+        Ok(())
+    }
+
+    /// Deletes the sessions that other nodes have taken over from the replica.
+    async fn clear(&self, view: &View) -> Result<(), StoreError> {
+        self.set_label(Label { cluster: view.cluster, store: 0 }).await?; // half a store must not count as a copy
+        let Contents { sessions, delayed, notes } = self.read_own(view).await?;
+        tracing::info!(
+            sessions = sessions.len(),
+            "other nodes have the sessions of this node: deleting their earlier state here"
+        );
+        let notes = notes.iter().filter(|note| !matches!(note, Note::Label(_))).map(|note| Op::DropNote(note.key()));
+        self.delete(&sessions, &delayed, notes).await
+    }
+
+    async fn delete(
+        &self,
+        sessions: &[SessionHead],
+        delayed: &[Delayed],
+        more: impl Iterator<Item = Op>,
+    ) -> Result<(), StoreError> {
+        let sessions = sessions.iter().map(|head| Op::DropSession { sid: head.sid, epoch: head.epoch });
+        let ops: Vec<Op> = sessions.chain(delayed.iter().map(|one| Op::DropDelayed(one.id))).chain(more).collect();
+        for ops in ops.chunks(PAGE) {
+            self.parts.store.write(ops.to_vec()).await?;
+        }
+        Ok(())
+    }
+
+    /// Reads the own store, and deletes what an interrupted move or import has left there.
+    async fn read_own(&self, view: &View) -> Result<Contents, StoreError> {
+        let store = &self.parts.store;
+        let marks: BTreeSet<Box<str>> = view.stores.iter().map(|store| import_mark(store.id)).collect();
+        let mut contents = Contents { notes: store.notes().await?, ..Contents::default() };
+        let mut page = store.scan_sessions(None, PAGE, true).await?;
+        loop {
+            let (whole, left): (Vec<_>, Vec<_>) =
+                page.items.into_iter().partition(|head| head.record.is_some() && !marks.contains(&head.node));
+            self.delete(&left, &[], std::iter::empty()).await?;
+            contents.sessions.extend(whole);
+            let Some(after) = page.next else { break };
+            page = store.scan_sessions(Some(after), PAGE, true).await?;
+        }
+        let mut page = store.scan_delayed(None, PAGE).await?;
+        loop {
+            contents.delayed.extend(page.items);
+            let Some(after) = page.next else { return Ok(contents) };
+            page = store.scan_delayed(Some(after), PAGE).await?;
+        }
+    }
+
+    async fn hand_to_workers(&self, store: u64, Contents { mut sessions, delayed, notes }: Contents) {
+        let (receipts, clock) = (Arc::new(Receipts::of(&notes)), self.parts.time.read());
+        while !sessions.is_empty() {
+            let page = sessions.split_off(sessions.len().saturating_sub(PAGE));
+            self.parts.host.load_sessions(page, receipts.clone()).await;
+        }
+        self.parts.host.load_delayed(delayed).await;
+        let round = &mut self.state.lock().round;
+        round.loaded.insert(store, receipts);
+        for note in notes {
+            let Note::Outbox(Unsettled { message, expires_at, retained_at, publisher, group }) = note else { continue };
+            let mut message = Arc::unwrap_or_clone(message);
+            message.expires_at = expires_at.map(|at| clock.to_time(at));
+            let (audience, groups) = match group {
+                Some(group) => (Audience::Nobody, Groups::Only(vec![group.into()])),
+                None => (Audience::Everybody, Groups::AllBut(Vec::new())),
+            };
+            let replayed = Replayed { message: Arc::new(message), publisher, retained_at, audience };
+            round.in_doubt.push(InDoubt { replayed, groups, ticket: None, has_failed: false, receiver: None });
+        }
+    }
+
+    /// Copies a replica into the own store. `contents` has what is there so far.
+    async fn import(
+        &self,
+        store: &StoreEntry,
+        held: &Arc<dyn Held>,
+        counts_loss: bool,
+        contents: &mut Contents,
+    ) -> Result<(), StoreError> {
+        let ahead = read(held, |held| held.seal()).await?;
+        let here = move |at: u64| at.saturating_add_signed(ahead.saturating_neg());
+        let (mut writer, mut after) = (Writer { this: self, ops: Vec::new(), bytes: 0 }, None);
+        loop {
+            let page = read(held, move |held| held.sessions(after, PAGE)).await?;
+            let heads = self.without_losers(page.items, counts_loss).await;
+            let first = contents.sessions.len();
+            let sources = self.claim_all(store.id, heads, &mut contents.sessions).await?;
+            for (head, source) in contents.sessions[first..].iter_mut().zip(sources) {
+                writer.copy_session(held, source, head, here).await?;
+            }
+            after = page.next;
+            if after.is_none() {
+                break;
+            }
+        }
+        let mut after = None;
+        loop {
+            let page = read(held, move |held| held.delayed(after, PAGE)).await?;
+            for one in page.items {
+                let one = Delayed { due: here(one.due), expires_at: one.expires_at.map(here), ..one };
+                contents.delayed.push(one.clone());
+                writer.ops.push(Op::PutDelayed(Box::new(one)));
+            }
+            writer.flush().await?;
+            after = page.next;
+            if after.is_none() {
+                break;
+            }
+        }
+        contents.notes = read(held, |held| held.notes()).await?;
+        for note in &mut contents.notes {
+            if let Note::Outbox(unsettled) = note {
+                unsettled.expires_at = unsettled.expires_at.map(here);
+            }
+        }
+        Ok(())
+    }
+
+    /// A store has one place for each client, so the sessions of this node are compared before the import.
+    async fn without_losers(&self, mut heads: Vec<SessionHead>, counts_loss: bool) -> Vec<SessionHead> {
+        heads.retain(|head| head.record.is_some()); // its move had not ended
+        let candidate = |head: &SessionHead| Candidate {
+            client_id: (*head.client_id).into(),
+            epoch: Epoch(head.epoch),
+            queued: head.queue.len() as u64,
+        };
+        let losers = self.parts.host.contest(heads.iter().map(candidate).collect(), true, counts_loss).await;
+        let losers: BTreeSet<&str> = losers.iter().map(|loser| &*loser.client_id).collect();
+        heads.retain(|head| !losers.contains(&*head.client_id));
+        self.parts.host.commit().await; // a deletion that fails here fails the import too
+        heads
+    }
+
+    /// Adds sessions to `claimed` under their numbers in the own store. Returns their numbers in the replica.
+    async fn claim_all(
+        &self,
+        from: u64,
+        heads: Vec<SessionHead>,
+        claimed: &mut Vec<SessionHead>,
+    ) -> Result<Vec<Sid>, StoreError> {
+        let mut claims = JoinSet::new();
+        for head in heads {
+            let claim = Claim {
+                client_id: head.client_id.clone(),
+                epoch: head.epoch,
+                node: import_mark(from),
+                is_clean: true,
+                held: None,
+            };
+            let store = self.parts.store.clone();
+            claims.spawn(crate::boxed(async move { (store.claim(claim).await, head) }));
+        }
+        let mut sources = Vec::new();
+        for (result, head) in claims.join_all().await {
+            let sid = result?.sid; // a session without a record is deleted at the next load
+            sources.push(head.sid);
+            claimed.push(SessionHead { sid, ..head });
+        }
+        Ok(sources)
+    }
+
+    /// The store goes offline, unless it has another copy. This node offers the replica again later.
+    async fn abandon_import(&self, store: &StoreEntry, contents: Contents) {
+        let _ = self.delete(&contents.sessions, &contents.delayed, std::iter::empty()).await; // else the next load does
+        self.update(|state| {
+            if let Some(held) = store.replica.as_ref().and_then(|replica| state.held.get_mut(&replica.id)) {
+                let pause = held
+                    .unfit
+                    .map_or(*timeouts::UNFIT.start() * 5, |(_, pause)| (pause * 2).min(*timeouts::UNFIT.end()));
+                held.unfit = Some((Instant::now() + pause, pause));
+            }
+        });
+    }
+}
+
+/// Collects changes for the own store.
+struct Writer<'a> {
+    this: &'a Handoff,
+    ops: Vec<Op>,
+    bytes: usize,
+}
+
+impl Writer<'_> {
+    async fn flush(&mut self) -> Result<(), StoreError> {
+        self.bytes = 0;
+        self.this.parts.store.write(std::mem::take(&mut self.ops)).await
+    }
+
+    async fn copy_session(
+        &mut self,
+        held: &Arc<dyn Held>,
+        source: Sid,
+        head: &mut SessionHead,
+        here: impl Fn(u64) -> u64,
+    ) -> Result<(), StoreError> {
+        let (sid, epoch, mut after) = (head.sid, head.epoch, 0);
+        let last =
+            head.queue.iter().filter(|waiting| !waiting.is_released).map(|waiting| waiting.seq).max().unwrap_or(0);
+        while after < last {
+            let page = read(held, move |held| held.fetch(source, after, PAGE, PAGE_BYTES)).await?;
+            after = page.last().map_or(last, |stored| stored.seq);
+            for store::Stored { seq, mut entry, message } in page {
+                self.bytes += message.heap_size();
+                if let Body::Shared(id, _) = entry.body {
+                    self.ops.push(Op::PutMessage(id, message));
+                }
+                entry.expires_at = entry.expires_at.map(&here);
+                self.ops.push(Op::Enqueue { sid, epoch, seq, entry });
+            }
+            if self.bytes > PAGE_BYTES {
+                self.flush().await?;
+            }
+        }
+        for waiting in &mut head.queue {
+            waiting.expires_at = waiting.expires_at.map(&here);
+            self.ops.extend(waiting.packet_id.map(|packet_id| match waiting.is_released {
+                true => Op::Released { sid, epoch, seq: waiting.seq, packet_id },
+                false => Op::Sent { sid, epoch, seq: waiting.seq, packet_id },
+            }));
+        }
+        self.ops.extend(head.received.iter().map(|packet_id| Op::Received { sid, epoch, packet_id: *packet_id }));
+        if let Some(record) = &mut head.record {
+            record.detached_at = record.detached_at.map(&here);
+            self.ops.push(Op::SaveSession { sid, epoch, record: Box::new(record.clone()) });
+        }
+        if self.ops.len() > 4 * PAGE { self.flush().await } else { Ok(()) }
+    }
+}

@@ -1,0 +1,25 @@
+//! Agrees on views, replicates this node's store, and fails over the stores of other nodes. A failover can be read in
+//! `view`, `controller`, `coordinator`, `failover` and `load`.
+
+mod alarms;
+mod controller;
+mod coordinator;
+mod failover;
+mod load;
+mod node;
+mod paxos;
+mod ports;
+mod receiver;
+mod replay;
+mod requests;
+mod sender;
+mod start;
+mod timeouts;
+mod view;
+mod wire;
+
+pub use node::Handoff;
+pub use ports::{Contact, Host, Network, Parts};
+pub use start::StartError;
+pub use timeouts::Timeouts;
+pub use view::{Departure, Former, Member, Replica, StoreEntry, View};

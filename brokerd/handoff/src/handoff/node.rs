@@ -1,0 +1,423 @@
+//! The state of this node, and what it does with a view that it learns.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use platform::watch;
+use serde::{Deserialize, Serialize};
+use store::{Label, NoteKey, Outgoing, Receipts};
+use tokio::time::Instant;
+
+use super::paxos::Acceptor;
+use super::ports::{Contact, Parts};
+use super::timeouts;
+use super::view::{Departure, Member, Replica, View};
+use super::wire::{Merged, Status, Step};
+use crate::metrics::Metric;
+use crate::registry::{Replayed, Service};
+use crate::router::Ticket;
+
+/// This node's part in the ownership of stores.
+pub struct Handoff {
+    pub(super) parts: Parts,
+    pub(super) outgoing: Arc<Outgoing>,
+    pub(super) state: Mutex<State>,
+    /// Signals every change of the state that a task may wait for.
+    pub(super) changed: watch::Sender<()>,
+    /// The text of the file `view`, locked while it is written.
+    pub(super) written: tokio::sync::Mutex<String>,
+    /// Held while the workers take a step, so that an eviction does not overlap it.
+    pub(super) stepping: tokio::sync::Mutex<()>,
+    /// Held while a replica is created.
+    pub(super) opening: Mutex<()>,
+}
+
+/// The file `view`.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(super) struct Saved {
+    pub(super) directory: u64,
+    pub(super) view: Option<View>,
+    /// For the view after `view`.
+    pub(super) acceptor: Acceptor<View>,
+    /// The cluster that this node has left for the one of `view`, until it is a member there.
+    pub(super) merged: Option<Merged>,
+}
+
+pub(super) struct State {
+    pub(super) saved: Saved,
+    /// The cluster and the number of the last view that was handed to the disk.
+    pub(super) last_saved: Option<(u64, u64)>,
+    pub(super) role: Role,
+    pub(super) service: Service,
+    /// When the node began to join, or last stopped serving.
+    pub(super) since: Instant,
+    pub(super) label: Option<Label>,
+    /// Whether the workers have the sessions of the own store.
+    pub(super) is_loaded: bool,
+    /// Whether the store had sessions at the start.
+    pub(super) has_sessions: bool,
+    pub(super) round: Round,
+    pub(super) replication: Replication,
+    /// The replicas on this node, by their ids.
+    pub(super) held: BTreeMap<u64, HeldReplica>,
+    /// The nodes that an operator has removed, while the view still has them.
+    pub(super) removed: Vec<String>,
+    pub(super) is_nudged: bool,
+    /// The peers with links, and when the last of these opened.
+    pub(super) links: (Vec<(String, u64)>, Instant),
+    /// Nodes whose stores had no current copy, and when this node learned that.
+    pub(super) lost: Vec<(String, Instant)>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Role {
+    /// Some nodes have no replicas, so all work without a view.
+    Unreplicated,
+    Joining,
+    Member,
+    /// A member that has asked for a view without it.
+    Leaving(Departure),
+    /// It has to give up its sessions, and then joins with a new generation.
+    Fenced,
+    Gone,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) enum Replication {
+    #[default]
+    None,
+    /// The replica is complete, and acknowledgements wait for it. `reported` is the last view that was told so.
+    InSync { replica: Replica, reported: Option<u64> },
+    /// They wait until no view can name it any more.
+    Dropping { replica: Replica, reported: Option<u64> },
+}
+
+pub(super) struct HeldReplica {
+    pub(super) store: u64,
+    pub(super) held: Arc<dyn store::Held>,
+    /// The generation of the owner that sends it, unless that has given it up.
+    pub(super) sender: Option<u64>,
+    /// The number of this node's view when it began.
+    pub(super) began: u64,
+    /// After a failed import, it is not offered before this time.
+    pub(super) unfit: Option<(Instant, std::time::Duration)>,
+}
+
+/// The progress in a change of the view. All but `target` and `done` outlast a round that does not settle.
+#[derive(Default)]
+pub(super) struct Round {
+    pub(super) target: Step,
+    pub(super) done: Step,
+    /// The last round that this node has ended as a member.
+    pub(super) served: u64,
+    /// The members of the round for which the registrars were set.
+    pub(super) pinned: Option<(u64, Vec<Member>)>,
+    /// The stores whose sessions were loaded, with what these had received.
+    pub(super) loaded: BTreeMap<u64, Arc<Receipts>>,
+    /// The notes of the own store's last owner.
+    pub(super) old_notes: Vec<NoteKey>,
+    pub(super) in_doubt: Vec<InDoubt>,
+}
+
+/// A message that some receivers may lack.
+#[derive(Clone)]
+pub(super) struct InDoubt {
+    pub(super) replayed: Replayed,
+    pub(super) groups: Groups,
+    /// Its publisher waits for this.
+    pub(super) ticket: Option<Ticket>,
+    pub(super) has_failed: bool,
+    /// The former member that has not acknowledged it, if this node has published it.
+    pub(super) receiver: Option<Arc<str>>,
+}
+
+/// The shared groups that may lack a message.
+#[derive(Clone)]
+pub(super) enum Groups {
+    Only(Vec<Arc<str>>),
+    AllBut(Vec<Arc<str>>),
+}
+
+impl Handoff {
+    pub(super) fn name(&self) -> &str {
+        &self.parts.node
+    }
+
+    /// The last view that this node knows.
+    #[must_use]
+    pub fn view(&self) -> Option<View> {
+        self.state.lock().saved.view.clone()
+    }
+
+    /// This process in a view.
+    pub(super) fn own<'v>(&self, view: &'v View) -> Option<&'v Member> {
+        view.process(self.name(), self.parts.network.generation())
+    }
+
+    pub(super) fn count(&self, metric: Metric, count: u64) {
+        let _one_thread = self.state.lock();
+        self.parts.counters.add(metric, count);
+    }
+
+    /// Changes the state, and everything that follows from it.
+    pub(super) fn update<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
+        let mut state = self.state.lock();
+        let result = change(&mut state);
+        self.update_service(&mut state);
+        drop(state);
+        self.changed.send_replace(());
+        result
+    }
+
+    /// Completes with the first result.
+    pub(super) async fn wait_for<T>(&self, mut result: impl FnMut(&State) -> Option<T>) -> T {
+        let mut changes = self.changed.subscribe();
+        loop {
+            if let Some(result) = result(&self.state.lock()) {
+                return result;
+            }
+            let _ = changes.changed().await; // `self` has the sender
+        }
+    }
+
+    /// Writes the file `view` if it has changed. Returns false if that fails.
+    pub(super) async fn save(self: &Arc<Self>) -> bool {
+        let mut written = self.written.lock().await;
+        let text = serde_json::to_string(&self.state.lock().saved).unwrap_or_default();
+        if *written == text {
+            return true;
+        }
+        let this = self.clone();
+        match crate::blocking(move || this.parts.host.save(&text).map(|()| text)).await {
+            Ok(Ok(text)) => {
+                *written = text;
+                return true;
+            }
+            Ok(Err(error)) => tracing::error!(error, "cannot save the view, so this node does not vote"),
+            Err(_) => {} // a panic was reported where it happened
+        }
+        false
+    }
+
+    /// Takes a peer's view if it follows the own one, or if the own cluster has to give way.
+    pub(super) fn learn(&self, view: &View, is_serving: bool) {
+        let gives_way = {
+            let state = self.state.lock();
+            match &state.saved.view {
+                _ if !view.is_valid() || state.role == Role::Gone => return,
+                None => false,
+                Some(own) if view.follows(own) => false,
+                Some(own) if own.cluster == view.cluster || own.follows(view) => return,
+                Some(own) if is_serving && state.role == Role::Member && view.outranks(own) => true,
+                Some(_) => return,
+            }
+        };
+        self.update(|state| {
+            if let Some(own) = state.saved.view.as_ref().filter(|_| gives_way) {
+                tracing::warn!(
+                    members = view.members.len(),
+                    "this node has met another cluster, and joins it with its sessions"
+                );
+                state.saved.merged = Some(Merged {
+                    cluster: own.cluster,
+                    round: own.round,
+                    stores: own.stores.iter().map(|store| store.id).collect(),
+                });
+                // Other members would go on with this node's replica.
+                state.role = if own.members.len() == 1 && own.is_settled() { Role::Joining } else { Role::Fenced };
+                (state.since, state.round.pinned, state.round.served) = (Instant::now(), None, 0);
+                self.parts.network.unpin();
+            }
+            self.install(state, view.clone());
+        });
+    }
+
+    pub(super) fn install(&self, state: &mut State, view: View) {
+        let before = state.saved.view.take();
+        let is_member = self.own(&view).is_some();
+        if before.as_ref().is_none_or(|before| (before.cluster, before.round) != (view.cluster, view.round)) {
+            (state.round.target, state.round.done) = (Step::None, Step::None);
+            log_round(before.as_ref(), &view);
+        }
+        state.role = match state.role {
+            Role::Unreplicated | Role::Joining if is_member => Role::Member,
+            Role::Unreplicated => Role::Joining,
+            Role::Member if !is_member => Role::Fenced,
+            Role::Leaving(_) if !is_member => Role::Gone,
+            role => role,
+        };
+        let is_new = |node: &&String| before.as_ref().is_none_or(|before| !before.lost.contains(node));
+        state.lost.extend(view.lost.iter().filter(is_new).map(|node| (node.clone(), Instant::now())));
+        state.removed.retain(|name| view.member(name).is_some() || view.offline().any(|store| store.node == *name));
+        state.saved.acceptor = Acceptor::default();
+        state.saved.view = Some(view);
+        self.update_service(state); // the workers pause before any route or queue goes
+        if let Some(view) = &state.saved.view {
+            let members = if is_member { &view.members[..] } else { &[] };
+            self.parts.network.set_members(members, &view.former);
+            self.parts.network.set_offline(view.offline().map(|store| store.node.clone()).collect());
+        }
+    }
+
+    /// The members that this node considers down.
+    pub(super) fn down<'v>(&self, state: &State, view: &'v View, contacts: &[Contact]) -> Vec<&'v Member> {
+        let has_waited = state.role != Role::Joining || state.since.elapsed() >= self.parts.timeouts.join;
+        let is_down = |member: &&Member| match contacts.iter().find(|contact| contact.name == member.name) {
+            _ if member.name == self.name() => false,
+            Some(contact) if contact.generation != member.generation => true,
+            Some(contact) => contact.is_down && has_waited,
+            None => has_waited,
+        };
+        view.members.iter().filter(is_down).collect()
+    }
+
+    fn service(&self, state: &State) -> Service {
+        let limits = &self.parts.timeouts;
+        let paused_for = |limit| {
+            if state.service.is_serving() || state.since.elapsed() < limit {
+                Service::Paused
+            } else {
+                Service::Refusing
+            }
+        };
+        let view = match (state.role, &state.saved.view) {
+            (Role::Unreplicated, _) => return Service::Unreplicated,
+            (Role::Member, Some(view)) => view,
+            (Role::Joining, None) => return Service::Paused,
+            // Absent members are given up after `join`, and that takes a moment.
+            (Role::Joining, Some(_)) if state.service != Service::Refusing => {
+                return paused_for(limits.join + limits.links);
+            }
+            (Role::Leaving(Departure::Left), _) => return Service::Paused,
+            _ => return Service::Refusing,
+        };
+        let contacts = self.parts.network.contacts();
+        let down = self.down(state, view, &contacts);
+        let answers = |voter: &Member| {
+            !down.contains(&voter) || contacts.iter().any(|contact| contact.name == voter.name && contact.is_linked)
+        };
+        if view.members.len() > 2 && !view.is_majority(answers) {
+            Service::Refusing
+        } else if !down.is_empty() || !view.is_settled() || state.round.served != view.round {
+            paused_for(limits.pause.max(limits.pair + limits.links))
+        } else if view.offline().next().is_some() {
+            Service::Degraded
+        } else {
+            Service::Serving
+        }
+    }
+
+    pub(super) fn update_service(&self, state: &mut State) {
+        let mut service = self.service(state);
+        let named = state.saved.view.as_ref().and_then(|view| view.store(self.own(view)?.store)?.replica.as_ref());
+        self.outgoing.set_named(
+            service.is_serving()
+                && matches!(&state.replication, Replication::InSync { replica, .. } if named == Some(replica)),
+        );
+        let has_majority = service != Service::Refusing;
+        if state.role == Role::Member && state.service == Service::Refusing && has_majority {
+            state.since = Instant::now();
+            service = self.service(state);
+        }
+        if service == state.service {
+            return;
+        }
+        if state.service.is_serving() {
+            state.since = Instant::now();
+        }
+        tracing::info!(?service, "the service for persistent sessions has changed");
+        let was_refusing = std::mem::replace(&mut state.service, service) == Service::Refusing;
+        match &state.round.pinned {
+            Some(_) if !has_majority => self.parts.network.unpin(),
+            Some((round, members)) if was_refusing => self.parts.network.pin(names(members), *round, &[], false),
+            _ => {}
+        }
+        self.parts.network.set_service(service);
+        // A stopping node still waits for its last commits, and a loading one for its import.
+        self.outgoing.suspend(!has_majority && (state.role == Role::Fenced || state.round.target == state.round.done));
+    }
+
+    /// Whether links are still opening.
+    pub(super) fn is_patient(&self, state: &State) -> bool {
+        let limits = &self.parts.timeouts;
+        let is_late = !state.service.is_serving()
+            && state.service != Service::Refusing
+            && state.since.elapsed() > limits.join + timeouts::MAX_PATIENCE;
+        state.links.1.elapsed() < limits.links && !is_late
+    }
+
+    /// Whether the own store is an earlier state of sessions that this cluster has elsewhere.
+    pub(super) fn is_superseded(state: &State, view: &View) -> bool {
+        let is_merged = |label: Label| state.saved.merged.is_some() || view.abandoned.contains(&label.store);
+        state.label.is_some_and(|label| view.has_lineage(label.cluster) && !is_merged(label) || label.store == 0)
+    }
+
+    pub(super) fn status(&self) -> Option<Status> {
+        let (mut state, contacts) = (self.state.lock(), self.parts.network.contacts());
+        if matches!(state.role, Role::Fenced | Role::Gone) {
+            return None;
+        }
+        let view = state.saved.view.clone().unwrap_or_default();
+        let (replica, needs_view) = match &mut state.replication {
+            Replication::None => (None, false),
+            Replication::InSync { replica, reported } => {
+                *reported = Some(view.number);
+                (Some(replica.clone()), false)
+            }
+            Replication::Dropping { reported, .. } => (None, *reported == Some(view.number)),
+        };
+        let is_fit = |held: &HeldReplica| held.unfit.is_none_or(|(until, _)| until <= Instant::now());
+        let store = state.label.map_or(0, |label| label.store);
+        Some(Status {
+            name: self.name().to_owned(),
+            generation: self.parts.network.generation(),
+            directory: state.saved.directory,
+            origin: self.parts.origin,
+            zone: self.parts.zone.clone(),
+            linked: linked(&contacts),
+            down: self.down(&state, &view, &contacts).iter().map(|member| member.name.clone()).collect(),
+            store,
+            commits: self.outgoing.commits(),
+            is_durable: self.parts.store.caps().survives != store::Survives::Nothing,
+            replicas: state
+                .held
+                .iter()
+                .filter(|(_, one)| is_fit(one))
+                .filter_map(|(id, one)| Some((*id, one.held.commits()?)))
+                .collect(),
+            replica,
+            needs_view,
+            step: state.round.done,
+            departure: if let Role::Leaving(departure) = state.role { Some(departure) } else { None },
+            removed: state.removed.clone(),
+            brings_sessions: state.has_sessions && !Self::is_superseded(&state, &view),
+            merged: state.saved.merged.clone(),
+        })
+    }
+}
+
+pub(super) fn linked(contacts: &[Contact]) -> Vec<(String, u64)> {
+    contacts
+        .iter()
+        .filter(|contact| contact.is_linked)
+        .map(|contact| (contact.name.clone(), contact.generation))
+        .collect()
+}
+
+pub(super) fn names(members: &[Member]) -> Vec<String> {
+    members.iter().map(|member| member.name.clone()).collect()
+}
+
+fn log_round(before: Option<&View>, view: &View) {
+    let is_new = |former: &&super::view::Former| before.is_some_and(|before| !before.former.contains(former));
+    for former in view.former.iter().filter(is_new) {
+        match former.departure {
+            Departure::Fenced => tracing::warn!(node = former.name, "the majority has fenced a node"),
+            Departure::Stopped { .. } | Departure::Left => {
+                tracing::info!(node = former.name, "a node has left the view")
+            }
+        }
+    }
+    tracing::info!(round = view.round, members = names(&view.members).join(","), "the view has changed");
+}

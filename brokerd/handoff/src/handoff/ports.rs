@@ -1,0 +1,91 @@
+//! What this crate needs from the rest of the node.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use mqtt::message::SharedMessage;
+use platform::watch;
+use store::{Delayed, Receipts, Replicas, SessionHead, Store};
+
+use super::timeouts::Timeouts;
+use super::view::{Former, Member};
+use crate::alarms::Board;
+use crate::metrics::Counters;
+use crate::registry::{Boxed, Candidate, Replayed, Service};
+use crate::router::{Outbound, Outcome, Ticket};
+use crate::time::NodeClock;
+
+/// The workers, and the file in which the view is saved. The methods of the same names in `Workers` have the details.
+pub trait Host: Send + Sync {
+    /// Replaces the file durably. May block.
+    fn save(&self, text: &str) -> Result<(), String>;
+    fn quiesce(&self) -> Boxed<'_, ()>;
+    fn commit(&self) -> Boxed<'_, bool>;
+    fn begin_tenure(&self, tenure: u64) -> Boxed<'_, ()>;
+    fn load_sessions(&self, heads: Vec<SessionHead>, receipts: Arc<Receipts>) -> Boxed<'_, ()>;
+    fn load_delayed(&self, delayed: Vec<Delayed>) -> Boxed<'_, ()>;
+    fn await_routes(&self) -> Boxed<'_, bool>;
+    fn candidates(&self, all: bool) -> Boxed<'_, Vec<Candidate>>;
+    fn contest(&self, theirs: Vec<Candidate>, wins_ties: bool, counts_loss: bool) -> Boxed<'_, Vec<Candidate>>;
+    fn concede(&self, losers: Vec<Candidate>, counts_loss: bool) -> Boxed<'_, ()>;
+    fn replay(&self, messages: Arc<[Replayed]>) -> Boxed<'_, Vec<(usize, u64)>>;
+    fn groups(&self, messages: Vec<SharedMessage>) -> Boxed<'_, Vec<Vec<Arc<str>>>>;
+    fn pass_to_groups(&self, messages: Vec<(SharedMessage, Arc<str>, u64)>) -> Boxed<'_, ()>;
+    fn settle_tickets(&self, tickets: Vec<(Ticket, Outcome)>);
+    fn resume(&self, origins: Option<Vec<u64>>) -> Boxed<'_, ()>;
+    fn evict(&self) -> Boxed<'_, ()>;
+}
+
+/// The links and the registrars. The methods of the same names in `Cluster` and `Claims` have the details.
+pub trait Network: Send + Sync {
+    fn generation(&self) -> u64;
+    fn contacts(&self) -> Vec<Contact>;
+    /// Changes whenever the contacts may have.
+    fn changes(&self) -> watch::Receiver<u64>;
+    /// Whether this node is in sync with all nodes that it has found, or has stopped waiting for that.
+    fn is_ready(&self) -> bool;
+    fn misses_member(&self) -> bool;
+    fn ask<'a>(&'a self, node: &'a str, request: Bytes, deadline: Duration) -> Boxed<'a, Option<Bytes>>;
+    fn set_service(&self, service: Service);
+    fn set_members(&self, members: &[Member], former: &[Former]);
+    fn set_offline(&self, nodes: Vec<String>);
+    fn take_in_doubt(&self) -> Vec<(Arc<str>, Outbound)>;
+    fn flush_members(&self) -> Boxed<'_, ()>;
+    fn retain(&self, message: &SharedMessage, stamp: u64);
+    fn pin(&self, members: Vec<String>, round: u64, removed: &[String], has_loaded: bool);
+    fn unpin(&self);
+    fn is_outlived(&self) -> bool;
+    fn renew(&self) -> Boxed<'_, Vec<Outbound>>;
+}
+
+/// A peer, as the links see it.
+#[derive(Clone, Debug)]
+pub struct Contact {
+    pub name: String,
+    pub generation: u64,
+    pub is_linked: bool,
+    pub is_down: bool,
+    /// Its process has stopped, or its address refuses connections.
+    pub has_ended: bool,
+    pub ip: IpAddr,
+    /// Whether it has replicas. `None` until it has said so.
+    pub replicates: Option<bool>,
+}
+
+pub struct Parts {
+    pub node: String,
+    pub zone: String,
+    pub ip: IpAddr,
+    /// Identifies this process in message ids.
+    pub origin: u64,
+    pub timeouts: Timeouts,
+    pub time: NodeClock,
+    pub host: Box<dyn Host>,
+    pub network: Box<dyn Network>,
+    pub store: Arc<Store>,
+    pub replicas: Arc<dyn Replicas>,
+    pub alarms: Arc<Board>,
+    pub counters: Arc<Counters>,
+}

@@ -1,0 +1,138 @@
+//! Routes the messages again that a failure has left in doubt. Each member delivers them to its plain subscribers, and
+//! says which shared groups have got them. The other groups get them through an outbox.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use tokio::task::JoinSet;
+
+use super::node::{Groups, Handoff, InDoubt};
+use super::timeouts;
+use super::view::View;
+use super::wire::{self, Message, Replay};
+use crate::registry::{Audience, Replayed, group_hash};
+
+/// The limits of a request. A larger message has its own.
+const PAGE: usize = 1024;
+const PAGE_BYTES: usize = 256 << 10;
+/// A link carries no larger request.
+const MAX_BYTES: usize = (8 << 20) - (64 << 10);
+
+const AUDIENCES: [Audience; 3] = [Audience::Nobody, Audience::Recovered, Audience::Everybody];
+
+impl Handoff {
+    pub(super) async fn replay(self: &Arc<Self>, view: &View) -> Option<()> {
+        let mut first = 0;
+        loop {
+            let page: Vec<InDoubt> = {
+                let (state, mut bytes) = (self.state.lock(), 0);
+                let fits = |one: &&InDoubt| {
+                    let is_first = bytes == 0;
+                    bytes += one.replayed.message.heap_size();
+                    is_first || bytes <= PAGE_BYTES
+                };
+                state.round.in_doubt.iter().skip(first).take(PAGE).take_while(fits).cloned().collect()
+            };
+            if page.is_empty() {
+                return Some(());
+            }
+            if !self.replay_page(view, &page).await? {
+                self.state
+                    .lock()
+                    .round
+                    .in_doubt
+                    .iter_mut()
+                    .skip(first)
+                    .take(page.len())
+                    .for_each(|one| one.has_failed = true);
+            }
+            first += page.len();
+        }
+    }
+
+    /// Returns whether all members could store the messages.
+    async fn replay_page(self: &Arc<Self>, view: &View, page: &[InDoubt]) -> Option<bool> {
+        let now = self.parts.time.now();
+        let encode = |InDoubt { replayed, .. }: &InDoubt| {
+            let mut message = Vec::new();
+            store::encode_message(&replayed.message, &mut message);
+            let expires_in = replayed.message.expires_at.map(|at| at.since(now));
+            Message {
+                message,
+                expires_in,
+                publisher: replayed.publisher,
+                retained_at: replayed.retained_at,
+                audience: replayed.audience as u32,
+            }
+        };
+        let request =
+            wire::protobuf(wire::REPLAY, &Replay { round: view.round, messages: page.iter().map(encode).collect() });
+        let (mut asked, mut is_stored) = (JoinSet::new(), request.len() <= MAX_BYTES || view.members.len() == 1);
+        for member in view.members.iter().filter(|member| is_stored || member.name == self.name()) {
+            let (this, node, request) = (self.clone(), member.name.clone(), request.clone());
+            asked.spawn(crate::boxed(async move {
+                match node == this.name() {
+                    true => Some(this.answer(request).await),
+                    false => this.parts.network.ask(&node, request, timeouts::PAGE).await,
+                }
+            }));
+        }
+        let mut served = BTreeSet::new();
+        for answer in asked.join_all().await {
+            let answer: wire::Replayed = wire::read_protobuf(wire::REPLAY, &answer?)?;
+            is_stored &= !answer.has_failed;
+            served.extend(answer.places.into_iter().zip(answer.groups));
+        }
+        let host = &self.parts.host;
+        let matching = host.groups(page.iter().map(|one| one.replayed.message.clone()).collect()).await;
+        let mut unserved = Vec::new();
+        for ((place, one), mut groups) in (0..).zip(page).zip(matching) {
+            match &one.groups {
+                Groups::Only(only) => groups.clone_from(only),
+                Groups::AllBut(others) => groups.retain(|group| !others.contains(group)),
+            }
+            groups.retain(|group| !served.contains(&(place, group_hash(group))));
+            unserved
+                .extend(groups.into_iter().map(|group| (one.replayed.message.clone(), group, one.replayed.publisher)));
+        }
+        if !unserved.is_empty() {
+            host.pass_to_groups(unserved).await;
+            is_stored &= host.commit().await;
+        }
+        Some(is_stored)
+    }
+
+    pub(super) async fn on_replay(&self, Replay { round, messages }: Replay) -> Option<wire::Replayed> {
+        let receipts: Vec<Arc<store::Receipts>> = {
+            let state = self.state.lock();
+            state.saved.view.as_ref().filter(|view| view.round == round && !view.is_settled())?;
+            state.round.loaded.values().cloned().collect()
+        };
+        let now = self.parts.time.now();
+        let decode = |sent: Message| {
+            let mut message =
+                store::decode_message(&sent.message).ok().filter(|message| mqtt::topic::valid_name(message.topic()))?;
+            message.expires_at = sent.expires_in.map(|millis| now.after_millis(millis));
+            let audience = *AUDIENCES.get(sent.audience as usize)?;
+            let is_valid = mqtt::codec::check_forwardable(message.properties());
+            is_valid.then(|| Replayed {
+                message: Arc::new(message),
+                publisher: sent.publisher,
+                retained_at: sent.retained_at,
+                audience,
+            })
+        };
+        let messages: Arc<[Replayed]> = messages.into_iter().map(decode).collect::<Option<_>>()?;
+        for one in messages.iter().filter(|one| one.retained_at != 0) {
+            self.parts.network.retain(&one.message, one.retained_at);
+        }
+        let mut served = self.parts.host.replay(messages.clone()).await;
+        for (place, one) in messages.iter().enumerate() {
+            served.extend(
+                receipts.iter().flat_map(|receipts| receipts.groups(one.message.id)).map(|group| (place, group)),
+            );
+        }
+        let (places, groups) = served.into_iter().map(|(place, group)| (place as u64, group)).unzip();
+        Some(wire::Replayed { places, groups, has_failed: !self.parts.host.commit().await })
+    }
+}

@@ -1,0 +1,133 @@
+//! Sends requests to other nodes, and answers theirs.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tokio::task::JoinSet;
+
+use super::node::{Handoff, Role};
+use super::timeouts;
+use super::view::View;
+use super::wire::{self, Answer, Ask, Control, Step, Vote};
+use crate::registry::Service;
+
+impl Handoff {
+    /// Answers another node. The answer is empty if the request makes no sense, or if the sender has to try again.
+    pub async fn answer(self: Arc<Self>, request: Bytes) -> Bytes {
+        let answer = async {
+            match *request.first()? {
+                wire::CONTROL => {
+                    Some(wire::json(wire::CONTROL, &self.on_control(wire::read_json(wire::CONTROL, &request)?).await))
+                }
+                wire::PIECE => {
+                    Some(wire::protobuf(wire::PIECE, &self.on_piece(wire::read_protobuf(wire::PIECE, &request)?).await))
+                }
+                wire::CONTEST => Some(wire::protobuf(
+                    wire::CONTEST,
+                    &self.on_contest(wire::read_protobuf(wire::CONTEST, &request)?).await?,
+                )),
+                wire::REPLAY => Some(wire::protobuf(
+                    wire::REPLAY,
+                    &self.on_replay(wire::read_protobuf(wire::REPLAY, &request)?).await?,
+                )),
+                _ => None,
+            }
+        };
+        answer.await.unwrap_or_default()
+    }
+
+    fn is_serving(&self) -> bool {
+        matches!(self.state.lock().service, Service::Serving | Service::Degraded)
+    }
+
+    pub(super) fn has_view(&self, view: Option<&View>) -> bool {
+        let identity = |view: &View| (view.cluster, view.number);
+        self.state.lock().saved.view.as_ref().map(identity) == view.map(identity)
+    }
+
+    /// Asks these nodes, which may include this one, and learns their views. Returns the answers that belong to `view`,
+    /// as soon as they are `enough`.
+    pub(super) async fn ask_all(
+        self: &Arc<Self>,
+        nodes: Vec<String>,
+        view: Option<&View>,
+        ask: Ask,
+        enough: impl Fn(&[Answer]) -> bool,
+    ) -> Vec<Answer> {
+        let request = wire::json(wire::CONTROL, &Control { view: view.cloned(), is_serving: self.is_serving(), ask });
+        let mut asked = JoinSet::new();
+        for node in nodes {
+            let (this, request) = (self.clone(), request.clone());
+            asked.spawn(crate::boxed(async move {
+                match node == this.name() {
+                    true => Some(this.answer(request).await),
+                    false => this.parts.network.ask(&node, request, timeouts::REQUEST).await,
+                }
+            }));
+        }
+        let mut answers = Vec::new();
+        while !enough(&answers)
+            && let Some(answer) = asked.join_next().await
+        {
+            match answer.ok().flatten().and_then(|answer| wire::read_json::<Answer>(wire::CONTROL, &answer)) {
+                Some(Answer { view: Some(theirs), is_serving, .. }) => self.learn(&theirs, is_serving),
+                answer => answers.extend(answer),
+            }
+        }
+        asked.detach_all(); // each has a deadline, and a vote must reach its disk
+        answers
+    }
+
+    async fn on_control(self: &Arc<Self>, Control { view, is_serving, ask }: Control) -> Answer {
+        view.iter().for_each(|view| self.learn(view, is_serving));
+        let mut answer = Answer::default();
+        match ask {
+            _ if !self.has_view(view.as_ref()) => {}
+            Ask::Nudge => self.update(|state| state.is_nudged = true),
+            Ask::Poll(step) => {
+                self.work_towards(step).await;
+                answer.status = self.status();
+            }
+            Ask::Prepare(ballot) => answer.vote = self.vote(|acceptor| acceptor.prepare(ballot)).await,
+            Ask::Accept(ballot, next)
+                if next.is_valid() && view.as_ref().is_some_and(|view| next.number == view.number + 1) =>
+            {
+                answer.vote = self.vote(|acceptor| acceptor.accept(ballot, *next)).await;
+            }
+            Ask::Accept(..) => {}
+        }
+        if self.has_view(view.as_ref()) {
+            answer
+        } else {
+            Answer { view: self.view(), is_serving: self.is_serving(), ..Answer::default() }
+        }
+    }
+
+    async fn work_towards(&self, step: Step) {
+        let round = |state: &super::node::State| {
+            state.saved.view.as_ref().filter(|view| !view.is_settled()).map(|view| view.round)
+        };
+        let current = {
+            let state = self.state.lock();
+            round(&state).filter(|_| state.role == Role::Member && state.round.done < step)
+        };
+        if current.is_some() {
+            self.update(|state| state.round.target = state.round.target.max(step));
+            let done = self.wait_for(|state| (state.round.done >= step || round(state) != current).then_some(()));
+            let _ = tokio::time::timeout(timeouts::STEP, done).await; // the coordinator polls again
+        }
+    }
+
+    async fn vote(self: &Arc<Self>, change: impl FnOnce(&mut super::paxos::Acceptor<View>)) -> Option<Vote> {
+        let vote = {
+            let saved = &mut self.state.lock().saved;
+            change(&mut saved.acceptor);
+            Vote {
+                directory: saved.directory,
+                promised: saved.acceptor.promised,
+                accepted: saved.acceptor.accepted.clone(),
+            }
+        };
+        self.save().await.then_some(vote)
+    }
+}

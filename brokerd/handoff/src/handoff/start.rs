@@ -1,0 +1,256 @@
+//! The start and the end of a node's membership, and the task that watches it in between.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use platform::watch;
+use store::{Note, Store, StoreError};
+use tokio::time::{Instant, timeout};
+use tokio_util::sync::CancellationToken;
+
+use super::node::{Handoff, Replication, Role, Round, Saved, State, linked};
+use super::ports::Parts;
+use super::timeouts;
+use super::view::{Departure, new_id};
+use crate::registry::Service;
+use crate::router::Outcome;
+
+#[derive(Debug, thiserror::Error)]
+pub enum StartError {
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    #[error("this kind of store cannot have a replica")]
+    Unsupported,
+}
+
+impl Handoff {
+    /// Whether a text is a valid file `view`.
+    #[must_use]
+    pub fn can_read(text: &str) -> bool {
+        serde_json::from_str::<Saved>(text).is_ok_and(|saved| saved.view.is_none_or(|view| view.is_valid()))
+    }
+
+    /// Whether a store has been in a view. Its sessions may be outdated then, and only this crate may load them.
+    ///
+    /// # Errors
+    /// The store failed.
+    pub async fn is_labelled(store: &Store) -> Result<bool, StoreError> {
+        Ok(store.notes().await?.iter().any(|note| matches!(note, Note::Label(_))))
+    }
+
+    /// `saved` is the text of the file `view`. Nothing happens before [`Self::run`].
+    ///
+    /// # Errors
+    /// The store failed.
+    pub async fn new(parts: Parts, saved: Option<String>) -> Result<Arc<Self>, StartError> {
+        let outgoing = parts.store.copies().cloned().ok_or(StartError::Unsupported)?;
+        let label = parts
+            .store
+            .notes()
+            .await?
+            .into_iter()
+            .find_map(|note| if let Note::Label(label) = note { Some(label) } else { None });
+        let has_sessions = !parts.store.scan_sessions(None, 1, false).await?.items.is_empty();
+        let written = saved.unwrap_or_default();
+        let directory = new_id(&parts.node, parts.network.generation(), format_args!("directory"));
+        let saved = serde_json::from_str(&written).unwrap_or(Saved { directory, ..Saved::default() });
+        // Former members that do not answer may have an earlier version, and their sessions are in no view.
+        let is_upgrade = saved.view.is_none() && label.is_none() && parts.network.misses_member();
+        let (role, service) =
+            if is_upgrade { (Role::Unreplicated, Service::Unreplicated) } else { (Role::Joining, Service::Paused) };
+        parts.network.set_service(service);
+        let state = State {
+            saved,
+            role,
+            service,
+            since: Instant::now(),
+            label,
+            is_loaded: label.is_none(),
+            has_sessions,
+            round: Round::default(),
+            replication: Replication::None,
+            held: BTreeMap::new(),
+            removed: Vec::new(),
+            is_nudged: false,
+            links: (Vec::new(), Instant::now()),
+            lost: Vec::new(),
+            last_saved: None,
+        };
+        let (changed, stepping) = (watch::Sender::new(()), tokio::sync::Mutex::default());
+        let this = Arc::new(Self {
+            parts,
+            outgoing,
+            state: state.into(),
+            changed,
+            written: written.into(),
+            stepping,
+            opening: ().into(),
+        });
+        this.open_replicas().await;
+        Ok(this)
+    }
+
+    /// Runs until `stop`. The workers must have started.
+    pub async fn run(self: Arc<Self>, stop: CancellationToken) {
+        self.update(|state| state.since = Instant::now());
+        let tasks = async {
+            let work = [crate::boxed(self.clone().coordinate()), crate::boxed(self.clone().take_steps())];
+            let upkeep = [crate::boxed(self.clone().replicate()), crate::boxed(self.clone().watch())];
+            work.into_iter().chain(upkeep).collect::<tokio::task::JoinSet<()>>().join_all().await;
+        };
+        stop.run_until_cancelled(tasks).await;
+        self.outgoing.suspend(true); // the rest of the stop waits for no replica
+    }
+
+    /// Completes when the node serves, or knows that it cannot.
+    pub async fn ready(&self) {
+        self.wait_for(|state| (state.service != Service::Paused).then_some(())).await;
+    }
+
+    /// Asks for a view without this node, and waits a moment for it. After [`Departure::Left`], call [`Self::start_alone`].
+    pub async fn depart(self: &Arc<Self>, departure: Departure) {
+        let has_others = self.update(|state| {
+            let has_others =
+                state.role == Role::Member && state.saved.view.as_ref().is_some_and(|view| view.members.len() > 1);
+            if has_others {
+                state.role = Role::Leaving(departure);
+            }
+            has_others
+        });
+        let is_gone = self.wait_for(|state| (!has_others || state.role == Role::Gone).then_some(()));
+        if timeout(timeouts::LEAVE, is_gone).await.is_err() {
+            tracing::info!("no majority has agreed that this node leaves the view");
+        }
+        self.save().await;
+    }
+
+    /// Leaves the view after the workers have ended. A store with anything in it fails over like that of a fenced node.
+    pub async fn stop(self: &Arc<Self>, has_no_sessions: bool) {
+        let has_outbox = self
+            .parts
+            .store
+            .notes()
+            .await
+            .map_or(true, |notes| notes.iter().any(|note| matches!(note, Note::Outbox(_))));
+        let is_idle = {
+            let round = &self.state.lock().round;
+            round.loaded.is_empty() && round.in_doubt.is_empty()
+        };
+        let is_empty = has_no_sessions && !has_outbox && is_idle && self.state.lock().is_loaded;
+        self.depart(Departure::Stopped { is_empty }).await;
+    }
+
+    /// Founds a new cluster with the own store, after this node has left the others.
+    pub async fn start_alone(self: &Arc<Self>, unacknowledged: Vec<crate::router::Outbound>) {
+        let _stepping = self.stepping.lock().await;
+        self.fail_in_doubt(unacknowledged.into_iter().filter_map(|outbound| outbound.ticket).collect());
+        self.update(|state| {
+            let directory = state.saved.directory;
+            (state.saved, state.role, state.since) =
+                (Saved { directory, ..Saved::default() }, Role::Joining, Instant::now());
+            (state.round.pinned, state.round.served, state.has_sessions) = (None, 0, true);
+        });
+        self.parts.network.unpin();
+        self.save().await;
+    }
+
+    /// Gives up an absent node on the order of an operator. Returns whether the view has anything of it.
+    pub fn remove(&self, node: &str, is_trial: bool) -> bool {
+        self.update(|state| {
+            let is_known = state
+                .saved
+                .view
+                .as_ref()
+                .is_some_and(|view| view.member(node).is_some() || view.offline().any(|store| store.node == node));
+            if is_known && !is_trial && !state.removed.iter().any(|removed| removed == node) {
+                state.removed.push(node.to_owned());
+            }
+            is_known
+        })
+    }
+
+    /// Follows the links and the deadlines.
+    async fn watch(self: Arc<Self>) {
+        let (mut links, mut changes) = (self.parts.network.changes(), self.changed.subscribe());
+        loop {
+            self.follow_links();
+            if self.state.lock().role == Role::Fenced {
+                self.rejoin().await;
+            }
+            self.report_alarms();
+            self.delete_replicas().await;
+            if !self.save_is_current() {
+                self.save().await;
+            }
+            let is_calm = self.state.lock().service == Service::Serving;
+            tokio::select! {
+                biased;
+                Ok(()) = links.changed() => {}
+                _ = changes.changed() => {}
+                () = tokio::time::sleep(timeouts::TICK), if !is_calm => {}
+            }
+        }
+    }
+
+    fn save_is_current(&self) -> bool {
+        let mut state = self.state.lock();
+        let number = state.saved.view.as_ref().map(|view| (view.cluster, view.number));
+        std::mem::replace(&mut state.last_saved, number) == number
+    }
+
+    fn follow_links(&self) {
+        let (mut state, now) = (self.state.lock(), linked(&self.parts.network.contacts()));
+        let before = (state.service, state.role);
+        let has_changed = state.links.0 != now;
+        if now.iter().any(|link| !state.links.0.contains(link)) {
+            state.links.1 = Instant::now();
+        }
+        // A copy of a directory must not vote in place of the original.
+        let is_original = |member: &super::view::Member| {
+            member.name != self.name()
+                && member.directory == state.saved.directory
+                && now.contains(&(member.name.clone(), member.generation))
+        };
+        if state.saved.view.as_ref().is_some_and(|view| view.members.iter().any(is_original)) {
+            state.saved.directory = new_id(self.name(), self.parts.network.generation(), format_args!("copy"));
+            state.last_saved = None;
+        }
+        state.links.0 = now;
+        // A process that never was a member needs a new generation too, if its clock was behind.
+        if self.parts.network.is_outlived() {
+            state.role = if matches!(state.role, Role::Leaving(_) | Role::Gone) { Role::Gone } else { Role::Fenced };
+        }
+        state.removed.retain(|removed| {
+            self.parts.network.contacts().iter().all(|contact| contact.name != *removed || !contact.is_linked)
+        });
+        self.update_service(&mut state);
+        if has_changed || before != (state.service, state.role) {
+            self.changed.send_replace(());
+        }
+    }
+
+    /// Gives up everything that this process had as a member. The view decides again what becomes of its store.
+    async fn rejoin(self: &Arc<Self>) {
+        self.outgoing.suspend(true);
+        let _stepping = self.stepping.lock().await;
+        let is_outdated = self.state.lock().label.is_some();
+        if is_outdated {
+            tracing::warn!("this node is no longer in the view: it closes its connections, and joins again");
+            self.parts.host.evict().await;
+            let _ = self.parts.store.flush().await; // a failed store takes no further commits either
+        }
+        self.parts.network.unpin();
+        let left = self.parts.network.renew().await;
+        self.fail_in_doubt(left.into_iter().filter_map(|outbound| outbound.ticket).collect());
+        self.update(|state| {
+            state.is_loaded &= !is_outdated;
+            (state.role, state.since, state.round, state.has_sessions) =
+                (Role::Joining, Instant::now(), Round::default(), true);
+        });
+    }
+
+    fn fail_in_doubt(&self, mut tickets: Vec<crate::router::Ticket>) {
+        tickets.extend(std::mem::take(&mut self.state.lock().round.in_doubt).into_iter().filter_map(|one| one.ticket));
+        self.parts.host.settle_tickets(tickets.into_iter().map(|ticket| (ticket, Outcome::Full)).collect());
+    }
+}

@@ -1,0 +1,53 @@
+//! Every wait of this crate, with its reason.
+
+use std::time::Duration;
+
+/// The waits that the configuration sets.
+#[derive(Clone, Copy, Debug)]
+pub struct Timeouts {
+    /// `cluster.join_timeout`: a starting node waits this long for absent members, and then refuses instead of pausing.
+    pub join: Duration,
+    /// How long a node without a view and without peers waits for a cluster that has a replica of its sessions.
+    pub first_contact: Duration,
+    /// `cluster.peer_timeout`: links open one by one, so nobody is fenced this soon after one has opened.
+    pub links: Duration,
+    /// `cluster.pair_timeout`.
+    pub pair: Duration,
+    /// `cluster.route_grace`: a longer pause becomes a refusal, so that no publisher waits for ever.
+    pub pause: Duration,
+}
+
+/// For a request about the view. It may wait for a disk, and a late answer only delays a decision.
+pub(super) const REQUEST: Duration = Duration::from_secs(2);
+
+/// For a page of sessions or messages, which the workers of a busy node have to process.
+pub(super) const PAGE: Duration = Duration::from_secs(10);
+
+/// A poll waits this long for a step. Meanwhile, the coordinator cannot notice another failure.
+pub(super) const STEP: Duration = Duration::from_millis(200);
+
+/// The pause after an attempt without progress. It doubles, because a cluster may lack its majority for days.
+pub(super) const RETRY: std::ops::RangeInclusive<Duration> = Duration::from_millis(20)..=Duration::from_millis(500);
+
+/// How often a node that is not serving checks its deadlines. A serving node only follows the checks of its links.
+pub(super) const TICK: Duration = Duration::from_millis(50);
+
+/// A link that opens again and again must not delay a fence for longer than this.
+pub(super) const MAX_PATIENCE: Duration = Duration::from_secs(10);
+
+/// A leaving node waits this long for a view without it. The others then fence it.
+pub(super) const LEAVE: Duration = Duration::from_secs(2);
+
+/// While several publishers wait, a piece of the replica takes at least this time, so that it has the changes of more of
+/// them. A piece costs the two nodes as much as ten messages.
+pub(super) const GATHERING: Duration = Duration::from_millis(1);
+
+/// How long a node that has no space for a replica is passed over, and how long a replica that could not be imported is
+/// not offered. Both grow, because each attempt copies a whole store.
+pub(super) const UNFIT: std::ops::RangeInclusive<Duration> = Duration::from_secs(2)..=Duration::from_secs(60);
+
+/// A new replica takes a while, so its absence is no alarm before this.
+pub(super) const NO_REPLICA: Duration = Duration::from_secs(30);
+
+/// How long the loss of a store stays an alarm, so that an operator sees it.
+pub(super) const LOSS_ALARM: Duration = Duration::from_secs(3600);

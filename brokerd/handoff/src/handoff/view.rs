@@ -1,0 +1,159 @@
+//! The view: the only state that the nodes agree on. Pure.
+
+use serde::{Deserialize, Serialize};
+
+use crate::registry::Holder;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct View {
+    /// Names the sequence of views. A forced view begins a new one.
+    pub cluster: u64,
+    /// In milliseconds since 1970.
+    pub founded: u64,
+    /// How many views were forced.
+    pub forced: u32,
+    /// The clusters that this one continues or has absorbed, each with its last known round.
+    pub ancestors: Vec<(u64, u64)>,
+    pub number: u64,
+    /// Rises when the members or the owners change. The cluster then pauses, and takes the steps of `failover`.
+    pub round: u64,
+    /// The last round whose steps are complete.
+    pub served_round: u64,
+    /// Whether a member of this round brings sessions from another cluster.
+    pub is_merge: bool,
+    /// Ordered by name.
+    pub members: Vec<Member>,
+    pub stores: Vec<StoreEntry>,
+    /// Processes that must not act as members any more.
+    pub former: Vec<Former>,
+    /// Stores that are not in the view, and whose sessions nobody has imported. They are merged if they return.
+    pub abandoned: Vec<u64>,
+    /// The nodes whose stores had no current copy in this round.
+    pub lost: Vec<String>,
+}
+
+/// One process of a node.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Member {
+    pub name: String,
+    pub generation: u64,
+    /// Identifies its data directory. The vote belongs to the directory, which remembers the promises.
+    pub directory: u64,
+    /// Identifies the process in message ids.
+    pub origin: u64,
+    pub zone: String,
+    pub is_voter: bool,
+    /// The store that it owns.
+    pub store: u64,
+    /// The round in which it joined.
+    pub joined: u64,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoreEntry {
+    pub id: u64,
+    /// The node that owns it, or owned it last.
+    pub node: String,
+    /// The owner acknowledges nothing that this replica lacks.
+    pub replica: Option<Replica>,
+    /// A copy with fewer commits is outdated.
+    pub commits: u64,
+    /// The member that imports the replica in this round.
+    pub importer: Option<String>,
+    /// Whether it has not served yet.
+    pub is_new: bool,
+    /// Whether it outlives its process.
+    pub is_durable: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Replica {
+    pub node: String,
+    /// Each complete transfer of a store has its own.
+    pub id: u64,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Former {
+    pub name: String,
+    pub generation: u64,
+    pub departure: Departure,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Departure {
+    Fenced,
+    Stopped {
+        is_empty: bool,
+    },
+    /// It goes on alone, with its store.
+    Left,
+}
+
+impl View {
+    #[must_use]
+    pub const fn is_settled(&self) -> bool {
+        self.served_round == self.round
+    }
+
+    #[must_use]
+    pub fn member(&self, name: &str) -> Option<&Member> {
+        self.members.iter().find(|member| member.name == name)
+    }
+
+    #[must_use]
+    pub fn store(&self, id: u64) -> Option<&StoreEntry> {
+        self.stores.iter().find(|store| store.id == id)
+    }
+
+    pub(super) fn process(&self, name: &str, generation: u64) -> Option<&Member> {
+        self.member(name).filter(|member| member.generation == generation)
+    }
+
+    pub(super) fn voters(&self) -> impl Iterator<Item = &Member> {
+        self.members.iter().filter(|member| member.is_voter)
+    }
+
+    pub(super) fn is_majority(&self, has_voted: impl Fn(&Member) -> bool) -> bool {
+        self.voters().filter(|voter| has_voted(voter)).count() * 2 > self.voters().count()
+    }
+
+    pub(super) fn is_owned(&self, store: &StoreEntry) -> bool {
+        self.members.iter().any(|member| member.store == store.id)
+    }
+
+    /// The stores of which no member has a current copy.
+    pub fn offline(&self) -> impl Iterator<Item = &StoreEntry> {
+        self.stores.iter().filter(|store| store.importer.is_none() && !self.is_owned(store))
+    }
+
+    pub(super) fn has_lineage(&self, cluster: u64) -> bool {
+        self.cluster == cluster || self.ancestors.iter().any(|(ancestor, _)| *ancestor == cluster)
+    }
+
+    /// Whether this view follows `other`, which has served nothing since they parted.
+    pub(super) fn follows(&self, other: &Self) -> bool {
+        if self.cluster == other.cluster {
+            return self.number > other.number;
+        }
+        self.ancestors.iter().any(|(cluster, round)| *cluster == other.cluster && other.served_round <= *round)
+    }
+
+    /// When two clusters meet, the one with more forced views stays, or else the older one.
+    pub(super) fn outranks(&self, other: &Self) -> bool {
+        (other.forced, self.founded, self.cluster) < (self.forced, other.founded, other.cluster)
+    }
+
+    /// Whether a peer's view makes sense. Everything else may rely on these properties.
+    pub(super) fn is_valid(&self) -> bool {
+        let is_ordered = self.members.is_sorted_by(|one, next| one.name < next.name);
+        let has_stores = self.members.iter().all(|member| self.store(member.store).is_some());
+        let is_counted = self.served_round <= self.round && self.round <= self.number && self.number < u64::MAX / 2;
+        is_ordered && has_stores && is_counted && self.voters().next().is_some()
+    }
+}
+
+/// An identifier that no other process makes. It is never 0.
+pub(super) fn new_id(node: &str, generation: u64, purpose: std::fmt::Arguments<'_>) -> u64 {
+    Holder::of(&format!("{node}/{generation}/{purpose}")).0
+}

@@ -1,0 +1,289 @@
+//! Connects the crate `handoff` to the workers, the cluster and the data directory.
+
+use std::net::SocketAddr;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use bytes::Bytes;
+use mqtt::message::SharedMessage;
+use platform::watch;
+use store::{Delayed, DiskReplicas, DiskSettings, Op, Receipts, SessionHead};
+
+use super::Foundation;
+use crate::cluster::{self, Answer, Cluster, Process};
+use crate::config::{Backend, Commit, Config, Discovery};
+use crate::datadir::DataDir;
+use crate::handoff::{Contact, Departure, Former, Handoff, Host, Member, Network, Parts, Timeouts};
+use crate::limits;
+use crate::registry::{Boxed, Candidate, Replayed, Service};
+use crate::router::{Outbound, Outcome, Ticket};
+use crate::worker::Workers;
+
+/// A node without any address waits so long for former peers, which dial it once a second.
+const REDIAL_TIME: Duration = Duration::from_millis(1500);
+/// A search for peers may take this long.
+const SEARCH_TIME: Duration = Duration::from_secs(5);
+/// Replicas leave this much more space free than the own store does, so that they give way first.
+const MARGIN: u64 = 64 << 20;
+
+/// Whether the configuration asks for replicas, and the store can have one.
+pub(super) fn are_wanted(config: &Config, base: &Foundation) -> bool {
+    config.persistence.copies > 0
+        && config.cluster.secret.is_some()
+        && base.store.as_ref().is_some_and(|store| store.copies().is_some())
+}
+
+/// Deletes what an earlier configuration or version has left. Without replicas, the store changes unseen by any view, so it
+/// must later join like a new one.
+pub(super) async fn tidy(config: &Config, base: &Foundation) -> anyhow::Result<()> {
+    let directory = base.data.path();
+    let _ = std::fs::remove_dir_all(directory.join("copies")); // version 0.2 kept its replicas there
+    if are_wanted(config, base) {
+        return Ok(());
+    }
+    if let Some(store) = &base.store {
+        let notes: Vec<Op> = store.notes().await?.iter().map(|note| Op::DropNote(note.key())).collect();
+        if !notes.is_empty() {
+            tracing::warn!(
+                "this node had replicas and has none now: it uses its sessions as they are, even if other nodes have later ones"
+            );
+            store.write(notes).await?;
+        }
+    }
+    // Usually neither exists.
+    let _ = std::fs::remove_file(directory.join("view"));
+    let _ = std::fs::remove_dir_all(directory.join("replicas"));
+    Ok(())
+}
+
+/// The text of the file `view`. A damaged one is set aside, and the node fetches the view from its peers.
+pub(super) fn saved_view(data: &DataDir) -> anyhow::Result<Option<String>> {
+    let failed = |error| anyhow::anyhow!("cannot read `view` in `{}`: {error}", data.path().display());
+    match data.view().map_err(failed)? {
+        Some(text) if !Handoff::can_read(&text) => {
+            tracing::error!(
+                "the file `view` in node.data_dir is damaged: renaming it to `view.damaged`, and joining without a vote"
+            );
+            data.set_view_aside().map_err(failed).map(|()| None)
+        }
+        text => Ok(text),
+    }
+}
+
+pub(super) async fn start(
+    config: &Config,
+    base: &Foundation,
+    cluster: &Cluster,
+    saved: Option<String>,
+) -> anyhow::Result<Option<Arc<Handoff>>> {
+    let Some(store) = base.store.clone() else { return Ok(None) };
+    let settings = &config.cluster;
+    let has_addresses = !settings.seeds.is_empty() || !base.data.seeds().is_empty() || !base.data.peers().is_empty();
+    let searches = has_addresses || !matches!(settings.discovery, Discovery::Static);
+    let node = || Box::new(Node { workers: base.workers.clone(), cluster: cluster.clone(), data: base.data.clone() });
+    let parts = Parts {
+        node: base.name.clone(),
+        zone: config.node.zone.clone(),
+        ip: settings.advertise.as_ref().map_or(cluster.local_addr().ip(), SocketAddr::ip),
+        origin: super::glue::origin(&base.name, base.generation),
+        timeouts: Timeouts {
+            join: settings.join_timeout,
+            first_contact: if searches { SEARCH_TIME.max(settings.join_timeout) } else { REDIAL_TIME },
+            links: settings.peer_timeout,
+            pair: settings.pair_timeout,
+            pause: settings.route_grace,
+        },
+        time: base.time,
+        host: node(),
+        network: node(),
+        store,
+        replicas: Arc::new(on_disk(config)),
+        alarms: base.alarms.clone(),
+        counters: base.metrics.block(),
+    };
+    let handoff = Handoff::new(parts, saved).await?;
+    cluster.answer_handoff_with(Arc::new(Answering(Arc::downgrade(&handoff))));
+    Ok(Some(handoff))
+}
+
+fn on_disk(config: &Config) -> DiskReplicas {
+    let (persistence, directory) = (&config.persistence, config.node.data_dir.join("replicas"));
+    let is_durable = persistence.backend == Backend::Disk && persistence.commit != Commit::None;
+    if !is_durable {
+        let _ = std::fs::remove_dir_all(&directory); // they were not synced, and may be incomplete
+    }
+    let reserve = persistence.disk.reserve.unwrap_or_else(|| limits::room_to_leave(&config.node.data_dir));
+    DiskReplicas {
+        settings: DiskSettings { reserve: reserve.saturating_add(reserve.min(MARGIN)), ..DiskSettings::new(directory) },
+        is_durable,
+    }
+}
+
+/// Weak, because `Handoff` has the cluster.
+struct Answering(Weak<Handoff>);
+
+impl Answer for Answering {
+    fn answer(&self, question: Bytes) -> Boxed<'_, Bytes> {
+        match self.0.upgrade() {
+            Some(handoff) => Box::pin(handoff.answer(question)),
+            None => Box::pin(std::future::ready(Bytes::new())),
+        }
+    }
+}
+
+struct Node {
+    workers: Workers,
+    cluster: Cluster,
+    data: Arc<DataDir>,
+}
+
+impl Host for Node {
+    fn save(&self, text: &str) -> Result<(), String> {
+        self.data.save_view(text).map_err(|error| error.to_string())
+    }
+
+    fn quiesce(&self) -> Boxed<'_, ()> {
+        Box::pin(self.workers.quiesce())
+    }
+
+    fn commit(&self) -> Boxed<'_, bool> {
+        Box::pin(self.workers.commit())
+    }
+
+    fn begin_tenure(&self, tenure: u64) -> Boxed<'_, ()> {
+        Box::pin(self.workers.begin_tenure(tenure))
+    }
+
+    fn load_sessions(&self, heads: Vec<SessionHead>, receipts: Arc<Receipts>) -> Boxed<'_, ()> {
+        Box::pin(self.workers.load_sessions(heads, receipts))
+    }
+
+    fn load_delayed(&self, delayed: Vec<Delayed>) -> Boxed<'_, ()> {
+        Box::pin(self.workers.load_delayed(delayed))
+    }
+
+    fn await_routes(&self) -> Boxed<'_, bool> {
+        Box::pin(self.workers.await_routes(self.cluster.route_version()))
+    }
+
+    fn candidates(&self, all: bool) -> Boxed<'_, Vec<Candidate>> {
+        Box::pin(self.workers.candidates(all))
+    }
+
+    fn contest(&self, theirs: Vec<Candidate>, wins_ties: bool, counts_loss: bool) -> Boxed<'_, Vec<Candidate>> {
+        Box::pin(self.workers.contest(theirs, wins_ties, counts_loss))
+    }
+
+    fn concede(&self, losers: Vec<Candidate>, counts_loss: bool) -> Boxed<'_, ()> {
+        Box::pin(self.workers.concede(losers, counts_loss))
+    }
+
+    fn replay(&self, messages: Arc<[Replayed]>) -> Boxed<'_, Vec<(usize, u64)>> {
+        Box::pin(self.workers.replay(messages))
+    }
+
+    fn groups(&self, messages: Vec<SharedMessage>) -> Boxed<'_, Vec<Vec<Arc<str>>>> {
+        Box::pin(self.workers.groups(messages))
+    }
+
+    fn pass_to_groups(&self, messages: Vec<(SharedMessage, Arc<str>, u64)>) -> Boxed<'_, ()> {
+        Box::pin(self.workers.pass_to_groups(messages))
+    }
+
+    fn settle_tickets(&self, tickets: Vec<(Ticket, Outcome)>) {
+        self.workers.settle_tickets(tickets);
+    }
+
+    fn resume(&self, origins: Option<Vec<u64>>) -> Boxed<'_, ()> {
+        Box::pin(self.workers.resume(origins))
+    }
+
+    fn evict(&self) -> Boxed<'_, ()> {
+        Box::pin(self.workers.evict())
+    }
+}
+
+impl Network for Node {
+    fn generation(&self) -> u64 {
+        self.cluster.own_generation()
+    }
+
+    fn contacts(&self) -> Vec<Contact> {
+        let convert =
+            |cluster::Contact {
+                 process: Process { name, generation },
+                 ip,
+                 is_linked,
+                 is_down,
+                 has_ended,
+                 replicates,
+             }| Contact { name, generation, is_linked, is_down, has_ended, ip, replicates };
+        self.cluster.contacts().into_iter().map(convert).collect()
+    }
+
+    fn changes(&self) -> watch::Receiver<u64> {
+        self.cluster.looks()
+    }
+
+    fn is_ready(&self) -> bool {
+        self.cluster.is_ready()
+    }
+
+    fn misses_member(&self) -> bool {
+        self.cluster.misses_member()
+    }
+
+    fn ask<'a>(&'a self, node: &'a str, request: Bytes, deadline: Duration) -> Boxed<'a, Option<Bytes>> {
+        Box::pin(async move { self.cluster.ask_handoff(node, request, deadline).await.ok() })
+    }
+
+    fn set_service(&self, service: Service) {
+        self.cluster.set_service(service);
+        self.workers.follow_service();
+    }
+
+    fn set_members(&self, members: &[Member], former: &[Former]) {
+        let process = |name: &str, generation| Process { name: name.to_owned(), generation };
+        let departure = |departure| match departure {
+            Departure::Fenced => cluster::Departure::Fenced,
+            Departure::Stopped { is_empty } => cluster::Departure::Stopped { is_empty },
+            Departure::Left => cluster::Departure::Left,
+        };
+        let former: Vec<_> =
+            former.iter().map(|one| (process(&one.name, one.generation), departure(one.departure))).collect();
+        self.cluster
+            .set_members(members.iter().map(|member| process(&member.name, member.generation)).collect(), &former);
+    }
+
+    fn set_offline(&self, nodes: Vec<String>) {
+        self.cluster.set_offline(nodes);
+    }
+
+    fn take_in_doubt(&self) -> Vec<(Arc<str>, Outbound)> {
+        self.cluster.take_in_doubt()
+    }
+
+    fn flush_members(&self) -> Boxed<'_, ()> {
+        Box::pin(self.cluster.flush_members())
+    }
+
+    fn retain(&self, message: &SharedMessage, stamp: u64) {
+        self.cluster.retain(message, stamp);
+    }
+
+    fn pin(&self, members: Vec<String>, round: u64, removed: &[String], has_loaded: bool) {
+        self.cluster.claims().pin(members, round, removed, has_loaded);
+    }
+
+    fn unpin(&self) {
+        self.cluster.claims().unpin();
+    }
+
+    fn is_outlived(&self) -> bool {
+        self.cluster.is_outlived()
+    }
+
+    fn renew(&self) -> Boxed<'_, Vec<Outbound>> {
+        Box::pin(self.cluster.renew())
+    }
+}

@@ -1,0 +1,122 @@
+//! The engine of a directory: files on a disk, or the tables that the simulator keeps in their place.
+
+use std::sync::Arc;
+
+use platform::simulation::{self, Change, Tables};
+
+use super::disk::room::Room;
+use super::disk::{Disk, DiskSettings};
+use super::engine::{Engine, Range, Visit};
+use super::keys::Table;
+use super::memory::is_empty;
+use crate::error::StoreError;
+
+#[derive(Debug)]
+pub(super) enum Drive {
+    Real(Box<Disk>),
+    Simulated(Arc<dyn Tables>),
+}
+
+pub(super) enum Batch {
+    Real(<Disk as Engine>::Batch),
+    Simulated(Vec<Change>),
+}
+
+const OWN_BATCH: &str = "a batch belongs to the engine that made it";
+
+impl Drive {
+    pub(super) fn open(settings: &DiskSettings) -> Result<Self, StoreError> {
+        Self::simulated(settings).unwrap_or_else(|| Ok(Self::Real(Box::new(Disk::open(settings)?))))
+    }
+
+    /// See [`Disk::open_again`].
+    pub(super) fn open_again(settings: &DiskSettings, room: Arc<Room>, has_failed: bool) -> Result<Self, StoreError> {
+        let real = || Ok(Self::Real(Box::new(Disk::open_again(settings, room, has_failed)?)));
+        Self::simulated(settings).unwrap_or_else(real)
+    }
+
+    fn simulated(settings: &DiskSettings) -> Option<Result<Self, StoreError>> {
+        let opened = simulation::with(|machine| machine.open_tables(&settings.directory))?;
+        let failed =
+            |error: std::io::Error| StoreError::Open(settings.directory.display().to_string(), error.to_string());
+        Some(opened.map(Self::Simulated).map_err(failed))
+    }
+
+    pub(super) fn is_dead(&self) -> bool {
+        matches!(self, Self::Real(disk) if disk.is_dead())
+    }
+}
+
+impl Engine for Drive {
+    type Batch = Batch;
+
+    fn batch(&self) -> Batch {
+        match self {
+            Self::Real(disk) => Batch::Real(disk.batch()),
+            Self::Simulated(_) => Batch::Simulated(Vec::new()),
+        }
+    }
+
+    fn put(&self, batch: &mut Batch, table: Table, key: &[u8], value: &[u8]) {
+        match (self, batch) {
+            (Self::Real(disk), Batch::Real(batch)) => disk.put(batch, table, key, value),
+            (_, Batch::Simulated(changes)) => changes.push((table as usize, key.into(), Some(value.into()))),
+            _ => unreachable!("{OWN_BATCH}"),
+        }
+    }
+
+    fn remove(&self, batch: &mut Batch, table: Table, key: &[u8]) {
+        match (self, batch) {
+            (Self::Real(disk), Batch::Real(batch)) => disk.remove(batch, table, key),
+            (_, Batch::Simulated(changes)) => changes.push((table as usize, key.into(), None)),
+            _ => unreachable!("{OWN_BATCH}"),
+        }
+    }
+
+    fn commit(&self, batch: Batch, is_durable: bool) -> Result<(), StoreError> {
+        match (self, batch) {
+            (Self::Real(disk), Batch::Real(batch)) => return disk.commit(batch, is_durable),
+            // Like the real engine, this one syncs nothing for an empty batch.
+            (_, Batch::Simulated(changes)) if changes.is_empty() => {}
+            (Self::Simulated(tables), Batch::Simulated(changes)) => tables.commit(changes, is_durable),
+            _ => unreachable!("{OWN_BATCH}"),
+        }
+        Ok(())
+    }
+
+    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
+        match self {
+            Self::Real(disk) => disk.get(table, key),
+            Self::Simulated(tables) => Ok(tables.get(table as usize, key)),
+        }
+    }
+
+    fn scan(&self, table: Table, range: Range<'_>, visit: Visit<'_>) -> Result<(), StoreError> {
+        match self {
+            Self::Real(disk) => return disk.scan(table, range, visit),
+            Self::Simulated(_) if is_empty(range) => {}
+            Self::Simulated(tables) => tables.scan(table as usize, range, visit),
+        }
+        Ok(())
+    }
+
+    fn last_key(&self, table: Table) -> Result<Option<Vec<u8>>, StoreError> {
+        match self {
+            Self::Real(disk) => disk.last_key(table),
+            Self::Simulated(tables) => Ok(tables.last_key(table as usize)),
+        }
+    }
+
+    fn tidy(&self) {
+        if let Self::Real(disk) = self {
+            disk.tidy();
+        }
+    }
+
+    fn has_room(&self) -> bool {
+        match self {
+            Self::Real(disk) => disk.has_room(),
+            Self::Simulated(_) => true,
+        }
+    }
+}

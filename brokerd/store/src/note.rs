@@ -1,0 +1,105 @@
+//! What a replicated store keeps beside its sessions: its identity, the outbox, and proof of the messages that it has.
+//! Only the embedded stores have notes.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use mqtt::MessageId;
+use mqtt::message::SharedMessage;
+
+use crate::record::UnixMillis;
+
+/// The identity of a store in the view of its cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Label {
+    pub cluster: u64,
+    pub store: u64,
+}
+
+/// A message in the outbox. Some of its receivers may still lack it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Unsettled {
+    pub message: SharedMessage,
+    pub expires_at: Option<UnixMillis>,
+    /// The stamp under which the message is retained, or 0.
+    pub retained_at: u64,
+    /// The key of the publisher, or 0.
+    pub publisher: u64,
+    /// Set if the message is for one member of this shared group only.
+    pub group: Option<Box<str>>,
+}
+
+/// The worker that received messages. A client id selects one of `count` workers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Receiver {
+    /// Differs each time that a node loads the store.
+    pub tenure: u64,
+    pub count: u16,
+    pub worker: u16,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Note {
+    Label(Label),
+    Outbox(Unsettled),
+    /// A member of the shared group with this hash has the message.
+    Receipt(MessageId, u64),
+    /// The sessions of a worker have all messages of one outbox up to this one.
+    Watermark(Receiver, MessageId),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum NoteKey {
+    Label,
+    Outbox(MessageId),
+    Receipt(MessageId, u64),
+    /// The origin and the worker of the outbox.
+    Watermark(Receiver, u64, u16),
+}
+
+impl Note {
+    #[must_use]
+    pub fn key(&self) -> NoteKey {
+        match self {
+            Self::Label(_) => NoteKey::Label,
+            Self::Outbox(unsettled) => NoteKey::Outbox(unsettled.message.id),
+            Self::Receipt(id, group) => NoteKey::Receipt(*id, *group),
+            Self::Watermark(receiver, last) => NoteKey::Watermark(*receiver, last.origin, last.worker),
+        }
+    }
+}
+
+/// The messages that the sessions of a store had received when its node failed.
+#[derive(Debug, Default)]
+pub struct Receipts {
+    watermarks: BTreeMap<(u64, u16), Vec<(Receiver, u64)>>,
+    groups: BTreeSet<(u64, u16, u64, u64)>,
+}
+
+impl Receipts {
+    #[must_use]
+    pub fn of(notes: &[Note]) -> Self {
+        let mut receipts = Self::default();
+        for note in notes {
+            match note {
+                Note::Watermark(receiver, last) => {
+                    receipts.watermarks.entry((last.origin, last.worker)).or_default().push((*receiver, last.sequence));
+                }
+                Note::Receipt(id, group) => drop(receipts.groups.insert((id.origin, id.worker, id.sequence, *group))),
+                Note::Label(_) | Note::Outbox(_) => {}
+            }
+        }
+        receipts
+    }
+
+    /// Whether a session has a message. `worker_of` returns the session's worker for a number of workers.
+    pub fn has(&self, id: MessageId, worker_of: impl Fn(u16) -> u16) -> bool {
+        let mut watermarks = self.watermarks.get(&(id.origin, id.worker)).into_iter().flatten();
+        watermarks.any(|(receiver, last)| id.sequence <= *last && worker_of(receiver.count) == receiver.worker)
+    }
+
+    /// The hashes of the shared groups that have a message.
+    pub fn groups(&self, id: MessageId) -> impl Iterator<Item = u64> {
+        let key = |group| (id.origin, id.worker, id.sequence, group);
+        self.groups.range(key(0)..=key(u64::MAX)).map(|receipt| receipt.3)
+    }
+}

@@ -1,0 +1,296 @@
+//! A client: it connects, roams between nodes, retries after refusals, and gives up on a silent node.
+
+mod session;
+
+use self::session::Session;
+use crate::clock::{self, Millis};
+use crate::history::{Form, GROUP, History, Kind, Message};
+use crate::packet::{self, Connect, Version, Will};
+use crate::random::Random;
+use crate::read::{self, Connack, Packet};
+use crate::sockets::Sockets;
+
+const KEEP_ALIVE_SECONDS: u16 = 20;
+const PING_INTERVAL: Millis = 5000;
+const WILL_DELAY_INTERVAL: u8 = 0x18;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Role {
+    Publisher {
+        qos: u8,
+        is_persistent: bool,
+        form: Form,
+    },
+    Subscriber {
+        is_often_offline: bool,
+    },
+    GroupMember,
+    /// Has a will with this delay in seconds, and vanishes at some point.
+    Mortal {
+        will_delay: u32,
+    },
+    /// Reads the retained message of one node.
+    RetainedReader {
+        node: usize,
+    },
+}
+
+/// What the story wants from all clients now.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Pace {
+    Calm,
+    /// Publish and roam more often, because a fault begins or ends.
+    Busy,
+    /// Come online, stay, and publish nothing new.
+    Ending,
+}
+
+/// The world, as far as a client uses it.
+pub(crate) struct Context<'a> {
+    pub(crate) sockets: &'a mut Sockets,
+    pub(crate) history: &'a mut History,
+    pub(crate) nodes: usize,
+    pub(crate) pace: Pace,
+}
+
+pub(crate) struct Client {
+    number: usize,
+    name: String,
+    role: Role,
+    version: Version,
+    random: Random,
+    /// How long it waits for an answer before it tries another node.
+    timeout: Millis,
+    state: State,
+    fate: Fate,
+    session: Session,
+}
+
+enum State {
+    Offline { until: Millis },
+    Online(Connection),
+    Gone,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Fate {
+    Lives,
+    /// Its next accepted connection is the last one.
+    StaysUntilDisconnected,
+    Vanishes,
+}
+
+struct Connection {
+    socket: u64,
+    node: usize,
+    is_accepted: bool,
+    will: Option<usize>,
+    input: Vec<u8>,
+    pinged_at: Millis,
+    /// Since when CONNACK or PINGRESP is due.
+    waits_since: Option<Millis>,
+}
+
+impl Role {
+    const fn is_persistent(self) -> bool {
+        !matches!(self, Self::Publisher { is_persistent: false, .. } | Self::RetainedReader { .. })
+    }
+}
+
+impl Client {
+    pub(crate) fn new(number: usize, name: String, role: Role, mut random: Random) -> Self {
+        let needs_v5 = matches!(role, Role::Mortal { will_delay: 1.. });
+        let version = if needs_v5 || random.one_in(2) { Version::V5 } else { Version::V311 };
+        let (timeout, state) = (random.within(2000..12_000), State::Offline { until: 0 });
+        tracing::info!(client = name, ?role, ?version, "appears");
+        Self { number, name, role, version, random, timeout, state, fate: Fate::Lives, session: Session::default() }
+    }
+
+    /// The client never connects again once it has been accepted.
+    pub(crate) const fn doom(&mut self) {
+        self.fate = if self.random.one_in(2) { Fate::Vanishes } else { Fate::StaysUntilDisconnected };
+    }
+
+    /// What the client still waits for.
+    pub(crate) fn unfinished(&self) -> Option<String> {
+        let what = match &self.state {
+            State::Gone => return None,
+            State::Online(Connection { is_accepted: true, .. }) if self.fate != Fate::Lives => "is still connected",
+            State::Online(Connection { is_accepted: true, .. }) => self.session.unfinished()?,
+            State::Online(_) | State::Offline { .. } => "is not connected",
+        };
+        Some(format!("{} {what}", self.name))
+    }
+
+    /// Acts, and returns the time until the next call.
+    pub(crate) fn tick(&mut self, context: &mut Context<'_>) -> Millis {
+        let now = clock::now();
+        match &self.state {
+            State::Offline { until } if now >= *until || context.pace == Pace::Ending => self.connect(context),
+            State::Online(connection) if connection.waits_since.is_some_and(|since| now > since + self.timeout) => {
+                self.leave("gets no answer", context);
+            }
+            State::Online(Connection { is_accepted: true, .. }) => self.act(context),
+            State::Offline { .. } | State::Online(_) | State::Gone => {}
+        }
+        self.random.within(20..300)
+    }
+
+    fn act(&mut self, context: &mut Context<'_>) {
+        let (roams_one_in, publishes_one_in) = if context.pace == Pace::Busy { (12, 2) } else { (80, 12) };
+        let is_ending = context.pace == Pace::Ending;
+        if self.fate == Fate::Vanishes || (self.fate != Fate::Lives && is_ending) {
+            return self.leave("vanishes", context);
+        }
+        if let Role::Publisher { qos, is_persistent, form } = self.role
+            && !is_ending
+            && self.session.has_room()
+            && self.random.one_in(publishes_one_in)
+        {
+            for _ in 0..self.random.pick(&[1, 1, 1, 3]) {
+                let form = if form == Form::Plain && self.random.one_in(8) { Form::Delayed } else { form };
+                let number = self.note_message(form, qos, is_persistent, context.history);
+                let delay = self.random.within(1..6);
+                self.session.publish(number, delay, &context.history.messages[number], self.version);
+            }
+        }
+        let State::Online(connection) = &mut self.state else { return };
+        if connection.waits_since.is_none() && clock::now() > connection.pinged_at + PING_INTERVAL {
+            (connection.pinged_at, connection.waits_since) = (clock::now(), Some(clock::now()));
+            self.session.output.extend(packet::PINGREQ);
+        }
+        self.flush(context);
+        if !is_ending && self.fate == Fate::Lives && self.random.one_in(roams_one_in) {
+            self.roam(context);
+        }
+    }
+
+    fn note_message(&self, form: Form, qos: u8, is_publisher_persistent: bool, history: &mut History) -> usize {
+        let (publisher, sent_at) = (self.name.clone(), clock::now());
+        history.messages.push(Message {
+            publisher,
+            is_publisher_persistent,
+            form,
+            qos,
+            sent_at,
+            acknowledged_at: None,
+        });
+        history.messages.len() - 1
+    }
+
+    fn connect(&mut self, context: &mut Context<'_>) {
+        let node = if let Role::RetainedReader { node } = self.role { node } else { self.random.index(context.nodes) };
+        let mut connect = Connect::new(self.version, &self.name).keep_alive(KEEP_ALIVE_SECONDS);
+        if self.role.is_persistent() {
+            connect = connect.persistent();
+        }
+        let mut will = None;
+        if let Role::Mortal { will_delay } = self.role {
+            let number = *will.insert(self.note_message(Form::Will, 1, true, context.history));
+            let properties = packet::property_four(WILL_DELAY_INTERVAL, will_delay);
+            connect =
+                connect.will(Will { properties, ..Will::new(&format!("m/will/{}", self.name), &number.to_string()) });
+        }
+        let (socket, now) = (context.sockets.connect(self.number, node), clock::now());
+        tracing::info!(client = self.name, will, "connects to n{}", node + 1);
+        context.sockets.send(socket, Some(connect.encode()));
+        let (input, waits_since) = (Vec::new(), Some(now));
+        self.state =
+            State::Online(Connection { socket, node, is_accepted: false, will, input, pinged_at: now, waits_since });
+    }
+
+    fn roam(&mut self, context: &mut Context<'_>) {
+        match self.random.index(3) {
+            0 => {
+                self.session.output.extend(packet::DISCONNECT);
+                self.flush(context);
+                self.leave("sends DISCONNECT", context);
+            }
+            1 => self.leave("closes its socket", context),
+            _ => self.go_offline("abandons its socket", context),
+        }
+        let is_often_offline = self.role == Role::Subscriber { is_often_offline: true };
+        if is_often_offline || (self.role == Role::GroupMember && self.random.one_in(3)) {
+            self.state = State::Offline { until: clock::now() + self.random.within(2000..25_000) };
+        } else if self.random.one_in(2) {
+            self.connect(context);
+        }
+    }
+
+    fn leave(&mut self, why: &str, context: &mut Context<'_>) {
+        if let State::Online(connection) = &self.state {
+            context.sockets.send(connection.socket, None);
+        }
+        self.go_offline(why, context);
+    }
+
+    fn go_offline(&mut self, why: &str, context: &mut Context<'_>) {
+        let offline = State::Offline { until: clock::now() + self.random.within(0..1000) };
+        let State::Online(connection) = std::mem::replace(&mut self.state, offline) else { return };
+        tracing::info!(client = self.name, "{why} at n{}", connection.node + 1);
+        self.session.output.clear();
+        if connection.is_accepted && self.fate != Fate::Lives {
+            context.history.due_wills.extend(connection.will);
+            self.state = State::Gone;
+        }
+    }
+
+    /// Handles bytes from a node. `None` is the end of the connection.
+    pub(crate) fn receive(&mut self, socket: u64, bytes: Option<Vec<u8>>, context: &mut Context<'_>) {
+        let State::Online(connection) = &mut self.state else { return };
+        if connection.socket != socket {
+            return;
+        }
+        let Some(bytes) = bytes else { return self.go_offline("is disconnected", context) };
+        connection.input.extend(bytes);
+        while let State::Online(connection) = &mut self.state {
+            match read::packet(&connection.input, self.version) {
+                Ok(Some((packet, length))) => {
+                    connection.input.drain(..length);
+                    self.handle(packet, context);
+                }
+                Ok(None) => return self.flush(context),
+                Err(why) => {
+                    context.history.violate(Kind::Protocol, &format!("{} got {why}", self.name));
+                    self.leave("cannot decode a packet", context);
+                }
+            }
+        }
+    }
+
+    fn handle(&mut self, packet: Packet, context: &mut Context<'_>) {
+        let State::Online(connection) = &mut self.state else { return };
+        match packet {
+            Packet::Connack(Connack { code: 0, session_present, .. }) => {
+                (connection.is_accepted, connection.waits_since) = (true, None);
+                tracing::info!(client = self.name, session_present, "is accepted by n{}", connection.node + 1);
+                if let Some(will) = connection.will {
+                    context.history.messages[will].acknowledged_at = Some(clock::now());
+                }
+                if self.session.exists && !session_present {
+                    let text = format!("n{} has no session for {}", connection.node + 1, self.name);
+                    context.history.violate(Kind::SessionLost, &text);
+                }
+                self.session.resume(session_present, self.role, self.version);
+            }
+            Packet::Connack(Connack { code, .. }) => self.leave(&format!("is refused with {code:#04x}"), context),
+            Packet::Disconnect(code) => self.leave(&format!("gets DISCONNECT {code:#04x}"), context),
+            Packet::Pingresp => connection.waits_since = None,
+            packet => {
+                let subscription = if self.role == Role::GroupMember { GROUP } else { &self.name };
+                let _client = tracing::debug_span!("client", name = self.name).entered();
+                if !self.session.handle(packet, self.role, subscription, context.history) {
+                    self.leave("is refused a subscription", context);
+                }
+            }
+        }
+    }
+
+    fn flush(&mut self, context: &Context<'_>) {
+        if let State::Online(connection) = &self.state
+            && !self.session.output.is_empty()
+        {
+            context.sockets.send(connection.socket, Some(std::mem::take(&mut self.session.output)));
+        }
+    }
+}

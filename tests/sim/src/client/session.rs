@@ -1,0 +1,170 @@
+//! A client's side of a session: its subscription, and the exchanges of QoS 1 and 2 in both directions.
+
+use std::collections::BTreeSet;
+
+use super::Role;
+use crate::clock;
+use crate::history::{Arrival, Form, History, Kind, Message};
+use crate::packet::{self, PublishOut, Version, acknowledge};
+use crate::read::{Packet, Publish};
+
+/// A publisher begins no further messages while so many are in flight.
+const WINDOW: usize = 5;
+const PUBACK: u8 = 0x40;
+const PUBREC: u8 = 0x50;
+const PUBREL: u8 = 0x62;
+const PUBCOMP: u8 = 0x70;
+const DUP_FLAG: u8 = 0x08;
+const FIRST_ERROR: u8 = 0x80;
+
+#[derive(Default)]
+pub(super) struct Session {
+    /// Whether a node has accepted this session, and must still have it.
+    pub(super) exists: bool,
+    /// Packets to send.
+    pub(super) output: Vec<u8>,
+    subscription: Subscribing,
+    /// In the order of publishing.
+    in_flight: Vec<InFlight>,
+    /// The packet identifiers of QoS 2 messages whose PUBREL has not arrived.
+    received: BTreeSet<u16>,
+}
+
+#[derive(Default, PartialEq, Eq)]
+enum Subscribing {
+    #[default]
+    No,
+    Requested,
+    Confirmed,
+}
+
+struct InFlight {
+    id: u16,
+    message: usize,
+    /// `None` after PUBREC.
+    publish: Option<Vec<u8>>,
+}
+
+impl Session {
+    pub(super) const fn has_room(&self) -> bool {
+        self.in_flight.len() < WINDOW
+    }
+
+    pub(super) fn unfinished(&self) -> Option<&'static str> {
+        if self.subscription == Subscribing::Requested {
+            Some("waits for SUBACK")
+        } else if !self.in_flight.is_empty() {
+            Some("waits for an acknowledgement")
+        } else {
+            (!self.received.is_empty()).then_some("waits for PUBREL")
+        }
+    }
+
+    /// Sends again what is unacknowledged [MQTT-4.4.0-1], or discards it if the node has no session [MQTT-3.2.2-5].
+    pub(super) fn resume(&mut self, is_present: bool, role: Role, version: Version) {
+        if !is_present {
+            *self = Self::default();
+        }
+        self.exists = role.is_persistent();
+        for InFlight { id, publish, .. } in &mut self.in_flight {
+            publish.iter_mut().for_each(|publish| publish[0] |= DUP_FLAG);
+            self.output.extend(publish.clone().unwrap_or_else(|| acknowledge(PUBREL, *id)));
+        }
+        let filter = match role {
+            Role::Subscriber { .. } | Role::RetainedReader { .. } => "m/#",
+            Role::GroupMember => "$share/group/m/now/+",
+            Role::Publisher { .. } | Role::Mortal { .. } => return,
+        };
+        if self.subscription != Subscribing::Confirmed {
+            self.subscription = Subscribing::Requested;
+            self.output.extend(packet::subscribe(version, 1, &[(filter, 2)]));
+        }
+    }
+
+    /// `delay` is in seconds, and applies to a delayed message.
+    pub(super) fn publish(&mut self, number: usize, delay: u64, message: &Message, version: Version) {
+        // The lowest free identifier, so that a node that remembers one for too long swallows a message.
+        let id = (1..).find(|id| self.in_flight.iter().all(|other| other.id != *id)).expect("a free identifier");
+        let topic = match message.form {
+            Form::Delayed => format!("$delayed/{delay}/m/later/{}", message.publisher),
+            _ => format!("m/now/{}", message.publisher),
+        };
+        tracing::debug!(client = message.publisher, id, topic, "publishes message {number}");
+        let (payload, retain) = (number.to_string(), message.form == Form::Retained);
+        let publish =
+            PublishOut { retain, ..PublishOut::new(&topic, payload.as_bytes(), message.qos, id) }.encode(version);
+        self.output.extend(&publish);
+        self.in_flight.push(InFlight { id, message: number, publish: Some(publish) });
+    }
+
+    /// Returns false if the node has refused the subscription.
+    pub(super) fn handle(&mut self, packet: Packet, role: Role, subscription: &str, history: &mut History) -> bool {
+        match packet {
+            Packet::Suback(_, codes) if codes != [2] => return false,
+            Packet::Suback(..) => {
+                tracing::debug!("has subscribed");
+                self.subscription = Subscribing::Confirmed;
+                if let Role::RetainedReader { node } = role {
+                    history.retained.entry(node).or_default();
+                } else {
+                    history
+                        .subscriptions
+                        .entry(subscription.to_owned())
+                        .or_default()
+                        .confirmed_at
+                        .get_or_insert(clock::now());
+                }
+            }
+            Packet::Publish(publish) => self.take(&publish, role, subscription, history),
+            Packet::Pubrel(id, _) => {
+                tracing::trace!(id, "gets PUBREL");
+                self.received.remove(&id);
+                self.output.extend(acknowledge(PUBCOMP, id));
+            }
+            Packet::Puback(id, code) => self.acknowledged(id, code, history),
+            Packet::Pubrec(id, code) => self.acknowledged(id, code, history),
+            Packet::Pubcomp(id, code) => {
+                tracing::trace!(id, code, "gets PUBCOMP");
+                self.in_flight.retain(|flight| flight.id != id || flight.publish.is_some());
+            }
+            other => history.violate(Kind::Protocol, &format!("{subscription} got {other:?}")),
+        }
+        true
+    }
+
+    fn acknowledged(&mut self, id: u16, code: u8, history: &mut History) {
+        let Some(place) = self.in_flight.iter().position(|flight| flight.id == id) else {
+            return history.violate(Kind::Protocol, &format!("packet {id} was acknowledged, but is not in flight"));
+        };
+        let number = self.in_flight[place].message;
+        tracing::debug!(id, code, "gets the acknowledgement of message {number}");
+        let message = &mut history.messages[number];
+        if code < FIRST_ERROR {
+            message.acknowledged_at.get_or_insert(clock::now());
+        }
+        if code < FIRST_ERROR && message.qos == 2 {
+            self.in_flight[place].publish = None;
+            self.output.extend(acknowledge(PUBREL, id));
+        } else {
+            self.in_flight.remove(place);
+        }
+    }
+
+    fn take(&mut self, publish: &Publish, role: Role, subscription: &str, history: &mut History) {
+        let Publish { id, qos, dup, retain, .. } = *publish;
+        let is_new = qos < 2 || self.received.insert(id);
+        if qos > 0 {
+            self.output.extend(acknowledge(if qos == 1 { PUBACK } else { PUBREC }, id));
+        }
+        let message = publish.text().parse().expect("the number of a message");
+        tracing::debug!(id, qos, dup, retain, is_new, "gets message {message}");
+        match role {
+            Role::RetainedReader { node } if retain => drop(history.retained.insert(node, Some(message))),
+            Role::Subscriber { .. } | Role::GroupMember if is_new && !retain => {
+                let arrival = Arrival { message, at: clock::now(), has_dup_flag: dup };
+                history.subscriptions.entry(subscription.to_owned()).or_default().arrivals.push(arrival);
+            }
+            _ => {}
+        }
+    }
+}

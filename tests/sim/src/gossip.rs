@@ -1,0 +1,124 @@
+//! A model of chitchat, which supplies each node's list of members. News spreads from node to node in rounds, as far as
+//! the network carries it. A member is alive from its second heartbeat on, until its heartbeats stop.
+
+use std::collections::BTreeMap;
+
+use platform::simulation::Member;
+use platform::watch;
+
+use crate::agenda::{Agenda, Event};
+use crate::clock::{self, Millis};
+use crate::network::node_at;
+use crate::random::Random;
+
+/// The default of `cluster.gossip_interval`, and the silence after which gossip then reports a death.
+const INTERVAL: Millis = 1000;
+const SILENCE: Millis = 12_000;
+/// A node contacts a new member after this time, to get its second heartbeat.
+const GREETING_DELAY: Millis = 50;
+
+pub(crate) struct Gossip {
+    agenda: Agenda,
+    random: Random,
+    /// `None` for a node that does not gossip.
+    views: Vec<Option<View>>,
+}
+
+struct View {
+    known: BTreeMap<usize, Known>,
+    list: watch::Sender<Vec<Member>>,
+}
+
+#[derive(Clone)]
+struct Known {
+    member: Member,
+    heartbeat: u64,
+    /// When the heartbeat last rose. `None` after the first one.
+    heard_at: Option<Millis>,
+}
+
+impl Gossip {
+    pub(crate) fn new(nodes: usize, agenda: Agenda, mut random: Random) -> Self {
+        (0..nodes).for_each(|node| agenda.add(random.within(0..INTERVAL), Event::GossipRound { node }));
+        Self { agenda, random, views: (0..nodes).map(|_| None).collect() }
+    }
+
+    pub(crate) fn start(&mut self, node: usize, member: Member) -> watch::Receiver<Vec<Member>> {
+        let (list, lists) = watch::channel(vec![member.clone()]);
+        self.views[node] = Some(View { known: [(node, Known { member, heartbeat: 0, heard_at: None })].into(), list });
+        lists
+    }
+
+    pub(crate) fn stop(&mut self, node: usize) {
+        self.views[node] = None;
+    }
+
+    pub(crate) fn publish(&mut self, node: usize, key: &str, value: String, is_urgent: bool) {
+        let Some(view) = &mut self.views[node] else { return };
+        view.own(node).member.keys.insert(key.to_owned(), value);
+        view.announce(node);
+        if is_urgent {
+            view.others(node, true).into_iter().for_each(|to| self.contact(node, to));
+        }
+    }
+
+    pub(crate) fn contact(&mut self, from: usize, to: usize) {
+        self.agenda.add(clock::now() + self.random.within(2..20), Event::GossipExchange { from, to });
+    }
+
+    /// Contacts one live member and one dead one.
+    pub(crate) fn round(&mut self, node: usize, is_running: bool) {
+        self.agenda.add(clock::now() + INTERVAL, Event::GossipRound { node });
+        let Some(view) = self.views[node].as_mut().filter(|_| is_running) else { return };
+        view.announce(node);
+        for others in [view.others(node, true), view.others(node, false)] {
+            if !others.is_empty() {
+                let to = self.random.pick(&others);
+                self.contact(node, to);
+            }
+        }
+    }
+
+    /// Gives `to` everything that `from` knows.
+    pub(crate) fn tell(&mut self, from: usize, to: usize) {
+        let Some(sender) = &mut self.views[from] else { return };
+        sender.own(from).heartbeat += 1;
+        let news = sender.known.clone();
+        let Some(view) = &mut self.views[to] else { return };
+        let version = |known: &Known| (known.member.generation, known.heartbeat);
+        for (node, new) in news.into_iter().filter(|(node, _)| *node != to) {
+            let heard_at = match view.known.get(&node) {
+                Some(old) if version(old) >= version(&new) => continue,
+                Some(old) if old.member.generation == new.member.generation => Some(clock::now()),
+                _ => {
+                    self.agenda.add(clock::now() + GREETING_DELAY, Event::GossipExchange { from: to, to: node });
+                    None
+                }
+            };
+            view.known.insert(node, Known { heard_at, ..new });
+        }
+        view.announce(to);
+    }
+}
+
+impl View {
+    fn own(&mut self, node: usize) -> &mut Known {
+        self.known.get_mut(&node).expect("a node knows itself")
+    }
+
+    fn others(&self, node: usize, is_alive: bool) -> Vec<usize> {
+        let members = self.known.values().map(|known| &known.member).filter(|member| member.is_alive == is_alive);
+        members.map(|member| node_at(member.address)).filter(|other| *other != node).collect()
+    }
+
+    fn announce(&mut self, own: usize) {
+        let now = clock::now();
+        for (node, known) in &mut self.known {
+            known.member.is_alive = *node == own || known.heard_at.is_some_and(|at| now < at + SILENCE);
+        }
+        let members = || self.known.values().map(|known| &known.member);
+        if !members().eq(self.list.borrow().iter()) {
+            self.list.send_replace(members().cloned().collect());
+        }
+    }
+}

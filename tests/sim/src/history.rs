@@ -1,0 +1,87 @@
+//! What the clients have done and seen.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use crate::clock::{self, Millis};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Kind {
+    /// An acknowledged message did not reach a subscription.
+    Lost,
+    Duplicate,
+    SessionLost,
+    Order,
+    WillLost,
+    Retained,
+    NoRecovery,
+    /// A client could not finish although the cluster had recovered.
+    Stuck,
+    Protocol,
+    /// A node panicked, ended by itself, or never let time pass.
+    Crash,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Violation {
+    pub kind: Kind,
+    pub text: String,
+}
+
+/// The payload of a message is its index in [`History::messages`].
+#[derive(Clone, Debug)]
+pub(crate) struct Message {
+    pub(crate) publisher: String,
+    pub(crate) is_publisher_persistent: bool,
+    pub(crate) form: Form,
+    pub(crate) qos: u8,
+    pub(crate) sent_at: Millis,
+    /// When PUBACK or PUBREC reported success. For a will, when CONNACK did.
+    pub(crate) acknowledged_at: Option<Millis>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Form {
+    Plain,
+    Retained,
+    Delayed,
+    Will,
+}
+
+/// A subscription of one client, or a shared one.
+#[derive(Debug, Default)]
+pub(crate) struct Subscription {
+    pub(crate) confirmed_at: Option<Millis>,
+    pub(crate) arrivals: Vec<Arrival>,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Arrival {
+    pub(crate) message: usize,
+    pub(crate) at: Millis,
+    pub(crate) has_dup_flag: bool,
+}
+
+/// The name of the shared subscription. It gets neither wills nor delayed messages.
+pub(crate) const GROUP: &str = "group";
+
+#[derive(Debug, Default)]
+pub(crate) struct History {
+    pub(crate) messages: Vec<Message>,
+    pub(crate) subscriptions: BTreeMap<String, Subscription>,
+    /// The wills of the last connections of clients that never return.
+    pub(crate) due_wills: Vec<usize>,
+    /// The retained message that each node had at the end.
+    pub(crate) retained: BTreeMap<usize, Option<usize>>,
+    /// From each fault to the recovery.
+    pub(crate) faults: Vec<Range<Millis>>,
+    /// Those that are evident when they happen.
+    pub(crate) violations: Vec<Violation>,
+}
+
+impl History {
+    pub(crate) fn violate(&mut self, kind: Kind, text: &str) {
+        tracing::error!(?kind, "{text}");
+        self.violations.push(Violation { kind, text: format!("at {}, {text}", clock::seconds(clock::now())) });
+    }
+}

@@ -1,0 +1,65 @@
+//! Plays one seed with its log, or a range of seeds.
+
+use std::io::Write;
+use std::ops::Range;
+use std::process::ExitCode;
+
+use parking_lot::Mutex;
+use sim::{Kind, Outcome};
+
+const USAGE: &str = "\
+usage: sim SEED                   prints the story and its log; RUST_LOG filters it (default: info)
+       sim FIRST..END [THREADS]   prints one line for each seed that fails";
+
+fn main() -> ExitCode {
+    let arguments: Vec<String> = std::env::args().skip(1).collect();
+    let has_passed = match arguments.as_slice() {
+        [seed] if !seed.contains("..") => seed.parse().ok().map(one),
+        [seeds] => range(seeds).map(|seeds| many(seeds, 1)),
+        [seeds, threads] => range(seeds)
+            .zip(threads.parse().ok().filter(|count| *count > 0))
+            .map(|(seeds, threads)| many(seeds, threads)),
+        _ => None,
+    };
+    let Some(has_passed) = has_passed else {
+        eprintln!("{USAGE}");
+        return ExitCode::from(2);
+    };
+    ExitCode::from(u8::from(!has_passed))
+}
+
+fn range(text: &str) -> Option<Range<u64>> {
+    let (first, end) = text.split_once("..")?;
+    Some(first.parse().ok()?..end.parse().ok()?)
+}
+
+fn one(seed: u64) -> bool {
+    let outcome = sim::run(seed, Some(&std::env::var("RUST_LOG").unwrap_or_else(|_| "info".to_owned())));
+    let violations = outcome.violations.iter().map(|violation| format!("{:?}: {}", violation.kind, violation.text));
+    let lines = [outcome.story.clone()].into_iter().chain(outcome.log.clone()).chain(violations);
+    let mut output = std::io::stdout().lock();
+    let _ = lines.chain([outcome.to_string()]).try_for_each(|line| writeln!(output, "{line}")); // `head` may have gone
+    outcome.violations.is_empty()
+}
+
+fn many(seeds: Range<u64>, threads: usize) -> bool {
+    let outcomes = Mutex::new(Vec::new());
+    sim::run_all(seeds, threads, |outcome| {
+        if !outcome.violations.is_empty() {
+            println!("{outcome}");
+        }
+        outcomes.lock().push(outcome);
+    });
+    let outcomes = outcomes.into_inner();
+    let sum = |of: fn(&Outcome) -> usize| outcomes.iter().map(of).sum::<usize>();
+    let failed = sum(|outcome| usize::from(!outcome.violations.is_empty()));
+    println!(
+        "{failed} of {} seeds failed, {} with lost messages ({} messages acknowledged, {} delivered, {} s of virtual time)",
+        outcomes.len(),
+        sum(|outcome| usize::from(outcome.violations.iter().any(|violation| violation.kind == Kind::Lost))),
+        sum(|outcome| outcome.acknowledged),
+        sum(|outcome| outcome.deliveries),
+        sum(|outcome| outcome.virtual_time.as_secs() as usize),
+    );
+    failed == 0
+}

@@ -1,0 +1,204 @@
+//! The process of a node. It has its own paused runtime, so a pause or a kill reaches all of its tasks, whoever spawned
+//! them.
+//!
+//! A runtime does not tell when its next timer is due. So an idle process runs in steps of up to [`LONGEST_STEP`]. Its
+//! timers fire on time by its own clock, and what it sends then may take up to one step longer to arrive.
+
+use std::cell::RefCell;
+use std::path::Path;
+use std::rc::Rc;
+use std::time::Duration;
+
+use brokerd::broker::{Broker, Given};
+use brokerd::config::{self, Config, Sources};
+use platform::simulation;
+use tokio::runtime::{Builder, Runtime};
+use tokio::sync::Notify;
+use tokio::task::LocalSet;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use crate::clock::{self, Millis};
+use crate::machine::Machine;
+use crate::{log, network};
+
+const LONGEST_STEP: Millis = 48;
+
+/// The defaults, with `disk` and two workers.
+pub(crate) fn configure(node: usize, nodes: usize, directory: &Path) -> Config {
+    let at = directory.display();
+    let seeds: Vec<String> = (0..nodes).map(|seed| format!("\"{}\"", network::address(seed))).collect();
+    let set = vec![
+        format!("node.data_dir={at}/data"),
+        "node.workers=2".into(),
+        "node.max_memory=1GiB".into(),
+        format!("admin.listen=unix:{at}/admin.sock"),
+        format!("listeners.unix.default.socket={at}/mqtt.sock"),
+        "listeners.unix.default.allow_anonymous=true".into(),
+        "persistence.backend=disk".into(),
+        "persistence.disk.reserve=0".into(),
+        "persistence.queue_depth=100000".into(),
+        "sys.interval=0s".into(),
+        format!("cluster.bind={}", network::address(node)),
+        format!("cluster.seeds=[{}]", seeds.join(",")),
+        "cluster.secret=only-for-simulated-nodes".into(),
+    ];
+    let sources = Sources {
+        set,
+        node_name: Some(format!("n{}", node + 1)),
+        machine: config::Machine::here(),
+        ..Sources::default()
+    };
+    config::load(&sources).unwrap_or_else(|problems| panic!("{problems:?}"))
+}
+
+pub(crate) struct Process {
+    tasks: LocalSet,
+    runtime: Runtime,
+    machine: Rc<Machine>,
+    control: Rc<Control>,
+    time: Millis,
+    /// When it runs next. `None` during a pause.
+    due: Option<Millis>,
+    step: Millis,
+}
+
+#[derive(Default)]
+struct Control {
+    terminate: CancellationToken,
+    check: Notify,
+    /// The answer to the last check: whether the node has recovered, or why not.
+    health: RefCell<Option<Result<(), String>>>,
+    exit: RefCell<Option<Result<(), String>>>,
+}
+
+impl Process {
+    pub(crate) fn start(config: Rc<Config>, machine: impl FnOnce((Instant, Millis)) -> Machine) -> Self {
+        // Only the management API needs I/O, and nobody connects to it.
+        let runtime = Builder::new_current_thread().enable_all().start_paused(true).build().expect("a runtime");
+        let time = clock::now();
+        let machine = Rc::new(machine((runtime.block_on(async { Instant::now() }), time)));
+        let (tasks, control) = (LocalSet::new(), Rc::new(Control::default()));
+        let own = control.clone();
+        tasks.spawn_local(async move { own.exit.replace(Some(Box::pin(serve(&config, &own)).await)) });
+        Self { tasks, runtime, machine, control, time, due: Some(time + 1), step: 1 }
+    }
+
+    pub(crate) const fn due(&self) -> Option<Millis> {
+        self.due
+    }
+
+    /// Runs the process up to the time of the world. Returns whether it ran.
+    pub(crate) fn catch_up(&mut self) -> bool {
+        let now = clock::now();
+        if self.due.is_none() || self.time >= now {
+            return false;
+        }
+        let until = self.machine.instant(now);
+        self.enter(|| self.tasks.block_on(&self.runtime, async { tokio::time::sleep_until(until).await }));
+        let synced_at = self.machine.disk.borrow().synced_at();
+        self.step = if synced_at >= now { synced_at - now + 1 } else { (self.step * 4).min(LONGEST_STEP) };
+        (self.time, self.due) = (now, Some(now + self.step));
+        true
+    }
+
+    /// Lets the process handle new input at once.
+    pub(crate) fn wake(&mut self) {
+        (self.due, self.step) = (self.due.map(|_| clock::now() + 1), 1);
+    }
+
+    /// The same for input that starts no short timer.
+    pub(crate) fn wake_briefly(&mut self) {
+        self.due = self.due.map(|_| clock::now() + 1);
+    }
+
+    pub(crate) fn wake_workers(&mut self) {
+        self.machine.workers.borrow().iter().for_each(|worker| worker.notify_one());
+        self.wake();
+    }
+
+    pub(crate) const fn pause(&mut self) {
+        self.due = None;
+    }
+
+    pub(crate) fn resume(&mut self) {
+        let now = clock::now();
+        self.enter(|| self.runtime.block_on(tokio::time::advance(Duration::from_millis(now - self.time))));
+        (self.time, self.due, self.step) = (now, Some(now + 1), 1);
+    }
+
+    /// Like SIGTERM.
+    pub(crate) fn terminate(&mut self) {
+        self.control.terminate.cancel();
+        self.wake();
+    }
+
+    /// Asks for [`Self::health`], which is `None` until the node has answered.
+    pub(crate) fn check(&mut self) {
+        self.control.health.take();
+        self.control.check.notify_one();
+        self.wake();
+    }
+
+    pub(crate) fn health(&self) -> Option<Result<(), String>> {
+        self.control.health.borrow().clone()
+    }
+
+    /// The result of `main`, once it has returned.
+    pub(crate) fn exit(&self) -> Option<Result<(), String>> {
+        self.control.exit.borrow().clone()
+    }
+
+    /// Drops all tasks. The caller must undo what their destructors do to the disk.
+    pub(crate) fn end(self) {
+        let handle = self.runtime.handle().clone();
+        let _clock = handle.enter();
+        log::set_node(self.machine.node);
+        simulation::enter(self.machine, || drop((self.tasks, self.runtime)));
+    }
+
+    fn enter(&self, work: impl FnOnce()) {
+        log::set_node(self.machine.node);
+        simulation::enter(self.machine.clone(), work);
+    }
+}
+
+/// What `brokerd::program` does.
+async fn serve(config: &Config, control: &Control) -> Result<(), String> {
+    let given = Given { memory: Some(Box::new(|| None)), ..Given::default() };
+    let broker = tokio::select! {
+        biased;
+        broker = Broker::start_with(config, given, |_| {}) => broker.map_err(|error| format!("{error:#}"))?,
+        () = control.terminate.cancelled() => return Ok(()),
+    };
+    let answer_checks = async {
+        loop {
+            control.check.notified().await;
+            control.health.replace(Some(health(&broker).await));
+        }
+    };
+    let failure = tokio::select! {
+        biased;
+        () = control.terminate.cancelled() => None,
+        why = broker.failed() => Some(why),
+        never = answer_checks => never,
+    };
+    if failure.is_none() {
+        broker.drain_before_stop(config.node.drain_on_stop).await;
+    }
+    broker.stop().await;
+    failure.map_or(Ok(()), Err)
+}
+
+/// The manual's condition for a node that has recovered.
+async fn health(broker: &Broker) -> Result<(), String> {
+    broker.status().why_not_ready().map_or(Ok(()), Err)?;
+    let metrics = broker.status().figures().await;
+    for (name, wanted) in [("store.copies", 1), ("cluster.away.messages", 0)] {
+        let value = metrics.iter().find(|metric| metric.name == name).map(|metric| metric.value);
+        if value != Some(wanted) {
+            return Err(format!("{name} is {value:?}"));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,199 @@
+//! Plays a story: starts the cluster and its clients, causes one fault at a time, and lets the clients finish.
+
+use std::path::Path;
+
+use crate::check;
+use crate::client::{Pace, Role};
+use crate::clock::{self, Millis};
+use crate::disk::{Crash, Image};
+use crate::history::{Form, History, Kind};
+use crate::network::Path as NetworkPath;
+use crate::node::Process;
+use crate::random::Random;
+use crate::story::{Fault, FaultKind, Story};
+use crate::world::World;
+
+/// From the end of a fault. Twice the default of `cluster.route_grace`, the longest wait of a node.
+const RECOVERY_TIMEOUT: Millis = 120_000;
+/// For the clients to get their last messages, and for a node to stop.
+const FINISH_TIMEOUT: Millis = 90_000;
+const POLL_INTERVAL: Millis = 700;
+/// Clients are busy for this time before and after a fault begins or ends.
+const BUSY_TIME: Millis = 600;
+
+struct Play {
+    world: World,
+    random: Random,
+}
+
+pub(crate) fn play(story: &Story, root: &Path, mut random: Random) -> History {
+    let mut play = Play { world: World::new(story.nodes, root, random.fork()), random };
+    play.start_all(1000);
+    if play.recover() {
+        play.add_clients();
+        if story.faults.iter().enumerate().all(|(number, fault)| play.survive(number, *fault)) {
+            play.finish();
+        } else {
+            // Without a recovery, a missing message may still be waiting.
+            play.world.history.subscriptions.values_mut().for_each(|subscription| subscription.confirmed_at = None);
+        }
+    }
+    std::mem::take(&mut play.world.history)
+}
+
+impl Play {
+    /// Starts the nodes in a random order, within `time`.
+    fn start_all(&mut self, time: Millis) {
+        let mut waiting: Vec<usize> = (0..self.world.nodes.len()).collect();
+        let longest = time / waiting.len() as u64 + 1;
+        while !waiting.is_empty() {
+            self.world.run_for(self.random.within(0..longest));
+            self.world.start(waiting.swap_remove(self.random.index(waiting.len())));
+        }
+    }
+
+    fn add_clients(&mut self) {
+        let form = self.random.pick(&[Form::Plain, Form::Retained]);
+        let clean = Role::Publisher { qos: self.random.pick(&[1, 2]), is_persistent: false, form: Form::Plain };
+        for (name, role) in [
+            ("online", Role::Subscriber { is_often_offline: false }),
+            ("offline", Role::Subscriber { is_often_offline: true }),
+            ("member1", Role::GroupMember),
+            ("member2", Role::GroupMember),
+            ("qos1", Role::Publisher { qos: 1, is_persistent: true, form }),
+            ("qos2", Role::Publisher { qos: 2, is_persistent: true, form: Form::Plain }),
+            ("clean", clean),
+        ] {
+            self.world.add_client(name, role);
+        }
+    }
+
+    /// Returns whether the cluster has recovered.
+    fn survive(&mut self, number: usize, fault: Fault) -> bool {
+        let will_delay = self.random.pick(&[0, 0, 2, 8]);
+        let mortal = self.world.add_client(&format!("mortal{number}"), Role::Mortal { will_delay });
+        self.world.run_for(self.random.within(500..1500));
+        let snapshot = self.world.nodes[fault.node].disk.borrow().image(Crash::Machine);
+        self.world.run_for(self.random.within(500..2000));
+        self.world.clients[mortal].doom();
+        self.be_busy(BUSY_TIME);
+        if self.random.one_in(4) {
+            self.world.add_client(&format!("late{number}"), Role::Subscriber { is_often_offline: false });
+        }
+
+        tracing::warn!("fault: {fault}");
+        let began = clock::now();
+        self.begin(fault);
+        let busy = BUSY_TIME.min(fault.lasts);
+        self.be_busy(busy);
+        self.world.run_for(fault.lasts - busy);
+        tracing::warn!("the fault ends");
+        self.end(fault, snapshot);
+        self.be_busy(BUSY_TIME);
+        let has_recovered = self.recover();
+        self.world.history.faults.push(began..clock::now());
+        has_recovered
+    }
+
+    fn be_busy(&mut self, time: Millis) {
+        self.world.pace = Pace::Busy;
+        self.world.run_for(time);
+        self.world.pace = Pace::Calm;
+    }
+
+    fn begin(&mut self, Fault { kind, node, peer, .. }: Fault) {
+        let (world, cut) = (&mut self.world, NetworkPath { is_cut: true, delay: 0 });
+        let both_ways = |peer, path| {
+            world.network.set_path(node, peer, path);
+            world.network.set_path(peer, node, path);
+        };
+        match kind {
+            FaultKind::Kill | FaultKind::EmptyDisk | FaultKind::OldDisk => world.crash(node, Crash::Process),
+            FaultKind::MachineFailure => world.crash(node, Crash::Machine),
+            FaultKind::PowerCut => (0..world.nodes.len()).for_each(|node| world.crash(node, Crash::Machine)),
+            FaultKind::Pause => world.with_process(node, Process::pause),
+            FaultKind::Sigterm => world.with_process(node, Process::terminate),
+            FaultKind::Isolation => {
+                (0..world.nodes.len()).filter(|peer| *peer != node).for_each(|peer| both_ways(peer, cut))
+            }
+            FaultKind::BrokenLink => both_ways(peer, cut),
+            FaultKind::OneWayLoss => world.network.set_path(node, peer, cut),
+            FaultKind::SlowLink => both_ways(peer, NetworkPath { is_cut: false, delay: self.random.within(50..1500) }),
+        }
+    }
+
+    fn end(&mut self, Fault { kind, node, lasts, .. }: Fault, snapshot: Image) {
+        match kind {
+            FaultKind::Kill | FaultKind::MachineFailure => self.world.start(node),
+            FaultKind::EmptyDisk | FaultKind::OldDisk => {
+                let image = if kind == FaultKind::OldDisk { snapshot } else { Image::default() };
+                self.world.nodes[node].disk.borrow_mut().restore(image);
+                self.world.start(node);
+            }
+            FaultKind::PowerCut => self.start_all(2 * lasts),
+            FaultKind::Pause => self.world.with_process(node, Process::resume),
+            FaultKind::Sigterm => {
+                self.wait(FINISH_TIMEOUT, Kind::Crash, |world| {
+                    world.nodes[node].process.as_ref().map(|_| format!("n{} does not stop", node + 1))
+                });
+                self.world.crash(node, Crash::Process);
+                self.world.start(node);
+            }
+            FaultKind::Isolation | FaultKind::BrokenLink | FaultKind::OneWayLoss | FaultKind::SlowLink => {
+                for peer in 0..self.world.nodes.len() {
+                    self.world.network.set_path(node, peer, NetworkPath::default());
+                    self.world.network.set_path(peer, node, NetworkPath::default());
+                }
+            }
+        }
+    }
+
+    /// Runs until nothing is `pending`. Returns false, and reports what is pending, after `timeout`.
+    fn wait(&mut self, timeout: Millis, kind: Kind, mut pending: impl FnMut(&mut World) -> Option<String>) -> bool {
+        let deadline = clock::now() + timeout;
+        while let Some(what) = pending(&mut self.world) {
+            if clock::now() > deadline {
+                self.world.history.violate(kind, &what);
+                return false;
+            }
+            self.world.run_for(POLL_INTERVAL);
+        }
+        true
+    }
+
+    /// Waits until all nodes are healthy in several checks in a row, because a node may not have noticed the fault yet.
+    fn recover(&mut self) -> bool {
+        let mut healthy_checks = 0;
+        let has_recovered = self.wait(RECOVERY_TIMEOUT, Kind::NoRecovery, |world| {
+            (0..world.nodes.len()).for_each(|node| world.with_process(node, Process::check));
+            world.run_for(100);
+            let trouble = world.nodes.iter().enumerate().find_map(|(number, node)| {
+                let health = node.process.as_ref().map_or(Some(Err("it has ended".to_owned())), Process::health);
+                let why = health.unwrap_or_else(|| Err("it does not answer".to_owned())).err()?;
+                Some(format!("n{} has not recovered: {why}", number + 1))
+            });
+            trouble.iter().for_each(|trouble| tracing::debug!("{trouble}"));
+            healthy_checks = if trouble.is_some() { 0 } else { healthy_checks + 1 };
+            trouble.or_else(|| (healthy_checks < 3).then(|| "the nodes do not stay healthy".to_owned()))
+        });
+        tracing::warn!(has_recovered, "the wait for the recovery ends");
+        has_recovered
+    }
+
+    fn finish(&mut self) {
+        let unfinished = |world: &mut World| world.clients.iter().find_map(|client| client.unfinished());
+        self.world.run_for(1000);
+        self.world.pace = Pace::Ending;
+        let deadline = clock::now() + FINISH_TIMEOUT;
+        while clock::now() < deadline
+            && (unfinished(&mut self.world).is_some() || !check::missing(&self.world.history).is_empty())
+        {
+            self.world.run_for(POLL_INTERVAL);
+        }
+        for node in 0..self.world.nodes.len() {
+            self.world.add_client(&format!("reader{}", node + 1), Role::RetainedReader { node });
+        }
+        self.world.run_for(2000); // duplicates may still arrive
+        self.wait(10_000, Kind::Stuck, unfinished);
+    }
+}

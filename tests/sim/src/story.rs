@@ -1,0 +1,101 @@
+//! The plan of a run: the size of the cluster, and its faults.
+
+use std::fmt;
+
+use crate::clock::{Millis, seconds};
+use crate::random::Random;
+
+/// Two nodes that do not hear each other for longer may both serve, and lose messages by design.
+const LONGEST_SPLIT_OF_PAIR: Millis = 15_000;
+const LONGEST_FAULT: Millis = 30_000;
+
+#[derive(Debug)]
+pub(crate) struct Story {
+    pub(crate) nodes: usize,
+    pub(crate) faults: Vec<Fault>,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Fault {
+    pub(crate) kind: FaultKind,
+    pub(crate) node: usize,
+    /// The other end of a link.
+    pub(crate) peer: usize,
+    pub(crate) lasts: Millis,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum FaultKind {
+    Kill,
+    MachineFailure,
+    Pause,
+    Isolation,
+    BrokenLink,
+    /// What the node sends to its peer is lost.
+    OneWayLoss,
+    SlowLink,
+    /// The node is killed, and returns without its data.
+    EmptyDisk,
+    /// The node is killed, and returns with a snapshot from before the clients' latest work.
+    OldDisk,
+    /// All machines fail, and start at different times.
+    PowerCut,
+    Sigterm,
+}
+
+impl Story {
+    pub(crate) fn new(mut random: Random) -> Self {
+        let nodes = random.pick(&[2, 3, 3, 5]);
+        Self { nodes, faults: (0..random.within(1..4)).map(|_| Fault::new(nodes, &mut random)).collect() }
+    }
+}
+
+impl Fault {
+    fn new(nodes: usize, random: &mut Random) -> Self {
+        use FaultKind::*;
+        let kind = random.pick(&[
+            Kill,
+            Kill,
+            MachineFailure,
+            Pause,
+            Isolation,
+            BrokenLink,
+            OneWayLoss,
+            SlowLink,
+            EmptyDisk,
+            OldDisk,
+            PowerCut,
+            Sigterm,
+        ]);
+        let splits_pair = nodes == 2 && matches!(kind, Pause | Isolation | BrokenLink | OneWayLoss | SlowLink);
+        // Most timeouts of a cluster are between 2 and 6 s.
+        let longest = random.pick(&[2000, 8000, if splits_pair { LONGEST_SPLIT_OF_PAIR } else { LONGEST_FAULT }]);
+        let node = random.index(nodes);
+        Self {
+            kind,
+            node,
+            peer: (node + 1 + random.index(nodes - 1)) % nodes,
+            lasts: random.within(longest / 20..longest),
+        }
+    }
+}
+
+impl fmt::Display for Fault {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        use FaultKind::*;
+        let Self { kind, node, peer, lasts } = *self;
+        match kind {
+            PowerCut => write!(f, "{kind:?}"),
+            BrokenLink | OneWayLoss | SlowLink => write!(f, "{kind:?} n{}-n{}", node + 1, peer + 1),
+            _ => write!(f, "{kind:?} n{}", node + 1),
+        }?;
+        write!(f, " {} s", seconds(lasts))
+    }
+}
+
+impl fmt::Display for Story {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} nodes", self.nodes)?;
+        self.faults.iter().try_for_each(|fault| write!(f, ", {fault}"))
+    }
+}

@@ -1,0 +1,215 @@
+//! The nodes, the clients and the network between them. Runs whatever is due next.
+
+use std::cell::RefCell;
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+
+use brokerd::config::Config;
+
+use crate::agenda::{Agenda, Event};
+use crate::client::{Client, Context, Pace, Role};
+use crate::clock::{self, Millis};
+use crate::disk::{Crash, Disk};
+use crate::gossip::Gossip;
+use crate::history::{History, Kind};
+use crate::machine::Machine;
+use crate::network::Network;
+use crate::node::{self, Process};
+use crate::random::Random;
+use crate::sockets::Sockets;
+
+pub(crate) struct World {
+    pub(crate) nodes: Vec<Node>,
+    pub(crate) clients: Vec<Client>,
+    pub(crate) network: Network,
+    pub(crate) history: History,
+    pub(crate) pace: Pace,
+    agenda: Agenda,
+    random: Random,
+    gossip: Rc<RefCell<Gossip>>,
+    sockets: Sockets,
+}
+
+pub(crate) struct Node {
+    pub(crate) disk: Rc<RefCell<Disk>>,
+    pub(crate) process: Option<Process>,
+    config: Rc<Config>,
+    listener: PathBuf,
+}
+
+impl World {
+    pub(crate) fn new(nodes: usize, root: &Path, mut random: Random) -> Self {
+        clock::set(0);
+        let agenda = Agenda::default();
+        let node = |node: usize| {
+            let directory = root.join(format!("n{}", node + 1));
+            let config = Rc::new(node::configure(node, nodes, &directory));
+            let disk = Rc::new(RefCell::new(Disk::new(config.node.data_dir.clone(), random.fork())));
+            Node { disk, process: None, config, listener: directory.join("mqtt.sock") }
+        };
+        Self {
+            nodes: (0..nodes).map(node).collect(),
+            clients: Vec::new(),
+            network: Network::new(nodes, agenda.clone(), random.fork()),
+            history: History::default(),
+            pace: Pace::Calm,
+            gossip: Rc::new(RefCell::new(Gossip::new(nodes, agenda.clone(), random.fork()))),
+            sockets: Sockets::new(agenda.clone(), random.fork()),
+            agenda,
+            random,
+        }
+    }
+
+    pub(crate) fn add_client(&mut self, name: &str, role: Role) -> usize {
+        let client = self.clients.len();
+        self.clients.push(Client::new(client, name.to_owned(), role, self.random.fork()));
+        self.agenda.add(clock::now() + self.random.within(0..200), Event::ClientTick { client });
+        client
+    }
+
+    pub(crate) fn start(&mut self, node: usize) {
+        tracing::info!("n{} starts", node + 1);
+        self.network.switch_on(node);
+        let Node { disk, config, .. } = &self.nodes[node];
+        let machine = |started| Machine {
+            node,
+            started,
+            random: RefCell::new(self.random.fork()),
+            disk: disk.clone(),
+            network: self.network.clone(),
+            gossip: self.gossip.clone(),
+            workers: RefCell::default(),
+        };
+        self.nodes[node].process = Some(Process::start(config.clone(), machine));
+    }
+
+    pub(crate) fn crash(&mut self, node: usize, crash: Crash) {
+        self.catch_up(node);
+        self.end(node, crash);
+    }
+
+    fn end(&mut self, node: usize, crash: Crash) {
+        self.network.crash(node, crash);
+        self.sockets.crash(node, crash);
+        self.gossip.borrow_mut().stop(node);
+        let Node { disk, process, listener, .. } = &mut self.nodes[node];
+        let Some(process) = process.take() else { return };
+        let image = disk.borrow().image(crash);
+        process.end();
+        let _ = std::fs::remove_file(listener); // a task may have removed it
+        disk.borrow_mut().restore(image);
+    }
+
+    /// Brings a node's process to the present, and applies `act` to it.
+    pub(crate) fn with_process(&mut self, node: usize, act: impl FnOnce(&mut Process)) {
+        self.catch_up(node);
+        self.nodes[node].process.as_mut().map(act);
+    }
+
+    pub(crate) fn run_for(&mut self, time: Millis) {
+        let until = clock::now() + time;
+        loop {
+            let (mut next, mut due_node) = (until, None);
+            for (number, node) in self.nodes.iter().enumerate() {
+                if let Some(Some(due)) = node.process.as_ref().map(Process::due)
+                    && due <= next
+                {
+                    (next, due_node) = (due, Some(number));
+                }
+            }
+            if let Some((at, event)) = self.agenda.take(next) {
+                clock::set(at.max(clock::now()));
+                self.handle(event);
+                continue;
+            }
+            clock::set(next);
+            match due_node {
+                Some(node) => self.catch_up(node),
+                None => return,
+            }
+        }
+    }
+
+    fn catch_up(&mut self, node: usize) {
+        let Some(process) = &mut self.nodes[node].process else { return };
+        if !process.catch_up() {
+            return;
+        }
+        self.sockets.read(node);
+        if let Some(exit) = process.exit() {
+            tracing::info!("n{} has ended", node + 1);
+            self.end(node, Crash::Process);
+            if let Err(why) = exit {
+                self.history.violate(Kind::Crash, &format!("n{} ended: {why}", node + 1));
+            }
+        }
+    }
+
+    fn is_running(&self, node: usize) -> bool {
+        self.nodes[node].process.as_ref().is_some_and(|process| process.due().is_some())
+    }
+
+    /// A process gets input only when its clock has reached the present.
+    fn handle(&mut self, event: Event) {
+        match event {
+            Event::Segments { connection, side } => {
+                let Some(node) = self.network.receiver(connection, side) else { return };
+                self.with_process(node, Process::wake);
+                self.network.deliver_segments(connection, side);
+            }
+            Event::Datagram { from, to, bytes } => {
+                self.with_process(to, Process::wake_briefly);
+                self.network.deliver_datagram(from, to, bytes);
+            }
+            Event::KeepAlive => {
+                for (connection, node, error) in self.network.keep_alive() {
+                    self.with_process(node, Process::wake);
+                    self.network.fail(connection, error);
+                }
+            }
+            Event::GossipRound { node } => {
+                self.catch_up(node);
+                self.gossip.borrow_mut().round(node, self.is_running(node));
+            }
+            Event::GossipExchange { from, to } => {
+                for (from, to) in [(from, to), (to, from)] {
+                    if !(self.is_running(from) && self.is_running(to) && self.network.carries(from, to)) {
+                        return;
+                    }
+                    self.with_process(to, Process::wake_briefly);
+                    self.gossip.borrow_mut().tell(from, to);
+                }
+            }
+            Event::ClientConnects { socket } => match self.sockets.node(socket) {
+                Some(node) if !self.network.is_off(node) => {
+                    self.with_process(node, Process::wake_workers);
+                    self.sockets.reach(socket, &self.nodes[node].listener);
+                }
+                _ => self.sockets.silence(socket),
+            },
+            Event::ToNode { socket, bytes } => {
+                let Some(node) = self.sockets.node(socket) else { return };
+                self.with_process(node, Process::wake_workers);
+                self.sockets.write(socket, bytes);
+            }
+            Event::ClientTick { client } => {
+                let pause = self.with_client(client, Client::tick);
+                self.agenda.add(clock::now() + pause, Event::ClientTick { client });
+            }
+            Event::ToClient { client, socket, bytes } => {
+                self.with_client(client, |client, context| client.receive(socket, bytes, context));
+            }
+        }
+    }
+
+    fn with_client<T>(&mut self, client: usize, act: impl FnOnce(&mut Client, &mut Context<'_>) -> T) -> T {
+        let Self { sockets, history, pace, .. } = self;
+        act(&mut self.clients[client], &mut Context { sockets, history, nodes: self.nodes.len(), pace: *pace })
+    }
+}
+
+impl Drop for World {
+    fn drop(&mut self) {
+        self.nodes.iter_mut().filter_map(|node| node.process.take()).for_each(Process::end);
+    }
+}
