@@ -193,6 +193,16 @@ impl Raw {
         self.exchange(PublishOut::new(topic, payload, qos, id)).await;
     }
 
+    /// Publishes at QoS 1, and returns the reason code of the PUBACK.
+    pub async fn try_publish(&mut self, topic: &str, payload: &[u8]) -> u8 {
+        let id = self.new_id();
+        self.send(&PublishOut::new(topic, payload, 1, id).encode(self.version)).await;
+        match self.wait_for("PUBACK", |packet| matches!(packet, Packet::Puback(found, _) if *found == id)).await {
+            Packet::Puback(_, code) => code,
+            other => panic!("{other:?}"),
+        }
+    }
+
     /// Publishes numbers at QoS 1. Several are in flight at a time, so that a slow disk does not sync for each.
     pub async fn publish_numbers(&mut self, topic: &str, numbers: std::ops::Range<u32>) {
         for some in numbers.collect::<Vec<_>>().chunks(25) {

@@ -39,6 +39,7 @@ enum What {
     /// - `protocol`: two nodes have no version of the peer protocol in common
     /// - `store_down`, `store_full`: the session store has failed or is full
     /// - `no_quorum`: a node without a majority refuses persistent sessions, and QoS 1 and 2
+    /// - `no_vote`: a node cannot save its vote, so it does not count for a majority
     /// - `store_offline`: the sessions of a node and their replica are both unavailable
     /// - `store_lost`: a node has returned without its latest data, and had no replica
     /// - `no_copy`: no other node has a replica of a node's sessions

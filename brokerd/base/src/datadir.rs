@@ -12,7 +12,7 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsE
 use std::path::{Path, PathBuf};
 
 use parking_lot::Mutex;
-use rustix::fs::{FlockOperation, flock};
+use rustix::fs::{CWD, FlockOperation, RenameFlags, flock, renameat_with};
 
 pub use self::beside::left_beside;
 
@@ -30,6 +30,9 @@ const PEERS: &str = "peers";
 const MEMBERS: &str = "members";
 /// The view of a cluster with replicas, and this node's vote.
 const VIEW: &str = "view";
+const SPARE_VIEW: &str = "view.spare";
+/// The files of the view grow in steps of this size. One step holds the vote of a cluster with some twenty nodes.
+const VIEW_ROOM: usize = 16 << 10;
 /// The most seeds to remember, without the oldest ones; and the most peers.
 const MAX_SEEDS: usize = 64;
 /// A host name of 253 bytes, with its port.
@@ -248,14 +251,41 @@ impl DataDir {
     /// The text of the file `view`, which the crate `handoff` reads and writes.
     pub fn view(&self) -> io::Result<Option<String>> {
         match std::fs::read(self.path.join(VIEW)) {
-            Ok(bytes) => Ok(Some(String::from_utf8_lossy(&bytes).into_owned())),
+            Ok(bytes) => Ok(Some(String::from_utf8_lossy(bytes.trim_ascii_end()).into_owned())),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(error) => Err(error),
         }
     }
 
+    /// A voter with a full disk must still vote, or it would stop other nodes. So two files with spare room swap their
+    /// names, and no write needs a new block. Blanks fill the room.
     pub fn save_view(&self, text: &str) -> Result<(), Error> {
-        self.write(VIEW, text)
+        let (path, spare) = (self.path.join(VIEW), self.path.join(SPARE_VIEW));
+        let overwrite = || {
+            let mut file = OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(&spare)?;
+            let size = usize::try_from(file.metadata()?.len()).unwrap_or(0);
+            let mut bytes = text.as_bytes().to_vec();
+            bytes.resize(if size >= text.len() { size } else { (2 * text.len()).next_multiple_of(VIEW_ROOM) }, b' ');
+            file.write_all(&bytes)?;
+            file.sync_all()
+        };
+        let written = || {
+            overwrite()?;
+            // The first save has nothing to swap with, and some file systems cannot swap.
+            if renameat_with(CWD, &spare, CWD, &path, RenameFlags::EXCHANGE).is_err() {
+                std::fs::rename(&spare, &path)?;
+                let _ = overwrite(); // the next save reports it
+            }
+            File::open(&self.path)?.sync_all()
+        };
+        written().map_err(|error| self.failed("write", VIEW, error))
+    }
+
+    /// A node without replicas has no view.
+    pub fn delete_view(&self) {
+        // Usually neither exists.
+        let _ = std::fs::remove_file(self.path.join(VIEW));
+        let _ = std::fs::remove_file(self.path.join(SPARE_VIEW));
     }
 
     /// Keeps an unreadable view for inspection.

@@ -50,9 +50,8 @@ pub(super) async fn tidy(config: &Config, base: &Foundation) -> anyhow::Result<(
             store.write(notes).await?;
         }
     }
-    // Usually neither exists.
-    let _ = std::fs::remove_file(directory.join("view"));
-    let _ = std::fs::remove_dir_all(directory.join("replicas"));
+    base.data.delete_view();
+    let _ = std::fs::remove_dir_all(directory.join("replicas")); // usually there is none
     Ok(())
 }
 

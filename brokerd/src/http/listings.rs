@@ -147,7 +147,7 @@ impl Listings {
             return place; // there is no further page, or no room for the list
         }
         let mut left = BYTES - bytes;
-        all.sort_unstable_by_key(|listing| std::cmp::Reverse(listing.used));
+        all.sort_unstable_by_key(|listing| std::cmp::Reverse((listing.used, listing.number)));
         all.retain(|listing| {
             let fits = listing.rows.bytes() <= left;
             left = if fits { left - listing.rows.bytes() } else { 0 };

@@ -18,6 +18,10 @@ const SEED_TIMEOUT: Duration = Duration::from_secs(120);
 /// Nodes sync their small files, which costs nothing here.
 const MEMORY_FILE_SYSTEM: &str = "/dev/shm";
 
+/// `tracing` remembers for the whole process whether a line is wanted, and asks the thread that reaches it first. A seed
+/// without a log would so remove lines from the log of another.
+static LOGGING: parking_lot::RwLock<()> = parking_lot::RwLock::new(());
+
 #[derive(Debug, Default)]
 pub struct Outcome {
     pub seed: u64,
@@ -33,6 +37,8 @@ pub struct Outcome {
 /// Plays the story of a seed. With `log_filter`, in the syntax of `RUST_LOG`, the outcome has a log.
 #[must_use]
 pub fn run(seed: u64, log_filter: Option<&str>) -> Outcome {
+    let _alone = log_filter.map(|_| LOGGING.write());
+    let _not_beside_a_log = log_filter.is_none().then(|| LOGGING.read());
     let mut random = Random::new(seed);
     let story = Story::new(random.fork());
     let root = tempfile::tempdir_in(MEMORY_FILE_SYSTEM).or_else(|_| tempfile::tempdir()).expect("a directory");

@@ -123,15 +123,10 @@ impl Facts {
         !self.partitions.iter().any(|partition| partition.from <= until && from <= partition.until)
     }
 
-    /// Whether the acknowledgement of a message waited for a node that was separated from the publisher's.
-    pub(super) fn has_waited_for_partition(&self, publication: &Publication) -> bool {
-        let Some((acknowledged, _)) = publication.acknowledged else { return false };
-        let is_in_way = |one: &Partition| {
-            let is_of_publisher = one.pair.0 == publication.node || one.pair.1 == publication.node;
-            is_of_publisher && one.from <= acknowledged && publication.sent <= one.until
-        };
-        self.time(acknowledged).saturating_sub(self.time(publication.sent)) >= MOMENT
-            && self.partitions.iter().any(is_in_way)
+    /// Whether a node could not reach another one for long, at some moment of that time.
+    pub(super) fn was_separated(&self, node: usize, from: At, until: At) -> bool {
+        let is_of_node = |one: &&Partition| one.pair.0 == node || one.pair.1 == node;
+        self.partitions.iter().filter(is_of_node).any(|one| one.from <= until && from <= one.until)
     }
 
     /// The subscriptions of a session. If it is unknown which of a client's sessions was resumed, those of all of them.
@@ -255,8 +250,9 @@ impl Facts {
         let before = current.get(&now.client).copied();
         let expected = self.expected(at, conn, before, abilities);
         self.greetings.push((conn, is_present, expected));
-        // A node that cannot reach the session's node may have an older session of the client, and resume that.
-        let is_reached = |before: usize| self.were_together(self.sessions[before].node, now.node, at, at);
+        // Without replicas, a node that cannot reach the session's node may resume an older session of the client.
+        let is_reached =
+            |before: usize| self.has_replicas || self.were_together(self.sessions[before].node, now.node, at, at);
         let resumed =
             before.filter(|before| is_present && self.sessions[*before].ended.is_none() && is_reached(*before));
         let number = if let Some(before) = resumed {
@@ -290,7 +286,7 @@ impl Facts {
         if !now.is_kept {
             return Some(false);
         }
-        if !self.was_whole(before.begun, at) {
+        if !self.has_replicas && !self.was_whole(before.begun, at) {
             return None;
         }
         if before.ended.is_none() && (before.node == now.node || abilities.sessions_follow) {

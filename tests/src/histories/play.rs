@@ -45,7 +45,8 @@ pub async fn replay(story: &Story, abilities: Abilities) -> Vec<Broken> {
 impl StoryRunner {
     pub async fn open(nodes: usize, abilities: Abilities) -> Self {
         let backend = abilities.copied.map(|backend| format!("persistence.backend={backend}"));
-        let copied = backend.iter().flat_map(|backend| [backend.as_str(), "persistence.copies=1"]);
+        let copied =
+            backend.iter().flat_map(|backend| [backend.as_str(), "persistence.copies=1", "mqtt.connect_timeout=3s"]);
         let presence = abilities.has_presence.then_some("mqtt.presence=true");
         let settings: Vec<&str> = SETTINGS.iter().copied().chain(copied).chain(presence).collect();
         Self { sandbox: Sandbox::start_with(nodes, &settings).await }
@@ -114,7 +115,17 @@ struct Stage<'a> {
 }
 
 impl Stage<'_> {
+    /// Forgets the clients that a node has disconnected. Whether it was right to do so is judged later.
+    fn drop_closed(&mut self) {
+        for (_, event) in &self.record.so_far().events {
+            if let Event::Closed { conn, .. } = event {
+                self.clients.retain(|_, client| client.conn != *conn);
+            }
+        }
+    }
+
     async fn carry_out(&mut self, step: &Step) {
+        self.drop_closed();
         match step {
             Step::Connect { client, node, is_v5, is_kept } => self.connect(*client, *node, *is_v5, *is_kept).await,
             Step::Leave(client) => {
@@ -384,7 +395,10 @@ impl Stage<'_> {
             let mut pairs =
                 views.iter().zip(&living).flat_map(|(view, at)| living.iter().map(move |node| (view, at, node)));
             let is_settled = pairs.all(|(view, at, node)| at == node || reaches(view, &format!("s{node}")));
-            is_settled
+            // A node has a replica again when its view is settled.
+            let is_served =
+                stage.abilities.copied.is_none() || views.len() == 1 || views.iter().all(|view| view.is_copied);
+            (is_settled && is_served)
                 .then_some(())
                 .ok_or_else(|| format!("{:?}", views.iter().map(|view| &view.members).collect::<Vec<_>>()))
         });

@@ -134,9 +134,9 @@ fn link_that_carries_only_datagrams_is_closed() {
     });
 }
 
-/// The session continues from its copy. Its former node accepts messages for it alone, until the cut ends.
+/// The session continues from its replica. Its former node refuses messages, and its outdated session never returns.
 #[test]
-fn client_that_changes_sides_gets_the_messages_of_both() {
+fn isolated_node_refuses_messages_and_its_sessions_fail_over() {
     with_hosts(3, async |network| {
         let making = Making::default().set("persistence.backend", "disk").set("persistence.copies", "1");
         let cluster = NetnsCluster::start(network, making).await;
@@ -153,19 +153,23 @@ fn client_that_changes_sides_gets_the_messages_of_both() {
         .await;
         let world = cluster.world();
         cluster.cut(&world, &all_pairs(0, 3)).await;
-        for (node, text) in [(0, "former side"), (1, "new side")] {
-            let publisher = Raw::connect(cluster.nodes[node].mqtt(), &Connect::v5("publisher")).await;
-            publisher.patient(Duration::from_secs(30)).publish("t", text.as_bytes(), 1).await;
+        for (node, text, code) in [(1, "new side", 0), (0, "former side", 0x83)] {
+            let publisher = Raw::connect(cluster.nodes[node].mqtt(), &Connect::v5(text)).await;
+            assert_eq!(publisher.patient(Duration::from_secs(30)).try_publish("t", text.as_bytes()).await, code);
         }
         let (client, connack) = Raw::connect_with_answer(cluster.nodes[1].mqtt(), &mover).await;
         assert!(connack.session_present);
         let mut client = client.patient(Duration::from_secs(30));
         assert_eq!(client.receive().await.text(), "new side");
         client.unsubscribe("u").await;
-        let publisher = Raw::connect(cluster.nodes[0].mqtt(), &Connect::v5("publisher")).await;
-        publisher.patient(Duration::from_secs(30)).publish("u", b"unsubscribed", 1).await;
         cluster.heal(&world).await;
-        assert_eq!(client.receive().await.text(), "former side");
-        client.expect_silence().await;
+        let mut publisher = eventually(SOON, "the former node serves again", async || {
+            let (publisher, answer) = Raw::try_connect(cluster.nodes[0].mqtt(), &Connect::v5("p").persistent()).await;
+            if answer.code == 0 { Ok(publisher) } else { Err(answer.code.to_string()) }
+        })
+        .await;
+        publisher.publish("u", b"unsubscribed", 1).await;
+        publisher.publish("t", b"healed", 1).await;
+        assert_eq!(client.receive().await.text(), "healed");
     });
 }

@@ -21,21 +21,27 @@ async fn until_seen(sandbox: &Sandbox, node: usize, peer: &str, state: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn kept_message_reaches_a_session_on_the_node_that_is_linked_last() {
+async fn isolated_node_refuses_messages_until_all_its_links_are_back() {
     let sandbox = Sandbox::start_with(3, &["persistence.copies=1"]).await;
     let mut device = sandbox.begin(1, "device").await;
     device.subscribe("orders", 1).await;
-    let mut office = Raw::connect(sandbox.nodes[0].mqtt, &Connect::v5("office")).await;
     sandbox.isolate(0);
     for (node, peer) in [(0, "s1"), (0, "s2"), (1, "s0"), (2, "s0")] {
         until_seen(&sandbox, node, peer, "down").await;
     }
     device.abandon();
     let mut device = sandbox.take_up(2, "device").await;
-    office.publish("orders", b"kept for s1", 1).await;
+    let mut office = Raw::connect(sandbox.nodes[0].mqtt, &Connect::v5("office")).await;
+    assert_eq!(office.try_publish("orders", b"refused").await, 0x83);
 
     sandbox.heal_between(0, 1);
-    until_seen(&sandbox, 0, "s1", "up").await;
+    assert_eq!(office.expect_close().await, Some(0x88), "s0 learns that it is fenced");
     sandbox.heal();
-    assert_eq!(device.receive().await.text(), "kept for s1");
+    let mut office = eventually(SOON, "s0 serves again", async || {
+        let (client, answer) = Raw::try_connect(sandbox.nodes[0].mqtt, &Connect::v5("office").persistent()).await;
+        if answer.code == 0 { Ok(client) } else { Err(answer.code.to_string()) }
+    })
+    .await;
+    assert_eq!(office.try_publish("orders", b"accepted").await, 0);
+    assert_eq!(device.receive().await.text(), "accepted");
 }

@@ -8,12 +8,12 @@ use tests::packet::Connect;
 use tests::raw::Raw;
 use tests::wait::eventually;
 
-use super::lost_node::{PATIENCE, has_copies, leave, start, start_patient};
+use super::lost_node::{PATIENCE, assert_has, has_copies, leave, start, start_patient};
 
 /// How many copies each node holds.
 fn held(cluster: &Cluster) -> Vec<usize> {
     let copies =
-        |node: &tests::node::Node| std::fs::read_dir(node.data_dir().join("copies")).map_or(0, Iterator::count);
+        |node: &tests::node::Node| std::fs::read_dir(node.data_dir().join("replicas")).map_or(0, Iterator::count);
     cluster.nodes.iter().map(copies).collect()
 }
 
@@ -63,13 +63,18 @@ async fn a_holder_that_was_silent_gives_outdated_copies_up() {
     let held = held(&cluster);
     let (holder, count) = held.iter().enumerate().max_by_key(|(_, count)| **count).unwrap();
     cluster.nodes[holder].stop();
-    wait_for_held(&cluster, "other nodes have these copies too", 3 + count).await;
+    eventually(PATIENCE, "the others have fenced it", async || {
+        let other = &cluster.nodes[(holder + 1) % 3];
+        other.log().contains("has fenced a node").then_some(()).ok_or_else(|| other.log())
+    })
+    .await;
+    wait_for_held(&cluster, "the other two hold each other's replica", 2 + count).await;
     cluster.nodes[holder].cont();
     wait_for_held(&cluster, "each node has one copy", 3).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_dies_while_it_takes_its_sessions_back_begins_again() {
+async fn replica_wins_against_an_old_store() {
     let mut cluster = start_patient("1", "60s").await;
     let (store, part) = (cluster.nodes[1].data_dir().join("store"), cluster.nodes[1].data_dir().join("part"));
     leave(&cluster, "one").await;
@@ -79,11 +84,10 @@ async fn a_node_that_dies_while_it_takes_its_sessions_back_begins_again() {
     leave(&cluster, "two").await;
     has_copies(&cluster, "1").await;
     cluster.nodes[1].kill9();
-    // It has lost its disk, and has only the first session back.
     std::fs::remove_dir_all(&store).unwrap();
     std::fs::rename(&part, &store).unwrap();
-    std::fs::write(cluster.nodes[1].data_dir().join("recovering"), []).unwrap();
     cluster.nodes[1].restart().await;
-    let stats = cluster.nodes[1].ctl().run(&["broker", "stats", "--node", "n2"]).await.ok();
-    assert_eq!(stats["sessions.count"], 2);
+    for client in ["one", "two"] {
+        assert_has(&cluster, 1, client, 0).await;
+    }
 }

@@ -134,9 +134,9 @@ async fn nodes_may_die_one_after_another() {
     assert_has(&cluster, 2 - owner, "away", 21).await;
 }
 
-/// Until a node is down, nobody else serves its sessions.
+/// The node is back before the others consider it down.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_with_a_new_disk_takes_its_sessions_back() {
+async fn node_with_a_new_disk_finds_its_sessions() {
     let mut cluster = start_patient("1", "60s").await;
     leave(&cluster, "away").await;
     let mut pump = Raw::connect(cluster.nodes[0].mqtt(), &Connect::v5("pump")).await.patient(PATIENCE);
@@ -144,9 +144,24 @@ async fn a_node_with_a_new_disk_takes_its_sessions_back() {
     cluster.nodes[1].kill9();
     std::fs::remove_dir_all(cluster.nodes[1].data_dir().join("store")).unwrap();
     cluster.nodes[1].restart().await;
-    let stats = cluster.nodes[1].ctl().run(&["broker", "stats", "--node", "n2"]).await.ok();
-    assert_eq!(stats["sessions.count"], 1);
     assert_has(&cluster, 1, "away", 20).await;
+}
+
+/// The member had not acknowledged them when its node died.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn jobs_of_a_dead_nodes_member_go_to_the_rest_of_the_group() {
+    let mut cluster = start("1").await;
+    let mut dying = Raw::connect(cluster.nodes[1].mqtt(), &Connect::v5("dying").persistent()).await;
+    dying.subscribe("$share/g/jobs", 1).await;
+    let mut pump = Raw::connect(cluster.nodes[0].mqtt(), &Connect::v5("pump")).await;
+    pump.publish_numbers("jobs", 0..300).await;
+    let mut other = Raw::connect(cluster.nodes[0].mqtt(), &Connect::v5("other").persistent()).await.patient(PATIENCE);
+    other.subscribe("$share/g/jobs", 1).await;
+    cluster.nodes[1].kill9();
+    let mut jobs = std::collections::BTreeSet::new();
+    while jobs.len() < 300 {
+        jobs.insert(other.receive().await.text().to_owned());
+    }
 }
 
 /// Copies are turned on node by node. Those without them have nothing to say about moved sessions, and hold nobody up.

@@ -53,7 +53,7 @@ async fn wait_for_readyz(node: &Node, status: u16) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn first_node_after_power_cut_keeps_messages_and_refuses_other_sessions() {
+async fn first_node_after_power_cut_refuses_until_it_has_a_majority() {
     let mut cluster = start(3).await;
     leave(&cluster, "away").await;
     let mut worker = Raw::connect(cluster.nodes[2].mqtt(), &Connect::v5("worker").persistent()).await;
@@ -70,9 +70,8 @@ async fn first_node_after_power_cut_keeps_messages_and_refuses_other_sessions() 
     assert_eq!(answer(first, &Connect::v5("clean")).await, (0, false));
     assert_eq!(metric(first, "session.no_quorum.refused").await, 2);
     wait_for_readyz(first, 503).await;
-    let (own, connack) = Raw::connect_with_answer(first.mqtt(), &own).await;
-    assert!(connack.session_present);
-    publish(&mut own.patient(PATIENCE), 10..20).await;
+    assert_eq!(answer(first, &own).await, (0x88, false), "a majority may have taken its session over");
+    assert_eq!(Raw::connect(first.mqtt(), &Connect::v5("pump")).await.try_publish("t/x", b"10").await, 0x83);
     eventually(PATIENCE, "an alarm names the missing nodes", async || {
         let alarms = first.ctl().run(&["alarms", "list"]).await.stdout;
         if alarms.contains("no_quorum") && alarms.contains("`n2`, `n3`") { Ok(()) } else { Err(alarms) }
@@ -85,28 +84,40 @@ async fn first_node_after_power_cut_keeps_messages_and_refuses_other_sessions() 
     }
     cluster.wait_until_all_up().await;
     wait_for_readyz(&cluster.nodes[0], 200).await;
-    assert_has(&cluster, 1, "away", 20).await;
-    assert_has(&cluster, 2, "worker", 20).await;
+    assert_eq!(answer(&cluster.nodes[0], &own).await, (0, true));
+    assert_has(&cluster, 1, "away", 10).await;
+    assert_has(&cluster, 2, "worker", 10).await;
 }
 
-/// Also with two nodes, where the one that is up is never a minority.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn late_node_keeps_the_sessions_that_clients_asked_others_for() {
-    for size in [2, 3] {
-        let mut cluster = start(size).await;
-        leave(&cluster, "away").await;
-        publish(&mut Raw::connect(cluster.nodes[0].mqtt(), &Connect::v5("pump")).await.patient(PATIENCE), 0..10).await;
-        cut_power(&mut cluster);
-        for early in (0..size).filter(|node| *node != 1) {
-            cluster.nodes[early].restart().await;
-        }
-        wait_for_readyz(&cluster.nodes[0], 200).await;
-        assert_eq!(answer(&cluster.nodes[0], &Connect::v5("away").persistent()).await, (0x88, false));
-        publish(&mut Raw::connect(cluster.nodes[0].mqtt(), &Connect::v5("pump")).await.patient(PATIENCE), 10..20).await;
-        cluster.nodes[1].restart().await;
-        cluster.wait_until_all_up().await;
-        assert_has(&cluster, 0, "away", 20).await;
+async fn majority_serves_the_sessions_of_a_late_node_after_a_power_cut() {
+    let mut cluster = start(3).await;
+    leave(&cluster, "away").await;
+    publish(&mut Raw::connect(cluster.nodes[0].mqtt(), &Connect::v5("pump")).await.patient(PATIENCE), 0..10).await;
+    cut_power(&mut cluster);
+    for early in [0, 2] {
+        cluster.nodes[early].restart().await;
     }
+    wait_for_readyz(&cluster.nodes[0], 200).await;
+    publish(&mut Raw::connect(cluster.nodes[0].mqtt(), &Connect::v5("pump")).await.patient(PATIENCE), 10..20).await;
+    cluster.nodes[1].restart().await;
+    cluster.wait_until_all_up().await;
+    assert_has(&cluster, 1, "away", 20).await;
+}
+
+/// The partner may have gone on alone.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn one_of_two_nodes_waits_for_its_partner_after_a_power_cut() {
+    let mut cluster = start(2).await;
+    leave(&cluster, "away").await;
+    publish(&mut Raw::connect(cluster.nodes[0].mqtt(), &Connect::v5("pump")).await.patient(PATIENCE), 0..10).await;
+    cut_power(&mut cluster);
+    cluster.nodes[0].restart().await;
+    wait_for_readyz(&cluster.nodes[0], 503).await;
+    assert_eq!(answer(&cluster.nodes[0], &Connect::v5("away").persistent()).await, (0x88, false));
+    cluster.nodes[1].restart().await;
+    wait_for_readyz(&cluster.nodes[0], 200).await;
+    assert_has(&cluster, 0, "away", 10).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

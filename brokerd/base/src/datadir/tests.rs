@@ -225,3 +225,23 @@ fn calendar_is_saved_each_minute() {
     drop(dir);
     assert_eq!(DataDir::open(parent.path()).unwrap().calendar(), Some((71_000, 3_679_000)));
 }
+
+#[test]
+fn saving_the_view_needs_no_new_file_or_block() {
+    let parent = parent();
+    let data = DataDir::open(parent.path()).unwrap();
+    let files = || {
+        let of = |name| std::fs::metadata(parent.path().join(name)).map(|file| (file.ino(), file.len())).unwrap();
+        std::collections::BTreeSet::from([of(VIEW), of(SPARE_VIEW)])
+    };
+    data.save_view("first").unwrap();
+    let before = files();
+    for text in ["a longer view ".repeat(300).trim_end(), "short", "third"] {
+        data.save_view(text).unwrap();
+        assert_eq!(data.view().unwrap().as_deref(), Some(text));
+        assert_eq!(files(), before);
+    }
+    let large = "x".repeat(3 * VIEW_ROOM);
+    data.save_view(&large).unwrap();
+    assert_eq!(data.view().unwrap(), Some(large));
+}

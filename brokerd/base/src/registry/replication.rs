@@ -50,7 +50,7 @@ pub struct Candidate {
 #[derive(Clone, Debug)]
 pub struct Replayed {
     pub message: SharedMessage,
-    /// See [`crate::router::publisher_key`].
+    /// The hash of the publisher's client id, by which a shared group may choose its member.
     pub publisher: u64,
     /// The stamp under which the message is retained, or 0.
     pub retained_at: u64,

@@ -300,6 +300,10 @@ impl Transport {
         self.socket().has_unread()
     }
 
+    pub fn is_abandoned(&self) -> bool {
+        self.socket().is_abandoned()
+    }
+
     const fn socket(&self) -> &Socket {
         match &self.0 {
             Kind::Plain(socket) => socket,

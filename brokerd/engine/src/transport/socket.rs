@@ -2,11 +2,12 @@
 
 use std::io::{self, ErrorKind, IoSlice, Read, Write};
 use std::net::TcpStream;
-use std::os::fd::{AsRawFd, RawFd};
+use std::os::fd::{AsFd, AsRawFd, RawFd};
 use std::os::unix::net::UnixStream;
 use std::task::{Context, Poll};
 
 use mio::Registry;
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::ioctl_fionread;
 use rustix::net::{Shutdown, shutdown};
 
@@ -91,6 +92,15 @@ impl Socket {
             StdSocket::Unix(socket) => ioctl_fionread(socket),
         };
         unread.is_ok_and(|bytes| bytes > 0)
+    }
+
+    /// Whether the other side has closed the connection, even if unread data precedes the end.
+    pub(super) fn is_abandoned(&self) -> bool {
+        let socket = match &self.socket {
+            StdSocket::Tcp(socket) => socket.as_fd(),
+            StdSocket::Unix(socket) => socket.as_fd(),
+        };
+        poll(&mut [PollFd::from_borrowed_fd(socket, PollFlags::RDHUP)], Some(&Timespec::default())) == Ok(1)
     }
 
     /// Limits unsent data in the kernel. Some systems lack this option and buffer more.

@@ -62,6 +62,13 @@ impl Handoff {
             );
             found.push(Found::critical("store_lost", node, what, STATUS_COMMAND));
         }
+        if let Some(error) = &state.save_error {
+            let what = Description::new(
+                format!("this node cannot vote, so the cluster may not survive another failure: {error}"),
+                "Free some space in `node.data_dir`, or repair its disk.",
+            );
+            found.push(Found::critical("no_vote", self.name(), what, STATUS_COMMAND));
+        }
         drop(state);
         self.parts.alarms.report("handoff", found, tokio::time::Instant::now());
     }

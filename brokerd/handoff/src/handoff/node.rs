@@ -68,6 +68,8 @@ pub(super) struct State {
     pub(super) links: (Vec<(String, u64)>, Instant),
     /// Nodes whose stores had no current copy, and when this node learned that.
     pub(super) lost: Vec<(String, Instant)>,
+    /// Why the last save of the view has failed.
+    pub(super) save_error: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -186,15 +188,19 @@ impl Handoff {
         let mut written = self.written.lock().await;
         let text = serde_json::to_string(&self.state.lock().saved).unwrap_or_default();
         if *written == text {
+            self.state.lock().save_error = None;
             return true;
         }
         let this = self.clone();
         match crate::blocking(move || this.parts.host.save(&text).map(|()| text)).await {
             Ok(Ok(text)) => {
-                *written = text;
+                (*written, self.state.lock().save_error) = (text, None);
                 return true;
             }
-            Ok(Err(error)) => tracing::error!(error, "cannot save the view, so this node does not vote"),
+            Ok(Err(error)) if self.state.lock().save_error.replace(error.clone()).is_none() => {
+                tracing::error!(error, "cannot save the view, so this node does not vote");
+            }
+            Ok(Err(_)) => {}
             Err(_) => {} // a panic was reported where it happened
         }
         false
@@ -418,6 +424,11 @@ fn log_round(before: Option<&View>, view: &View) {
                 tracing::info!(node = former.name, "a node has left the view")
             }
         }
+    }
+    let was_abandoned = |store: &&u64| !view.abandoned.contains(store);
+    let forgotten = before.filter(|before| before.cluster == view.cluster).map(|before| &before.abandoned);
+    if let count @ 1.. = forgotten.into_iter().flatten().filter(was_abandoned).count() {
+        tracing::warn!(count, "forgot the oldest stores that were given up: if one returns, its sessions are deleted");
     }
     tracing::info!(round = view.round, members = names(&view.members).join(","), "the view has changed");
 }

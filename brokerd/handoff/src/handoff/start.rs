@@ -75,6 +75,7 @@ impl Handoff {
             links: (Vec::new(), Instant::now()),
             lost: Vec::new(),
             last_saved: None,
+            save_error: None,
         };
         let (changed, stepping) = (watch::Sender::new(()), tokio::sync::Mutex::default());
         let this = Arc::new(Self {
@@ -195,7 +196,7 @@ impl Handoff {
     fn save_is_current(&self) -> bool {
         let mut state = self.state.lock();
         let number = state.saved.view.as_ref().map(|view| (view.cluster, view.number));
-        std::mem::replace(&mut state.last_saved, number) == number
+        std::mem::replace(&mut state.last_saved, number) == number && state.save_error.is_none()
     }
 
     fn follow_links(&self) {

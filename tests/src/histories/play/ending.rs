@@ -7,10 +7,9 @@ use std::time::Duration;
 use tokio::net::TcpStream;
 
 use super::super::client::{Client, named};
-use super::super::facts::{Facts, Session};
+use super::super::facts::{Facts, Session, Sub};
 use super::super::promises::{
-    Broken, Expected, Promise, RetainedSet, Told, disagreement, due, of_retained, overtaken_events,
-    returned_to_minority, untold, wrong,
+    Broken, Expected, Promise, RetainedSet, Told, disagreement, due, of_retained, overtaken_events, untold, wrong,
 };
 use super::super::record::{At, Conn, Event, Record};
 use super::super::views::View;
@@ -49,12 +48,13 @@ impl Stage<'_> {
         Facts::of(&self.record.so_far(), self.abilities)
     }
 
-    /// Reconnects absent clients with kept sessions, which then receive their queued messages. So does a client
-    /// that the end of a partition may disconnect.
+    /// Reconnects absent clients with kept sessions, which then receive their queued messages.
     async fn come_back(&mut self) {
+        self.fence().await; // a fenced node has closed its connections, but the clients may not have read that yet
+        self.drop_closed();
         let facts = self.facts();
         for session in facts.sessions.iter().filter(|session| session.ended.is_none() && session.is_kept) {
-            if self.clients.get(&session.client).is_none_or(|client| returned_to_minority(&facts, client.conn)) {
+            if !self.clients.contains_key(&session.client) {
                 self.connect(session.client, session.node, true, true).await;
             }
         }
@@ -143,7 +143,10 @@ impl Stage<'_> {
     fn expected(&self, facts: &Facts) -> Vec<Expected> {
         let here = |node: usize| facts.sessions.iter().filter(move |one| one.node == node && one.ended.is_none());
         let filters = |node: usize| -> Option<BTreeSet<String>> {
-            let is_known = here(node).all(|session| !session.is_murky) && untold(facts, node).is_empty();
+            let is_open = |sub: &Sub| sub.ended.is_none() && (sub.begun.is_none() || sub.left.is_some() && sub.qos > 0);
+            let is_certain =
+                |session: &Session| !(session.is_murky || facts.has_replicas && session.subs.iter().any(is_open));
+            let is_known = here(node).all(is_certain) && untold(facts, node).is_empty();
             let live = |session: &Session| -> Vec<String> {
                 let subs = session.subs.iter().filter(|sub| sub.begun.is_some() && sub.ended.is_none());
                 subs.map(|sub| named(&self.name, &sub.filter)).collect()

@@ -3,7 +3,7 @@
 //!
 //! Excused: sessions that ended or unsubscribed before, and those without a connection at the end. Across a long
 //! partition, a message is due only to a session that stayed on its node, had subscribed before the partition, and has
-//! not unsubscribed, if no node died. `roaming` checks sessions that move.
+//! not unsubscribed, if no node died. With replicas, it is due to every persistent session instead.
 
 use std::collections::HashSet;
 
@@ -68,7 +68,8 @@ fn is_due(facts: &Facts, session: &Session, publication: &Publication) -> bool {
     let subscribed = session.subs.iter().any(|sub| {
         // A session that unsubscribes after the acknowledgement already has the message.
         let stands = sub.begun.is_some_and(|begun| begun < publication.sent) && sub.left.is_none_or(|left| left > at);
-        let is_reached = is_near(facts, session, publication, at) || is_kept_for(facts, session, sub, publication);
+        let is_reached = is_near(facts, session, publication, at)
+            || if facts.has_replicas { session.is_kept } else { is_kept_for(facts, session, sub, publication) };
         stands && is_reached && sub.qos > 0 && shared(&sub.filter).is_none() && matches(&sub.filter, &publication.topic)
     });
     code < 0x80 && publication.qos > 0 && subscribed

@@ -14,7 +14,7 @@ mod shared;
 mod tests;
 mod unsuback;
 
-pub(super) use owner::{returned_to_minority, untold};
+pub(super) use owner::untold;
 pub(super) use presence::{Told, overtaken as overtaken_events};
 pub(super) use retained::RetainedSet;
 pub(super) use routes::{Expected, disagreement};

@@ -1,13 +1,12 @@
 //! A session receives a message once, and once more for each of its shared subscriptions. At QoS 1, repetitions with
 //! DUP are allowed, because the receiver can recognize them. Excused: copies of retained messages, and one more copy if the
-//! receiver's node died before the publisher had its acknowledgement. With replicas, also one more for a
-//! client that changed nodes during a partition, and one more for each group if a partition caught the message on its way.
+//! receiver's node died before the publisher had its acknowledgement. With replicas, the same applies to a
+//! partition, but nothing is excused at QoS 2.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::super::facts::{Facts, Session, matches, shared};
+use super::super::facts::{Facts, matches, shared};
 use super::super::record::{At, Event};
-use super::owner::begin;
 
 pub(super) fn twice(facts: &Facts) -> Vec<String> {
     let mut came: BTreeMap<(usize, usize), Vec<usize>> = BTreeMap::new();
@@ -30,19 +29,16 @@ pub(super) fn twice(facts: &Facts) -> Vec<String> {
         let acknowledged = publication.acknowledged.map_or(At::MAX, |(at, _)| at);
         let is_in_flight = |at: &At| (publication.sent..acknowledged).contains(at);
         let has_died = facts.deaths.iter().any(|(at, node)| nodes.contains(node) && is_in_flight(at));
+        let qos = facts.possible_subs(session).map(|sub| sub.qos).fold(publication.qos, u8::min);
         let (count, allowed) = (nodes.len(), groups.len() + usize::from(is_plain));
-        let has_roamed = facts.has_replicas && (session.is_murky || has_moved_in_partition(facts, session));
-        let is_unconfirmed = facts.has_replicas && facts.has_waited_for_partition(publication);
-        let offered_again = if is_unconfirmed { groups.len() } else { 0 };
-        if count > allowed.max(1) + usize::from(has_died || has_roamed) + offered_again {
+        let excused = match facts.has_replicas {
+            false => usize::from(has_died),
+            true if qos == 2 => 0,
+            true => usize::from(has_died || !facts.was_whole(publication.sent, acknowledged)) * allowed,
+        };
+        if count > allowed.max(1) + excused {
             found.push(format!("message {number} to {} came {count} times to c{}", publication.topic, session.client));
         }
     }
     found
-}
-
-pub(super) fn has_moved_in_partition(facts: &Facts, session: &Session) -> bool {
-    let moves =
-        session.conns.windows(2).filter(|two| facts.record.conns[two[0]].node != facts.record.conns[two[1]].node);
-    moves.map(|two| begin(facts, two[1])).any(|at| !facts.was_whole(at, at))
 }

@@ -1,12 +1,11 @@
 //! The messages that one connection publishes to one topic at one QoS arrive in that order. Excused: messages that a
 //! session may receive through a shared subscription after another member had them, and copies of retained messages.
-//! With replicas, also messages published during a partition in which the receiver changed nodes.
+//! With replicas, also messages that a failure caught before their acknowledgement.
 
 use std::collections::{HashMap, HashSet};
 
 use super::super::facts::{Facts, matches, shared};
-use super::super::record::Event;
-use super::once::has_moved_in_partition;
+use super::super::record::{At, Event};
 
 pub(super) fn overtaken(facts: &Facts) -> Vec<String> {
     let published: HashMap<usize, _> = facts.publications.iter().map(|one| (one.number, one)).collect();
@@ -22,9 +21,9 @@ pub(super) fn overtaken(facts: &Facts) -> Vec<String> {
             continue;
         }
         let before = last.entry((*session, publication.conn, topic, *qos)).or_insert(*number);
-        let receiver = &facts.sessions[*session];
-        let has_roamed = facts.has_replicas && (receiver.is_murky || has_moved_in_partition(facts, receiver));
-        let may_be_late = has_roamed && !facts.was_whole(publication.sent, publication.sent);
+        let acknowledged = publication.acknowledged.map_or(At::MAX, |(at, _)| at);
+        let has_died = facts.deaths.iter().any(|(at, _)| (publication.sent..acknowledged).contains(at));
+        let may_be_late = facts.has_replicas && (has_died || !facts.was_whole(publication.sent, acknowledged));
         if *before > *number && !may_be_late {
             let client = facts.sessions[*session].client;
             found.push(format!("message {number} to {topic} came to c{client} after {before} of the same publisher"));

@@ -2,8 +2,9 @@
 //! one is not. A kept session is there when its client returns, and a clean start finds none.
 //!
 //! Excused: Session Present, if nodes could not reach each other since the session began. Also a connection whose
-//! successor's node died before it could notify the previous node. With replicas, `roaming` checks Session Present
-//! after partitions, and a client that has changed sides may be disconnected once more from a node of the minority.
+//! successor's node died before it could notify the previous node. With replicas, Session Present is certain in a
+//! partition too. A node that is fenced or lacks a majority closes connections, and a clean start there ends no stored
+//! session.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
@@ -36,7 +37,7 @@ pub(super) fn still_open(facts: &Facts) -> Vec<String> {
 pub(super) fn ousted(facts: &Facts) -> Vec<String> {
     let (mut last, mut left, mut dead) = (HashMap::new(), HashSet::new(), HashSet::new());
     let mut found = vec![];
-    for (_, event) in &facts.record.events {
+    for (at, (_, event)) in facts.record.events.iter().enumerate() {
         match event {
             Event::Connecting(conn) => drop(last.insert(facts.record.conns[*conn].client, *conn)),
             Event::Leaving(conn) | Event::Refused(conn) => drop(left.insert(*conn)),
@@ -46,7 +47,9 @@ pub(super) fn ousted(facts: &Facts) -> Vec<String> {
             }
             Event::Closed { conn, code } => {
                 let (client, node) = (facts.record.conns[*conn].client, facts.record.conns[*conn].node);
-                let is_excused = returned_to_minority(facts, *conn);
+                let is_excused = facts.has_replicas
+                    && matches!(code, None | Some(0x88))
+                    && facts.was_separated(node, begin(facts, *conn), at);
                 if last.get(&client) == Some(conn) && !left.contains(conn) && !dead.contains(conn) && !is_excused {
                     found
                         .push(format!("c{client} was closed on n{node} (reason {code:02x?}), and no other has its id"));
@@ -76,7 +79,12 @@ pub(in super::super) fn untold(facts: &Facts, node: usize) -> BTreeSet<usize> {
             *later > *number && successor.client == conn.client && (was_sudden() || died_untold(facts, *number, *later))
         })
     };
-    here.filter(is_untold).map(|(_, conn)| conn.client).collect()
+    let is_alone = |(number, conn): &(usize, &Conn)| {
+        let at = begin(facts, *number);
+        facts.has_replicas && !conn.is_kept && facts.was_struck(conn.node, at, at)
+    };
+    let alone = facts.record.conns.iter().enumerate().filter(is_alone);
+    here.filter(is_untold).chain(alone).map(|(_, conn)| conn.client).collect()
 }
 
 /// Whether the node of the later connection died before it could notify the previous node. Either both were separated
@@ -88,13 +96,6 @@ fn died_untold(facts: &Facts, before: usize, later: usize) -> bool {
     let begun = begin(facts, later);
     let was_alone = is_sudden && facts.was_struck(other.node, begun, at);
     one.node != other.node && (was_alone || !facts.were_together(one.node, other.node, begun, at))
-}
-
-/// Whether a client resumed a session during a partition, after it had tried the other side.
-pub(in super::super) fn returned_to_minority(facts: &Facts, conn: usize) -> bool {
-    let (now, at) = (&facts.record.conns[conn], begin(facts, conn));
-    let mut earlier = facts.record.conns[..conn].iter().filter(|one| one.client == now.client);
-    facts.has_replicas && now.is_kept && earlier.any(|one| !facts.were_together(one.node, now.node, at, at))
 }
 
 pub(super) fn begin(facts: &Facts, conn: usize) -> usize {

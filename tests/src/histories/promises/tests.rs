@@ -125,17 +125,18 @@ fn judge_refuses_unmarked_duplicates() {
 
 /// `docs/delivery.md` names this exception.
 #[test]
-fn judge_excuses_a_second_copy_if_a_node_dies_meanwhile() {
-    let tale = |dead| {
-        let tale = Tale::of(&[0, 1]).subscribes(0, "#").publishes(1, 1, 2).comes(0, 1, 2, false);
+fn judge_excuses_a_duplicate_at_qos_1_if_a_node_dies_meanwhile() {
+    let tale = |dead, qos| {
+        let tale = Tale::of(&[0, 1]).subscribes(0, "#").publishes(1, 1, qos).comes(0, 1, qos, false);
         let mut tale = tale.then(Event::Killed(dead)).acknowledged(1);
         tale.0.conns.push(Conn { client: 0, node: 2, life: 0, is_kept: true });
         tale.0.conns[0].is_kept = true;
-        tale.then(Event::Connecting(2)).then(Event::Connected { conn: 2, is_present: true }).comes(2, 1, 2, false)
+        tale.then(Event::Connecting(2)).then(Event::Connected { conn: 2, is_present: true }).comes(2, 1, qos, false)
     };
     let copied = |tale: &Tale| wrong(&Facts::of(&tale.0, Abilities::with_copies("disk")));
-    assert_eq!(copied(&tale(0)), []);
-    assert_eq!(copied(&tale(1)).len(), 1);
+    assert_eq!(copied(&tale(0, 1)), []);
+    assert_eq!(copied(&tale(1, 1)).len(), 1);
+    assert_eq!(copied(&tale(0, 2)).len(), 1, "QoS 2 is exactly once");
 }
 
 #[test]

@@ -113,7 +113,7 @@ impl Outlook {
             return None;
         }
         let why = if troubles.is_empty() { String::new() } else { format!(" ({})", troubles.join("; ")) };
-        Some(format!("no seed answers{why}: this node serves alone and keeps trying to join"))
+        Some(format!("no seed answers{why}: this node is alone and keeps trying to join"))
     }
 }
 

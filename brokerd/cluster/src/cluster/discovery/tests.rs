@@ -108,7 +108,7 @@ async fn failed_discovery_backs_off() {
     assert_eq!(bench.gaps().await, [1, 2, 4, 8, 10, 10]);
     assert_eq!(bench.counter("cluster.discovery.failures"), bench.counter("cluster.discovery.looks"));
     let alarm = bench.search.outlook().alarm().unwrap();
-    assert_eq!(alarm, "no seed answers (scripted: no such name): this node serves alone and keeps trying to join");
+    assert_eq!(alarm, "no seed answers (scripted: no such name): this node is alone and keeps trying to join");
     assert!(bench.contacted.lock().is_empty());
 }
 

@@ -287,7 +287,7 @@ impl Monitor {
             Some(why) => why,
             None if self.was_complete || !self.has_seeds || !is_late => String::new(),
             None => match self.core.refused_by() {
-                Some(Refusal(_, why)) => format!("{why}: this node serves alone and keeps trying to join"),
+                Some(Refusal(_, why)) => format!("{why}: this node is alone and keeps trying to join"),
                 None => alarm(missing, &self.outlook),
             },
         };

@@ -36,6 +36,9 @@ impl Shard {
             Due::Will(message) => {
                 let (client_id, identity) = (entry.session.client_id().clone(), entry.identity.clone());
                 let (epoch, is_stored) = (entry.will_epoch, entry.sid().is_some());
+                // Its client was never connected to this node.
+                let is_adopted = is_stored && self.turn.service.is_replicated() && entry.history.last().is_none();
+                self.counters.add(Metric::WillsSent, is_adopted.into());
                 self.send_own_will(&client_id, &identity, epoch, message, is_stored);
                 self.save(slot);
             }

@@ -2,11 +2,13 @@
 //! session. The registry decides which node owns a client id.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use mqtt::session::{Closing, Negotiated};
 use mqtt::{ReasonCode, codec};
 use store::{Sid, StoreError};
 use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep_until};
 
 use super::refuse::refuse;
 use crate::access::Identity;
@@ -22,8 +24,11 @@ use crate::worker::shard::handle::Handle;
 use crate::worker::shard::new_connections::{Client, Handover};
 use crate::worker::shard::refusals::{ANOTHERS, Caller, OUT_OF_REACH};
 use crate::worker::takeover::claiming::{By, Claiming};
+use crate::worker::takeover::transfer::InProgress;
 use crate::worker::takeover::{locate, resume, shared_store, transfer};
 
+/// The shortest pause between two attempts of a CONNECT.
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 const NEEDS_LOGIN: &str = "its listener requires a login since a reload";
 
 pub(crate) async fn arrive(shard: Handle, handover: Handover) {
@@ -45,25 +50,11 @@ pub(crate) async fn attach(shard: Handle, transport: Transport, client: Client) 
     }
     // A new user must not get the session of a deleted user with the same name.
     negotiated.clean_start |= shard.borrow().has_former_session(&client_id);
-    let (taken, in_progress) = loop {
-        let is_persistent = (!negotiated.clean_start && !negotiated.is_assigned) || negotiated.session_expiry > 0;
-        let admitted = if is_persistent { transfer::admit(&shard).await } else { Ok(None) };
-        let Ok(in_progress) = admitted else {
-            let caller = Caller { cause: Some(OUT_OF_REACH), ..caller() };
-            return refuse(&shard, transport, recipient, caller, &ReasonCode::ServerUnavailable.into()).await;
-        };
-        let taken = take(&shard, &negotiated, &identity, in_progress.is_some()).await;
-        let has_failed = matches!(taken.granted, Err(Refusal::Silent)) || (taken.place.is_err() && taken.ended.is_ok());
-        // A change of the view has interrupted the attempt.
-        if !(has_failed && in_progress.is_some() && shard.borrow().shared.forward.service() == Service::Paused) {
-            break (taken, in_progress);
-        }
-    };
-    let Taken { granted, place, entrusted, ended } = taken;
-    if granted == Err(Refusal::Silent) {
+    let Some((taken, in_progress)) = take_in_time(&shard, &transport, &negotiated, &identity).await else {
         let caller = Caller { cause: Some(OUT_OF_REACH), ..caller() };
         return refuse(&shard, transport, recipient, caller, &ReasonCode::ServerUnavailable.into()).await;
-    }
+    };
+    let Taken { granted, place, entrusted, ended } = taken;
     let Ok(grant) = granted else {
         // On another node, the client id belongs to another user's session.
         return refuse(&shard, transport, recipient, denied(), &ReasonCode::NotAuthorized.into()).await;
@@ -123,6 +114,41 @@ struct Taken {
     entrusted: Epoch,
     /// An error if another node has got the client id meanwhile.
     ended: Result<(), Loss>,
+}
+
+/// With replicas, a node that has just failed makes an attempt fail. The CONNECT then waits for the failover, up to
+/// `mqtt.connect_timeout`. Returns `None` if the session is out of reach.
+async fn take_in_time(
+    shard: &Handle,
+    transport: &Transport,
+    negotiated: &Negotiated,
+    identity: &Identity,
+) -> Option<(Taken, Option<InProgress>)> {
+    let is_persistent = (!negotiated.clean_start && !negotiated.is_assigned) || negotiated.session_expiry > 0;
+    if !is_persistent || !shard.borrow().shared.settings.has_replicas {
+        return Some((take(shard, negotiated, identity, false).await, None));
+    }
+    let began = Instant::now();
+    let until = began + shard.borrow().shared.settings.connect_timeout;
+    loop {
+        let in_progress = transfer::admit(shard, until).await.ok()?;
+        // A client that has given up may have connected elsewhere. It must not lose that connection.
+        if began.elapsed() >= RETRY_DELAY && transport.is_abandoned() {
+            return None;
+        }
+        let taken = take(shard, negotiated, identity, in_progress.is_some()).await;
+        let is_silent = taken.granted == Err(Refusal::Silent);
+        let has_failed = is_silent || matches!(taken.place, Err(StoreError::Unavailable(_))) && taken.ended.is_ok();
+        let may_pass = matches!(shard.borrow().shared.forward.service(), Service::Serving | Service::Paused);
+        // The pause grows, so that late answers do not multiply the claims.
+        let again = Instant::now() + RETRY_DELAY.max(began.elapsed() / 4);
+        if !(has_failed && may_pass && in_progress.is_some() && again < until) {
+            shard.borrow().counters.add(Metric::NoQuorumRefused, is_silent.into());
+            return (!is_silent).then_some((taken, in_progress));
+        }
+        drop(in_progress);
+        sleep_until(again).await;
+    }
 }
 
 async fn take(shard: &Handle, negotiated: &Negotiated, identity: &Identity, is_replicated: bool) -> Taken {

@@ -2,7 +2,11 @@
 
 use std::collections::VecDeque;
 
+use store::Op;
+use tokio::sync::oneshot;
+
 use crate::metrics::Span;
+use crate::router::OnDelivered;
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;
 
@@ -38,6 +42,19 @@ impl Shard {
         if let Some(took) = self.turn.watch.stop() {
             self.counters.took(Span::Turn, took);
         }
+    }
+
+    /// Reports whether everything that this worker has changed so far is committed, with replicas on both nodes.
+    pub(crate) fn when_committed(&mut self) -> oneshot::Receiver<bool> {
+        let (tell, told) = oneshot::channel();
+        self.journal.receipts.push(OnDelivered::patient(move |outcome| {
+            let _ = tell.send(!outcome.is_refusal()); // the caller may have given up
+        }));
+        if self.journal.ops.is_empty() && (self.journal.pending().is_some() || self.journal.has_failed) {
+            self.note(Op::DropDelayed(mqtt::MessageId::default())); // a batch without changes would not follow the earlier ones
+        }
+        self.flush();
+        told
     }
 
     /// Writes to connections left over from earlier turns, oldest first.

@@ -90,6 +90,7 @@ impl Shard {
                 if self.outbox.parked.is_empty() {
                     self.later(PARKING_INTERVAL, Self::unpark);
                 }
+                self.outbox.bytes += row.message.heap_size();
                 self.outbox.parked.push((session, row));
             }
         }
@@ -103,7 +104,7 @@ impl Shard {
         if !self.outbox.parked.is_empty() {
             self.later(PARKING_INTERVAL, Self::unpark);
         }
-        rows.into_iter().for_each(|(_, row)| self.push_row(row));
+        self.outbox.waiting.extend(rows.into_iter().map(|(_, row)| row));
         self.route_outbox();
     }
 
@@ -162,7 +163,7 @@ impl Shard {
                 let done = OnDelivered::patient(move |outcome| {
                     let settle = move |shard: &mut Self| {
                         shard.count_not_kept(outcome.is_refusal().into());
-                        shard.settle_row(id, None, outcome);
+                        shard.settle_row(id);
                     };
                     boxes.of(worker).post(Mail::Ask(Box::new(settle)));
                 });
@@ -178,7 +179,7 @@ impl Shard {
                     self.hear_one(id);
                 }
                 if routed.ticket.is_none() {
-                    self.settle_row(id, None, Outcome::Done);
+                    self.settle_row(id);
                     self.turn.receipts[usize::from(self.worker)].extend(ticket); // all receivers are in this turn's batch
                     self.flush_soon();
                 }
@@ -187,18 +188,16 @@ impl Shard {
     }
 
     /// All receivers have answered.
-    pub(crate) fn settle_row(&mut self, id: MessageId, ticket: Option<Ticket>, outcome: Outcome) {
+    pub(crate) fn settle_row(&mut self, id: MessageId) {
         if is_from_outbox(id) && self.outbox.stored.contains_key(&id.sequence) {
             self.note(Op::DropNote(NoteKey::Outbox(id)));
             self.outbox.deleting.push_back((self.journal.last() + 1, id.sequence));
-        }
-        if let Some(ticket) = ticket {
-            self.settled(vec![(ticket.token, outcome)]);
         }
     }
 
     /// Refuses the waiting messages that `is_refused` selects.
     pub(crate) fn refuse_rows(&mut self, is_refused: impl Fn(&Row) -> bool) {
+        let mut refused = Vec::new();
         for row in std::mem::take(&mut self.outbox.waiting) {
             if !is_refused(&row) {
                 self.outbox.waiting.push_back(row);
@@ -206,9 +205,10 @@ impl Shard {
             }
             self.outbox.bytes -= row.message.heap_size();
             if let Receivers::All { ticket: Some(ticket), .. } = row.receivers {
-                self.settled(vec![(ticket.token, Outcome::Full)]);
+                refused.push((ticket.token, Outcome::Full));
             }
         }
+        self.shared.boxes.settled(self.worker, refused);
         self.resume_paused();
     }
 

@@ -126,7 +126,12 @@ impl Shard {
                 }
                 Some(Waiting::Live { session, answer }) => self.answer_subscribe(session, *answer),
                 Some(Waiting::Published { told, worst, .. }) => drop(told.send(!worst.is_refusal())),
-                Some(Waiting::Outbox { id, ticket, worst, .. }) => self.settle_row(id, ticket, worst),
+                Some(Waiting::Outbox { id, ticket, worst, .. }) => {
+                    self.settle_row(id);
+                    if let Some(ticket) = ticket {
+                        self.settled(vec![(ticket.token, worst)]);
+                    }
+                }
                 Some(Waiting::Arrived(known)) => drop(known.send(outcome)), // its CONNECT may have been abandoned
                 Some(Waiting::Redispatched { done: Some(done) }) if outcome.is_refusal() => done.fail(),
                 Some(Waiting::Redispatched { done: None }) if outcome.is_refusal() => self.count_not_kept(1),

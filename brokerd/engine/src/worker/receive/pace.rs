@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::metrics::Metric;
 use crate::overload::{Overload, Step};
 use crate::worker::sessions::connection::Conn;
-use crate::worker::shard::{Entry, Shard};
+use crate::worker::shard::Shard;
 
 /// The pause between reads from a publisher under memory pressure, and the bytes per read. It must be read, because its
 /// input includes acknowledgements that free its own queue.
@@ -20,9 +20,9 @@ const LEAST_SHARE: usize = 4096;
 const CHECK_INTERVAL: u64 = 50;
 
 /// The maximum number of bytes for one read from a session's connection. `room` is the free space in the buffer.
-pub(crate) fn at_once(entry: &Entry, conn: &Conn, overload: &Overload, room: usize) -> usize {
+pub(crate) fn at_once(conn: &Conn, overload: &Overload, room: usize) -> usize {
     let room = conn.connected.through().pace().map_or(room, |pace| room.min(pace.at_once()));
-    let room = if entry.at_once == 0 { room } else { room.min(entry.at_once.into()) };
+    let room = if conn.at_once == 0 { room } else { room.min(conn.at_once.into()) };
     if overload.sheds(Step::Publishers) { room.min(HELD_READ) } else { room }
 }
 
@@ -63,7 +63,7 @@ impl Shard {
             wait = pause.own.max(pause.total);
             is_over = !pause.own.is_zero();
         }
-        if entry.at_once > 0
+        if conn.at_once > 0
             && let Some((pace, sent)) = self.intake.paced.quotas.get_mut(&session)
         {
             let pause = pace.count(sent, messages, bytes as u64, Duration::from_millis(now.0)).own;

@@ -65,7 +65,7 @@ impl Shard {
         if kept >= self.intake.buffer.len() / 2 {
             return self.read_large(slot);
         }
-        let end = kept + at_once(entry, conn, &self.shared.overload, share.min(self.intake.buffer.len() - kept));
+        let end = kept + at_once(conn, &self.shared.overload, share.min(self.intake.buffer.len() - kept));
         self.intake.buffer[..kept].copy_from_slice(partial);
         match conn.transport.try_read(&mut self.intake.buffer[kept..end]) {
             Ok(Taken { bytes: read, framing, is_full }) => {

@@ -31,6 +31,8 @@ pub(crate) struct Conn {
     /// Not read until [`Shard::release_paced`], because the client exceeded its rate.
     pub(crate) is_paced: bool,
     pub(crate) is_greedy: bool,
+    /// Maximum bytes per read, if the identity has a rate limit; otherwise 0.
+    pub(crate) at_once: u16,
     /// Whether a write has failed, so that nothing more is written. Input is still read to its end, because a
     /// DISCONNECT in it deletes the will.
     pub(crate) is_broken: bool,
@@ -60,6 +62,7 @@ impl Conn {
             is_owed: false,
             is_paced: false,
             is_greedy: false,
+            at_once: 0,
             is_broken: false,
             has_ended: false,
             is_read_again: false,

@@ -32,8 +32,6 @@ pub(crate) struct Entry {
     pub(crate) stay: Stay,
     /// Whether the client connected with Clean Session or Clean Start.
     pub(crate) clean_start: bool,
-    /// Maximum bytes per read, if the identity has a rate limit; otherwise 0.
-    pub(crate) at_once: u16,
 }
 
 /// Whether a session is certain to belong to this node. Until it is, its timers wait and no other node gets it.

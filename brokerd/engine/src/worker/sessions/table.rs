@@ -93,7 +93,6 @@ impl Sessions {
             armed: NEVER,
             is_departing: false,
             stay: super::entry::Stay::Settled,
-            at_once: 0,
             clean_start: false,
         }));
         let slot = u32::try_from(slot).unwrap_or(u32::MAX);

@@ -18,6 +18,7 @@ use crate::registry::{Boxed, Fetch, Fetched, Loss, Owned};
 use crate::router::{Delivery, Mailboxes, OnDelivered, Outcome, Ticket};
 use crate::worker::journal::batches::Kept;
 use crate::worker::journal::transaction::Transaction;
+use crate::worker::sessions::table::SessionHandle;
 
 pub(crate) enum Mail {
     Run(Boxed<'static, ()>),
@@ -41,6 +42,8 @@ pub(crate) enum Mail {
     Rematch(Vec<SharedMessage>, oneshot::Sender<bool>),
     /// Sessions that their new owners have not fetched wait for a decision.
     Unclaimed,
+    /// Offline members of shared groups were loaded without the bodies of their messages.
+    LoadedMembers(Vec<SessionHandle>),
     /// Adopts a session of a lost node. The answer is sent when other nodes know its routes.
     Adopt(Box<SessionHead>, oneshot::Sender<bool>),
     /// Another node owns a session now, and requests a page of it.

@@ -32,6 +32,7 @@ pub(crate) enum Receivers {
 pub(crate) struct Outbox {
     /// In the order in which they are routed.
     pub(crate) waiting: VecDeque<Row>,
+    /// Of the waiting and the parked messages.
     pub(crate) bytes: usize,
     /// Messages for a shared group that wait until a member's session has moved.
     pub(crate) parked: Vec<(SessionHandle, Row)>,

@@ -41,7 +41,7 @@ use crate::worker::shard::rewrite::{Automatic, Rewrite};
 use crate::worker::shard::settings::settings;
 use crate::worker::shard::workers::Workers;
 use crate::worker::takeover::restore::Restored;
-use crate::worker::takeover::{evacuate, relay, serve, shared_store, unclaimed};
+use crate::worker::takeover::{evacuate, relay, resume, serve, shared_store, unclaimed};
 
 pub struct Parts {
     pub index: Arc<Index>,
@@ -324,7 +324,9 @@ async fn live(shard: Handle, shared: &Shared, mailbox: &Mailbox, former: after_c
                 Mail::Rematch(messages, done) => {
                     drop(tokio::task::spawn_local(relay::rematch(shard.clone(), messages, done)));
                 }
-
+                Mail::LoadedMembers(members) => {
+                    drop(tokio::task::spawn_local(resume::pass_on_loaded(shard.clone(), members)));
+                }
                 Mail::Unclaimed => drop(tokio::task::spawn_local(unclaimed::settle_all(shard.clone()))),
                 Mail::Adopt(head, done) => {
                     drop(tokio::task::spawn_local(shared_store::adopt(shard.clone(), *head, done)));
@@ -397,6 +399,7 @@ impl Shard {
             | Mail::Shutdown(_)
             | Mail::Rematch(..)
             | Mail::Unclaimed
+            | Mail::LoadedMembers(_)
             | Mail::Adopt(..) => {}
             Mail::Fetch(..) | Mail::Take(..) => {}
         }

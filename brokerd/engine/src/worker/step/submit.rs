@@ -75,19 +75,6 @@ impl Shard {
         store::Receiver { tenure: self.outbox.tenure, count, worker: self.worker }
     }
 
-    /// Reports whether everything that this worker has changed so far is committed, with replicas on both nodes.
-    pub(crate) fn when_committed(&mut self) -> tokio::sync::oneshot::Receiver<bool> {
-        let (tell, told) = tokio::sync::oneshot::channel();
-        self.journal.receipts.push(OnDelivered::patient(move |outcome| {
-            let _ = tell.send(!outcome.is_refusal()); // the caller may have given up
-        }));
-        if self.journal.ops.is_empty() && (self.journal.pending().is_some() || self.journal.has_failed) {
-            self.note(Op::DropDelayed(mqtt::MessageId::default())); // a batch without changes would not follow the earlier ones
-        }
-        self.flush();
-        told
-    }
-
     fn answer_to(
         &self,
         number: u64,

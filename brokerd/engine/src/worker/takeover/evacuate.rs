@@ -23,7 +23,8 @@ async fn take_one(shard: &Handle, owned: Owned, session_expiry: u32, from: Strin
     if !shard.borrow().lacks_session(&client_id) || shard.borrow().claims.adopting.has(&client_id) {
         return false; // or an earlier request is still trying
     }
-    let Ok(in_progress) = super::transfer::admit(shard).await else { return false };
+    let until = tokio::time::Instant::now() + shard.borrow().shared.settings.connect_timeout;
+    let Ok(in_progress) = super::transfer::admit(shard, until).await else { return false };
     let claim = Claim {
         client_id: client_id.clone(),
         holder,

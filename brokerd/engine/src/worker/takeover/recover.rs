@@ -14,8 +14,9 @@ use crate::registry::{Audience, Candidate, Epoch, Replayed, Service, is_from_out
 use crate::router::{ForGroup, Mailboxes, Matches, Outcome, Subscriber, Terms, Ticket};
 use crate::worker::sessions::entry::{Entry, Stay};
 use crate::worker::sessions::seen::{Noted, Seen};
+use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;
-use crate::worker::shard::mailbox::worker_among;
+use crate::worker::shard::mailbox::{Mail, worker_among};
 use crate::worker::shard::outbox::{Outbox, Receivers, Recovered, RecoveredSession};
 use crate::worker::shard::turn::Waiting;
 use crate::worker::shard::workers::Workers;
@@ -308,7 +309,12 @@ impl Shard {
     }
 
     fn resume(&mut self, origins: Option<&[u64]>) {
-        let Recovered { delayed, connected, .. } = std::mem::take(&mut self.recovered);
+        let Recovered { sessions, delayed, connected } = std::mem::take(&mut self.recovered);
+        let is_member = |session: &SessionHandle| {
+            self.sessions.get(*session).is_some_and(|entry| entry.session.shared_subscriptions().next().is_some())
+        };
+        let members = sessions.into_values().map(|loaded| loaded.handle).filter(is_member).collect();
+        self.shared.boxes.of(self.worker).post(Mail::LoadedMembers(members));
         for slot in self.slots_where(Entry::is_moving) {
             self.settle_stay(slot);
             if let Some(entry) = self.sessions.at(slot).filter(|entry| entry.is_departing) {

@@ -51,12 +51,11 @@ fn out_of_reach(shard: &Handle) -> StoreError {
 /// Waits until this node may begin or take a persistent session. Returns `None` in a cluster without replicas.
 ///
 /// # Errors
-/// The node has no majority, or stays paused for `mqtt.connect_timeout`.
-pub(crate) async fn admit(shard: &Handle) -> Result<Option<InProgress>, StoreError> {
+/// The node has no majority, or is still paused at `until`.
+pub(crate) async fn admit(shard: &Handle, until: Instant) -> Result<Option<InProgress>, StoreError> {
     if !shard.borrow().shared.settings.has_replicas {
         return Ok(None);
     }
-    let until = Instant::now() + shard.borrow().shared.settings.connect_timeout;
     loop {
         shard.borrow_mut().begin_turn();
         let service = shard.borrow().turn.service;
