@@ -35,7 +35,7 @@ async fn isolated_node_refuses_messages_until_all_its_links_are_back() {
     assert_eq!(office.try_publish("orders", b"refused").await, 0x83);
 
     sandbox.heal_between(0, 1);
-    assert_eq!(office.expect_close().await, Some(0x88), "s0 learns that it is fenced");
+    assert_eq!(office.expect_close().await, Some(0x89), "s0 learns that it is fenced");
     sandbox.heal();
     let mut office = eventually(SOON, "s0 serves again", async || {
         let (client, answer) = Raw::try_connect(sandbox.nodes[0].mqtt, &Connect::v5("office").persistent()).await;

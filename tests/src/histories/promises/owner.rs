@@ -48,7 +48,7 @@ pub(super) fn ousted(facts: &Facts) -> Vec<String> {
             Event::Closed { conn, code } => {
                 let (client, node) = (facts.record.conns[*conn].client, facts.record.conns[*conn].node);
                 let is_excused = facts.has_replicas
-                    && matches!(code, None | Some(0x88))
+                    && matches!(code, None | Some(0x89))
                     && facts.was_separated(node, begin(facts, *conn), at);
                 if last.get(&client) == Some(conn) && !left.contains(conn) && !dead.contains(conn) && !is_excused {
                     found

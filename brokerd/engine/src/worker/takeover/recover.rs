@@ -225,7 +225,7 @@ impl Shard {
             let needs_majority =
                 |entry: &Entry| entry.conn.is_some() && (entry.sid().is_some() || entry.session.owed() > 0);
             for slot in self.slots_where(needs_majority) {
-                self.say_and_drop(slot, ReasonCode::ServerUnavailable);
+                self.say_and_drop(slot, ReasonCode::ServerBusy);
             }
             self.refuse_rows(|row| {
                 row.batch.is_none() && matches!(row.receivers, Receivers::All { from: Some(_), .. })
@@ -338,7 +338,7 @@ impl Shard {
 
     fn close_all(&mut self) {
         for slot in self.slots_where(|entry| entry.conn.is_some()) {
-            self.say_and_drop(slot, ReasonCode::ServerUnavailable);
+            self.say_and_drop(slot, ReasonCode::ServerBusy);
         }
     }
 
