@@ -16,7 +16,7 @@ impl Identities {
     ) -> Result<(T, Told), Refusal> {
         let key = key.to_text();
         let done = self.change_here(&key, change)?;
-        Ok((done, self.settle(vec![key]).await))
+        Ok((done, self.settle(vec![key], true).await))
     }
 
     /// Changes many rows and stores them together on every node. Returns one result per row. If this future is dropped,
@@ -24,8 +24,30 @@ impl Identities {
     pub async fn change_all<T>(
         &self,
         keys: &[Key],
-        mut change: impl FnMut(&Key, &mut Row, Stamp) -> Result<T, Refusal>,
+        change: impl FnMut(&Key, &mut Row, Stamp) -> Result<T, Refusal>,
     ) -> (Vec<Result<T, Refusal>>, Told) {
+        let (done, changed) = self.change_all_here(keys, change).await;
+        (done, self.settle(changed, true).await)
+    }
+
+    /// Like [`Self::change_all`], for changes that no operator waits for. A needless review would close the connections
+    /// that an operator's simultaneous change is about to count.
+    pub(super) async fn note_all(
+        &self,
+        keys: &[Key],
+        change: impl FnMut(&Key, &mut Row, Stamp) -> Result<(), Refusal>,
+    ) {
+        let (_, changed) = self.change_all_here(keys, change).await;
+        let needs_review = changed.iter().any(|key| self.0.table.read().lessened.contains(key.as_str()));
+        self.settle(changed, needs_review).await;
+    }
+
+    /// Returns the results, and the keys of the rows that have changed.
+    async fn change_all_here<T>(
+        &self,
+        keys: &[Key],
+        mut change: impl FnMut(&Key, &mut Row, Stamp) -> Result<T, Refusal>,
+    ) -> (Vec<Result<T, Refusal>>, Vec<String>) {
         let (mut done, mut changed) = (Vec::with_capacity(keys.len()), Vec::with_capacity(keys.len()));
         for (at, key) in keys.iter().enumerate() {
             if at % TURN == TURN - 1 {
@@ -38,7 +60,7 @@ impl Identities {
             }
             done.push(one);
         }
-        (done, self.settle(changed).await)
+        (done, changed)
     }
 
     pub(super) fn change_here<T>(
@@ -56,13 +78,14 @@ impl Identities {
     }
 
     /// Stores these rows on every node and closes the affected connections, even if the caller stops waiting.
-    async fn settle(&self, keys: Vec<String>) -> Told {
+    async fn settle(&self, keys: Vec<String>, needs_review: bool) -> Told {
         if keys.is_empty() {
             return Told::new();
         }
         let table = self.clone();
         let settled = self.spawn(async move {
-            let (kept, closed, told) = tokio::join!(table.keep(&keys), table.review(), table.push(&keys));
+            let review = async { if needs_review { table.review().await } else { 0 } };
+            let (kept, closed, told) = tokio::join!(table.keep(&keys), review, table.push(&keys));
             let error = kept.err().map(|error| error.to_string());
             let own = Heard { node: table.0.name.clone(), error, closed };
             std::iter::once(own).chain(told).collect()

@@ -65,7 +65,7 @@ impl Identities {
                     let is_news = used.get(key).is_some_and(|one| one.note(row, stamp));
                     if is_news { Ok(()) } else { Err(orders::Refusal::Unknown) }
                 };
-                self.change_all(keys, note).await;
+                self.note_all(keys, note).await;
             }
             // The first use is written at once. During a reconnect storm, many are written together.
             tokio::time::sleep(PAUSE).await;
