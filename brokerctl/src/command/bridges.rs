@@ -44,7 +44,7 @@ pub(crate) enum Bridges {
         name: String,
     },
     Rejected(rejected::Rejected),
-    /// Move the message that blocks a bridge to its dead-letter queue
+    /// Move the oldest waiting message of a bridge to its dead-letter queue
     ///
     /// Use this if the other side fails on the same message again and again; `bridges list` shows
     /// the reason. `bridges rejected` can then show, retry or drop the message.

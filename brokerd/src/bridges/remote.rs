@@ -54,6 +54,11 @@ async fn log_in(bridge: &Bridge, address: &BridgeAddress, limits: Limits, is_pla
     };
     let stream = target::open_stream(bridge, address).await.map_err(NoLink::Other)?;
     let link = Link::open("the other broker", stream, &connect).await?;
+    if link.terms.maximum_qos == Qos::AtMostOnce
+        && bridge.topics.iter().any(|line| line.goes_out && line.qos > Qos::AtMostOnce)
+    {
+        tracing::warn!(bridge = bridge.name, "the other broker allows only QoS 0: a broken connection loses messages");
+    }
     let seen = (0, link.read_at);
     Ok(Remote { link, is_plain, flight: VecDeque::new(), last_id: PacketId::MAX, seen, properties: Vec::new() })
 }
@@ -62,10 +67,11 @@ async fn log_in(bridge: &Bridge, address: &BridgeAddress, limits: Limits, is_pla
 fn check_plain(bridge: &Bridge) -> Result<(), Failure> {
     let lines = || bridge.topics.iter();
     let returns = |out: &str| lines().any(|line| line.comes_in && overlap(&line.there.filter, out));
+    let cause = if bridge.try_private { "knows no bridges" } else { "is not told of the bridge (try_private = false)" };
     match lines().filter(|line| line.goes_out).find(|line| returns(&line.there.filter)) {
         None => Ok(()),
         Some(line) => Err(Failure::misconfigured(format!(
-            "the other broker knows no bridges, and would send each message to `{}` back: give the `in` and `out` topics \
+            "the other broker {cause}, and would send each message to `{}` back: give the `in` and `out` topics \
              of the bridge different prefixes",
             line.there.filter
         ))),
@@ -262,9 +268,11 @@ impl Remote {
 fn judge(ack: &Ack<'_>) -> Result<(), Failure> {
     let text = ack.reason.text();
     match ack.reason {
-        ReasonCode::NotAuthorized | ReasonCode::TopicNameInvalid | ReasonCode::PayloadFormatInvalid => {
-            Err(Failure::new(Kind::Refused, text))
-        }
+        ReasonCode::NotAuthorized
+        | ReasonCode::TopicNameInvalid
+        | ReasonCode::PayloadFormatInvalid
+        | ReasonCode::PacketTooLarge
+        | ReasonCode::RetainNotSupported => Err(Failure::new(Kind::Refused, text)),
         ReasonCode::QuotaExceeded => Err(Failure::later(format!("the other broker refuses messages for now: {text}"))),
         reason if reason.is_error() => Err(Failure::new(Kind::Unclear, format!("the other broker answers: {text}"))),
         _ => Ok(()),

@@ -141,7 +141,22 @@ pub(super) fn read(r: &mut Reader) -> Vec<Bridge> {
         r.refuse_part(&format!("bridges.{name}"), |key| key.starts_with("bridges."), why);
         return Vec::new();
     }
-    names.into_iter().map(|name| bridge(r, name)).collect()
+    let bridges: Vec<Bridge> = names.into_iter().map(|name| bridge(r, name)).collect();
+    for (at, one) in bridges.iter().enumerate() {
+        if let Some(other) = bridges[..at].iter().find(|other| share_a_session(one, other)) {
+            let why = format!(
+                "is also that of bridges.{}, at the same broker: the two disconnect each other and lose messages. Give each its own",
+                other.name
+            );
+            r.warn(&format!("bridges.{}.remote_clientid", one.name), &why);
+        }
+    }
+    bridges
+}
+
+fn share_a_session(one: &Bridge, other: &Bridge) -> bool {
+    let has_same_broker = one.target == Target::Mqtt && one.addresses.iter().any(|it| other.addresses.contains(it));
+    has_same_broker && !one.client_id.is_empty() && one.client_id == other.client_id
 }
 
 fn bridge(r: &mut Reader, name: String) -> Bridge {

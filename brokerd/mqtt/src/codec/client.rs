@@ -227,7 +227,12 @@ pub fn decode_of_server<'a>(
             .map(ServerPacket::Publish)
         }
         kind @ (frame::PUBACK | frame::PUBREC | frame::PUBREL | frame::PUBCOMP) => {
-            publish::ack(version, kind, body, limits).map(ServerPacket::Ack)
+            // Any error refuses the message. mosquitto answers 0x95, which the standard allows only in DISCONNECT.
+            let reason = |kind, byte| match byte {
+                0x80.. => Ok(ReasonCode::from_byte(byte).unwrap_or(ReasonCode::UnspecifiedError)),
+                _ => publish::ack_reason(kind, byte),
+            };
+            publish::ack(version, kind, body, limits, reason).map(ServerPacket::Ack)
         }
         kind @ (frame::SUBACK | frame::UNSUBACK) => {
             let id = reader.packet_id()?;

@@ -21,7 +21,7 @@ pub fn decode<'a>(version: Version, packet: &'a [u8], limits: &Limits) -> Result
     match first >> 4 {
         frame::PUBLISH => publish::publish(version, first, body, limits).map(Packet::Publish),
         kind @ (frame::PUBACK | frame::PUBREC | frame::PUBREL | frame::PUBCOMP) => {
-            publish::ack(version, kind, body, limits).map(Packet::Ack)
+            publish::ack(version, kind, body, limits, publish::ack_reason).map(Packet::Ack)
         }
         frame::SUBSCRIBE => subscribe::subscribe(version, body, limits).map(Packet::Subscribe),
         frame::UNSUBSCRIBE => subscribe::unsubscribe(version, body, limits).map(Packet::Unsubscribe),

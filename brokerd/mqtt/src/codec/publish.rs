@@ -67,6 +67,7 @@ pub(crate) fn ack<'a>(
     packet_type: u8,
     body: &'a [u8],
     limits: &Limits,
+    reason: impl FnOnce(AckKind, u8) -> Result<ReasonCode, Violation>,
 ) -> Result<Ack<'a>, Violation> {
     let kind = match packet_type {
         frame::PUBACK => AckKind::PubAck,
@@ -82,7 +83,7 @@ pub(crate) fn ack<'a>(
         reader.finish()?;
         return Ok(ack);
     }
-    ack.reason = ack_reason(kind, reader.byte()?)?;
+    ack.reason = reason(kind, reader.byte()?)?;
     if !reader.is_empty() {
         let section = Section::open(&mut reader, Allowed::ACK, limits)?;
         ack.properties = section.properties();
@@ -93,7 +94,7 @@ pub(crate) fn ack<'a>(
 }
 
 /// Tables 3-4, 3-5, 3-6 and 3-7.
-fn ack_reason(kind: AckKind, byte: u8) -> Result<ReasonCode, Violation> {
+pub(crate) fn ack_reason(kind: AckKind, byte: u8) -> Result<ReasonCode, Violation> {
     let allowed = match kind {
         AckKind::PubAck | AckKind::PubRec => {
             matches!(byte, 0x00 | 0x10 | 0x80 | 0x83 | 0x87 | 0x90 | 0x91 | 0x97 | 0x99)

@@ -44,7 +44,12 @@ impl Bridge {
                 }
                 effect => effect,
             },
-            "try_private" => self.set_flag("try_private", line),
+            "try_private" => match self.set_flag("try_private", line) {
+                Effect::Same if boolean(line.word()) == Some(false) => Effect::Note(
+                    "in MQTT 3.1.1, brokerd then refuses topics that go both ways. Remove the key if the bridge has one".into(),
+                ),
+                effect => effect,
+            },
             "bridge_outgoing_retain" => self.set_flag("outgoing_retain", line),
             "keepalive_interval" => self.set_keepalive(line.word()),
             "bridge_max_packet_size" => self.set_max_packet_size(line.word()),

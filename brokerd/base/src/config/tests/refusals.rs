@@ -388,3 +388,15 @@ fn sizes_that_contradict_each_other_are_warned_of() {
         assert!(small[0].contains("is smaller than mqtt.max_packet_size = 1048576"), "{small:?}");
     }
 }
+
+#[test]
+fn bridges_that_share_a_remote_session_are_warned_of() {
+    let warnings = |second: &str| {
+        let id = format!("bridges.b.remote_clientid={second}");
+        let a = ["bridges.a.address=mqtt://127.0.0.1", "bridges.a.topic=['a/#']", "bridges.a.remote_clientid=one"];
+        let b = ["bridges.b.address=mqtt://127.0.0.1", "bridges.b.topic=['b/#']", &id];
+        accepted(&with_set(&[a, b].concat())).warnings.iter().map(ToString::to_string).collect::<String>()
+    };
+    assert!(warnings("one").contains("is also that of bridges.a"), "{}", warnings("one"));
+    assert_eq!(warnings("two"), "");
+}

@@ -139,3 +139,14 @@ fn a_message_names_all_matching_subscriptions() {
     let Packet::Subscribe(read) = codec::decode(Version::V5, &out, &LIMITS).unwrap() else { panic!() };
     assert_eq!(read.subscription_id, Some(1));
 }
+
+#[test]
+fn any_error_code_of_a_server_refuses_the_message() {
+    let reason = |code| match decode_of_server(Version::V5, &[0x40, 3, 0, 1, code], &LIMITS) {
+        Ok(ServerPacket::Ack(ack)) => Some(ack.reason),
+        _ => None,
+    };
+    assert_eq!(reason(0x95), Some(ReasonCode::PacketTooLarge));
+    assert_eq!(reason(0xff), Some(ReasonCode::UnspecifiedError));
+    assert_eq!(reason(0x02), None, "it must not count as accepted");
+}
