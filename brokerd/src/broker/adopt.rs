@@ -134,8 +134,9 @@ impl Adopter {
         loop {
             let page = self.store.scan_delayed(after, PAGE).await?;
             for kept in page.items {
-                let heir = self.cluster.claims().successor(&format!("{:x}/{:x}", kept.id.origin, kept.id.sequence));
-                if !alive.contains(&kept.id.origin) && heir == own {
+                let successor =
+                    self.cluster.claims().successor(&format!("{:x}/{:x}", kept.id.origin, kept.id.sequence));
+                if !alive.contains(&kept.id.origin) && successor == own {
                     self.workers.adopt_delayed(kept);
                     count += 1;
                 }

@@ -30,7 +30,7 @@ pub(super) struct Expirer {
 impl Expirer {
     pub(super) async fn run(self, stop: CancellationToken) {
         while tokio::time::timeout(PERIOD, stop.cancelled()).await.is_err() {
-            let is_ours = self.cluster.as_ref().is_none_or(|cluster| cluster.claims().heir(DUTY) == self.node);
+            let is_ours = self.cluster.as_ref().is_none_or(|cluster| cluster.claims().successor(DUTY) == self.node);
             if !is_ours {
                 continue;
             }

@@ -18,7 +18,7 @@ pub struct Order {
     pub clients: u64,
     pub(super) redirect: Arc<Redirect>,
     /// The nodes that get sessions without a connection. Empty means all others.
-    heirs: Vec<String>,
+    successors: Vec<String>,
 }
 
 impl Order {
@@ -34,17 +34,17 @@ impl Order {
             reason: if is_for_good { ReasonCode::ServerMoved } else { ReasonCode::UseAnotherServer },
             references: (0..references.len()).map(turned).collect(),
         };
-        Self { rate, clients, redirect: Arc::new(redirect), heirs: Vec::new() }
+        Self { rate, clients, redirect: Arc::new(redirect), successors: Vec::new() }
     }
 
     #[must_use]
     pub fn sessions_to(self, members: &[String]) -> Self {
-        Self { heirs: members[..members.len().min(MAX_REFERENCES)].to_vec(), ..self }
+        Self { successors: members[..members.len().min(MAX_REFERENCES)].to_vec(), ..self }
     }
 
     /// The node for a session: the permitted live one with the highest rendezvous hash.
-    pub(super) fn heir(&self, client_id: &str, others: &[String]) -> Option<String> {
-        let is_meant = |node: &&String| self.heirs.is_empty() || self.heirs.contains(node);
+    pub(super) fn successor(&self, client_id: &str, others: &[String]) -> Option<String> {
+        let is_meant = |node: &&String| self.successors.is_empty() || self.successors.contains(node);
         let weight = |node: &&String| {
             let mut hasher = DefaultHasher::new(); // any hash will do, because only this node decides
             (node, client_id).hash(&mut hasher);
@@ -76,8 +76,8 @@ mod tests {
         let shares = |order: &Order| {
             let mut shares = BTreeMap::new();
             for number in 0..900 {
-                let heir = order.heir(&format!("client-{number}"), &others);
-                *shares.entry(heir.unwrap_or_default()).or_insert(0) += 1;
+                let successor = order.successor(&format!("client-{number}"), &others);
+                *shares.entry(successor.unwrap_or_default()).or_insert(0) += 1;
             }
             shares
         };
@@ -86,6 +86,6 @@ mod tests {
         let to_some = shares(&Order::new(0, 0, &[], false).sessions_to(&["c".into(), "d".into(), "gone".into()]));
         assert!(to_some.keys().eq(["c", "d"]) && to_some.values().all(|share| *share > 300), "{to_some:?}");
         let to_none = Order::new(0, 0, &[], false).sessions_to(&["gone".into()]);
-        assert_eq!(to_none.heir("client", &others), None);
+        assert_eq!(to_none.successor("client", &others), None);
     }
 }

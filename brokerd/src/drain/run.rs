@@ -110,8 +110,10 @@ impl Drain {
                     if on_their_way.len() >= AT_A_TIME {
                         left += self.handed_over(on_their_way.join_next().await);
                     }
-                    match order.heir(&client_id, &others) {
-                        Some(heir) => drop(on_their_way.spawn(crate::boxed(sessions.hand_over(client_id, heir)))),
+                    match order.successor(&client_id, &others) {
+                        Some(successor) => {
+                            drop(on_their_way.spawn(crate::boxed(sessions.hand_over(client_id, successor))))
+                        }
                         None => left += 1,
                     }
                 }

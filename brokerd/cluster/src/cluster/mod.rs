@@ -9,7 +9,7 @@ pub mod gossip;
 mod links;
 mod members;
 mod messages;
-mod overseer;
+mod monitor;
 mod peering;
 mod quiet;
 mod routes;
@@ -21,7 +21,7 @@ pub mod versions;
 
 pub use members::roster::Members;
 pub use messages::replica::RetainedParts;
-pub use overseer::known_addresses::Remember;
+pub use monitor::known_addresses::Remember;
 pub use routes::sum::RouteSum;
 pub use start::{Cluster, Inputs, StartError, try_bind};
 

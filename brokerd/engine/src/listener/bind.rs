@@ -122,7 +122,7 @@ fn poll_accept(
         match socket.accept() {
             Err(error) if error.kind() == ErrorKind::Interrupted => {}
             Err(error) if error.kind() == ErrorKind::WouldBlock => {
-                waits.is_empty();
+                waits.note_empty();
                 ready!(waits.poll_readable(socket.as_raw_fd(), context))?;
             }
             accepted => return Poll::Ready(accepted),

@@ -208,18 +208,18 @@ impl Waits {
     }
 
     /// Notes that all data was read. Epoll reports new data, but not the end of the stream again.
-    pub(super) fn is_read(&self) {
+    pub(super) fn note_read(&self) {
         let mut state = self.0.lock();
         state.is_readable = state.has_ended;
     }
 
     /// Notes that a read would block. An earlier end of stream then belonged to the previous socket in this place.
-    pub(crate) fn is_empty(&self) {
+    pub(crate) fn note_empty(&self) {
         let mut state = self.0.lock();
         (state.is_readable, state.has_ended) = (false, false);
     }
 
-    pub(super) fn is_full(&self) {
+    pub(super) fn note_full(&self) {
         self.0.lock().is_writable = false;
     }
 

@@ -77,8 +77,8 @@ impl Socket {
         };
         if let Some(waits) = &self.waits {
             match &read {
-                Ok(read) if *read > 0 && *read < buffer.len() => waits.is_read(),
-                Err(error) if error.kind() == ErrorKind::WouldBlock => waits.is_empty(),
+                Ok(read) if *read > 0 && *read < buffer.len() => waits.note_read(),
+                Err(error) if error.kind() == ErrorKind::WouldBlock => waits.note_empty(),
                 _ => {}
             }
         }
@@ -136,7 +136,7 @@ impl Socket {
         if let (Err(error), Some(waits)) = (&outcome, &self.waits)
             && error.kind() == ErrorKind::WouldBlock
         {
-            waits.is_full();
+            waits.note_full();
         }
         outcome
     }

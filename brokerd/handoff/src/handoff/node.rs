@@ -349,7 +349,7 @@ impl Handoff {
         let limits = &self.parts.timeouts;
         let is_late = !state.service.is_serving()
             && state.service != Service::Refusing
-            && state.since.elapsed() > limits.join + timeouts::MAX_PATIENCE;
+            && state.since.elapsed() > limits.join + timeouts::MAX_FENCE_DELAY;
         state.links.1.elapsed() < limits.links && !is_late
     }
 

@@ -33,7 +33,7 @@ pub(super) const RETRY: std::ops::RangeInclusive<Duration> = Duration::from_mill
 pub(super) const TICK: Duration = Duration::from_millis(50);
 
 /// A link that opens again and again must not delay a fence for longer than this.
-pub(super) const MAX_PATIENCE: Duration = Duration::from_secs(10);
+pub(super) const MAX_FENCE_DELAY: Duration = Duration::from_secs(10);
 
 /// A leaving node waits this long for a view without it. The others then fence it.
 pub(super) const LEAVE: Duration = Duration::from_secs(2);

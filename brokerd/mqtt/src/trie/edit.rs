@@ -86,14 +86,14 @@ impl<V> Trie<V> {
             return;
         }
         let (parent, own) = (place.parent, place.own);
-        let heir = if own == NONE { place.mixed } else { own };
+        let successor = if own == NONE { place.mixed } else { own };
         if own == NONE {
-            self.unlink(node, heir);
+            self.unlink(node, successor);
         }
-        self.replace(parent, node | NODE, heir);
+        self.replace(parent, node | NODE, successor);
         let label = std::mem::take(&mut self.nodes[node as usize].label);
-        if heir & NODE != 0 {
-            let place = &mut self.nodes[(heir & !NODE) as usize];
+        if successor & NODE != 0 {
+            let place = &mut self.nodes[(successor & !NODE) as usize];
             place.label = [&*label, &*place.label].join("/").into();
         }
         self.nodes[node as usize].parent = self.free;

@@ -124,13 +124,13 @@ pub(super) fn hand_over(directory: &Path, name: &str) -> io::Result<()> {
     }
     if !former.is_empty() {
         let is_free = |number: &usize| !place(directory, *number).join(NAME).exists();
-        let heir = place(directory, (0..KEPT).find(is_free).unwrap_or(0));
-        clear(&heir)?;
-        fs::create_dir_all(&heir)?;
+        let successor = place(directory, (0..KEPT).find(is_free).unwrap_or(0));
+        clear(&successor)?;
+        fs::create_dir_all(&successor)?;
         for file in ["10s", "1m"] {
-            fs::rename(directory.join(file), heir.join(file))?;
+            fs::rename(directory.join(file), successor.join(file))?;
         }
-        fs::write(heir.join(NAME), former)?;
+        fs::write(successor.join(NAME), former)?;
     }
     fs::write(directory.join(NAME), name)
 }

@@ -14,7 +14,7 @@ use super::wire::pages;
 use crate::registry::{Epoch, Reception, Relayed};
 
 /// How long to look for the owner. After that, the publisher is refused.
-const RELAY_PATIENCE: Duration = Duration::from_secs(5);
+const RELAY_TIMEOUT: Duration = Duration::from_secs(5);
 const RELAY_GAP: Duration = Duration::from_millis(20);
 /// The longest time that a CONNECT waits for messages on their way to the previous owner.
 pub(super) const HAND_OVER: Duration = Duration::from_secs(2);
@@ -22,7 +22,7 @@ pub(super) const HAND_OVER: Duration = Duration::from_secs(2);
 impl Claims {
     pub(super) async fn relay_to_owner(self: Arc<Self>, relayed: Relayed) -> bool {
         let Relayed { client_id, sid, entries } = relayed;
-        let until = Instant::now() + RELAY_PATIENCE;
+        let until = Instant::now() + RELAY_TIMEOUT;
         for page in pages(&entries, Bytes::len) {
             let page = Relayed { client_id: client_id.clone(), sid, entries: page.to_vec() };
             if !self.relay_page(&page, until).await {

@@ -1,4 +1,4 @@
-//! The UDP socket of gossip and pulses. It wakes its thread as rarely as possible: tokio's own socket would also do so
+//! The UDP socket of gossip and probes. It wakes its thread as rarely as possible: tokio's own socket would also do so
 //! for each datagram that has left, and for each one that arrives while they gather.
 
 use std::io::{self, ErrorKind};

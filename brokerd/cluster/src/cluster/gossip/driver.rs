@@ -11,7 +11,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 
 use super::greeting::{self, Greetings};
 use super::member::{self, KEY_ROUTES, Members, RouteHead};
-use super::pulses::Pulses;
+use super::probes::Probes;
 
 /// Gossip only repeats what the links say sooner.
 const HEAD_GAP: Duration = Duration::from_secs(1);
@@ -21,7 +21,7 @@ const PUSH_GAP: Duration = Duration::from_millis(50);
 
 pub(super) struct Driver {
     pub(super) chitchat: Arc<ChitchatHandle>,
-    pub(super) pulses: Arc<Pulses>,
+    pub(super) probes: Arc<Probes>,
     /// A key of some node has changed.
     pub(super) changed: Arc<Notify>,
     pub(super) push: Arc<Notify>,
@@ -89,7 +89,7 @@ impl Driver {
             self.unusable.send_replace(unusable);
         }
         self.greetings.see(&members);
-        self.pulses.thinning.lock().see(members.values().filter(|member| member.alive).map(|member| member.address));
+        self.probes.thinning.lock().see(members.values().filter(|member| member.alive).map(|member| member.address));
         self.members.send_if_modified(|known| {
             let is_changed = **known != members;
             if is_changed {
@@ -113,7 +113,7 @@ impl Driver {
     }
 
     fn push_to_all(&self) {
-        self.pulses.thinning.lock().push(Instant::now());
+        self.probes.thinning.lock().push(Instant::now());
         let own = self.chitchat.chitchat_id();
         let members = self.members.borrow().clone();
         for member in members.values().filter(|member| member.alive && *member.name != *own.node_id) {

@@ -7,7 +7,7 @@ mod driver;
 pub(super) mod fuzz;
 mod greeting;
 mod member;
-mod pulses;
+mod probes;
 mod seal;
 mod simulated;
 #[cfg(test)]
@@ -27,7 +27,7 @@ use tokio::task::JoinSet;
 
 pub use self::member::{GossipMember, Members, PublishedState, RouteHead};
 use self::member::{KEY_PROTOCOL, KEY_ROUTES, KEY_SECRETS, KEY_SOFTWARE, KEY_STATE};
-pub(super) use self::pulses::Pulses;
+pub(super) use self::probes::Probes;
 use super::discovery::{Discovery, Outlook, Plan, Search, Seeds};
 use super::secret::Ring;
 use crate::metrics::{Counters, Metrics};
@@ -78,7 +78,7 @@ pub struct Gossip {
     head: watch::Sender<RouteHead>,
     seeds: watch::Sender<Vec<String>>,
     push: Arc<Notify>,
-    pulses: Arc<Pulses>,
+    probes: Arc<Probes>,
     search: Search,
     tasks: JoinSet<()>,
     _on_change: Option<chitchat::ListenerHandle>,
@@ -103,7 +103,7 @@ impl Gossip {
         let Some(socket) = settings.socket.take() else { return Self::simulate(settings, head, keys) };
         let GossipSettings { interval, ring, counters, metrics, keys: known, .. } = settings;
         let sealed = transport::SealedTransport::new(socket, ring.clone(), counters, interval).await;
-        let (transport, pulses) = sealed.map_err(GossipError)?;
+        let (transport, probes) = sealed.map_err(GossipError)?;
         let chitchat = Arc::new(spawn_chitchat(config, keys, &transport).await.map_err(GossipError)?);
 
         let (seeds, seeds_rx) = watch::channel(settings.seeds);
@@ -120,13 +120,13 @@ impl Gossip {
             interval,
             metrics,
         });
-        let mut gossip = Self::run((chitchat.clone(), pulses), head, (seeds, search, joined_tx), interval, known).await;
+        let mut gossip = Self::run((chitchat.clone(), probes), head, (seeds, search, joined_tx), interval, known).await;
         gossip.tasks.spawn(tell_of_secrets(chitchat, ring, gossip.push.clone()));
         Ok(gossip)
     }
 
     async fn run(
-        (chitchat, pulses): (Arc<ChitchatHandle>, Arc<Pulses>),
+        (chitchat, probes): (Arc<ChitchatHandle>, Arc<Probes>),
         head: RouteHead,
         (seeds, search, joined_tx): (watch::Sender<Vec<String>>, Search, watch::Sender<bool>),
         interval: Duration,
@@ -143,7 +143,7 @@ impl Gossip {
         let (unusable_tx, unusable) = watch::channel(member::Unusable::new());
         let mut driver = driver::Driver {
             chitchat: chitchat.clone(),
-            pulses: pulses.clone(),
+            probes: probes.clone(),
             changed,
             push: push.clone(),
             head: head_rx,
@@ -166,7 +166,7 @@ impl Gossip {
             head,
             seeds,
             push,
-            pulses,
+            probes,
             search,
             tasks,
             _on_change: Some(on_change),
@@ -203,7 +203,7 @@ impl Gossip {
     /// Gossips with an address now, whether it belongs to a member or not.
     pub async fn contact(&self, address: SocketAddr) {
         let Some(chitchat) = &self.chitchat else { return simulated::contact(address) };
-        self.pulses.thinning.lock().push(tokio::time::Instant::now());
+        self.probes.thinning.lock().push(tokio::time::Instant::now());
         // Fails only if chitchat's task has ended, which `failed` reports.
         let _ = chitchat.gossip(address);
     }
@@ -213,8 +213,8 @@ impl Gossip {
         self.seeds.send_replace(seeds);
     }
 
-    pub(super) const fn pulses(&self) -> &Arc<Pulses> {
-        &self.pulses
+    pub(super) const fn probes(&self) -> &Arc<Probes> {
+        &self.probes
     }
 
     pub(super) fn outlook(&self) -> Outlook {

@@ -13,7 +13,7 @@ use tokio::task::JoinSet;
 use super::member::{self, KEY_ROUTES, Members, RouteHead};
 use super::seal::Sealer;
 use super::thinning::Thinning;
-use super::{Gossip, GossipError, GossipSettings, Pulses, watch_for_others};
+use super::{Gossip, GossipError, GossipSettings, Probes, watch_for_others};
 use crate::cluster::discovery::{Plan, Search, Seeds};
 
 impl Gossip {
@@ -28,12 +28,12 @@ impl Gossip {
         let (mut lists, mut datagrams) = opened.ok_or_else(|| GossipError(anyhow!("it has no socket")))?;
         let sealer =
             Sealer::new(ring.borrow().current(), 0).ok_or_else(|| GossipError(anyhow!("no random numbers")))?;
-        let pulses = Arc::new(Pulses::new(None, sealer, Thinning::new(interval)));
+        let probes = Arc::new(Probes::new(None, sealer, Thinning::new(interval)));
 
         let (members_tx, members) = watch::channel(parse(&lists.borrow_and_update()));
         let (head, mut head_rx) = watch::channel(head);
         let (joined_tx, is_joined) = watch::channel(false);
-        let (mut tasks, receiver) = (JoinSet::new(), pulses.clone());
+        let (mut tasks, receiver) = (JoinSet::new(), probes.clone());
         tasks.spawn(crate::boxed(watch_for_others(members.clone(), node, joined_tx)));
         tasks.spawn(crate::boxed(async move {
             while lists.changed().await.is_ok() {
@@ -68,7 +68,7 @@ impl Gossip {
             head,
             seeds,
             push: Arc::default(),
-            pulses,
+            probes,
             search,
             tasks,
             _on_change: None,

@@ -413,22 +413,22 @@ async fn the_end_of_chitchats_task_is_noticed() {
 }
 
 #[tokio::test]
-async fn pulses_arrive_once_and_only_with_the_secret() {
+async fn probes_arrive_once_and_only_with_the_secret() {
     let (a, b) = (start("a", 1, SECRET, &[]).await, start("b", 1, SECRET, &[]).await);
     let stranger = start("c", 1, "another secret of it", &[]).await;
     let (heard_tx, mut heard_rx) = tokio::sync::mpsc::channel(8);
-    b.gossip.pulses().receive_with(Box::new(move |bytes| {
+    b.gossip.probes().receive_with(Box::new(move |bytes| {
         heard_tx.try_send(bytes.to_vec()).unwrap();
         true
     }));
-    stranger.gossip.pulses().send(b.address, &"from a stranger".to_owned());
+    stranger.gossip.probes().send(b.address, &"from a stranger".to_owned());
     let rejected = timeout(TIMEOUT, async {
         while b.rejected() == 0 {
             tokio::task::yield_now().await;
         }
     });
     rejected.await.unwrap();
-    a.gossip.pulses().send(b.address, &"from a friend".to_owned());
+    a.gossip.probes().send(b.address, &"from a friend".to_owned());
     let heard = timeout(TIMEOUT, heard_rx.recv()).await.unwrap().unwrap();
     assert_eq!(<String as prost::Message>::decode(&*heard).unwrap(), "from a friend");
 }

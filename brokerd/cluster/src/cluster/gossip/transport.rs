@@ -1,5 +1,5 @@
 //! A sealed transport for chitchat over the node's own UDP socket. chitchat receives only datagrams sealed with the
-//! cluster secret, and each only once. Pulses use the same socket.
+//! cluster secret, and each only once. Probes use the same socket.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 use super::codec::{Codec, is_transient};
 use super::datagrams::{Datagrams, Inbox};
-use super::pulses::{MARK, Pulses};
+use super::probes::{MARK, Probes};
 use super::seal::{MAX_DATAGRAM, OVERHEAD, Opener, Rejected, Sealer};
 use super::thinning::Thinning;
 use crate::cluster::quiet::Quiet;
@@ -32,13 +32,13 @@ impl SealedTransport {
         ring: watch::Receiver<Ring>,
         counters: Arc<Counters>,
         interval: Duration,
-    ) -> anyhow::Result<(Self, Arc<Pulses>)> {
+    ) -> anyhow::Result<(Self, Arc<Probes>)> {
         let sealer = Sealer::new(ring.borrow().current(), wall_seconds());
         let sealer = sealer.context("the system provides no random numbers")?;
         let mut opener = Opener::default();
         opener.ignore_session(sealer.session());
         let datagrams = Datagrams::new(udp)?;
-        let shared = Arc::new(Pulses::new(Some(datagrams.clone()), sealer, Thinning::new(interval)));
+        let shared = Arc::new(Probes::new(Some(datagrams.clone()), sealer, Thinning::new(interval)));
         let socket = SealedSocket {
             shared: shared.clone(),
             inbox: Inbox::new(datagrams.clone()),
@@ -65,7 +65,7 @@ impl Transport for SealedTransport {
 }
 
 struct SealedSocket {
-    shared: Arc<Pulses>,
+    shared: Arc<Probes>,
     datagrams: Arc<Datagrams>,
     inbox: Inbox,
     codec: Codec,
@@ -124,8 +124,8 @@ impl SealedSocket {
         // There is no await from here on, so a cancelled `recv` loses nothing.
         let opened = self.opener.open(&mut self.received[..length], &self.ring.borrow(), wall_seconds());
         match opened {
-            Ok([MARK, pulse @ ..]) => {
-                if !self.shared.receive(pulse) {
+            Ok([MARK, probe @ ..]) => {
+                if !self.shared.receive(probe) {
                     self.reject(from, Rejected::Malformed);
                 }
             }

@@ -21,7 +21,7 @@ use super::handlers::Handlers;
 use super::peer::Peer;
 use super::roster::Roster;
 use crate::alarms::Board;
-use crate::cluster::gossip::{PublishedState, Pulses};
+use crate::cluster::gossip::{Probes, PublishedState};
 use crate::cluster::links::identity::Identity;
 use crate::cluster::messages::held::Orphans;
 use crate::cluster::messages::hot::{Hot, Tally};
@@ -108,7 +108,7 @@ pub(crate) struct Core {
     pub(crate) outlived_tx: watch::Sender<u64>,
     pub(crate) handlers: RwLock<Handlers>,
     /// Gone while this node has no gossip.
-    pub(crate) pulses: RwLock<Weak<Pulses>>,
+    pub(crate) probes: RwLock<Weak<Probes>>,
     /// Messages for failed nodes, kept until other nodes have their sessions.
     pub(crate) orphans: Mutex<Orphans>,
     /// The seeds' last answer, with the reason if one refused this node. `None` before the first answer.
@@ -166,7 +166,7 @@ impl Core {
             list_tx: watch::Sender::default(),
             outlived_tx: watch::Sender::default(),
             handlers: RwLock::default(),
-            pulses: RwLock::default(),
+            probes: RwLock::default(),
             orphans: Mutex::default(),
             seeds_said: Mutex::default(),
             stranger: Mutex::default(),

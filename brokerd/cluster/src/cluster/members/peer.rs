@@ -56,7 +56,7 @@ pub(crate) struct Peer {
     pub(crate) has_new_link: AtomicBool,
     pub(crate) is_dialed: AtomicBool,
     /// Whether the peer answers questions in datagrams.
-    pub(crate) takes_pulses: AtomicBool,
+    pub(crate) takes_probes: AtomicBool,
     /// Whether the peer has restarted with a shared store. Sessions of its previous process may be moving to nodes that
     /// have no routes for them yet. Until they have moved, this node floods the peer and also forwards its messages to
     /// the new owners.
@@ -97,7 +97,7 @@ impl Peer {
             heard_awake: AtomicU64::new(0),
             has_new_link: AtomicBool::new(false),
             is_dialed: AtomicBool::new(false),
-            takes_pulses: AtomicBool::new(false),
+            takes_probes: AtomicBool::new(false),
             is_returned: AtomicBool::new(false),
             gone: CancellationToken::new(),
         }

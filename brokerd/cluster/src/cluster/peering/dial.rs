@@ -94,7 +94,7 @@ async fn pair(core: &Core, peer: &Peer) -> HandshakeError {
         let (outbox_tx, outbox_rx) = mpsc::channel(OUTBOX);
         outbox_tx.try_send(peer.pull(false)).map_err(io::Error::other)?;
         peer.pending_requests.connect(outbox_tx);
-        peer.takes_pulses.store(false, Ordering::Relaxed);
+        peer.takes_probes.store(false, Ordering::Relaxed);
         core.linked(peer);
         let ended: io::Result<()> = tokio::select! {
             biased; // the busiest branch comes late, so that it cannot use up the budget of the others
@@ -227,7 +227,7 @@ pub(crate) fn lease_answered(core: &Core, peer: &Peer, answer: &proto::peer::Hea
     let applied = peer.remote.lock().applied();
     let length = Duration::from_millis(answer.lease_ms.into());
     let grace = Duration::from_millis(answer.grace_ms.into()).min(core.longest_grace_of_lease());
-    peer.takes_pulses.store(answer.takes_pulses, Ordering::Relaxed);
+    peer.takes_probes.store(answer.takes_pulses, Ordering::Relaxed);
     let until = peer.lease.lock().answered(answer.id, head.version, length, grace, applied);
     synced(core, peer, until);
 }

@@ -181,7 +181,7 @@ pub(crate) async fn run(core: &Core) {
         let (gap, now) = (gather::gap(core.hot.up().len(), longest), Instant::now());
         if gap.is_zero() { gap } else { core.hot.together(now, gap) - now }
     };
-    tokio::join!(core.routes.send_off(pause), run_barrier(core), super::pulse::run(core));
+    tokio::join!(core.routes.send_off(pause), run_barrier(core), super::probing::run(core));
 }
 
 /// Settles tickets of the barrier when acknowledgements arrive or leases end.

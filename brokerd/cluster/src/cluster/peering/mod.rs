@@ -6,7 +6,7 @@ mod flooding;
 pub(super) mod forward;
 pub(super) mod handshake;
 pub(super) mod orphans;
-pub(super) mod pulse;
+pub(super) mod probing;
 pub(super) mod requests;
 pub(super) mod retained;
 pub(super) mod serve;

@@ -127,7 +127,7 @@ pub(crate) fn head(core: &Core, peer: &Peer, id: u64) -> Head {
     let hash = head.hash.to_be_bytes().to_vec().into();
     let [lease_ms, grace_ms] = [core.lease, grace].map(|time| u32::try_from(time.as_millis()).unwrap_or_default());
     core.parts.tally.add(Metric::LeaseProlonged, u64::from(grace_ms > 0));
-    let takes_pulses = core.pulses.read().strong_count() > 0;
+    let takes_pulses = core.probes.read().strong_count() > 0;
     Head { id, generation: core.generation(), version: head.version, hash, lease_ms, takes_pulses, grace_ms }
 }
 

@@ -22,7 +22,7 @@ use tokio::time::Instant;
 
 use super::claims::{ClaimSettings, Claims};
 use super::gossip::{Gossip, GossipError, GossipSettings};
-use super::overseer::{GossipPublisher, Monitor, Registry};
+use super::monitor::{GossipPublisher, Monitor, Registry};
 use super::secret::Ring;
 use super::{Answer, AskError, discovery};
 use crate::alarms::Board;
@@ -32,8 +32,8 @@ use crate::cluster::links::port::Port;
 use crate::cluster::members::core::{Core, Parts};
 use crate::cluster::messages::hot::Tally;
 use crate::cluster::messages::replica::{Replica, RetainedParts};
-use crate::cluster::overseer::known_addresses::KnownPeers;
-use crate::cluster::overseer::known_addresses::{self, Remember};
+use crate::cluster::monitor::known_addresses::KnownPeers;
+use crate::cluster::monitor::known_addresses::{self, Remember};
 use crate::cluster::peering::accept;
 use crate::cluster::peering::forward;
 use crate::cluster::peering::requests::ClaimLinks;
@@ -413,13 +413,13 @@ impl Shared {
             })
             .await?,
         );
-        *core.pulses.write() = Arc::downgrade(gossip.pulses());
-        let pulsed = Arc::downgrade(core);
+        *core.probes.write() = Arc::downgrade(gossip.probes());
+        let probed = Arc::downgrade(core);
         gossip
-            .pulses()
-            .receive_with(Box::new(move |bytes| pulsed.upgrade().is_none_or(|core| core.receive_pulse(bytes))));
+            .probes()
+            .receive_with(Box::new(move |bytes| probed.upgrade().is_none_or(|core| core.receive_probe(bytes))));
         let (known_peers, known_peers_rx) = KnownPeers::new();
-        let overseer = Monitor {
+        let monitor = Monitor {
             core: core.clone(),
             members: gossip.members(),
             publisher: gossip.clone() as Arc<dyn GossipPublisher>,
@@ -437,7 +437,7 @@ impl Shared {
         };
         let mut tasks = JoinSet::new();
         tasks.spawn(crate::boxed(known_addresses::keep(known_peers_rx, self.remember_peers.clone())));
-        tasks.spawn(crate::boxed(overseer.run()));
+        tasks.spawn(crate::boxed(monitor.run()));
         tasks.spawn(crate::boxed(join_and_leave::ask_seeds(Arc::downgrade(self), looked_for, gossip.outlook())));
         let (watched, failed_tx) = (gossip.clone(), self.failed_tx.clone());
         tasks.spawn(crate::boxed(async move {

@@ -1,4 +1,4 @@
-//! A node without workers: its core, its peer port, its overseer, and mailboxes that record.
+//! A node without workers: its core, its peer port, its monitor, and mailboxes that record.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -17,7 +17,7 @@ use tokio::time::Instant;
 
 use super::super::discovery::Outlook;
 use super::super::gossip::{GossipMember, Members, PublishedState, RouteHead};
-use super::super::overseer::{GossipPublisher, Monitor, Registry};
+use super::super::monitor::{GossipPublisher, Monitor, Registry};
 use super::super::secret::Ring;
 use super::super::versions;
 use crate::cluster::links::identity::Identity;
@@ -25,7 +25,7 @@ use crate::cluster::members::core::{Core, Parts};
 use crate::cluster::members::peer::Peer;
 use crate::cluster::messages::hot::Tally;
 use crate::cluster::messages::replica::{Replica, RetainedParts};
-use crate::cluster::overseer::known_addresses::KnownPeers;
+use crate::cluster::monitor::known_addresses::KnownPeers;
 use crate::cluster::peering::accept;
 use crate::cluster::peering::forward;
 use crate::cluster::peering::retained;
@@ -233,7 +233,7 @@ impl Node {
         let (ready_tx, ready_rx) = watch::channel(false);
         let (failed_tx, failed_rx) = watch::channel(None);
         let (looked_tx, looked_rx) = watch::channel(0);
-        let overseer = Monitor {
+        let monitor = Monitor {
             core: core.clone(),
             members: members_tx.subscribe(),
             publisher: Arc::new(Silent),
@@ -252,7 +252,7 @@ impl Node {
         let mut tasks = JoinSet::new();
         tasks.spawn(accept::run(core.clone(), crate::cluster::links::port::Port::Tcp(listener)));
         tasks.spawn(retained::run(core.clone()));
-        tasks.spawn(overseer.run());
+        tasks.spawn(monitor.run());
         let for_rows = core.clone();
         tasks.spawn(async move { forward::run(&for_rows).await });
         let name = name.to_owned();

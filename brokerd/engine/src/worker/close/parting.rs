@@ -15,7 +15,7 @@ use crate::worker::shard::intake::PARTING;
 /// Long enough for the client to receive and read the last packet over a slow network.
 const TIMEOUT: Duration = Duration::from_secs(3);
 /// The limit while the node stops.
-const LAST_PATIENCE: Duration = Duration::from_millis(500);
+const LAST_TIMEOUT: Duration = Duration::from_millis(500);
 /// A client that is sending an oversized packet reads nothing before it has sent all of it.
 const LIMIT: usize = 16 << 20;
 /// Says goodbye to a client without a session, and closes its socket in a separate task.
@@ -34,7 +34,7 @@ pub(crate) async fn part(shard: Handle, transport: Transport) {
 
 pub(crate) async fn all_parted(shard: &Handle) {
     let places = shard.look().intake.parting.clone();
-    let _ = timeout(LAST_PATIENCE, places.acquire_many(PARTING)).await;
+    let _ = timeout(LAST_TIMEOUT, places.acquire_many(PARTING)).await;
 }
 
 async fn drop_rest(shard: &Handle, transport: &Transport) -> io::Result<()> {

@@ -77,7 +77,7 @@ impl Shard {
                 self.intake.buffer = buffer;
                 return self.note_greedy(slot, is_full);
             }
-            Err(error) if error.kind() == ErrorKind::WouldBlock => self.is_empty(slot),
+            Err(error) if error.kind() == ErrorKind::WouldBlock => self.note_empty(slot),
             Err(error) if error.kind() == ErrorKind::Interrupted => return true,
             Err(error) => self.lost(slot, &error),
         }
@@ -96,7 +96,7 @@ impl Shard {
             Ok(taken) => taken,
             Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => {
                 self.put_back(slot, partial);
-                self.is_empty(slot);
+                self.note_empty(slot);
                 return self.note_greedy(slot, false) || error.kind() == ErrorKind::Interrupted;
             }
             Err(error) => {
@@ -120,7 +120,7 @@ impl Shard {
 
     /// The read found nothing, not even the end of the stream. The reported end belonged to a previous socket in this
     /// slot.
-    fn is_empty(&mut self, slot: u32) {
+    fn note_empty(&mut self, slot: u32) {
         if let Some(conn) = self.sessions.at_mut(slot).and_then(|entry| entry.conn.as_mut()) {
             conn.has_ended = false;
         }

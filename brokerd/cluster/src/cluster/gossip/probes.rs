@@ -16,7 +16,7 @@ pub(super) const MARK: u8 = 0xff;
 /// Returns whether the message was valid.
 type Handler = Box<dyn Fn(&[u8]) -> bool + Send + Sync>;
 
-pub(crate) struct Pulses {
+pub(crate) struct Probes {
     /// `None` on a simulated machine, whose datagrams need no seal.
     socket: Option<Arc<Datagrams>>,
     pub(super) sealer: Mutex<Sealer>,
@@ -24,7 +24,7 @@ pub(crate) struct Pulses {
     handler: OnceLock<Handler>,
 }
 
-impl Pulses {
+impl Probes {
     pub(super) const fn new(socket: Option<Arc<Datagrams>>, sealer: Sealer, thinning: Thinning) -> Self {
         Self { socket, sealer: Mutex::new(sealer), thinning: Mutex::new(thinning), handler: OnceLock::new() }
     }

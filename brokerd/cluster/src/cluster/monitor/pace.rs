@@ -1,4 +1,4 @@
-//! When the overseer looks again, and how a node that was late itself treats the others. Pure: time is an argument.
+//! When the monitor looks again, and how a node that was late itself treats the others. Pure: time is an argument.
 
 use std::time::Duration;
 

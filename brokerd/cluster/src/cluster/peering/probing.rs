@@ -20,8 +20,8 @@ const GATHER: u32 = 20;
 /// Asks each linked peer when its question is due, and looks for silent ones. Runs until it is dropped.
 pub(crate) async fn run(core: &Core) {
     loop {
-        if let Some(pulses) = core.pulses.read().upgrade() {
-            pulses.gather_for(if gather::is_large(core.hot.up().len()) { core.lease / GATHER } else { Duration::ZERO });
+        if let Some(probes) = core.probes.read().upgrade() {
+            probes.gather_for(if gather::is_large(core.hot.up().len()) { core.lease / GATHER } else { Duration::ZERO });
         }
         let (now, peers) = (Instant::now(), core.all_peers());
         peers.iter().for_each(|peer| core.wake_if_silent(peer));
@@ -49,9 +49,9 @@ impl Core {
             (asking.unanswered.take(), std::mem::take(&mut asking.owes_ack))
         };
         let head = unanswered.map(|id| serve::head(self, peer, id));
-        let in_datagram = !is_late && peer.takes_pulses.load(Ordering::Relaxed);
+        let in_datagram = !is_late && peer.takes_probes.load(Ordering::Relaxed);
         let probe = in_datagram.then_some((id, answer_within));
-        let is_sent = (probe.is_some() || head.is_some()) && self.send_pulse(peer, probe, head);
+        let is_sent = (probe.is_some() || head.is_some()) && self.send_probe(peer, probe, head);
         if !(in_datagram && is_sent) {
             peer.pending_requests.tell(Body::Probe(Probe { id, sent_ms: peer.pending_requests.sent_ms() }));
             let applied = peer.remote.lock().applied();
@@ -69,8 +69,8 @@ impl Core {
         peer.asking.lock().keep_ack_back(gap, Instant::now())
     }
 
-    fn send_pulse(&self, peer: &Peer, question: Option<(u64, Duration)>, head: Option<Head>) -> bool {
-        let Some(pulses) = self.pulses.read().upgrade() else { return false };
+    fn send_probe(&self, peer: &Peer, question: Option<(u64, Duration)>, head: Option<Head>) -> bool {
+        let Some(probes) = self.probes.read().upgrade() else { return false };
         let (address, theirs) = {
             let status = peer.status.lock();
             (status.address, status.generation)
@@ -81,30 +81,32 @@ impl Core {
         let (node, hlc) = (self.parts.identity.node.clone(), self.parts.clock.now());
         let probe = question.map(|(id, _)| Probe { id, sent_ms: 0 });
         let answer_within_ms = question.and_then(|(_, within)| within.as_millis().try_into().ok()).unwrap_or(0);
-        pulses.send(address, &Pulse { node, generation, hlc, probe, head, answer_within_ms, applied });
+        probes.send(address, &Pulse { node, generation, hlc, probe, head, answer_within_ms, applied });
         true
     }
 
     /// Handles a datagram. Returns whether it was valid.
-    pub(crate) fn receive_pulse(&self, bytes: &[u8]) -> bool {
-        let Ok(pulse) = Pulse::decode(bytes) else { return false };
-        let Some(peer) = self.peer(&pulse.node) else { return true };
-        if peer.status.lock().generation != pulse.generation || self.is_fenced(&pulse.node, pulse.generation) {
+    pub(crate) fn receive_probe(&self, bytes: &[u8]) -> bool {
+        let Ok(datagram) = Pulse::decode(bytes) else { return false };
+        let Some(peer) = self.peer(&datagram.node) else { return true };
+        if peer.status.lock().generation != datagram.generation || self.is_fenced(&datagram.node, datagram.generation) {
             return true;
         }
-        self.hear(&peer, pulse.hlc);
-        if let Some(head) = &pulse.head {
+        self.hear(&peer, datagram.hlc);
+        if let Some(head) = &datagram.head {
             dial::lease_answered(self, &peer, head);
         }
-        if let Some(Applied { version, .. }) = pulse.applied.filter(|applied| applied.generation == self.generation()) {
+        if let Some(Applied { version, .. }) =
+            datagram.applied.filter(|applied| applied.generation == self.generation())
+        {
             peer.asking.lock().takes_acks = true;
             serve::rows_acknowledged(self, &peer, version);
         }
-        let within = Duration::from_millis(pulse.answer_within_ms.into());
-        if let Some(Probe { id, .. }) = pulse.probe
+        let within = Duration::from_millis(datagram.answer_within_ms.into());
+        if let Some(Probe { id, .. }) = datagram.probe
             && !peer.asking.lock().keep_back(id, within, Instant::now())
         {
-            self.send_pulse(&peer, None, Some(serve::head(self, &peer, id)));
+            self.send_probe(&peer, None, Some(serve::head(self, &peer, id)));
         }
         true
     }
