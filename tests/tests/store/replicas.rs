@@ -74,7 +74,7 @@ async fn delayed_wills_outlast_the_failover_of_their_sessions() {
     assert_eq!(wills, ["will/a", "will/b", "will/c", "will/last"]);
 }
 
-/// The node resumes while its clients take their sessions from the replica, before it counts as down.
+/// The node resumes, and joins again, while its clients take their sessions from the replica.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn clients_that_leave_a_suspended_node_get_what_was_on_its_way_there() {
     let cluster = start_patient("1", "60s").await;

@@ -236,16 +236,18 @@ fn roams(filter: &str, struck: &[(usize, usize)], is_present: bool) -> Tale {
 }
 
 #[test]
-fn with_replicas_only_a_partial_partition_excuses_a_lost_session() {
+fn with_replicas_no_partition_excuses_a_lost_session() {
     let broken = |tale: Tale| {
         let facts = Facts::of(&tale.0, Abilities::with_copies("disk"));
-        due(&facts).into_iter().chain(wrong(&facts)).map(|broken| broken.promise).collect::<Vec<_>>()
+        let mut kinds: Vec<_> = due(&facts).into_iter().chain(wrong(&facts)).map(|broken| broken.promise).collect();
+        kinds.dedup();
+        kinds
     };
     let isolated = [(0, 2), (1, 2)];
     for filter in ["a", "$share/g/a"] {
         assert_eq!(broken(roams(filter, &isolated, false)), [Promise::Acknowledged, Promise::Owner]);
         assert_eq!(broken(roams(filter, &isolated, true)), [Promise::Acknowledged]);
         assert_eq!(broken(roams(filter, &isolated, true).comes(3, 1, 1, false)), []);
-        assert_eq!(broken(roams(filter, &isolated[..1], false)), []);
+        assert_eq!(broken(roams(filter, &isolated[..1], false)), [Promise::Owner]);
     }
 }

@@ -29,6 +29,7 @@ use crate::worker::takeover::{locate, resume, shared_store, transfer};
 
 /// The shortest pause between two attempts of a CONNECT.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
+const CLAIMED: &str = "another node has claimed its client id at the same time";
 const NEEDS_LOGIN: &str = "its listener requires a login since a reload";
 
 pub(crate) async fn arrive(shard: Handle, handover: Handover) {
@@ -66,7 +67,14 @@ pub(crate) async fn attach(shard: Handle, transport: Transport, client: Client) 
         // Another node got the client id after the grant. This connection has lost, and the session's data here moves
         // on to that node.
         given_up();
-        return shard.borrow_mut().superseded(&client_id, loss, oneshot::channel().0);
+        shard.borrow_mut().superseded(&client_id, loss, oneshot::channel().0);
+        // After a change of the view, the winner may be the session's former node and not another connection.
+        if in_progress.is_some() {
+            drop(in_progress);
+            let caller = Caller { cause: Some(CLAIMED), ..caller() };
+            refuse(&shard, transport, recipient, caller, &ReasonCode::ServerUnavailable.into()).await;
+        }
+        return;
     }
     if connected.is_cut_off() {
         given_up();
