@@ -75,6 +75,9 @@ pub struct Hello {
     pub proof: ::prost::bytes::Bytes,
     #[prost(uint32, tag = "10")]
     pub oldest: u32,
+    /// The node that the sender wants to reach, if it knows. Another node at that address only says who it is.
+    #[prost(string, tag = "11")]
+    pub to: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Welcome {

@@ -113,7 +113,7 @@ impl Play {
             FaultKind::PowerCut => (0..world.nodes.len()).for_each(|node| world.crash(node, Crash::Machine)),
             FaultKind::Pause => world.with_process(node, Process::pause),
             FaultKind::Sigterm => world.with_process(node, Process::terminate),
-            FaultKind::Isolation => {
+            FaultKind::Isolation | FaultKind::MovingIsolation => {
                 (0..world.nodes.len()).filter(|peer| *peer != node).for_each(|peer| both_ways(peer, cut))
             }
             FaultKind::BrokenLink => both_ways(peer, cut),
@@ -122,7 +122,8 @@ impl Play {
         }
     }
 
-    fn end(&mut self, Fault { kind, node, lasts, .. }: Fault, snapshot: Image) {
+    fn end(&mut self, fault: Fault, snapshot: Image) {
+        let Fault { kind, node, peer, lasts } = fault;
         match kind {
             FaultKind::Kill | FaultKind::MachineFailure => self.world.start(node),
             FaultKind::EmptyDisk | FaultKind::OldDisk => {
@@ -131,6 +132,16 @@ impl Play {
                 self.world.start(node);
             }
             FaultKind::PowerCut => self.start_all(2 * lasts),
+            FaultKind::MovingIsolation => {
+                let (first, second) = (
+                    Fault { kind: FaultKind::Isolation, ..fault },
+                    Fault { kind: FaultKind::Isolation, node: peer, ..fault },
+                );
+                self.end(first, Image::default());
+                self.begin(second);
+                self.world.run_for(lasts);
+                self.end(second, snapshot);
+            }
             FaultKind::Pause => self.world.with_process(node, Process::resume),
             FaultKind::Sigterm => {
                 self.wait(FINISH_TIMEOUT, Kind::Crash, |world| {

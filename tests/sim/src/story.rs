@@ -30,6 +30,8 @@ pub(crate) enum FaultKind {
     MachineFailure,
     Pause,
     Isolation,
+    /// The node is isolated. At the moment when that ends, its peer is isolated for as long.
+    MovingIsolation,
     BrokenLink,
     /// What the node sends to its peer is lost.
     OneWayLoss,
@@ -59,6 +61,7 @@ impl Fault {
             MachineFailure,
             Pause,
             Isolation,
+            if nodes == 2 { Isolation } else { MovingIsolation },
             BrokenLink,
             OneWayLoss,
             SlowLink,
@@ -70,6 +73,7 @@ impl Fault {
         let splits_pair = nodes == 2 && matches!(kind, Pause | Isolation | BrokenLink | OneWayLoss | SlowLink);
         // Most timeouts of a cluster are between 2 and 6 s.
         let longest = random.pick(&[2000, 8000, if splits_pair { LONGEST_SPLIT_OF_PAIR } else { LONGEST_FAULT }]);
+        let longest = if kind == MovingIsolation { 2 * LONGEST_FAULT } else { longest };
         let node = random.index(nodes);
         Self {
             kind,
@@ -86,7 +90,7 @@ impl fmt::Display for Fault {
         let Self { kind, node, peer, lasts } = *self;
         match kind {
             PowerCut => write!(f, "{kind:?}"),
-            BrokenLink | OneWayLoss | SlowLink => write!(f, "{kind:?} n{}-n{}", node + 1, peer + 1),
+            MovingIsolation | BrokenLink | OneWayLoss | SlowLink => write!(f, "{kind:?} n{}-n{}", node + 1, peer + 1),
             _ => write!(f, "{kind:?} n{}", node + 1),
         }?;
         write!(f, " {} s", seconds(lasts))

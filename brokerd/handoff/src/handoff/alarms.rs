@@ -16,7 +16,7 @@ impl Handoff {
         let state = self.state.lock();
         match (state.service, state.role) {
             (Service::Refusing, Role::Member) => Some("no quorum: most nodes of the cluster do not answer"),
-            (Service::Refusing, _) => Some("no quorum: this node is not a member of the view"),
+            (Service::Refusing, _) => Some("no quorum: this node waits for a majority that lets it join"),
             (Service::Paused, Role::Joining) => Some("joining"),
             _ => None,
         }
@@ -80,7 +80,8 @@ impl Handoff {
             .as_ref()
             .filter(|_| state.service == Service::Refusing && matches!(state.role, Role::Member | Role::Joining))?;
         let is_missing = |name: &&str| *name != self.name() && state.links.0.iter().all(|(linked, _)| linked != name);
-        let missing: Vec<&str> = view.members.iter().map(|member| &*member.name).filter(is_missing).collect();
+        let missing: Vec<&str> =
+            view.members.iter().chain(&view.witnesses).map(|member| &*member.name).filter(is_missing).collect();
         let more = if missing.len() > MAX_NAMES { " and others" } else { "" };
         let what = match missing.is_empty() {
             true => Description::new(

@@ -26,8 +26,9 @@ pub(super) fn next(view: &View, survey: &Survey<'_>) -> Option<View> {
     let joiners = joiners(&next, survey)?;
     let is_same = next.members.len() == view.members.len() && joiners.is_empty();
     let has_moved = assign_stores(&mut next, &joiners, survey);
-    if !is_same || has_moved {
-        next.round += 1;
+    next.round += u64::from(!is_same || has_moved);
+    choose_witnesses(&mut next, view, survey);
+    if next.round != view.round || next.witnesses != view.witnesses {
         choose_voters(&mut next);
     }
     let needs_view = update_replicas(&mut next, survey);
@@ -55,7 +56,7 @@ pub(super) fn settled(view: &View) -> View {
 
 /// The view from which nodes without a majority go on.
 pub(super) fn forced(view: &View, cluster: u64) -> View {
-    let mut forced = View { cluster, forced: view.forced + 1, ..view.clone() };
+    let mut forced = View { cluster, forced: view.forced + 1, witnesses: Vec::new(), ..view.clone() };
     forced.ancestors.push((view.cluster, view.round));
     forced
 }
@@ -248,11 +249,24 @@ fn admit(view: &mut View, status: &Status, store: Option<u64>) {
     view.members.sort_by(|one, next| one.name.cmp(&next.name));
 }
 
+/// Two members cannot tell a partition from a failure. If fences have left fewer than three, the fenced nodes keep their
+/// votes until they return or are removed.
+fn choose_witnesses(next: &mut View, before: &View, survey: &Survey<'_>) {
+    let is_fenced = |node: &&Member| {
+        let has_returned = next.members.iter().any(|it| it.name == node.name || it.directory == node.directory);
+        let has_left = next.former.iter().any(|it| it.name == node.name && it.departure != Departure::Fenced);
+        !has_returned && !has_left && !survey.is_removed(&node.name)
+    };
+    let missing = 3_usize.saturating_sub(next.members.len());
+    let fenced = before.witnesses.iter().chain(&before.members).filter(is_fenced).take(missing);
+    next.witnesses = Some(fenced.cloned().collect::<Vec<_>>()).filter(|all| all.len() == missing).unwrap_or_default();
+}
+
 /// One voter for up to two members, three for up to four, and else five. They are spread over the zones.
 fn choose_voters(view: &mut View) {
     let count = match view.members.len() {
-        0..=2 => 1,
-        3 | 4 => 3,
+        0..=2 if view.witnesses.is_empty() => 1,
+        0..=4 => 3,
         _ => 5,
     };
     let were_voters: Vec<bool> = view.members.iter_mut().map(|member| std::mem::take(&mut member.is_voter)).collect();

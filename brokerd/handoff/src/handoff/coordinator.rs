@@ -42,13 +42,8 @@ impl Handoff {
             };
             let has_progressed = match &view {
                 None => self.found(&contacts).await,
-                Some(view) => match self.coordinator(view, &contacts).filter(|_| !is_nudged) {
-                    None => self.lead(view, &contacts, &mut progress).await,
-                    Some(coordinator) => {
-                        self.ask_all(vec![coordinator], Some(view), Ask::Nudge, |_| false).await;
-                        false
-                    }
-                },
+                Some(view) if !is_nudged && self.nudge(view, &contacts).await => false,
+                Some(view) => self.has_view(Some(view)) && self.lead(view, &contacts, &mut progress).await,
             };
             if has_progressed || !self.has_view(view.as_ref()) {
                 pause = *timeouts::RETRY.start();
@@ -88,13 +83,15 @@ impl Handoff {
         !view.is_settled() || !is_replica_named || has_news || !self.down(state, view, contacts).is_empty()
     }
 
-    /// The first voter or member with a link. `None` if that is this node.
-    fn coordinator(&self, view: &View, contacts: &[Contact]) -> Option<String> {
+    /// Asks the first voter or member with a link to lead. Returns false if that is this node, or if it does not answer in
+    /// this view: it may have lost its directory, and founded another cluster.
+    async fn nudge(self: &Arc<Self>, view: &View, contacts: &[Contact]) -> bool {
         let is_reached = |member: &&Member| {
             member.name == self.name() || contacts.iter().any(|it| it.name == member.name && takes_part(it))
         };
-        let first = view.voters().chain(&view.members).find(is_reached)?;
-        (first.name != self.name()).then(|| first.name.clone())
+        let first = view.voters().chain(&view.members).find(is_reached).filter(|first| first.name != self.name());
+        let Some(first) = first else { return false };
+        !self.ask_all(vec![first.name.clone()], Some(view), Ask::Nudge, |_| false).await.is_empty()
     }
 
     /// This node and all peers with replicas.
@@ -165,7 +162,7 @@ impl Handoff {
     /// Goes on without a majority of the voters, if they are gone for good.
     fn force(&self, view: &View, contacts: &[Contact], survey: &Survey<'_>) -> bool {
         let state = self.state.lock();
-        let is_pair = view.members.len() == 2 && matches!(state.role, Role::Member);
+        let is_pair = super::node::is_pair(view, contacts) && matches!(state.role, Role::Member);
         let has_waited = !state.service.is_serving() && state.since.elapsed() >= self.parts.timeouts.pair;
         let is_gone = |member: &Member| {
             let has_ended =

@@ -255,7 +255,7 @@ impl Handoff {
         };
         let is_new = |node: &&String| before.as_ref().is_none_or(|before| !before.lost.contains(node));
         state.lost.extend(view.lost.iter().filter(is_new).map(|node| (node.clone(), Instant::now())));
-        state.removed.retain(|name| view.member(name).is_some() || view.offline().any(|store| store.node == *name));
+        state.removed.retain(|name| view.knows(name));
         state.saved.acceptor = Acceptor::default();
         state.saved.view = Some(view);
         self.update_service(state); // the workers pause before any route or queue goes
@@ -301,9 +301,10 @@ impl Handoff {
         let contacts = self.parts.network.contacts();
         let down = self.down(state, view, &contacts);
         let answers = |voter: &Member| {
-            !down.contains(&voter) || contacts.iter().any(|contact| contact.name == voter.name && contact.is_linked)
+            view.members.contains(voter) && !down.contains(&voter)
+                || contacts.iter().any(|contact| contact.name == voter.name && contact.is_linked)
         };
-        if view.members.len() > 2 && !view.is_majority(answers) {
+        if view.voters().count() > 1 && !view.is_majority(answers) && !is_pair(view, &contacts) {
             Service::Refusing
         } else if !down.is_empty() || !view.is_settled() || state.round.served != view.round {
             paused_for(limits.pause.max(limits.pair + limits.links))
@@ -401,6 +402,13 @@ impl Handoff {
             merged: state.saved.merged.clone(),
         })
     }
+}
+
+/// Whether the view has two members, and the other one cannot have a majority with a witness. That is so if the process of
+/// either has ended.
+pub(super) fn is_pair(view: &View, contacts: &[Contact]) -> bool {
+    let has_ended = |node: &Member| contacts.iter().any(|contact| contact.name == node.name && contact.has_ended);
+    view.members.len() == 2 && (view.witnesses.iter().all(has_ended) || view.members.iter().any(has_ended))
 }
 
 pub(super) fn linked(contacts: &[Contact]) -> Vec<(String, u64)> {

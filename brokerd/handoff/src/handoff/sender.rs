@@ -89,7 +89,8 @@ impl Handoff {
             }
             Some(node) => format!("`{node}` cannot write it: free some space on its disk, and read its log"),
             None if self.parts.network.contacts().is_empty() => String::new(), // a single node needs none
-            None => "no other node is up".to_owned(),
+            None if state.service.is_serving() || state.links.0.is_empty() => "no other node is up".to_owned(),
+            None => "the nodes have not agreed on a view yet".to_owned(),
         }
     }
 

@@ -158,11 +158,7 @@ impl Handoff {
     /// Gives up an absent node on the order of an operator. Returns whether the view has anything of it.
     pub fn remove(&self, node: &str, is_trial: bool) -> bool {
         self.update(|state| {
-            let is_known = state
-                .saved
-                .view
-                .as_ref()
-                .is_some_and(|view| view.member(node).is_some() || view.offline().any(|store| store.node == node));
+            let is_known = state.saved.view.as_ref().is_some_and(|view| view.knows(node));
             if is_known && !is_trial && !state.removed.iter().any(|removed| removed == node) {
                 state.removed.push(node.to_owned());
             }

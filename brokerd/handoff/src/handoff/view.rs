@@ -23,6 +23,9 @@ pub struct View {
     pub is_merge: bool,
     /// Ordered by name.
     pub members: Vec<Member>,
+    /// Fenced nodes that keep their votes, so that three nodes never act like two. All members vote then.
+    #[serde(default)]
+    pub witnesses: Vec<Member>,
     pub stores: Vec<StoreEntry>,
     /// Processes that must not act as members any more.
     pub former: Vec<Former>,
@@ -111,11 +114,17 @@ impl View {
     }
 
     pub(super) fn voters(&self) -> impl Iterator<Item = &Member> {
-        self.members.iter().filter(|member| member.is_voter)
+        self.members.iter().filter(|member| member.is_voter).chain(&self.witnesses)
     }
 
     pub(super) fn is_majority(&self, has_voted: impl Fn(&Member) -> bool) -> bool {
         self.voters().filter(|voter| has_voted(voter)).count() * 2 > self.voters().count()
+    }
+
+    /// Whether the view has a vote or a store of this node, so that an operator can remove it.
+    pub(super) fn knows(&self, node: &str) -> bool {
+        self.members.iter().chain(&self.witnesses).any(|member| member.name == node)
+            || self.offline().any(|store| store.node == node)
     }
 
     pub(super) fn is_owned(&self, store: &StoreEntry) -> bool {

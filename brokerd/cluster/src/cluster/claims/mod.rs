@@ -50,6 +50,8 @@ use crate::registry::{
 use crate::router::PeerSet;
 
 const MAX_BACKGROUND: usize = 1_024;
+/// Claims that are told to all nodes at a time, because a live registrar was late. More would make further claims late.
+const MAX_BROADCASTS: usize = 8;
 /// Limit for events of sessions and wills that wait to be reported to other nodes.
 const MAX_NEWS: usize = 65_536;
 
@@ -112,6 +114,7 @@ pub struct Claims {
     will_news: Arc<Notify>,
     is_sweep_due: AtomicBool,
     background: Arc<Semaphore>,
+    broadcasts: Arc<Semaphore>,
     /// Limits log lines about a node with a wrong clock. Its requests are refused, and its answers ignored, at every
     /// CONNECT.
     said_refused: Quiet,
@@ -145,6 +148,7 @@ impl Claims {
             will_news: Arc::default(),
             is_sweep_due: AtomicBool::new(false),
             background: Arc::new(Semaphore::new(MAX_BACKGROUND)),
+            broadcasts: Arc::new(Semaphore::new(MAX_BROADCASTS)),
             said_refused: Quiet::default(),
             said_unused: Quiet::default(),
             runtime: Handle::current(),

@@ -245,7 +245,10 @@ impl Claims {
         loss: Loss,
         answered_by: Instant,
     ) {
-        let Ok(permit) = self.background.clone().try_acquire_owned() else { return };
+        let registrar = self.engine.lock().view().registrar(&client_id).to_owned();
+        let is_late = registrar == self.node || self.peers.is_linked(&registrar);
+        let places = if is_late { &self.broadcasts } else { &self.background };
+        let Ok(permit) = places.clone().try_acquire_owned() else { return };
         let (claims, until) = (self.clone(), Instant::now() + self.timeout());
         let told = self.runtime.spawn(crate::boxed(async move {
             let _permit = permit;

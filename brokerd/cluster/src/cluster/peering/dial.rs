@@ -115,7 +115,7 @@ async fn pair(core: &Core, peer: &Peer) -> HandshakeError {
 
 async fn open(core: &Core, peer: &Peer) -> Result<(Dialed, Dialed), HandshakeError> {
     let (address, session) = (peer.status.lock().address, core.next_session());
-    let control = handshake::dial(core, address, Link::Control, session).await?;
+    let control = handshake::dial_node(core, (&peer.name, address), Link::Control, session).await?;
     let welcome = &control.welcome;
     if *welcome.node != *peer.name {
         return Err(HandshakeError::Io(io::Error::other(format!("`{}` answers at {address}", welcome.node))));
@@ -127,7 +127,7 @@ async fn open(core: &Core, peer: &Peer) -> Result<(Dialed, Dialed), HandshakeErr
         version: welcome.version.clone(),
     };
     core.meet(&visitor, Instant::now()).map_err(HandshakeError::Unwanted)?;
-    let messages = handshake::dial(core, address, Link::Messages, session).await?;
+    let messages = handshake::dial_node(core, (&peer.name, address), Link::Messages, session).await?;
     if messages.welcome.generation != welcome.generation || messages.welcome.node != welcome.node {
         return Err(HandshakeError::Unwanted(Refusal(
             Default::default(),

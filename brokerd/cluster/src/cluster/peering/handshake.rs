@@ -85,11 +85,22 @@ pub(crate) struct Admitted {
 }
 
 pub(crate) async fn dial(core: &Core, to: SocketAddr, link: Link, session: u64) -> Result<Dialed, HandshakeError> {
+    dial_node(core, ("", to), link, session).await
+}
+
+/// Names the node that should answer, so that another node at its address keeps its own links.
+pub(crate) async fn dial_node(
+    core: &Core,
+    (node, to): (&str, SocketAddr),
+    link: Link,
+    session: u64,
+) -> Result<Dialed, HandshakeError> {
     let dialing = async {
         let (stream, exporter) = open(core, to, link).await?;
         let (reader, writer) = tokio::io::split(stream);
         let (mut reader, mut writer) = (FrameReader::new(reader), FrameWriter::new(writer));
-        writer.send(core.parts.clock.now(), Body::Hello(hello(core, link, session, &exporter))).await?;
+        let hello = Hello { to: node.to_owned(), ..hello(core, link, session, &exporter) };
+        writer.send(core.parts.clock.now(), Body::Hello(hello)).await?;
         let frame = reader.next().await?.ok_or(HandshakeError::NotAPeer)?;
         let welcome = match frame.body {
             Some(Body::Welcome(welcome)) => welcome,
@@ -173,6 +184,7 @@ fn hello(core: &Core, link: Link, session: u64, exporter: &[u8; 32]) -> Hello {
         link: link.into(),
         session,
         address: own.address.to_string(),
+        to: String::new(),
         version: core.parts.version.clone(),
         proof: proof.into(),
     }
@@ -271,6 +283,9 @@ async fn enter(
             Reason::SameName,
             format!("both nodes are named `{}`: change `node.name` of one", hello.node),
         ));
+    }
+    if !hello.to.is_empty() && hello.to != core.parts.identity.node {
+        return Ok(None);
     }
     core.takes_part()?;
     let address = address_of(hello, from)?;

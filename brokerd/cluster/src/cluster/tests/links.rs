@@ -350,6 +350,17 @@ async fn leaving_member_may_rejoin_anew() {
     }
 }
 
+/// A replacement machine has a new name at the old address. Its peers still dial the old name there.
+#[tokio::test]
+async fn dial_for_another_name_leaves_the_links_alone() {
+    let (a, b) = (Node::start("a").await, Node::start("b").await);
+    connect(&[&a, &b]).await;
+    let answer = handshake::dial_node(&b.core, ("former", a.address), Link::Control, u64::MAX).await.unwrap();
+    assert_eq!(answer.welcome.node, "a");
+    let next = handshake::dial_node(&b.core, ("a", a.address), Link::Control, 99).await;
+    assert!(next.is_ok(), "the first dial has replaced the session of the links: {:?}", next.err());
+}
+
 #[tokio::test]
 async fn down_peer_is_masked_until_it_answers() {
     let settings = |settings: &mut crate::config::Cluster| settings.down_after = Duration::from_millis(200);

@@ -135,3 +135,28 @@ fn voters_are_spread_over_zones() {
     let view = decide(&View::default(), &all).unwrap();
     assert_eq!(view.voters().map(|voter| &*voter.name).collect::<Vec<_>>(), ["a", "b", "d"]);
 }
+
+#[test]
+fn fenced_third_node_votes_until_it_returns_or_is_removed() {
+    let voters = |view: &View| view.voters().map(|voter| voter.name.clone()).collect::<String>();
+    let (view, mut all) = cluster(&["a", "b", "c"]);
+    let c = fail(&mut all, "c");
+    let two = settled(&decide(&view, &all).unwrap());
+    assert_eq!((two.members.len(), voters(&two)), (2, "abc".into()));
+
+    let mut removing = all.clone();
+    removing[0].removed.push("c".into());
+    assert_eq!(voters(&decide(&two, &removing).unwrap()), "a");
+
+    fail(&mut all, "a");
+    restart(&mut all, c);
+    let moved = decide(&two, &all).unwrap();
+    assert_eq!((moved.members.len(), voters(&moved)), (2, "bca".into()));
+}
+
+#[test]
+fn stopped_node_gives_up_its_vote() {
+    let (view, mut all) = cluster(&["a", "b", "c"]);
+    all[2].departure = Some(Departure::Stopped { is_empty: true });
+    assert_eq!(decide(&view, &all).unwrap().voters().count(), 1);
+}
