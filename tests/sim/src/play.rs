@@ -113,6 +113,13 @@ impl Play {
             FaultKind::PowerCut => (0..world.nodes.len()).for_each(|node| world.crash(node, Crash::Machine)),
             FaultKind::Pause => world.with_process(node, Process::pause),
             FaultKind::Sigterm => world.with_process(node, Process::terminate),
+            FaultKind::InterruptedStop => {
+                world.with_process(node, Process::terminate);
+                let longest = self.random.pick(&[100, 400, 1500]);
+                let time = self.random.within(0..longest);
+                self.be_busy(time);
+                self.world.crash(node, Crash::Process);
+            }
             FaultKind::Isolation | FaultKind::MovingIsolation => {
                 (0..world.nodes.len()).filter(|peer| *peer != node).for_each(|peer| both_ways(peer, cut))
             }
@@ -125,7 +132,7 @@ impl Play {
     fn end(&mut self, fault: Fault, snapshot: Image) {
         let Fault { kind, node, peer, lasts } = fault;
         match kind {
-            FaultKind::Kill | FaultKind::MachineFailure => self.world.start(node),
+            FaultKind::Kill | FaultKind::MachineFailure | FaultKind::InterruptedStop => self.world.start(node),
             FaultKind::EmptyDisk | FaultKind::OldDisk => {
                 let image = if kind == FaultKind::OldDisk { snapshot } else { Image::default() };
                 self.world.nodes[node].disk.borrow_mut().restore(image);

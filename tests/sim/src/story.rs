@@ -43,6 +43,8 @@ pub(crate) enum FaultKind {
     /// All machines fail, and start at different times.
     PowerCut,
     Sigterm,
+    /// The node is killed while it moves its sessions to the others.
+    InterruptedStop,
 }
 
 impl Story {
@@ -69,6 +71,7 @@ impl Fault {
             OldDisk,
             PowerCut,
             Sigterm,
+            InterruptedStop,
         ]);
         let splits_pair = nodes == 2 && matches!(kind, Pause | Isolation | BrokenLink | OneWayLoss | SlowLink);
         // Most timeouts of a cluster are between 2 and 6 s.

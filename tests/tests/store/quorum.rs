@@ -107,20 +107,22 @@ async fn majority_serves_the_sessions_of_a_late_node_after_a_power_cut() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn node_that_starts_first_and_empty_after_a_power_cut_joins_the_majority() {
-    let mut cluster = start(3).await;
-    leave(&cluster, "away").await;
-    publish(&mut Raw::connect(cluster.nodes[0].mqtt(), &Connect::v5("pump")).await.patient(PATIENCE), 0..10).await;
-    cut_power(&mut cluster);
-    std::fs::remove_dir_all(cluster.nodes[0].data_dir()).unwrap();
-    cluster.nodes[0].restart().await;
-    wait_for_answer(&cluster.nodes[0], "new", (0, true)).await; // it has founded a cluster
-    cluster.nodes[1..].iter_mut().for_each(Node::start_again);
-    for node in &mut cluster.nodes[1..] {
-        node.wait_until_ready().await;
+    for size in [2, 3] {
+        let mut cluster = start(size).await;
+        leave(&cluster, "away").await;
+        publish(&mut Raw::connect(cluster.nodes[0].mqtt(), &Connect::v5("pump")).await.patient(PATIENCE), 0..10).await;
+        cut_power(&mut cluster);
+        std::fs::remove_dir_all(cluster.nodes[0].data_dir()).unwrap();
+        cluster.nodes[0].restart().await;
+        wait_for_answer(&cluster.nodes[0], "new", (0, true)).await; // it has founded a cluster
+        cluster.nodes[1..].iter_mut().for_each(Node::start_again);
+        for node in &mut cluster.nodes[1..] {
+            node.wait_until_ready().await;
+        }
+        has_copies(&cluster, "1").await;
+        assert_has(&cluster, 0, "away", 10).await;
+        assert_eq!(answer(&cluster.nodes[1], &Connect::v5("new").persistent()).await, (0, true));
     }
-    has_copies(&cluster, "1").await;
-    assert_has(&cluster, 0, "away", 10).await;
-    assert_eq!(answer(&cluster.nodes[1], &Connect::v5("new").persistent()).await, (0, true));
 }
 
 /// The partner may have gone on alone.

@@ -302,6 +302,10 @@ pub trait Owners: Send + Sync {
     fn owned(&self, cursor: u64, limit: usize) -> Boxed<'_, OwnedPage>;
     /// The epoch and the holder of an id, if it is owned here.
     fn owned_one(&self, client_id: &Arc<str>) -> Boxed<'_, Option<(Epoch, Holder)>>;
+    /// Whether the workers have begun to stop. They then find no sessions, although the store may have some.
+    fn is_stopping(&self) -> bool {
+        false
+    }
     /// Whether a CONNECT for the id is in progress here. Its session exists when that ends.
     fn is_awaited(&self, _: &Arc<str>) -> Boxed<'_, bool> {
         Box::pin(std::future::ready(false))

@@ -135,8 +135,10 @@ impl Handoff {
         if progress.step.0 != view.round || progress.step.1 == Step::None {
             progress.step = (view.round, Step::Flush);
         }
-        let statuses = self.poll(Some(view), contacts, progress.step.1).await;
-
+        let mut statuses = self.poll(Some(view), contacts, progress.step.1).await;
+        if let (Some(partner), [own]) = (self.lost_partner(view), &mut statuses[..]) {
+            own.removed.push(partner);
+        }
         let survey = Survey { statuses: &statuses, is_patient: self.is_patient(&self.state.lock()) };
         if !view.is_majority(|voter| statuses.iter().any(|status| status.directory == voter.directory)) {
             return self.force(view, contacts, &survey);
@@ -157,6 +159,14 @@ impl Handoff {
                 true // the next poll waits for it
             }
         }
+    }
+
+    /// The other one of two nodes, if both have restarted, and it has lost its directory and founded another cluster.
+    fn lost_partner(&self, view: &View) -> Option<String> {
+        let state = self.state.lock();
+        let is_pair = view.members.len() == 2 && view.witnesses.is_empty() && state.role == Role::Joining;
+        let partner = view.members.iter().find(|member| is_pair && state.unrelated.contains(&member.name))?;
+        Some(partner.name.clone())
     }
 
     /// Goes on without a majority of the voters, if they are gone for good.

@@ -63,6 +63,8 @@ pub(super) struct State {
     pub(super) held: BTreeMap<u64, HeldReplica>,
     /// The nodes that an operator has removed, while the view still has them.
     pub(super) removed: Vec<String>,
+    /// The nodes that have answered the last request with the view of an unrelated cluster.
+    pub(super) unrelated: Vec<String>,
     pub(super) is_nudged: bool,
     /// The peers with links, and when the last of these opened.
     pub(super) links: (Vec<(String, u64)>, Instant),
@@ -427,6 +429,9 @@ fn log_round(before: Option<&View>, view: &View) {
     let is_new = |former: &&super::view::Former| before.is_some_and(|before| !before.former.contains(former));
     for former in view.former.iter().filter(is_new) {
         match former.departure {
+            Departure::Fenced if view.member(&former.name).is_some() => {
+                tracing::info!(node = former.name, "a node has restarted")
+            }
             Departure::Fenced => tracing::warn!(node = former.name, "the majority has fenced a node"),
             Departure::Stopped { .. } | Departure::Left => {
                 tracing::info!(node = former.name, "a node has left the view")

@@ -59,21 +59,27 @@ impl Handoff {
         for node in nodes {
             let (this, request) = (self.clone(), request.clone());
             asked.spawn(crate::boxed(async move {
-                match node == this.name() {
-                    true => Some(this.answer(request).await),
-                    false => this.parts.network.ask(&node, request, timeouts::REQUEST).await,
-                }
+                let answer = match node == this.name() {
+                    true => this.answer(request).await,
+                    false => this.parts.network.ask(&node, request, timeouts::REQUEST).await?,
+                };
+                Some((node, wire::read_json::<Answer>(wire::CONTROL, &answer)?))
             }));
         }
-        let mut answers = Vec::new();
+        let (mut answers, mut unrelated) = (Vec::new(), Vec::new());
         while !enough(&answers)
             && let Some(answer) = asked.join_next().await
         {
-            match answer.ok().flatten().and_then(|answer| wire::read_json::<Answer>(wire::CONTROL, &answer)) {
-                Some(Answer { view: Some(theirs), is_serving, .. }) => self.learn(&theirs, is_serving),
-                answer => answers.extend(answer),
+            match answer.ok().flatten() {
+                Some((node, Answer { view: Some(theirs), is_serving, .. })) => {
+                    let is_related = |own: &View| own.has_lineage(theirs.cluster) || theirs.has_lineage(own.cluster);
+                    unrelated.extend((!view.is_none_or(is_related)).then_some(node));
+                    self.learn(&theirs, is_serving);
+                }
+                answer => answers.extend(answer.map(|(_, answer)| answer)),
             }
         }
+        self.state.lock().unrelated = unrelated;
         asked.detach_all(); // each has a deadline, and a vote must reach its disk
         answers
     }

@@ -71,6 +71,7 @@ impl Handoff {
             replication: Replication::None,
             held: BTreeMap::new(),
             removed: Vec::new(),
+            unrelated: Vec::new(),
             is_nudged: false,
             links: (Vec::new(), Instant::now()),
             lost: Vec::new(),

@@ -65,7 +65,10 @@ impl Claims {
             self.drain_peers(Instant::now() + HAND_OVER / 2).await;
         }
         let Some(owners) = self.owners.get() else { return write(Fetched::NotHere) };
-        write(owners.fetched(from_wire(fetch)).await)
+        match owners.fetched(from_wire(fetch)).await {
+            Fetched::NotHere if self.lacks_proof() => write(Fetched::Busy),
+            fetched => write(fetched),
+        }
     }
 
     pub(super) async fn give_to(&self, owned: Owned, session_expiry: u32, to: String) -> bool {

@@ -32,6 +32,11 @@ impl Claims {
         self.engine.lock().is_pinned()
     }
 
+    /// Whether a session that the workers have not found may be in this node's store all the same.
+    pub(super) fn lacks_proof(&self) -> bool {
+        self.is_pinned() && self.owners.get().is_none_or(|owners| owners.is_stopping())
+    }
+
     /// Waits until a missing row proves that there is no session. Returns false if that takes too long.
     pub(super) async fn await_proof(&self, until: Instant) -> bool {
         while !self.is_in_sync() && Instant::now() < until {

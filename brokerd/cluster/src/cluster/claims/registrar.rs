@@ -96,6 +96,9 @@ impl Claims {
             if claimant != self.node {
                 asked.found.extend(self.found_here(&claim.client_id).await); // own sessions are not announced
             }
+            if claim.is_persistent() && self.lacks_proof() {
+                return Err(Refusal::Silent);
+            }
             self.engine.lock().decide(claimant, claim, &asked.found, &[])
         } else {
             if claimant != self.node {

@@ -24,7 +24,8 @@ pub(crate) enum Kind {
     Retained = 3,
     Rematch = 4,
     Identities = 5,
-    // 6 to 8 were the replicas of version 0.2.
+    /// The replicas of earlier versions, as were 7 and 8.
+    Copies = 6,
     Handoff = 9,
 }
 

@@ -4,7 +4,8 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
-use proto::peer::{Request, Response};
+use prost::Message;
+use proto::peer::{CopyTaken, Request, Response};
 
 use super::retained;
 use crate::cluster::AskError;
@@ -30,6 +31,10 @@ pub(crate) async fn answer(handlers: Handlers, core: &Core, peer: &Peer, request
             kind if kind == Kind::Retained as u32 => retained::answer(core, peer, request.body).await,
             kind if kind == Kind::Rematch as u32 => Some(handlers.core.upgrade()?.on_rematch(request.body).await),
             kind if kind == Kind::Identities as u32 => Some(handlers.identities.as_ref()?.answer(request.body).await),
+            // Without a clear refusal, the old node holds its acknowledgements back for seconds at each attempt.
+            kind if kind == Kind::Copies as u32 => {
+                Some(CopyTaken { full: true, ..CopyTaken::default() }.encode_to_vec().into())
+            }
             _ => None,
         }
     };

@@ -214,7 +214,7 @@ async fn settle(
         // Clients that need nothing from the store may still connect.
         Some(_) if negotiated.session_expiry > 0 && is_far_behind => Err(StoreError::Full),
         Some(store) if store.caps().is_shared => shared_store::ready(shard, &store, negotiated, claim, grant).await,
-        Some(store) if claim.needs_registrar => transfer::ready(shard, &store, negotiated, grant).await,
+        Some(store) if claim.needs_registrar => transfer::ready(shard, &store, negotiated, (claim.known, grant)).await,
         store => locate::ready(shard, store.as_ref(), negotiated, grant).await,
     }
 }

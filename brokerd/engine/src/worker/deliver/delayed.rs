@@ -90,8 +90,18 @@ impl Shard {
             let Some(held) = self.delayed.pop_due(self.turn.now) else {
                 return;
             };
-            self.release(held);
+            if self.must_wait_for_cluster(&held.message) {
+                self.delayed.heap.push(Held { at: self.turn.now.after_secs(1), ..held });
+            } else {
+                self.release(held);
+            }
         }
+    }
+
+    /// Whether a due message could miss the sessions of a store that is offline, or will be after the pause.
+    fn must_wait_for_cluster(&self, message: &Message) -> bool {
+        message.qos != Qos::AtMostOnce
+            && (self.turn.service == Service::Paused || self.cluster_trouble(message.topic()).is_some())
     }
 
     /// Whether due messages must wait for room in the store. Without room, offline sessions would miss them. All due

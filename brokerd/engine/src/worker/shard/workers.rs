@@ -38,6 +38,7 @@ pub struct Workers {
     pub(crate) connected: Arc<ConnectedClients>,
     pub(crate) exclusives: Arc<Exclusives>,
     pub(crate) is_store_shared: Arc<AtomicBool>,
+    pub(crate) is_stopping: Arc<AtomicBool>,
     pub(crate) traces: Arc<Traces>,
     pub(crate) queue_troubles: Arc<QueueTroubles>,
 }
@@ -56,6 +57,7 @@ impl Workers {
             connected: Arc::default(),
             exclusives: Arc::default(),
             is_store_shared: Arc::default(),
+            is_stopping: Arc::default(),
             traces: Arc::default(),
             queue_troubles: Arc::default(),
         }

@@ -144,6 +144,7 @@ impl Workers {
     /// Disconnects all clients (MQTT 5: 0x8B), publishes their wills, and ends the threads. The second round makes each
     /// worker process what the others sent in the first, for stored sessions.
     pub async fn stop(&self) {
+        self.is_stopping.store(true, Ordering::Release);
         for _ in 0..2 {
             let mut waits = Vec::new();
             for mailbox in self.boxes.iter() {
@@ -245,6 +246,9 @@ impl Owners for Workers {
                 None => self.session_owned(&client_id).await,
             }
         })
+    }
+    fn is_stopping(&self) -> bool {
+        self.is_stopping.load(Ordering::Acquire)
     }
     fn is_awaited(&self, client_id: &Arc<str>) -> Boxed<'_, bool> {
         let (worker, client_id) = (self.boxes.worker_of(client_id), client_id.clone());

@@ -71,7 +71,7 @@ pub(crate) async fn admit(shard: &Handle, until: Instant) -> Result<Option<InPro
     }
 }
 
-/// Like [`locate::ready`].
+/// Like [`locate::ready`]. `known` is the epoch of the session that was here when the client id was claimed, or 0.
 ///
 /// # Errors
 /// The session may exist, but is not here.
@@ -79,13 +79,15 @@ pub(crate) async fn ready(
     shard: &Handle,
     store: &Arc<Store>,
     negotiated: &Negotiated,
-    grant: &Grant,
+    (known, grant): (Epoch, &Grant),
 ) -> Result<Option<Sid>, StoreError> {
     let taking = Taking::of(shard, &negotiated.client_id, grant.epoch);
     if negotiated.clean_start || negotiated.is_assigned {
         taking.begin(Instant::now() + MAX_DURATION).await?;
     } else {
-        taking.transfer(grant.previous.as_deref()).await?;
+        // The registrar names no other node if the session was here. But that may have been a move which has failed since.
+        let own = (known != Epoch::default()).then(|| shard.borrow().shared.node.clone());
+        taking.transfer(grant.previous.as_deref().or(own.as_deref())).await?;
     }
     locate::place(shard, Some(store), negotiated, grant).await
 }
@@ -97,6 +99,7 @@ impl Taking {
         let _transfer = self.begin(until).await?;
         let mut source = previous.filter(|previous| **previous != *self.shard.borrow().shared.node).map(str::to_owned);
         let mut must_search = previous.is_some() || self.here().is_some_and(|(_, is_departing)| is_departing);
+        let is_own = source.is_none();
         while !self.must_abort() && Instant::now() < until {
             if self.here().is_some_and(|(stay, _)| stay != Stay::Settled) {
                 sleep(GAP).await; // an earlier move or a change of the view has not ended here
@@ -107,7 +110,7 @@ impl Taking {
                     TransferResult::Gone => {}
                     TransferResult::Late | TransferResult::Unfinished => break,
                 }
-            } else if must_search {
+            } else if must_search && !(is_own && self.here() == Some((Stay::Settled, false))) {
                 match self.latest_elsewhere().await {
                     Search::Found(node) => source = Some(node),
                     Search::Busy => sleep(RETRY_DELAY).await,
