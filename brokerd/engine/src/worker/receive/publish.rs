@@ -88,6 +88,10 @@ impl Shard {
         let (session, is_v5) = (entry.handle(slot), entry.session.version() == Version::V5);
         let (client_id, identity) = (entry.session.client_id().clone(), entry.identity.clone());
         let reason = self.delay(client_id, identity, message);
+        // The packet identifier belongs into the message's commit, although earlier acknowledgements may still wait.
+        if let Some(token) = token.filter(|_| reason == ReasonCode::Success) {
+            self.step(slot, |session, _, _, out| session.received(token, out));
+        }
         // MQTT 3 cannot express a refusal.
         self.settle(session, token, if is_v5 { reason } else { ReasonCode::Success });
     }
