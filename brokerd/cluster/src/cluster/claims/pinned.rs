@@ -16,7 +16,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 impl Claims {
     /// Uses the members of a round as the registrars. `removed` are the nodes whose sessions have been loaded anew or are
-    /// offline. With `has_loaded`, this node announces all its sessions again.
+    /// offline. With any of them, or with `has_loaded`, this node announces all its sessions again.
     pub fn pin(&self, members: Vec<String>, round: u64, removed: &[String], has_loaded: bool) {
         let changes = self.engine.lock().pin(members, round, removed, has_loaded);
         self.announce_changes(changes);
@@ -26,6 +26,11 @@ impl Claims {
     pub fn unpin(&self) {
         let changes = self.engine.lock().unpin();
         self.announce_changes(changes);
+    }
+
+    /// This node was fenced. Its rows would make its former sessions look outdated on their new node.
+    pub fn forget_own_sessions(&self) {
+        self.engine.lock().rows.remove_owners(std::slice::from_ref(&self.node));
     }
 
     pub(super) fn is_pinned(&self) -> bool {

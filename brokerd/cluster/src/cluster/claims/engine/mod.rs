@@ -153,7 +153,8 @@ impl Engine {
         self.is_pinned = true;
         // Their rows would make the loaded sessions look outdated.
         self.rows.remove_owners(removed);
-        for peer in self.peers.values_mut().filter(|_| has_loaded) {
+        // A removed row may have been a claim of a session that is still on this node.
+        for peer in self.peers.values_mut().filter(|_| has_loaded || !removed.is_empty()) {
             peer.announced = None;
             peer.distrusted += 1;
         }
