@@ -98,7 +98,7 @@ impl<'r> Driver<'r> {
     }
 
     async fn work(&mut self) {
-        let mut timer = Box::pin(sleep_until(Instant::now().into()));
+        let mut timer = Box::pin(sleep_until(Instant::now()));
         let mut armed = self.now;
         let mut is_here = self.tick().await;
         while is_here {
@@ -120,7 +120,7 @@ impl<'r> Driver<'r> {
             // A timer that is too early only costs a turn, and moving it costs more.
             if due < armed || armed <= self.now {
                 armed = due;
-                timer.as_mut().reset((Instant::now() + Duration::from_millis(due.since(self.now))).into());
+                timer.as_mut().reset(Instant::now() + Duration::from_millis(due.since(self.now)));
             }
             self.wait(timer.as_mut()).await;
             if self.now >= next_tick {
