@@ -17,10 +17,14 @@ async fn connect(cluster: &Cluster, node: usize, connect: &Connect) -> Raw {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_member_of_a_group_gets_all_jobs_after_its_node_is_killed() {
     let mut cluster = start("1").await;
-    let mut worker = connect(&cluster, 1, &Connect::v5("worker").persistent()).await;
+    // A job at QoS 2 leaves its node after a commit, so the failing node must not hold that node's replica.
+    let status = cluster.nodes[0].ctl().run(&["cluster", "status"]).await.ok();
+    let first = status["nodes"].as_array().unwrap().iter().find(|node| node["name"] == "n1").unwrap();
+    let (survivor, failing) = if first["replica"].as_str().unwrap() == "n2" { (1, 2) } else { (2, 1) };
+    let mut worker = connect(&cluster, failing, &Connect::v5("worker").persistent()).await;
     worker.subscribe("$share/g/t/+", 2).await;
     let mut pump = connect(&cluster, 0, &Connect::v5("pump")).await;
-    cluster.nodes[1].stop();
+    cluster.nodes[failing].stop();
     for number in 0..10_u16 {
         let payload = number.to_string();
         let job = PublishOut::new("t/x", payload.as_bytes(), 2, 100 + number);
@@ -31,12 +35,12 @@ async fn only_member_of_a_group_gets_all_jobs_after_its_node_is_killed() {
         if forwarded >= 10 { Ok(()) } else { Err(forwarded.to_string()) }
     })
     .await;
-    cluster.nodes[1].kill9();
+    cluster.nodes[failing].kill9();
     for _ in 0..10 {
         assert!(matches!(pump.expect().await, Packet::Pubrec(_, 0)));
     }
     publish(&mut pump, 10..20).await;
-    assert_has(&cluster, 2, "worker", 20).await;
+    assert_has(&cluster, survivor, "worker", 20).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
