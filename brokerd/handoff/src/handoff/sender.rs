@@ -68,18 +68,13 @@ impl Handoff {
         }
     }
 
-    /// The next member by name. One in another zone comes first, then one with another IP address.
+    /// A member in another zone comes first, then one with another IP address.
     fn target<'v>(&self, view: &'v View, unfit: &Unfit) -> Option<&'v Member> {
         let contacts = self.parts.network.contacts();
-        let is_fit = |member: &&Member| {
-            member.name != self.name() && unfit.get(&member.name).is_none_or(|(until, _)| *until <= Instant::now())
-        };
+        let is_fit = |member: &Member| unfit.get(&member.name).is_none_or(|(until, _)| *until <= Instant::now());
         let is_beside =
             |member: &Member| contacts.iter().any(|contact| contact.name == member.name && contact.ip == self.parts.ip);
-        view.members
-            .iter()
-            .filter(is_fit)
-            .min_by_key(|member| (member.zone == self.parts.zone, is_beside(member), *member.name < *self.name()))
+        view.replica_node(self.name(), |it| is_fit(it).then(|| (it.zone == self.parts.zone, is_beside(it))))
     }
 
     fn why_none(&self, state: &State, unfit: &Unfit) -> String {

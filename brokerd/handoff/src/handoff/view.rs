@@ -136,6 +136,18 @@ impl View {
         self.stores.iter().filter(|store| store.importer.is_none() && !self.is_owned(store))
     }
 
+    /// The member for a new replica of `owner`'s store. The lowest `rank` wins, and then the member with the fewest replicas.
+    /// Owners that choose at the same time take different ones of equal members.
+    pub(super) fn replica_node<R: Ord>(&self, owner: &str, rank: impl Fn(&Member) -> Option<R>) -> Option<&Member> {
+        let place = self.members.iter().position(|member| member.name == owner)?;
+        let replicas = self.stores.iter().filter(|store| store.node != owner).filter_map(|it| it.replica.as_ref());
+        let held = |member: &Member| replicas.clone().filter(|replica| replica.node == member.name).count();
+        let others = self.members.iter().filter(|member| member.name != owner);
+        let ranked: Vec<_> = others.filter_map(|member| Some(((rank(member)?, held(member)), member))).collect();
+        let best = ranked.iter().map(|(rank, _)| rank).min()?;
+        ranked.iter().filter(|(rank, _)| rank == best).cycle().nth(place).map(|(_, member)| *member)
+    }
+
     pub(super) fn has_lineage(&self, cluster: u64) -> bool {
         self.cluster == cluster || self.ancestors.iter().any(|(ancestor, _)| *ancestor == cluster)
     }

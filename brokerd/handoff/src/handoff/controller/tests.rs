@@ -160,3 +160,32 @@ fn stopped_node_gives_up_its_vote() {
     all[2].departure = Some(Departure::Stopped { is_empty: true });
     assert_eq!(decide(&view, &all).unwrap().voters().count(), 1);
 }
+
+/// Lets the members without a replica choose their replica nodes at the same time. Returns the most replicas on one node.
+fn place_replicas(view: &mut View, zone_of: impl Fn(&str) -> bool) -> usize {
+    let before = view.clone();
+    for store in view.stores.iter_mut().filter(|store| store.replica.is_none()) {
+        let chosen = before.replica_node(&store.node, |member| Some(zone_of(&member.name) == zone_of(&store.node)));
+        store.replica = chosen.map(|member| Replica { node: member.name.clone(), id: store.id });
+        assert_ne!(chosen.map(|member| &member.name), Some(&store.node));
+    }
+    let holders: Vec<_> = view.stores.iter().filter_map(|store| Some(&store.replica.as_ref()?.node)).collect();
+    holders.iter().map(|node| holders.iter().filter(|other| *other == node).count()).max().unwrap_or(0)
+}
+
+#[test]
+fn replicas_are_spread_in_any_order_of_joining() {
+    let names = ["a", "b", "c", "d", "e", "f", "g", "h", "i", "j"];
+    let founded = |names| settled(&decide(&View::default(), &nodes(names)).unwrap());
+    assert_eq!(place_replicas(&mut founded(&names), |_| true), 1, "all at once");
+    assert_eq!(place_replicas(&mut founded(&names), |name| name < "f"), 1, "two zones");
+
+    let mut view = founded(&names[..1]);
+    for count in 2..=names.len() {
+        let mut joined = settled(&decide(&view, &nodes(&names[..count])).unwrap());
+        joined.stores.iter_mut().zip(&view.stores).for_each(|(store, before)| store.replica = before.replica.clone());
+        view = joined;
+        assert!(place_replicas(&mut view, |_| true) <= 2, "one by one: {:?}", view.stores);
+    }
+    assert!(view.stores.iter().all(|store| store.replica.is_some()));
+}
