@@ -206,14 +206,25 @@ impl Handoff {
     ) -> Result<(), StoreError> {
         let ahead = read(held, |held| held.seal()).await?;
         let here = move |at: u64| at.saturating_add_signed(ahead.saturating_neg());
-        let (mut writer, mut after) = (Writer { this: self, ops: Vec::new(), bytes: 0 }, None);
+        let (own, mut ops, mut after) = (&self.parts.store, Vec::new(), None);
         loop {
             let page = read(held, move |held| held.sessions(after, PAGE)).await?;
             let heads = self.without_losers(page.items, counts_loss).await;
             let first = contents.sessions.len();
             let sources = self.claim_all(store.id, heads, &mut contents.sessions).await?;
-            for (head, source) in contents.sessions[first..].iter_mut().zip(sources) {
-                writer.copy_session(held, source, head, here).await?;
+            let heads = &mut contents.sessions[first..];
+            let mut queues: Vec<Unread> = heads.iter().zip(sources).filter_map(Unread::of).rev().collect();
+            while !queues.is_empty() {
+                // The whole cluster waits, so a page is read while the one before is written.
+                let next = read(held, move |held| Ok((copy_messages(held, &mut queues, here)?, queues)));
+                let (next, written) = tokio::join!(biased; next, own.write(ops));
+                (ops, queues) = written.and(next)?;
+            }
+            for head in heads {
+                copy_state(head, here, &mut ops);
+                if ops.len() > 4 * PAGE {
+                    own.write(std::mem::take(&mut ops)).await?;
+                }
             }
             after = page.next;
             if after.is_none() {
@@ -226,9 +237,9 @@ impl Handoff {
             for one in page.items {
                 let one = Delayed { due: here(one.due), expires_at: one.expires_at.map(here), ..one };
                 contents.delayed.push(one.clone());
-                writer.ops.push(Op::PutDelayed(Box::new(one)));
+                ops.push(Op::PutDelayed(Box::new(one)));
             }
-            writer.flush().await?;
+            own.write(std::mem::take(&mut ops)).await?;
             after = page.next;
             if after.is_none() {
                 break;
@@ -300,56 +311,57 @@ impl Handoff {
     }
 }
 
-/// Collects changes for the own store.
-struct Writer<'a> {
-    this: &'a Handoff,
-    ops: Vec<Op>,
-    bytes: usize,
+/// The part of a queue that an import has not read yet.
+struct Unread {
+    /// The session's number in the replica, and in the own store.
+    source: Sid,
+    sid: Sid,
+    epoch: u64,
+    after: u64,
+    last: u64,
 }
 
-impl Writer<'_> {
-    async fn flush(&mut self) -> Result<(), StoreError> {
-        self.bytes = 0;
-        self.this.parts.store.write(std::mem::take(&mut self.ops)).await
+impl Unread {
+    fn of((head, source): (&SessionHead, Sid)) -> Option<Self> {
+        let last = head.queue.iter().filter(|waiting| !waiting.is_released).map(|waiting| waiting.seq).max()?;
+        Some(Self { source, sid: head.sid, epoch: head.epoch, after: 0, last })
     }
+}
 
-    async fn copy_session(
-        &mut self,
-        held: &Arc<dyn Held>,
-        source: Sid,
-        head: &mut SessionHead,
-        here: impl Fn(u64) -> u64,
-    ) -> Result<(), StoreError> {
-        let (sid, epoch, mut after) = (head.sid, head.epoch, 0);
-        let last =
-            head.queue.iter().filter(|waiting| !waiting.is_released).map(|waiting| waiting.seq).max().unwrap_or(0);
-        while after < last {
-            let page = read(held, move |held| held.fetch(source, after, PAGE, PAGE_BYTES)).await?;
-            after = page.last().map_or(last, |stored| stored.seq);
-            for store::Stored { seq, mut entry, message } in page {
-                self.bytes += message.heap_size();
-                if let Body::Shared(id, _) = entry.body {
-                    self.ops.push(Op::PutMessage(id, message));
-                }
-                entry.expires_at = entry.expires_at.map(&here);
-                self.ops.push(Op::Enqueue { sid, epoch, seq, entry });
+/// The changes that copy the next page of messages. It spans many queues, because a thread wakes for each page.
+fn copy_messages(held: &dyn Held, queues: &mut Vec<Unread>, here: impl Fn(u64) -> u64) -> Result<Vec<Op>, StoreError> {
+    let (mut ops, mut bytes) = (Vec::new(), 0);
+    while bytes < PAGE_BYTES
+        && let Some(queue) = queues.last_mut()
+    {
+        let page = held.fetch(queue.source, queue.after, PAGE, PAGE_BYTES)?;
+        queue.after = page.last().map_or(queue.last, |stored| stored.seq);
+        for store::Stored { seq, mut entry, message } in page {
+            bytes += message.heap_size();
+            if let Body::Shared(id, _) = entry.body {
+                ops.push(Op::PutMessage(id, message));
             }
-            if self.bytes > PAGE_BYTES {
-                self.flush().await?;
-            }
+            entry.expires_at = entry.expires_at.map(&here);
+            ops.push(Op::Enqueue { sid: queue.sid, epoch: queue.epoch, seq, entry });
         }
-        for waiting in &mut head.queue {
-            waiting.expires_at = waiting.expires_at.map(&here);
-            self.ops.extend(waiting.packet_id.map(|packet_id| match waiting.is_released {
-                true => Op::Released { sid, epoch, seq: waiting.seq, packet_id },
-                false => Op::Sent { sid, epoch, seq: waiting.seq, packet_id },
-            }));
-        }
-        self.ops.extend(head.received.iter().map(|packet_id| Op::Received { sid, epoch, packet_id: *packet_id }));
-        if let Some(record) = &mut head.record {
-            record.detached_at = record.detached_at.map(&here);
-            self.ops.push(Op::SaveSession { sid, epoch, record: Box::new(record.clone()) });
-        }
-        if self.ops.len() > 4 * PAGE { self.flush().await } else { Ok(()) }
+        queues.pop_if(|queue| queue.after >= queue.last);
+    }
+    Ok(ops)
+}
+
+/// Adds the changes that complete a session whose messages are copied.
+fn copy_state(head: &mut SessionHead, here: impl Fn(u64) -> u64, ops: &mut Vec<Op>) {
+    let (sid, epoch) = (head.sid, head.epoch);
+    for waiting in &mut head.queue {
+        waiting.expires_at = waiting.expires_at.map(&here);
+        ops.extend(waiting.packet_id.map(|packet_id| match waiting.is_released {
+            true => Op::Released { sid, epoch, seq: waiting.seq, packet_id },
+            false => Op::Sent { sid, epoch, seq: waiting.seq, packet_id },
+        }));
+    }
+    ops.extend(head.received.iter().map(|packet_id| Op::Received { sid, epoch, packet_id: *packet_id }));
+    if let Some(record) = &mut head.record {
+        record.detached_at = record.detached_at.map(&here);
+        ops.push(Op::SaveSession { sid, epoch, record: Box::new(record.clone()) });
     }
 }
