@@ -38,3 +38,17 @@ pub enum StoreError {
     #[error("`{0}` cannot be opened: {1}")]
     Open(String, String),
 }
+
+const NO_REPLICA: &str = "this node cannot reach the replica of its sessions";
+
+impl StoreError {
+    pub(crate) fn no_replica() -> Self {
+        Self::Unavailable(NO_REPLICA.into())
+    }
+
+    /// Whether the change is committed here, and reaches the replica before any later one.
+    #[must_use]
+    pub fn only_lacks_replica(&self) -> bool {
+        matches!(self, Self::Unavailable(why) if why == NO_REPLICA)
+    }
+}

@@ -44,6 +44,8 @@ pub(crate) enum Crash {
 struct Syncs {
     random: Random,
     finished_at: Millis,
+    /// Each sync takes up to this much longer.
+    delay: Millis,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -67,7 +69,7 @@ struct Opened {
 
 impl Disk {
     pub(crate) fn new(directory: PathBuf, random: Random) -> Self {
-        let syncs = Arc::new(Mutex::new(Syncs { random, finished_at: 0 }));
+        let syncs = Arc::new(Mutex::new(Syncs { random, finished_at: 0, delay: 0 }));
         Self { directory, volumes: BTreeMap::new(), last_number: 0, syncs }
     }
 
@@ -87,6 +89,10 @@ impl Disk {
 
     pub(crate) fn synced_at(&self) -> Millis {
         self.syncs.lock().finished_at
+    }
+
+    pub(crate) fn slow_down(&self, delay: Millis) {
+        self.syncs.lock().delay = delay;
     }
 
     /// What the next process would find after a crash now.
@@ -164,7 +170,7 @@ impl Tables for Opened {
         volume.unsynced.push_back(Commit { undo, synced_at: None });
         if is_durable {
             let syncs = &mut *self.syncs.lock();
-            let longest = if syncs.random.one_in(20) { 60 } else { 6 };
+            let longest = syncs.delay + if syncs.random.one_in(20) { 60 } else { 6 };
             syncs.finished_at = syncs.finished_at.max(now) + syncs.random.within(1..longest);
             for commit in &mut volume.unsynced {
                 commit.synced_at.get_or_insert(syncs.finished_at);

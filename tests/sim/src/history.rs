@@ -11,6 +11,8 @@ pub enum Kind {
     Lost,
     Duplicate,
     SessionLost,
+    /// A client has sessions on two nodes.
+    SecondSession,
     Order,
     WillLost,
     Retained,

@@ -67,8 +67,8 @@ pub(crate) struct Process {
 struct Control {
     terminate: CancellationToken,
     check: Notify,
-    /// The answer to the last check: whether the node has recovered, or why not.
-    health: RefCell<Option<Result<(), String>>>,
+    /// The answer to the last check: the node's number of sessions if it has recovered, or why it has not.
+    health: RefCell<Option<Result<u64, String>>>,
     exit: RefCell<Option<Result<(), String>>>,
 }
 
@@ -140,7 +140,7 @@ impl Process {
         self.wake();
     }
 
-    pub(crate) fn health(&self) -> Option<Result<(), String>> {
+    pub(crate) fn health(&self) -> Option<Result<u64, String>> {
         self.control.health.borrow().clone()
     }
 
@@ -191,14 +191,14 @@ async fn serve(config: &Config, control: &Control) -> Result<(), String> {
 }
 
 /// The manual's condition for a node that has recovered.
-async fn health(broker: &Broker) -> Result<(), String> {
+async fn health(broker: &Broker) -> Result<u64, String> {
     broker.status().why_not_ready().map_or(Ok(()), Err)?;
     let metrics = broker.status().figures().await;
+    let value = |name| metrics.iter().find(|metric| metric.name == name).map(|metric| metric.value);
     for (name, wanted) in [("store.copies", 1), ("cluster.away.messages", 0)] {
-        let value = metrics.iter().find(|metric| metric.name == name).map(|metric| metric.value);
-        if value != Some(wanted) {
-            return Err(format!("{name} is {value:?}"));
+        if value(name) != Some(wanted) {
+            return Err(format!("{name} is {:?}", value(name)));
         }
     }
-    Ok(())
+    value("sessions.count").ok_or_else(|| "it does not count its sessions".to_owned())
 }

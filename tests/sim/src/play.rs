@@ -3,14 +3,14 @@
 use std::path::Path;
 
 use crate::check;
-use crate::client::{Pace, Role};
+use crate::client::{Habit, Pace, Role};
 use crate::clock::{self, Millis};
 use crate::disk::{Crash, Image};
 use crate::history::{Form, History, Kind};
 use crate::network::Path as NetworkPath;
 use crate::node::Process;
 use crate::random::Random;
-use crate::story::{Fault, FaultKind, Story};
+use crate::story::{Fault, FaultKind, Lag, Story};
 use crate::world::World;
 
 /// From the end of a fault. Twice the default of `cluster.route_grace`, the longest wait of a node.
@@ -72,11 +72,16 @@ impl Play {
     fn survive(&mut self, number: usize, fault: Fault) -> bool {
         let will_delay = self.random.pick(&[0, 0, 2, 8]);
         let mortal = self.world.add_client(&format!("mortal{number}"), Role::Mortal { will_delay });
+        let role = self.random.pick(&[Role::Subscriber { is_often_offline: false }, Role::GroupMember]);
+        let nomad = self.world.add_client(&format!("nomad{number}"), role);
         self.world.run_for(self.random.within(500..1500));
         let snapshot = self.world.nodes[fault.node].disk.borrow().image(Crash::Machine);
         self.world.run_for(self.random.within(500..2000));
         self.world.clients[mortal].doom();
-        self.be_busy(BUSY_TIME);
+        self.world.clients[nomad].habit = Habit::Restless;
+        self.set_lag(fault.lag, true);
+        let time = self.random.within(BUSY_TIME..3 * BUSY_TIME);
+        self.be_busy(time);
         if self.random.one_in(4) {
             self.world.add_client(&format!("late{number}"), Role::Subscriber { is_often_offline: false });
         }
@@ -84,15 +89,27 @@ impl Play {
         tracing::warn!("fault: {fault}");
         let began = clock::now();
         self.begin(fault);
+        self.world.clients[nomad].habit = Habit::Stays; // another move would repair what the fault has left
         let busy = BUSY_TIME.min(fault.lasts);
         self.be_busy(busy);
         self.world.run_for(fault.lasts - busy);
         tracing::warn!("the fault ends");
         self.end(fault, snapshot);
+        self.set_lag(fault.lag, false);
         self.be_busy(BUSY_TIME);
         let has_recovered = self.recover();
         self.world.history.faults.push(began..clock::now());
         has_recovered
+    }
+
+    fn set_lag(&mut self, lag: Option<Lag>, is_on: bool) {
+        match lag {
+            None => {}
+            Some(Lag::Disk { node, delay }) => self.world.nodes[node].disk.borrow().slow_down(delay * u64::from(is_on)),
+            Some(Lag::Path { from, to, delay }) => {
+                self.world.network.set_path(from, to, NetworkPath { is_cut: false, delay: delay * u64::from(is_on) });
+            }
+        }
     }
 
     fn be_busy(&mut self, time: Millis) {
@@ -123,6 +140,7 @@ impl Play {
             FaultKind::Isolation | FaultKind::MovingIsolation => {
                 (0..world.nodes.len()).filter(|peer| *peer != node).for_each(|peer| both_ways(peer, cut))
             }
+            FaultKind::Blackout => self.set_all_paths(cut),
             FaultKind::BrokenLink => both_ways(peer, cut),
             FaultKind::OneWayLoss => world.network.set_path(node, peer, cut),
             FaultKind::SlowLink => both_ways(peer, NetworkPath { is_cut: false, delay: self.random.within(50..1500) }),
@@ -130,7 +148,7 @@ impl Play {
     }
 
     fn end(&mut self, fault: Fault, snapshot: Image) {
-        let Fault { kind, node, peer, lasts } = fault;
+        let Fault { kind, node, peer, lasts, .. } = fault;
         match kind {
             FaultKind::Kill | FaultKind::MachineFailure | FaultKind::InterruptedStop => self.world.start(node),
             FaultKind::EmptyDisk | FaultKind::OldDisk => {
@@ -157,12 +175,18 @@ impl Play {
                 self.world.crash(node, Crash::Process);
                 self.world.start(node);
             }
-            FaultKind::Isolation | FaultKind::BrokenLink | FaultKind::OneWayLoss | FaultKind::SlowLink => {
-                for peer in 0..self.world.nodes.len() {
-                    self.world.network.set_path(node, peer, NetworkPath::default());
-                    self.world.network.set_path(peer, node, NetworkPath::default());
-                }
-            }
+            FaultKind::Isolation
+            | FaultKind::Blackout
+            | FaultKind::BrokenLink
+            | FaultKind::OneWayLoss
+            | FaultKind::SlowLink => self.set_all_paths(NetworkPath::default()),
+        }
+    }
+
+    fn set_all_paths(&self, path: NetworkPath) {
+        let nodes = 0..self.world.nodes.len();
+        for from in nodes.clone() {
+            nodes.clone().filter(|to| *to != from).for_each(|to| self.world.network.set_path(from, to, path));
         }
     }
 
@@ -208,6 +232,14 @@ impl Play {
         {
             self.world.run_for(POLL_INTERVAL);
         }
+        // A connection that its client has abandoned lasts until its keep alive ends.
+        self.wait(FINISH_TIMEOUT, Kind::SecondSession, |world| {
+            (0..world.nodes.len()).for_each(|node| world.with_process(node, Process::check));
+            world.run_for(100);
+            let sessions: u64 = world.nodes.iter().filter_map(|node| node.process.as_ref()?.health()?.ok()).sum();
+            let clients = world.clients.len();
+            (sessions > clients as u64).then(|| format!("{clients} clients have {sessions} sessions"))
+        });
         for node in 0..self.world.nodes.len() {
             self.world.add_client(&format!("reader{}", node + 1), Role::RetainedReader { node });
         }

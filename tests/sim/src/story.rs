@@ -22,6 +22,14 @@ pub(crate) struct Fault {
     /// The other end of a link.
     pub(crate) peer: usize,
     pub(crate) lasts: Millis,
+    pub(crate) lag: Option<Lag>,
+}
+
+/// Something is slow from shortly before a fault until its end. So the fault is more likely to interrupt work.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Lag {
+    Disk { node: usize, delay: Millis },
+    Path { from: usize, to: usize, delay: Millis },
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,6 +40,8 @@ pub(crate) enum FaultKind {
     Isolation,
     /// The node is isolated. At the moment when that ends, its peer is isolated for as long.
     MovingIsolation,
+    /// All links fail, as when a switch restarts.
+    Blackout,
     BrokenLink,
     /// What the node sends to its peer is lost.
     OneWayLoss,
@@ -64,6 +74,7 @@ impl Fault {
             Pause,
             Isolation,
             if nodes == 2 { Isolation } else { MovingIsolation },
+            if nodes == 2 { Isolation } else { Blackout },
             BrokenLink,
             OneWayLoss,
             SlowLink,
@@ -78,25 +89,29 @@ impl Fault {
         let longest = random.pick(&[2000, 8000, if splits_pair { LONGEST_SPLIT_OF_PAIR } else { LONGEST_FAULT }]);
         let longest = if kind == MovingIsolation { 2 * LONGEST_FAULT } else { longest };
         let node = random.index(nodes);
-        Self {
-            kind,
-            node,
-            peer: (node + 1 + random.index(nodes - 1)) % nodes,
-            lasts: random.within(longest / 20..longest),
-        }
+        let other = |node: usize, random: &mut Random| (node + 1 + random.index(nodes - 1)) % nodes;
+        let (slow, delay) = (random.index(nodes), random.within(30..400));
+        let lags = [Lag::Disk { node: slow, delay }, Lag::Path { from: slow, to: other(slow, random), delay }];
+        let lag = random.pick(&[None, Some(lags[0]), Some(lags[1])]);
+        Self { kind, node, peer: other(node, random), lasts: random.within(longest / 20..longest), lag }
     }
 }
 
 impl fmt::Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         use FaultKind::*;
-        let Self { kind, node, peer, lasts } = *self;
+        let Self { kind, node, peer, lasts, lag } = *self;
         match kind {
-            PowerCut => write!(f, "{kind:?}"),
+            PowerCut | Blackout => write!(f, "{kind:?}"),
             MovingIsolation | BrokenLink | OneWayLoss | SlowLink => write!(f, "{kind:?} n{}-n{}", node + 1, peer + 1),
             _ => write!(f, "{kind:?} n{}", node + 1),
         }?;
-        write!(f, " {} s", seconds(lasts))
+        write!(f, " {} s", seconds(lasts))?;
+        match lag {
+            None => Ok(()),
+            Some(Lag::Disk { node, delay }) => write!(f, " with disk n{} +{delay} ms", node + 1),
+            Some(Lag::Path { from, to, delay }) => write!(f, " with path n{}-n{} +{delay} ms", from + 1, to + 1),
+        }
     }
 }
 

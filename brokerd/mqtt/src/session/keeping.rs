@@ -133,7 +133,12 @@ impl Session {
     /// duplicates, which arrived in two ways. Only for a session without a connection, with
     /// all bodies loaded.
     pub fn arrange(&mut self, after: u64, limits: &SessionLimits, out: &mut Outputs) {
-        self.outbound.arrange(after, &limits.queue.priorities, out);
+        self.arrange_like(after, &[], limits, out);
+    }
+
+    /// Like [`Self::arrange`], but the messages in `model` come first, in its order.
+    pub fn arrange_like(&mut self, after: u64, model: &[super::CopyId], limits: &SessionLimits, out: &mut Outputs) {
+        self.outbound.arrange(after, model, &limits.queue.priorities, out);
     }
 
     /// Removes the messages with these sequence numbers that have no body, because the store could not read them.

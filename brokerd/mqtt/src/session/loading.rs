@@ -66,9 +66,9 @@ impl Outbound {
         }
     }
 
-    /// Removes duplicates and sorts the messages of each publisher. Moved messages get new sequence numbers, because
-    /// the store sorts by these.
-    pub(super) fn arrange(&mut self, after: u64, priorities: &Priorities, out: &mut Outputs) {
+    /// Removes duplicates and sorts the messages of each publisher. Those in `model` come first, in its order. Moved
+    /// messages get new sequence numbers, because the store sorts by these.
+    pub(super) fn arrange(&mut self, after: u64, model: &[CopyId], priorities: &Priorities, out: &mut Outputs) {
         // Only the store has the body of some messages, under their present numbers. They and earlier ones stay.
         let fixed = self.queue.iter().filter(|place| place.body.is_none()).map(|place| place.seq).max();
         let after = after.max(fixed.unwrap_or_default());
@@ -85,6 +85,9 @@ impl Outbound {
             }
             is_news
         });
+        let numbers: Vec<u64> = late.iter().map(|place| place.seq).collect();
+        let ranks: BTreeMap<CopyId, usize> = model.iter().copied().zip(0..model.len()).rev().collect();
+        late.sort_by_key(|place| identity(place).and_then(|id| ranks.get(&id).copied()).unwrap_or(usize::MAX));
         let order = |place: &Place| identity(place).map_or_else(MessageId::default, |(id, _)| id);
         let mut last: BTreeMap<(u64, u16), u64> = BTreeMap::new();
         let is_in_order = late.iter().map(order).all(|id| {
@@ -92,16 +95,16 @@ impl Outbound {
             std::mem::replace(last, id.sequence) <= id.sequence
         });
         if !is_in_order {
-            let first;
-            (late, first) = in_order(late, order);
-            for place in late.iter_mut().skip(first).filter(|place| place.is_kept()) {
-                out.changes.push(super::Change::Gone { seq: place.seq });
-                self.last_seq += 1;
-                place.seq = self.last_seq;
-                let queued =
-                    place.body.clone().map(|delivery| super::Change::Queued { seq: place.seq, delivery, id: None });
-                out.changes.extend(queued);
-            }
+            late = in_order(late, order);
+        }
+        let unmoved = late.iter().zip(numbers).take_while(|(place, number)| place.seq == *number).count();
+        for place in late.iter_mut().skip(unmoved).filter(|place| place.is_kept()) {
+            out.changes.push(super::Change::Gone { seq: place.seq });
+            self.last_seq += 1;
+            place.seq = self.last_seq;
+            let queued =
+                place.body.clone().map(|delivery| super::Change::Queued { seq: place.seq, delivery, id: None });
+            out.changes.extend(queued);
         }
         for place in late {
             let topic = place.body.as_ref().map_or("", |body| body.message.topic());
@@ -124,12 +127,11 @@ impl Outbound {
     }
 }
 
-/// Moves each late message right before the first later one of the same worker. Also returns the index of the first
-/// message that moved.
+/// Moves each late message right before the first later one of the same worker.
 ///
 /// All others keep their relative order. A publisher that changed nodes has messages with two origins, and only their
 /// positions keep these in order.
-fn in_order(late: Vec<Place>, order: impl Fn(&Place) -> MessageId) -> (Vec<Place>, usize) {
+fn in_order(late: Vec<Place>, order: impl Fn(&Place) -> MessageId) -> Vec<Place> {
     // For each worker, maps a sequence number to the position that its message stays with.
     let mut of_worker: BTreeMap<(u64, u16), BTreeMap<u64, usize>> = BTreeMap::new();
     let key = |(at, place): (usize, Place)| {
@@ -141,8 +143,7 @@ fn in_order(late: Vec<Place>, order: impl Fn(&Place) -> MessageId) -> (Vec<Place
     };
     let mut keyed: Vec<_> = late.into_iter().enumerate().map(key).collect();
     keyed.sort_unstable_by_key(|(key, _)| *key);
-    let first = keyed.iter().enumerate().position(|(to, ((.., at), _))| to != *at).unwrap_or(keyed.len());
-    (keyed.into_iter().map(|(_, place)| place).collect(), first)
+    keyed.into_iter().map(|(_, place)| place).collect()
 }
 
 #[cfg(test)]
@@ -175,7 +176,7 @@ mod tests {
     /// Returns the queue after sorting, as (seq, sequence), and the changes for the store.
     fn arranged(messages: &[(u64, u64, u64)]) -> (Vec<(u64, u64)>, Vec<String>) {
         let (mut outbound, mut out) = (queued(messages), Outputs::default());
-        outbound.arrange(1, &Priorities::default(), &mut out);
+        outbound.arrange(1, &[], &Priorities::default(), &mut out);
         let sequence = |place: &Place| place.body.as_ref().map_or(0, |body| body.message.id.sequence);
         let queue = outbound.queue.iter().map(|place| (place.seq, sequence(place))).collect();
         let change = |change: super::super::Change| match change {
@@ -220,12 +221,23 @@ mod tests {
         assert_eq!(changes, ["gone 3", "queued 4", "gone 2", "queued 5"]);
     }
 
+    /// The publisher has changed nodes too, so the identities of its messages do not order them.
+    #[test]
+    fn order_of_the_previous_node_wins() {
+        let (mut outbound, mut out) = (queued(&[(1, 8, 1), (2, 9, 1), (3, 7, 1)]), Outputs::default());
+        let copy = |origin| outbound.queue.iter().flat_map(|it| &it.body).find(|it| it.message.id.origin == origin);
+        let model = [7, 8].map(|origin| copy(origin).unwrap().copy_id());
+        outbound.arrange(0, &model, &Priorities::default(), &mut out);
+        let origin = |place: &Place| (place.seq, place.body.as_ref().unwrap().message.id.origin);
+        assert_eq!(outbound.queue.iter().map(origin).collect::<Vec<_>>(), [(4, 7), (5, 8), (6, 9)]);
+    }
+
     #[test]
     fn messages_without_a_body_keep_their_numbers() {
         let mut outbound = queued(&[(1, 7, 3), (2, 7, 2), (3, 7, 5), (4, 7, 4)]);
         outbound.queue.iter_mut().filter(|place| place.seq == 2).for_each(Place::unload);
         let mut out = Outputs::default();
-        outbound.arrange(0, &Priorities::default(), &mut out);
+        outbound.arrange(0, &[], &Priorities::default(), &mut out);
         assert_eq!(outbound.queue.iter().map(|place| place.seq).collect::<Vec<_>>(), [1, 2, 5, 6]);
     }
 
@@ -258,7 +270,7 @@ mod tests {
             }
         }
         let mut out = Outputs::default();
-        outbound.arrange(1, &Priorities::default(), &mut out);
+        outbound.arrange(1, &[], &Priorities::default(), &mut out);
         assert_eq!(outbound.queue.iter().map(|place| place.seq).collect::<Vec<_>>(), [2, 3, 4]);
     }
 

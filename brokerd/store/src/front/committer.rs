@@ -185,7 +185,9 @@ impl Committer {
                     match self.backend.copies() {
                         Some(copies) => {
                             let is_local = || !batch.ops.iter().any(Op::is_replicated);
-                            let reply = move |is_copied| done(if is_copied { Ok(outcome) } else { Err(no_replica()) });
+                            let reply = move |is_copied| {
+                                done(if is_copied { Ok(outcome) } else { Err(StoreError::no_replica()) })
+                            };
                             copies.when_copied(Box::new(reply), is_local);
                         }
                         None => done(Ok(outcome)),
@@ -230,8 +232,4 @@ impl Committer {
             _ => self.queue.set_state(State::Ok),
         }
     }
-}
-
-fn no_replica() -> StoreError {
-    StoreError::Unavailable("this node cannot reach the replica of its sessions".into())
 }

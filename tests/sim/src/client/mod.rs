@@ -45,6 +45,15 @@ pub(crate) enum Pace {
     Ending,
 }
 
+/// How often a client changes nodes by itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Habit {
+    Roams,
+    /// It reconnects as soon as it is accepted.
+    Restless,
+    Stays,
+}
+
 /// The world, as far as a client uses it.
 pub(crate) struct Context<'a> {
     pub(crate) sockets: &'a mut Sockets,
@@ -54,6 +63,7 @@ pub(crate) struct Context<'a> {
 }
 
 pub(crate) struct Client {
+    pub(crate) habit: Habit,
     number: usize,
     name: String,
     role: Role,
@@ -103,7 +113,8 @@ impl Client {
         let version = if needs_v5 || random.one_in(2) { Version::V5 } else { Version::V311 };
         let (timeout, state) = (random.within(2000..12_000), State::Offline { until: 0 });
         tracing::info!(client = name, ?role, ?version, "appears");
-        Self { number, name, role, version, random, timeout, state, fate: Fate::Lives, session: Session::default() }
+        let (habit, fate) = (Habit::Roams, Fate::Lives);
+        Self { habit, number, name, role, version, random, timeout, state, fate, session: Session::default() }
     }
 
     /// The client never connects again once it has been accepted.
@@ -160,7 +171,14 @@ impl Client {
             self.session.output.extend(packet::PINGREQ);
         }
         self.flush(context);
-        if !is_ending && self.fate == Fate::Lives && self.random.one_in(roams_one_in) {
+        if self.habit == Habit::Restless {
+            self.leave("closes its socket", context);
+            self.connect(context);
+        } else if self.habit == Habit::Roams
+            && !is_ending
+            && self.fate == Fate::Lives
+            && self.random.one_in(roams_one_in)
+        {
             self.roam(context);
         }
     }

@@ -37,9 +37,13 @@ impl Claims {
         self.engine.lock().is_pinned()
     }
 
-    /// Whether a session that the workers have not found may be in this node's store all the same.
+    pub(super) fn has_lost_pin(&self) -> bool {
+        self.engine.lock().has_lost_pin()
+    }
+
+    /// Whether a session may exist although this node's workers and rows do not have it.
     pub(super) fn lacks_proof(&self) -> bool {
-        self.is_pinned() && self.owners.get().is_none_or(|owners| owners.is_stopping())
+        self.has_lost_pin() || self.is_pinned() && self.owners.get().is_none_or(|owners| owners.is_stopping())
     }
 
     /// Waits until a missing row proves that there is no session. Returns false if that takes too long.

@@ -89,6 +89,9 @@ impl Claims {
         patience: Duration,
     ) -> Result<Decided, Refusal> {
         let (mut asked, mut gone) = (Asked::default(), Vec::new());
+        if claim.is_persistent() && claimant != self.node && self.has_lost_pin() {
+            return Err(Refusal::Silent);
+        }
         let mut step = if self.is_pinned() {
             if claim.is_persistent() && !self.await_proof(start + patience * 3 / 5).await {
                 return Err(Refusal::Silent);

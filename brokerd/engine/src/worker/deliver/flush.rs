@@ -2,11 +2,9 @@
 
 use std::collections::VecDeque;
 
-use store::Op;
 use tokio::sync::oneshot;
 
 use crate::metrics::Span;
-use crate::router::OnDelivered;
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;
 
@@ -47,13 +45,14 @@ impl Shard {
     /// Reports whether everything that this worker has changed so far is committed, with replicas on both nodes.
     pub(crate) fn when_committed(&mut self) -> oneshot::Receiver<bool> {
         let (tell, told) = oneshot::channel();
-        self.journal.receipts.push(OnDelivered::patient(move |outcome| {
-            let _ = tell.send(!outcome.is_refusal()); // the caller may have given up
-        }));
-        if self.journal.ops.is_empty() && (self.journal.pending().is_some() || self.journal.has_failed) {
-            self.note(Op::DropDelayed(mqtt::MessageId::default())); // a batch without changes would not follow the earlier ones
+        if self.journal.pending().is_some() || self.journal.has_failed {
+            self.note_empty_change();
         }
         self.flush();
+        match self.journal.pending() {
+            Some(batch) => self.journal.awaited.push_back((batch, tell)),
+            None => drop(tell.send(true)),
+        }
         told
     }
 

@@ -24,6 +24,22 @@ pub(crate) struct Kept {
     pub(crate) unreceived: Vec<Op>,
 }
 
+/// Confirmations of deliveries that are stored here, while the node has no majority and so no replica. A refusal would
+/// make the publisher repeat a message that is not lost. They fail if the node is fenced or stops.
+pub(crate) struct Undecided(pub(crate) Vec<Arc<OnDelivered>>);
+
+impl Undecided {
+    pub(crate) fn into_receipts(mut self) -> Vec<Arc<OnDelivered>> {
+        std::mem::take(&mut self.0)
+    }
+}
+
+impl Drop for Undecided {
+    fn drop(&mut self) {
+        self.0.iter().for_each(|receipt| receipt.fail());
+    }
+}
+
 pub(crate) struct Ready {
     pub(crate) number: u64,
     pub(crate) batch: Batch,

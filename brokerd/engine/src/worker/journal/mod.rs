@@ -15,7 +15,7 @@ use platform::hash::HashSet;
 use store::Op;
 use tokio::sync::oneshot;
 
-use self::batches::Ready;
+use self::batches::{Ready, Undecided};
 use self::moves::Moves;
 use self::transaction::Transaction;
 use self::transactions::Transactions;
@@ -30,6 +30,9 @@ pub(super) struct Journal {
     pub(super) unsaved: HashSet<SessionHandle>,
     /// Confirmations for deliveries from elsewhere that this turn has performed.
     pub(super) receipts: Vec<Arc<OnDelivered>>,
+    pub(super) undecided: Vec<Undecided>,
+    /// Callers that wait for the answer to a batch.
+    pub(super) awaited: VecDeque<(u64, oneshot::Sender<bool>)>,
     /// The numbers of the last created and the last answered batch.
     pub(super) last: u64,
     pub(super) answered: u64,

@@ -35,6 +35,9 @@ impl Shard {
         self.journal.answered = number;
         self.journal.moves.tell_flushed(number);
         self.journal.has_failed = failure.is_some();
+        while let Some((_, tell)) = self.journal.awaited.pop_front_if(|(batch, _)| *batch <= number) {
+            let _ = tell.send(failure.is_none()); // the caller may have given up
+        }
         while self.journal.outside.pop_front_if(|(batch, _)| *batch <= number).is_some() {}
         while self.journal.held.front().is_some_and(|(batch, _)| *batch <= number) {
             let held = self.journal.held.pop_front().map(|(_, held)| held).unwrap_or_default();

@@ -17,6 +17,8 @@ pub(crate) struct Arrival {
     pub(crate) marks: Watermarks,
     /// Whether the previous owner still forwards messages.
     pub(crate) is_collecting: bool,
+    /// The messages that it has forwarded meanwhile. Only its order holds for a publisher that changes nodes too.
+    pub(crate) collected: Vec<CopyId>,
     /// Whether `seen` contains the messages that were queued at the arrival.
     pub(crate) is_read: bool,
 }

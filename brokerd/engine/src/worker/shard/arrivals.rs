@@ -22,6 +22,7 @@ impl Shard {
             seen: Seen::default(),
             marks: Watermarks::default(),
             is_collecting,
+            collected: Vec::new(),
             is_read: false,
         };
         let session = entry.handle(slot);

@@ -6,8 +6,9 @@ use std::sync::Arc;
 use mqtt::ReasonCode;
 use store::{Batch, Done, Op, Outcome, State, Store, StoreError};
 
+use crate::registry::Service;
 use crate::router::OnDelivered;
-use crate::worker::journal::batches::{Kept, Ready, share_bodies};
+use crate::worker::journal::batches::{Kept, Ready, Undecided, share_bodies};
 use crate::worker::journal::records;
 use crate::worker::journal::transaction::Transaction;
 use crate::worker::sessions::entry::Stay;
@@ -93,6 +94,8 @@ impl Shard {
                 unreceived = if outcome.is_unreceived { received } else { unreceived };
             }
             transactions.retain(|transaction| transaction.refused().is_some());
+            let lacks_replica = result.as_ref().is_err_and(StoreError::only_lacks_replica);
+            let (receipts, undecided) = if lacks_replica { (Vec::new(), receipts) } else { (receipts, Vec::new()) };
             if !matches!(&result, Ok(outcome) if !outcome.is_full) {
                 receipts.iter().for_each(|receipt| receipt.fail());
             }
@@ -100,8 +103,31 @@ impl Shard {
             // owner.
             let has_moved = matches!(&result, Ok(outcome) if !outcome.fenced.is_empty());
             let receipts = if has_moved { receipts } else { Vec::new() };
+            if !undecided.is_empty() {
+                let undecided = Undecided(undecided);
+                boxes.of(worker).post(Mail::Ask(Box::new(move |shard| {
+                    shard.journal.undecided.push(undecided);
+                    shard.begin_turn();
+                    shard.confirm_undecided();
+                })));
+            }
             boxes.of(worker).post(Mail::Kept(Kept { number, result, receipts, transactions, unreceived }));
         })
+    }
+
+    /// Once the node has a majority again, the next commit confirms the deliveries that the replica has missed.
+    pub(crate) fn confirm_undecided(&mut self) {
+        if self.turn.service != Service::Refusing && !self.journal.undecided.is_empty() {
+            let undecided = std::mem::take(&mut self.journal.undecided);
+            self.journal.receipts.extend(undecided.into_iter().flat_map(Undecided::into_receipts));
+            self.note_empty_change();
+            self.flush_soon();
+        }
+    }
+
+    /// Makes a batch of this turn, so that its answer follows the earlier ones.
+    pub(crate) fn note_empty_change(&mut self) {
+        self.note(Op::DropDelayed(mqtt::MessageId::default()));
     }
 
     /// Hands over batches in order, each after its transactions.

@@ -106,10 +106,11 @@ impl Shard {
             piece.clear();
             after = message.seq;
             let is_there = self.sessions.get_mut(session).is_some();
-            if let Some(delivery) = delivery.filter(|_| is_there)
-                && is_wanted(self, &delivery)
-                && !self.is_second_copy(session.slot, delivery.copy_id())
-            {
+            let Some(delivery) = delivery.filter(|delivery| is_there && is_wanted(self, delivery)) else { continue };
+            if let Some(arrival) = self.arrival_mut(session.slot).filter(|arrival| arrival.is_collecting) {
+                arrival.collected.push(delivery.copy_id());
+            }
+            if !self.is_second_copy(session.slot, delivery.copy_id()) {
                 self.step(session.slot, |session, limits, now, out| session.deliver(&delivery, limits, now, out));
             }
         }

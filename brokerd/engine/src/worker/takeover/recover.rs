@@ -231,6 +231,7 @@ impl Shard {
                 row.batch.is_none() && matches!(row.receivers, Receivers::All { from: Some(_), .. })
             });
         }
+        self.confirm_undecided();
         self.route_outbox();
     }
 
@@ -351,6 +352,7 @@ impl Shard {
         }
         // The next owner of the store routes its outbox, and the majority has sent the wills of clean sessions.
         self.outbox.stored.clear();
+        self.journal.undecided.clear();
         self.refuse_rows(|_| true);
         self.outbox = Outbox { last: self.outbox.last, ..Outbox::default() };
         self.recovered = Recovered::default();

@@ -374,8 +374,8 @@ impl Shard {
         }
         let Some(arrival) = self.arrival_mut(session.slot) else { return };
         arrival.is_collecting = false;
-        let after = arrival.after;
-        self.step(session.slot, |session, limits, _, out| session.arrange(after, limits, out));
+        let (after, collected) = (arrival.after, std::mem::take(&mut arrival.collected));
+        self.step(session.slot, |session, limits, _, out| session.arrange_like(after, &collected, limits, out));
     }
 }
 

@@ -41,9 +41,17 @@ pub(super) struct Engine {
     pub(super) ends: Ends,
     /// The nodes that are up. They are the view, unless it is pinned to the members of an agreed one.
     live: Vec<String>,
-    is_pinned: bool,
+    pinning: Pinning,
     /// Ids whose claims reached this node too late, and until when their claimants may own them unreported.
     late: Recent<Arc<str>, Instant>,
+}
+
+#[derive(Clone, Copy)]
+enum Pinning {
+    Never,
+    Pinned,
+    /// This node has no majority. Others may get theirs back first, and still take it for their registrar.
+    Lost,
 }
 
 #[derive(Default)]
@@ -127,7 +135,7 @@ impl Engine {
             ends,
             late,
             live: Vec::new(),
-            is_pinned: false,
+            pinning: Pinning::Never,
         }
     }
 
@@ -140,7 +148,7 @@ impl Engine {
     pub(super) fn set_live(&mut self, mut live: Vec<String>) -> (Vec<String>, Vec<Owned>) {
         live.push(self.node.clone());
         self.live.clone_from(&live);
-        if self.is_pinned { <_>::default() } else { self.set_view(View::new(live)) }
+        if self.is_pinned() { <_>::default() } else { self.set_view(View::new(live)) }
     }
 
     pub(super) fn pin(
@@ -150,7 +158,7 @@ impl Engine {
         removed: &[String],
         has_loaded: bool,
     ) -> (Vec<String>, Vec<Owned>) {
-        self.is_pinned = true;
+        self.pinning = Pinning::Pinned;
         // Their rows would make the loaded sessions look outdated.
         self.rows.remove_owners(removed);
         // A removed row may have been a claim of a session that is still on this node.
@@ -162,14 +170,19 @@ impl Engine {
     }
 
     pub(super) fn unpin(&mut self) -> (Vec<String>, Vec<Owned>) {
-        if std::mem::take(&mut self.is_pinned) {
+        if self.is_pinned() {
+            self.pinning = Pinning::Lost;
             self.wills.clear();
         }
         self.set_live(self.live.clone())
     }
 
     pub(super) const fn is_pinned(&self) -> bool {
-        self.is_pinned
+        matches!(self.pinning, Pinning::Pinned)
+    }
+
+    pub(super) const fn has_lost_pin(&self) -> bool {
+        matches!(self.pinning, Pinning::Lost)
     }
 
     fn set_view(&mut self, view: View) -> (Vec<String>, Vec<Owned>) {
@@ -255,7 +268,7 @@ impl Engine {
         let epoch = Epoch(self.clock.above(floor.0));
 
         // The row of a claimant without a session is from a failed move, so the session may be on any node.
-        let is_unknown = self.is_pinned && claim.known == Epoch(0);
+        let is_unknown = self.is_pinned() && claim.known == Epoch(0);
         let previous = known.iter().find(|found| found.owner != claimant || is_unknown);
         let previous = previous.map(|found| found.owner.clone());
         let mut losers: Vec<String> = Vec::new();

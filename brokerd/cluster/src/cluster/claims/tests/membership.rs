@@ -238,3 +238,21 @@ async fn busy_node_repeats_announcements_in_shared_passes() {
         assert!(a.claims.engine.lock().is_known());
     }
 }
+
+/// After a failure of all links, the nodes get their majority back one by one.
+#[tokio::test(start_paused = true)]
+async fn registrar_without_a_majority_grants_no_persistent_session() {
+    let names = ["a", "b", "c"];
+    let sim = Sim::of(&names).await;
+    let pin = |name: &str| sim.nodes[name].claims.pin(names.map(str::to_owned).into(), 1, &[], false);
+    names.into_iter().for_each(pin);
+    sim.settled().await;
+    let id = id_of(&names, "b", &names, "b");
+    sim.claim_for("a", &id, "ann").await.unwrap();
+    sim.nodes["b"].claims.on_view(vec!["b".to_owned()]);
+    sim.nodes["b"].claims.unpin();
+    assert_eq!(sim.claim_for("c", &id, "ann").await, Err(Refusal::Silent));
+    pin("b");
+    sim.settled().await;
+    assert_eq!(sim.claim_for("c", &id, "ann").await.unwrap().previous.as_deref(), Some("a"));
+}
