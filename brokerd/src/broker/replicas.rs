@@ -283,7 +283,7 @@ impl Network for Node {
     }
 
     fn renew(&self) -> Boxed<'_, Vec<Outbound>> {
-        self.cluster.claims().forget_own_sessions();
+        self.cluster.claims().forget_sessions();
         Box::pin(self.cluster.renew())
     }
 }

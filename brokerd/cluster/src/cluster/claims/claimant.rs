@@ -26,9 +26,10 @@ impl Claims {
                 if claim.clean_start {
                     self.engine.lock().ends.note_clean(&claim.client_id, grant.epoch);
                 }
-
-                grant.previous = grant.previous.filter(|previous| view.contains(previous));
-
+                // With replicas, the session of a former member is on some other node. The own name starts a search.
+                if grant.previous.take_if(|previous| !view.contains(previous)).is_some() && self.is_pinned() {
+                    grant.previous = Some(self.node.clone());
+                }
                 return Ok(grant);
             }
             claim.known = fence;

@@ -10,6 +10,7 @@ use tokio::time::{Instant, sleep};
 
 use super::Claims;
 use super::moving::HAND_OVER;
+use super::rows::Rows;
 use crate::registry::{Deletion, Epoch};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
@@ -28,9 +29,9 @@ impl Claims {
         self.announce_changes(changes);
     }
 
-    /// This node was fenced. Its rows would make its former sessions look outdated on their new node.
-    pub fn forget_own_sessions(&self) {
-        self.engine.lock().rows.remove_owners(std::slice::from_ref(&self.node));
+    /// This node was fenced, and misses failovers. Its rows would make sessions look outdated on their new nodes.
+    pub fn forget_sessions(&self) {
+        self.engine.lock().rows = Rows::new();
     }
 
     pub(super) fn is_pinned(&self) -> bool {

@@ -32,7 +32,12 @@ impl Shard {
         self.claims.takeovers.unfinished.remove(client_id); // another node finds the session now
         let is_late = self.is_late(loss);
         self.decide_will(client_id, !is_late);
-        if is_late && let Some(slot) = self.sessions.find(client_id) {
+        // With replicas, the claim may have failed. The will of a stored session then stays, and else moves with it.
+        let may_stay = self.turn.service.is_replicated() && !loss.is_clean;
+        let is_stored_offline = |slot| self.sessions.at(slot).is_some_and(|it| it.sid().is_some() && it.conn.is_none());
+        if is_late
+            && let Some(slot) = self.sessions.find(client_id).filter(|slot| !(may_stay && is_stored_offline(*slot)))
+        {
             self.delete_will(slot);
         }
         self.let_go_to(client_id, loss, &done);

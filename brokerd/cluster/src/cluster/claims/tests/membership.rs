@@ -256,3 +256,15 @@ async fn registrar_without_a_majority_grants_no_persistent_session() {
     sim.settled().await;
     assert_eq!(sim.claim_for("c", &id, "ann").await.unwrap().previous.as_deref(), Some("a"));
 }
+
+#[tokio::test(start_paused = true)]
+async fn row_of_a_former_member_is_no_proof_that_there_is_no_session() {
+    let (names, rest) = (["a", "b", "c"], ["b", "c"]);
+    let sim = Sim::of(&names).await;
+    let id = id_of(&names, "b", &rest, "b");
+    sim.claim("a", &id).await;
+    for name in rest {
+        sim.nodes[name].claims.pin(rest.map(str::to_owned).into(), 1, &[], false);
+    }
+    assert_eq!(sim.claim_for("c", &id, "ann").await.unwrap().previous.as_deref(), Some("c"));
+}
