@@ -1,4 +1,4 @@
-//! The topics under `$SYS`, with the names of EMQX and of mosquitto. `docs/delivery.md` lists the latter.
+//! The topics under `$SYS`, with the names of EMQX and of mosquitto. `docs/topics.md` lists the latter.
 
 use std::time::Duration;
 
