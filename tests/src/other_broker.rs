@@ -49,6 +49,11 @@ impl OtherBroker {
         visit
     }
 
+    /// Whether a connection waits to be accepted.
+    pub async fn has_visitor(&self) -> bool {
+        tokio::time::timeout(Duration::ZERO, self.listener.accept()).await.is_ok()
+    }
+
     /// Waits for the next CONNECT, and leaves it without an answer.
     pub async fn greet(&self) -> Visit {
         let (stream, _) =

@@ -3,6 +3,7 @@
 mod rejected;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use proto::admin as wire;
 
@@ -20,16 +21,30 @@ use crate::worker::Workers;
 pub(super) fn is_here(workers: &Workers, cluster: Option<&Cluster>, drain: &Drain) -> IsHere {
     let Some(cluster) = cluster.cloned() else { return Arc::new(|_| Box::pin(std::future::ready(true))) };
     let (workers, drain) = (workers.clone(), drain.clone());
+    let survived_pause = AtomicU64::new(0);
     Arc::new(move |session| {
         let (workers, cluster, drain) = (workers.clone(), cluster.clone(), drain.clone());
+        let may_be_fenced = may_be_fenced(&cluster, &survived_pause);
         Box::pin(async move {
             let is_leaving = matches!(drain.progress().phase, drain::Phase::Moving | drain::Phase::Drained);
             !is_leaving
+                && !may_be_fenced
                 && cluster.service() != Service::Refusing
                 && (workers.has_session(&session).await
                     || cluster.service().is_serving() && cluster.claims().must_begin(&session).await)
         })
     })
+}
+
+/// After a suspension, another node may run the bridges. This one would disconnect them, and send outdated messages.
+fn may_be_fenced(cluster: &Cluster, survived_pause: &AtomicU64) -> bool {
+    let peers = cluster.forwarder();
+    let pause = peers.last_pause();
+    if pause != survived_pause.load(Ordering::Relaxed) && cluster.service().is_serving() && !peers.may_have_been_away()
+    {
+        survived_pause.store(pause, Ordering::Relaxed);
+    }
+    pause != survived_pause.load(Ordering::Relaxed)
 }
 
 impl Bridging for Bridges {

@@ -145,6 +145,10 @@ impl Host for Node {
         Box::pin(self.workers.quiesce())
     }
 
+    fn take_missed(&self) -> Boxed<'_, Vec<(Replayed, Vec<Arc<str>>)>> {
+        Box::pin(self.workers.take_missed())
+    }
+
     fn commit(&self) -> Boxed<'_, bool> {
         Box::pin(self.workers.commit())
     }

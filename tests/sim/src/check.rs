@@ -7,6 +7,7 @@ use crate::history::{Form, GROUP, History, Kind, Message, Subscription, Violatio
 
 /// "Messages published shortly before a failure, or between a failure and the recovery, may arrive out of order."
 const SHORTLY_BEFORE: Millis = 1000;
+const LONGEST_DELAY: Millis = 5000;
 
 pub(crate) fn all(history: &History) -> Vec<Violation> {
     let mut found = missing(history);
@@ -61,6 +62,7 @@ fn duplicates(history: &History, name: &str, subscription: &Subscription, found:
         if let Some(earlier) = first.insert(arrival.message, arrival.at)
             && message.qos == 2
             && message.is_publisher_persistent
+            && !meets_double_fault(history, message)
         {
             let (message, earlier, later) = (describe(history, arrival.message), seconds(earlier), seconds(arrival.at));
             found.push(Violation {
@@ -69,6 +71,13 @@ fn duplicates(history: &History, name: &str, subscription: &Subscription, found:
             });
         }
     }
+}
+
+/// "If a second node fails before the failover has ended, a message in flight may arrive twice."
+fn meets_double_fault(history: &History, message: &Message) -> bool {
+    let in_flight = if message.form == Form::Delayed { LONGEST_DELAY } else { 0 } + SHORTLY_BEFORE;
+    let until = message.acknowledged_at.map_or(Millis::MAX, |at| at + in_flight);
+    history.double_faults.iter().any(|fault| until >= fault.start && message.sent_at <= fault.end)
 }
 
 /// Each publisher has one topic and one QoS. A message with the DUP flag is a redelivery, which may be late.

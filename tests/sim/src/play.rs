@@ -71,7 +71,14 @@ impl Play {
     /// Returns whether the cluster has recovered.
     fn survive(&mut self, number: usize, fault: Fault) -> bool {
         let will_delay = self.random.pick(&[0, 0, 2, 8]);
-        let mortal = self.world.add_client(&format!("mortal{number}"), Role::Mortal { will_delay });
+        let mortal =
+            self.world.add_client(&format!("mortal{number}"), Role::Mortal { will_delay, is_persistent: true });
+        // A crash may lose the will of a clean session, so only faults of the network have one.
+        let visitor = fault.kind.concerns_only_links().then(|| {
+            let role = Role::Mortal { will_delay: 0, is_persistent: false };
+            self.world.add_client(&format!("visitor{number}"), role)
+        });
+        visitor.into_iter().for_each(|visitor| self.world.clients[visitor].habit = Habit::Stays);
         let role = self.random.pick(&[Role::Subscriber { is_often_offline: false }, Role::GroupMember]);
         let nomad = self.world.add_client(&format!("nomad{number}"), role);
         self.world.run_for(self.random.within(500..1500));
@@ -90,6 +97,7 @@ impl Play {
         let began = clock::now();
         self.begin(fault);
         self.world.clients[nomad].habit = Habit::Stays; // another move would repair what the fault has left
+        visitor.into_iter().for_each(|visitor| self.world.clients[visitor].vanish());
         let busy = BUSY_TIME.min(fault.lasts);
         self.be_busy(busy);
         self.world.run_for(fault.lasts - busy);
@@ -99,6 +107,9 @@ impl Play {
         self.be_busy(BUSY_TIME);
         let has_recovered = self.recover();
         self.world.history.faults.push(began..clock::now());
+        if matches!(fault.kind, FaultKind::SpreadingIsolation | FaultKind::DoubleKill) {
+            self.world.history.double_faults.push(began..clock::now());
+        }
         has_recovered
     }
 
@@ -118,7 +129,8 @@ impl Play {
         self.world.pace = Pace::Calm;
     }
 
-    fn begin(&mut self, Fault { kind, node, peer, .. }: Fault) {
+    fn begin(&mut self, fault: Fault) {
+        let Fault { kind, node, peer, .. } = fault;
         let (world, cut) = (&mut self.world, NetworkPath { is_cut: true, delay: 0 });
         let both_ways = |peer, path| {
             world.network.set_path(node, peer, path);
@@ -142,6 +154,12 @@ impl Play {
             }
             FaultKind::Blackout => self.set_all_paths(cut),
             FaultKind::BrokenLink => both_ways(peer, cut),
+            FaultKind::SpreadingIsolation => {
+                both_ways(peer, cut);
+                world.run_for(self.random.within(4500..6500));
+                self.begin(Fault { kind: FaultKind::Isolation, ..fault });
+            }
+            FaultKind::DoubleKill => [node, peer].into_iter().for_each(|node| world.crash(node, Crash::Process)),
             FaultKind::OneWayLoss => world.network.set_path(node, peer, cut),
             FaultKind::SlowLink => both_ways(peer, NetworkPath { is_cut: false, delay: self.random.within(50..1500) }),
         }
@@ -155,6 +173,11 @@ impl Play {
                 let image = if kind == FaultKind::OldDisk { snapshot } else { Image::default() };
                 self.world.nodes[node].disk.borrow_mut().restore(image);
                 self.world.start(node);
+            }
+            FaultKind::DoubleKill => {
+                self.world.start(node);
+                self.world.run_for(self.random.within(0..lasts));
+                self.world.start(peer);
             }
             FaultKind::PowerCut => self.start_all(2 * lasts),
             FaultKind::MovingIsolation => {
@@ -176,6 +199,7 @@ impl Play {
                 self.world.start(node);
             }
             FaultKind::Isolation
+            | FaultKind::SpreadingIsolation
             | FaultKind::Blackout
             | FaultKind::BrokenLink
             | FaultKind::OneWayLoss
@@ -237,7 +261,7 @@ impl Play {
             (0..world.nodes.len()).for_each(|node| world.with_process(node, Process::check));
             world.run_for(100);
             let sessions: u64 = world.nodes.iter().filter_map(|node| node.process.as_ref()?.health()?.ok()).sum();
-            let clients = world.clients.len();
+            let clients = world.clients.iter().filter(|client| client.may_have_session()).count();
             (sessions > clients as u64).then(|| format!("{clients} clients have {sessions} sessions"))
         });
         for node in 0..self.world.nodes.len() {

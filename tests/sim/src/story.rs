@@ -43,6 +43,10 @@ pub(crate) enum FaultKind {
     /// All links fail, as when a switch restarts.
     Blackout,
     BrokenLink,
+    /// The link breaks. About when one of its ends is fenced, the node loses its other links.
+    SpreadingIsolation,
+    /// The node and its peer are killed, so a store may be offline.
+    DoubleKill,
     /// What the node sends to its peer is lost.
     OneWayLoss,
     SlowLink,
@@ -55,6 +59,13 @@ pub(crate) enum FaultKind {
     Sigterm,
     /// The node is killed while it moves its sessions to the others.
     InterruptedStop,
+}
+
+impl FaultKind {
+    pub(crate) const fn concerns_only_links(self) -> bool {
+        use FaultKind::*;
+        matches!(self, Isolation | MovingIsolation | Blackout | BrokenLink | OneWayLoss | SlowLink)
+    }
 }
 
 impl Story {
@@ -76,6 +87,8 @@ impl Fault {
             if nodes == 2 { Isolation } else { MovingIsolation },
             if nodes == 2 { Isolation } else { Blackout },
             BrokenLink,
+            if nodes == 2 { BrokenLink } else { SpreadingIsolation },
+            if nodes == 5 { DoubleKill } else { Kill },
             OneWayLoss,
             SlowLink,
             EmptyDisk,
@@ -103,7 +116,9 @@ impl fmt::Display for Fault {
         let Self { kind, node, peer, lasts, lag } = *self;
         match kind {
             PowerCut | Blackout => write!(f, "{kind:?}"),
-            MovingIsolation | BrokenLink | OneWayLoss | SlowLink => write!(f, "{kind:?} n{}-n{}", node + 1, peer + 1),
+            MovingIsolation | SpreadingIsolation | DoubleKill | BrokenLink | OneWayLoss | SlowLink => {
+                write!(f, "{kind:?} n{}-n{}", node + 1, peer + 1)
+            }
             _ => write!(f, "{kind:?} n{}", node + 1),
         }?;
         write!(f, " {} s", seconds(lasts))?;

@@ -105,6 +105,30 @@ async fn killed_node_leaves_bridge_and_queue_to_another() {
     all_arrive(&cloud, visit, 1).await;
 }
 
+/// It would take the client id from the bridge's new node, and send outdated messages.
+#[tokio::test]
+async fn suspended_node_does_not_connect_again() {
+    let cloud = OtherBroker::start().await;
+    let cluster = cluster(cloud.address()).await;
+    let mut visit = cloud.accept(&[]).await;
+    let first = runner(&cluster, 0).await;
+    publish_all(&cluster.nodes[first], 0).await;
+    assert_eq!(visit.message().await.unwrap().text(), "0");
+    cluster.nodes[first].stop();
+    drop(visit);
+    let visit = tokio::time::timeout(MEMBERSHIP, cloud.accept(&[])).await.expect("another node connects");
+    let visit = all_arrive(&cloud, visit, 0).await;
+    cluster.nodes[first].cont();
+    eventually(MEMBERSHIP, "the node learns that it is fenced", async || {
+        let log = cluster.nodes[first].log();
+        if log.contains("deleting their earlier state") { Ok(()) } else { Err(log) }
+    })
+    .await;
+    publish_all(&cluster.nodes[first], 1).await;
+    all_arrive(&cloud, visit, 1).await;
+    assert!(!cloud.has_visitor().await);
+}
+
 #[tokio::test]
 async fn drained_node_hands_bridge_and_queue_over() {
     let cloud = OtherBroker::start().await;
@@ -118,6 +142,27 @@ async fn drained_node_hands_bridge_and_queue_over() {
     let visit = tokio::time::timeout(MEMBERSHIP, cloud.accept(&[])).await.expect("another node connects");
     all_arrive(&cloud, visit, 0).await;
     assert_ne!(runner(&cluster, (first + 1) % 3).await, first);
+}
+
+#[tokio::test]
+async fn queue_outlasts_the_join_of_a_node_that_has_run_the_bridge_alone() {
+    let mut shop = Webhook::start().await.patient(MEMBERSHIP);
+    let address = format!("http://{}", shop.address());
+    let nowhere = format!("http://{}", tests::ports::free());
+    let first = Node::start(bridged(NodeOptions::clustered("n1", &[]), &address)).await;
+    publish_all(&first, 0).await;
+    let second = Node::start(bridged(NodeOptions::clustered("n2", &[]), &nowhere)).await;
+    let cluster = Cluster { nodes: vec![first, second] };
+    assert_eq!(runner(&cluster, 1).await, 1);
+    cluster.nodes[1].ctl().run(&["cluster", "join", &cluster.nodes[0].cluster().to_string()]).await.ok();
+    cluster.wait_until_all_up().await;
+    publish_all(&cluster.nodes[1], 1).await;
+    assert_eq!(runner(&cluster, 1).await, 0);
+    let mut arrived = std::collections::BTreeSet::new();
+    while arrived.len() < 2 * MESSAGES {
+        arrived.extend(shop.request().await.messages.iter().map(|message| message["payload"].to_string()));
+        shop.answer(200).await;
+    }
 }
 
 /// A receiver needs this to detect messages that another node repeats.

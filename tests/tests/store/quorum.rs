@@ -1,6 +1,8 @@
 //! Nodes with replicas that lack other nodes: after a power cut, or after several failures. They hand out no empty
 //! session in place of a real one, and lose no message that they acknowledge.
 
+use std::os::unix::fs::FileExt;
+
 use tests::cluster::{Cluster, metric, wait_for_states};
 use tests::node::{Node, NodeOptions};
 use tests::packet::Connect;
@@ -100,6 +102,11 @@ async fn majority_serves_the_sessions_of_a_late_node_after_a_power_cut() {
     }
     wait_for_readyz(&cluster.nodes[0], 200).await;
     publish(&mut Raw::connect(cluster.nodes[0].mqtt(), &Connect::v5("pump")).await.patient(PATIENCE), 10..20).await;
+    eventually(PATIENCE, "an alarm names the missing node", async || {
+        let alarms = cluster.nodes[0].ctl().run(&["alarms", "list"]).await.stdout;
+        if alarms.contains("member_down") && alarms.contains("`n2`") { Ok(()) } else { Err(alarms) }
+    })
+    .await;
     cluster.nodes[1].restart().await;
     cluster.wait_until_all_up().await;
     assert_has(&cluster, 1, "away", 20).await;
@@ -194,4 +201,39 @@ async fn starting_node_learns_of_a_failover_that_it_has_missed() {
     std::fs::write(cluster.nodes[0].data_dir().join("members"), remembered).unwrap();
     cluster.nodes[0].restart().await;
     wait_for_answer(&cluster.nodes[0], "new", (0, false)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn damaged_replica_does_not_replace_an_intact_store() {
+    let mut cluster = start(3).await;
+    leave(&cluster, "away").await;
+    let mut pump = Raw::connect(cluster.nodes[0].mqtt(), &Connect::v5("pump")).await.patient(PATIENCE);
+    pump.publish("t/x", b"000000000000", 1).await;
+    publish(&mut pump, 1..10).await;
+    cut_power(&mut cluster);
+    let files =
+        |directory: std::path::PathBuf| std::fs::read_dir(directory).into_iter().flatten().map(|it| it.unwrap().path());
+    let replicas = [0, 2].into_iter().flat_map(|node| files(cluster.nodes[node].data_dir().join("replicas")));
+    let mut damaged = 0;
+    for journal in replicas.flat_map(files).filter(|path| path.extension().is_some_and(|it| it == "jnl")) {
+        let (file, mut start) =
+            (std::fs::File::options().read(true).write(true).open(journal).unwrap(), vec![0; 1 << 16]);
+        let read = file.read_at(&mut start, 0).unwrap();
+        if let Some(at) = start[..read].windows(12).position(|bytes| bytes == b"000000000000") {
+            file.write_all_at(b"x", at as u64).unwrap();
+            damaged += 1;
+        }
+    }
+    assert_eq!(damaged, 1);
+    for early in [0, 2] {
+        cluster.nodes[early].restart().await;
+    }
+    eventually(PATIENCE, "the store is offline", async || {
+        let alarms = cluster.nodes[0].ctl().run(&["alarms", "list"]).await.stdout;
+        if alarms.contains("store_offline") { Ok(()) } else { Err(alarms) }
+    })
+    .await;
+    cluster.nodes[1].restart().await;
+    has_copies(&cluster, "1").await;
+    assert_has(&cluster, 0, "away", 10).await;
 }

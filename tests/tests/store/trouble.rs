@@ -8,11 +8,14 @@ use std::process::{Child, Command, Stdio};
 
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
 use tests::binaries;
+use tests::cluster::Cluster;
 use tests::node::{Node, NodeOptions, mounts_are_allowed};
 use tests::packet::{self, Connect, PublishOut, Version, property_four};
 use tests::raw::Raw;
 use tests::read::Packet;
 use tests::wait::{SOON, eventually};
+
+use super::lost_node::{PATIENCE, assert_has, has_copies, leave, publish};
 
 /// Other programs use the file system meanwhile.
 const MARGIN: u64 = 1 << 30;
@@ -328,4 +331,36 @@ async fn a_directory_that_is_read_only_ends_the_start_and_is_named() {
     let (log, store) = (node.log(), node.data_dir().join("store").display().to_string());
     assert!(!status.success(), "it started");
     assert!(log.contains("persistence.backend") && log.contains(&format!("`{store}` cannot be written")), "{log}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn replica_takes_over_from_a_store_that_stays_down() {
+    if !mounts_are_allowed() {
+        return;
+    }
+    let adjust = |node: NodeOptions| {
+        let node = node.set("persistence.backend", "disk").set("persistence.disk.reserve", "0");
+        if node.name == "n2" { node.mounting("mount -t tmpfs -o size=400m tmpfs \"$DATA\"") } else { node }
+    };
+    let cluster = Cluster::start_with(2, adjust).await;
+    has_copies(&cluster, "1").await;
+    leave(&cluster, "other").await;
+    let mut pump = Raw::connect(cluster.nodes[0].mqtt(), &Connect::v5("pump")).await.patient(PATIENCE);
+    publish(&mut pump, 0..10).await;
+    leave_a_session(&cluster.nodes[1], &mut pump).await;
+    use_up(&cluster.nodes[1].mounted_data_dir(), 256 << 10);
+    let mut acknowledged = 0;
+    while pump.try_publish("t", &[b'x'; 20_000]).await == 0 {
+        acknowledged += 1;
+        assert!(acknowledged < 1000, "no write fails");
+    }
+    eventually(PATIENCE, "the node has left its sessions to the other one", async || {
+        let log = cluster.nodes[0].log();
+        if log.contains("imported the replica") { Ok(()) } else { Err(cluster.nodes[1].log()) }
+    })
+    .await;
+    publish(&mut pump, 10..20).await;
+    std::fs::remove_file(cluster.nodes[1].mounted_data_dir().join("filler")).expect("it is there");
+    has_copies(&cluster, "1").await;
+    assert_has(&cluster, 1, "other", 20).await;
 }

@@ -135,6 +135,14 @@ pub trait Elsewhere: Send + Sync {
     fn is_first_copy(&self, _: mqtt::MessageId) -> bool {
         true
     }
+    /// Whether [`Self::is_first_copy`] has accepted this very will, or this last event of a connection.
+    fn has_seen(&self, _: mqtt::MessageId) -> bool {
+        false
+    }
+    /// False for an event that has waited, if one of a later connection has passed it.
+    fn is_current(&self, _: mqtt::MessageId) -> bool {
+        true
+    }
     /// A page of a session from its former node; `None` if that node does not answer in time.
     fn fetch(&self, _: String, _: Fetch) -> Boxed<'_, Option<Fetched>> {
         Box::pin(std::future::ready(None))

@@ -62,6 +62,17 @@ impl Handoff {
             );
             found.push(Found::critical("store_lost", node, what, STATUS_COMMAND));
         }
+        // After a restart of all nodes, only the view knows of them.
+        let contacts = self.parts.network.contacts();
+        let witnesses = state.saved.view.iter().filter(|_| state.service.is_serving()).flat_map(|view| &view.witnesses);
+        for node in witnesses.map(|it| &it.name).filter(|name| contacts.iter().all(|contact| contact.name != **name)) {
+            let removal = named("brokerctl cluster force-leave", node, "brokerctl cluster force-leave NAME");
+            let what = Description::new(
+                format!("`{node}` has not returned, so the cluster may not survive another failure"),
+                format!("Start `{node}`. If it is gone for good, run `{removal}`."),
+            );
+            found.push(Found::warning("member_down", node, what, STATUS_COMMAND));
+        }
         if let Some(error) = &state.save_error {
             let what = Description::new(
                 format!("this node cannot vote, so the cluster may not survive another failure: {error}"),

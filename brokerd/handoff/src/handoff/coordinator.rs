@@ -79,7 +79,8 @@ impl Handoff {
         let is_fit =
             |id| state.held.get(&id).is_some_and(|held| held.unfit.is_some_and(|(until, _)| until <= Instant::now()));
         let can_import = view.offline().any(|store| store.replica.as_ref().is_some_and(|replica| is_fit(replica.id)));
-        let has_news = !state.removed.is_empty() || can_import || contacts.iter().any(is_outside);
+        let has_news =
+            !state.removed.is_empty() || self.must_stand_down(state) || can_import || contacts.iter().any(is_outside);
         !view.is_settled() || !is_replica_named || has_news || !self.down(state, view, contacts).is_empty()
     }
 

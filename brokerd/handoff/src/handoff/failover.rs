@@ -17,6 +17,8 @@ use crate::router::{Outbound, Outcome};
 /// The most sessions in one request, and the most bytes of their client ids.
 const PAGE: usize = 4096;
 const PAGE_BYTES: usize = 256 << 10;
+/// Of the messages that wait for offline stores.
+const MAX_WAITING_BYTES: usize = 64 << 20;
 
 enum Work {
     Step(Step),
@@ -75,7 +77,8 @@ impl Handoff {
             Step::None => Some(()),
             Step::Flush => {
                 self.in_round(view, host.quiesce()).await?;
-                let in_doubt = network.take_in_doubt().into_iter().map(unacknowledged);
+                let missed = host.take_missed().await.into_iter().map(missed);
+                let in_doubt = missed.chain(network.take_in_doubt().into_iter().map(unacknowledged));
                 self.state.lock().round.in_doubt.extend(in_doubt);
                 self.in_round(view, network.flush_members()).await
             }
@@ -99,7 +102,12 @@ impl Handoff {
             round.pinned.replace((view.round, view.members.clone())).map(|(_, members)| members).unwrap_or_default();
         let is_gone = |member: &Member| view.process(&member.name, member.generation).is_none();
         let removed: Vec<Member> = before.into_iter().filter(is_gone).collect();
-        self.parts.network.pin(names(&view.members), view.round, &names(&removed), !round.loaded.is_empty());
+        self.parts.network.pin(
+            names(&view.members),
+            view.round,
+            &names(&removed),
+            !round.loaded.is_empty() || view.is_merge,
+        );
     }
 
     /// Finds sessions that two stores have, because a move was interrupted or two clusters have met.
@@ -151,13 +159,8 @@ impl Handoff {
             ops.extend((state.label.replace(label) != Some(label)).then(|| Op::PutNote(Box::new(Note::Label(label)))));
             (std::mem::take(&mut state.round.in_doubt), ops)
         });
+        self.settle_in_doubt(view, in_doubt);
         let has_offline = view.offline().next().is_some();
-        let has_failed =
-            |one: &InDoubt| one.has_failed || view.offline().any(|store| one.receiver.as_deref() == Some(&store.node));
-        let outcome = |one: &InDoubt| if has_failed(one) { Outcome::Full } else { Outcome::Done };
-        let dropped = in_doubt.iter().filter(|one| has_failed(one)).count();
-        self.count(crate::metrics::Metric::DroppedPeerDown, dropped as u64);
-        self.parts.host.settle_tickets(in_doubt.iter().filter_map(|one| Some((one.ticket?, outcome(one)))).collect());
         // An offline store may still have an outbox.
         self.parts
             .host
@@ -170,6 +173,28 @@ impl Handoff {
             tokio::spawn(crate::boxed(async move { drop(store.write(ops).await) })); // the next load finds what is left
         }
         self.update(|state| state.round.served = view.served_round);
+    }
+
+    /// Answers the publishers. A refusal would make them repeat a message that the other receivers have. So a message for
+    /// an offline store counts as delivered, and waits here.
+    fn settle_in_doubt(&self, view: &View, in_doubt: Vec<InDoubt>) {
+        let (mut tickets, mut kept, mut bytes, mut dropped) = (Vec::new(), Vec::new(), 0, 0);
+        for mut one in in_doubt {
+            let must_wait = one.awaits_store(view);
+            bytes += if must_wait { one.replayed.message.heap_size() } else { 0 };
+            let has_failed = std::mem::take(&mut one.has_failed) || must_wait && bytes > MAX_WAITING_BYTES;
+            dropped += u64::from(has_failed);
+            tickets.extend(one.ticket.take().map(|it| (it, if has_failed { Outcome::Full } else { Outcome::Done })));
+            if must_wait && bytes <= MAX_WAITING_BYTES {
+                if one.replayed.audience == Audience::Everybody {
+                    one.replayed.audience = Audience::Recovered;
+                }
+                kept.push(one);
+            }
+        }
+        self.state.lock().round.in_doubt = kept;
+        self.count(crate::metrics::Metric::DroppedPeerDown, dropped);
+        self.parts.host.settle_tickets(tickets);
     }
 }
 
@@ -191,6 +216,10 @@ fn unacknowledged((node, Outbound { message, ticket, share, .. }): (Arc<str>, Ou
         has_failed: false,
         receiver: Some(node),
     }
+}
+
+fn missed((replayed, served): (Replayed, Vec<Arc<str>>)) -> InDoubt {
+    InDoubt { replayed, groups: Groups::AllBut(served), ticket: None, has_failed: false, receiver: None }
 }
 
 fn session(candidate: &Candidate) -> Session {

@@ -55,8 +55,9 @@ pub(super) struct State {
     pub(super) label: Option<Label>,
     /// Whether the workers have the sessions of the own store.
     pub(super) is_loaded: bool,
-    /// Whether the store had sessions at the start.
+    /// Whether the store may have sessions from before this node's membership.
     pub(super) has_sessions: bool,
+    pub(super) store_down_since: Option<Instant>,
     pub(super) round: Round,
     pub(super) replication: Replication,
     /// The replicas on this node, by their ids.
@@ -121,6 +122,7 @@ pub(super) struct Round {
     pub(super) loaded: BTreeMap<u64, Arc<Receipts>>,
     /// The notes of the own store's last owner.
     pub(super) old_notes: Vec<NoteKey>,
+    /// Those for an offline store stay until it is back.
     pub(super) in_doubt: Vec<InDoubt>,
 }
 
@@ -134,6 +136,13 @@ pub(super) struct InDoubt {
     pub(super) has_failed: bool,
     /// The former member that has not acknowledged it, if this node has published it.
     pub(super) receiver: Option<Arc<str>>,
+}
+
+impl InDoubt {
+    /// Whether an offline store may lack the message, or may have its receipt.
+    pub(super) fn awaits_store(&self, view: &View) -> bool {
+        view.offline().any(|store| self.receiver.as_deref().is_none_or(|receiver| receiver == store.node))
+    }
 }
 
 /// The shared groups that may lack a message.
@@ -235,6 +244,7 @@ impl Handoff {
                 // Other members would go on with this node's replica.
                 state.role = if own.members.len() == 1 && own.is_settled() { Role::Joining } else { Role::Fenced };
                 (state.since, state.round.pinned, state.round.served) = (Instant::now(), None, 0);
+                state.has_sessions = true;
                 self.parts.network.unpin();
             }
             self.install(state, view.clone());
@@ -356,6 +366,14 @@ impl Handoff {
         state.links.1.elapsed() < limits.links && !is_late
     }
 
+    /// Whether this node's failed store must not hold up the cluster: it cannot load sessions, or its replica can serve them.
+    pub(super) fn must_stand_down(&self, state: &State) -> bool {
+        let Some(since) = state.store_down_since else { return false };
+        let own = state.saved.view.as_ref().and_then(|view| view.store(self.own(view)?.store));
+        let helps = !state.is_loaded || own.is_some_and(|store| store.replica.is_some());
+        state.role == Role::Joining || helps && since.elapsed() >= timeouts::STORE_DOWN
+    }
+
     /// Whether the own store is an earlier state of sessions that this cluster has elsewhere.
     pub(super) fn is_superseded(state: &State, view: &View) -> bool {
         let is_merged = |label: Label| state.saved.merged.is_some() || view.abandoned.contains(&label.store);
@@ -398,7 +416,10 @@ impl Handoff {
             replica,
             needs_view,
             step: state.round.done,
-            departure: if let Role::Leaving(departure) = state.role { Some(departure) } else { None },
+            departure: match state.role {
+                Role::Leaving(departure) => Some(departure),
+                _ => self.must_stand_down(&state).then_some(Departure::Fenced),
+            },
             removed: state.removed.clone(),
             brings_sessions: state.has_sessions && !Self::is_superseded(&state, &view),
             merged: state.saved.merged.clone(),

@@ -22,6 +22,7 @@ pub trait Host: Send + Sync {
     /// Replaces the file durably. May block.
     fn save(&self, text: &str) -> Result<(), String>;
     fn quiesce(&self) -> Boxed<'_, ()>;
+    fn take_missed(&self) -> Boxed<'_, Vec<(Replayed, Vec<Arc<str>>)>>;
     fn commit(&self) -> Boxed<'_, bool>;
     fn begin_tenure(&self, tenure: u64) -> Boxed<'_, ()>;
     fn load_sessions(&self, heads: Vec<SessionHead>, receipts: Arc<Receipts>) -> Boxed<'_, ()>;

@@ -88,6 +88,7 @@ impl Handoff {
         let mut unserved = Vec::new();
         for ((place, one), mut groups) in (0..).zip(page).zip(matching) {
             match &one.groups {
+                _ if one.awaits_store(view) => groups.clear(),
                 Groups::Only(only) => groups.clone_from(only),
                 Groups::AllBut(others) => groups.retain(|group| !others.contains(group)),
             }

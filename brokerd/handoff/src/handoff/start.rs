@@ -77,6 +77,7 @@ impl Handoff {
             lost: Vec::new(),
             last_saved: None,
             save_error: None,
+            store_down_since: None,
         };
         let (changed, stepping) = (watch::Sender::new(()), tokio::sync::Mutex::default());
         let this = Arc::new(Self {
@@ -221,6 +222,11 @@ impl Handoff {
         state.removed.retain(|removed| {
             self.parts.network.contacts().iter().all(|contact| contact.name != *removed || !contact.is_linked)
         });
+        let is_store_down = matches!(self.parts.store.state(), store::State::Down(_));
+        state.store_down_since = is_store_down.then(|| state.store_down_since.unwrap_or_else(Instant::now));
+        // The coordinator of a joining node does not rest anyway.
+        let has_changed =
+            has_changed || state.role == Role::Member && state.service.is_serving() && self.must_stand_down(&state);
         self.update_service(&mut state);
         if has_changed || before != (state.service, state.role) {
             self.changed.send_replace(());

@@ -46,6 +46,9 @@ pub(super) const GATHERING: Duration = Duration::from_millis(1);
 /// not offered. Both grow, because each attempt copies a whole store.
 pub(super) const UNFIT: std::ops::RangeInclusive<Duration> = Duration::from_secs(2)..=Duration::from_secs(60);
 
+/// A store that is down reopens every second. A failover closes all connections, so it waits for several attempts.
+pub(super) const STORE_DOWN: Duration = Duration::from_secs(10);
+
 /// A new replica takes a while, so its absence is no alarm before this.
 pub(super) const NO_REPLICA: Duration = Duration::from_secs(30);
 

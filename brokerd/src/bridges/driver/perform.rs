@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bridge::{Action, Envelope, Failure, Kind, Outgoing, Search, Terms};
+use bridge::{Action, Envelope, Failure, Outgoing, Search, Terms};
 use mqtt::codec::client::{PINGREQ, SubscribeOut};
 use mqtt::packet::AckKind;
 use mqtt::session::Delivery;
@@ -136,8 +136,7 @@ async fn connect(bridge: Arc<Bridge>, address: usize, greets: bool, limits: Limi
     match timeout(limit, Box::pin(connecting)).await.unwrap_or_else(|_| Err(late(limit))) {
         Ok(Connection::Sink(mut sink)) if greets => {
             match timeout(bridge.timeout, sink.greet()).await.unwrap_or_else(|_| Err(late(bridge.timeout))) {
-                // A server may refuse an empty array, but accept messages.
-                Ok(()) | Err(Failure { kind: Kind::Refused, .. }) => Done::Connected(Connection::Sink(sink)),
+                Ok(()) => Done::Connected(Connection::Sink(sink)),
                 Err(failure) => Done::NotConnected(failure, true),
             }
         }

@@ -1,6 +1,6 @@
 //! The servers that take batches. Webhooks and PostgreSQL get a JSON array, and Kafka gets a record for each message.
 
-use bridge::Failure;
+use bridge::{Failure, Kind};
 
 use super::http::Http;
 #[cfg(feature = "kafka")]
@@ -38,7 +38,11 @@ impl Sink {
     /// Sends an empty batch to a webhook, because an HTTP server checks path and password only for a request.
     pub(in crate::bridges) async fn greet(&mut self) -> Result<(), Failure> {
         match self {
-            Self::Http(http) => http.post(array(&[], Binary::Base64), &Progress::default()).await,
+            Self::Http(http) => match http.post(array(&[], Binary::Base64), &Progress::default()).await {
+                // A server may refuse an empty array, but accept messages.
+                Err(Failure { kind: Kind::Refused, .. }) => Ok(()),
+                result => result,
+            },
             #[cfg(feature = "kafka")]
             Self::Kafka(_) => Ok(()),
             #[cfg(feature = "postgres")]

@@ -34,7 +34,7 @@ pub struct Insertion {
 pub enum NotInserted {
     /// The data is at fault, so a repetition would not help.
     Refused(String),
-    /// A permission is missing. With row-level security, that can depend on the data.
+    /// A permission is missing, or the error is unknown. Both can depend on the data.
     Denied(String),
     /// The login, the statement or the database is wrong.
     Misconfigured(String),
@@ -141,10 +141,11 @@ impl NotInserted {
         let is_of = |classes: &[&str]| classes.iter().any(|class| code.starts_with(class));
         match code {
             "42501" => Self::Denied(why),
-            _ if is_of(&["21", "22", "23", "54", "P0"]) => Self::Refused(why),
+            _ if is_of(&["21", "22", "23", "44", "54", "P0"]) => Self::Refused(why),
             _ if is_of(&["42", "28", "3D", "3F", "0A", "25006"]) => Self::Misconfigured(why),
             _ if is_fatal => Self::Lost(why),
-            _ => Self::Failed(why),
+            _ if is_of(&["08", "25", "26", "40", "53", "55", "57", "58", "XX"]) => Self::Failed(why),
+            _ => Self::Denied(why), // a trigger may raise any code for a message
         }
     }
 }

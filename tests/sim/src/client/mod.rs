@@ -28,6 +28,7 @@ pub(crate) enum Role {
     /// Has a will with this delay in seconds, and vanishes at some point.
     Mortal {
         will_delay: u32,
+        is_persistent: bool,
     },
     /// Reads the retained message of one node.
     RetainedReader {
@@ -103,13 +104,18 @@ struct Connection {
 
 impl Role {
     const fn is_persistent(self) -> bool {
-        !matches!(self, Self::Publisher { is_persistent: false, .. } | Self::RetainedReader { .. })
+        !matches!(
+            self,
+            Self::Publisher { is_persistent: false, .. }
+                | Self::Mortal { is_persistent: false, .. }
+                | Self::RetainedReader { .. }
+        )
     }
 }
 
 impl Client {
     pub(crate) fn new(number: usize, name: String, role: Role, mut random: Random) -> Self {
-        let needs_v5 = matches!(role, Role::Mortal { will_delay: 1.. });
+        let needs_v5 = matches!(role, Role::Mortal { will_delay: 1.., .. });
         let version = if needs_v5 || random.one_in(2) { Version::V5 } else { Version::V311 };
         let (timeout, state) = (random.within(2000..12_000), State::Offline { until: 0 });
         tracing::info!(client = name, ?role, ?version, "appears");
@@ -120,6 +126,18 @@ impl Client {
     /// The client never connects again once it has been accepted.
     pub(crate) const fn doom(&mut self) {
         self.fate = if self.random.one_in(2) { Fate::Vanishes } else { Fate::StaysUntilDisconnected };
+    }
+
+    /// The same if it is connected now. It vanishes at once. Otherwise it ends without a will.
+    pub(crate) fn vanish(&mut self) {
+        self.fate = Fate::Vanishes;
+        if !matches!(self.state, State::Online(Connection { is_accepted: true, .. })) {
+            self.state = State::Gone;
+        }
+    }
+
+    pub(crate) const fn may_have_session(&self) -> bool {
+        self.role.is_persistent() || !matches!(self.state, State::Gone)
     }
 
     /// What the client still waits for.
@@ -203,7 +221,7 @@ impl Client {
             connect = connect.persistent();
         }
         let mut will = None;
-        if let Role::Mortal { will_delay } = self.role {
+        if let Role::Mortal { will_delay, .. } = self.role {
             let number = *will.insert(self.note_message(Form::Will, 1, true, context.history));
             let properties = packet::property_four(WILL_DELAY_INTERVAL, will_delay);
             connect =

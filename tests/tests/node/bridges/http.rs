@@ -196,7 +196,7 @@ async fn test_command_says_what_is_wrong() {
     assert_eq!(shop.request().await.messages.len(), 0);
     shop.answer(200).await;
     has(&node, "state", "up").await;
-    for (status, code, wanted) in [(204, 0, "works"), (403, 1, "the server answers 403 Forbidden")] {
+    for (status, code, wanted) in [(204, 0, "works"), (400, 0, "works"), (403, 1, "the server answers 403 Forbidden")] {
         let ctl = node.ctl();
         let (ran, ()) = tokio::join!(ctl.run(&["bridges", "test", "cloud"]), async {
             assert_eq!(shop.request().await.messages.len(), 0, "no message moves");

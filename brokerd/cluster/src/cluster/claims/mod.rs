@@ -45,7 +45,7 @@ use super::quiet::Quiet;
 use crate::metrics::{Counters, Metric};
 use crate::registry::{
     Boxed, Claim, Clock, Deletion, Elsewhere, Epoch, Fetch, Fetched, Grant, Holder, LastWill, Loss, Owned, Owners,
-    Refusal, Relayed,
+    Refusal, Relayed, event_order,
 };
 use crate::router::PeerSet;
 
@@ -515,6 +515,23 @@ impl Elsewhere for Claims {
 
     fn is_first_copy(&self, id: mqtt::MessageId) -> bool {
         self.is_first(id)
+    }
+
+    fn has_seen(&self, id: mqtt::MessageId) -> bool {
+        match event_order(id) {
+            Some(event) => self.seen_events.lock().get(&id.origin) == Some(&event),
+            None => self.seen_wills.lock().get(&id).is_some(),
+        }
+    }
+
+    fn is_current(&self, id: mqtt::MessageId) -> bool {
+        let Some((epoch, _)) = event_order(id) else { return true };
+        let mut seen = self.seen_events.lock();
+        let last = seen.get(&id.origin).map(|(last, _)| *last);
+        if last < Some(epoch) {
+            seen.note(id.origin, (epoch, false));
+        }
+        last <= Some(epoch)
     }
 
     fn relay(&self, relayed: Relayed) -> Boxed<'_, bool> {

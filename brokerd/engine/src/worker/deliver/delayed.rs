@@ -167,7 +167,10 @@ impl Shard {
 
     pub(crate) fn released(&mut self, id: MessageId, size: usize) {
         self.shared.delayed.give_back(size);
-        if let Some(client_id) = self.claims.wills.client_of(id).filter(|_| self.turn.service.is_replicated()) {
+        // A fenced node gives up its waits. The other node then sends the will to those that lack it.
+        let service = self.shared.forward.service();
+        let is_over = service.is_replicated() && service != Service::Refusing;
+        if let Some(client_id) = self.claims.wills.client_of(id).filter(|_| is_over) {
             self.shared.elsewhere.withdraw(client_id, crate::registry::Epoch(id.sequence));
         }
         self.forget_delayed(id);

@@ -13,8 +13,8 @@ use store::{Note, NoteKey, Op, Unsettled};
 
 use super::route::Routed;
 use crate::metrics::Metric;
-use crate::registry::{Service, group_hash, is_delayed, is_from_outbox, is_sent_once, outbox_id};
-use crate::router::{ForGroup, Mailboxes, OnDelivered, Outcome, Ticket};
+use crate::registry::{Audience, Replayed, Service, group_hash, is_delayed, is_from_outbox, is_sent_once, outbox_id};
+use crate::router::{Chosen, ForGroup, Mailboxes, OnDelivered, Outcome, Ticket};
 use crate::worker::journal::records;
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;
@@ -96,6 +96,17 @@ impl Shard {
         }
     }
 
+    /// Takes a will or last event that this node has held for a failed one. That node may have sent it to some nodes only.
+    /// Returns whether this node is one of them. The message then goes to the others, which drop a second copy.
+    pub(super) fn complete_broadcast(&mut self, message: &mqtt::Message) -> bool {
+        let has_seen = self.turn.service.is_replicated() && self.shared.elsewhere.has_seen(message.id);
+        if has_seen {
+            self.push_row(Row { message: Arc::new(message.clone()), receivers: Receivers::Peers, batch: None });
+            self.route_outbox();
+        }
+        has_seen
+    }
+
     fn unpark(&mut self) {
         let sessions = &self.sessions;
         let has_moved =
@@ -121,6 +132,7 @@ impl Shard {
         let (retained_at, publisher, group) = match &receivers {
             Receivers::All { retained_at, publisher, .. } => (*retained_at, publisher.unwrap_or(0), None),
             Receivers::Group(for_group) => (0, for_group.key, Some((*for_group.group).into())),
+            Receivers::Peers => (0, 0, None),
         };
         self.outbox.stored.insert(self.outbox.last, group.is_none());
         let unsettled = Unsettled { message: message.clone(), expires_at, retained_at, publisher, group };
@@ -158,6 +170,10 @@ impl Shard {
         }
         let id = message.id;
         match receivers {
+            Receivers::Peers => self.hand_to_peers(&message, 0, self.turn.up, None, None, |_, _| None),
+            Receivers::All { ticket, .. } if !self.shared.elsewhere.is_current(id) => {
+                self.settled(ticket.iter().map(|ticket| (ticket.token, Outcome::Done)).collect());
+            }
             Receivers::Group(for_group) => {
                 let (boxes, worker) = (self.shared.boxes.clone(), self.worker);
                 let done = OnDelivered::patient(move |outcome| {
@@ -235,14 +251,25 @@ impl Shard {
         }
     }
 
+    /// The round in which the store returns replays the message.
+    #[cold]
+    pub(super) fn keep_for_offline_store(&mut self, message: &SharedMessage, publisher: u64, served: &[Chosen]) {
+        let (missed, bytes) = &mut self.outbox.missed;
+        if *bytes > MAX_BYTES {
+            return self.counters.inc(Metric::DroppedPeerDown);
+        }
+        *bytes += message.heap_size();
+        let replayed = Replayed { message: message.clone(), publisher, retained_at: 0, audience: Audience::Recovered };
+        missed.push((replayed, served.iter().map(|chosen| chosen.group.clone()).collect()));
+    }
+
     pub(super) fn may_concern_offline_store(&self, topic: &str) -> bool {
         let Some(offline) = self.shared.forward.offline() else { return true };
         let (mut matches, groups) = (crate::router::Matches::default(), self.shared.index.groups());
         self.shared.index.matches(topic, &mut matches);
         let terms = |peers, here| crate::router::Terms { topic, key: 0, peers, here };
         groups.choose(&terms(offline, false), &mut matches.shared);
-        let has_no_other =
-            |chosen: &crate::router::Chosen| groups.choose_in(&chosen.group, &terms(self.turn.living, true)).is_none();
+        let has_no_other = |chosen: &Chosen| groups.choose_in(&chosen.group, &terms(self.turn.living, true)).is_none();
         !matches.remote.intersection(offline).is_empty() || matches.shared.iter().any(has_no_other)
     }
 }

@@ -7,7 +7,7 @@ use mqtt::session::{Closing, Will};
 use mqtt::{Message, Qos};
 
 use crate::metrics::Metric;
-use crate::registry::{ClientEvent, Epoch, LastWill, event_id, held_event, order_text};
+use crate::registry::{ClientEvent, Epoch, LastWill, Service, event_id, held_event, order_text};
 use crate::router::OnDelivered;
 use crate::time::wall_millis;
 use crate::worker::shard::story::ending;
@@ -102,8 +102,12 @@ impl Shard {
         let epoch = entry.epoch;
         let event = ClientEvent { reason: Some(ending(closing).1), ..event };
         let held = held_event(&event.client);
-        let elsewhere = self.shared.elsewhere.clone();
-        let withdraw = OnDelivered::patient(move |_| elsewhere.withdraw(&held, epoch));
+        let (elsewhere, forward) = (self.shared.elsewhere.clone(), self.shared.forward.clone());
+        let withdraw = OnDelivered::patient(move |outcome| {
+            if !(outcome.is_refusal() && forward.service() == Service::Refusing) {
+                elsewhere.withdraw(&held, epoch);
+            }
+        });
         // With replicas, the other node keeps the event until all receivers have it.
         self.publish_event(
             event,
@@ -121,10 +125,8 @@ impl Shard {
         number: Option<u64>,
         done: Option<Arc<OnDelivered>>,
     ) {
-        let id = event_id(&event.client, epoch, number.map(|number| number as u32));
-        let mut message = message(&ClientEvent { order: order_text(epoch, number), ..event });
-        message.id = id;
-        if !mqtt::topic::valid_name(message.topic()) || !self.shared.elsewhere.is_first_copy(id) {
+        let message = numbered(event, epoch, number);
+        if !mqtt::topic::valid_name(message.topic()) || !self.shared.elsewhere.is_first_copy(message.id) {
             return; // the client id is too long for a topic, or the client has connected to another node
         }
         self.counters.inc(Metric::PresenceEvents);
@@ -135,6 +137,13 @@ impl Shard {
         self.route(&message, message.topic(), 0, None, None, ticket);
         self.turn.under_pressure = under_pressure;
     }
+}
+
+fn numbered(event: ClientEvent, epoch: Epoch, number: Option<u64>) -> Message {
+    let id = event_id(&event.client, epoch, number.map(|number| number as u32));
+    let mut message = message(&ClientEvent { order: order_text(epoch, number), ..event });
+    message.id = id;
+    message
 }
 
 fn message(event: &ClientEvent) -> Message {
@@ -150,7 +159,9 @@ impl Workers {
         let event = ClientEvent { at: wall_millis(), ..event };
         let send = move |shard: &mut Shard| {
             shard.begin_turn();
-            shard.publish_event(event, last.epoch, None, None);
+            if !shard.complete_broadcast(&numbered(event.clone(), last.epoch, None)) {
+                shard.publish_event(event, last.epoch, None, None);
+            }
         };
         let _ = self.ask(self.worker_of(&client), send).await; // the node may stop meanwhile
     }

@@ -186,7 +186,8 @@ impl Shard {
             && message.qos != Qos::AtMostOnce
             && self.may_concern_offline_store(topic)
         {
-            self.counters.inc(Metric::DroppedPeerDown); // a will, or a message that was accepted before the store went offline
+            // A will, an event, or a message that was accepted before the store went offline.
+            self.keep_for_offline_store(message, publisher.unwrap_or(key), &matches.shared);
         }
         let is_all_here = peers.is_empty() && !is_kept && matches.shared.is_empty();
         let elsewhere = self.kept_elsewhere(&matches);
@@ -260,7 +261,7 @@ impl Shard {
     /// Whether the acknowledgement needs a confirmation of this worker's own batch. An acknowledgement that leaves in
     /// this turn waits for the batch anyway. One that waits for others, or queues behind such an acknowledgement,
     /// leaves in a later turn.
-    fn waits_for_itself(&self, from: Option<u32>, others: u32) -> bool {
+    pub(crate) fn waits_for_itself(&self, from: Option<u32>, others: u32) -> bool {
         let owed = || from.and_then(|slot| self.sessions.at(slot)).map_or(0, |entry| entry.session.owed());
         self.shared.store.is_some() && (others > 0 || owed() > 1)
     }
@@ -297,7 +298,7 @@ impl Shard {
         self.flush_soon();
     }
 
-    fn hand_to_peers(
+    pub(super) fn hand_to_peers(
         &mut self,
         message: &SharedMessage,
         retained_at: u64,

@@ -106,7 +106,8 @@ impl Shard {
     }
 
     /// Publishes the will of a lost connection. If this node is not in sync with all others, it may have been
-    /// suspended. Its client may then have reconnected elsewhere, so the node asks first.
+    /// suspended. Its client may then have reconnected elsewhere, so a node without replicas asks first. With replicas,
+    /// another node has sent the will in that case, and receivers drop this copy.
     pub(crate) fn send_own_will(
         &mut self,
         client_id: &Arc<str>,
@@ -115,8 +116,7 @@ impl Shard {
         will: Message,
         is_stored: bool,
     ) {
-        let is_only_here = is_stored && self.turn.service.is_replicated();
-        if self.is_stopping || is_only_here || !self.shared.forward.may_have_been_away() {
+        if self.is_stopping || self.turn.service.is_replicated() || !self.shared.forward.may_have_been_away() {
             return self.send_will(client_id, identity, epoch, will, is_stored);
         }
         self.decide_will(client_id, false); // the will of an earlier connection is void by now
@@ -198,8 +198,11 @@ impl Workers {
         let (done, is_done) = oneshot::channel();
         let send = move |shard: &mut Shard| {
             shard.begin_turn();
-            let message = will.publish(shard.turn.now);
-            shard.send_will(&client_id, &identity, epoch, message, false);
+            let mut message = will.publish(shard.turn.now);
+            message.id = will_id(&client_id, epoch);
+            if !shard.complete_broadcast(&message) {
+                shard.send_will(&client_id, &identity, epoch, message, false);
+            }
             shard.claims.wills.hold(&client_id, &Arc::new(done));
         };
         self.boxes.of(worker).post(Mail::Ask(Box::new(send)));

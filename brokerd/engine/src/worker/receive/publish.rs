@@ -91,6 +91,12 @@ impl Shard {
         // The packet identifier belongs into the message's commit, although earlier acknowledgements may still wait.
         if let Some(token) = token.filter(|_| reason == ReasonCode::Success) {
             self.step(slot, |session, _, _, out| session.received(token, out));
+            if self.waits_for_itself(Some(slot), 0) {
+                let waiting =
+                    Waiting::Routed { session, token, remaining: 1, worst: Outcome::Done, since: Instant::now() };
+                let ticket = self.turn.wait(self.worker, waiting);
+                return self.turn.receipts[usize::from(self.worker)].push(ticket);
+            }
         }
         // MQTT 3 cannot express a refusal.
         self.settle(session, token, if is_v5 { reason } else { ReasonCode::Success });

@@ -24,8 +24,15 @@ pub(crate) struct Row {
 }
 
 pub(crate) enum Receivers {
-    All { retained_at: u64, from: Option<SessionHandle>, publisher: Option<u64>, ticket: Option<Ticket> },
+    All {
+        retained_at: u64,
+        from: Option<SessionHandle>,
+        publisher: Option<u64>,
+        ticket: Option<Ticket>,
+    },
     Group(ForGroup),
+    /// The plain subscribers of other nodes.
+    Peers,
 }
 
 #[derive(Default)]
@@ -36,6 +43,8 @@ pub(crate) struct Outbox {
     pub(crate) bytes: usize,
     /// Messages for a shared group that wait until a member's session has moved.
     pub(crate) parked: Vec<(SessionHandle, Row)>,
+    /// Messages that an offline store has missed, with the groups that have got them, and their bytes.
+    pub(crate) missed: (Vec<(crate::registry::Replayed, Vec<std::sync::Arc<str>>)>, usize),
     pub(crate) last: u64,
     /// The numbers of the rows that the store may have, and whether they are for all subscribers.
     pub(crate) stored: BTreeMap<u64, bool>,

@@ -62,8 +62,9 @@ impl OwnQueues {
         };
         let bridges = config.bridges.iter();
         let bridges = bridges.map(|bridge| (bridge.session(), of_bridge(bridge.queue_bytes, bridge.refuses)));
-        let mut all: Vec<_> =
-            std::iter::once((String::new(), of_bridge(DEFAULT_BRIDGE_QUEUE, false))).chain(bridges).collect();
+        let mut unknown = of_bridge(DEFAULT_BRIDGE_QUEUE, false);
+        unknown.queue.when_full = WhenFull::DropNewest; // its section may have allowed a longer queue
+        let mut all: Vec<_> = std::iter::once((String::new(), unknown)).chain(bridges).collect();
         let bridges = all.len();
         all.extend(config.queues.iter().map(|own| (own.client_id.clone(), limits(own.queue_bytes, own.refuses))));
         Self { limits: all, bridges, troubles }

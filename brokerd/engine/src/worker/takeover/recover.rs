@@ -70,6 +70,11 @@ impl Workers {
         self.on_each(Shard::flush).await; // what the other workers have just handed over
     }
 
+    /// Takes the messages that offline stores have missed, each with the shared groups that have got it.
+    pub async fn take_missed(&self) -> Vec<(Replayed, Vec<Arc<str>>)> {
+        self.on_each(|shard| std::mem::take(&mut shard.outbox.missed).0).await.into_iter().flatten().collect()
+    }
+
     /// Returns whether everything that the workers have changed is committed.
     pub async fn commit(&self) -> bool {
         let mut is_committed = true;
@@ -126,6 +131,9 @@ impl Workers {
         let contest = move |shard: &mut Shard, mut theirs: Vec<Candidate>| {
             theirs.retain(|other| {
                 let Some(slot) = shard.sessions.find(&other.client_id) else { return false };
+                if counts_loss {
+                    shard.prefer_longer_bridge_queue(slot, other);
+                }
                 let Some(own) = shard.sessions.at(slot).map(candidate) else { return false };
                 let wins = (own.epoch, own.queued, wins_ties) > (other.epoch, other.queued, !wins_ties);
                 if !wins {
@@ -255,6 +263,17 @@ impl Shard {
         }
     }
 
+    /// A node that has run alone has begun its own session for each bridge. That one is later, but has fewer messages.
+    fn prefer_longer_bridge_queue(&mut self, slot: u32, other: &Candidate) {
+        let is_passed = |entry: &&mut Entry| {
+            entry.is_bridge() && entry.epoch <= other.epoch && candidate(entry).queued >= other.queued
+        };
+        if let Some(entry) = self.sessions.at_mut(slot).filter(is_passed) {
+            entry.epoch = Epoch(self.shared.hybrid.above(other.epoch.0));
+            self.save(slot);
+        }
+    }
+
     /// Deletes a session because another store has a later one.
     fn lose(&mut self, slot: u32, counts_loss: bool) {
         let Some(session) = self.sessions.handle(slot) else { return };
@@ -279,7 +298,7 @@ impl Shard {
         let (mut matches, mut receipts) = (Matches::default(), Vec::new());
         for (place, Replayed { message, publisher, audience, .. }) in messages.iter().enumerate() {
             receipts.extend(self.outbox.groups(message.id).map(|group| (place, group)));
-            if *audience == Audience::Nobody {
+            if *audience == Audience::Nobody || !self.shared.elsewhere.is_current(message.id) {
                 continue;
             }
             matches.clear();
@@ -353,6 +372,7 @@ impl Shard {
         // The next owner of the store routes its outbox, and the majority has sent the wills of clean sessions.
         self.outbox.stored.clear();
         self.journal.undecided.clear();
+        self.counters.add(Metric::DroppedPeerDown, self.outbox.missed.0.len() as u64);
         self.refuse_rows(|_| true);
         self.outbox = Outbox { last: self.outbox.last, ..Outbox::default() };
         self.recovered = Recovered::default();

@@ -30,22 +30,25 @@ const ITEM_HEAD: usize = 21;
 const MARK_AT: usize = HEAD + ITEM_HEAD + 1;
 const ASIDE: &str = "broken";
 
-pub(super) fn mend(directory: &Path, mark: &Mark) -> Result<()> {
+/// Returns whether a durable batch is lost.
+pub(super) fn mend(directory: &Path, mark: &Mark) -> Result<bool> {
+    let mut has_gap = false;
     for file in std::fs::read_dir(directory)? {
         let path = file?.path();
         if path.extension().is_some_and(|extension| extension == "jnl") {
-            mend_one(directory, &path, mark)?;
+            has_gap |= mend_one(directory, &path, mark)?;
         }
     }
-    Ok(())
+    Ok(has_gap)
 }
 
-fn mend_one(directory: &Path, path: &Path, mark: &Mark) -> Result<()> {
+fn mend_one(directory: &Path, path: &Path, mark: &Mark) -> Result<bool> {
     let bytes = read(path)?;
     let (broken, end) = broken(&bytes, mark);
     if broken.is_empty() {
-        return Ok(());
+        return Ok(false);
     }
+    let has_gap = broken.iter().any(|part| part.end != end);
     let aside = directory.join(ASIDE);
     std::fs::create_dir_all(&aside)?;
     let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
@@ -65,7 +68,7 @@ fn mend_one(directory: &Path, path: &Path, mark: &Mark) -> Result<()> {
     }
     whole.extend_from_slice(&bytes[from..end]);
     const AS_THE_ENGINE_DOES: u32 = 0o666;
-    replace(directory, path, &whole, AS_THE_ENGINE_DOES)
+    replace(directory, path, &whole, AS_THE_ENGINE_DOES).map(|()| has_gap)
 }
 
 /// Reads a journal up to its unused rest. A new journal has its full size and consists mostly of zeros.

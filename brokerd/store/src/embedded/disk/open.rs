@@ -11,7 +11,8 @@ use super::compact::Compaction;
 use super::lock::DirectoryLock;
 use super::room::Room;
 use super::{Disk, DiskSettings};
-use crate::embedded::keys::TABLES;
+use crate::embedded::engine::Engine;
+use crate::embedded::keys::{COMMITS, TABLES, Table};
 use crate::error::StoreError;
 
 impl Disk {
@@ -31,7 +32,7 @@ impl Disk {
         std::fs::create_dir_all(directory).map_err(|error| io(directory, &error))?;
         let lock = lock(directory)?;
         let mark = super::mark::of(directory).map_err(|error| io(directory, &error))?;
-        super::journal::mend(directory, &mark).map_err(|error| io(directory, &error))?;
+        let has_gap = super::journal::mend(directory, &mark).map_err(|error| io(directory, &error))?;
         if has_failed {
             super::renew::renew(directory).map_err(|error| io(directory, &error))?;
         }
@@ -51,7 +52,7 @@ impl Disk {
         let Ok(tables) = tables.try_into() else {
             return Err(StoreError::Open(directory.display().to_string(), "tables are missing".into()));
         };
-        Ok(Self {
+        let disk = Self {
             database,
             tables,
             mark,
@@ -60,7 +61,14 @@ impl Disk {
             is_dead: false.into(),
             journals: 1.into(),
             _lock: lock,
-        })
+        };
+        if has_gap {
+            // Without its number of commits, this copy is stale, and a failover prefers the other one.
+            let mut batch = disk.batch();
+            disk.remove(&mut batch, Table::Sessions, &[COMMITS]);
+            disk.commit(batch, true)?;
+        }
+        Ok(disk)
     }
 }
 
