@@ -73,8 +73,8 @@ impl Play {
         let will_delay = self.random.pick(&[0, 0, 2, 8]);
         let mortal =
             self.world.add_client(&format!("mortal{number}"), Role::Mortal { will_delay, is_persistent: true });
-        // A crash may lose the will of a clean session, so only faults of the network have one.
-        let visitor = fault.kind.concerns_only_links().then(|| {
+        // The will of a clean session may miss a session on a failing node, if the replica node gets it but not its commit.
+        let visitor = fault.kind.only_cuts_links().then(|| {
             let role = Role::Mortal { will_delay: 0, is_persistent: false };
             self.world.add_client(&format!("visitor{number}"), role)
         });

@@ -62,9 +62,9 @@ pub(crate) enum FaultKind {
 }
 
 impl FaultKind {
-    pub(crate) const fn concerns_only_links(self) -> bool {
+    pub(crate) const fn only_cuts_links(self) -> bool {
         use FaultKind::*;
-        matches!(self, Isolation | MovingIsolation | Blackout | BrokenLink | OneWayLoss | SlowLink)
+        matches!(self, Isolation | MovingIsolation | Blackout | BrokenLink)
     }
 }
 

@@ -152,15 +152,16 @@ impl Handoff {
     /// Ends a round: the loaded sessions belong to this node, and the replayed messages are acknowledged.
     async fn resume(self: &Arc<Self>, view: &View, own: &Member) {
         let label = Label { cluster: view.cluster, store: own.store };
+        let has_offline = view.offline().next().is_some();
         let (in_doubt, mut ops) = self.update(|state| {
-            state.round.loaded.clear();
+            state.round.earlier.extend(std::mem::take(&mut state.round.loaded).into_values());
+            state.round.earlier.retain(|_| has_offline);
             state.saved.merged.take().inspect(|_| state.last_saved = None);
             let mut ops: Vec<Op> = state.round.old_notes.drain(..).map(Op::DropNote).collect();
             ops.extend((state.label.replace(label) != Some(label)).then(|| Op::PutNote(Box::new(Note::Label(label)))));
             (std::mem::take(&mut state.round.in_doubt), ops)
         });
         self.settle_in_doubt(view, in_doubt);
-        let has_offline = view.offline().next().is_some();
         // An offline store may still have an outbox.
         self.parts
             .host

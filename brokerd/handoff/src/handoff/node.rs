@@ -120,6 +120,8 @@ pub(super) struct Round {
     pub(super) pinned: Option<(u64, Vec<Member>)>,
     /// The stores whose sessions were loaded, with what these had received.
     pub(super) loaded: BTreeMap<u64, Arc<Receipts>>,
+    /// What the stores of earlier rounds had received, as long as an offline store may have an outbox.
+    pub(super) earlier: Vec<Arc<Receipts>>,
     /// The notes of the own store's last owner.
     pub(super) old_notes: Vec<NoteKey>,
     /// Those for an offline store stay until it is back.

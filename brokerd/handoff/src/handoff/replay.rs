@@ -107,7 +107,7 @@ impl Handoff {
         let receipts: Vec<Arc<store::Receipts>> = {
             let state = self.state.lock();
             state.saved.view.as_ref().filter(|view| view.round == round && !view.is_settled())?;
-            state.round.loaded.values().cloned().collect()
+            state.round.loaded.values().chain(&state.round.earlier).cloned().collect()
         };
         let now = self.parts.time.now();
         let decode = |sent: Message| {

@@ -31,7 +31,9 @@ impl Claims {
 
     /// This node was fenced, and misses failovers. Its rows would make sessions look outdated on their new nodes.
     pub fn forget_sessions(&self) {
-        self.engine.lock().rows = Rows::new();
+        let mut engine = self.engine.lock();
+        engine.rows = Rows::new();
+        engine.instance = self.clock.now(); // the wills of its closed connections are due, however soon it returns
     }
 
     pub(super) fn is_pinned(&self) -> bool {
