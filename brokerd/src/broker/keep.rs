@@ -146,7 +146,8 @@ impl Keeper for RetainedKeeper {
         };
         let ops = changes.into_iter().map(op).collect();
         let done = Box::new(move |result: Result<store::Outcome, StoreError>| {
-            done(result.is_ok_and(|outcome| !outcome.is_full));
+            // Every node has the retained messages, so they need no replica.
+            done(result.map_or_else(|error| error.only_lacks_replica(), |outcome| !outcome.is_full));
         });
         if let Err(refused) = self.store.submit(Batch { ops, done }) {
             (refused.done)(Err(StoreError::Full));

@@ -226,9 +226,9 @@ mod tests {
     fn order_of_the_previous_node_wins() {
         let (mut outbound, mut out) = (queued(&[(1, 8, 1), (2, 9, 1), (3, 7, 1)]), Outputs::default());
         let copy = |origin| outbound.queue.iter().flat_map(|it| &it.body).find(|it| it.message.id.origin == origin);
-        let model = [7, 8].map(|origin| copy(origin).unwrap().copy_id());
+        let model: Vec<CopyId> = [7, 8].into_iter().filter_map(copy).map(Delivery::copy_id).collect();
         outbound.arrange(0, &model, &Priorities::default(), &mut out);
-        let origin = |place: &Place| (place.seq, place.body.as_ref().unwrap().message.id.origin);
+        let origin = |place: &Place| (place.seq, place.body.as_ref().map_or(0, |body| body.message.id.origin));
         assert_eq!(outbound.queue.iter().map(origin).collect::<Vec<_>>(), [(4, 7), (5, 8), (6, 9)]);
     }
 

@@ -19,7 +19,7 @@ use crate::worker::journal::records;
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;
 use crate::worker::shard::mailbox::Mail;
-use crate::worker::shard::outbox::{Receivers, Row};
+use crate::worker::shard::outbox::{Outbox, Receivers, Row};
 use crate::worker::shard::turn::Waiting;
 use crate::worker::shard::workers::Workers;
 
@@ -254,7 +254,7 @@ impl Shard {
     /// The round in which the store returns replays the message.
     #[cold]
     pub(super) fn keep_for_offline_store(&mut self, message: &SharedMessage, publisher: u64, served: &[Chosen]) {
-        let (missed, bytes) = &mut self.outbox.missed;
+        let Outbox { missed, missed_bytes: bytes, .. } = &mut self.outbox;
         if *bytes > MAX_BYTES {
             return self.counters.inc(Metric::DroppedPeerDown);
         }

@@ -7,7 +7,7 @@ use mqtt::MessageId;
 use mqtt::message::SharedMessage;
 use store::Receipts;
 
-use crate::registry::Epoch;
+use crate::registry::{Epoch, Replayed};
 use crate::router::{ForGroup, Ticket};
 use crate::worker::sessions::seen::Seen;
 use crate::worker::sessions::table::SessionHandle;
@@ -43,8 +43,9 @@ pub(crate) struct Outbox {
     pub(crate) bytes: usize,
     /// Messages for a shared group that wait until a member's session has moved.
     pub(crate) parked: Vec<(SessionHandle, Row)>,
-    /// Messages that an offline store has missed, with the groups that have got them, and their bytes.
-    pub(crate) missed: (Vec<(crate::registry::Replayed, Vec<std::sync::Arc<str>>)>, usize),
+    /// Messages that an offline store has missed, with the groups that have got them.
+    pub(crate) missed: Vec<(Replayed, Vec<Arc<str>>)>,
+    pub(crate) missed_bytes: usize,
     pub(crate) last: u64,
     /// The numbers of the rows that the store may have, and whether they are for all subscribers.
     pub(crate) stored: BTreeMap<u64, bool>,

@@ -72,7 +72,11 @@ impl Workers {
 
     /// Takes the messages that offline stores have missed, each with the shared groups that have got it.
     pub async fn take_missed(&self) -> Vec<(Replayed, Vec<Arc<str>>)> {
-        self.on_each(|shard| std::mem::take(&mut shard.outbox.missed).0).await.into_iter().flatten().collect()
+        let take = |shard: &mut Shard| {
+            shard.outbox.missed_bytes = 0;
+            std::mem::take(&mut shard.outbox.missed)
+        };
+        self.on_each(take).await.into_iter().flatten().collect()
     }
 
     /// Returns whether everything that the workers have changed is committed.
@@ -372,7 +376,7 @@ impl Shard {
         // The next owner of the store routes its outbox, and the majority has sent the wills of clean sessions.
         self.outbox.stored.clear();
         self.journal.undecided.clear();
-        self.counters.add(Metric::DroppedPeerDown, self.outbox.missed.0.len() as u64);
+        self.counters.add(Metric::DroppedPeerDown, self.outbox.missed.len() as u64);
         self.refuse_rows(|_| true);
         self.outbox = Outbox { last: self.outbox.last, ..Outbox::default() };
         self.recovered = Recovered::default();
