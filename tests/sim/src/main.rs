@@ -2,7 +2,7 @@
 
 use std::io::Write;
 use std::ops::Range;
-use std::process::ExitCode;
+use std::process::{Command, ExitCode};
 
 use parking_lot::Mutex;
 use sim::{Kind, Outcome};
@@ -10,6 +10,8 @@ use sim::{Kind, Outcome};
 const USAGE: &str = "\
 usage: sim SEED                   prints the story and its log; RUST_LOG filters it (default: info)
        sim FIRST..END [THREADS]   prints one line for each seed that fails";
+/// A killed node does not free everything, so one process would run out of files after some 1,200 seeds.
+const SEEDS_OF_PROCESS: u64 = 500;
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
@@ -43,6 +45,14 @@ fn one(seed: u64) -> bool {
 }
 
 fn many(seeds: Range<u64>, threads: usize) -> bool {
+    if seeds.end.saturating_sub(seeds.start) > SEEDS_OF_PROCESS {
+        let play = |first: u64| {
+            let part = format!("{first}..{}", seeds.end.min(first.saturating_add(SEEDS_OF_PROCESS)));
+            let program = std::env::current_exe().expect("the path of this program");
+            Command::new(program).args([part, threads.to_string()]).status().expect("a process").success()
+        };
+        return seeds.clone().step_by(SEEDS_OF_PROCESS as usize).filter(|first| !play(*first)).count() == 0;
+    }
     let outcomes = Mutex::new(Vec::new());
     sim::run_all(seeds, threads, |outcome| {
         if !outcome.violations.is_empty() {

@@ -107,7 +107,9 @@ impl Play {
         self.be_busy(BUSY_TIME);
         let has_recovered = self.recover();
         self.world.history.faults.push(began..clock::now());
-        if matches!(fault.kind, FaultKind::SpreadingIsolation | FaultKind::DoubleKill) {
+        // A majority of five nodes may start without both copies of a store.
+        let may_leave_store_offline = fault.kind == FaultKind::PowerCut && self.world.nodes.len() > 3;
+        if may_leave_store_offline || matches!(fault.kind, FaultKind::SpreadingIsolation | FaultKind::DoubleKill) {
             self.world.history.double_faults.push(began..clock::now());
         }
         has_recovered

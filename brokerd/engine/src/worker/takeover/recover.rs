@@ -10,7 +10,7 @@ use store::{NoteKey, Op, Receipts, SessionHead};
 use tokio::sync::oneshot;
 
 use crate::metrics::Metric;
-use crate::registry::{Audience, Candidate, Epoch, Replayed, Service, is_from_outbox};
+use crate::registry::{Audience, Candidate, Epoch, Replayed, Service, is_from_outbox, is_sent_once};
 use crate::router::{ForGroup, Mailboxes, Matches, Outcome, Subscriber, Terms, Ticket};
 use crate::worker::sessions::entry::{Entry, Stay};
 use crate::worker::sessions::seen::{Noted, Seen};
@@ -240,7 +240,8 @@ impl Shard {
                 self.say_and_drop(slot, ReasonCode::ServerBusy);
             }
             self.refuse_rows(|row| {
-                row.batch.is_none() && matches!(row.receivers, Receivers::All { from: Some(_), .. })
+                let has_publisher = matches!(row.receivers, Receivers::All { from: Some(_), .. });
+                row.batch.is_none() && has_publisher && !is_sent_once(row.message.id) // nobody would repeat a will
             });
         }
         self.confirm_undecided();
