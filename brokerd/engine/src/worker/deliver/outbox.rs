@@ -172,7 +172,7 @@ impl Shard {
         match receivers {
             Receivers::Peers => self.hand_to_peers(&message, 0, self.turn.up, None, None, |_, _| None),
             Receivers::All { ticket, .. } if !self.shared.elsewhere.is_current(id) => {
-                self.settled(ticket.iter().map(|ticket| (ticket.token, Outcome::Done)).collect());
+                self.shared.boxes.settled(self.worker, ticket.iter().map(|it| (it.token, Outcome::Done)).collect());
             }
             Receivers::Group(for_group) => {
                 let (boxes, worker) = (self.shared.boxes.clone(), self.worker);
