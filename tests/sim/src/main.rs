@@ -48,8 +48,9 @@ fn many(seeds: Range<u64>, threads: usize) -> bool {
     if seeds.end.saturating_sub(seeds.start) > SEEDS_OF_PROCESS {
         let play = |first: u64| {
             let part = format!("{first}..{}", seeds.end.min(first.saturating_add(SEEDS_OF_PROCESS)));
-            let program = std::env::current_exe().expect("the path of this program");
-            Command::new(program).args([part, threads.to_string()]).status().expect("a process").success()
+            let status =
+                std::env::current_exe().and_then(|own| Command::new(own).args([part, threads.to_string()]).status());
+            status.inspect_err(|error| eprintln!("cannot start another process: {error}")).is_ok_and(|it| it.success())
         };
         return seeds.clone().step_by(SEEDS_OF_PROCESS as usize).filter(|first| !play(*first)).count() == 0;
     }
