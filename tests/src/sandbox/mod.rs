@@ -18,6 +18,7 @@ use brokerd::broker::{Broker, Given};
 use brokerd::config::{self, Config, Machine, Sources};
 use brokerd::worker::Workers;
 use tempfile::TempDir;
+use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
@@ -213,7 +214,7 @@ impl SandboxNode {
         let thread = std::thread::spawn(move || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
             runtime.block_on(async move {
-                let here = tokio::runtime::Handle::current();
+                let here = Handle::current();
                 let store = backend.map(|line| Arc::new(store::Store::remote(line, store::Settings::default(), &here)));
                 let given = Given { store, ..Given::default() };
                 let started = Broker::start_with(&config, given, |broker| upstream.set(broker.cluster_address()));
@@ -240,8 +241,17 @@ impl Drop for SandboxNode {
     fn drop(&mut self) {
         self.stop.cancel();
         if let Some(thread) = self.thread.take() {
-            let _ = thread.join(); // the thread has already printed its panic
+            let _ = beside_relays(|| thread.join()); // the thread has already printed its panic
         }
+    }
+}
+
+/// Runs work that blocks. A blocked thread of the test's runtime can silence the relays of all its clusters, and their nodes
+/// would then lose their majority.
+fn beside_relays<T>(work: impl FnOnce() -> T) -> T {
+    match Handle::try_current().map(|runtime| runtime.runtime_flavor()) {
+        Ok(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(work),
+        _ => work(),
     }
 }
 
@@ -251,7 +261,7 @@ fn new_directory() -> TempDir {
 
 /// Keeps the holes in files. A journal consists mostly of them, and its next start would read and sync them all.
 fn copy(from: &Path, to: &Path) {
-    let copied = Command::new("cp").arg("-a").args([from, to]).status().expect("cp runs");
+    let copied = beside_relays(|| Command::new("cp").arg("-a").args([from, to]).status()).expect("cp runs");
     assert!(copied.success(), "a copy of the node's data");
 }
 
