@@ -3,7 +3,7 @@
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Write};
-use std::net::SocketAddr;
+use std::net::{SocketAddr, UdpSocket};
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdout, Command, ExitStatus, Stdio};
@@ -167,6 +167,8 @@ pub struct Node {
     reported: Reported,
     /// The ports of the stopped process, which its next start needs.
     reserved: Vec<tokio::net::TcpSocket>,
+    /// The same for gossip. A UDP port cannot be shared, so this is closed just before the start.
+    reserved_udp: Option<UdpSocket>,
 }
 
 impl Node {
@@ -180,7 +182,14 @@ impl Node {
     #[must_use]
     pub fn launch(options: NodeOptions) -> Self {
         let directory = tempfile::Builder::new().prefix("brokerd-test").tempdir().expect("a directory");
-        let mut node = Self { options, directory, child: None, reported: Reported::default(), reserved: vec![] };
+        let mut node = Self {
+            options,
+            directory,
+            child: None,
+            reported: Reported::default(),
+            reserved: vec![],
+            reserved_udp: None,
+        };
         node.spawn();
         node
     }
@@ -189,6 +198,7 @@ impl Node {
         let log = File::options().create(true).append(true).open(self.log_path()).expect("a log file");
         let mut command = self.options.command(self.directory.path());
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(log);
+        self.reserved_udp = None;
         let child = command.spawn().unwrap_or_else(|error| panic!("{command:?}: {error}"));
         self.child = Some(child);
         self.reported = Reported::default();
@@ -344,6 +354,7 @@ impl Node {
     fn reserve_ports(&mut self) {
         let addresses = self.reported.mqtt().into_iter().chain(self.reported.cluster);
         self.reserved = addresses.filter_map(ports::reserve).collect();
+        self.reserved_udp = self.reported.cluster.and_then(|address| UdpSocket::bind(address).ok());
     }
 
     /// Sends SIGTERM, and waits for the end of the process.
