@@ -1,7 +1,7 @@
 //! Who may connect, and who owns a session.
 
 use tests::cluster::{Cluster, MEMBERSHIP};
-use tests::node::Node;
+use tests::node::{Node, NodeOptions};
 use tests::packet::{Connect, PINGREQ, Version, Will};
 use tests::raw::Raw;
 use tests::read::Packet;
@@ -133,22 +133,31 @@ async fn a_will_is_asked_about_again_when_it_is_sent() {
     assert!(matches!(&came[..], [Packet::Publish(publish)] if publish.topic == "after"), "{came:?}");
 }
 
+/// A node that checks one password at a time, and refuses other clients meanwhile. On a busy machine, a slow check takes
+/// longer than the default timeout of a CONNECT.
+fn with_one_check(files: &Files) -> NodeOptions {
+    files.node().set("mqtt.connect_timeout", "5m").set("auth.hash_threads", "1").set("auth.hash_queue", "0")
+}
+
+/// Sends the node's CONNECT number `count`, for the user `slow`, and waits until it has arrived.
+async fn begin_slow_check(node: &Node, password: &str, count: u64) -> Raw {
+    let mut slow = Raw::open(node.mqtt(), Version::V5).await;
+    slow.send(&Connect::v5("c2").login("slow", password).encode()).await;
+    eventually(SOON, "the CONNECT has come", async || {
+        let metrics = node.ctl().run(&["broker", "metrics"]).await.ok();
+        if metrics["packets.connect.received"] == count { Ok(()) } else { Err(metrics.to_string()) }
+    })
+    .await;
+    slow
+}
+
 #[tokio::test]
 async fn slow_password_check_delays_nobody_else() {
     let files = Files::new(&["ann"], ALL);
     files.add_slow_user("slow");
-    // On a busy machine, the check takes longer than the default timeout of a CONNECT.
-    let options = files.node().set("mqtt.connect_timeout", "5m");
-    let options = options.set("node.workers", "1").set("auth.hash_threads", "1").set("auth.hash_queue", "0");
-    let node = Node::start(options).await;
+    let node = Node::start(with_one_check(&files).set("node.workers", "1")).await;
     let mut ann = Raw::connect(node.mqtt(), &Connect::v5("c1").login("ann", "ann")).await;
-    let mut slow = Raw::open(node.mqtt(), Version::V5).await;
-    slow.send(&Connect::v5("c2").login("slow", "slow").encode()).await;
-    tests::wait::eventually(tests::wait::SOON, "the CONNECT has come", async || {
-        let metrics = node.ctl().run(&["broker", "metrics"]).await.ok();
-        if metrics["packets.connect.received"] == 2 { Ok(()) } else { Err(metrics.to_string()) }
-    })
-    .await;
+    let mut slow = begin_slow_check(&node, "slow", 2).await;
     assert_eq!(code(&node, &Connect::v5("c3").login("bob", "bob")).await, 0x89);
     assert_eq!(code(&node, &Connect::v311("c3").login("bob", "bob")).await, 3);
     assert_eq!(code(&node, &Connect::v5("c4").login("ann", "ann")).await, 0, "ann was checked before");
@@ -230,16 +239,15 @@ async fn right_password_is_known_after_a_restart() {
     let (files, data) = (Files::new(&[], ALL), tempfile::tempdir().unwrap());
     files.add_slow_user("slow");
     let place = data.path().join("data");
-    let options =
-        |time: &str| files.node().set("node.data_dir", &place.display().to_string()).set("mqtt.connect_timeout", time);
-    let mut before = Node::start(options("5m")).await;
+    let options = with_one_check(&files).set("node.data_dir", &place.display().to_string());
+    let mut before = Node::start(options.clone()).await;
     assert_eq!(code(&before, &Connect::v5("c1").login("slow", "slow")).await, 0);
     before.terminate().await;
     if !place.join("passwords").exists() {
         return; // a kernel or a container without key rings
     }
-    // No check finishes within this time.
-    let node = Node::start(options("600ms")).await;
+    let node = Node::start(options).await;
+    let _busy = begin_slow_check(&node, "wrong", 1).await;
     assert_eq!(code(&node, &Connect::v5("c1").login("slow", "slow")).await, 0);
     assert_eq!(code(&node, &Connect::v5("c1").login("slow", "Slow")).await, 0x89);
 }
