@@ -77,7 +77,7 @@ pub(crate) struct History {
     pub(crate) retained: BTreeMap<usize, Option<usize>>,
     /// From each fault to the recovery.
     pub(crate) faults: Vec<Range<Millis>>,
-    /// Those in which a second node may fail before the failover of the first has ended.
+    /// From the failure of one node to that of a second one, if the first failover may not have ended by then.
     pub(crate) double_faults: Vec<Range<Millis>>,
     /// Those that are evident when they happen.
     pub(crate) violations: Vec<Violation>,

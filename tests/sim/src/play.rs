@@ -96,6 +96,11 @@ impl Play {
         tracing::warn!("fault: {fault}");
         let began = clock::now();
         self.begin(fault);
+        // A majority of five nodes may start without both copies of a store.
+        let may_leave_store_offline = fault.kind == FaultKind::PowerCut && self.world.nodes.len() > 3;
+        if may_leave_store_offline || matches!(fault.kind, FaultKind::SpreadingIsolation | FaultKind::DoubleKill) {
+            self.world.history.double_faults.push(began..clock::now());
+        }
         self.world.clients[nomad].habit = Habit::Stays; // another move would repair what the fault has left
         visitor.into_iter().for_each(|visitor| self.world.clients[visitor].vanish());
         let busy = BUSY_TIME.min(fault.lasts);
@@ -107,11 +112,6 @@ impl Play {
         self.be_busy(BUSY_TIME);
         let has_recovered = self.recover();
         self.world.history.faults.push(began..clock::now());
-        // A majority of five nodes may start without both copies of a store.
-        let may_leave_store_offline = fault.kind == FaultKind::PowerCut && self.world.nodes.len() > 3;
-        if may_leave_store_offline || matches!(fault.kind, FaultKind::SpreadingIsolation | FaultKind::DoubleKill) {
-            self.world.history.double_faults.push(began..clock::now());
-        }
         has_recovered
     }
 
