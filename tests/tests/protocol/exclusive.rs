@@ -143,3 +143,17 @@ async fn exclusive_topic_has_one_client_per_cluster() {
     }
     assert_eq!(last.subscribe(&filters[3], 1).await, 0x97, "what a node that lives has is not free");
 }
+
+#[tokio::test]
+async fn stored_session_keeps_its_exclusive_topic_after_a_restart() {
+    for replicas in ["0", "1"] {
+        let options = NodeOptions::alone("n1").set("persistence.backend", "disk").set("persistence.replicas", replicas);
+        let mut node = Node::start(on(options)).await;
+        let mut ann = Raw::connect(node.mqtt(), &Connect::v5("ann").persistent()).await;
+        assert_eq!(ann.subscribe("$exclusive/t", 1).await, 1);
+        node.restart().await;
+        assert_eq!(client(&node, "bob").await.subscribe("$exclusive/t", 1).await, 0x97, "{replicas} replicas");
+        client(&node, "ann").await.disconnect().await;
+        wait_to_get(&mut client(&node, "bob").await, "$exclusive/t", SOON).await;
+    }
+}

@@ -58,10 +58,18 @@ impl Exclusives {
         if is_held { Reserved::Held } else { Reserved::Taken }
     }
 
+    /// Gives a filter back to a stored session, unless a client holds it. A pending claim for it fails.
+    pub(crate) fn restore(&self, key: &Arc<str>, client_id: &Arc<str>, epoch: Epoch) {
+        self.reserve(key, client_id);
+        if let Some(row) = self.0.lock().row(key).filter(|row| matches!(row.state, State::Claiming { .. })) {
+            (row.client_id, row.state) = (client_id.clone(), State::Held(epoch));
+        }
+    }
+
     /// Reports the result of a claim. Returns whether the client now has the filter.
     pub(crate) fn settle(&self, key: &Arc<str>, granted: Option<Epoch>) -> bool {
         let mut table = self.0.lock();
-        let Some(row) = table.row(key) else { return false };
+        let Some(row) = table.row(key).filter(|row| matches!(row.state, State::Claiming { .. })) else { return false };
         let State::Claiming { lost, is_wanted: true } = row.state else {
             table.remove(key);
             return false;
@@ -179,6 +187,16 @@ mod tests {
         table.reserve(&key, &bob);
         assert!(!table.settle(&key, None));
         assert_eq!(table.page(0, 10), (Vec::new(), None));
+    }
+
+    #[test]
+    fn restored_subscription_beats_a_pending_claim() {
+        let (table, key, ann, bob) = names();
+        table.reserve(&key, &bob);
+        table.restore(&key, &ann, Epoch(3));
+        assert!(!table.settle(&key, Some(Epoch(5))));
+        table.restore(&key, &bob, Epoch(4));
+        assert_eq!(table.owned_one(&key), Some((Epoch(3), Holder::of("ann"))));
     }
 
     #[test]

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use crate::access::Action;
 use crate::metrics::Metric;
-use crate::registry::{Claim, Epoch, Holder, exclusive_key};
+use crate::registry::{Claim, Epoch, Holder, Service, exclusive_key};
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;
 use crate::worker::shard::exclusives::Reserved;
@@ -19,6 +19,8 @@ use crate::worker::shard::mailbox::Mail;
 
 /// Time limit for all claims of one SUBSCRIBE. Filters not claimed by then are refused.
 const TIMEOUT: Duration = Duration::from_secs(2);
+/// How often a claim checks whether a pause of the cluster has ended.
+const RETRY_DELAY: Duration = Duration::from_millis(25);
 
 pub(crate) struct Claiming {
     session: SessionHandle,
@@ -47,14 +49,27 @@ impl Shard {
         self.runtime.spawn(crate::boxed(async move {
             let (until, mut outcomes) = (Instant::now() + TIMEOUT, Vec::new());
             for key in &claiming.keys {
-                let claim = claim(key, &client_id);
-                let is_late = Instant::now() >= until;
-                let granted = if is_late { None } else { shared.elsewhere.claim(claim).await.ok() };
+                while shared.forward.service() == Service::Paused && Instant::now() < until {
+                    tokio::time::sleep(RETRY_DELAY).await;
+                }
+                // The holder may be in a store that no node has loaded.
+                let knows_holders = matches!(shared.forward.service(), Service::Unreplicated | Service::Serving);
+                let may_claim = knows_holders && Instant::now() < until && shared.exclusives.owned_one(key).is_none();
+                let granted = if may_claim { shared.elsewhere.claim(claim(key, &client_id)).await.ok() } else { None };
                 outcomes.push(granted.map(|grant| grant.epoch));
             }
             let settle = move |shard: &mut Self| shard.claimed(claiming, &outcomes);
             shared.boxes.of(worker).post(Mail::Ask(Box::new(settle)));
         }));
+    }
+
+    /// Holds the exclusive filters of a session from a store, under its epoch. The registrars learn them with the sessions of
+    /// this node, before they grant anything.
+    pub(crate) fn hold_exclusives(&self, slot: u32) {
+        let Some(entry) = self.sessions.at(slot) else { return };
+        for key in entry.session.subscriptions().filter_map(Granted::exclusive).map(exclusive_key) {
+            self.shared.exclusives.restore(&key, entry.session.client_id(), entry.epoch);
+        }
     }
 
     /// Claims the exclusive filters of a session that has arrived from another node. The session loses filters that

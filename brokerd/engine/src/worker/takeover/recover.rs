@@ -261,6 +261,7 @@ impl Shard {
         else {
             return;
         };
+        self.hold_exclusives(handle.slot);
         let recovered = RecoveredSession { handle, receipts: receipts.clone(), replayed: Seen::default() };
         self.recovered.sessions.insert(handle.slot, recovered);
         if was_connected && self.shared.settings.presence {

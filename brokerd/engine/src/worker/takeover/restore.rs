@@ -29,6 +29,7 @@ impl Shard {
         self.begin_turn();
         for head in restored.sessions {
             let Some((slot, _)) = self.restore_session(head, Stay::Settled) else { continue };
+            self.hold_exclusives(slot);
             if self.journal.moves.is_store_shared {
                 self.start_duplicate_filter(slot);
             }
