@@ -315,6 +315,9 @@ impl ThisNode {
             alone.routes = self.local.filter_counts().0;
         }
         let view = self.nodes.get().and_then(Weak::upgrade).and_then(|nodes| nodes.view());
+        for member in members.iter_mut().filter(|member| member.state == MemberState::Down) {
+            member.is_empty |= view.as_ref().is_some_and(|view| view.has_failed_over(&member.name));
+        }
         wire::Members {
             members: members.into_iter().map(convert::member).collect(),
             roles: view.iter().flat_map(convert::roles).collect(),

@@ -246,7 +246,8 @@ async fn one_archive_has_all_nodes() {
 
 #[tokio::test]
 async fn export_without_down_member_needs_a_flag() {
-    let mut cluster = Cluster::start_with(2, |options| options.set("persistence.backend", "disk")).await;
+    let alone = |options: NodeOptions| options.set("persistence.backend", "disk").set("persistence.replicas", "0");
+    let mut cluster = Cluster::start_with(2, alone).await;
     cluster.nodes[1].kill9();
     wait_for_states(&cluster.nodes[0], &[("n2", "down")]).await;
     let archive = Archive::new();

@@ -1,7 +1,7 @@
 //! What one failed, suspended or stopping node must not lose or repeat in a cluster with replicas.
 
 use tests::cluster::{Cluster, metric, wait_for_states};
-use tests::node::NodeOptions;
+use tests::node::{Node, NodeOptions};
 use tests::packet::{Connect, PublishOut, Version, Will, property_four};
 use tests::raw::Raw;
 use tests::read::Packet;
@@ -187,4 +187,49 @@ async fn drained_node_refuses_a_late_connect() {
     slow.send(&Connect::v5("late").persistent().encode()).await;
     assert!(matches!(slow.expect().await, Packet::Connack(connack) if connack.code == 0x88));
     assert_eq!(metric(&cluster.nodes[0], "session.followed").await, 0);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn export_after_a_failover_has_the_sessions_of_the_failed_node() {
+    let mut cluster = start("1").await;
+    leave(&cluster, "away").await;
+    cluster.nodes[1].kill9();
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("backup.brokerd");
+    let exported = eventually(PATIENCE, "the export needs no flag", async || {
+        let answer = cluster.nodes[0].ctl().run(&["data", "export", path.to_str().unwrap()]).await;
+        if answer.code == 0 { Ok(answer.ok()) } else { Err(format!("{answer:?}")) }
+    })
+    .await;
+    assert_eq!(exported["nodes"], serde_json::json!(["n1", "n3"]));
+    let new = Node::start(NodeOptions::alone("new").set("persistence.backend", "disk")).await;
+    assert_eq!(new.ctl().run(&["data", "import", path.to_str().unwrap()]).await.ok()["sessions"], 1);
+}
+
+/// The second client asks all the time, from before the failure until the first one has its session again.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn exclusive_subscription_stays_with_its_session_in_a_failover() {
+    let adjust = |node: NodeOptions| node.set("persistence.backend", "disk").set("mqtt.exclusive_subscription", "true");
+    let mut cluster = Cluster::start_with(3, adjust).await;
+    has_copies(&cluster, "1").await;
+    // Enough filters for each node to be the registrar of some.
+    let filters: Vec<String> = (0..9).map(|number| format!("$exclusive/t/{number}")).collect();
+    let mut holder = connect(&cluster, 1, &Connect::v5("holder").persistent()).await;
+    for filter in &filters {
+        assert_eq!(holder.subscribe(filter, 1).await, 1);
+    }
+    let mut rivals = tokio::task::JoinSet::new();
+    for (number, filter) in filters.iter().cloned().enumerate() {
+        let mut rival = connect(&cluster, number % 2 * 2, &Connect::v5(&format!("rival{number}"))).await;
+        rivals.spawn(async move { while rival.subscribe(&filter, 1).await == 0x97 {} });
+    }
+    cluster.nodes[1].kill9();
+    wait_for_states(&cluster.nodes[0], &[("n2", "down")]).await;
+    let mut pump = connect(&cluster, 0, &Connect::v5("pump")).await;
+    for number in 0..filters.len() {
+        pump.publish(&format!("t/{number}"), number.to_string().as_bytes(), 1).await;
+    }
+    assert!(rivals.try_join_next().is_none(), "a rival has got a subscription");
+    rivals.abort_all();
+    assert_has(&cluster, 0, "holder", filters.len()).await;
 }

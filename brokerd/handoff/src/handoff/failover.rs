@@ -190,7 +190,7 @@ impl Handoff {
                 if one.replayed.audience == Audience::Everybody {
                     one.replayed.audience = Audience::Recovered;
                 }
-                kept.push(one);
+                kept.push(InDoubt { is_only_here: true, ..one });
             }
         }
         self.state.lock().round.in_doubt = kept;
@@ -215,12 +215,20 @@ fn unacknowledged((node, Outbound { message, ticket, share, .. }): (Arc<str>, Ou
         groups,
         ticket,
         has_failed: false,
+        is_only_here: false,
         receiver: Some(node),
     }
 }
 
 fn missed((replayed, served): (Replayed, Vec<Arc<str>>)) -> InDoubt {
-    InDoubt { replayed, groups: Groups::AllBut(served), ticket: None, has_failed: false, receiver: None }
+    InDoubt {
+        replayed,
+        groups: Groups::AllBut(served),
+        ticket: None,
+        has_failed: false,
+        is_only_here: true,
+        receiver: None,
+    }
 }
 
 fn session(candidate: &Candidate) -> Session {

@@ -192,7 +192,14 @@ impl Handoff {
                 None => (Audience::Everybody, Groups::AllBut(Vec::new())),
             };
             let replayed = Replayed { message: Arc::new(message), publisher, retained_at, audience };
-            round.in_doubt.push(InDoubt { replayed, groups, ticket: None, has_failed: false, receiver: None });
+            round.in_doubt.push(InDoubt {
+                replayed,
+                groups,
+                ticket: None,
+                has_failed: false,
+                is_only_here: false,
+                receiver: None,
+            });
         }
     }
 

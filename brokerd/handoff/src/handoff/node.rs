@@ -120,7 +120,8 @@ pub(super) struct Round {
     pub(super) pinned: Option<(u64, Vec<Member>)>,
     /// The stores whose sessions were loaded, with what these had received.
     pub(super) loaded: BTreeMap<u64, Arc<Receipts>>,
-    /// What the stores of earlier rounds had received, as long as an offline store may have an outbox.
+    /// What the stores of earlier rounds had received, as long as an offline store may have an outbox. One for each
+    /// failover in that time.
     pub(super) earlier: Vec<Arc<Receipts>>,
     /// The notes of the own store's last owner.
     pub(super) old_notes: Vec<NoteKey>,
@@ -136,6 +137,8 @@ pub(super) struct InDoubt {
     /// Its publisher waits for this.
     pub(super) ticket: Option<Ticket>,
     pub(super) has_failed: bool,
+    /// Whether it waits for an offline store, and exists only in this node's memory.
+    pub(super) is_only_here: bool,
     /// The former member that has not acknowledged it, if this node has published it.
     pub(super) receiver: Option<Arc<str>>,
 }

@@ -254,7 +254,12 @@ impl Handoff {
     }
 
     fn fail_in_doubt(&self, mut tickets: Vec<crate::router::Ticket>) {
-        tickets.extend(std::mem::take(&mut self.state.lock().round.in_doubt).into_iter().filter_map(|one| one.ticket));
+        let in_doubt = std::mem::take(&mut self.state.lock().round.in_doubt);
+        if let lost @ 1.. = in_doubt.iter().filter(|one| one.is_only_here).count() {
+            tracing::warn!(lost, "dropped the messages that waited on this node for an offline store");
+            self.count(crate::metrics::Metric::DroppedPeerDown, lost as u64);
+        }
+        tickets.extend(in_doubt.into_iter().filter_map(|one| one.ticket));
         self.parts.host.settle_tickets(tickets.into_iter().map(|ticket| (ticket, Outcome::Full)).collect());
     }
 }

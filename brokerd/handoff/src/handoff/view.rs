@@ -127,6 +127,13 @@ impl View {
             || self.offline().any(|store| store.node == node)
     }
 
+    /// Whether a node is no member any more, and the members have all its sessions.
+    #[must_use]
+    pub fn has_failed_over(&self, node: &str) -> bool {
+        let is_former = self.former.iter().any(|former| former.name == node);
+        self.is_settled() && is_former && self.stores.iter().all(|store| store.node != node)
+    }
+
     pub(super) fn is_owned(&self, store: &StoreEntry) -> bool {
         self.members.iter().any(|member| member.store == store.id)
     }
