@@ -26,6 +26,6 @@ pub use envelope::{Envelope, uuid};
 pub use failure::{Failure, Kind};
 pub use inbox::Incoming;
 pub use machine::{Counters, Health, Machine, QueueLength};
-pub use mark::Marks;
+pub use mark::{Marks, inherit_marks};
 pub use outbox::Search;
 pub use settings::{Direction, LocalTerms, Settings, Terms, WINDOW};

@@ -50,6 +50,20 @@ fn marks(message: &Message) -> impl Iterator<Item = Mark<'_>> {
     codec::properties(message.properties()).filter_map(|property| Mark::of(&property))
 }
 
+/// Writes the marks of `original` for a message that a rule has made of it. Both count as one message, so a ring ends although
+/// the rule changes the payload in every round.
+pub fn inherit_marks(original: &Message, payload: &[u8], out: &mut Vec<u8>) {
+    for Mark { bridge, crossing } in marks(original) {
+        match crossing {
+            None => codec::put_user_property(out, NAME, bridge),
+            Some((way, marked, topic)) if marked == digest(original.payload()) => {
+                codec::put_user_property(out, NAME, &format!("{bridge}-{way}-{:08x}-{topic:08x}", digest(payload)));
+            }
+            Some(_) => {}
+        }
+    }
+}
+
 impl Marks {
     pub(crate) fn is_loop(&self, direction: Direction, message: &Message, remote_topic: &str) -> bool {
         let mut crossings = 0;

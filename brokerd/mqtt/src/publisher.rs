@@ -32,7 +32,7 @@ impl<'a> Publisher<'a> {
     }
 
     /// Appends the property, unless the names are too long for one.
-    pub(crate) fn encode(self, out: &mut Vec<u8>) {
+    pub fn encode(self, out: &mut Vec<u8>) {
         let digits = self.client_id.len().to_string();
         let (colon, username) = self.username.map_or(("", ""), |name| (":", name));
         let parts = [&*digits, ":", self.client_id, colon, username];

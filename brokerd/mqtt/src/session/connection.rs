@@ -13,7 +13,8 @@ use crate::{Time, Version};
 pub struct Connection {
     /// The protocol version of the client.
     pub version: Version,
-    pub(super) is_bridge: bool,
+    /// Whether the CONNECT says that it comes from a bridge.
+    pub is_bridge: bool,
     /// Whether messages keep their [`crate::publisher::Publisher`].
     pub(super) gets_publishers: bool,
     /// The effective keep alive in seconds; 0 turns it off.

@@ -1,0 +1,36 @@
+//! A rule as people write it, in the configuration or through the API.
+
+use serde::{Deserialize, Serialize};
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Definition {
+    pub id: String,
+    pub name: String,
+    pub description: String,
+    pub sql: String,
+    /// As in EMQX: a text such as `http:shop`, or an object with `function` and `args`.
+    pub actions: Vec<serde_json::Value>,
+    pub enable: bool,
+    /// The topic for messages for which the rule fails.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub on_error: Option<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub examples: Vec<Example>,
+}
+
+impl Default for Definition {
+    fn default() -> Self {
+        let (id, name, description, sql) = Default::default();
+        Self { id, name, description, sql, actions: Vec::new(), enable: true, on_error: None, examples: Vec::new() }
+    }
+}
+
+/// A message, and what the rule must make of it. A rule is refused if that differs.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Example {
+    pub topic: String,
+    pub payload: String,
+    /// A JSON array. A row may have further fields.
+    pub rows: String,
+}

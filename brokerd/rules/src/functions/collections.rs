@@ -1,0 +1,103 @@
+//! Functions of arrays and objects.
+
+use super::{Call, Function, plain};
+use crate::error::{Failure, Result};
+use crate::operators::are_equal;
+use crate::value::{Entry, MAX_DEPTH, Text, Value, entries_of, put};
+
+pub(super) const ALL: &[Function] = &[
+    plain("nth", 2..=2, |call| nth(call.value(1).as_array()?, call.value(0).as_count()?)),
+    plain("first", 1..=1, |call| nth(call.value(0).as_array()?, 1)),
+    plain("last", 1..=1, |call| call.value(0).as_array().and_then(|items| nth(items, items.len()))),
+    plain("length", 1..=1, |call| Ok(Value::count(call.value(0).as_array()?.len()))),
+    plain("sublist", 2..=3, sublist),
+    plain("contains", 2..=2, contains),
+    plain("is_empty", 1..=1, is_empty),
+    plain("map", 1..=1, map),
+    plain("map_new", 0..=0, |_| Value::object(Vec::new())),
+    plain("map_size", 1..=1, |call| Ok(Value::count(map(call)?.as_object()?.len()))),
+    plain("map_keys", 1..=1, |call| listed(call, |(key, _)| Ok(Value::Text(key)))),
+    plain("map_values", 1..=1, |call| listed(call, |(_, value)| Ok(value))),
+    plain("map_to_entries", 1..=1, |call| {
+        listed(call, |(key, value)| Value::object(vec![("key".into(), Value::Text(key)), ("value".into(), value)]))
+    }),
+    plain("map_get", 2..=3, |call| dotted(call).and_then(|path| get(call, &path))),
+    plain("map_put", 3..=3, |call| dotted(call).and_then(|path| set(call, path))),
+    plain("mget", 2..=3, |call| keys(call).and_then(|path| get(call, &path))),
+    plain("mput", 3..=3, |call| keys(call).and_then(|path| set(call, path))),
+];
+
+fn nth<'a>(items: &[Value<'a>], position: usize) -> Result<Value<'a>> {
+    let item = position.checked_sub(1).and_then(|place| items.get(place));
+    item.cloned()
+        .ok_or_else(|| Failure::new(format!("the array has {} elements, and none at this position", items.len())))
+}
+
+/// `sublist([start,] length, array)`
+fn sublist<'a>(call: &mut Call<'_, 'a>) -> Result<Value<'a>> {
+    let (start, at) = if call.has(2) { (call.value(0).as_count()?, 1) } else { (1, 0) };
+    let (length, items) = (call.value(at).as_count()?, call.value(at + 1).as_array()?);
+    let skipped = start.checked_sub(1).ok_or_else(|| Failure::new("the start counts from 1"))?;
+    call.budget.visit(length.min(items.len()) * 4)?;
+    Value::array(items.iter().skip(skipped).take(length).cloned().collect())
+}
+
+fn contains<'a>(call: &mut Call<'_, 'a>) -> Result<Value<'a>> {
+    let items = call.value(1).as_array()?;
+    call.budget.visit(items.len())?;
+    for item in items {
+        if are_equal(call.value(0), item, call.budget)? {
+            return Ok(Value::Bool(true));
+        }
+    }
+    Ok(Value::Bool(false))
+}
+
+fn is_empty<'a>(call: &mut Call<'_, 'a>) -> Result<Value<'a>> {
+    if matches!(call.value(0), Value::Text(text) if text.is_empty()) {
+        return Ok(Value::Bool(true));
+    }
+    match call.fields.decoded(call.value(0).clone(), call.budget)? {
+        Value::Array(items) => Ok(Value::Bool(items.is_empty())),
+        Value::Object(entries) => Ok(Value::Bool(entries.is_empty())),
+        _ => Err(call.value(0).is_not("an array or an object")),
+    }
+}
+
+fn map<'a>(call: &mut Call<'_, 'a>) -> Result<Value<'a>> {
+    match call.fields.decoded(call.value(0).clone(), call.budget)? {
+        object @ Value::Object(_) => Ok(object),
+        _ => Err(call.value(0).is_not("an object")),
+    }
+}
+
+/// In the order of the keys.
+fn listed<'a>(call: &mut Call<'_, 'a>, item: fn(Entry<'a>) -> Result<Value<'a>>) -> Result<Value<'a>> {
+    let mut entries = entries_of(&map(call)?, call.budget)?;
+    call.budget.step(entries.len())?;
+    entries.sort_by(|(one, _), (other, _)| one.cmp(other));
+    Value::array(entries.into_iter().map(item).collect::<Result<_>>()?)
+}
+
+/// The keys in `a.b.c`. One more than any value has is enough.
+fn dotted<'a>(call: &mut Call<'_, 'a>) -> Result<Vec<Text<'a>>> {
+    let keys = call.text(0)?.splitn(usize::from(MAX_DEPTH) + 1, |byte| *byte == b'.');
+    Ok(keys.map(|key| Text::Shared(key.into())).collect())
+}
+
+/// One key, or an array of them.
+fn keys<'a>(call: &mut Call<'_, 'a>) -> Result<Vec<Text<'a>>> {
+    let keys = call.value(0).as_array().unwrap_or(&call.arguments[..1]);
+    keys.iter().map(|key| super::concat([key], call.budget)?.as_text().cloned()).collect()
+}
+
+fn get<'a>(call: &mut Call<'_, 'a>, path: &[Text<'a>]) -> Result<Value<'a>> {
+    let found = path.iter().try_fold(call.value(1).clone(), |value, key| call.fields.key(&value, key, call.budget))?;
+    Ok(if found.is_missing() { call.value(2).clone() } else { found })
+}
+
+fn set<'a>(call: &mut Call<'_, 'a>, path: Vec<Text<'a>>) -> Result<Value<'a>> {
+    let mut entries = entries_of(call.value(2), call.budget)?;
+    put(&mut entries, path.into_iter(), call.value(1).clone(), call.budget)?;
+    Value::object(entries)
+}

@@ -1,0 +1,118 @@
+//! The functions of the language. They have the names and arguments of EMQX.
+
+mod collections;
+mod dates;
+mod encodings;
+mod numbers;
+mod texts;
+mod types;
+
+use std::ops::RangeInclusive;
+
+use regex::bytes::Regex;
+
+use crate::budget::Budget;
+use crate::error::{Failure, Result, excerpt, suggestion};
+use crate::input::Fields;
+use crate::query::Expr;
+use crate::value::{Text, Value};
+pub(crate) use types::concat;
+
+type Plain = for<'c, 'a> fn(&mut Call<'c, 'a>) -> Result<Value<'a>>;
+type WithRegex = for<'c, 'a> fn(&mut Call<'c, 'a>, &Regex) -> Result<Value<'a>>;
+
+#[derive(Debug)]
+pub(crate) enum Body {
+    Plain(Plain),
+    /// The second argument is a pattern, which is compiled with the rule.
+    Regex(WithRegex),
+}
+
+#[derive(Debug)]
+pub(crate) struct Function {
+    pub(crate) name: &'static str,
+    /// The least and the most arguments.
+    pub(crate) arguments: RangeInclusive<usize>,
+    pub(crate) body: Body,
+}
+
+const fn plain(name: &'static str, arguments: RangeInclusive<usize>, body: Plain) -> Function {
+    Function { name, arguments, body: Body::Plain(body) }
+}
+
+pub(crate) fn all() -> impl Iterator<Item = &'static Function> {
+    [types::ALL, numbers::ALL, texts::ALL, collections::ALL, encodings::ALL, dates::ALL].into_iter().flatten()
+}
+
+pub(crate) fn find(name: &str) -> Result<&'static Function, String> {
+    all().find(|function| function.name == name).ok_or_else(|| {
+        let remedy = suggestion(name, all().map(|function| function.name), "docs/rules.md lists the functions");
+        format!("`{}` is no function of brokerd: {remedy}", excerpt(name))
+    })
+}
+
+impl Function {
+    pub(crate) fn check(&self, arguments: &[Expr]) -> Result<(), String> {
+        let (name, count, least, most) = (self.name, arguments.len(), self.arguments.start(), self.arguments.end());
+        if !self.arguments.contains(&count) {
+            let wanted = if least == most { least.to_string() } else { format!("{least} to {most}") };
+            return Err(format!("`{name}` takes {wanted} arguments, but has {count}: correct the call"));
+        }
+        match (name, arguments) {
+            ("nth", [Expr::Int(..=0), _]) => Err("`nth` counts from 1: write a larger position".to_owned()),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// One call of a function. The parser has checked the number of its arguments.
+pub(crate) struct Call<'c, 'a> {
+    pub(crate) arguments: &'c [Value<'a>],
+    pub(crate) fields: &'c Fields<'a>,
+    pub(crate) budget: &'c mut Budget,
+}
+
+impl<'c, 'a> Call<'c, 'a> {
+    fn value(&self, at: usize) -> &'c Value<'a> {
+        self.arguments.get(at).unwrap_or(&Value::Missing)
+    }
+
+    fn has(&self, at: usize) -> bool {
+        at < self.arguments.len()
+    }
+
+    /// Counts the steps for reading the text once.
+    fn text(&mut self, at: usize) -> Result<&'c Text<'a>> {
+        let text = self.value(at).as_text()?;
+        self.budget.read(text.len()).map(|()| text)
+    }
+
+    fn str(&mut self, at: usize) -> Result<&'c str> {
+        crate::value::utf8(self.text(at)?)
+    }
+
+    /// An optional argument that is one of these words. The first is the default.
+    fn choice(&self, at: usize, words: &[&'static str]) -> Result<&'static str> {
+        let given = if self.has(at) { self.value(at).as_str()? } else { words[0] };
+        let wrong = || Failure::new(format!("argument {} must be one of '{}'", at + 1, words.join("', '")));
+        words.iter().copied().find(|word| *word == given).ok_or_else(wrong)
+    }
+
+    /// A result that is at most a few times as long as an argument.
+    fn built(&mut self, bytes: impl AsRef<[u8]>) -> Result<Value<'a>> {
+        self.budget.build(bytes.as_ref().len()).map(|()| Value::copied(bytes))
+    }
+
+    /// Appends to a result that could be much longer than the arguments.
+    fn append(&mut self, out: &mut Vec<u8>, bytes: &[u8]) -> Result<()> {
+        self.budget.build(bytes.len()).map(|()| out.extend_from_slice(bytes))
+    }
+
+    /// 16 bytes that differ for each message and call. They are no secret.
+    fn random(&mut self) -> u128 {
+        let input = self.fields.input;
+        let seed = [input.seed(), input.now().into(), self.budget.draw().into()].map(u128::to_be_bytes);
+        let digest = ring::digest::digest(&ring::digest::SHA256, seed.as_flattened());
+        u128::from_be_bytes(digest.as_ref().first_chunk().copied().unwrap_or_default())
+    }
+}

@@ -1,0 +1,118 @@
+//! Mathematics and bits.
+
+use super::{Call, Function, plain};
+use crate::error::{Failure, Result};
+use crate::operators::{Arithmetic, calculate, overflow};
+use crate::value::Value;
+
+pub(super) const ALL: &[Function] = &[
+    plain("abs", 1..=1, |call| match call.value(0) {
+        Value::Int(number) => number.checked_abs().map(Value::Int).ok_or_else(overflow),
+        _ => real(call, f64::abs),
+    }),
+    plain("ceil", 1..=1, |call| rounded(call, f64::ceil)),
+    plain("floor", 1..=1, |call| rounded(call, f64::floor)),
+    plain("round", 1..=1, |call| rounded(call, f64::round)),
+    plain("sqrt", 1..=1, |call| real(call, f64::sqrt)),
+    plain("exp", 1..=1, |call| real(call, f64::exp)),
+    plain("log", 1..=1, |call| real(call, f64::ln)),
+    plain("log2", 1..=1, |call| real(call, f64::log2)),
+    plain("log10", 1..=1, |call| real(call, f64::log10)),
+    plain("sin", 1..=1, |call| real(call, f64::sin)),
+    plain("cos", 1..=1, |call| real(call, f64::cos)),
+    plain("tan", 1..=1, |call| real(call, f64::tan)),
+    plain("asin", 1..=1, |call| real(call, f64::asin)),
+    plain("acos", 1..=1, |call| real(call, f64::acos)),
+    plain("atan", 1..=1, |call| real(call, f64::atan)),
+    plain("sinh", 1..=1, |call| real(call, f64::sinh)),
+    plain("cosh", 1..=1, |call| real(call, f64::cosh)),
+    plain("tanh", 1..=1, |call| real(call, f64::tanh)),
+    plain("asinh", 1..=1, |call| real(call, f64::asinh)),
+    plain("acosh", 1..=1, |call| real(call, f64::acosh)),
+    plain("atanh", 1..=1, |call| real(call, f64::atanh)),
+    plain("power", 2..=2, |call| Value::float(call.value(0).as_float()?.powf(call.value(1).as_float()?))),
+    plain("fmod", 2..=2, |call| Value::float(call.value(0).as_float()? % call.value(1).as_float()?)),
+    plain("div", 2..=2, |call| calculate(Arithmetic::Div, call.value(0), call.value(1), call.budget)),
+    plain("mod", 2..=2, |call| calculate(Arithmetic::Mod, call.value(0), call.value(1), call.budget)),
+    plain("random", 0..=0, |call| Value::float((call.random() >> 75) as f64 / (1_u64 << 53) as f64)),
+    plain("bitnot", 1..=1, |call| Ok(Value::Int(!call.value(0).as_int()?))),
+    plain("bitand", 2..=2, |call| bits(call, |one, other| Some(one & other))),
+    plain("bitor", 2..=2, |call| bits(call, |one, other| Some(one | other))),
+    plain("bitxor", 2..=2, |call| bits(call, |one, other| Some(one ^ other))),
+    plain("bitsl", 2..=2, |call| bits(call, shifted)),
+    plain("bitsr", 2..=2, |call| bits(call, |number, by| shifted(number, by.saturating_neg()))),
+    plain("bytesize", 1..=1, |call| Ok(Value::count(call.value(0).as_text()?.len()))),
+    plain("bitsize", 1..=1, |call| Ok(Value::count(call.value(0).as_text()?.len() * 8))),
+    plain("subbits", 2..=6, subbits),
+];
+
+fn real<'a>(call: &Call<'_, 'a>, function: fn(f64) -> f64) -> Result<Value<'a>> {
+    Value::float(function(call.value(0).as_float()?))
+}
+
+pub(super) fn whole<'a>(number: f64) -> Result<Value<'a>> {
+    i64::try_from(number as i128).map(Value::Int).map_err(|_| overflow())
+}
+
+fn rounded<'a>(call: &Call<'_, 'a>, round: fn(f64) -> f64) -> Result<Value<'a>> {
+    match call.value(0) {
+        integer @ Value::Int(_) => Ok(integer.clone()),
+        other => whole(round(other.as_float()?)),
+    }
+}
+
+fn bits<'a>(call: &Call<'_, 'a>, function: fn(i64, i64) -> Option<i64>) -> Result<Value<'a>> {
+    function(call.value(0).as_int()?, call.value(1).as_int()?).map(Value::Int).ok_or_else(overflow)
+}
+
+fn shifted(number: i64, left: i64) -> Option<i64> {
+    let (number, by) = (i128::from(number), left.unsigned_abs().min(64));
+    i64::try_from(if left < 0 { number >> by } else { number << by }).ok()
+}
+
+/// `subbits(data, [start,] length [, type [, sign [, order]]])`. Bits count from 1, and the part ends with the data.
+fn subbits<'a>(call: &mut Call<'_, 'a>) -> Result<Value<'a>> {
+    let data = call.value(0).as_text()?;
+    let (start, length) = if call.has(2) { (call.value(1).as_int()?, call.value(2)) } else { (1, call.value(1)) };
+    let start = usize::try_from(start.saturating_sub(1)).ok().filter(|start| *start < data.len() * 8);
+    let Some(start) = start else { return Ok(Value::Missing) };
+    let length = usize::try_from(length.as_int()?).unwrap_or(usize::MAX).min(data.len() * 8 - start);
+    let number = |from: usize, count: usize| {
+        (from..from + count).fold(0_u64, |all, bit| all << 1 | u64::from(data[bit / 8] >> (7 - bit % 8) & 1))
+    };
+    let kind = call.choice(3, &["integer", "float", "bits"])?;
+    if kind == "bits" {
+        if !length.is_multiple_of(8) {
+            return Err(Failure::new("'bits' needs a length of whole bytes"));
+        }
+        call.budget.read(length)?;
+        return call.built((0..length / 8).map(|byte| number(start + byte * 8, 8) as u8).collect::<Vec<_>>());
+    }
+    if length > 64 {
+        return Err(overflow());
+    }
+    let value = match call.choice(5, &["big", "little"])? {
+        "big" => number(start, length),
+        _ => (0..length).step_by(8).map(|at| number(start + at, (length - at).min(8)) << at).sum(),
+    };
+    let is_negative = call.choice(4, &["unsigned", "signed"])? == "signed" && length > 0 && value >> (length - 1) == 1;
+    match (kind, length) {
+        ("integer", _) if is_negative => Ok(Value::Int((i128::from(value) - (1 << length)) as i64)),
+        ("integer", _) => i64::try_from(value).map(Value::Int).map_err(|_| overflow()),
+        (_, 64) => Value::float(f64::from_bits(value)),
+        (_, 32) => Value::float(f32::from_bits(value as u32).into()),
+        (_, 16) => Value::float(half(value)),
+        _ => Err(Failure::new("a float has 16, 32 or 64 bits")),
+    }
+}
+
+/// A binary16 of IEEE 754.
+fn half(bits: u64) -> f64 {
+    let (exponent, fraction) = ((bits >> 10 & 31) as i32, (bits & 1023) as f64);
+    let size = match exponent {
+        0 => fraction * 2_f64.powi(-24),
+        31 => f64::NAN,
+        _ => (1024.0 + fraction) * 2_f64.powi(exponent - 25),
+    };
+    if bits >> 15 == 1 { -size } else { size }
+}

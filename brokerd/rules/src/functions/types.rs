@@ -1,0 +1,114 @@
+//! Tests of types, conversions, and defaults for missing values.
+
+use super::{Call, Function, plain};
+use crate::budget::Budget;
+use crate::error::{Failure, Result};
+use crate::json;
+use crate::value::Value;
+
+pub(super) const ALL: &[Function] = &[
+    plain("is_null", 1..=1, |call| is(call, |it| it.is_missing())),
+    plain("is_not_null", 1..=1, |call| is(call, |it| !it.is_missing())),
+    plain("is_null_var", 1..=1, |call| is(call, |it| matches!(it, Value::Missing | Value::Null))),
+    plain("is_not_null_var", 1..=1, |call| is(call, |it| !matches!(it, Value::Missing | Value::Null))),
+    plain("is_str", 1..=1, |call| is(call, |it| matches!(it, Value::Text(_)))),
+    plain("is_bool", 1..=1, |call| is(call, |it| matches!(it, Value::Bool(_)))),
+    plain("is_int", 1..=1, |call| is(call, |it| matches!(it, Value::Int(_)))),
+    plain("is_float", 1..=1, |call| is(call, |it| matches!(it, Value::Float(_)))),
+    plain("is_num", 1..=1, |call| is(call, |it| matches!(it, Value::Int(_) | Value::Float(_)))),
+    plain("is_map", 1..=1, |call| is(call, |it| matches!(it, Value::Object(_)))),
+    plain("is_array", 1..=1, |call| is(call, |it| matches!(it, Value::Array(_)))),
+    plain("is_json", 1..=1, is_json),
+    plain("str", 1..=1, |call| concat(call.arguments, call.budget)),
+    plain("str_utf8", 1..=1, |call| concat(call.arguments, call.budget)),
+    plain("concat", 1..=2, |call| {
+        let parts = if call.has(1) { call.arguments } else { call.value(0).as_array()? };
+        concat(parts, call.budget)
+    }),
+    plain("bool", 1..=1, boolean),
+    plain("int", 1..=1, |call| match number(call)? {
+        Value::Float(number) => super::numbers::whole(number.floor()),
+        whole => Ok(whole),
+    }),
+    plain("float", 1..=2, float),
+    plain("float2str", 2..=2, |call| call.built(decimals(call.value(0).as_float()?, places(call)?))),
+    plain("coalesce", 1..=32, |call| first(call, |it| !it.is_missing())),
+    plain("coalesce_ne", 1..=32, |call| {
+        first(call, |it| !it.is_missing() && !matches!(it, Value::Text(it) if it.is_empty()))
+    }),
+];
+
+fn is<'a>(call: &Call<'_, 'a>, test: fn(&Value<'a>) -> bool) -> Result<Value<'a>> {
+    Ok(Value::Bool(test(call.value(0))))
+}
+
+/// Also false beyond the limits, so that a rule which validates payloads does not fail for those.
+fn is_json<'a>(call: &mut Call<'_, 'a>) -> Result<Value<'a>> {
+    Ok(Value::Bool(matches!(call.value(0), Value::Text(text) if call.fields.parse(text, call.budget).is_ok())))
+}
+
+/// Joins values as text, in the forms of EMQX.
+pub(crate) fn concat<'v, 'a: 'v>(
+    parts: impl IntoIterator<Item = &'v Value<'a>>,
+    budget: &mut Budget,
+) -> Result<Value<'a>> {
+    let mut out = Vec::new();
+    for part in parts {
+        append_text(part, &mut out, budget)?;
+    }
+    Ok(Value::copied(out))
+}
+
+pub(super) fn append_text(value: &Value<'_>, out: &mut Vec<u8>, budget: &mut Budget) -> Result<()> {
+    budget.step(1)?;
+    match value {
+        Value::Missing => json::write_plain(&"undefined".into(), out, budget),
+        Value::Float(number) => json::write_plain(&decimals(*number, 10).as_str().into(), out, budget),
+        _ => json::write_plain(value, out, budget),
+    }
+}
+
+/// At most so many decimals, and at least one.
+fn decimals(number: f64, places: usize) -> String {
+    let text = format!("{number:.places$}");
+    match text.split_once('.') {
+        Some((whole, part)) => format!("{whole}.{:0<1}", part.trim_end_matches('0')),
+        None => text,
+    }
+}
+
+fn places(call: &Call<'_, '_>) -> Result<usize> {
+    Some(call.value(1).as_count()?).filter(|places| *places <= 253).ok_or_else(|| Failure::new("at most 253 decimals"))
+}
+
+fn number<'a>(call: &mut Call<'_, 'a>) -> Result<Value<'a>> {
+    match call.value(0) {
+        number @ (Value::Int(_) | Value::Float(_)) => Ok(number.clone()),
+        Value::Bool(value) => Ok(Value::Int((*value).into())),
+        Value::Text(_) => Value::parse_number(call.text(0)?).ok_or_else(|| Failure::new("the text is no number")),
+        other => Err(other.is_not("a number or text")),
+    }
+}
+
+fn float<'a>(call: &mut Call<'_, 'a>) -> Result<Value<'a>> {
+    let number = number(call)?.as_float()?;
+    Value::float(if call.has(1) { decimals(number, places(call)?).parse().unwrap_or(number) } else { number })
+}
+
+fn boolean<'a>(call: &mut Call<'_, 'a>) -> Result<Value<'a>> {
+    match call.value(0) {
+        value @ Value::Bool(_) => Ok(value.clone()),
+        Value::Text(text) if matches!(&**text, b"true" | b"false") => Ok(Value::Bool(&**text == b"true")),
+        other => match other.as_float() {
+            Ok(number @ (0.0 | 1.0)) => Ok(Value::Bool(number == 1.0)),
+            _ => Err(other.is_not("true, false, 1 or 0")),
+        },
+    }
+}
+
+/// Of the arguments, or of the one array. Null if none fits.
+fn first<'a>(call: &mut Call<'_, 'a>, fits: fn(&Value<'a>) -> bool) -> Result<Value<'a>> {
+    let choices = if call.has(1) { call.arguments } else { call.value(0).as_array()? };
+    call.budget.visit(choices.len())?;
+    Ok(choices.iter().find(|choice| fits(choice)).cloned().unwrap_or(Value::Null))
+}

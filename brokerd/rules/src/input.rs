@@ -1,0 +1,340 @@
+//! What a rule sees: the fields of a message or an event.
+
+use std::cell::OnceCell;
+use std::net::IpAddr;
+
+use mqtt::codec::{Property, properties};
+use mqtt::publisher::Publisher;
+use mqtt::{Message, Qos};
+
+use crate::budget::Budget;
+use crate::error::{Failure, Result};
+use crate::json::{self, NotRead};
+use crate::source::Event;
+use crate::value::{Entry, Text, Value, find};
+
+/// The fields of `*` for a message.
+const OF_MESSAGE: [&str; 15] = [
+    "id",
+    "clientid",
+    "username",
+    "peerhost",
+    "peername",
+    "topic",
+    "qos",
+    "flags",
+    "payload",
+    "pub_props",
+    "client_attrs",
+    "timestamp",
+    "publish_received_at",
+    "node",
+    "event",
+];
+/// Further fields of a message that a bridge has fetched.
+const OF_BRIDGE: [&str; 3] = ["retain", "dup", "message_received_at"];
+const OF_EVENTS: [&str; 9] = [
+    "proto_name",
+    "proto_ver",
+    "connected_at",
+    "disconnected_at",
+    "reason",
+    "keepalive",
+    "clean_start",
+    "expiry_interval",
+    "is_bridge",
+];
+
+pub(crate) fn field_names() -> impl Iterator<Item = &'static str> {
+    OF_MESSAGE.into_iter().chain(OF_BRIDGE).chain(OF_EVENTS)
+}
+
+/// A message, and who has published it.
+#[derive(Clone, Copy, Debug)]
+pub struct Publication<'a> {
+    pub message: &'a Message,
+    /// The topic of `message`.
+    pub topic: &'a str,
+    /// Unique for each publication.
+    pub id: u128,
+    /// `None` for a message of an operator.
+    pub publisher: Option<Publisher<'a>>,
+    pub ip: Option<IpAddr>,
+    pub port: Option<u16>,
+    /// The MQTT bridge that has fetched the message.
+    pub bridge: Option<&'a str>,
+    /// In milliseconds since 1970.
+    pub at: u64,
+    /// The seconds until the message expires.
+    pub expires_in: Option<u32>,
+    pub node: &'a str,
+}
+
+/// The fields of an event, or of a message that somebody has made up for a test.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Context {
+    pub fields: serde_json::Map<String, serde_json::Value>,
+    /// Replaces the field `payload`, which cannot be binary.
+    pub payload: Option<Vec<u8>>,
+    /// Unique for each event. Random values are derived from it.
+    pub seed: u128,
+}
+
+impl Context {
+    /// Adds example values for the missing fields. The field `event` says what happened, by default a publication.
+    #[must_use]
+    pub fn with_defaults(mut self, now: u64) -> Self {
+        use serde_json::json;
+        let event = Input::Context(&self).event();
+        let common = json!({
+            "clientid": "client-1", "username": "user-1", "peerhost": "127.0.0.1", "peername": "127.0.0.1:50000",
+            "client_attrs": {}, "timestamp": now, "node": "node-1",
+        });
+        let own = match event {
+            None => json!({
+                "event": "message.publish", "id": format!("{:032X}", self.seed), "topic": "t/a", "qos": 1, "payload": "",
+                "flags": {"dup": false, "retain": false}, "pub_props": {"User-Property": {}}, "publish_received_at": now,
+            }),
+            Some(Event::Connected) => json!({
+                "keepalive": 60, "clean_start": true, "is_bridge": false, "expiry_interval": 0,
+            }),
+            Some(Event::Disconnected) => json!({"disconnected_at": now, "reason": "normal"}),
+            Some(Event::Subscribed | Event::Unsubscribed) => json!({"topic": "t/a", "qos": 1}),
+        };
+        let of_event = event.map(|_| json!({"proto_name": "MQTT", "proto_ver": 5, "connected_at": now}));
+        for defaults in [common, own].into_iter().chain(of_event) {
+            let serde_json::Value::Object(defaults) = defaults else { continue };
+            for (name, value) in defaults {
+                self.fields.entry(name).or_insert(value);
+            }
+        }
+        self
+    }
+
+    fn text(&self, name: &str) -> Option<&str> {
+        self.fields.get(name)?.as_str()
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+pub enum Input<'a> {
+    Message(&'a Publication<'a>),
+    Context(&'a Context),
+}
+
+impl<'a> Input<'a> {
+    pub(crate) fn event(self) -> Option<Event> {
+        let Self::Context(context) = self else { return None };
+        Event::named(context.text("event")?)
+    }
+
+    pub(crate) fn bridge(self) -> Option<&'a str> {
+        match self {
+            Self::Message(publication) => publication.bridge,
+            Self::Context(context) => context.text("event")?.strip_prefix(crate::source::BRIDGES),
+        }
+    }
+
+    /// Empty for an event without one.
+    #[must_use]
+    pub fn topic(self) -> &'a str {
+        match self {
+            Self::Message(publication) => publication.topic,
+            Self::Context(context) => context.text("topic").unwrap_or_default(),
+        }
+    }
+
+    #[must_use]
+    pub fn publisher(self) -> Option<Publisher<'a>> {
+        match self {
+            Self::Message(publication) => publication.publisher,
+            Self::Context(it) => Some(Publisher { client_id: it.text("clientid")?, username: it.text("username") }),
+        }
+    }
+
+    pub(crate) fn message(self) -> Option<&'a Message> {
+        if let Self::Message(publication) = self { Some(publication.message) } else { None }
+    }
+
+    pub(crate) fn payload(self) -> Option<&'a [u8]> {
+        match self {
+            Self::Message(publication) => Some(publication.message.payload()),
+            Self::Context(context) => context.payload.as_deref().or_else(|| context.text("payload").map(str::as_bytes)),
+        }
+    }
+
+    /// Events have QoS 1.
+    pub(crate) fn qos(self) -> Qos {
+        match self {
+            Self::Message(publication) => publication.message.qos,
+            Self::Context(context) => {
+                let qos = context.fields.get("qos").filter(|_| self.event().is_none());
+                qos.and_then(|qos| Qos::from_bits(qos.as_u64()?.try_into().ok()?)).unwrap_or(Qos::AtLeastOnce)
+            }
+        }
+    }
+
+    /// In milliseconds since 1970.
+    pub(crate) fn now(self) -> u64 {
+        match self {
+            Self::Message(publication) => publication.at,
+            Self::Context(context) => context.fields.get("timestamp").and_then(|at| at.as_u64()).unwrap_or(0),
+        }
+    }
+
+    pub(crate) const fn seed(self) -> u128 {
+        match self {
+            Self::Message(publication) => publication.id,
+            Self::Context(context) => context.seed,
+        }
+    }
+}
+
+/// An input with its payload as JSON, which all rules share.
+pub(crate) struct Fields<'a> {
+    pub(crate) input: Input<'a>,
+    /// The rule that has republished the message. As in EMQX, it stands for the client.
+    pub(crate) republisher: Option<&'a str>,
+    parsed: OnceCell<Result<Value<'a>, NotRead>>,
+}
+
+impl<'a> Fields<'a> {
+    pub(crate) const fn new(input: Input<'a>, republisher: Option<&'a str>) -> Self {
+        Self { input, republisher, parsed: OnceCell::new() }
+    }
+
+    pub(crate) fn get(&self, name: &str, budget: &mut Budget) -> Result<Value<'a>> {
+        match (self.input, name) {
+            (input, "payload") => Ok(input.payload().map_or(Value::Missing, |it| Value::Text(Text::Borrowed(it)))),
+            (Input::Context(context), _) => context.fields.get(name).map_or(Ok(Value::Missing), from_json),
+            (Input::Message(_), "clientid") if let Some(rule) = self.republisher => Ok(rule.into()),
+            (Input::Message(_), "username") if self.republisher.is_some() => Ok(Value::Missing),
+            (Input::Message(publication), _) => of_message(publication, name, budget),
+        }
+    }
+
+    /// The fields of `*`.
+    pub(crate) fn all(&self, budget: &mut Budget) -> Result<Vec<Entry<'a>>> {
+        let names: Vec<&'a str> = match self.input {
+            Input::Message(it) => OF_MESSAGE.into_iter().chain(it.bridge.into_iter().flat_map(|_| OF_BRIDGE)).collect(),
+            Input::Context(context) => {
+                let has_only_bytes = context.payload.is_some() && !context.fields.contains_key("payload");
+                context.fields.keys().map(String::as_str).chain(has_only_bytes.then_some("payload")).collect()
+            }
+        };
+        budget.step(names.len())?;
+        names.into_iter().map(|name| Ok((name.into(), self.get(name, budget)?))).collect()
+    }
+
+    /// Reads a text as JSON. The payload is read only once.
+    pub(crate) fn parse(&self, text: &Text<'a>, budget: &mut Budget) -> Result<Value<'a>, NotRead> {
+        match self.input.payload() {
+            Some(payload) if std::ptr::eq(payload, &**text) => {
+                self.parsed.get_or_init(|| json::parse(text, budget)).clone()
+            }
+            _ => json::parse(text, budget),
+        }
+    }
+
+    /// Fails if the payload is not JSON. An event has none.
+    pub(crate) fn payload_json(&self, budget: &mut Budget) -> Result<Value<'a>> {
+        let Some(payload) = self.input.payload() else { return Ok(Value::Missing) };
+        let parsed = self.parsed.get_or_init(|| json::parse(&Text::Borrowed(payload), budget));
+        parsed.clone().map_err(|why| why.failure().within("cannot read the payload"))
+    }
+
+    /// One step into an object, or into JSON text with one. All other values have no keys.
+    pub(crate) fn key(&self, value: &Value<'a>, key: &[u8], budget: &mut Budget) -> Result<Value<'a>> {
+        match value {
+            Value::Object(entries) => {
+                budget.visit(entries.len())?;
+                Ok(find(entries, key).cloned().unwrap_or_default())
+            }
+            Value::Text(text) => match json::or_missing(self.parse(text, budget))? {
+                object @ Value::Object(_) => self.key(&object, key, budget),
+                _ => Ok(Value::Missing),
+            },
+            _ => Ok(Value::Missing),
+        }
+    }
+
+    /// Text is read as JSON, and is missing if it is none.
+    pub(crate) fn decoded(&self, value: Value<'a>, budget: &mut Budget) -> Result<Value<'a>> {
+        if let Value::Text(text) = &value { json::or_missing(self.parse(text, budget)) } else { Ok(value) }
+    }
+}
+
+fn of_message<'a>(publication: &Publication<'a>, name: &str, budget: &mut Budget) -> Result<Value<'a>> {
+    let Publication { message, publisher, ip, port, bridge, .. } = *publication;
+    let text = |text: Option<&'a str>| text.map_or(Value::Missing, Value::from);
+    let time = || Value::Int(publication.at.cast_signed());
+    Ok(match (name, ip) {
+        ("topic", _) => publication.topic.into(),
+        ("clientid", _) => text(publisher.map(|it| it.client_id)),
+        ("username", _) => text(publisher.and_then(|it| it.username)),
+        ("timestamp" | "publish_received_at", _) => time(),
+        ("qos", _) => Value::Int(message.qos as i64),
+        ("id", _) => Value::copied(format!("{:032X}", publication.id)),
+        ("node", _) => publication.node.into(),
+        ("peerhost", Some(ip)) => Value::copied(ip.to_string()),
+        ("peername", Some(ip)) => Value::copied(port.map_or_else(|| ip.to_string(), |port| format!("{ip}:{port}"))),
+        ("event", _) => match bridge {
+            Some(bridge) => Value::copied(format!("{}{bridge}", crate::source::BRIDGES)),
+            None => "message.publish".into(),
+        },
+        ("flags", _) => {
+            Value::object(vec![("dup".into(), Value::Bool(false)), ("retain".into(), Value::Bool(message.retain))])?
+        }
+        ("pub_props", _) => publish_properties(publication, budget)?,
+        ("client_attrs", _) => Value::object(Vec::new())?,
+        ("retain", _) if bridge.is_some() => Value::Bool(message.retain),
+        ("dup", _) if bridge.is_some() => Value::Bool(false),
+        ("message_received_at", _) if bridge.is_some() => time(),
+        _ => Value::Missing,
+    })
+}
+
+fn publish_properties<'a>(publication: &Publication<'a>, budget: &mut Budget) -> Result<Value<'a>> {
+    let encoded = Publisher::split(publication.message.properties()).1;
+    budget.read(encoded.len() * 4)?;
+    let (mut all, mut user, mut pairs) = (Vec::new(), Vec::new(), Vec::new());
+    for property in properties(encoded) {
+        let (name, value) = match property {
+            Property::User(key, value) => {
+                user.push((key.into(), value.into()));
+                pairs.push(Value::object(vec![("key".into(), key.into()), ("value".into(), value.into())])?);
+                continue;
+            }
+            Property::PayloadFormat(is_text) => ("Payload-Format-Indicator", Value::Int(is_text.into())),
+            Property::ContentType(text) => ("Content-Type", text.into()),
+            Property::ResponseTopic(topic) => ("Response-Topic", topic.into()),
+            Property::CorrelationData(bytes) => ("Correlation-Data", Value::Text(Text::Borrowed(bytes))),
+            _ => continue,
+        };
+        all.push((name.into(), value));
+    }
+    all.extend(publication.expires_in.map(|it| ("Message-Expiry-Interval".into(), Value::Int(it.into()))));
+    all.push(("User-Property".into(), Value::object(json::without_repeated_keys(user))?));
+    if !pairs.is_empty() {
+        all.push(("User-Property-Pairs".into(), Value::array(pairs)?));
+    }
+    Value::object(all)
+}
+
+/// `serde_json` reads no value that is nested more than 128 levels deep.
+fn from_json(json: &serde_json::Value) -> Result<Value<'_>, Failure> {
+    use serde_json::Value as Json;
+    match json {
+        Json::Null => Ok(Value::Null),
+        Json::Bool(value) => Ok(Value::Bool(*value)),
+        Json::Number(it) => {
+            it.as_i64().map_or_else(|| Value::float(it.as_f64().unwrap_or(0.0)), |it| Ok(Value::Int(it)))
+        }
+        Json::String(text) => Ok(text.as_str().into()),
+        Json::Array(items) => Value::array(items.iter().map(from_json).collect::<Result<_>>()?),
+        Json::Object(entries) => {
+            let entry = |(key, value)| Ok((String::as_str(key).into(), from_json(value)?));
+            Value::object(entries.iter().map(entry).collect::<Result<_>>()?)
+        }
+    }
+}

@@ -1,0 +1,136 @@
+//! Runs one rule for somebody who tests it, and shows everything that it has made.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use mqtt::codec::{Property, properties};
+use serde::{Deserialize, Serialize};
+use serde_json::Value as Json;
+
+use crate::budget::{Budget, Limits};
+use crate::error::{Mistake, excerpt};
+use crate::input::{Context, Fields, Input};
+use crate::rule::{Destination, Made, Output, Rule};
+use crate::sink::Request;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Report {
+    pub rows: Vec<Json>,
+    pub outputs: Vec<ShownOutput>,
+    /// Whether the message would be refused.
+    pub rejected: bool,
+    /// Why there is no row. They show values of the message.
+    pub reasons: Vec<String>,
+    /// Why the rule has failed. It has no rows then, and only the output of `on_error`.
+    pub error: Option<String>,
+    pub steps: usize,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ShownOutput {
+    /// `republish`, `console`, or `bridge:NAME`.
+    pub action: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub topic: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub qos: Option<u8>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub retain: Option<bool>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub user_properties: Vec<(String, String)>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub path: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key: Option<String>,
+    /// The payload or body, if it is text.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub payload: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub payload_base64: Option<String>,
+}
+
+impl ShownOutput {
+    fn of(Output { destination, message, .. }: &Output) -> Self {
+        let payload = std::str::from_utf8(message.payload()).ok().map(str::to_owned);
+        let payload_base64 = payload.is_none().then(|| STANDARD.encode(message.payload()));
+        let shown = Self { payload, payload_base64, ..Self::default() };
+        match destination {
+            Destination::Console => Self { action: "console".into(), ..shown },
+            Destination::Bridge(name) => {
+                let Request { path, key, .. } = Request::of_output(message).unwrap_or_default();
+                let key = key.map(|key| String::from_utf8_lossy(&key).into_owned());
+                Self { action: format!("bridge:{name}"), path, key, ..shown }
+            }
+            Destination::Subscribers { .. } => {
+                let user =
+                    |it| if let Property::User(name, value) = it { Some((name.into(), value.into())) } else { None };
+                Self {
+                    action: "republish".into(),
+                    topic: Some(message.topic().to_owned()),
+                    qos: Some(message.qos as u8),
+                    retain: Some(message.retain),
+                    user_properties: properties(message.properties()).filter_map(user).collect(),
+                    ..shown
+                }
+            }
+        }
+    }
+}
+
+impl Rule {
+    /// Runs this rule alone, also if it is disabled.
+    #[must_use]
+    pub fn test(&self, input: Input<'_>, limits: Limits) -> Report {
+        if !self.matches(input) {
+            let what = input.event().map_or_else(|| input.topic().to_owned(), crate::Event::topic);
+            return Report { reasons: vec![format!("FROM does not match `{}`", excerpt(&what))], ..Report::default() };
+        }
+        let (mut budget, mut made) = (Budget::new(limits), Made { details: Some(<_>::default()), ..Made::default() });
+        let result = self.run(0, &Fields::new(input, None), &mut budget, &mut made);
+        let ((rows, reasons), report) =
+            (made.details.unwrap_or_default(), Report { steps: budget.used_steps(), ..Report::default() });
+        match result {
+            Ok(0) => Report { reasons, ..report },
+            Ok(_) => Report {
+                rows: rows.iter().filter_map(|row| serde_json::from_slice(row).ok()).collect(),
+                outputs: made.outputs.iter().map(ShownOutput::of).collect(),
+                rejected: self.rejects(),
+                ..report
+            },
+            Err(failure) => Report {
+                outputs: self.failed(0, input, &failure, limits).iter().map(ShownOutput::of).collect(),
+                error: Some(failure.to_string()),
+                ..report
+            },
+        }
+    }
+
+    /// Whether the rule is a FOREACH.
+    #[must_use]
+    pub const fn has_loop(&self) -> bool {
+        self.query.each.is_some()
+    }
+
+    pub(crate) fn check_examples(&self) -> Result<(), Mistake> {
+        for (example, number) in self.definition().examples.iter().zip(1..) {
+            let wrong = |why: String| Mistake::new("examples", format!("example {number}: {why}"));
+            let wanted: Vec<serde_json::Map<String, Json>> = serde_json::from_str(&example.rows)
+                .map_err(|error| wrong(format!("rows is no JSON array of objects: {error}")))?;
+            let fields = [("topic", &example.topic), ("payload", &example.payload)];
+            let fields = fields.into_iter().map(|(name, text)| (name.to_owned(), text.as_str().into())).collect();
+            let report = self
+                .test(Input::Context(&Context { fields, ..Context::default() }.with_defaults(0)), Limits::default());
+            let has = |(row, wanted): (&Json, &serde_json::Map<String, Json>)| {
+                wanted.iter().all(|(key, it)| row.get(key) == Some(it))
+            };
+            if let Some(error) = report.error {
+                return Err(wrong(format!("the rule fails: {error}")));
+            }
+            if report.rows.len() != wanted.len() || !report.rows.iter().zip(&wanted).all(has) {
+                let found: String = Json::from(report.rows).to_string().chars().take(500).collect();
+                return Err(wrong(format!("the rows are {found}: correct the rule or the example")));
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,244 @@
+//! A compiled rule: from one input to its outputs.
+
+use std::sync::Arc;
+
+use mqtt::codec::put_user_property;
+use mqtt::publisher::Publisher;
+use mqtt::{Message, Qos};
+
+use crate::action::{Action, Republished, check_topic, unknown_bridge};
+use crate::budget::{Budget, Limits};
+use crate::definition::Definition;
+use crate::error::{Failure, Mistake, Result, excerpt};
+use crate::evaluate::Evaluation;
+use crate::input::{Fields, Input};
+use crate::query::Query;
+use crate::sink::{SinkKind, Sinks, TOPIC_PREFIX};
+use crate::source::Source;
+use crate::template::Scope;
+use crate::{json, parser};
+
+const MAX_ID: usize = 64;
+const MAX_ACTIONS: usize = 16;
+const MAX_EXAMPLES: usize = 32;
+/// Of a definition as JSON. All nodes store it.
+const MAX_BYTES: usize = 64 << 10;
+
+#[derive(Debug)]
+pub struct Rule {
+    definition: Definition,
+    pub(crate) query: Query,
+    actions: Vec<Action>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Destination {
+    /// The subscribers of its topic. `is_direct` says that no rule runs for it.
+    Subscribers { is_direct: bool },
+    /// The queue of this bridge, which subscribes to its topic.
+    Bridge(Arc<str>),
+    /// The log. The payload is the row.
+    Console,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Output {
+    /// The position of its rule in the set.
+    pub rule: usize,
+    pub destination: Destination,
+    pub message: Message,
+    /// In seconds.
+    pub expires_in: Option<u32>,
+}
+
+/// What one run of a rule has made.
+#[derive(Default)]
+pub(crate) struct Made {
+    pub(crate) outputs: Vec<Output>,
+    /// Only for a report: the rows as JSON, and why there is none.
+    pub(crate) details: Option<(Vec<Vec<u8>>, Vec<String>)>,
+}
+
+impl Rule {
+    /// # Errors
+    /// The first mistake.
+    pub fn compile(definition: Definition, sinks: &Sinks) -> Result<Self, Mistake> {
+        check_sizes(&definition)?;
+        let query = parser::parse(&definition.sql).map_err(|why| Mistake::new("sql", why))?;
+        for source in &query.sources {
+            if let Source::Bridge(name) = source {
+                let kind = sinks.get(name).ok_or_else(|| Mistake::new("sql", unknown_bridge(name, sinks)))?.kind;
+                if kind != SinkKind::Mqtt {
+                    return Err(Mistake::new("sql", format!("`{name}` fetches no messages: name an MQTT bridge")));
+                }
+            }
+        }
+        let parse = |(action, number): (_, usize)| {
+            Action::parse(action, &query, sinks)
+                .map_err(|why| Mistake::new("actions", format!("action {number}: {why}")))
+        };
+        let actions = definition.actions.iter().zip(1..).map(parse).collect::<Result<_, _>>()?;
+        if let Some(topic) = &definition.on_error {
+            let is_plain = !topic.contains("${") && !mqtt::topic::is_delayed(topic);
+            check_topic(topic, topic, &Limits::default()).map_err(|why| Mistake::new("on_error", why.to_string()))?;
+            is_plain
+                .then_some(())
+                .ok_or_else(|| Mistake::new("on_error", "is delayed or has a placeholder: write a fixed topic"))?;
+        }
+        let rule = Self { definition, query, actions };
+        if rule.rejects() && rule.has_events() {
+            return Err(Mistake::new("actions", "an event cannot be rejected: remove `reject`, or the events"));
+        }
+        rule.check_examples().map(|()| rule)
+    }
+
+    #[must_use]
+    pub const fn definition(&self) -> &Definition {
+        &self.definition
+    }
+
+    #[must_use]
+    pub fn id(&self) -> &str {
+        &self.definition.id
+    }
+
+    #[must_use]
+    pub fn sources(&self) -> &[Source] {
+        &self.query.sources
+    }
+
+    #[must_use]
+    pub fn has_events(&self) -> bool {
+        self.sources().iter().any(|source| matches!(source, Source::Event(_)))
+    }
+
+    /// Whether a message is refused if this rule has a row for it.
+    #[must_use]
+    pub fn rejects(&self) -> bool {
+        self.actions.iter().any(|action| matches!(action, Action::Reject))
+    }
+
+    /// Whether FROM names the input.
+    #[must_use]
+    pub fn matches(&self, input: Input<'_>) -> bool {
+        self.sources().iter().any(|source| match source {
+            Source::Topic(filter) => input.event().is_none() && mqtt::topic::matches(filter, input.topic()),
+            Source::Bridge(name) => input.bridge() == Some(name),
+            Source::Event(event) => input.event() == Some(*event),
+        })
+    }
+
+    /// Returns the number of rows. After a failure, `made` may have some of their outputs.
+    pub(crate) fn run<'a>(
+        &'a self,
+        place: usize,
+        fields: &Fields<'a>,
+        budget: &mut Budget,
+        made: &mut Made,
+    ) -> Result<usize> {
+        let (mut rows, reasons) = made.details.as_mut().map(|(rows, reasons)| (rows, reasons)).unzip();
+        Evaluation::new(&self.query, fields, budget, reasons).rows(|row, budget| {
+            if let Some(rows) = &mut rows {
+                let mut text = Vec::new();
+                json::write_object(row, &mut text, &mut Budget::new(budget.limits))?;
+                rows.push(text);
+            }
+            let scope = Scope { row, aliases: &self.query.aliases, fields };
+            for action in self.actions.iter().filter(|action| !matches!(action, Action::Reject)) {
+                budget.output()?;
+                let output = perform(action, place, &scope, budget)?;
+                if output.destination != Destination::Console && !fits(&output.message, budget.limits) {
+                    return Err(Failure::new("an output is larger than mqtt.max_packet_size"));
+                }
+                made.outputs.push(output);
+            }
+            Ok(())
+        })
+    }
+
+    /// The original for `on_error`, with the reason if that fits. An event becomes JSON.
+    pub(crate) fn failed(&self, place: usize, input: Input<'_>, failure: &Failure, limits: Limits) -> Option<Output> {
+        let topic = self.definition.on_error.as_ref()?;
+        let original = input.message().map(|message| Publisher::split(message.properties()).1);
+        let mut properties = original.unwrap_or_default().to_vec();
+        for (name, value) in [("rule", self.id()), ("topic", input.topic()), ("error", &failure.to_string())] {
+            put_user_property(&mut properties, &format!("brokerd-{name}"), value);
+        }
+        let mut message = match (input.payload(), input) {
+            (None, Input::Context(event)) => Message::new(topic, &properties, &serde_json::to_vec(&event.fields).ok()?),
+            (payload, _) => Message::new(topic, &properties, payload.unwrap_or_default()),
+        };
+        if !fits(&message, limits) {
+            message = Message::new(topic, &[], message.payload());
+        }
+        message.qos = input.qos();
+        Some(Output {
+            rule: place,
+            destination: Destination::Subscribers { is_direct: true },
+            message,
+            expires_in: None,
+        })
+    }
+}
+
+/// Other nodes refuse a larger message.
+fn fits(message: &Message, limits: Limits) -> bool {
+    message.properties().len() + message.payload().len() <= limits.max_packet_size
+}
+
+fn perform(action: &Action, rule: usize, scope: &Scope<'_, '_>, budget: &mut Budget) -> Result<Output> {
+    match action {
+        Action::Republish(republish) => {
+            let Republished { message, expires_in, is_direct } =
+                republish.make(scope, budget).map_err(|it| it.within("republish"))?;
+            Ok(Output { rule, destination: Destination::Subscribers { is_direct }, message, expires_in })
+        }
+        Action::Bridge(name, shape) => {
+            let input = scope.fields.input;
+            let (properties, payload) =
+                shape.encode(scope, budget).map_err(|it| it.within(format_args!("bridge {name}")))?;
+            // A bridge keeps the order of each topic, so all events of a client have the same one.
+            let topic = match input.event().and(input.publisher()) {
+                Some(client) => [TOPIC_PREFIX, name, "/", &client.client_id.replace(['+', '#'], "_")].concat(),
+                None => [TOPIC_PREFIX, name, "/", input.topic()].concat(),
+            };
+            if !mqtt::topic::valid_name(&topic) {
+                return Err(Failure::new("the topic is too long for the queue of a bridge"));
+            }
+            let mut message = Message::new(&topic, &properties, &payload);
+            message.qos = Qos::AtLeastOnce;
+            let expires_in = if let Input::Message(original) = input { original.expires_in } else { None };
+            Ok(Output { rule, destination: Destination::Bridge(name.clone()), message, expires_in })
+        }
+        Action::Console | Action::Reject => {
+            let mut row = Vec::new();
+            json::write_object(scope.row, &mut row, budget)?;
+            Ok(Output {
+                rule,
+                destination: Destination::Console,
+                message: Message::new("", &[], &row),
+                expires_in: None,
+            })
+        }
+    }
+}
+
+fn check_sizes(definition: &Definition) -> Result<(), Mistake> {
+    let is_of_id = |byte: u8| byte.is_ascii_alphanumeric() || b"_-".contains(&byte);
+    if !(1..=MAX_ID).contains(&definition.id.len()) || !definition.id.bytes().all(is_of_id) {
+        let why =
+            format!("`{}` is invalid: write 1 to {MAX_ID} characters of A-Z a-z 0-9 _ -", excerpt(&definition.id));
+        return Err(Mistake::new("id", why));
+    }
+    let sizes = [
+        ("actions", definition.actions.len(), MAX_ACTIONS, "actions"),
+        ("examples", definition.examples.len(), MAX_EXAMPLES, "examples"),
+        ("sql", serde_json::to_vec(definition).map_or(0, |json| json.len()), MAX_BYTES, "bytes in all its keys"),
+    ];
+    match sizes.into_iter().find(|(_, size, most, _)| size > most) {
+        Some((key, size, most, unit)) => {
+            Err(Mistake::new(key, format!("the rule has {size} {unit}, but at most {most} are allowed: split it")))
+        }
+        None => Ok(()),
+    }
+}

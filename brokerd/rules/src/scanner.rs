@@ -1,0 +1,139 @@
+//! Reads the words, signs and quoted texts of a rule or a placeholder.
+
+use crate::error::{excerpt, position};
+
+/// The position, the reason and the remedy.
+pub(crate) type Parsed<T> = Result<T, String>;
+
+#[derive(Clone, Copy)]
+pub(crate) struct Scanner<'t> {
+    pub(crate) text: &'t str,
+    /// Behind the last token.
+    pub(crate) end: usize,
+}
+
+pub(crate) enum Number {
+    Int(i64),
+    Float(f64),
+}
+
+fn is_of_name(c: char) -> bool {
+    c.is_alphanumeric() || c == '_'
+}
+
+impl<'t> Scanner<'t> {
+    pub(crate) const fn new(text: &'t str, end: usize) -> Self {
+        Self { text, end }
+    }
+
+    /// The text from the next token on.
+    pub(crate) fn rest(&self) -> &'t str {
+        let is_blank = |c: char| c.is_whitespace() || c == '\u{feff}';
+        let mut rest = self.text[self.end..].trim_start_matches(is_blank);
+        while let Some(comment) = rest.strip_prefix("--") {
+            rest = comment.split_once('\n').map_or("", |(_, rest)| rest).trim_start_matches(is_blank);
+        }
+        rest
+    }
+
+    /// Where the next token begins.
+    pub(crate) fn at(&self) -> usize {
+        self.text.len() - self.rest().len()
+    }
+
+    pub(crate) fn wrong(&self, at: usize, why: impl std::fmt::Display) -> String {
+        format!("{}: {why}", position(self.text, at))
+    }
+
+    pub(crate) fn expected(&self, what: &str) -> String {
+        let found = match self.rest().split_whitespace().next() {
+            Some(token) => format!("`{}`", excerpt(token)),
+            None => "the end".to_owned(),
+        };
+        self.wrong(self.at(), format_args!("expected {what}, but found {found}"))
+    }
+
+    pub(crate) fn sign(&mut self, sign: &str) -> bool {
+        let is_next = self.rest().starts_with(sign);
+        if is_next {
+            self.end = self.at() + sign.len();
+        }
+        is_next
+    }
+
+    pub(crate) fn expect(&mut self, sign: &str) -> Parsed<()> {
+        if self.sign(sign) { Ok(()) } else { Err(self.expected(&format!("`{sign}`"))) }
+    }
+
+    pub(crate) fn peek_word(&self) -> &'t str {
+        let rest = self.rest();
+        &rest[..rest.find(|c| !is_of_name(c)).unwrap_or(rest.len())]
+    }
+
+    pub(crate) fn word(&mut self) -> Option<&'t str> {
+        Some(self.peek_word()).filter(|word| !word.is_empty() && self.sign(word))
+    }
+
+    pub(crate) fn keyword(&mut self, keyword: &str) -> bool {
+        self.peek_word().eq_ignore_ascii_case(keyword) && self.word().is_some()
+    }
+
+    /// Text in these quotes. It has no escapes, but two quotes stand for one.
+    pub(crate) fn quoted(&mut self, quote: char) -> Parsed<Option<String>> {
+        let (begin, mut text) = (self.at(), String::new());
+        let Some(mut rest) = self.rest().strip_prefix(quote) else { return Ok(None) };
+        loop {
+            let unclosed = || self.wrong(begin, format_args!("this text has no end: add {quote}"));
+            let (part, after) = rest.split_once(quote).ok_or_else(unclosed)?;
+            text.push_str(part);
+            let Some(more) = after.strip_prefix(quote) else {
+                self.end = self.text.len() - after.len();
+                return Ok(Some(text));
+            };
+            text.push(quote);
+            rest = more;
+        }
+    }
+
+    /// Text in either kind of quotes.
+    pub(crate) fn any_quoted(&mut self) -> Parsed<Option<String>> {
+        self.quoted('\'')?.map_or_else(|| self.quoted('"'), |text| Ok(Some(text)))
+    }
+
+    /// A key of an object: a word, or any text in quotes.
+    pub(crate) fn key(&mut self) -> Parsed<Box<str>> {
+        let key = self.any_quoted()?.map(Box::from).or_else(|| self.word().map(Box::from));
+        key.ok_or_else(|| self.expected("a name"))
+    }
+
+    /// A dot before a key, but not the two dots of a range.
+    pub(crate) fn dot(&mut self) -> bool {
+        !self.rest().starts_with("..") && self.sign(".")
+    }
+
+    /// A number, with its minus sign.
+    pub(crate) fn number(&mut self) -> Parsed<Option<Number>> {
+        let (begin, rest) = (self.at(), self.rest());
+        let digits = |from: usize| from + rest[from..].bytes().take_while(u8::is_ascii_digit).count();
+        let after = |end: usize, prefix: &str| {
+            let from = rest[end..].starts_with(prefix).then_some(end + prefix.len())?;
+            Some(digits(from)).filter(|end| *end > from)
+        };
+        let Some(whole) = after(0, "-").or_else(|| after(0, "")) else { return Ok(None) };
+        let end = after(whole, ".").unwrap_or(whole);
+        let end = ["e", "E", "e-", "E-", "e+", "E+"].into_iter().find_map(|it| after(end, it)).unwrap_or(end);
+        let (text, is_float) = (&rest[..end], end > whole);
+        let number = match is_float {
+            true => text.parse().ok().filter(|number: &f64| number.is_finite()).map(Number::Float),
+            false => text.parse().ok().map(Number::Int),
+        };
+        self.end = begin + end;
+        match number {
+            _ if rest[end..].starts_with(is_of_name) => {
+                Err(self.wrong(begin, "this is no number: write it in decimal"))
+            }
+            None => Err(self.wrong(begin, "this number does not fit into 64 bits: write a smaller one")),
+            number => Ok(number),
+        }
+    }
+}

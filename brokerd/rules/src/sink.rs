@@ -1,0 +1,243 @@
+//! What a bridge sends to a webhook, a database or Kafka: its templates, and how their result waits in its queue.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use mqtt::Message;
+use mqtt::codec::{Property, properties, put_user_property};
+
+use crate::budget::{Budget, Limits};
+use crate::error::{Failure, Mistake, Result};
+use crate::input::{Fields, Input, Publication};
+use crate::json;
+use crate::query::Query;
+use crate::template::{Purpose, Scope, Template};
+
+/// An output for the bridge NAME has the topic `$rule/NAME/TOPIC`, where TOPIC is that of the original.
+pub const TOPIC_PREFIX: &str = "$rule/";
+const PATH: &str = "path";
+const CORRELATION_DATA: u8 = 0x09;
+/// Of a path or a key. Most HTTP servers refuse longer paths.
+const MAX_LENGTH: usize = 8 << 10;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SinkKind {
+    Http,
+    Postgres,
+    Kafka,
+    /// It takes no rows.
+    Mqtt,
+}
+
+impl SinkKind {
+    /// The word before the colon in an action.
+    #[must_use]
+    pub const fn word(self) -> &'static str {
+        match self {
+            Self::Http => "http",
+            Self::Postgres => "postgres",
+            Self::Kafka => "kafka",
+            Self::Mqtt => "mqtt",
+        }
+    }
+
+    /// Also understands the words of EMQX.
+    #[must_use]
+    pub fn named(word: &str) -> Option<Self> {
+        match word {
+            "http" | "webhook" => Some(Self::Http),
+            "postgres" | "postgresql" | "pgsql" | "timescale" => Some(Self::Postgres),
+            "kafka" | "kafka_producer" => Some(Self::Kafka),
+            "mqtt" => Some(Self::Mqtt),
+            _ => None,
+        }
+    }
+}
+
+/// A bridge, as far as rules need it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Sink {
+    pub kind: SinkKind,
+    pub shape: Arc<Shape>,
+}
+
+/// By the names of the bridges.
+pub type Sinks = BTreeMap<String, Sink>;
+
+/// How messages become requests.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Format {
+    /// A batch is a JSON array.
+    #[default]
+    Array,
+    /// One request for each message.
+    Single,
+    /// A batch has a line for each message.
+    Lines,
+}
+
+impl Format {
+    #[must_use]
+    pub fn named(word: &str) -> Option<Self> {
+        [("array", Self::Array), ("single", Self::Single), ("lines", Self::Lines)]
+            .into_iter()
+            .find(|it| it.0 == word)
+            .map(|it| it.1)
+    }
+}
+
+/// The keys of a bridge that shape its messages.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ShapeText<'t> {
+    pub body: Option<&'t str>,
+    pub path: Option<&'t str>,
+    pub key: Option<&'t str>,
+    /// By default, a webhook with a template gets single messages.
+    pub format: Option<Format>,
+    /// The header `Content-Type`, if it is set.
+    pub content_type: Option<&'t str>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Shape {
+    pub format: Format,
+    body: Option<Template>,
+    path: Option<Template>,
+    key: Option<Template>,
+}
+
+/// One message for the target of a bridge.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Request {
+    /// `None` for the bridge's usual JSON.
+    pub body: Option<Vec<u8>>,
+    /// Follows the path of the address.
+    pub path: Option<String>,
+    pub key: Option<Vec<u8>>,
+}
+
+impl Shape {
+    /// # Errors
+    /// A template has a mistake, or does not fit the kind of the bridge or its format.
+    pub fn new(kind: SinkKind, text: ShapeText<'_>) -> Result<Self, Mistake> {
+        let is_http = kind == SinkKind::Http;
+        let unused = [
+            ("body", text.body.is_some() && kind == SinkKind::Mqtt, "webhooks, PostgreSQL and Kafka"),
+            ("path", text.path.is_some() && !is_http, "webhooks"),
+            ("format", text.format.is_some() && !is_http, "webhooks"),
+            ("key", text.key.is_some() && kind != SinkKind::Kafka, "Kafka"),
+        ];
+        if let Some((key, _, whom)) = unused.into_iter().find(|(_, is_unused, _)| *is_unused) {
+            return Err(Mistake::new(key, format!("is only for {whom}: remove it")));
+        }
+        let is_single = kind == SinkKind::Kafka || is_http && (text.body.is_some() || text.path.is_some());
+        let format = text.format.unwrap_or(if is_single { Format::Single } else { Format::Array });
+        let is_form = text.content_type.is_some_and(|it| it.starts_with("application/x-www-form-urlencoded"));
+        let of_body = match format {
+            Format::Lines => Purpose::Line,
+            Format::Single if is_form => Purpose::Url,
+            Format::Single | Format::Array => Purpose::Body,
+        };
+        let parse = |key, text: Option<&str>, purpose| {
+            text.map(|text| Template::parse(text, purpose).map_err(|why| Mistake::new(key, why))).transpose()
+        };
+        let (body, key) = (parse("body", text.body, of_body)?, parse("key", text.key, Purpose::Body)?);
+        let shape = Self { format, body, key, path: parse("path", text.path, Purpose::Url)? };
+        if format == Format::Array && !shape.is_json() {
+            return Err(Mistake::new("body", "is an element of a JSON array: write JSON, as in {\"t\": ${payload.t}}"));
+        }
+        let is_of_url =
+            |text: &str| text.starts_with(['/', '?']) && text.bytes().all(|it| it.is_ascii_graphic() && it != b'#');
+        match (text.path, &shape.path) {
+            (Some(text), _) if !is_of_url(text) => {
+                Err(Mistake::new("path", "must begin with / or ?, and have no space and no #: encode them, as in %20"))
+            }
+            (_, Some(_)) if format != Format::Single => {
+                Err(Mistake::new("path", "is only for format = \"single\": write a fixed path into the address"))
+            }
+            _ => Ok(shape),
+        }
+    }
+
+    #[must_use]
+    pub fn is_json(&self) -> bool {
+        self.body.as_ref().is_none_or(|body| body.is_json)
+    }
+
+    /// Refuses a placeholder that no message has, for a bridge that also sends messages without a rule.
+    ///
+    /// # Errors
+    /// The first such placeholder.
+    pub fn check_for_messages(&self) -> Result<(), Mistake> {
+        self.check_names(None)
+    }
+
+    pub(crate) fn check_names(&self, query: Option<&Query>) -> Result<(), Mistake> {
+        [("body", &self.body), ("path", &self.path), ("key", &self.key)].into_iter().try_for_each(|(key, template)| {
+            template.as_ref().map_or(Ok(()), |it| it.check_names(query).map_err(|why| Mistake::new(key, why)))
+        })
+    }
+
+    /// Shapes a message that no rule has sent, as `SELECT *` would.
+    ///
+    /// # Errors
+    /// A value does not fit its place.
+    pub fn request(&self, publication: &Publication<'_>) -> Result<Request> {
+        if self.body.is_none() && self.path.is_none() && self.key.is_none() {
+            return Ok(Request::default());
+        }
+        let max_packet_size = publication.message.heap_size().max(Limits::default().max_packet_size);
+        let mut budget = Budget::new(Limits { max_packet_size, ..Limits::default() });
+        let fields = Fields::new(Input::Message(publication), None);
+        self.render(&Scope { row: &fields.all(&mut budget)?, aliases: &[], fields: &fields }, &mut budget)
+    }
+
+    fn render(&self, scope: &Scope<'_, '_>, budget: &mut Budget) -> Result<Request> {
+        let mut render = |name: &str, template: &Option<Template>, most: usize| {
+            let Some(template) = template else { return Ok(None) };
+            match template.render(scope, budget) {
+                Ok(text) if text.len() > most => Err(Failure::new(format!("{name} has more than {most} bytes"))),
+                text => text.map(Some).map_err(|failure| failure.within(name)),
+            }
+        };
+        let (body, key) = (render("body", &self.body, usize::MAX)?, render("key", &self.key, MAX_LENGTH)?);
+        let path = render("path", &self.path, MAX_LENGTH)?.map(|path| String::from_utf8_lossy(&path).into_owned());
+        let segments = path.iter().flat_map(|path| path.split('?').take(1)).flat_map(|path| path.split('/'));
+        if segments.into_iter().any(|segment| matches!(segment, "." | "..")) {
+            return Err(Failure::new("path: a segment is `.` or `..`, which would lead to another path"));
+        }
+        Ok(Request { body, path, key })
+    }
+
+    /// The properties and the payload under which a row waits in the queue.
+    pub(crate) fn encode(&self, scope: &Scope<'_, '_>, budget: &mut Budget) -> Result<(Vec<u8>, Vec<u8>)> {
+        let (Request { body, path, key }, mut properties) = (self.render(scope, budget)?, Vec::new());
+        scope.fields.input.publisher().into_iter().for_each(|publisher| publisher.encode(&mut properties));
+        path.iter().for_each(|path| put_user_property(&mut properties, PATH, path));
+        if let Some(key) = key {
+            crate::action::put_binary(&mut properties, CORRELATION_DATA, &key)?;
+        }
+        let row = || {
+            let mut row = Vec::with_capacity(256);
+            json::write_object(scope.row, &mut row, budget).map(|()| row)
+        };
+        Ok((properties, body.map_or_else(row, Ok)?))
+    }
+}
+
+impl Request {
+    /// Reads an output of a rule from the queue of a bridge. `None` for any other message.
+    #[must_use]
+    pub fn of_output(message: &Message) -> Option<Self> {
+        message.topic_bytes().starts_with(TOPIC_PREFIX.as_bytes()).then_some(())?;
+        let mut request = Self { body: Some(message.payload().to_vec()), ..Self::default() };
+        for property in properties(message.properties()) {
+            match property {
+                Property::User(PATH, path) => request.path = Some(path.to_owned()),
+                Property::CorrelationData(key) => request.key = Some(key.to_vec()),
+                _ => {}
+            }
+        }
+        Some(request)
+    }
+}

@@ -1,0 +1,97 @@
+//! The sources after FROM.
+
+use mqtt::topic;
+
+use crate::error::excerpt;
+
+pub(crate) const BRIDGES: &str = "$bridges/mqtt:";
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Source {
+    /// A topic filter.
+    Topic(String),
+    /// The messages that the MQTT bridge with this name fetches.
+    Bridge(String),
+    Event(Event),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Event {
+    Connected,
+    Disconnected,
+    Subscribed,
+    Unsubscribed,
+}
+
+impl Event {
+    pub const ALL: [Self; 4] = [Self::Connected, Self::Disconnected, Self::Subscribed, Self::Unsubscribed];
+
+    /// The value of the field `event`.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Connected => "client.connected",
+            Self::Disconnected => "client.disconnected",
+            Self::Subscribed => "session.subscribed",
+            Self::Unsubscribed => "session.unsubscribed",
+        }
+    }
+
+    /// Understands `client.connected`, `client_connected` and `client/connected`.
+    #[must_use]
+    pub fn named(name: &str) -> Option<Self> {
+        let (subject, verb) = name.split_once(['.', '_', '/'])?;
+        Self::ALL.into_iter().find(|event| event.name().split_once('.') == Some((subject, verb)))
+    }
+
+    #[must_use]
+    pub fn topic(self) -> String {
+        format!("$events/{}", self.name().replace('.', "/"))
+    }
+}
+
+impl Source {
+    /// A filter for events may stand for several.
+    pub(crate) fn parse(text: &str) -> Result<Vec<Self>, String> {
+        let shown = excerpt(text);
+        if !topic::valid_filter(text) {
+            return Err(format!(
+                "`{shown}` is not a topic filter: `+` and `#` must fill a level, and `#` must be the last"
+            ));
+        }
+        if let Some(name) = text.strip_prefix(BRIDGES) {
+            return Ok(vec![Self::Bridge(name.to_owned())]);
+        }
+        let remedy = match text.split('/').next().unwrap_or_default() {
+            "$events" => {
+                let is_meant = |event: &Event| {
+                    let older = format!("$events/{}", event.name().replace('.', "_"));
+                    topic::matches(text, &event.topic()) || topic::matches(text, &older)
+                };
+                let events: Vec<Self> = Event::ALL.into_iter().filter(is_meant).map(Self::Event).collect();
+                if !events.is_empty() {
+                    return Ok(events);
+                }
+                &format!("the events are {}", Event::ALL.map(Event::topic).join(", "))
+            }
+            "$bridges" | "$sources" => "write \"$bridges/mqtt:NAME\" for the messages that a bridge fetches",
+            "$presence" => "write \"$events/#\" for the events of clients",
+            "$delayed" => "name the topic to which the message is published when it is due",
+            "$share" | "$queue" | "$exclusive" => "remove the prefix, because only one node runs a rule for a message",
+            "$SYS" | "$rule" => "forward these topics with a bridge",
+            _ => return Ok(vec![Self::Topic(text.to_owned())]),
+        };
+        Err(format!("no rule runs for `{shown}`: {remedy}"))
+    }
+}
+
+/// As it is written after FROM.
+impl std::fmt::Display for Source {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Topic(filter) => f.write_str(filter),
+            Self::Bridge(name) => write!(f, "{BRIDGES}{name}"),
+            Self::Event(event) => f.write_str(&event.topic()),
+        }
+    }
+}

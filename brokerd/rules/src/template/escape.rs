@@ -1,0 +1,100 @@
+//! Writes a value so that it cannot leave its place in a template.
+
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
+
+use super::Scope;
+use super::places::Place;
+use crate::budget::Budget;
+use crate::error::{Failure, Result};
+use crate::json;
+use crate::value::{Value, utf8};
+
+/// All but the unreserved characters of RFC 3986.
+const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+
+pub(super) fn write(
+    place: Place,
+    value: &Value<'_>,
+    scope: &Scope<'_, '_>,
+    out: &mut Vec<u8>,
+    budget: &mut Budget,
+) -> Result<()> {
+    match (place, value) {
+        (Place::Json, Value::Text(text)) => return write_json_text(utf8(text)?, out, budget),
+        (Place::Json, _) | (Place::JsonString, Value::Missing | Value::Text(_)) => {
+            return json::write(value, out, budget);
+        }
+        (Place::InJsonString, _) => {}
+        (_, Value::Missing) => return Err(Failure::new("the value is missing: test for it, or use coalesce")),
+        (Place::Text, _) => return json::write_plain(value, out, budget),
+        _ => {}
+    }
+    let begin = out.len();
+    json::write_plain(value, out, budget)?;
+    let plain = out.split_off(begin);
+    match place {
+        Place::JsonString | Place::InJsonString => {
+            json::write_string(utf8(&plain)?, out, budget)?;
+            if place == Place::InJsonString {
+                out.remove(begin);
+                out.pop();
+            }
+        }
+        Place::Url => percent_encode(&plain, RESERVED).for_each(|part| out.extend_from_slice(part.as_bytes())),
+        Place::Topic if plain.contains(&b'/') && is_name_of_client(&plain, scope) => {
+            return Err(Failure::new("the client id or user name contains `/`, and would add a level"));
+        }
+        Place::Text | Place::Json | Place::Topic => out.extend(&plain),
+        _ if plain.iter().any(|byte| matches!(byte, b'\r' | b'\n')) => {
+            return Err(Failure::new("the value contains a line break"));
+        }
+        Place::Line => out.extend(&plain),
+        _ => write_line_protocol(place, value, utf8(&plain)?, out)?,
+    }
+    budget.build((out.len() - begin).saturating_sub(plain.len()))
+}
+
+/// Valid JSON goes in as it is, and other text becomes a string.
+fn write_json_text(text: &str, out: &mut Vec<u8>, budget: &mut Budget) -> Result<()> {
+    budget.read(text.len())?;
+    if !json::is_valid(text) {
+        return json::write_string(text, out, budget);
+    }
+    // Its line breaks are outside of strings, and would split a line.
+    budget
+        .build(text.len())
+        .map(|()| out.extend(text.bytes().map(|it| if matches!(it, b'\r' | b'\n') { b' ' } else { it })))
+}
+
+fn is_name_of_client(text: &[u8], scope: &Scope<'_, '_>) -> bool {
+    let publisher = scope.fields.input.publisher();
+    publisher.is_some_and(|it| [Some(it.client_id), it.username].into_iter().flatten().any(|it| it.as_bytes() == text))
+}
+
+fn write_line_protocol(place: Place, value: &Value<'_>, text: &str, out: &mut Vec<u8>) -> Result<()> {
+    let is_number = || Value::parse_number(text.as_bytes()).is_some() && !text.starts_with('+');
+    let (special, quote): (&[u8], &[u8]) = match (place, value) {
+        (Place::InFieldString, _) => (b"\"\\", b""),
+        (_, Value::Null) => return Err(Failure::new("line protocol has no null: test for it in WHERE")),
+        (Place::Field, _) if is_number() || matches!(text, "true" | "false") => (b"", b""),
+        (Place::Field, _) => (b"\"\\", b"\""),
+        (Place::Number, _) if is_number() => (b"", b""),
+        (Place::Number, _) => return Err(value.is_not("a number")),
+        // Not all versions of InfluxDB can escape a backslash here.
+        _ if text.contains('\\') || text.chars().any(char::is_control) => {
+            return Err(Failure::new(
+                "a name or tag of line protocol cannot contain a backslash or a control character",
+            ));
+        }
+        (Place::Measurement, _) if text.starts_with('#') => return Err(Failure::new("`#` would begin a comment")),
+        (Place::Measurement, _) => (b", ", b""),
+        _ => (b",= ", b""),
+    };
+    out.extend(quote);
+    for byte in text.bytes() {
+        out.extend(special.contains(&byte).then_some(b'\\'));
+        out.push(byte);
+    }
+    out.extend(quote);
+    Ok(())
+}

@@ -1,0 +1,206 @@
+//! Text with placeholders such as `${payload.celsius}`. Where a placeholder stands decides how its value is escaped, so text
+//! from a device stays text.
+
+mod escape;
+mod places;
+
+use self::places::Place;
+use crate::budget::Budget;
+use crate::error::{Result, excerpt, suggestion};
+use crate::evaluate::element;
+use crate::input::{Fields, field_names};
+use crate::query::Query;
+use crate::scanner::{Number, Parsed, Scanner};
+use crate::value::{Entry, Value, find};
+
+const MAX_TEXT: usize = 16 << 10;
+
+/// What the result of a template is for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    /// JSON if the template is JSON, and else any text.
+    Body,
+    /// The same on one line. It may also be InfluxDB's line protocol.
+    Line,
+    /// A path with a query, or a form.
+    Url,
+    Topic,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Template {
+    parts: Vec<Part>,
+    /// The text after the last placeholder.
+    end: String,
+    pub(crate) is_json: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Part {
+    before: String,
+    /// Empty for the whole row.
+    path: Vec<Key>,
+    /// As it is written.
+    shown: String,
+    place: Place,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Key {
+    Name(Box<str>),
+    Index(i64),
+}
+
+/// The values for a template: a row, and behind it the fields of the message.
+pub(crate) struct Scope<'s, 'a> {
+    pub(crate) row: &'s [Entry<'a>],
+    /// The names that hide fields of the message.
+    pub(crate) aliases: &'s [Box<str>],
+    pub(crate) fields: &'s Fields<'a>,
+}
+
+impl Template {
+    pub(crate) fn parse(text: &str, purpose: Purpose) -> Parsed<Self> {
+        if text.len() > MAX_TEXT {
+            return Err(format!("has {} bytes, but at most {MAX_TEXT} are allowed: shorten it", text.len()));
+        }
+        let text = if purpose == Purpose::Line { text.trim() } else { text };
+        let (mut template, mut at) = (Self { parts: Vec::new(), end: String::new(), is_json: false }, 0);
+        while let Some(begin) = text[at..].find("${").map(|found| at + found) {
+            template.end += &text[at..begin];
+            let mut scanner = Scanner::new(text, begin + 2);
+            if scanner.sign("$}") {
+                template.end.push('$');
+            } else {
+                let path = path(&mut scanner).map_err(|why| why + ": write ${a.b}, or ${$} for a dollar sign")?;
+                let (before, shown) = (std::mem::take(&mut template.end), excerpt(&text[begin..scanner.end]));
+                template.parts.push(Part { before, path, shown, place: Place::Text });
+            }
+            at = scanner.end;
+        }
+        template.end += &text[at..];
+        places::assign(&mut template, purpose)?;
+        Ok(template)
+    }
+
+    /// The text before the first placeholder.
+    pub(crate) fn prefix(&self) -> &str {
+        self.parts.first().map_or(&self.end, |part| &part.before)
+    }
+
+    /// The text with 1 for each placeholder.
+    pub(crate) fn example(&self) -> String {
+        self.parts.iter().flat_map(|part| [&*part.before, "1"]).chain([&*self.end]).collect()
+    }
+
+    pub(crate) const fn is_constant(&self) -> bool {
+        self.parts.is_empty()
+    }
+
+    /// Whether the template is one placeholder.
+    pub(crate) fn is_value(&self) -> bool {
+        matches!(&self.parts[..], [part] if part.before.is_empty()) && self.end.is_empty()
+    }
+
+    /// Refuses a name that neither the query nor a message has. `None` stands for `SELECT *`.
+    pub(crate) fn check_names(&self, query: Option<&Query>) -> Parsed<()> {
+        let known = || query.into_iter().flat_map(Query::names).chain(field_names().map(|name| name as &str));
+        for part in &self.parts {
+            if let Some(Key::Name(name)) = part.path.first()
+                && known().all(|known| known != &**name)
+            {
+                let remedy = suggestion(name, known(), &format!("select it, or write ${{payload.{}}}", excerpt(name)));
+                return Err(format!("`{}` is no field of the rule or the message: {remedy}", part.shown));
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) fn render(&self, scope: &Scope<'_, '_>, budget: &mut Budget) -> Result<Vec<u8>> {
+        let mut out = Vec::with_capacity(self.end.len() + 128);
+        for part in &self.parts {
+            budget.build(part.before.len())?;
+            out.extend_from_slice(part.before.as_bytes());
+            let written = match part.place {
+                Place::Text | Place::Line | Place::Json if part.path.is_empty() => {
+                    crate::json::write_object(scope.row, &mut out, budget)
+                }
+                place => {
+                    scope.get(&part.path, budget).and_then(|it| escape::write(place, &it, scope, &mut out, budget))
+                }
+            };
+            written.map_err(|failure| failure.within(format_args!("`{}`", part.shown)))?;
+        }
+        budget.build(self.end.len())?;
+        out.extend_from_slice(self.end.as_bytes());
+        Ok(out)
+    }
+
+    /// Like [`Self::render`], but one placeholder keeps its type, and may be missing.
+    pub(crate) fn value<'a>(&self, scope: &Scope<'_, 'a>, budget: &mut Budget) -> Result<Value<'a>> {
+        if self.is_value() {
+            scope.get(&self.parts[0].path, budget)
+        } else {
+            self.render(scope, budget).map(Value::copied)
+        }
+    }
+}
+
+fn path(scanner: &mut Scanner<'_>) -> Parsed<Vec<Key>> {
+    if scanner.dot() && scanner.sign("}") {
+        return Ok(Vec::new());
+    }
+    let mut path = vec![Key::Name(key(scanner)?)];
+    while !scanner.sign("}") {
+        if scanner.dot() {
+            path.push(Key::Name(key(scanner)?));
+        } else if scanner.sign("[") {
+            let before = *scanner;
+            let Some(Number::Int(index @ (..=-1 | 1..))) = scanner.number()? else {
+                return Err(before.expected("a position from 1"));
+            };
+            scanner.expect("]")?;
+            path.push(Key::Index(index));
+        } else {
+            return Err(scanner.expected("`}`"));
+        }
+    }
+    Ok(path)
+}
+
+/// A placeholder has no subtraction, so its keys may have dashes.
+fn key(scanner: &mut Scanner<'_>) -> Parsed<Box<str>> {
+    let mut key = String::from(scanner.key()?);
+    while scanner.text[scanner.end..].starts_with('-') && scanner.sign("-") {
+        key = key + "-" + scanner.word().unwrap_or_default();
+    }
+    Ok(key.into())
+}
+
+impl<'a> Scope<'_, 'a> {
+    /// `${payload}`, unless the row has only parts of the payload.
+    pub(crate) fn payload(&self, budget: &mut Budget) -> Result<Value<'a>> {
+        let renamed = find(self.row, b"payload").filter(|_| self.aliases.iter().any(|alias| &**alias == "payload"));
+        renamed.cloned().map_or_else(|| self.fields.get("payload", budget), Ok)
+    }
+
+    fn get(&self, path: &[Key], budget: &mut Budget) -> Result<Value<'a>> {
+        budget.visit(8 + self.row.len() + path.len())?;
+        let [Key::Name(name), rest @ ..] = path else { return Value::object(self.row.to_vec()) };
+        let of_row = find(self.row, name.as_bytes()).map(|value| self.follow(value.clone(), rest, budget));
+        match of_row.transpose()? {
+            Some(value) if !value.is_missing() || self.aliases.contains(name) => Ok(value),
+            _ if &**name == "payload" && !rest.is_empty() => {
+                self.follow(self.fields.payload_json(budget)?, rest, budget)
+            }
+            _ => self.follow(self.fields.get(name, budget)?, rest, budget),
+        }
+    }
+
+    fn follow(&self, value: Value<'a>, path: &[Key], budget: &mut Budget) -> Result<Value<'a>> {
+        path.iter().try_fold(value, |value, key| match key {
+            Key::Name(name) => self.fields.key(&value, name.as_bytes(), budget),
+            Key::Index(index) => Ok(element(&self.fields.decoded(value, budget)?, *index)),
+        })
+    }
+}
