@@ -15,8 +15,8 @@ pub mod sys;
 
 pub use brokerd_access::{access, identities};
 pub use brokerd_base::{
-    alarms, audit, config, datadir, limits, metrics, notify, overload, registry, retain, router, shutdown, sockets,
-    telemetry, tickets, time, trace,
+    alarms, audit, config, datadir, limits, metrics, notify, overload, registry, retain, router, rulebook, shutdown,
+    sockets, telemetry, tickets, time, trace,
 };
 pub use brokerd_cluster::cluster;
 pub use brokerd_engine::{listener, transport, worker};

@@ -14,6 +14,7 @@ pub mod overload;
 pub mod registry;
 pub mod retain;
 pub mod router;
+pub mod rulebook;
 pub mod shutdown;
 pub mod sockets;
 mod tasks;

@@ -101,6 +101,12 @@ metrics! {
     DroppedNoSubscribers = "messages.dropped.no_subscribers": "Messages without a subscriber",
     StoreRefused = "messages.dropped.not_kept": "Messages that the store refused or had no space for",
     QueueRefused = "messages.dropped.refused": "Messages refused because of a full queue with when_full = \"refuse\"",
+    DroppedRejected = "messages.dropped.rejected": "Messages refused by a rule with the action reject",
+    RulesMatched = "rules.matched": "Runs of rules, for messages and events that their FROM names",
+    RulesFailed = "rules.failed": "Runs of rules that failed, and so had no outputs",
+    RulesOutputs = "rules.outputs": "Messages that rules have republished or queued for bridges",
+    RulesOutputsDropped = "rules.outputs.dropped": "Outputs of rules that were refused, for lack of space or of a majority",
+    RulesDeferred = "rules.deferred": "Times that a client's packets waited for the next turn, because its rules took 100,000 steps",
     PresenceEvents = "messages.presence": "Client events published under $presence",
     StoreLost = "delivery.dropped.not_found": "Queued messages missing from the store",
     DroppedDelayedFull = "messages.dropped.delayed_full":

@@ -6,6 +6,6 @@ pub mod worker;
 
 use brokerd_access::access;
 use brokerd_base::{
-    BackgroundThread, alarms, blocking, boxed, config, limits, metrics, overload, registry, retain, router, sockets,
-    tickets, time, trace,
+    BackgroundThread, alarms, blocking, boxed, config, limits, metrics, overload, registry, retain, router, rulebook,
+    sockets, tickets, time, trace,
 };

@@ -15,7 +15,7 @@ use super::link::{Link, message_of};
 use super::queue::{self, Queue};
 use super::remote::Remote;
 use super::runner::Runner;
-use super::target::{Progress, Sink};
+use super::target::{Answer, Progress, Sink};
 use crate::registry::Boxed;
 use crate::time::wall_millis;
 use crate::worker::DEAD_LETTERS;
@@ -41,7 +41,7 @@ enum Done {
     Connected(Connection),
     /// With whether the target has answered.
     NotConnected(Failure, bool),
-    Put(Box<Sink>, Vec<u64>, Vec<Result<(), Failure>>),
+    Put(Box<Sink>, Vec<Answer>),
     Queue(Result<Box<(Queue, Vec<Note>)>, Failure>),
     DeadLetters(Result<Box<Link>, Failure>),
     Stored(Vec<u128>, bool),
@@ -213,7 +213,7 @@ impl<'r> Driver<'r> {
                         remote.publish_state(bridge, b"1");
                         remote.terms(bridge)
                     }
-                    Connection::Sink(_) => perform::TERMS_OF_SINK,
+                    Connection::Sink(_) => perform::terms_of_sink(bridge),
                 };
                 self.target = Target::Ready(connection);
                 self.machine.connected(terms);
@@ -222,7 +222,7 @@ impl<'r> Driver<'r> {
                 self.target = Target::None;
                 self.machine.connect_failed(failure, is_answer);
             }
-            Done::Put(sink, numbers, results) => self.finish_batch(sink, &numbers, results),
+            Done::Put(sink, answers) => self.finish_batch(sink, answers),
             Done::Queue(Ok(opened)) => {
                 let (queue, notes) = *opened;
                 self.machine.queue_opened(queue.terms(), notes);
@@ -245,13 +245,11 @@ impl<'r> Driver<'r> {
         }
     }
 
-    /// `results` has one entry for the whole batch, or one for each message.
-    fn finish_batch(&mut self, sink: Box<Sink>, numbers: &[u64], results: Vec<Result<(), Failure>>) {
-        let broken = results.iter().find_map(|result| result.clone().err()).filter(|_| sink.is_broken());
+    fn finish_batch(&mut self, sink: Box<Sink>, answers: Vec<Answer>) {
+        let broken = answers.iter().find_map(|answer| answer.result.clone().err()).filter(|_| sink.is_broken());
         self.target = Target::Ready(Connection::Sink(sink));
-        let each = if results.len() == 1 { numbers.len() } else { 1 };
-        for (numbers, result) in numbers.chunks(each).zip(results) {
-            self.machine.answered(numbers, result);
+        for Answer { numbers, result } in answers {
+            self.machine.answered(&numbers, result);
         }
         if let Some(failure) = broken.filter(|_| self.machine.is_connected()) {
             self.lose_target(failure);

@@ -50,6 +50,7 @@ pub type IsHere = Arc<dyn Fn(Arc<str>) -> Boxed<'static, bool> + Send + Sync>;
 
 /// What all bridges use of this node.
 struct Shared {
+    node: String,
     workers: Workers,
     retained: Arc<Retained>,
     time: NodeClock,
@@ -79,8 +80,18 @@ pub struct Bridges {
     /// Starts with the first bridge.
     thread: OnceLock<BackgroundThread>,
     running: Mutex<Vec<Arc<Running>>>,
-    /// Held while bridges start or stop. True once the node stops.
-    has_stopped: tokio::sync::Mutex<bool>,
+    /// Held while bridges start or stop.
+    configured: tokio::sync::Mutex<Configured>,
+    /// Runs while there are event rules.
+    of_events: Bridge,
+}
+
+#[derive(Default)]
+enum Configured {
+    #[default]
+    NotYet,
+    With(Vec<Bridge>),
+    Stopped,
 }
 
 impl Bridges {
@@ -95,8 +106,10 @@ impl Bridges {
     ) -> Arc<Self> {
         let (workers, listener, limits) =
             (workers.clone(), Listener::of_bridges(), Mutex::new(Limits::new(&config.mqtt)));
-        let shared = Arc::new(Shared { workers, retained, time, listener, is_here, limits });
-        Arc::new(Self { shared, thread: OnceLock::new(), running: Mutex::default(), has_stopped: <_>::default() })
+        let shared =
+            Arc::new(Shared { node: config.node.name.clone(), workers, retained, time, listener, is_here, limits });
+        let (of_events, configured) = (Bridge::of_events(config.mqtt.presence), <_>::default());
+        Arc::new(Self { shared, thread: OnceLock::new(), running: Mutex::default(), configured, of_events })
     }
 
     /// The files that a bridge could not use, for `--check-config`. A running bridge reads them again for each
@@ -112,14 +125,37 @@ impl Bridges {
     }
 
     /// Starts the new bridges, ends the removed ones, and restarts the changed ones. Their queues stay. All sessions exist
-    /// when this returns, so no message is missing in them.
+    /// when this returns, so no message is missing in them. The rules of `config` are in force then.
     pub async fn reconfigure(&self, config: &Config) {
-        let has_stopped = self.has_stopped.lock().await;
-        if *has_stopped {
-            return;
+        let mut configured = self.configured.lock().await;
+        if !matches!(*configured, Configured::Stopped) {
+            *self.shared.limits.lock() = Limits::new(&config.mqtt);
+            self.shared.workers.rulebook().configure(config);
+            *configured = Configured::With(config.bridges.clone());
+            self.apply(&config.bridges).await;
         }
-        *self.shared.limits.lock() = Limits::new(&config.mqtt);
-        let wanted: Vec<_> = config.bridges.iter().map(|bridge| (bridge, marks(bridge, &config.bridges))).collect();
+    }
+
+    /// Puts a change of the rulebook into force. Before the first [`Self::reconfigure`], that does it.
+    pub async fn follow_rules(&self) {
+        if let Configured::With(bridges) = &*self.configured.lock().await {
+            self.apply(bridges).await;
+        }
+    }
+
+    /// Rules change last, so that no output is made before its queue.
+    async fn apply(&self, bridges: &[Bridge]) {
+        let workers = &self.shared.workers;
+        let has_events = workers.rulebook().active().is_some_and(|active| active.has_events());
+        self.run_only(bridges.iter().chain(has_events.then_some(&self.of_events)), bridges).await;
+        workers.follow_rules().await;
+        if !has_events {
+            workers.delete_session(&self.of_events.session()).await;
+        }
+    }
+
+    async fn run_only(&self, wanted: impl Iterator<Item = &Bridge>, configured: &[Bridge]) {
+        let wanted: Vec<_> = wanted.map(|bridge| (bridge, marks(bridge, configured))).collect();
         let (same, ended): (Vec<_>, Vec<_>) =
             self.all().into_iter().partition(|running| wanted.contains(&(&running.bridge, running.marks.clone())));
         end(&ended).await;
@@ -143,7 +179,7 @@ impl Bridges {
 
     fn start(&self, bridge: &Bridge, marks: Marks, status: Arc<Status>, prepared: oneshot::Sender<()>) -> Arc<Running> {
         let settings = Settings {
-            lines: bridge.topics.clone(),
+            lines: bridge.lines(),
             takes_batches: bridge.target != Target::Mqtt,
             // Kafka's client uses all its addresses by itself.
             addresses: if matches!(bridge.target, Target::Kafka { .. }) { 1 } else { bridge.addresses.len() },
@@ -176,7 +212,7 @@ impl Bridges {
 
     /// Ends the bridges. Those that are up first pass on the wills and the last presence events of the clients.
     pub async fn stop(&self) {
-        *self.has_stopped.lock().await = true;
+        *self.configured.lock().await = Configured::Stopped;
         let all = self.all();
         let is_up = |running: &Running| running.status.state().phase == Phase::Up;
         let flushing = async {

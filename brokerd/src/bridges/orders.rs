@@ -47,7 +47,7 @@ impl Running {
 /// Returns the failure of the first address if none works.
 async fn try_addresses(bridge: &Bridge) -> Result<(), Failure> {
     let mut first = None;
-    for address in &bridge.addresses {
+    for address in bridge.addresses.iter().filter(|address| address.target != Target::Rules) {
         match Box::pin(async { Sink::connect(bridge, address).await?.greet().await }).await {
             Ok(()) => return Ok(()),
             Err(failure) => first = first.or(Some(failure)),

@@ -97,7 +97,7 @@ impl Subscriptions {
     /// Also returns whether the session is on this node.
     async fn read(shared: &Shared, bridge: &Bridge) -> (Self, bool) {
         let mut lines: BTreeMap<String, Line> = BTreeMap::new();
-        for line in bridge.topics.iter().filter(|line| line.goes_out) {
+        for line in bridge.lines().iter().filter(|line| line.goes_out) {
             // Other targets have no retained messages that a new address or prefix could lack.
             let digest = super::digest(&format!("{} {}", super::target_of(bridge), line.there.filter)) as u32;
             let complete = if bridge.target == Target::Mqtt { digest >> 5 | 1 << 27 } else { 1 };

@@ -134,6 +134,7 @@ impl Reloader {
         let mut problems = Http::problems(&later.http);
         problems.extend(later.admin.tls.as_ref().and_then(|tls| Service::of_admin(tls).err()));
         problems.extend(Bridges::problems(next));
+        problems.extend(self.workers.rulebook().problems(next));
         if !problems.is_empty() {
             return Err(ReloadError::Unusable(problems.join("; ")));
         }

@@ -116,11 +116,12 @@ pub(super) async fn clients(repeats: Arc<Repeats>, alarms: Arc<Board>, stop: Can
     }
 }
 
-/// Reports queues that are full and refuse messages, and those of bridges that this node does not know, until `stop`.
+/// Reports queues that are full and refuse messages, those of bridges that this node does not know, and failing rules, until `stop`.
 pub(super) async fn queues(workers: Workers, alarms: Arc<Board>, stop: CancellationToken) {
     while tokio::time::timeout(POLL_INTERVAL, stop.cancelled()).await.is_err() {
         let full = workers.full_queues().into_iter().map(full_queue).collect();
         alarms.report("full queues", full, Instant::now());
+        alarms.report("rules", workers.rulebook().alarms(crate::time::wall_millis()), Instant::now());
         let alarm = |session: String| {
             let name = session.trim_start_matches("$bridge/");
             let what = Description::new(

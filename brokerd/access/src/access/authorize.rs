@@ -9,7 +9,7 @@ use super::{Action, Identity, Principal, Rules};
 use crate::identities::{self, plain};
 
 pub(super) enum Decided<'r> {
-    /// Only nodes publish to `$SYS`, and to `$presence` if `mqtt.presence` is on.
+    /// Only nodes publish to `$SYS` and `$rule`, and to `$presence` if `mqtt.presence` is on. Only bridges read `$rule`.
     System,
     /// There are no rules.
     Free,
@@ -82,6 +82,9 @@ impl Rules {
         say: impl Fn(Decided<'_>) -> T + Copy,
     ) -> T {
         if let Action::Subscribe(filter) = action {
+            if filter.split('/').next() == Some("$rule") && !identity.principal.is_bridge() {
+                return say(Decided::System);
+            }
             let refused = |decided: Decided<'_>| match decided {
                 Decided::By(_, rule) if !rule.allows() => Some(say(decided)),
                 _ => None, // no rule forbids receiving any of it
@@ -98,7 +101,7 @@ impl Rules {
     fn is_of_nodes(&self, topic: &str) -> bool {
         topic.starts_with('$')
             && match topic.split('/').next() {
-                Some("$SYS") => true,
+                Some("$SYS" | "$rule") => true,
                 Some("$presence") => self.has_presence,
                 _ => false,
             }
@@ -152,7 +155,7 @@ impl Rules {
 fn explain(decided: Decided<'_>) -> Explained {
     let is_allowed = decided.is_allowed();
     let (rule, why) = match decided {
-        Decided::System => (None, "only nodes can publish below `$SYS` and `$presence`"),
+        Decided::System => (None, "only nodes can publish below `$SYS` and `$presence`, or use `$rule`"),
         Decided::Free => (None, "no rules exist: `auth.acl_file` and `auth.identities` are not set"),
         Decided::Unmatched { is_allowed: false } => (None, "no rule matches, so access is denied"),
         Decided::Unmatched { is_allowed: true } => {

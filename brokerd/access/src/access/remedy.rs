@@ -49,7 +49,7 @@ impl Rules {
             Decided::By(whose, rule) => self.other_rule(client_id, identity, whose, rule.line()),
             Decided::Unmatched { .. } => self.new_rule(client_id, identity),
             Decided::System | Decided::Free => Remedy::new(
-                "Only the broker may publish below `$SYS` and `$presence`: change the client.",
+                "Only the broker may publish below `$SYS` and `$presence`, or use `$rule`: change the client.",
                 named("brokerctl clients show", client_id, "brokerctl clients list"),
             ),
         })

@@ -18,6 +18,8 @@ pub enum Target {
     Postgres { database: String, statement: String },
     /// Kafka, with the topic that gets the messages.
     Kafka { topic: String, sasl: Sasl },
+    /// The event rules of this broker. No address leads there.
+    Rules,
 }
 
 /// How a bridge logs in to Kafka, in Kafka's words.
@@ -171,6 +173,7 @@ mod tests {
                 Target::Http { path } => path,
                 Target::Postgres { database, .. } => database,
                 Target::Kafka { topic, sasl } => format!("{topic} {sasl:?}"),
+                Target::Rules => unreachable!(),
             };
             format!("{target} {has_tls} {host} {port}")
         };

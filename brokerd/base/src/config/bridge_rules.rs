@@ -2,6 +2,7 @@
 
 use mqtt::Qos;
 use mqtt::bridge_topic::covers;
+use rules::Format;
 
 use super::reader::Reader;
 use super::{Bridge, Config, Target};
@@ -75,6 +76,8 @@ fn check_kind(r: &mut Reader, bridge: &Bridge) {
     for (names, is_used, whom) in [
         (&MQTT[..], is_mqtt, "other MQTT brokers"),
         (&["headers", "headers_file"], has_headers, "webhooks and WebSocket addresses"),
+        (&["method"], is_http, "webhooks"),
+        (&["requests"], is_http && bridge.sink.shape.format == Format::Single, "webhooks with format = \"single\""),
         (&["proxy", "tls_server_name", "tls_alpn"], is_mqtt || is_http, "other MQTT brokers and webhooks"),
     ] {
         for key in names.iter().map(|name| format!("bridges.{}.{name}", bridge.name)) {
@@ -112,6 +115,12 @@ fn check_sink(r: &mut Reader, bridge: &Bridge) {
     let has_colon = bridge.username.as_ref().is_some_and(|name| name.contains(':'));
     if has_colon && matches!(bridge.target, Target::Http { .. }) {
         r.refuse(&key("remote_username"), "contains a colon, which HTTP does not allow in a user name");
+    }
+    if bridge.method == "GET" && (bridge.sink.shape.format != Format::Single || r.is_set(&key("body"))) {
+        r.refuse(
+            &key("method"),
+            format!("sends no body: put the values into {}, and remove body and format", key("path")),
+        );
     }
     let remedy = match bridge.target {
         Target::Postgres { .. } => "remove them, or add ?sslmode=verify-full",

@@ -2,9 +2,11 @@
 //! that do not speak MQTT.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use mqtt::bridge_topic::BridgeTopic;
+use rules::{Format, Shape, ShapeText, Sink, SinkKind, TOPIC_PREFIX};
 
 use super::bridge_address::{self, ADDRESS, Address, Target};
 use super::client_queues;
@@ -24,6 +26,12 @@ const NAME: &str = "1 to 64 characters of A-Z a-z 0-9 . _ @ -";
 const LIMIT: usize = 64;
 pub const DEFAULT_BRIDGE_QUEUE: usize = 256 << 20;
 const MAX_TOPICS: usize = 256;
+const TEMPLATE: &str = "a text with placeholders such as ${payload.celsius}";
+const METHODS: [&str; 5] = ["POST", "PUT", "PATCH", "GET", "DELETE"];
+/// The bridge whose queue has the events for rules. No section can have this name.
+pub const EVENT_BRIDGE: &str = "$events";
+/// Stands for `$presence/` while `mqtt.presence` is off, so that only rules get the events.
+pub const HIDDEN_EVENTS: &str = "$rule/$events/";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Bridge {
@@ -74,6 +82,11 @@ pub struct Bridge {
     pub max_packet_size: u32,
     /// The topic at the other broker that has `1` while the bridge is connected, and `0` otherwise.
     pub state_topic: Option<String>,
+    /// Its kind and its templates.
+    pub sink: Sink,
+    pub method: &'static str,
+    /// How many requests with single messages a webhook gets at a time.
+    pub requests: usize,
 }
 
 impl Address {
@@ -88,6 +101,7 @@ impl Address {
         let (scheme, path) = match &self.target {
             Target::Mqtt => (if self.websocket.is_some() { "ws" } else { "mqtt" }, ""),
             Target::Http { .. } => ("http", ""),
+            Target::Rules => return "event rules".to_owned(),
             Target::Postgres { database, .. } if self.host.starts_with('/') => {
                 return format!("postgres://:{}/{database}?host={}", self.port, self.host);
             }
@@ -105,6 +119,22 @@ fn bracketed(host: &str) -> String {
 }
 
 impl Bridge {
+    /// The bridge from the events of clients to their rules.
+    #[must_use]
+    pub fn of_events(has_presence: bool) -> Self {
+        let defaults = bridge(&mut Reader::new(<_>::default(), Vec::new()), EVENT_BRIDGE.to_owned());
+        let line = BridgeTopic::parse(&format!("{}#", if has_presence { "$presence/" } else { HIDDEN_EVENTS }));
+        let addresses = vec![Address { target: Target::Rules, ..Address::default() }];
+        Self { target: Target::Rules, addresses, topics: line.into_iter().collect(), ..defaults }
+    }
+
+    /// The lines of `topic`, after the one for the outputs of rules.
+    #[must_use]
+    pub fn lines(&self) -> Vec<BridgeTopic> {
+        let of_rules = BridgeTopic::parse(&format!("# out 1 {TOPIC_PREFIX}{}/ \"\"", self.name)).ok();
+        of_rules.filter(|_| self.sink.kind != SinkKind::Mqtt).into_iter().chain(self.topics.iter().cloned()).collect()
+    }
+
     /// The first address, without the path of a URL.
     #[must_use]
     pub fn address(&self) -> String {
@@ -181,12 +211,19 @@ fn bridge(r: &mut Reader, name: String) -> Bridge {
     let protocol_name = |it: &str| (1..=255).contains(&it.len()).then(|| it.to_owned());
     let topic_name = |it: &str| mqtt::topic::valid_name(it).then(|| it.to_owned());
     let seconds = Duration::from_secs;
+    let headers = r.list(&key("headers"), HEADERS, header);
+    let (sink, method) = (sink(r, &section, &target, &headers), |it: &str| {
+        METHODS.into_iter().find(|known| known.eq_ignore_ascii_case(it))
+    });
     Bridge {
+        topics: topics(r, &key("topic"), target == Target::Mqtt && !host.is_empty()),
+        sink,
+        method: r.text(&key("method"), "POST, PUT, PATCH, GET or DELETE", method).unwrap_or(METHODS[0]),
+        requests: r.integer(&key("requests"), 8, 1..=64),
         target,
         host,
         port,
         has_tls,
-        topics: topics(r, &key("topic")),
         is_v5,
         client_id: r.text(&key("remote_clientid"), CLIENT_ID, id).unwrap_or_default(),
         username: r.text(&key("remote_username"), "a text of at most 65535 bytes, without NUL", text),
@@ -201,7 +238,7 @@ fn bridge(r: &mut Reader, name: String) -> Bridge {
         timeout: r.duration(&key("timeout"), seconds(30), seconds(1)..=seconds(3600)),
         tls_server_name: r.text(&key("tls_server_name"), "a host name or an IP address", server_name),
         tls_alpn: r.list(&key("tls_alpn"), "a list of protocol names", protocol_name),
-        headers: r.list(&key("headers"), HEADERS, header),
+        headers,
         headers_file: r.path(&key("headers_file")),
         clean_session: r.boolean(&key("clean_session"), false),
         outgoing_retain: r.boolean(&key("outgoing_retain"), true),
@@ -213,6 +250,29 @@ fn bridge(r: &mut Reader, name: String) -> Bridge {
         state_topic: r.text(&key("state_topic"), "a topic without wildcards", topic_name),
         name,
     }
+}
+
+fn sink(r: &mut Reader, section: &str, target: &Target, headers: &[(String, String)]) -> Sink {
+    let kind = match target {
+        Target::Http { .. } => SinkKind::Http,
+        Target::Postgres { .. } => SinkKind::Postgres,
+        Target::Kafka { .. } => SinkKind::Kafka,
+        Target::Mqtt | Target::Rules => SinkKind::Mqtt,
+    };
+    let [body, path, key] =
+        ["body", "path", "key"].map(|name| r.text(&format!("{section}.{name}"), TEMPLATE, |it| Some(it.to_owned())));
+    let text = ShapeText {
+        body: body.as_deref(),
+        path: path.as_deref(),
+        key: key.as_deref(),
+        format: r.text(&format!("{section}.format"), "array, single or lines", Format::named),
+        content_type: headers.iter().find(|(name, _)| name == "content-type").map(|(_, value)| value.as_str()),
+    };
+    let has_messages = r.is_set(&format!("{section}.topic"));
+    let shape = Shape::new(kind, text)
+        .and_then(|shape| if has_messages { shape.check_for_messages().map(|()| shape) } else { Ok(shape) });
+    let shape = shape.map_err(|mistake| r.refuse(&format!("{section}.{}", mistake.key), mistake.why));
+    Sink { kind, shape: Arc::new(shape.unwrap_or_default()) }
 }
 
 /// Returns at least one address.
@@ -275,9 +335,9 @@ fn proxy(text: &str) -> Option<(String, u16)> {
 }
 
 /// Reports each invalid line with its position and the reason.
-fn topics(r: &mut Reader, key: &str) -> Vec<BridgeTopic> {
+fn topics(r: &mut Reader, key: &str, is_needed: bool) -> Vec<BridgeTopic> {
     let lines = r.list(key, TOPIC, |line| Some(line.to_owned()));
-    if !r.is_set(key) {
+    if is_needed && !r.is_set(key) {
         r.refuse(key, format!("is missing: expected {TOPIC}"));
     }
     if lines.len() > MAX_TOPICS {

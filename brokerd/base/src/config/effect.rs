@@ -57,6 +57,7 @@ const LIVE: &[&str] = &[
     "auto_subscribe",
     "queue",
     "bridges",
+    "rules",
     "log.filter",
     "log.format",
 ];

@@ -41,7 +41,7 @@ pub(super) fn read(reader: &mut Reader, sources: &Sources) -> Config {
     {
         reader.section(section);
     }
-    Config {
+    let mut config = Config {
         node: node(reader, sources),
         listeners: listeners::read(reader),
         auth: auth(reader),
@@ -52,6 +52,7 @@ pub(super) fn read(reader: &mut Reader, sources: &Sources) -> Config {
         queue_priority: queue_priority(reader),
         queues: super::client_queues::read(reader),
         bridges: super::bridges::read(reader),
+        rules: Vec::new(),
         sys: sys(reader),
         cluster: cluster(reader),
         admin: admin(reader),
@@ -60,7 +61,9 @@ pub(super) fn read(reader: &mut Reader, sources: &Sources) -> Config {
         log: log(reader),
         otel: super::otel::read(reader, sources),
         warnings: Vec::new(),
-    }
+    };
+    config.rules = super::rule_sections::read(reader, &config.bridges);
+    config
 }
 
 /// Explains keys that other versions have.

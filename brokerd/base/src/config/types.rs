@@ -18,6 +18,8 @@ pub struct Config {
     pub queue_priority: Vec<QueuePriority>,
     pub queues: Vec<ClientQueue>,
     pub bridges: Vec<Bridge>,
+    /// They compile with these bridges.
+    pub rules: Vec<rules::Definition>,
     pub sys: Sys,
     pub cluster: Cluster,
     pub admin: Admin,

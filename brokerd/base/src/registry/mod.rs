@@ -374,7 +374,7 @@ pub use holder::Holder;
 pub use last_will::{
     LastWill, WillPage, delayed_id, delaying, is_delayed, is_sent_once, is_will, kept_will_id, will_id,
 };
-pub use presence::{ClientEvent, client_of, event_id, event_order, held_event, order_text};
+pub use presence::{ClientEvent, EventDetails, client_of, event_id, event_order, held_event, order_text};
 pub use replication::{Audience, Candidate, Replayed, Service, group_hash, is_from_outbox, outbox_id};
 
 /// The registry of a single node, which grants every claim itself.

@@ -34,6 +34,33 @@ pub struct ClientEvent {
     /// See [`order_text`].
     #[serde(default)]
     pub order: String,
+    #[serde(flatten)]
+    pub details: EventDetails,
+}
+
+/// What event rules need besides. Events of earlier versions lack it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EventDetails {
+    /// 3 for MQTT 3.1, 4 for 3.1.1, and 5.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub protocol: Option<u8>,
+    /// Milliseconds since 1970.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub connected_at: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub keepalive: Option<u16>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub clean_start: Option<bool>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub session_expiry: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub is_bridge: Option<bool>,
+    /// The reason of a disconnection, in the words of EMQX.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cause: Option<String>,
+    /// For each of the filters.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub qos: Vec<u8>,
 }
 
 impl ClientEvent {

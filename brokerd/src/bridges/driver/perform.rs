@@ -8,6 +8,7 @@ use mqtt::codec::client::{PINGREQ, SubscribeOut};
 use mqtt::packet::AckKind;
 use mqtt::session::Delivery;
 use mqtt::{Message, Receipt};
+use rules::{Format, SinkKind};
 use tokio::time::timeout;
 
 use super::{Connection, Done, Driver, Local, Target};
@@ -19,9 +20,16 @@ use crate::worker::{DEAD_LETTERS, Published, Workers};
 
 /// For the whole way to a CONNACK, if the bridge's `timeout` is not shorter.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
-/// A batch is half of the window, so that the next one arrives while this one is under way.
-pub(super) const TERMS_OF_SINK: Terms =
-    Terms { has_session: true, window: bridge::WINDOW as usize / 2, is_v5: false, has_subscription_ids: false };
+/// Single messages are acknowledged when their whole batch has its answers, so a batch has only a few for each request.
+const MESSAGES_OF_LANE: usize = 16;
+
+/// A batch is at most half of the window, so that the next one arrives while this one is under way.
+pub(super) fn terms_of_sink(bridge: &Bridge) -> Terms {
+    let is_single = bridge.sink.kind == SinkKind::Http && bridge.sink.shape.format == Format::Single;
+    let window =
+        (usize::from(bridge::WINDOW) / 2).min(if is_single { bridge.requests * MESSAGES_OF_LANE } else { usize::MAX });
+    Terms { has_session: true, window, is_v5: false, has_subscription_ids: false }
+}
 
 impl Driver<'_> {
     pub(super) async fn perform(&mut self, action: Action) {
@@ -29,6 +37,10 @@ impl Driver<'_> {
         let remote = if let Target::Ready(Connection::Broker(remote)) = &mut self.target { Some(remote) } else { None };
         let queue = if let Local::Open(queue) = &mut self.queue { Some(queue) } else { None };
         match (action, remote, queue) {
+            (Action::Connect { .. }, ..) if bridge.target == config::Target::Rules => {
+                let sink = Connection::Sink(Box::new(Sink::Rules(shared.workers.clone())));
+                self.target = Target::Busy(Box::pin(std::future::ready(Done::Connected(sink))));
+            }
             (Action::Connect { address, greets }, ..) => {
                 let connecting = connect(bridge.clone(), address, greets, *shared.limits.lock(), self.is_plain);
                 self.target = Target::Busy(Box::pin(connecting));
@@ -105,15 +117,20 @@ impl Driver<'_> {
     }
 
     fn put(&mut self, batch: Vec<Outgoing>) {
-        let numbers: Vec<u64> = batch.iter().map(|outgoing| outgoing.number).collect();
+        let mut records = Vec::with_capacity(batch.len());
+        for outgoing in batch {
+            let number = outgoing.number;
+            match Record::new(outgoing, &self.runner.bridge.sink.shape, &self.runner.shared.node) {
+                Ok(record) => records.push(record),
+                Err(failure) => self.machine.answered(&[number], Err(failure)),
+            }
+        }
         self.target = match std::mem::replace(&mut self.target, Target::None) {
-            Target::Ready(Connection::Sink(mut sink)) if !batch.is_empty() => {
-                let records: Vec<_> =
-                    batch.into_iter().map(|it| Record { envelope: it.envelope, topic: it.topic }).collect();
+            Target::Ready(Connection::Sink(mut sink)) if !records.is_empty() => {
                 let progress = self.progress.0.clone();
                 Target::Busy(Box::pin(async move {
-                    let results = sink.put(&records, &progress).await;
-                    Done::Put(sink, numbers, results)
+                    let answers = sink.put(records, &progress).await;
+                    Done::Put(sink, answers)
                 }))
             }
             other => other,
@@ -160,7 +177,7 @@ async fn look_ahead(workers: Workers, session: String, search: Search) -> Done {
 }
 
 async fn republish(workers: Workers, session: String, id: u128, message: Message) -> Done {
-    if message.topic().starts_with("$SYS/") || message.topic().starts_with("$presence/") {
+    if ["$SYS/", "$presence/", rules::TOPIC_PREFIX].iter().any(|prefix| message.topic().starts_with(prefix)) {
         return Done::Republished(id, Err("only this broker may publish to its topic".to_owned()));
     }
     let result = match workers.publish(&session, message, None).await {

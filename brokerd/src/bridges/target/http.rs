@@ -1,4 +1,4 @@
-//! A webhook: one POST for each batch. No error shows a body or the path, because they may contain secrets.
+//! One connection to a webhook, for one request at a time. No error shows a body or the path, because they may contain secrets.
 
 use std::error::Error;
 use std::io;
@@ -14,6 +14,7 @@ use hyper::client::conn::http1::{self, SendRequest};
 use hyper::header::RETRY_AFTER;
 use hyper::{HeaderMap, Method, Request, Response, StatusCode, Uri};
 use hyper_util::rt::TokioIo;
+use rules::Format;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
@@ -53,23 +54,38 @@ impl Http {
         Ok(Self { bridge: bridge.clone(), address: address.clone(), path, connection, is_broken: false })
     }
 
+    /// Connects when it gets a request.
+    pub(super) fn another(&self) -> Self {
+        let (bridge, address, path) = (self.bridge.clone(), self.address.clone(), self.path.clone());
+        Self { bridge, address, path, connection: None, is_broken: false }
+    }
+
     pub(super) const fn is_broken(&self) -> bool {
         self.is_broken
     }
 
-    pub(super) async fn post(&mut self, json: Vec<u8>, progress: &Progress) -> Result<(), Failure> {
-        let json = Bytes::from(json);
+    /// `path` follows that of the address.
+    pub(super) async fn post(&mut self, body: Vec<u8>, path: Option<&str>, progress: &Progress) -> Result<(), Failure> {
+        let method = Method::from_bytes(self.bridge.method.as_bytes()).unwrap_or(Method::POST);
+        let body = if method == Method::GET { Bytes::new() } else { Bytes::from(body) };
+        let path = path.map_or_else(|| Ok(self.path.clone()), |path| joined(&self.path, path).parse());
+        let path = path.map_err(|_| Failure::new(Kind::Refused, "its path is not valid in HTTP"))?;
+        let request = || {
+            let mut request = Request::new(Full::new(body.clone()));
+            (*request.method_mut(), *request.uri_mut()) = (method.clone(), path.clone());
+            request
+        };
         // The server may close an idle connection just as the request leaves. That says nothing about the messages.
         if let Some(mut reused) = self.connection.take()
             && reused.is_usable().await
-            && let Ok(response) = reused.send(&self.path, json.clone(), progress).await
+            && let Ok(response) = reused.send(request(), progress).await
         {
             return self.finish(reused, response);
         }
         let opened = Box::pin(Connection::open(&self.bridge, &self.address)).await;
         self.is_broken = opened.is_err();
         let mut connection = opened?;
-        let sent = connection.send(&self.path, json, progress).await;
+        let sent = connection.send(request(), progress).await;
         let response = sent.map_err(|error| no_answer(&self.address, &failure_of(&error)))?;
         self.finish(connection, response)
     }
@@ -89,7 +105,12 @@ impl Connection {
     async fn open(bridge: &Bridge, address: &BridgeAddress) -> Result<Self, Failure> {
         let authorization = authorization(bridge.username.as_deref(), password(bridge).await?.as_deref());
         let host = head::host(address);
-        let mut defaults = vec![("host", &*host), ("accept", "application/json"), ("content-type", "application/json")];
+        let content_type = match bridge.sink.shape.format {
+            _ if !bridge.sink.shape.is_json() => "text/plain; charset=utf-8",
+            Format::Lines => "application/x-ndjson",
+            Format::Array | Format::Single => "application/json",
+        };
+        let mut defaults = vec![("host", &*host), ("accept", "application/json"), ("content-type", content_type)];
         defaults.extend(authorization.as_deref().map(|value| ("authorization", value)));
         let headers = headers(bridge, &defaults).await?;
         let stream = open_stream(bridge, address).await.map_err(|failure| no_answer(address, &failure))?;
@@ -104,10 +125,11 @@ impl Connection {
         self.opened.elapsed() < MAX_AGE && matches!(timeout(BODY_TIMEOUT, self.sender.ready()).await, Ok(Ok(())))
     }
 
-    async fn send(&mut self, path: &Uri, json: Bytes, progress: &Progress) -> hyper::Result<Response<Incoming>> {
-        let mut request = Request::new(Full::new(json));
-        *request.method_mut() = Method::POST;
-        *request.uri_mut() = path.clone();
+    async fn send(
+        &mut self,
+        mut request: Request<Full<Bytes>>,
+        progress: &Progress,
+    ) -> hyper::Result<Response<Incoming>> {
         *request.headers_mut() = self.headers.clone();
         self.meter.report_to(progress);
         self.sender.send_request(request).await
@@ -120,6 +142,14 @@ impl Connection {
             while let Some(Ok(_)) = body.frame().await {}
         }));
     }
+}
+
+/// Appends a path with its query to those of the address.
+fn joined(address: &Uri, more: &str) -> String {
+    let (path, query) = more.split_once('?').map_or((more, None), |(path, query)| (path, Some(query)));
+    let base = if path.is_empty() { address.path() } else { address.path().trim_end_matches('/') };
+    let queries: Vec<&str> = address.query().into_iter().chain(query).collect();
+    format!("{base}{path}{}{}", if queries.is_empty() { "" } else { "?" }, queries.join("&"))
 }
 
 fn no_answer(address: &BridgeAddress, failure: &Failure) -> Failure {
@@ -168,6 +198,15 @@ mod tests {
         assert_eq!(authorization(Some("ann"), Some("x")).as_deref(), Some("Basic YW5uOng="));
         assert_eq!(authorization(None, Some("x")).as_deref(), Some("Bearer x"));
         assert_eq!(authorization(None, None), None);
+    }
+
+    #[test]
+    fn path_of_a_message_follows_that_of_the_address() {
+        for (address, more, wanted) in
+            [("/", "/a", "/a"), ("/in/?k=1", "/a?b=2", "/in/a?k=1&b=2"), ("/in/", "?b", "/in/?b")]
+        {
+            assert_eq!(joined(&address.parse().unwrap(), more), wanted);
+        }
     }
 
     #[test]

@@ -209,10 +209,10 @@ impl Producer {
             // A small record must not overtake a large one that did not fit.
             let client = self.client.as_ref().filter(|_| !is_full).ok_or(Code::QueueFull)?;
             json.clear();
-            record.json(&mut json);
+            record.write(super::message::Binary::Base64, &mut json);
             let (report_tx, report_rx) = oneshot::channel();
             let record = BaseRecord::with_opaque_to(&self.topic, Box::new(report_tx))
-                .key(&*record.topic)
+                .key(record.request.key.as_deref().unwrap_or(record.topic.as_bytes()))
                 .payload(&json)
                 .timestamp(record.envelope.at.cast_signed());
             let sent = client.send(record).map_err(|(error, _)| code_of(&error));

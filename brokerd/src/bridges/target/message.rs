@@ -1,4 +1,5 @@
-//! A message as JSON. Topics and payloads come from clients, so they reach a server only as JSON strings.
+//! A message for a server: what a rule or a template has made of it, or else JSON. Topics and payloads come from clients, so
+//! they are strings there.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -6,19 +7,23 @@ use std::sync::Arc;
 
 use base64::display::Base64Display;
 use base64::engine::general_purpose::STANDARD;
-use bridge::{Envelope, uuid};
+use bridge::{Envelope, Failure, Kind, Outgoing, uuid};
 use mqtt::codec::{Property, properties};
 use mqtt::publisher::Publisher;
+use rules::{Publication, Request, Shape};
 use serde::{Serialize, Serializer};
 
 /// About the size of the fields other than topic, properties and payload.
 const FIXED_SIZE: usize = 128;
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(in crate::bridges) struct Record {
     pub(in crate::bridges) envelope: Arc<Envelope>,
     /// The topic at the other side.
     pub(in crate::bridges) topic: Arc<str>,
+    /// Identifies it in answers.
+    pub(in crate::bridges) number: u64,
+    pub(in crate::bridges) request: Request,
 }
 
 #[derive(Serialize)]
@@ -58,13 +63,37 @@ impl Serialize for Base64<'_> {
 }
 
 impl Record {
-    /// Appends one JSON object.
-    #[cfg(feature = "kafka")]
-    pub(in crate::bridges) fn json(&self, out: &mut Vec<u8>) {
-        self.write(Binary::Base64, out);
+    /// Fails if a value of the message does not fit the templates. `node` is the name of this node.
+    pub(in crate::bridges) fn new(outgoing: Outgoing, shape: &Shape, node: &str) -> Result<Self, Failure> {
+        let Outgoing { envelope, topic, number, .. } = outgoing;
+        let Envelope { id, at, ref message } = *envelope;
+        let shaped = || {
+            let publisher = Publisher::split(message.properties()).0;
+            let (ip, port, bridge, expires_in) = (None, None, None, None);
+            shape.request(&Publication {
+                message,
+                topic: &topic,
+                id,
+                publisher,
+                ip,
+                port,
+                bridge,
+                at,
+                expires_in,
+                node,
+            })
+        };
+        let request = Request::of_output(message).map_or_else(shaped, Ok);
+        let request =
+            request.map_err(|why| Failure::new(Kind::Refused, format!("it does not fit the template: {why}")))?;
+        Ok(Self { envelope, topic, number, request })
     }
 
-    fn write(&self, binary: Binary, out: &mut Vec<u8>) {
+    /// Appends the body, or one JSON object.
+    pub(super) fn write(&self, binary: Binary, out: &mut Vec<u8>) {
+        if let Some(body) = &self.request.body {
+            return out.extend_from_slice(body);
+        }
         let Envelope { id, at, message } = &*self.envelope;
         let (publisher, others) = Publisher::split(message.properties());
         let user = |property| if let Property::User(name, value) = property { Some((name, value)) } else { None };
@@ -124,6 +153,15 @@ pub(super) fn array(batch: &[Record], binary: Binary) -> Vec<u8> {
     out
 }
 
+pub(super) fn lines(batch: &[Record]) -> Vec<u8> {
+    let mut out = Vec::with_capacity(batch.iter().map(Record::estimated_size).sum());
+    for record in batch {
+        record.write(Binary::Base64, &mut out);
+        out.push(b'\n');
+    }
+    out
+}
+
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
@@ -134,7 +172,11 @@ mod tests {
     use super::*;
 
     fn json(message: Message) -> Value {
-        let record = Record { topic: message.topic().into(), envelope: Arc::new(Envelope { id: 1, at: 2, message }) };
+        let record = Record {
+            topic: message.topic().into(),
+            envelope: Arc::new(Envelope { id: 1, at: 2, message }),
+            ..Record::default()
+        };
         serde_json::from_slice::<Value>(&array(&[record.clone(), record], Binary::Base64)).unwrap()[1].clone()
     }
 

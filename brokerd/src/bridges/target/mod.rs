@@ -16,13 +16,14 @@ mod stream;
 mod tests;
 mod tls;
 mod verifier;
+mod webhook;
 mod websocket;
 
 use crate::config::Bridge;
 pub(super) use credentials::password;
 pub(super) use message::Record;
 pub(super) use progress::Progress;
-pub(super) use sink::Sink;
+pub(super) use sink::{Answer, Sink};
 pub(super) use stream::{Stream, open_stream};
 
 /// What is wrong with the files of a bridge, and whether this program knows its kind. Blocks on the disk.

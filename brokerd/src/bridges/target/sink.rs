@@ -1,19 +1,33 @@
-//! The servers that take batches. Webhooks and PostgreSQL get a JSON array, and Kafka gets a record for each message.
+//! The servers that take batches. PostgreSQL gets a JSON array, and Kafka gets a record for each message.
 
-use bridge::{Failure, Kind};
+use bridge::Failure;
 
-use super::http::Http;
 #[cfg(feature = "kafka")]
 use super::kafka::Kafka;
-use super::message::{Binary, array};
 #[cfg(feature = "postgres")]
 use super::postgres::Postgres;
+use super::webhook::Webhook;
 use super::{Progress, Record};
 use crate::config::{Bridge, BridgeAddress, Target};
+use crate::worker::Workers;
+
+/// What the target says about some messages together.
+pub(in crate::bridges) struct Answer {
+    pub(in crate::bridges) numbers: Vec<u64>,
+    pub(in crate::bridges) result: Result<(), Failure>,
+}
+
+impl Answer {
+    pub(super) fn about(records: &[Record], result: Result<(), Failure>) -> Self {
+        Self { numbers: records.iter().map(|record| record.number).collect(), result }
+    }
+}
 
 #[allow(private_interfaces, reason = "only this module looks into the variants")]
 pub(in crate::bridges) enum Sink {
-    Http(Box<Http>),
+    Http(Webhook),
+    /// The event rules of this broker.
+    Rules(Workers),
     #[cfg(feature = "kafka")]
     Kafka(Box<Kafka>),
     #[cfg(feature = "postgres")]
@@ -24,7 +38,7 @@ impl Sink {
     /// Connects and logs in, but sends no message.
     pub(in crate::bridges) async fn connect(bridge: &Bridge, address: &BridgeAddress) -> Result<Self, Failure> {
         Ok(match &address.target {
-            Target::Http { path } => Self::Http(Box::new(Box::pin(Http::connect(bridge, address, path)).await?)),
+            Target::Http { path } => Self::Http(Box::pin(Webhook::connect(bridge, address, path)).await?),
             #[cfg(feature = "kafka")]
             Target::Kafka { .. } => Self::Kafka(Box::new(Box::pin(Kafka::connect(bridge)).await?)),
             #[cfg(feature = "postgres")]
@@ -35,36 +49,37 @@ impl Sink {
         })
     }
 
-    /// Sends an empty batch to a webhook, because an HTTP server checks path and password only for a request.
+    /// Checks what [`Self::connect`] cannot.
     pub(in crate::bridges) async fn greet(&mut self) -> Result<(), Failure> {
-        match self {
-            Self::Http(http) => match http.post(array(&[], Binary::Base64), &Progress::default()).await {
-                // A server may refuse an empty array, but accept messages.
-                Err(Failure { kind: Kind::Refused, .. }) => Ok(()),
-                result => result,
-            },
-            #[cfg(feature = "kafka")]
-            Self::Kafka(_) => Ok(()),
-            #[cfg(feature = "postgres")]
-            Self::Postgres(_) => Ok(()),
-        }
+        if let Self::Http(webhook) = self { webhook.greet().await } else { Ok(()) }
     }
 
-    /// Returns one result for the whole batch, or one for each record. Drop the sink too if you drop this future.
-    pub(in crate::bridges) async fn put(&mut self, batch: &[Record], progress: &Progress) -> Vec<Result<(), Failure>> {
+    /// Each record is in one answer. Drop the sink too if you drop this future.
+    pub(in crate::bridges) async fn put(&mut self, batch: Vec<Record>, progress: &Progress) -> Vec<Answer> {
         match self {
-            Self::Http(http) => vec![http.post(array(batch, Binary::Base64), progress).await],
+            Self::Http(webhook) => webhook.put(batch, progress).await,
+            Self::Rules(workers) => {
+                let events: Vec<_> = batch.iter().map(|it| (it.envelope.id, it.envelope.message.payload())).collect();
+                let (done, refusal) = workers.run_event_rules(&events).await;
+                let later =
+                    |reason: mqtt::ReasonCode| Failure::later(format!("an output is refused: {}", reason.text()));
+                let rest = refusal.map(|reason| Answer::about(&batch[done..], Err(later(reason))));
+                (done > 0).then(|| Answer::about(&batch[..done], Ok(()))).into_iter().chain(rest).collect()
+            }
             #[cfg(feature = "kafka")]
-            Self::Kafka(kafka) => kafka.put(batch).await,
+            Self::Kafka(kafka) => {
+                batch.chunks(1).zip(kafka.put(&batch).await).map(|(one, it)| Answer::about(one, it)).collect()
+            }
             #[cfg(feature = "postgres")]
-            Self::Postgres(postgres) => vec![postgres.insert(batch, progress).await],
+            Self::Postgres(postgres) => vec![Answer::about(&batch, postgres.insert(&batch, progress).await)],
         }
     }
 
     /// Whether the next batch needs a new [`Sink::connect`].
     pub(in crate::bridges) fn is_broken(&self) -> bool {
         match self {
-            Self::Http(http) => http.is_broken(),
+            Self::Http(webhook) => webhook.is_broken(),
+            Self::Rules(_) => false,
             #[cfg(feature = "kafka")]
             Self::Kafka(_) => false,
             #[cfg(feature = "postgres")]
@@ -94,6 +109,6 @@ mod tests {
         fn is_send(_: impl Send) {}
         is_send(Sink::connect(bridge, address));
         is_send(sink.greet());
-        is_send(sink.put(&[], &Progress::default()));
+        is_send(sink.put(Vec::new(), &Progress::default()));
     }
 }

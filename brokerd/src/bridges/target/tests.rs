@@ -25,7 +25,7 @@ fn bridge(address: &str, more: &str) -> Bridge {
 
 fn record(payload: &[u8]) -> Record {
     let message = Message::new("a/b", &[], payload);
-    Record { envelope: Arc::new(Envelope { message, ..Envelope::default() }), topic: "a/b".into() }
+    Record { envelope: Arc::new(Envelope { message, ..Envelope::default() }), topic: "a/b".into(), ..Record::default() }
 }
 
 async fn webhook() -> (Sink, TcpListener, TcpStream) {
@@ -85,7 +85,7 @@ async fn answer_before_the_end_of_the_request_counts() {
         stream.read_exact(&mut vec![0; 100_000]).await.unwrap();
         stream.write_all(b"HTTP/1.1 413 No\r\ncontent-length: 0\r\n\r\n").await.unwrap();
     };
-    let both = timeout(Duration::from_secs(20), async { tokio::join!(sink.put(&batch, &progress), server) });
-    assert_eq!(both.await.unwrap().0.remove(0).unwrap_err().kind, Kind::Refused);
+    let both = timeout(Duration::from_secs(20), async { tokio::join!(sink.put(batch.into(), &progress), server) });
+    assert_eq!(both.await.unwrap().0.remove(0).result.unwrap_err().kind, Kind::Refused);
     assert!((100_000..4 << 20).contains(&progress.bytes()), "{progress:?}");
 }

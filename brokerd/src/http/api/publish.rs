@@ -96,7 +96,7 @@ impl Wish {
     fn ready(self) -> Result<Ready, Refusal> {
         let name = &self.topic;
         let last = if topic::is_delayed(name) { delayed_topic(name).unwrap_or_default() } else { name };
-        if !topic::valid_name(name) || last.is_empty() || last.starts_with("$SYS/") || last == "$SYS" {
+        if !topic::valid_name(name) || last.is_empty() || matches!(last.split('/').next(), Some("$SYS" | "$rule")) {
             let why = format!(
                 "`{}` is not a topic to publish to: it is empty, contains a wildcard, has an invalid delay, or belongs to \
                  the broker",

@@ -142,6 +142,6 @@ fn is_secret(key: &str, entry: &Entry) -> bool {
     key == "cluster.secret"
         || key == "cluster.accept_secrets"
         || key.ends_with(".password")
-        || key.starts_with("bridges.") && key.split('.').skip(2).any(|part| part == "headers")
+        || key.starts_with("bridges.") && key.split('.').skip(2).any(|part| matches!(part, "headers" | "path"))
         || (is_of_file && entry.text().is_some_and(is_no_path))
 }

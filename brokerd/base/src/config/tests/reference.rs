@@ -40,7 +40,8 @@ fn the_reference_file_equals_the_defaults() {
 #[test]
 fn the_reference_file_names_every_key_and_what_it_allows() {
     let listeners = ["tcp", "tls", "ws", "wss", "unix"].map(|kind| format!("listeners.{kind}.default.backlog=1"));
-    let one_of_each: Vec<_> = listeners.iter().map(String::as_str).chain(["bridges.cloud.protocol=5.0"]).collect();
+    let one_of_each: Vec<_> =
+        listeners.iter().map(String::as_str).chain(["bridges.cloud.protocol=5.0", "rules.hot.enable=true"]).collect();
     let (_, reader) = resolve(&with_set(&one_of_each));
     let documented = documented();
     for (key, allowed) in reader.known().iter().filter(|(_, allowed)| !allowed.is_empty()) {
@@ -70,7 +71,8 @@ fn listed(label: &str) -> Vec<&'static str> {
 #[test]
 fn every_key_is_live_or_needs_a_restart_as_the_reference_file_says() {
     let listeners = ["tcp", "tls", "ws", "wss", "unix"].map(|kind| format!("listeners.{kind}.default.backlog=1"));
-    let one_of_each: Vec<_> = listeners.iter().map(String::as_str).chain(["bridges.cloud.protocol=5.0"]).collect();
+    let one_of_each: Vec<_> =
+        listeners.iter().map(String::as_str).chain(["bridges.cloud.protocol=5.0", "rules.hot.enable=true"]).collect();
     let (_, reader) = resolve(&with_set(&one_of_each));
     let restart = listed("# These keys and sections need a restart");
     for (key, _) in reader.known().iter().filter(|(_, allowed)| !allowed.is_empty()) {

@@ -9,6 +9,7 @@ use tokio::time::{Instant, sleep_until};
 use crate::listener::Connected;
 use crate::metrics::Metric;
 use crate::worker::close::refusal::Refusal;
+use crate::worker::deliver::with_rules::RULE;
 use crate::worker::shard::handle::Handle;
 use crate::worker::shard::own_queues::DEAD_LETTERS;
 
@@ -37,6 +38,9 @@ pub(super) fn pass(shard: &Handle, connected: &Connected, client: &Negotiated) -
     }
     if client.client_id.starts_with("$bridge/") && client.client_id.ends_with(DEAD_LETTERS) {
         return Err((ReasonCode::NotAuthorized.into(), "the client id is that of a dead-letter queue".to_owned()));
+    }
+    if *client.client_id == *RULE {
+        return Err((ReasonCode::NotAuthorized.into(), "the client id is that of rules".to_owned()));
     }
     let shard = shard.borrow();
     let (address, user) = (connected.peer().ip(), client.username.as_deref());

@@ -199,7 +199,7 @@ impl Shard {
                 self.shared.boxes.deliver(member.worker, vec![delivery], done.cloned());
             }
             Target::There(peer) => {
-                let waiting = Waiting::Redispatched { done: done.cloned() };
+                let waiting = Waiting::redispatched(done.cloned(), 1);
                 let ticket = (message.qos != Qos::AtMostOnce).then(|| self.turn.wait(self.worker, waiting));
                 let ForGroup { group, key, hops, floor } = for_group;
                 let share = Share { serve: vec![group], key, hops, floor, only_groups: true, ..Share::default() };

@@ -2,6 +2,7 @@
 
 pub(super) mod after_crash;
 pub(super) mod delayed;
+mod event_rules;
 pub(super) mod flush;
 pub(super) mod groups;
 pub(super) mod here;
@@ -15,3 +16,4 @@ pub(super) mod retained;
 pub(super) mod route;
 pub(super) mod traced;
 pub(super) mod wills;
+pub(super) mod with_rules;

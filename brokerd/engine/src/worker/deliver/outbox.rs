@@ -51,7 +51,7 @@ impl Shard {
         ticket: Option<Ticket>,
     ) -> Routed {
         let is_stored = needs_commit(message);
-        let is_full = self.outbox.bytes > MAX_BYTES;
+        let is_full = self.is_outbox_full();
         self.counters.add(Metric::OutboxFull, is_full.into());
         if is_full && !is_stored && self.turn.service == Service::Refusing {
             // A will or an event has no publisher that could be paused, and a majority may be days away.
@@ -66,10 +66,21 @@ impl Shard {
             Row { message: message.clone(), receivers, batch: None }
         };
         self.push_row(row);
-        if self.outbox.bytes > MAX_BYTES {
+        if self.is_outbox_full() {
             self.turn.under_pressure = from;
         }
         Routed { ticket, is_all_here: is_stored, is_in_outbox: is_stored }
+    }
+
+    /// The same for a message that is committed in this turn, whatever its QoS.
+    pub(super) fn queue_stored(&mut self, message: &SharedMessage, retained_at: u64, ticket: Option<Ticket>) -> Routed {
+        let row = self.store_row(message, Receivers::All { retained_at, from: None, publisher: None, ticket });
+        self.push_row(row);
+        Routed { ticket, is_all_here: true, is_in_outbox: true }
+    }
+
+    pub(super) const fn is_outbox_full(&self) -> bool {
+        self.outbox.bytes > MAX_BYTES
     }
 
     /// Takes a message for another member of a group. With `moving`, it first waits until that session has moved.
@@ -150,7 +161,7 @@ impl Shard {
             return;
         }
         self.begin_turn();
-        let (was_full, under_pressure) = (self.outbox.bytes > MAX_BYTES, self.turn.under_pressure);
+        let (was_full, under_pressure) = (self.is_outbox_full(), self.turn.under_pressure);
         while self.turn.service.is_serving()
             && let Some(row) =
                 self.outbox.waiting.pop_front_if(|row| row.batch.is_none_or(|batch| self.journal.has_answered(batch)))
@@ -159,7 +170,7 @@ impl Shard {
             self.route_row(row);
         }
         self.turn.under_pressure = under_pressure;
-        if was_full && self.outbox.bytes <= MAX_BYTES {
+        if was_full && !self.is_outbox_full() {
             self.resume_paused();
         }
     }

@@ -1,13 +1,14 @@
-//! Publishes what clients do to `$presence/CLIENTID`, if `mqtt.presence` is on. Another node has the last event of each
+//! Publishes what clients do to `$presence/CLIENTID`, if `mqtt.presence` is on, or else for event rules only. Another node has the last event of each
 //! client, in case this one fails.
 
 use std::sync::Arc;
 
 use mqtt::session::{Closing, Will};
-use mqtt::{Message, Qos};
+use mqtt::{Message, Qos, ReasonCode, Version};
 
+use crate::config::HIDDEN_EVENTS;
 use crate::metrics::Metric;
-use crate::registry::{ClientEvent, Epoch, LastWill, Service, event_id, held_event, order_text};
+use crate::registry::{ClientEvent, Epoch, EventDetails, LastWill, Service, event_id, held_event, order_text};
 use crate::router::OnDelivered;
 use crate::time::wall_millis;
 use crate::worker::shard::story::ending;
@@ -27,7 +28,7 @@ const FILTERS: usize = 64 << 10;
 impl Shard {
     /// Returns an event of a connected client. `None` if nobody wants to know.
     pub(crate) fn event(&self, slot: u32, event: &str) -> Option<ClientEvent> {
-        if !self.shared.settings.presence {
+        if !self.ruling.has_events {
             return None;
         }
         let entry = self.sessions.at(slot).filter(|entry| !entry.is_bridge())?;
@@ -38,12 +39,24 @@ impl Shard {
             node: self.shared.node.to_string(),
             address: entry.conn.as_ref()?.connected.peername(),
             user: entry.username().map(str::to_owned),
+            details: EventDetails {
+                protocol: Some(match entry.session.version() {
+                    Version::V31 => 3,
+                    Version::V311 => 4,
+                    Version::V5 => 5,
+                }),
+                connected_at: Some(entry.history.since()),
+                ..EventDetails::default()
+            },
             ..ClientEvent::default()
         })
     }
 
     pub(crate) fn tell_connected(&mut self, slot: u32) {
-        let Some(event) = self.event(slot, "connected") else { return };
+        let Some((mut event, entry)) = self.event(slot, "connected").zip(self.sessions.at(slot)) else { return };
+        let (details, connection) = (&mut event.details, entry.session.connection());
+        (details.keepalive, details.is_bridge) = connection.map(|it| (it.keep_alive, it.is_bridge)).unzip();
+        (details.clean_start, details.session_expiry) = (Some(entry.clean_start), Some(entry.session.expiry()));
         self.tell_event(slot, &event);
         if let Some(last) = self.sessions.at(slot).and_then(|entry| self.event_to_entrust(slot, entry)) {
             self.shared.elsewhere.will_waits(last);
@@ -54,7 +67,7 @@ impl Shard {
     pub(crate) fn event_to_entrust(&self, slot: u32, entry: &Entry) -> Option<LastWill> {
         let event = self.event(slot, "disconnected")?;
         let event = ClientEvent { reason: Some(NODE_FAILED.to_owned()), ..event };
-        let message = message(&event);
+        let message = message(&event, &event.topic());
         mqtt::topic::valid_name(message.topic()).then(|| LastWill {
             client_id: held_event(&event.client),
             epoch: entry.epoch,
@@ -71,16 +84,18 @@ impl Shard {
         &mut self,
         slot: u32,
         event: &str,
-        filters: impl IntoIterator<Item = &'f Arc<str>>,
+        filters: impl IntoIterator<Item = (&'f Arc<str>, Qos)>,
     ) {
         let Some(mut event) = self.event(slot, event) else { return };
         let mut bytes = 0;
-        for filter in filters {
+        for (filter, qos) in filters {
+            event.details.qos.push(qos as u8);
             bytes += filter.len();
             event.filters.push(mqtt::topic::abbreviate_queue(filter).to_owned());
             if bytes >= FILTERS {
                 self.tell_event(slot, &event);
                 event.filters.clear();
+                event.details.qos.clear();
                 bytes = 0;
             }
         }
@@ -100,7 +115,8 @@ impl Shard {
     pub(crate) fn tell_disconnected(&mut self, slot: u32, event: Option<ClientEvent>, closing: Closing) {
         let Some((event, entry)) = event.zip(self.sessions.at(slot)) else { return };
         let epoch = entry.epoch;
-        let event = ClientEvent { reason: Some(ending(closing).1), ..event };
+        let mut event = ClientEvent { reason: Some(ending(closing).1), ..event };
+        event.details.cause = Some(cause(closing, self.ruling.is_discarding));
         let held = held_event(&event.client);
         let (elsewhere, forward) = (self.shared.elsewhere.clone(), self.shared.forward.clone());
         let withdraw = OnDelivered::patient(move |outcome| {
@@ -125,29 +141,54 @@ impl Shard {
         number: Option<u64>,
         done: Option<Arc<OnDelivered>>,
     ) {
-        let message = numbered(event, epoch, number);
+        let message = self.numbered(event, epoch, number);
         if !mqtt::topic::valid_name(message.topic()) || !self.shared.elsewhere.is_first_copy(message.id) {
             return; // the client id is too long for a topic, or the client has connected to another node
         }
         self.counters.inc(Metric::PresenceEvents);
         // Nobody waits for an event, but peers must confirm it, so that it outlives a broken link.
-        let ticket = |shard: &mut Self, _| Some(shard.turn.wait(shard.worker, Waiting::Redispatched { done }));
+        let ticket = |shard: &mut Self, count| Some(shard.turn.wait(shard.worker, Waiting::redispatched(done, count)));
         let under_pressure = self.turn.under_pressure;
         let message = Arc::new(message);
         self.route(&message, message.topic(), 0, None, None, ticket);
         self.turn.under_pressure = under_pressure;
     }
+
+    fn numbered(&self, event: ClientEvent, epoch: Epoch, number: Option<u64>) -> Message {
+        let (id, mut topic) = (event_id(&event.client, epoch, number.map(|number| number as u32)), event.topic());
+        if !self.shared.settings.presence {
+            topic = topic.replacen("$presence/", HIDDEN_EVENTS, 1);
+        }
+        let mut message = message(&ClientEvent { order: order_text(epoch, number), ..event }, &topic);
+        message.id = id;
+        message
+    }
 }
 
-fn numbered(event: ClientEvent, epoch: Epoch, number: Option<u64>) -> Message {
-    let id = event_id(&event.client, epoch, number.map(|number| number as u32));
-    let mut message = message(&ClientEvent { order: order_text(epoch, number), ..event });
-    message.id = id;
-    message
+/// Why a connection has ended, in the words of EMQX.
+fn cause(closing: Closing, is_discarding: bool) -> String {
+    let cause = match closing {
+        Closing::Normal => "normal",
+        Closing::WithWill => "disconnect_with_will_message",
+        Closing::Lost => "tcp_closed",
+        Closing::Violation(_) => "protocol_error",
+        Closing::Redirected => "use_another_server",
+        Closing::Server(ReasonCode::SessionTakenOver) if is_discarding => "discarded",
+        Closing::Server(ReasonCode::SessionTakenOver) => "takenover",
+        Closing::Server(ReasonCode::AdministrativeAction) => "kicked",
+        Closing::Server(ReasonCode::KeepAliveTimeout) => "keepalive_timeout",
+        Closing::Server(ReasonCode::NotAuthorized) => "not_authorized",
+        Closing::Server(ReasonCode::Banned) => "banned",
+        Closing::Server(ReasonCode::ServerShuttingDown) => "server_shutting_down",
+        Closing::Server(ReasonCode::ServerBusy) => "server_busy",
+        Closing::Server(ReasonCode::QuotaExceeded) => "quota_exceeded",
+        Closing::Server(_) => "internal_error",
+    };
+    cause.to_owned()
 }
 
-fn message(event: &ClientEvent) -> Message {
-    let mut message = Message::new(&event.topic(), &IS_TEXT, &event.to_json());
+fn message(event: &ClientEvent, topic: &str) -> Message {
+    let mut message = Message::new(topic, &IS_TEXT, &event.to_json());
     message.qos = Qos::AtLeastOnce;
     message
 }
@@ -159,7 +200,7 @@ impl Workers {
         let event = ClientEvent { at: wall_millis(), ..event };
         let send = move |shard: &mut Shard| {
             shard.begin_turn();
-            if !shard.complete_broadcast(&numbered(event.clone(), last.epoch, None)) {
+            if !shard.complete_broadcast(&shard.numbered(event.clone(), last.epoch, None)) {
                 shard.publish_event(event, last.epoch, None, None);
             }
         };

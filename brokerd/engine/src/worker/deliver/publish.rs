@@ -8,6 +8,7 @@ use mqtt::{Message, MessageId, Qos, ReasonCode, topic};
 use tokio::sync::oneshot;
 
 use super::delayed::OPERATOR;
+use super::with_rules::Sender;
 use crate::access::{Identity, Principal};
 use crate::router::Outcome;
 use crate::worker::shard::Shard;
@@ -72,8 +73,16 @@ impl Shard {
         if is_kept && self.shared.index.has_full_queues() && self.is_refused(message.topic(), None) {
             return Err(ReasonCode::QuotaExceeded);
         }
+        let mut ruled = if is_delayed { None } else { self.run_rules(&message, message.topic(), Sender::Operator) };
+        if let Some(ruled) = ruled.take_if(|ruled| ruled.is_rejected) {
+            self.route_outputs_alone(*ruled, None);
+            return Err(ReasonCode::PayloadFormatInvalid);
+        }
+        if let Some(reason) = ruled.as_ref().and_then(|ruled| self.refusal_of_outputs(ruled)) {
+            return Err(reason);
+        }
         let message = Arc::new(self.with_publisher(&message, None).unwrap_or(message));
-        let heard = (is_delayed || self.has_subscribers(message.topic())).then_some(message.id);
+        let heard = (is_delayed || ruled.is_some() || self.has_subscribers(message.topic())).then_some(message.id);
         let retained_at = match message.retain && !is_delayed {
             true => self.retain(&message).ok_or(ReasonCode::QuotaExceeded)?,
             false => 0,
@@ -84,6 +93,13 @@ impl Shard {
             let waiting = Waiting::Published { told: told.take()?, remaining, worst: Outcome::Done };
             Some(shard.turn.wait(shard.worker, waiting))
         };
+        if let Some(ruled) = ruled {
+            let ticket = wait(self, 1);
+            let routed = self.route_with_outputs(*ruled, None, ticket, |shard, ticket| {
+                shard.route(&message, message.topic(), retained_at, None, None, ticket)
+            });
+            return Ok((heard, routed.ticket.map(|_| kept)));
+        }
         if !is_delayed && self.route(&message, message.topic(), retained_at, None, None, &mut wait).ticket.is_some() {
             return Ok((heard, Some(kept)));
         }

@@ -9,6 +9,7 @@ use mqtt::{Message, Qos, topic};
 
 use super::delayed::OPERATOR;
 use super::groups::share;
+use super::with_rules::{RULE, Sender};
 use crate::access::{Action, Identity};
 use crate::metrics::Metric;
 use crate::registry::{Service, is_will};
@@ -64,7 +65,13 @@ impl Shard {
             shard.rules.knows(&identity.principal)
                 && shard.rules.authorize(client_id, identity, Action::Publish(message.topic()))
         };
-        if client_id != OPERATOR && !self.count_decision(is_allowed(self)) {
+        let sender = match client_id {
+            OPERATOR => Some(Sender::Operator),
+            RULE => None,
+            _ => Some(Sender::Absent(client_id, identity)),
+        };
+        let is_of_client = matches!(sender, Some(Sender::Absent(..)));
+        if is_of_client && !self.count_decision(is_allowed(self)) {
             self.counters.inc(Metric::PublishAuthError);
             return Routed::default();
         }
@@ -72,13 +79,30 @@ impl Shard {
             self.delay(client_id.into(), identity.clone(), &message);
             return Routed::default();
         }
-        let publisher = (client_id != OPERATOR).then(|| Publisher { client_id, username: identity.principal.name() });
+        let ruled = match sender.and_then(|sender| self.run_rules(&message, message.topic(), sender)) {
+            Some(ruled) if ruled.is_rejected => {
+                self.route_outputs_alone(*ruled, None);
+                return Routed::default();
+            }
+            ruled => ruled,
+        };
+        let publisher = is_of_client.then(|| Publisher { client_id, username: identity.principal.name() });
         let message = Arc::new(self.with_publisher(&message, publisher).unwrap_or(message));
         let retained_at = if message.retain { self.retain(&message).unwrap_or(0) } else { 0 };
         // For No Local: the client's session may be on another node by now.
         let (own, publisher) = (self.sessions.find(client_id), Some(publisher_key(client_id)));
         let under_pressure = self.turn.under_pressure;
-        let routed = self.route(&message, message.topic(), retained_at, own, publisher, ticket);
+        let routed = match ruled {
+            None => self.route(&message, message.topic(), retained_at, own, publisher, ticket),
+            Some(ruled) => {
+                let awaited = ticket(self, 1);
+                let ticket = awaited.or_else(|| self.ticket_of_nobody(&ruled));
+                let routed = self.route_with_outputs(*ruled, None, ticket, |shard, ticket| {
+                    shard.route(&message, message.topic(), retained_at, own, publisher, ticket)
+                });
+                Routed { ticket: routed.ticket.and(awaited), ..routed }
+            }
+        };
         self.turn.under_pressure = under_pressure; // the publisher is gone, so it cannot be paused
         routed
     }

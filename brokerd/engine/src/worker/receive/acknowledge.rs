@@ -96,21 +96,12 @@ impl Shard {
 
     pub(crate) fn settled(&mut self, tickets: Vec<(u64, Outcome)>) {
         for (token, outcome) in tickets {
-            match self.turn.waiting.get_mut(&token) {
-                Some(
-                    Waiting::Routed { remaining, worst, .. }
-                    | Waiting::Released { remaining, worst, .. }
-                    | Waiting::Published { remaining, worst, .. }
-                    | Waiting::Outbox { remaining, worst, .. },
-                ) => {
-                    *remaining = remaining.saturating_sub(1);
-                    *worst = outcome.max(*worst);
-                    if *remaining > 0 {
-                        continue;
-                    }
+            let Some(waiting) = self.turn.waiting.get_mut(&token) else { continue };
+            if let Some((remaining, worst)) = waiting.progress() {
+                (*remaining, *worst) = (remaining.saturating_sub(1), outcome.max(*worst));
+                if *remaining > 0 {
+                    continue;
                 }
-                Some(Waiting::Live { .. } | Waiting::Redispatched { .. } | Waiting::Arrived(_)) => {}
-                None => continue,
             }
             match self.turn.waiting.remove(&token) {
                 Some(Waiting::Routed { session, token, worst: Outcome::Full, .. }) => {
@@ -136,8 +127,8 @@ impl Shard {
                     }
                 }
                 Some(Waiting::Arrived(known)) => drop(known.send(outcome)), // its CONNECT may have been abandoned
-                Some(Waiting::Redispatched { done: Some(done) }) if outcome.is_refusal() => done.fail(),
-                Some(Waiting::Redispatched { done: None }) if outcome.is_refusal() => self.count_not_kept(1),
+                Some(Waiting::Redispatched { done: Some(done), worst, .. }) if worst.is_refusal() => done.fail(),
+                Some(Waiting::Redispatched { done: None, worst, .. }) if worst.is_refusal() => self.count_not_kept(1),
                 Some(Waiting::Redispatched { .. }) | None => {}
             }
         }

@@ -10,7 +10,8 @@ use tokio::time::Instant;
 use crate::access::Action;
 use crate::metrics::Metric;
 use crate::router::Outcome;
-use crate::worker::deliver::route::is_notice;
+use crate::worker::deliver::route::{Routed, is_notice};
+use crate::worker::deliver::with_rules::{Ruled, Sender};
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;
 use crate::worker::shard::turn::Waiting;
@@ -55,6 +56,9 @@ impl Shard {
         if token.is_some() && self.shared.index.has_full_queues() && self.is_refused(topic, Some(slot)) {
             return self.turn_away(session, token, ReasonCode::QuotaExceeded);
         }
+        if let Some(ruled) = self.run_rules(&message, topic, Sender::Connected(slot)) {
+            return self.publish_with_outputs(session, &message, token, *ruled);
+        }
         let retained_at = if message.retain { self.retain(&message) } else { Some(0) };
         if retained_at.is_none() && can_be_refused {
             return self.settle(session, token, ReasonCode::QuotaExceeded);
@@ -69,16 +73,59 @@ impl Shard {
         // If the message could not be retained and the client cannot be told, at least deliver it to current
         // subscribers.
         let routed = self.route(&message, topic, retained_at.unwrap_or(0), Some(slot), None, ticket);
+        self.after_routing(session, token, &routed);
+        self.out.messages.give_back(message);
+    }
+
+    #[inline(always)]
+    fn after_routing(&mut self, session: SessionHandle, token: Option<u64>, routed: &Routed) {
         if let Some(token) = token.filter(|_| routed.is_all_here) {
-            self.step(slot, |session, _, _, out| session.received(token, out));
+            self.step(session.slot, |session, _, _, out| session.received(token, out));
         }
         if self.is_store_behind() {
-            self.turn.under_pressure = Some(slot);
+            self.turn.under_pressure = Some(session.slot);
         }
         if routed.ticket.is_none() {
             self.settle(session, token, ReasonCode::Success);
         }
-        self.out.messages.give_back(message);
+    }
+
+    /// The rest of [`Self::publish`] for a message that rules have rejected, or have made outputs of.
+    #[inline(never)]
+    fn publish_with_outputs(
+        &mut self,
+        session: SessionHandle,
+        message: &SharedMessage,
+        token: Option<u64>,
+        mut ruled: Ruled,
+    ) {
+        let from = Some(session.slot);
+        let is_v5 = self.sessions.get(session).is_some_and(|entry| entry.session.version() == Version::V5);
+        if ruled.is_rejected {
+            self.route_outputs_alone(ruled, from);
+            if !is_v5 && self.shared.settings.deny_disconnects {
+                self.log_closed_client(session.slot, &"a rule has rejected its message (`mqtt.deny_action`)");
+                return self.close(session.slot, Closing::Server(ReasonCode::PayloadFormatInvalid));
+            }
+            return self.settle(session, token, ReasonCode::PayloadFormatInvalid);
+        }
+        if token.is_none() {
+            self.drop_refused_outputs(&mut ruled);
+        } else if let Some(reason) = self.refusal_of_outputs(&ruled) {
+            return self.turn_away(session, token, reason);
+        }
+        let retained_at = if message.retain { self.retain(message) } else { Some(0) };
+        if retained_at.is_none() && token.is_some() && is_v5 {
+            return self.settle(session, token, ReasonCode::QuotaExceeded);
+        }
+        let waiting =
+            |token| Waiting::Routed { session, token, remaining: 1, worst: Outcome::Done, since: Instant::now() };
+        let ticket =
+            token.map(|token| self.turn.wait(self.worker, waiting(token))).or_else(|| self.ticket_of_nobody(&ruled));
+        let routed = self.route_with_outputs(ruled, from, ticket, |shard, ticket| {
+            shard.route(message, message.topic(), retained_at.unwrap_or(0), from, None, ticket)
+        });
+        self.after_routing(session, token, &routed);
     }
 
     fn publish_delayed(&mut self, slot: u32, message: &Message, token: Option<u64>) {

@@ -42,6 +42,10 @@ impl Budget {
         has_room
     }
 
+    pub(crate) fn has_room(&self, size: usize, limits: DelayLimits) -> bool {
+        self.messages.load(Relaxed) < limits.messages && self.bytes.load(Relaxed).saturating_add(size) <= limits.bytes
+    }
+
     fn has_bytes(&self, size: usize, most: usize) -> bool {
         let fits = self.bytes.fetch_add(size, Relaxed).saturating_add(size) <= most;
         if !fits {

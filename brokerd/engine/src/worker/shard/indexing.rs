@@ -26,6 +26,8 @@ pub(crate) enum Late {
     Ending(Ending),
     /// Subscriptions of an ended session in this slot.
     Gone(u32, Ended),
+    /// No change of the index, but a client whose rules have used the steps of a turn.
+    Deferred(SessionHandle),
 }
 
 impl Indexing {
@@ -40,8 +42,14 @@ impl Indexing {
             && self.waiting.iter().any(|late| match late {
                 Late::Live(making) => making.session == session,
                 Late::Ending(ending) => ending.session == session,
+                Late::Deferred(deferred) => *deferred == session,
                 Late::Gone(..) => false,
             })
+    }
+
+    /// Makes the other packets of a client wait for the next turn.
+    pub(crate) fn defer(&mut self, session: SessionHandle) {
+        self.waiting.push_back(Late::Deferred(session));
     }
 
     /// Reserves changes for this turn. Returns how many of the wanted ones may be made now.
@@ -69,7 +77,7 @@ pub(crate) struct Answer {
     /// Subscriptions that get retained messages.
     pub(crate) replays: Vec<Granted>,
     /// The filters for an event about the client, if there are such events.
-    pub(crate) filters: Vec<Arc<str>>,
+    pub(crate) filters: Vec<(Arc<str>, mqtt::Qos)>,
 }
 
 pub(crate) struct Making {

@@ -19,6 +19,7 @@ pub(super) mod own_queues;
 pub(super) mod refusals;
 pub(super) mod repeated_errors;
 pub(super) mod rewrite;
+pub(super) mod ruling;
 pub(super) mod sent_wills;
 pub(super) mod settings;
 pub(super) mod story;
@@ -108,6 +109,7 @@ pub(crate) struct Shared {
     pub(super) connected: Arc<ConnectedClients>,
     pub(super) refusals: Arc<Refusals>,
     pub(super) traces: Arc<Traces>,
+    pub(super) rulebook: Arc<crate::rulebook::Rulebook>,
     pub(super) settings: Settings,
     pub(super) rewrite: Rewrite,
     pub(super) automatic: Vec<Automatic>,
@@ -201,6 +203,7 @@ pub(crate) struct Shard {
     pub(super) last_sequence: u64,
     /// The number of the last event about a client.
     pub(super) last_event: u64,
+    pub(super) ruling: ruling::Ruling,
     /// The last message received from each worker of each node.
     pub(super) heard: Watermarks,
     pub(super) watching: Watching,
@@ -208,7 +211,8 @@ pub(crate) struct Shard {
 
 impl Shard {
     pub(super) fn new(worker: u16, shared: Arc<Shared>, counters: Arc<Counters>, registry: Registry) -> Self {
-        let workers = shared.boxes.iter().len();
+        let (workers, mut ruling) = (shared.boxes.iter().len(), ruling::Ruling::default());
+        ruling.follow(shared.rulebook.active(), shared.settings.presence);
         Self {
             worker,
             runtime: shared.background.runtime().clone(),
@@ -240,6 +244,7 @@ impl Shard {
             is_stopping: false,
             last_sequence: 0,
             last_event: 0,
+            ruling,
             heard: Watermarks::default(),
             watching: Watching::of(&shared.traces),
             shared,

@@ -60,7 +60,8 @@ impl OwnQueues {
             let limits = SessionLimits { queue, capabilities, forward_control_characters: true, ..of_clients.clone() };
             SessionLimits { gets_publishers: true, max_subscriptions: 0, ..limits }
         };
-        let bridges = config.bridges.iter();
+        let events = crate::config::Bridge::of_events(config.mqtt.presence);
+        let bridges = config.bridges.iter().chain([&events]);
         let bridges = bridges.map(|bridge| (bridge.session(), of_bridge(bridge.queue_bytes, bridge.refuses)));
         let mut unknown = of_bridge(DEFAULT_BRIDGE_QUEUE, false);
         unknown.queue.when_full = WhenFull::DropNewest; // its section may have allowed a longer queue

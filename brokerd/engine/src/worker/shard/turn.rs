@@ -113,10 +113,31 @@ pub(crate) enum Waiting {
         remaining: u32,
         worst: Outcome,
     },
-    /// A shared group's message on its way to another member. `done` waits with it.
+    /// A message without a waiting publisher, such as that of a shared group on its way to another member. `done` waits with it.
     Redispatched {
         done: Option<Arc<OnDelivered>>,
+        remaining: u32,
+        worst: Outcome,
     },
+}
+
+impl Waiting {
+    pub(crate) const fn redispatched(done: Option<Arc<OnDelivered>>, remaining: u32) -> Self {
+        Self::Redispatched { done, remaining, worst: Outcome::Done }
+    }
+
+    /// The number of confirmations that are missing, and the worst one so far. `None` if one is enough.
+    #[inline]
+    pub(crate) const fn progress(&mut self) -> Option<(&mut u32, &mut Outcome)> {
+        match self {
+            Self::Routed { remaining, worst, .. }
+            | Self::Released { remaining, worst, .. }
+            | Self::Published { remaining, worst, .. }
+            | Self::Outbox { remaining, worst, .. }
+            | Self::Redispatched { remaining, worst, .. } => Some((remaining, worst)),
+            Self::Live { .. } | Self::Arrived(_) => None,
+        }
+    }
 }
 
 impl Turn {
@@ -158,6 +179,12 @@ impl Turn {
         self.last_token += 1;
         self.waiting.insert(self.last_token, waiting);
         Ticket { worker, token: self.last_token }
+    }
+
+    pub(crate) fn wait_for_more(&mut self, ticket: Ticket, count: u32) {
+        if let Some((remaining, _)) = self.waiting.get_mut(&ticket.token).and_then(Waiting::progress) {
+            *remaining = remaining.saturating_add(count);
+        }
     }
 
     pub(crate) fn send(&mut self, peer: PeerSlot, outbound: Outbound) {

@@ -14,6 +14,7 @@ use super::mailbox::{Boxes, Mail};
 use super::own_queues::QueueTroubles;
 use crate::config;
 use crate::router::Mailboxes;
+use crate::rulebook::Rulebook;
 use crate::trace::Traces;
 use crate::worker::sessions::connected::ConnectedClients;
 
@@ -41,6 +42,7 @@ pub struct Workers {
     pub(crate) is_stopping: Arc<AtomicBool>,
     pub(crate) traces: Arc<Traces>,
     pub(crate) queue_troubles: Arc<QueueTroubles>,
+    pub(crate) rulebook: Arc<Rulebook>,
 }
 
 impl Workers {
@@ -60,12 +62,28 @@ impl Workers {
             is_stopping: Arc::default(),
             traces: Arc::default(),
             queue_troubles: Arc::default(),
+            rulebook: Arc::new(Rulebook::new(count)),
         }
     }
 
     #[must_use]
     pub const fn traces(&self) -> &Arc<Traces> {
         &self.traces
+    }
+
+    /// The workers run a change of it after [`Self::follow_rules`].
+    #[must_use]
+    pub const fn rulebook(&self) -> &Arc<Rulebook> {
+        &self.rulebook
+    }
+
+    /// Completes when all workers run the present rules of the rulebook. The bridges of these rules must have their sessions.
+    pub async fn follow_rules(&self) {
+        for worker in self.numbers() {
+            let follow =
+                |shard: &mut Shard| shard.ruling.follow(shard.shared.rulebook.active(), shard.shared.settings.presence);
+            self.ask(worker, follow).await;
+        }
     }
 
     #[must_use]

@@ -69,6 +69,7 @@ pub struct Parts {
 impl Workers {
     pub async fn start(&self, config: &Config, parts: Parts, restored: Vec<Restored>) -> std::io::Result<()> {
         let settings = settings(config, self.queue_troubles.clone());
+        self.rulebook.configure(config);
         if let Some(one_in) = NonZeroU64::new(config.otel.sample).filter(|_| config.otel.steps.is_some()) {
             self.traces.note_ways(one_in);
         }
@@ -99,6 +100,7 @@ impl Workers {
             connected: self.connected.clone(),
             refusals: Arc::default(),
             traces: self.traces.clone(),
+            rulebook: self.rulebook.clone(),
             rewrite: Rewrite::new(&config.rewrite, settings.decode),
             automatic: config.auto_subscribe.iter().map(Automatic::new).collect(),
             settings,
@@ -303,7 +305,8 @@ fn restore(
     registry: mio::Registry,
 ) -> (Handle, after_crash::Former) {
     let shard = Handle::new(Shard::new(worker, shared.clone(), counters, registry));
-    let former = if shared.settings.presence { after_crash::connected_before(&restored.sessions) } else { Vec::new() };
+    let former =
+        if shard.borrow().ruling.has_events { after_crash::connected_before(&restored.sessions) } else { Vec::new() };
     shard.borrow_mut().restore(restored);
     (shard, former)
 }

@@ -135,6 +135,7 @@ impl Shard {
                 Late::Live(making) => (Some(making.session), self.make_some_live(*making, most)),
                 Late::Ending(ending) => (Some(ending.session), self.unsubscribe_some(ending, most)),
                 Late::Gone(slot, gone) => (None, self.take_out(slot, gone, most)),
+                Late::Deferred(session) => (Some(session), left),
             };
             left -= done;
             if let Some(session) = session.filter(|session| !self.indexing.is_busy_with(*session)) {

@@ -140,8 +140,8 @@ impl Shard {
             mqtt::Qos::AtLeastOnce => ReasonCode::GrantedQos1,
             mqtt::Qos::ExactlyOnce => ReasonCode::GrantedQos2,
         });
-        if self.shared.settings.presence {
-            answer.filters.push(granted.filter.clone());
+        if self.ruling.has_events {
+            answer.filters.push((granted.filter.clone(), asked.options.qos));
         }
         let wants_retained = match asked.options.retain_handling {
             RetainHandling::Always => true,
@@ -198,7 +198,7 @@ impl Shard {
             // The requesting connection has ended, but the session keeps the subscription.
             return self.refill(session.slot);
         }
-        self.tell_subscriptions(session.slot, "subscribed", &answer.filters);
+        self.tell_subscriptions(session.slot, "subscribed", answer.filters.iter().map(|(filter, qos)| (filter, *qos)));
         if let Some(packet_id) = answer.packet_id {
             self.counters.inc(Metric::SubackSent);
             self.counters.inc(Metric::PacketsSent);
@@ -217,7 +217,11 @@ impl Shard {
             }
         }
         self.save(slot);
-        self.tell_subscriptions(slot, "unsubscribed", gone.iter().map(|granted| &granted.filter));
+        self.tell_subscriptions(
+            slot,
+            "unsubscribed",
+            gone.iter().map(|granted| (&granted.filter, granted.options.qos)),
+        );
         // Messages in flight stay, because the client already has them.
         let left = self.reclaim(slot, gone.iter().cloned(), false);
         self.pass_on(slot, left);

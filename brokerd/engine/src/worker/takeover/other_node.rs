@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use mqtt::ReasonCode;
 use mqtt::session::Granted;
 use tokio::sync::oneshot;
 
@@ -63,7 +62,7 @@ impl Shard {
         let (session, is_stored) = (entry.handle(slot), entry.sid().is_some());
         if entry.conn.is_some() {
             self.counters.inc(Metric::SessionTakenover);
-            self.say_and_drop(slot, ReasonCode::SessionTakenOver);
+            self.drop_taken_over(slot, loss.is_clean);
         }
         let is_store_shared = self.journal.moves.is_store_shared;
         // A session without a store entry ends with its connection, unless nodes have separate stores. Then it is

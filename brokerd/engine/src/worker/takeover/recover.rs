@@ -264,7 +264,7 @@ impl Shard {
         self.hold_exclusives(handle.slot);
         let recovered = RecoveredSession { handle, receipts: receipts.clone(), replayed: Seen::default() };
         self.recovered.sessions.insert(handle.slot, recovered);
-        if was_connected && self.shared.settings.presence {
+        if was_connected && self.ruling.has_events {
             self.recovered.connected.push((client_id, epoch));
         }
     }

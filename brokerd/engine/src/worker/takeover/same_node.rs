@@ -6,6 +6,13 @@ use crate::metrics::Metric;
 use crate::worker::shard::Shard;
 
 impl Shard {
+    /// Closes a connection whose client has connected again. Event rules learn whether that was a clean start.
+    pub(super) fn drop_taken_over(&mut self, slot: u32, is_clean: bool) {
+        self.ruling.is_discarding = is_clean;
+        self.say_and_drop(slot, ReasonCode::SessionTakenOver);
+        self.ruling.is_discarding = false;
+    }
+
     /// Prepares the existing session for a CONNECT. Closes its connection, and ends it for a clean start. Returns its
     /// slot if it continues.
     pub(crate) fn prepare_existing(&mut self, slot: u32, clean_start: bool) -> Option<u32> {
@@ -13,7 +20,7 @@ impl Shard {
         if entry.conn.is_some() {
             self.counters.inc(Metric::SessionTakenover);
             self.log_takeover(slot);
-            self.say_and_drop(slot, ReasonCode::SessionTakenOver); // [MQTT-3.1.4-3]
+            self.drop_taken_over(slot, clean_start); // [MQTT-3.1.4-3]
         } else {
             self.session_due(slot); // its will or expiry may be due before its timer has run
         }

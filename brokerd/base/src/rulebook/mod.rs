@@ -1,0 +1,197 @@
+//! The rules of this node: those of its configuration, those stored in the cluster, and those on trial. The crate `rules`
+//! compiles and runs them. A change makes a new [`Active`], which the workers take over between two messages.
+
+mod stats;
+mod trial;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use rules::{Definition, MAX_RULES, Mistake, Rule, RuleSet, Sinks};
+
+use crate::alarms::{Description, Found};
+use crate::config::{self, Config};
+pub use stats::{Counts, LastError, Stats};
+pub use trial::{Sample, Trial, Tried};
+
+const MAX_TRIALS: usize = 4;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Origin {
+    /// `[rules.NAME]`. It hides a stored rule with the same id.
+    Configuration,
+    /// The API or brokerctl.
+    Cluster,
+}
+
+#[derive(Clone, Debug)]
+pub struct Listed {
+    pub definition: Definition,
+    pub origin: Origin,
+    /// A stored rule may name a bridge that this node lacks. It does not run here then.
+    pub rule: Result<Arc<Rule>, Mistake>,
+    /// They outlast a change of the rule.
+    pub stats: Arc<Stats>,
+}
+
+/// What the workers run.
+#[derive(Debug)]
+pub struct Active {
+    pub set: RuleSet,
+    /// By the positions in `set`.
+    pub stats: Vec<Arc<Stats>>,
+    pub trials: Vec<Arc<Trial>>,
+}
+
+impl Active {
+    #[must_use]
+    pub fn has_events(&self) -> bool {
+        self.set.has_events() || self.trials.iter().any(|trial| trial.rule.has_events())
+    }
+}
+
+#[derive(Debug)]
+pub struct Rulebook {
+    workers: usize,
+    state: Mutex<State>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    sinks: Sinks,
+    configured: Vec<Definition>,
+    stored: Vec<Definition>,
+    trials: Vec<Arc<Trial>>,
+    listed: BTreeMap<String, Listed>,
+    active: Option<Arc<Active>>,
+}
+
+impl Rulebook {
+    #[must_use]
+    pub fn new(workers: usize) -> Self {
+        Self { workers, state: Mutex::default() }
+    }
+
+    /// Takes the rules and bridges of a configuration.
+    pub fn configure(&self, config: &Config) {
+        let (mut state, sinks) = (self.state.lock(), config::sinks(&config.bridges));
+        let has_new_sinks = state.sinks != sinks;
+        (state.sinks, state.configured) = (sinks, config.rules.clone());
+        self.rebuild(&mut state, has_new_sinks);
+    }
+
+    /// Takes all rules that are stored in the cluster.
+    pub fn set_stored(&self, stored: Vec<Definition>) {
+        let mut state = self.state.lock();
+        state.stored = stored;
+        self.rebuild(&mut state, false);
+    }
+
+    /// Compiles a rule with the bridges of this node, without running it.
+    ///
+    /// # Errors
+    /// Its first mistake.
+    pub fn compile(&self, definition: Definition) -> Result<Rule, Mistake> {
+        let sinks = self.state.lock().sinks.clone();
+        Rule::compile(definition, &sinks)
+    }
+
+    /// The stored rules that run now, but would not with this configuration.
+    #[must_use]
+    pub fn problems(&self, config: &Config) -> Vec<String> {
+        let (sinks, listed) = (config::sinks(&config.bridges), self.list());
+        let running =
+            listed.into_iter().filter(|it| it.origin == Origin::Cluster && it.definition.enable && it.rule.is_ok());
+        let problem = |Listed { definition, .. }| {
+            let id = definition.id.clone();
+            let mistake = Rule::compile(definition, &sinks).err()?;
+            Some(format!(
+                "the stored rule {id} would stop: {mistake}. Change or delete it first, with `brokerctl rules`"
+            ))
+        };
+        running.filter_map(problem).collect()
+    }
+
+    /// Ordered by id.
+    #[must_use]
+    pub fn list(&self) -> Vec<Listed> {
+        self.state.lock().listed.values().cloned().collect()
+    }
+
+    #[must_use]
+    pub fn get(&self, id: &str) -> Option<Listed> {
+        self.state.lock().listed.get(id).cloned()
+    }
+
+    /// `None` if nothing runs.
+    #[must_use]
+    pub fn active(&self) -> Option<Arc<Active>> {
+        self.state.lock().active.clone()
+    }
+
+    /// Runs a rule without effects, until `until` in milliseconds since 1970. `None` if too many trials run.
+    #[must_use]
+    pub fn begin_trial(&self, rule: Rule, until: u64) -> Option<Arc<Trial>> {
+        let mut state = self.state.lock();
+        let trial = (state.trials.len() < MAX_TRIALS).then(|| Arc::new(Trial::new(rule, until)))?;
+        state.trials.push(trial.clone());
+        self.rebuild(&mut state, false);
+        Some(trial)
+    }
+
+    pub fn end_trial(&self, trial: &Arc<Trial>) {
+        let mut state = self.state.lock();
+        state.trials.retain(|other| !Arc::ptr_eq(other, trial));
+        self.rebuild(&mut state, false);
+    }
+
+    /// Compiles only what has changed.
+    fn rebuild(&self, state: &mut State, has_new_sinks: bool) {
+        let (mut before, mut listed) = (std::mem::take(&mut state.listed), BTreeMap::new());
+        let configured = state.configured.iter().map(|definition| (definition, Origin::Configuration));
+        for (definition, origin) in configured.chain(state.stored.iter().map(|it| (it, Origin::Cluster))) {
+            if listed.contains_key(&definition.id) {
+                continue;
+            }
+            let former = before.remove(&definition.id);
+            let stats = former.as_ref().map_or_else(|| Arc::new(Stats::new(self.workers)), |it| it.stats.clone());
+            let rule = match former.filter(|it| !has_new_sinks && it.definition == *definition && it.rule.is_ok()) {
+                _ if listed.len() >= MAX_RULES => {
+                    Err(Mistake { key: "id", why: format!("there are more than {MAX_RULES} rules: delete some") })
+                }
+                Some(former) => former.rule,
+                None => Rule::compile(definition.clone(), &state.sinks).map(Arc::new),
+            };
+            listed.insert(definition.id.clone(), Listed { definition: definition.clone(), origin, rule, stats });
+        }
+        let enabled = listed.values().filter(|it| it.definition.enable).filter_map(|it| it.rule.clone().ok());
+        let set = RuleSet::new(enabled.collect());
+        let stats = set.rules().iter().filter_map(|rule| Some(listed.get(rule.id())?.stats.clone())).collect();
+        let active = Active { set, stats, trials: state.trials.clone() };
+        state.active = (!active.stats.is_empty() || !active.trials.is_empty()).then(|| Arc::new(active));
+        state.listed = listed;
+    }
+
+    /// `now` is in milliseconds since 1970.
+    #[must_use]
+    pub fn alarms(&self, now: u64) -> Vec<Found> {
+        let alarm = |(id, listed): (&String, &Listed)| {
+            let next = format!("brokerctl rules show {id}");
+            match &listed.rule {
+                _ if !listed.definition.enable => None,
+                Err(mistake) => {
+                    let what = format!("the rule {id} does not run on this node: {mistake}");
+                    let remedy = "Its outputs are missing. Give all nodes the same bridges, or change the rule.";
+                    Some(Found::critical("rule_invalid", id, Description::new(what, remedy), next))
+                }
+                Ok(_) => listed.stats.lasting_failure(now).map(|why| {
+                    let what = format!("the rule {id} keeps failing: {why}");
+                    let remedy = "It has no outputs for these messages. Correct the rule, or what the devices send.";
+                    Found::warning("rule_failing", id, Description::new(what, remedy), next)
+                }),
+            }
+        };
+        self.state.lock().listed.iter().filter_map(alarm).collect()
+    }
+}

@@ -1,0 +1,140 @@
+//! What one rule has done on this node.
+
+use std::collections::VecDeque;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use parking_lot::Mutex;
+use rules::Verdict;
+
+const MAX_ERRORS: usize = 10;
+/// In milliseconds: failures are an alarm when they go on for this long, and until there was none for `CALM`.
+const LASTING: u64 = 5000;
+const CALM: u64 = 60_000;
+/// The most lines of `console` in a second.
+const MAX_LINES: u64 = 20;
+const MAX_TOPIC_CHARS: usize = 200;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Counts {
+    /// The runs with at least one row.
+    pub passed: u64,
+    pub no_result: u64,
+    pub failed: u64,
+    /// The actions of all rows.
+    pub actions: u64,
+    /// Those of them that were dropped or refused, or left out of the log.
+    pub actions_failed: u64,
+}
+
+impl Counts {
+    /// The messages and events that FROM has matched.
+    #[must_use]
+    pub const fn matched(&self) -> u64 {
+        self.passed + self.no_result + self.failed
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LastError {
+    /// In milliseconds since 1970.
+    pub at: u64,
+    /// The beginning of the topic of the original.
+    pub topic: String,
+    /// Contains no part of the payload.
+    pub why: String,
+}
+
+/// The fields of [`Counts`] for one worker, on a cache line of their own.
+#[derive(Debug, Default)]
+#[repr(align(64))]
+struct Share([AtomicU64; 5]);
+
+#[derive(Debug, Default)]
+struct Errors {
+    /// The oldest comes first.
+    last: VecDeque<LastError>,
+    /// When the present series of failures began.
+    since: u64,
+}
+
+#[derive(Debug)]
+pub struct Stats {
+    shares: Box<[Share]>,
+    errors: Mutex<Errors>,
+    /// The present second, and the lines of `console` in it.
+    lines: Mutex<(u64, u64)>,
+}
+
+impl Stats {
+    pub(super) fn new(workers: usize) -> Self {
+        Self { shares: (0..workers).map(|_| Share::default()).collect(), errors: <_>::default(), lines: <_>::default() }
+    }
+
+    fn add(&self, worker: u16, field: usize, count: usize) {
+        if let Some(Share(fields)) = self.shares.get(usize::from(worker)) {
+            fields[field].fetch_add(count as u64, Ordering::Relaxed);
+        }
+    }
+
+    /// Counts one run. Returns whether a series of failures begins with it.
+    pub fn note(&self, worker: u16, verdict: Verdict<'_>, topic: &str, now: u64) -> bool {
+        let failure = match verdict {
+            Verdict::Passed { actions } => {
+                self.add(worker, 0, 1);
+                self.add(worker, 3, actions);
+                return false;
+            }
+            Verdict::NoResult => {
+                self.add(worker, 1, 1);
+                return false;
+            }
+            Verdict::Failed(failure) => failure,
+        };
+        self.add(worker, 2, 1);
+        // Another worker is noting a failure of this rule, which is as good an example.
+        let Some(mut errors) = self.errors.try_lock() else { return false };
+        let is_first = errors.last.back().is_none_or(|last| now.saturating_sub(last.at) > CALM);
+        if is_first {
+            errors.since = now;
+        }
+        if errors.last.len() == MAX_ERRORS {
+            errors.last.pop_front();
+        }
+        let topic = topic.chars().take(MAX_TOPIC_CHARS).collect();
+        errors.last.push_back(LastError { at: now, topic, why: failure.to_string() });
+        is_first
+    }
+
+    pub fn note_failed_action(&self, worker: u16) {
+        self.add(worker, 4, 1);
+    }
+
+    /// Whether `console` may write another line.
+    pub fn may_log(&self, now: u64) -> bool {
+        let mut lines = self.lines.lock();
+        *lines = (now / 1000, if lines.0 == now / 1000 { lines.1 + 1 } else { 1 });
+        lines.1 <= MAX_LINES
+    }
+
+    #[must_use]
+    pub fn counts(&self) -> Counts {
+        let sum = |field: usize| self.shares.iter().map(|share| share.0[field].load(Ordering::Relaxed)).sum();
+        Counts { passed: sum(0), no_result: sum(1), failed: sum(2), actions: sum(3), actions_failed: sum(4) }
+    }
+
+    #[must_use]
+    pub fn last_errors(&self) -> Vec<LastError> {
+        self.errors.lock().last.iter().cloned().collect()
+    }
+
+    pub fn reset(&self) {
+        self.shares.iter().flat_map(|share| &share.0).for_each(|field| field.store(0, Ordering::Relaxed));
+        *self.errors.lock() = Errors::default();
+    }
+
+    pub(super) fn lasting_failure(&self, now: u64) -> Option<String> {
+        let errors = self.errors.lock();
+        let is_lasting = |last: &&LastError| last.at >= errors.since + LASTING && now.saturating_sub(last.at) <= CALM;
+        errors.last.back().filter(is_lasting).map(|last| last.why.clone())
+    }
+}

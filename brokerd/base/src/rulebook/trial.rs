@@ -1,0 +1,73 @@
+//! A rule that runs on live traffic, and sends nothing.
+
+use parking_lot::Mutex;
+use rules::{Input, Limits, Report, Rule};
+
+use super::Counts;
+
+/// Of each kind: with rows, without, and failed.
+const MAX_SAMPLES: usize = 5;
+/// Of the rows and the outputs of a sample, and of all samples as JSON.
+const MAX_ROWS: usize = 5;
+const MAX_BYTES: usize = 256 << 10;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Sample {
+    /// Empty for an event without one.
+    pub topic: String,
+    /// It shows parts of the payload.
+    pub report: Report,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Tried {
+    pub counts: Counts,
+    pub samples: Vec<Sample>,
+    bytes: usize,
+}
+
+#[derive(Debug)]
+pub struct Trial {
+    pub(super) rule: Rule,
+    /// In milliseconds since 1970. The trial costs nothing afterwards, even if nobody ends it.
+    until: u64,
+    tried: Mutex<Tried>,
+}
+
+impl Trial {
+    pub(super) fn new(rule: Rule, until: u64) -> Self {
+        Self { rule, until, tried: Mutex::default() }
+    }
+
+    /// Returns the steps that the rule has taken.
+    pub fn run(&self, input: Input<'_>, limits: Limits, now: u64) -> usize {
+        if now > self.until || !self.rule.matches(input) {
+            return 0;
+        }
+        let mut report = self.rule.test(input, limits);
+        let (steps, tried) = (report.steps, &mut *self.tried.lock());
+        tried.counts.actions += report.outputs.len() as u64;
+        let count = match &report {
+            Report { error: Some(_), .. } => &mut tried.counts.failed,
+            Report { rows, .. } if rows.is_empty() => &mut tried.counts.no_result,
+            _ => &mut tried.counts.passed,
+        };
+        *count += 1;
+        if *count <= MAX_SAMPLES as u64 {
+            report.rows.truncate(MAX_ROWS);
+            report.outputs.truncate(MAX_ROWS);
+            let bytes = tried.bytes + input.topic().len() + serde_json::to_vec(&report).map_or(0, |json| json.len());
+            if bytes <= MAX_BYTES {
+                tried.bytes = bytes;
+                tried.samples.push(Sample { topic: input.topic().to_owned(), report });
+            }
+        }
+        steps
+    }
+
+    /// The results so far.
+    #[must_use]
+    pub fn tried(&self) -> Tried {
+        self.tried.lock().clone()
+    }
+}
