@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use serde_json::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::mpsc;
 
 use crate::wait::within;
 
@@ -16,12 +17,61 @@ pub struct Webhook {
     patience: std::time::Duration,
 }
 
-/// A POST of the bridge.
+/// A request of the bridge.
 #[derive(Debug)]
 pub struct Request {
     /// The request line and the headers.
     pub head: String,
+    pub body: Vec<u8>,
+    /// Empty unless the body is a JSON array.
     pub messages: Vec<Value>,
+}
+
+impl Request {
+    #[must_use]
+    pub fn text(&self) -> &str {
+        std::str::from_utf8(&self.body).expect("a body of UTF-8")
+    }
+}
+
+/// A server for any number of connections, which answers by itself.
+#[derive(Debug)]
+pub struct Recorder {
+    address: SocketAddr,
+    accepted: mpsc::Receiver<Request>,
+}
+
+impl Recorder {
+    /// `status` chooses the answer to each request. The server ends with the runtime.
+    pub async fn start(status: fn(&Request) -> u16) -> Self {
+        let (Webhook { listener, address, .. }, (sender, accepted)) = (Webhook::start().await, mpsc::channel(10_000));
+        tokio::spawn(async move {
+            while let Ok((mut stream, _)) = listener.accept().await {
+                let sender = sender.clone();
+                tokio::spawn(async move {
+                    while let Some(request) = read(&mut stream).await {
+                        let status = status(&request);
+                        if status == 200 && sender.send(request).await.is_err() {
+                            return;
+                        }
+                        let answer = format!("HTTP/1.1 {status} Answer\r\ncontent-length: 0\r\n\r\n");
+                        let _ = stream.write_all(answer.as_bytes()).await; // the next read ends then
+                    }
+                });
+            }
+        });
+        Self { address, accepted }
+    }
+
+    #[must_use]
+    pub const fn address(&self) -> SocketAddr {
+        self.address
+    }
+
+    /// The next request that got 200.
+    pub async fn next(&mut self) -> Request {
+        within(crate::wait::SOON * 3, "an accepted request", self.accepted.recv()).await.expect("a running server")
+    }
 }
 
 impl Webhook {
@@ -95,8 +145,8 @@ async fn read(stream: &mut TcpStream) -> Option<Request> {
             let head = String::from_utf8(bytes[..end].to_vec()).expect("a head of ASCII");
             let length = head.lines().find_map(|line| line.strip_prefix("content-length: ")).expect("a length");
             if bytes.len() >= end + 4 + length.parse::<usize>().expect("a number") {
-                let messages = serde_json::from_slice(&bytes[end + 4..]).expect("a JSON array");
-                return Some(Request { head, messages });
+                let body = bytes.split_off(end + 4);
+                return Some(Request { head, messages: serde_json::from_slice(&body).unwrap_or_default(), body });
             }
         }
         if stream.read_buf(&mut bytes).await.unwrap_or(0) == 0 {

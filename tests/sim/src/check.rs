@@ -60,7 +60,7 @@ fn duplicates(history: &History, name: &str, subscription: &Subscription, found:
     for arrival in &subscription.arrivals {
         let message = &history.messages[arrival.message];
         if let Some(earlier) = first.insert(arrival.message, arrival.at)
-            && message.qos == 2
+            && arrival.qos == 2
             && message.is_publisher_persistent
             && !meets_double_fault(history, message)
         {
@@ -80,7 +80,7 @@ fn meets_double_fault(history: &History, message: &Message) -> bool {
     history.double_faults.iter().any(|fault| until >= fault.start && message.sent_at <= fault.end)
 }
 
-/// Each publisher has one topic and one QoS. A message with the DUP flag is a redelivery, which may be late.
+/// Each publisher has one topic. A message with the DUP flag is a redelivery, which may be late.
 fn order(history: &History, name: &str, subscription: &Subscription, found: &mut Vec<Violation>) {
     let (mut newest, mut has_arrived) = (BTreeMap::new(), vec![false; history.messages.len()]);
     for arrival in &subscription.arrivals {
@@ -90,7 +90,7 @@ fn order(history: &History, name: &str, subscription: &Subscription, found: &mut
         {
             continue;
         }
-        let newest = newest.entry(&message.publisher).or_insert(arrival.message);
+        let newest = newest.entry((&message.publisher, arrival.qos)).or_insert(arrival.message);
         if *newest > arrival.message && !arrival.has_dup_flag && !is_near_fault(history, message) {
             let text = format!("{} reached {name} after message {newest}", describe(history, arrival.message));
             found.push(Violation { kind: Kind::Order, text });
@@ -136,7 +136,7 @@ mod tests {
             sent_at: 10,
             acknowledged_at: Some(20),
         };
-        let arrivals = arrivals.iter().map(|&message| Arrival { message, at: 30, has_dup_flag: false }).collect();
+        let arrivals = arrivals.iter().map(|&message| Arrival { message, qos: 2, at: 30, has_dup_flag: false }).collect();
         let subscriptions = [("s".into(), Subscription { confirmed_at: Some(0), arrivals })].into();
         History { messages: vec![message; 2], subscriptions, ..History::default() }
     }

@@ -61,6 +61,7 @@ pub(crate) struct Subscription {
 pub(crate) struct Arrival {
     pub(crate) message: usize,
     pub(crate) at: Millis,
+    pub(crate) qos: u8,
     pub(crate) has_dup_flag: bool,
 }
 

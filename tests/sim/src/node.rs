@@ -39,6 +39,9 @@ pub(crate) fn configure(node: usize, nodes: usize, directory: &Path) -> Config {
         "persistence.disk.reserve=0".into(),
         "persistence.queue_depth=100000".into(),
         "sys.interval=0s".into(),
+        // Every other output has QoS 1, as those for bridges have.
+        "rules.copy.sql=SELECT CASE int(payload) mod 2 WHEN 0 THEN qos ELSE 1 END AS qos FROM \"m/#\"".into(),
+        "rules.copy.actions=[{function='republish',args={topic='copy/${topic}',qos='${qos}'}}]".into(),
         format!("cluster.bind={}", network::address(node)),
         format!("cluster.seeds=[{}]", seeds.join(",")),
         "cluster.secret=only-for-simulated-nodes".into(),

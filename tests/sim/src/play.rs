@@ -58,6 +58,7 @@ impl Play {
         for (name, role) in [
             ("online", Role::Subscriber { is_often_offline: false }),
             ("offline", Role::Subscriber { is_often_offline: true }),
+            ("copies", Role::CopyReader),
             ("member1", Role::GroupMember),
             ("member2", Role::GroupMember),
             ("qos1", Role::Publisher { qos: 1, is_persistent: true, form }),

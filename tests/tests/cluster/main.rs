@@ -8,6 +8,7 @@ mod churn;
 mod client_rules;
 mod discovery;
 mod drain;
+mod event_rules;
 mod identities;
 mod kill_one_node;
 mod kill_wills;

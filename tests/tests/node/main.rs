@@ -8,6 +8,7 @@ mod ending;
 mod overload;
 mod prometheus;
 mod reload;
+mod rules;
 mod runs_out;
 mod sys;
 mod time;

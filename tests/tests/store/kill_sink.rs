@@ -22,6 +22,17 @@ const TOO_EARLY: &str = "SELECT count(*) FROM (SELECT payload, max(payload) OVER
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn bridge_to_postgres_outlives_kill_9_of_both_sides() {
+    kill_both_sides(&[("bridges.log.topic", "['devices/+']")]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn outputs_of_a_rule_outlive_kill_9_of_both_sides() {
+    let sql = "SELECT id, topic, payload FROM \"devices/+\"";
+    kill_both_sides(&[("rules.log.sql", sql), ("rules.log.actions", "['postgres:log']")]).await;
+}
+
+/// `feed` has the keys that give the bridge its messages.
+async fn kill_both_sides(feed: &[(&str, &str)]) {
     let mut chance = Seeded::announce("kill a node with a bridge to PostgreSQL");
     let server = tokio::task::spawn_blocking(|| Server::start(Kind::Postgres)).await.unwrap();
     server.tell("CREATE TABLE log (number serial, id uuid PRIMARY KEY, topic text, payload int)").unwrap();
@@ -29,9 +40,8 @@ async fn bridge_to_postgres_outlives_kill_9_of_both_sides() {
     let options = NodeOptions::alone("n1")
         .set("persistence.backend", "disk")
         .set("bridges.log.address", &format!("postgres:///postgres?host={}", server.address()))
-        .set("bridges.log.topic", "['devices/+']")
         .set("bridges.log.statement", STATEMENT);
-    let mut node = Node::start(options).await;
+    let mut node = Node::start(feed.iter().fold(options, |options, (key, value)| options.set(key, value))).await;
     let is_over = Arc::new(AtomicBool::new(false));
     let devices: Vec<_> = (0..DEVICES).map(|name| tokio::spawn(device(name, node.mqtt(), is_over.clone()))).collect();
     for round in 0..rounds(ROUNDS) {

@@ -25,6 +25,8 @@ pub(crate) enum Role {
         is_often_offline: bool,
     },
     GroupMember,
+    /// Subscribes to the outputs of a rule that copies every message.
+    CopyReader,
     /// Has a will with this delay in seconds, and vanishes at some point.
     Mortal {
         will_delay: u32,

@@ -72,6 +72,7 @@ impl Session {
         }
         let filter = match role {
             Role::Subscriber { .. } | Role::RetainedReader { .. } => "m/#",
+            Role::CopyReader => "copy/#",
             Role::GroupMember => "$share/group/m/now/+",
             Role::Publisher { .. } | Role::Mortal { .. } => return,
         };
@@ -160,8 +161,8 @@ impl Session {
         tracing::debug!(id, qos, dup, retain, is_new, "gets message {message}");
         match role {
             Role::RetainedReader { node } if retain => drop(history.retained.insert(node, Some(message))),
-            Role::Subscriber { .. } | Role::GroupMember if is_new && !retain => {
-                let arrival = Arrival { message, at: clock::now(), has_dup_flag: dup };
+            Role::Subscriber { .. } | Role::GroupMember | Role::CopyReader if is_new && !retain => {
+                let arrival = Arrival { message, qos, at: clock::now(), has_dup_flag: dup };
                 history.subscriptions.entry(subscription.to_owned()).or_default().arrivals.push(arrival);
             }
             _ => {}

@@ -1,0 +1,52 @@
+//! Rules from the configuration of one node, and the templates of bridges.
+
+mod examples;
+mod guarantees;
+mod webhooks;
+
+use tests::node::{Node, NodeOptions};
+use tests::packet::Connect;
+use tests::raw::Raw;
+
+/// A node whose configuration file a test changes.
+struct Configured {
+    node: Node,
+    directory: tempfile::TempDir,
+}
+
+impl Configured {
+    /// The node starts without these sections, and gets them by a reload.
+    async fn with(sections: &str) -> Self {
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("brokerd.toml");
+        std::fs::write(&file, "").unwrap();
+        let configured = Self { node: Node::start(NodeOptions { file: Some(file), ..NodeOptions::alone("n1") }).await, directory };
+        configured.reload(sections).await.ok();
+        configured
+    }
+
+    async fn reload(&self, sections: &str) -> tests::ctl::Answer {
+        std::fs::write(self.directory.path().join("brokerd.toml"), sections).unwrap();
+        self.node.ctl().run(&["conf", "reload"]).await
+    }
+
+    async fn client(&self, id: &str) -> Raw {
+        Raw::connect(self.node.mqtt(), &Connect::v5(id)).await
+    }
+
+    async fn subscriber(&self, filter: &str) -> Raw {
+        let mut client = self.client("subscriber").await;
+        assert_eq!(client.subscribe(filter, 2).await, 2);
+        client
+    }
+}
+
+fn republishing(name: &str, from: &str, topic: &str) -> String {
+    format!("[rules.{name}]\nsql = 'SELECT * FROM \"{from}\"'\nactions = [{{ function = 'republish', args = {{ topic = '{topic}' }} }}]\n")
+}
+
+/// The topic and the payload of the next message.
+async fn next(subscriber: &mut Raw) -> String {
+    let message = subscriber.receive().await;
+    format!("{} {}", message.topic, message.text())
+}
