@@ -21,6 +21,35 @@ pub struct RuleSet {
     by_topic: Trie<Vec<usize>>,
     /// Those of the enabled rules with other sources.
     others: Vec<usize>,
+    ends: Ends,
+}
+
+/// The first and last bytes that a topic can have if it matches a filter. It rules out most topics without a look-up.
+/// The first byte chooses the word, and the last byte the bit.
+#[derive(Debug)]
+struct Ends([u64; 256]);
+
+impl Default for Ends {
+    fn default() -> Self {
+        Self([0; 256])
+    }
+}
+
+impl Ends {
+    fn add(&mut self, filter: &str) {
+        let literal = |byte: Option<u8>| byte.filter(|byte| !b"+#".contains(byte));
+        let bits = literal(filter.bytes().next_back()).map_or(u64::MAX, |last| 1 << (last % 64));
+        match literal(filter.bytes().next()) {
+            Some(first) => self.0[usize::from(first)] |= bits,
+            None => self.0.iter_mut().for_each(|word| *word |= bits),
+        }
+    }
+
+    #[inline]
+    fn allow(&self, topic: &str) -> bool {
+        let ends = topic.as_bytes().first().zip(topic.as_bytes().last());
+        ends.is_some_and(|(first, last)| self.0[usize::from(*first)] & 1 << (last % 64) != 0)
+    }
 }
 
 /// What one rule has made of one input.
@@ -64,6 +93,7 @@ impl RuleSet {
             for source in rule.sources() {
                 match source {
                     Source::Topic(filter) => {
+                        set.ends.add(filter);
                         set.by_topic.get_or_insert_with(&filter.as_str().into(), Vec::new).push(place)
                     }
                     Source::Bridge(_) | Source::Event(_) => set.others.push(place),
@@ -85,11 +115,15 @@ impl RuleSet {
         self.others.iter().any(|place| self.rules[*place].has_events())
     }
 
-    /// Whether a rule may run for a message. False costs one look-up.
+    /// Whether a rule may run for a message. False costs at most one look-up.
     #[inline]
     #[must_use]
     pub fn may_match(&self, topic: &str, is_of_bridge: impl FnOnce() -> bool) -> bool {
-        let mut is_found = !self.others.is_empty() && is_of_bridge();
+        (self.ends.allow(topic) && self.has_filter_for(topic)) || (!self.others.is_empty() && is_of_bridge())
+    }
+
+    fn has_filter_for(&self, topic: &str) -> bool {
+        let mut is_found = false;
         self.by_topic.matches(topic, |_| is_found = true);
         is_found
     }

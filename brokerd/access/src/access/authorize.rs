@@ -82,7 +82,8 @@ impl Rules {
         say: impl Fn(Decided<'_>) -> T + Copy,
     ) -> T {
         if let Action::Subscribe(filter) = action {
-            if filter.split('/').next() == Some("$rule") && !identity.principal.is_bridge() {
+            let plain = mqtt::topic::parse_share_or_queue(filter).map_or(filter, |(_, inner)| inner);
+            if plain.split('/').next() == Some("$rule") && !identity.principal.is_bridge() {
                 return say(Decided::System);
             }
             let refused = |decided: Decided<'_>| match decided {

@@ -25,7 +25,7 @@ async fn wills_and_delayed_messages_run_rules_once() {
 #[tokio::test]
 async fn refused_output_refuses_the_original() {
     let queue = "[[queue]]\nclientid = 'ingest'\nqueue_bytes = '64KiB'\nwhen_full = 'refuse'\n";
-    let broker = Configured::with(&(republishing("copy", "in", "out") + queue)).await;
+    let broker = Configured::with(&(republishing("copy", "in", "out").replace("topic =", "qos = 1, topic =") + queue)).await;
     let mut ingest = Raw::connect(broker.node.mqtt(), &Connect::v5("ingest").persistent()).await;
     ingest.subscribe("out", 1).await;
     ingest.disconnect().await;
@@ -91,7 +91,7 @@ async fn each_message_gets_the_old_rules_or_the_new_ones() {
 async fn clients_cannot_use_the_topics_of_outputs() {
     let broker = Configured::with("").await;
     let mut client = broker.client("device").await;
-    for filter in ["$rule/#", "$rule/shop/+", "$share/g/$rule/#"] {
+    for filter in ["$rule/#", "$rule/shop/+", "$share/g/$rule/#", "$queue/$rule/#", "$exclusive/$rule/shop/a"] {
         assert_eq!(client.subscribe(filter, 1).await, 0x87, "{filter}");
     }
     for topic in ["$rule/shop/a", "$delayed/1/$rule/$events/a"] {
