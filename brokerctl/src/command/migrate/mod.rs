@@ -21,6 +21,7 @@ mod plugins;
 mod render;
 mod report;
 mod rules;
+mod section;
 mod security;
 mod settle;
 mod toml_text;

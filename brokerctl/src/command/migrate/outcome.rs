@@ -11,6 +11,7 @@ use super::passwords::Passwords;
 use super::plan::Plan;
 use super::render::{PASSWORDS, RULES, SECRET, Written};
 use super::report::{Place, Remark, Report};
+use super::section::Section;
 use crate::args::Format;
 use crate::failure::Failure;
 use crate::output::json;
@@ -51,10 +52,12 @@ impl Outcome {
         if self.plan.has_cluster {
             directory.write(SECRET, &new_secret()?, 0o600)?;
         }
-        for (name, text) in self.plan.bridges.iter().filter_map(Bridge::password_file) {
+        let passwords = self.plan.bridges.iter().filter_map(Bridge::password_file);
+        for (name, text) in passwords.chain(self.plan.sections.iter().flat_map(Section::secrets)) {
             directory.write(&name, &text, 0o600)?;
         }
-        directory.write(CONFIG, &config, 0o644)?;
+        // The URL of a webhook and a template can contain a token.
+        directory.write(CONFIG, &config, if self.plan.sections.is_empty() { 0o644 } else { 0o640 })?;
 
         let top = Place { file: self.main.display().to_string(), line: 1 };
         self.plan.report.note(&top, self.plan.global.own_limits());

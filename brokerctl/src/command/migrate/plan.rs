@@ -10,6 +10,7 @@ use super::listener::Listener;
 use super::paths::Paths;
 use super::plugins::{Plugins, Users};
 use super::report::{Effect, Place, Remark, Report};
+use super::section::Section;
 use super::security::Security;
 use super::settle::settle;
 use super::unsupported::{SINCE_2_1, Scope, unsupported};
@@ -18,6 +19,8 @@ use crate::failure::Failure;
 pub(super) struct Plan {
     pub(super) listeners: Vec<Listener>,
     pub(super) bridges: Vec<Bridge>,
+    /// The bridges and rules that come from EMQX.
+    pub(super) sections: Vec<Section>,
     pub(super) global: Global,
     /// The settings for all open listeners.
     pub(super) security: Security,
@@ -255,6 +258,7 @@ impl Reader<'_> {
         Plan {
             listeners: self.listeners,
             bridges,
+            sections: Vec::new(),
             global: self.global,
             security,
             has_cluster: false,

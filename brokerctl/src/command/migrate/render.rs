@@ -62,6 +62,9 @@ impl Written<'_> {
         for bridge in &plan.bridges {
             text += &bridge.section(self.dir)?;
         }
+        for section in &plan.sections {
+            text += &section.text(self.dir)?;
+        }
         Ok(text)
     }
 

@@ -36,3 +36,18 @@ pub(super) fn toml_string(text: &str) -> String {
     }
     quoted + "\""
 }
+
+/// Prefers a literal string, in which SQL and JSON stay readable.
+pub(super) fn toml_text(text: &str) -> String {
+    let needs_escapes = text.contains(|c: char| c.is_control() && c != '\n') || text.contains("'''");
+    if needs_escapes || !text.contains(['"', '\\', '\n']) {
+        toml_string(text)
+    } else if !text.contains(['\'', '\n']) {
+        format!("'{text}'")
+    } else if text.ends_with('\'') {
+        toml_string(text)
+    } else {
+        // TOML drops a line break after the opening quotes.
+        format!("'''{}{text}'''", if text.contains('\n') || text.starts_with('\'') { "\n" } else { "" })
+    }
+}

@@ -11,7 +11,7 @@ use super::topics::Topic;
 use crate::failure::Failure;
 
 /// The limits of brokerd's configuration.
-const MAX_ADDRESSES: usize = 16;
+pub(crate) const MAX_ADDRESSES: usize = 16;
 const MAX_TOPICS: usize = 256;
 
 #[derive(Default)]
@@ -140,7 +140,7 @@ impl Bridge {
 }
 
 /// Returns `HOST:PORT`. In mosquitto, the last colon begins the port, which is 1883 by default even with TLS.
-pub(super) fn address(word: &str) -> Option<String> {
+pub(crate) fn address(word: &str) -> Option<String> {
     let (host, port) = word.rsplit_once(':').unwrap_or((word, "1883"));
     let port: u16 = port.parse().ok().filter(|port| *port > 0)?;
     if let Ok(ip) = host.trim_matches(['[', ']']).parse::<Ipv6Addr>() {

@@ -9,15 +9,16 @@ mod topics;
 
 use std::collections::HashMap;
 
-pub(super) use self::bridge::Bridge;
+pub(super) use self::bridge::{Bridge, MAX_ADDRESSES, address};
+pub(super) use self::tls::SYSTEM_CA_FILE;
 use super::lines::Line;
 use super::paths::Paths;
 use super::report::{Effect, Remark, Report};
 
 /// The limit of brokerd's configuration.
-const MAX_BRIDGES: usize = 64;
+pub(super) const MAX_BRIDGES: usize = 64;
 /// Leaves space for a number that makes the name unique.
-const MAX_NAME: usize = 56;
+pub(super) const MAX_NAME: usize = 56;
 
 #[derive(Default)]
 pub(super) struct Bridges {

@@ -13,7 +13,7 @@ use crate::failure::Failure;
 
 /// The directory of the system's CAs, and brokerd's default file with the same certificates.
 const SYSTEM_CA_DIR: &str = "/etc/ssl/certs";
-const SYSTEM_CA_FILE: &str = "/etc/ssl/certs/ca-certificates.crt";
+pub(crate) const SYSTEM_CA_FILE: &str = "/etc/ssl/certs/ca-certificates.crt";
 
 #[derive(Default)]
 pub(super) struct Tls {

@@ -286,7 +286,7 @@ impl<'t> Reader<'t, '_, '_> {
             let end = self.rest.find("\"\"\"").ok_or(open)?;
             let text = self.advance(end);
             // `"""~` begins an indented text, and `~"""` ends it.
-            let text = text.strip_prefix("~\n").map_or(text, |text| text.trim_end_matches('~').trim());
+            let text = text.strip_prefix("~\n").map_or_else(|| text.to_owned(), unindented);
             return Ok(format!("{text}{}", &self.advance_while(|c| c == '"')[3..]));
         }
         let (mut text, mut chars) = (String::new(), self.rest.char_indices().skip(1));
@@ -310,6 +310,14 @@ impl<'t> Reader<'t, '_, '_> {
         }
         Err(open)
     }
+}
+
+/// Removes the indentation that all lines share, which would otherwise be part of a template.
+fn unindented(text: &str) -> String {
+    let lines = || text.trim_end_matches('~').lines();
+    let indent = |line: &str| line.len() - line.trim_start_matches(' ').len();
+    let shared = lines().filter(|line| !line.trim().is_empty()).map(indent).min().unwrap_or(0);
+    lines().map(|line| &line[shared.min(indent(line))..]).collect::<Vec<_>>().join("\n").trim().to_owned()
 }
 
 #[cfg(test)]
@@ -351,6 +359,7 @@ mod tests {
             (&["a {x = 1}", "b = ${a} {y = ${a.x}\"s\"}"], "{a:{x:1} b:{x:1 y:1s}}"),
             (&["a = \"\"\"q\"q\"\"\"\"\nb = \"\\d\\\"\", c = \"\""], "{a:q\"q\" b:\\d\" c:}"),
             (&["a = \"\"\"~\n  x\n~\"\"\""], "{a:x}"),
+            (&["a = \"\"\"~\n  x\n   y\n  z~\"\"\""], "{a:x\n y\nz}"),
         ] {
             assert_eq!(show(&parse(files).unwrap()), expected, "{files:?}");
         }

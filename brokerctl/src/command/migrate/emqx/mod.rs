@@ -9,6 +9,7 @@ mod deployment;
 mod environment;
 mod features;
 mod hocon;
+mod integration;
 mod known;
 mod leftovers;
 mod listeners;
@@ -51,6 +52,9 @@ const SINCE_EMQX_6: [&str; 6] = [
 /// Pass emqx.conf and data/configs/cluster.hocon, where EMQX stores settings made in its dashboard.
 /// The command also reads included files, its own EMQX_ environment variables, and base.hocon and
 /// emqx.env next to emqx.conf. The order of precedence is the same as in EMQX.
+///
+/// Rules of the rule engine become rules. Their actions and sources for HTTP, Kafka, PostgreSQL,
+/// InfluxDB and MQTT become bridges.
 ///
 /// Clients never get more permissions than in EMQX. If a setting is neither converted nor known to
 /// be harmless, the affected listeners are commented out in brokerd.toml, along with the reason.
@@ -122,12 +126,15 @@ fn translate(config: &Node, acl: Option<&Path>, context: &Context<'_>, mut repor
     let mut listeners = listeners::Reader { config, context, authentication: &authentication }.read(&mut report);
     let mut common = Global::without_byte_limit();
     let has_cluster = cluster::read(config, &mut common, &mut report);
+    let integration::Integration { sections, closed } = integration::read(config, context.paths, &mut report);
     let global = zones::settle(config, &mut listeners, &common, authentication.import.is_some(), &mut report);
-    let listeners: Vec<_> = listeners.into_iter().map(|(listener, _)| listener).collect();
+    let mut listeners: Vec<_> = listeners.into_iter().map(|(listener, _)| listener).collect();
+    listeners.iter_mut().for_each(|listener| listener.closed.extend(closed.iter().cloned()));
+    report.lost.extend(closed);
     for listener in listeners.iter().filter(|it| it.is_websocket && it.closed.is_empty() && rules.has_addresses()) {
         let why = "brokerd ignores X-Forwarded-For. Behind an HTTP proxy, rules for addresses see the proxy's address";
         report.note(&listener.place, why);
     }
     let security = Security { import: authentication.import, ..Security::default() };
-    (Plan { listeners, bridges: Vec::new(), global, security, has_cluster, report }, rules.file())
+    (Plan { listeners, bridges: Vec::new(), sections, global, security, has_cluster, report }, rules.file())
 }

@@ -1,0 +1,69 @@
+//! A `[bridges.NAME]` or `[rules.NAME]` section, with the files for its secrets.
+
+use std::path::{Path, PathBuf};
+
+use super::report::Remark;
+use super::toml_text::{commented_out, path, toml_text};
+use crate::failure::Failure;
+
+pub(super) enum Setting {
+    Toml(String),
+    Path(PathBuf),
+    /// The text of a new file beside `brokerd.toml`.
+    Secret {
+        extension: &'static str,
+        text: String,
+    },
+}
+
+pub(super) struct Section {
+    /// `bridge` or `rule`
+    noun: &'static str,
+    pub(super) name: String,
+    pub(super) keys: Vec<(&'static str, Setting)>,
+    /// Why the section is commented out.
+    pub(super) disabled: Vec<Remark>,
+}
+
+impl Section {
+    pub(super) const fn new(noun: &'static str, name: String) -> Self {
+        Self { noun, name, keys: Vec::new(), disabled: Vec::new() }
+    }
+
+    pub(super) fn set(&mut self, key: &'static str, toml: impl ToString) {
+        self.keys.push((key, Setting::Toml(toml.to_string())));
+    }
+
+    pub(super) fn set_text(&mut self, key: &'static str, text: &str) {
+        self.set(key, toml_text(text));
+    }
+
+    fn file_name(&self, extension: &str) -> String {
+        format!("{}-{}.{extension}", self.noun, self.name)
+    }
+
+    /// The names and the texts of the files.
+    pub(super) fn secrets(&self) -> impl Iterator<Item = (String, String)> {
+        self.keys.iter().filter_map(|(_, setting)| match setting {
+            Setting::Secret { extension, text } => Some((self.file_name(extension), format!("{text}\n"))),
+            Setting::Toml(_) | Setting::Path(_) => None,
+        })
+    }
+
+    /// The section for `brokerd.toml` in `dir`.
+    pub(super) fn text(&self, dir: &Path) -> Result<String, Failure> {
+        let mut text = format!("[{}s.{}]\n", self.noun, self.name);
+        for (key, setting) in &self.keys {
+            let value = match setting {
+                Setting::Toml(toml) => toml.clone(),
+                Setting::Path(file) => path(file)?,
+                Setting::Secret { extension, .. } => path(&dir.join(self.file_name(extension)))?,
+            };
+            text += &format!("{key} = {value}\n");
+        }
+        if self.disabled.is_empty() {
+            return Ok(format!("\n{text}"));
+        }
+        Ok(commented_out(&format!("This {} is disabled", self.noun), &self.disabled, &text))
+    }
+}
