@@ -44,8 +44,6 @@ pub(super) fn toml_text(text: &str) -> String {
         toml_string(text)
     } else if !text.contains(['\'', '\n']) {
         format!("'{text}'")
-    } else if text.ends_with('\'') {
-        toml_string(text)
     } else {
         // TOML drops a line break after the opening quotes.
         format!("'''{}{text}'''", if text.contains('\n') || text.starts_with('\'') { "\n" } else { "" })

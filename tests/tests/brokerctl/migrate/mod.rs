@@ -3,6 +3,7 @@
 mod bridges;
 mod differences;
 mod emqx;
+mod integration;
 mod mosquitto;
 mod properties;
 

@@ -11,6 +11,7 @@ pub(super) enum Role {
     Bridge,
 }
 
+#[derive(Clone)]
 pub(super) struct Channel<'n> {
     pub(super) origin: Origin,
     pub(super) role: Role,
@@ -19,6 +20,25 @@ pub(super) struct Channel<'n> {
     pub(super) node: &'n Node,
     pub(super) connector: Option<&'n Node>,
     pub(super) connector_label: String,
+}
+
+impl Channel<'_> {
+    /// An older MQTT bridge has a source and an action. As one bridge, they would send all topics and fetch some of
+    /// them, which brokerd takes for a loop.
+    fn halves(&self) -> Vec<Self> {
+        let half = |(key, role): (&str, Role)| {
+            let node = self.node.get(key).filter(|it| it.get("remote").is_some())?;
+            let label = format!("{}.{key}", self.origin.label);
+            let origin = Origin { label, place: node.place.clone(), ..self.origin };
+            Some(Self { origin, role, node, ..self.clone() })
+        };
+        let has_halves = self.role == Role::Bridge && self.kind == "mqtt";
+        [("ingress", Role::Source), ("egress", Role::Action)]
+            .into_iter()
+            .filter(|_| has_halves)
+            .filter_map(half)
+            .collect()
+    }
 }
 
 /// The present name of a type that EMQX has renamed.
@@ -47,7 +67,9 @@ pub(super) fn all(config: &Node) -> Vec<Channel<'_>> {
                 };
                 let is_active = !connector.into_iter().chain([node]).any(|it| it.is("enable", "false"));
                 let origin = Origin { label, place: node.place.clone(), is_active };
-                channels.push(Channel { origin, role, kind: kind.clone(), name, node, connector, connector_label });
+                let channel = Channel { origin, role, kind: kind.clone(), name, node, connector, connector_label };
+                let halves = channel.halves();
+                channels.extend(if halves.is_empty() { vec![channel] } else { halves });
             }
         }
     }

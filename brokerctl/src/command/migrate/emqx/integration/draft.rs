@@ -90,7 +90,7 @@ impl<'a> Draft<'a> {
         };
         let missing = || format!("`{}` is not defined: name the file that has it too", channel.connector_label);
         let (connector, node) = (channel.connector.ok_or_else(missing)?, channel.node);
-        let parameters = node.get("parameters").or_else(|| node.get("kafka")).unwrap_or(node);
+        let parameters = ["parameters", "kafka", "remote"].iter().find_map(|key| node.get(key)).unwrap_or(node);
         let (sink, action, is_source, rules, report) = Default::default();
         let section = Section::new("bridge", name);
         let mut draft = Self { channel, connector, parameters, paths, section, sink, action, is_source, rules, report };
@@ -98,10 +98,6 @@ impl<'a> Draft<'a> {
         draft.forward(text(node, "local_topic"))?;
         draft.report_rest(node, &channel.origin.label);
         draft.report_rest(connector, &channel.connector_label);
-        draft.note(
-            "the bridge has a queue of 256 MiB, and repeats a message until the target accepts or refuses it. EMQX's \
-             pools, buffers and timeouts do not apply",
-        );
         Ok(draft)
     }
 
@@ -147,6 +143,9 @@ impl<'a> Draft<'a> {
         let Some(user) = user else {
             return password.map_or(Ok(()), |_| Err("the password has no user name: set `username`".into()));
         };
+        if password.as_ref().is_some_and(|it| !files::secrets(it).is_ok_and(|read| read == [it.as_str()])) {
+            return Err("a password file cannot hold `password`, because of its spaces or quotes: change it".into());
+        }
         self.section.set_text("remote_username", one_line(user, "username")?);
         let file = password.map(|text| ("remote_password_file", Setting::Secret { extension: "password", text }));
         self.section.keys.extend(file);
@@ -169,7 +168,9 @@ impl<'a> Draft<'a> {
     fn report_rest(&mut self, node: &Node, label: &str) {
         for (key, child) in node.children() {
             let label = format!("{label}.{key}");
-            if child.is_consumed() || TUNING.contains(&&*key) {
+            // Each half of an older MQTT bridge reports its own settings.
+            let is_half = matches!(&*key, "ingress" | "egress") && child.get("remote").is_some();
+            if child.is_consumed() || is_half || TUNING.contains(&&*key) {
                 continue;
             }
             if child.is_object() {

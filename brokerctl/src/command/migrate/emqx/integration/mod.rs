@@ -116,7 +116,7 @@ pub(super) fn read(config: &Node, paths: &Paths, report: &mut Report) -> Integra
             }
         }
     }
-    channels.iter().for_each(|channel| channel.node.consume());
+    channels.iter().flat_map(|channel| channel.connector.into_iter().chain([channel.node])).for_each(Node::consume);
     translator.result
 }
 
@@ -163,6 +163,11 @@ impl Translator<'_> {
                 }
                 if draft.is_source {
                     self.sources.entry(channel.name.clone()).or_insert_with(|| name.clone());
+                }
+                if self.sinks.is_empty() {
+                    let why = "bridges: each has a queue of 256 MiB, and repeats a message until the target accepts or \
+                               refuses it. EMQX's pools, buffers and timeouts do not apply";
+                    self.report.note(&origin.place, why);
                 }
                 self.report.lost.extend(draft.report.lost);
                 self.report.notes.extend(draft.report.notes);

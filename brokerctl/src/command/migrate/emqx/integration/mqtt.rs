@@ -1,4 +1,4 @@
-//! An MQTT action or source becomes a bridge to that broker. An older bridge can be both.
+//! An MQTT action or source becomes a bridge to that broker.
 
 use mqtt::bridge_topic::BridgeTopic;
 use rules::{ShapeText, SinkKind};
@@ -22,23 +22,13 @@ pub(super) fn translate(draft: &mut Draft<'_>) -> Translated<()> {
     let server = server(address.trim_start_matches("mqtts://").trim_start_matches("mqtt://"), 1883)?;
     draft.section.set_text("address", &format!("mqtt{}://{server}", if has_tls { "s" } else { "" }));
     draft.shape(SinkKind::Mqtt, ShapeText::default())?;
-    let (incoming, outgoing) = match draft.channel.role {
-        Role::Source => (Some(parameters), None),
-        Role::Action => (None, Some(parameters)),
-        Role::Bridge => (node.get("ingress.remote"), node.get("egress.remote")),
+    let line = match draft.channel.role {
+        Role::Source => fetch(draft, parameters, node.get("local").or_else(|| parameters.get("local")))?,
+        Role::Action => send(draft, parameters)?,
+        Role::Bridge => return Err("the bridge has neither `ingress.remote` nor `egress.remote`: remove it".into()),
     };
-    let mut lines = Vec::new();
-    if let Some(remote) = incoming {
-        lines.push(fetch(draft, remote, node.get("ingress.local").or_else(|| parameters.get("local")))?);
-    }
-    if let Some(remote) = outgoing {
-        lines.push(send(draft, remote)?);
-        draft.forward(text(node, "egress.local.topic"))?;
-    }
-    if lines.is_empty() {
-        return Err("the bridge has neither `ingress` nor `egress`: remove it".into());
-    }
-    draft.section.set("topic", format!("[{}]", lines.iter().map(|it| toml_text(it)).collect::<Vec<_>>().join(", ")));
+    draft.forward(text(node, "local.topic"))?;
+    draft.section.set("topic", format!("[{}]", toml_text(&line)));
     session(draft)?;
     draft.login(connector)?;
     tls::translate(draft, SinkKind::Mqtt, has_tls)

@@ -122,7 +122,8 @@ impl Translator<'_> {
 fn republish(args: Option<&Node>, sql: &str) -> Json {
     let mut args = args.map(fields).unwrap_or_default();
     // By default, EMQX takes these from the fields of the same names.
-    for key in ["qos", "retain", "user_properties"].into_iter().filter(|key| sql.contains(key)) {
+    let may_be_selected = |key: &&str| sql.contains(key) || *key == "retain" && sql.contains("$bridges/");
+    for key in ["qos", "retain", "user_properties"].into_iter().filter(may_be_selected) {
         args.entry(key).or_insert_with(|| format!("${{{key}}}").into());
     }
     // An empty text stands for the default, but an empty payload for the whole row.
