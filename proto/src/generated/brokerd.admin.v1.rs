@@ -1702,7 +1702,7 @@ pub struct Member {
     /// Ids of the secrets that it holds, the one in use first. Empty: it does not say.
     #[prost(string, tag = "13")]
     pub secrets: ::prost::alloc::string::String,
-    /// It was stopped without sessions and delayed messages, so a backup does not need it.
+    /// It was stopped without sessions and delayed messages, or they have failed over. A backup does not need it.
     #[prost(bool, tag = "14")]
     pub is_empty: bool,
 }

@@ -136,7 +136,8 @@ mod tests {
             sent_at: 10,
             acknowledged_at: Some(20),
         };
-        let arrivals = arrivals.iter().map(|&message| Arrival { message, qos: 2, at: 30, has_dup_flag: false }).collect();
+        let arrivals =
+            arrivals.iter().map(|&message| Arrival { message, qos: 2, at: 30, has_dup_flag: false }).collect();
         let subscriptions = [("s".into(), Subscription { confirmed_at: Some(0), arrivals })].into();
         History { messages: vec![message; 2], subscriptions, ..History::default() }
     }

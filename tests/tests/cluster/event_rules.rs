@@ -24,7 +24,8 @@ async fn only_the_node_of_the_publisher_runs_a_rule() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn event_rules_report_the_clients_of_a_failed_node() {
     let sql = "SELECT coalesce(reason, node) AS line FROM \"$events/client/+\" WHERE clientid = 'device'";
-    let mut cluster = Cluster::start_with(3, |options| with_rule(options.set("persistence.backend", "disk"), sql)).await;
+    let mut cluster =
+        Cluster::start_with(3, |options| with_rule(options.set("persistence.backend", "disk"), sql)).await;
     let failing = tests::wait::eventually(MEMBERSHIP, "a node has the events and all have replicas", async || {
         let mut has_events = None;
         for (place, node) in cluster.nodes.iter().enumerate() {
@@ -38,7 +39,8 @@ async fn event_rules_report_the_clients_of_a_failed_node() {
         has_events.ok_or_else(String::new)
     })
     .await;
-    let mut subscriber = Raw::connect(cluster.nodes[(failing + 1) % 3].mqtt(), &Connect::v5("subscriber")).await.patient(MEMBERSHIP);
+    let mut subscriber =
+        Raw::connect(cluster.nodes[(failing + 1) % 3].mqtt(), &Connect::v5("subscriber")).await.patient(MEMBERSHIP);
     subscriber.subscribe("seen", 1).await;
     let _device = Raw::connect(cluster.nodes[failing].mqtt(), &Connect::v5("device")).await;
     let name = cluster.nodes[failing].name().to_owned();

@@ -31,12 +31,12 @@ async fn events_of_a_client_come_in_order() {
     client.unsubscribe("a/#").await;
     client.disconnect().await;
     let events = [
-        ("connected", json!({})),
-        ("subscribed", json!({ "filters": ["a/#"] })),
-        ("unsubscribed", json!({ "filters": ["a/#"] })),
-        ("disconnected", json!({ "reason": "normal disconnection" })),
+        ("connected", json!({ "clean_start": true, "is_bridge": false, "keepalive": 0, "session_expiry": 0 })),
+        ("subscribed", json!({ "filters": ["a/#"], "qos": [1] })),
+        ("unsubscribed", json!({ "filters": ["a/#"], "qos": [1] })),
+        ("disconnected", json!({ "reason": "normal disconnection", "cause": "normal" })),
     ];
-    let mut order = String::new();
+    let (mut order, mut connected_at) = (String::new(), None::<Value>);
     for (event, more) in events {
         let (_, came) = next(&mut watcher).await;
         let before = std::mem::replace(&mut order, came["order"].as_str().unwrap().to_owned());
@@ -45,6 +45,9 @@ async fn events_of_a_client_come_in_order() {
             json!({ "event": event, "client": "pump/7", "at": came["at"], "node": "n1", "address": address });
         wanted["user"] = came["user"].clone();
         wanted["order"] = came["order"].clone();
+        wanted["protocol"] = 4.into();
+        wanted["connected_at"] =
+            connected_at.get_or_insert_with(|| came["connected_at"].as_u64().unwrap().into()).clone();
         wanted.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
         assert_eq!(came, wanted);
         assert!(came["at"].as_u64().unwrap() > 1_700_000_000_000);

@@ -3,6 +3,7 @@
 mod collections;
 mod dates;
 mod encodings;
+mod formats;
 mod numbers;
 mod texts;
 mod types;
@@ -41,7 +42,9 @@ const fn plain(name: &'static str, arguments: RangeInclusive<usize>, body: Plain
 }
 
 pub(crate) fn all() -> impl Iterator<Item = &'static Function> {
-    [types::ALL, numbers::ALL, texts::ALL, collections::ALL, encodings::ALL, dates::ALL].into_iter().flatten()
+    [types::ALL, numbers::ALL, texts::ALL, formats::ALL, collections::ALL, encodings::ALL, dates::ALL]
+        .into_iter()
+        .flatten()
 }
 
 pub(crate) fn find(name: &str) -> Result<&'static Function, String> {

@@ -21,7 +21,7 @@ pub(super) fn write(
 ) -> Result<()> {
     match (place, value) {
         (Place::Json, Value::Text(text)) => return write_json_text(utf8(text)?, out, budget),
-        (Place::Json, _) | (Place::JsonString, Value::Missing | Value::Text(_)) => {
+        (Place::Json, _) | (Place::JsonString, Value::Missing | Value::Null | Value::Text(_)) => {
             return json::write(value, out, budget);
         }
         (Place::InJsonString, _) => {}

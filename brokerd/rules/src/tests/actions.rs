@@ -147,8 +147,8 @@ fn output_inherits_the_marks_of_bridges() {
 
 #[test]
 fn set_finds_exactly_the_topics_of_its_filters() {
-    let topics = ["a", "b", "a/", "/a", "/", "a/b", "a/b/c", "b/a", "é/ß", "$SYS/a"];
-    for filter in ["a", "a/#", "a/+", "+/a", "+", "#", "/#", "+/", "a/+/c", "é/ß", "$SYS/+"] {
+    let topics = ["a", "b", "a/", "/a", "/", "a/b", "a/b/c", "b/a", "é/ß", "$own/a"];
+    for filter in ["a", "a/#", "a/+", "+/a", "+", "#", "/#", "+/", "a/+/c", "é/ß", "$own/+"] {
         let set = RuleSet::new(vec![Arc::new(rule(&format!("SELECT * FROM \"{filter}\""), json!(["console"])))]);
         for topic in topics {
             assert_eq!(set.may_match(topic, || false), mqtt::topic::matches(filter, topic), "{filter} and {topic}");

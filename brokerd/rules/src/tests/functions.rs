@@ -34,6 +34,20 @@ fn numbers_and_bits() {
 }
 
 #[test]
+fn formats() {
+    assert_values(
+        r#"sprintf('~s: ~p, ~.2f~~~n', 'é', 7, 2.5) => "é: 7, 2.50~\n"
+        sprintf('~s and ~s', 'one') => !each value needs
+        sprintf('~s', 'one', 'two') => !each value needs
+        sprintf('~p', 'text') => !each value needs
+        sprintf('~') => !each value needs
+        unescape('a\tb\\n\x20ac!') => "a\tb\\n€!"
+        unescape('\xd800') => !a backslash must
+        unescape('\q') => !a backslash must"#,
+    );
+}
+
+#[test]
 fn texts() {
     assert_values(
         r#"[upper('aé'), reverse('aé'), strlen('aé'), substr('aébc', 1, 2), substr('ab', 5)] => ["AÉ", "éa", 2, "éb", ""]

@@ -3,8 +3,8 @@
 use std::process::{Child, Command, Stdio};
 
 use store::contract::servers::{Kind, Server};
-use tests::webhook::Recorder;
 use tests::wait::eventually;
+use tests::webhook::Recorder;
 
 use super::*;
 
@@ -21,13 +21,16 @@ async fn hot_readings_fill_columns_of_postgres() {
     let server = tokio::task::spawn_blocking(|| Server::start(Kind::Postgres)).await.unwrap();
     server.tell(example("Readings above", "sql")).unwrap();
     let address = format!("postgres:///postgres?host={}", server.address());
-    let broker = Configured::with(&example("Readings above", "toml").replace("postgres://db.example.com/metrics", &address)).await;
+    let broker =
+        Configured::with(&example("Readings above", "toml").replace("postgres://db.example.com/metrics", &address))
+            .await;
     let mut device = broker.client("device").await;
     for (room, celsius) in [("cellar", "12"), ("hall", "null"), ("x'); DROP TABLE hot; --", "30.5")] {
         device.publish(&format!("sensors/{room}/air"), format!("{{\"celsius\": {celsius}}}").as_bytes(), 1).await;
     }
     eventually(SERVER_DEADLINE, "the hot reading arrives", async || {
-        let rows = server.tell("SELECT string_agg(room || ' ' || celsius, ',') FROM hot WHERE at > now() - interval '1h'");
+        let rows =
+            server.tell("SELECT string_agg(room || ' ' || celsius, ',') FROM hot WHERE at > now() - interval '1h'");
         if rows.as_deref() == Some("x'); DROP TABLE hot; -- 30.5") { Ok(()) } else { Err(format!("{rows:?}")) }
     })
     .await;
@@ -37,12 +40,16 @@ async fn hot_readings_fill_columns_of_postgres() {
 async fn chat_hears_of_a_device_that_goes_offline() {
     let mut chat = Recorder::start(|_| 200).await;
     let address = format!("http://{}", chat.address());
-    let broker = Configured::with(&example("A chat message", "toml").replace("https://chat.example.com", &address)).await;
+    let broker =
+        Configured::with(&example("A chat message", "toml").replace("https://chat.example.com", &address)).await;
     let mut curious = broker.subscriber("$presence/#").await;
     let _replaced = broker.client("pump \"7\"").await;
     broker.client("pump \"7\"").await.abandon();
     let request = chat.next().await;
-    assert!(request.head.starts_with("POST /hooks/devices ") && request.head.contains("x-channel: operations"), "{request:?}");
+    assert!(
+        request.head.starts_with("POST /hooks/devices ") && request.head.contains("x-channel: operations"),
+        "{request:?}"
+    );
     assert_eq!(request.text(), r#"{"text": "pump \"7\" is offline: tcp_closed"}"#);
     curious.expect_silence().await;
 }
@@ -66,14 +73,19 @@ async fn readings_reach_influxdb() {
     command.env("INFLUXDB_HTTP_BIND_ADDRESS", address.to_string()).env("INFLUXDB_BIND_ADDRESS", "127.0.0.1:0");
     let _influx = Influx(command.env("INFLUXDB_REPORTING_DISABLED", "true").spawn().unwrap());
     let until_answer_has = async |query: &str, wanted: &str| {
-        eventually(SERVER_DEADLINE, wanted, async || match tests::http::get(address, &format!("/query?db=metrics&q={query}")).await {
-            Some((200, answer)) if answer.contains(wanted) => Ok(()),
-            other => Err(format!("{other:?}")),
+        eventually(SERVER_DEADLINE, wanted, async || {
+            match tests::http::get(address, &format!("/query?db=metrics&q={query}")).await {
+                Some((200, answer)) if answer.contains(wanted) => Ok(()),
+                other => Err(format!("{other:?}")),
+            }
         })
         .await;
     };
     until_answer_has("CREATE+DATABASE+metrics", "results").await;
-    let broker = Configured::with(&example("Readings into InfluxDB", "toml").replace("influx.example.com:8086", &address.to_string())).await;
+    let broker = Configured::with(
+        &example("Readings into InfluxDB", "toml").replace("influx.example.com:8086", &address.to_string()),
+    )
+    .await;
     let mut device = broker.client("a,b=c d").await;
     device.publish("sensors/attic/air", b"{}", 1).await;
     device.publish("sensors/attic/air", br#"{"celsius": 21.5}"#, 0).await;
@@ -91,7 +103,10 @@ async fn array_becomes_a_message_for_each_sensor() {
     let mut subscriber = broker.subscriber("readings/#").await;
     let sensors = br#"{"sensors": [{"name": "air", "value": 21.5}, {"name": "door", "value": "open"}]}"#;
     broker.client("box").await.publish("devices/7/all", sensors, 2).await;
-    assert_eq!([next(&mut subscriber).await, next(&mut subscriber).await], ["readings/box/air 21.5", "readings/box/door open"]);
+    assert_eq!(
+        [next(&mut subscriber).await, next(&mut subscriber).await],
+        ["readings/box/air 21.5", "readings/box/door open"]
+    );
 }
 
 #[tokio::test]

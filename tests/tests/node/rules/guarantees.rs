@@ -25,7 +25,8 @@ async fn wills_and_delayed_messages_run_rules_once() {
 #[tokio::test]
 async fn refused_output_refuses_the_original() {
     let queue = "[[queue]]\nclientid = 'ingest'\nqueue_bytes = '64KiB'\nwhen_full = 'refuse'\n";
-    let broker = Configured::with(&(republishing("copy", "in", "out").replace("topic =", "qos = 1, topic =") + queue)).await;
+    let broker =
+        Configured::with(&(republishing("copy", "in", "out").replace("topic =", "qos = 1, topic =") + queue)).await;
     let mut ingest = Raw::connect(broker.node.mqtt(), &Connect::v5("ingest").persistent()).await;
     ingest.subscribe("out", 1).await;
     ingest.disconnect().await;
@@ -66,7 +67,8 @@ async fn failing_rule_is_counted_and_affects_nothing_else() {
 async fn each_message_gets_the_old_rules_or_the_new_ones() {
     let broker = Configured::with(&republishing("copy", "in", "out/0")).await;
     let (mut subscriber, mut device) = (broker.subscriber("out/#").await, broker.client("device").await);
-    let refused = broker.reload(&(republishing("copy", "in", "out/never") + "[rules.bad]\nsql = 'SELECT x FROM \"t\"'")).await;
+    let refused =
+        broker.reload(&(republishing("copy", "in", "out/never") + "[rules.bad]\nsql = 'SELECT x FROM \"t\"'")).await;
     assert!(refused.code != 0 && format!("{refused:?}").contains("line 1, column 8"), "{refused:?}");
     let reloading = async {
         for version in 1..=3 {
@@ -102,7 +104,8 @@ async fn clients_cannot_use_the_topics_of_outputs() {
 
 #[tokio::test]
 async fn packets_after_expensive_ones_wait_but_arrive() {
-    let expensive = "[rules.slow]\nsql = 'SELECT length([1..60000]) AS n FROM \"in\" WHERE n = 0'\nactions = ['console']\n";
+    let expensive =
+        "[rules.slow]\nsql = 'SELECT length([1..60000]) AS n FROM \"in\" WHERE n = 0'\nactions = ['console']\n";
     let broker = Configured::with(expensive).await;
     let (mut subscriber, mut device) = (broker.subscriber("in").await, broker.client("device").await);
     let packet = |number: u32| PublishOut::new("in", number.to_string().as_bytes(), 0, 0).encode(Version::V5);

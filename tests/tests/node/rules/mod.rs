@@ -20,7 +20,8 @@ impl Configured {
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("brokerd.toml");
         std::fs::write(&file, "").unwrap();
-        let configured = Self { node: Node::start(NodeOptions { file: Some(file), ..NodeOptions::alone("n1") }).await, directory };
+        let configured =
+            Self { node: Node::start(NodeOptions { file: Some(file), ..NodeOptions::alone("n1") }).await, directory };
         configured.reload(sections).await.ok();
         configured
     }
@@ -42,7 +43,9 @@ impl Configured {
 }
 
 fn republishing(name: &str, from: &str, topic: &str) -> String {
-    format!("[rules.{name}]\nsql = 'SELECT * FROM \"{from}\"'\nactions = [{{ function = 'republish', args = {{ topic = '{topic}' }} }}]\n")
+    format!(
+        "[rules.{name}]\nsql = 'SELECT * FROM \"{from}\"'\nactions = [{{ function = 'republish', args = {{ topic = '{topic}' }} }}]\n"
+    )
 }
 
 /// The topic and the payload of the next message.

@@ -15,17 +15,23 @@ async fn with_webhook(server: &Recorder, keys: &str) -> Configured {
 #[tokio::test]
 async fn single_messages_have_their_own_path_and_body() {
     let mut server = Recorder::start(|_| 200).await;
-    let broker = with_webhook(&server, "topic = ['#']\nmethod = 'PUT'\npath = '/${clientid}?t=${topic}'\nbody = '${payload}'").await;
+    let broker =
+        with_webhook(&server, "topic = ['#']\nmethod = 'PUT'\npath = '/${clientid}?t=${topic}'\nbody = '${payload}'")
+            .await;
     broker.client("a/b c").await.publish("x/y", &[0xff, 0], 0).await;
     let request = server.next().await;
-    assert!(request.head.starts_with("PUT /in/a%2Fb%20c?token=1&t=x%2Fy ") && request.head.contains("text/plain"), "{request:?}");
+    assert!(
+        request.head.starts_with("PUT /in/a%2Fb%20c?token=1&t=x%2Fy ") && request.head.contains("text/plain"),
+        "{request:?}"
+    );
     assert_eq!(request.body, [0xff, 0]);
 }
 
 #[tokio::test]
 async fn rows_and_messages_share_an_array() {
     let mut server = Recorder::start(|_| 200).await;
-    let broker = with_webhook(&server, "topic = ['a']\n[rules.r]\nsql = 'SELECT qos FROM \"a\"'\nactions = ['http:out']").await;
+    let broker =
+        with_webhook(&server, "topic = ['a']\n[rules.r]\nsql = 'SELECT qos FROM \"a\"'\nactions = ['http:out']").await;
     broker.client("device").await.publish("a", b"x", 2).await;
     let mut all = Vec::new();
     while all.len() < 2 {

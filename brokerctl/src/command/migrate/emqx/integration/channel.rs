@@ -1,7 +1,7 @@
 //! Finds EMQX's actions, sources and older bridges. Each becomes one bridge.
 
 use super::super::node::Node;
-use super::{Origin, objects};
+use super::origin::{Origin, objects};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Role {

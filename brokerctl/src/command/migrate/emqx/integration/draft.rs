@@ -12,8 +12,8 @@ use super::super::super::report::Report;
 use super::super::super::section::{Section, Setting};
 use super::super::node::Node;
 use super::super::sources::resolve;
-use super::channel::{Channel, Role, family};
-use super::{Translated, http, influxdb, kafka, mqtt, postgres};
+use super::channel::Channel;
+use super::origin::Translated;
 
 const MAX_CREDENTIAL: usize = 4000;
 
@@ -54,6 +54,9 @@ const TUNING: &[&str] = &[
     "tags",
 ];
 
+/// The steps of one type of bridge.
+pub(super) type Translate = fn(&mut Draft<'_>) -> Translated<()>;
+
 pub(super) struct Draft<'a> {
     pub(super) channel: &'a Channel<'a>,
     pub(super) connector: &'a Node,
@@ -72,22 +75,12 @@ pub(super) struct Draft<'a> {
 }
 
 impl<'a> Draft<'a> {
-    pub(super) fn of(channel: &'a Channel<'a>, name: String, paths: &'a Paths) -> Translated<Self> {
-        let translate = match (family(&channel.kind), channel.role) {
-            ("mqtt", _) => mqtt::translate,
-            (kind, Role::Source) => {
-                return Err(format!("brokerd has no source of the type `{kind}`: publish these messages over MQTT"));
-            }
-            ("http", _) => http::translate,
-            ("influxdb", _) => influxdb::translate,
-            ("kafka_producer", _) => kafka::translate,
-            ("pgsql" | "timescale", _) => postgres::translate,
-            (kind, _) => {
-                return Err(format!(
-                    "brokerd has no bridge of the type `{kind}`: use a webhook, Kafka, PostgreSQL or an MQTT subscriber"
-                ));
-            }
-        };
+    pub(super) fn of(
+        channel: &'a Channel<'a>,
+        name: String,
+        paths: &'a Paths,
+        translate: Translate,
+    ) -> Translated<Self> {
         let missing = || format!("`{}` is not defined: name the file that has it too", channel.connector_label);
         let (connector, node) = (channel.connector.ok_or_else(missing)?, channel.node);
         let parameters = ["parameters", "kafka", "remote"].iter().find_map(|key| node.get(key)).unwrap_or(node);

@@ -7,7 +7,8 @@ use rules::{Format, ShapeText, SinkKind};
 use super::super::super::section::Setting;
 use super::super::super::toml_text::toml_list;
 use super::draft::{Draft, required, server, text};
-use super::{Translated, tls};
+use super::origin::Translated;
+use super::tls;
 
 /// Any other header may be a secret.
 const PUBLIC: [&str; 5] = ["accept", "accept-encoding", "cache-control", "content-type", "user-agent"];

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use rules::{Format, ShapeText, SinkKind};
 
 use super::draft::{Draft, required, server, text};
-use super::{Translated, http, tls};
+use super::origin::Translated;
+use super::{http, tls};
 
 const MESSAGE_TIME: &str = "${timestamp}";
 

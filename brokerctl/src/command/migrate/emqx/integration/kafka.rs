@@ -6,7 +6,8 @@ use super::super::super::bridges::MAX_ADDRESSES;
 use super::super::super::toml_text::toml_list;
 use super::super::node::Node;
 use super::draft::{Draft, required, server, text};
-use super::{Translated, tls};
+use super::origin::Translated;
+use super::tls;
 
 pub(super) fn translate(draft: &mut Draft<'_>) -> Translated<()> {
     let (connector, parameters) = (draft.connector, draft.parameters);

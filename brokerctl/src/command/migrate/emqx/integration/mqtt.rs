@@ -9,7 +9,8 @@ use super::super::node::Node;
 use super::super::values::{boolean, milliseconds, number};
 use super::channel::Role;
 use super::draft::{Draft, one_line, required, server, text};
-use super::{Translated, tls};
+use super::origin::Translated;
+use super::tls;
 
 /// Rules republish below this level what a bridge is to send. `#` does not match it, and the migrated access rules do
 /// not allow it.

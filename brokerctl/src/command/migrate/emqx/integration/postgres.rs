@@ -4,7 +4,8 @@ use rules::{ShapeText, SinkKind};
 
 use super::draft::{Draft, required, server, text};
 use super::insert::Insert;
-use super::{Translated, tls};
+use super::origin::Translated;
+use super::tls;
 
 /// EMQX's statement for an action without `sql`.
 const DEFAULT: &str = "INSERT INTO t_mqtt_msg(msgid, topic, qos, payload, arrived) \

@@ -9,7 +9,8 @@ use super::super::super::toml_text::{toml_string, toml_text};
 use super::super::node::Node;
 use super::channel::family;
 use super::draft::text;
-use super::{Origin, Target, Translated, Translator};
+use super::origin::{Origin, Translated};
+use super::translator::{Target, Translator};
 
 const KEYS: [&str; 6] = ["actions", "description", "enable", "metadata", "name", "sql"];
 

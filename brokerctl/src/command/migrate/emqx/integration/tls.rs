@@ -10,8 +10,8 @@ use super::super::super::bridges::SYSTEM_CA_FILE;
 use super::super::super::section::Setting;
 use super::super::node::Node;
 use super::super::sources::resolve;
-use super::Translated;
 use super::draft::{Draft, text};
+use super::origin::Translated;
 
 /// These make brokerd accept no certificate that EMQX would refuse.
 const HARMLESS: [&str; 9] = [

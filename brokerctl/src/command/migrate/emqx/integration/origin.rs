@@ -1,0 +1,26 @@
+//! The parts of EMQX's configuration, and why one has no translation.
+
+use super::super::super::report::{Place, Remark};
+use super::super::node::Node;
+
+/// The reason and the remedy, if something has no translation. They contain no secret.
+pub(super) type Translated<T> = Result<T, String>;
+
+/// A part of EMQX's configuration, as remarks name it.
+#[derive(Clone)]
+pub(super) struct Origin {
+    pub(super) label: String,
+    pub(super) place: Place,
+    pub(super) is_active: bool,
+}
+
+impl Origin {
+    pub(super) fn remark(&self, why: &str) -> Remark {
+        Remark::at(&self.place, format!("`{}`: {why}", self.label))
+    }
+}
+
+/// The fields that are objects. The module `leftovers` judges the others.
+pub(super) fn objects(node: Option<&Node>) -> impl Iterator<Item = (String, &Node)> {
+    node.filter(|it| it.is_object()).into_iter().flat_map(Node::children).filter(|(_, node)| node.is_object())
+}

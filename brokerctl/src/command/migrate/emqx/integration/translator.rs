@@ -1,0 +1,75 @@
+//! What is known while a configuration is translated.
+
+use std::collections::{HashMap, HashSet};
+
+use rules::Sinks;
+use serde_json::Value as Json;
+
+use super::super::super::bridges::MAX_NAME;
+use super::super::super::paths::Paths;
+use super::super::super::report::{Remark, Report};
+use super::super::super::section::Section;
+use super::origin::Origin;
+
+#[derive(Default)]
+pub(crate) struct Integration {
+    pub(crate) sections: Vec<Section>,
+    /// Why all listeners must stay closed.
+    pub(crate) closed: Vec<Remark>,
+}
+
+/// What has become of an action of EMQX.
+#[derive(Clone)]
+pub(super) enum Target {
+    /// The action for a rule of brokerd.
+    Action(Json),
+    Disabled,
+    NotTranslated,
+}
+
+/// The names that the sections of one table have.
+#[derive(Default)]
+pub(super) struct Names(HashSet<String>);
+
+impl Names {
+    pub(super) fn take(&mut self, wanted: &str) -> String {
+        let allowed = |c: char| if c.is_ascii_alphanumeric() || c == '_' { c } else { '-' };
+        let stem: String = wanted.chars().map(allowed).take(MAX_NAME).collect();
+        let stem = if stem.is_empty() { "unnamed".to_owned() } else { stem };
+        let (mut name, mut number) = (stem.clone(), 1);
+        while !self.0.insert(name.clone()) {
+            number += 1;
+            name = format!("{stem}-{number}");
+        }
+        name
+    }
+}
+
+pub(super) struct Translator<'a> {
+    pub(super) paths: &'a Paths,
+    pub(super) report: &'a mut Report,
+    pub(super) result: Integration,
+    pub(super) bridge_names: Names,
+    pub(super) rule_names: Names,
+    /// The bridges that are not commented out.
+    pub(super) sinks: Sinks,
+    /// By the type and the name in EMQX.
+    pub(super) targets: HashMap<(String, String), Target>,
+    /// The bridge for each source of EMQX.
+    pub(super) sources: HashMap<String, String>,
+    /// The number of rules that are not commented out.
+    pub(super) rule_count: usize,
+}
+
+impl Translator<'_> {
+    /// Reports what has no translation.
+    pub(super) fn refuse(&mut self, origin: &Origin, why: &str) -> Remark {
+        let remark = origin.remark(why);
+        if origin.is_active {
+            self.result.closed.push(remark.clone());
+        } else {
+            self.report.notes.push(origin.remark(&format!("is disabled in EMQX. Before you use it: {why}")));
+        }
+        remark
+    }
+}
