@@ -40,5 +40,7 @@ pub mod otlp {
     include!("generated/opentelemetry.proto.v1.rs");
 }
 pub mod renamed;
+#[cfg(feature = "lists")]
+pub mod rules;
 pub mod similar;
 pub mod time;

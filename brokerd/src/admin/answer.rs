@@ -12,12 +12,14 @@ use proto::admin::{ListQuestion, NodeAnswer, NodeQuestion, PageCursor};
 use super::admins;
 use super::asker::Dashboard;
 use super::bridges::{self, Bridging};
+use super::export::Tables;
 use super::import::Import;
 use super::local::Local;
 use super::nodes::Nodes;
 use super::outside::Outside;
 use super::page::Wanted;
 use super::reload::{self, ReloadMode, Reloading};
+use super::ruling::Ruling;
 use super::stored_data::StoredData;
 use super::top;
 use super::topics::Topics;
@@ -62,6 +64,7 @@ pub struct ThisNode {
     identities: Option<Identities>,
     audit: Option<Audit>,
     bridges: Option<Arc<dyn Bridging>>,
+    rules: Option<Arc<dyn Ruling>>,
     pub(super) dashboard: OnceLock<Arc<dyn Dashboard>>,
 }
 
@@ -83,6 +86,7 @@ impl ThisNode {
             identities: None,
             audit: None,
             bridges: None,
+            rules: None,
             dashboard: OnceLock::new(),
         }
     }
@@ -118,6 +122,11 @@ impl ThisNode {
     #[must_use]
     pub fn bridging(self, bridges: Option<Arc<dyn Bridging>>) -> Self {
         Self { bridges, ..self }
+    }
+
+    #[must_use]
+    pub fn ruling(self, rules: Arc<dyn Ruling>) -> Self {
+        Self { rules: Some(rules), ..self }
     }
 
     #[must_use]
@@ -220,6 +229,14 @@ impl ThisNode {
             | Question::BridgeSkip(_)
             | Question::BridgeTest(_)
             | Question::BridgeRejected(_)) => bridges::reply(self.bridges.as_deref(), about_bridges).await,
+            about_rules @ (Question::Rules(_)
+            | Question::Rule(_)
+            | Question::RuleReset(_)
+            | Question::RuleTrial(_)
+            | Question::RulesDigest(_)) => match &self.rules {
+                Some(rules) => rules.clone().reply(about_rules).await,
+                None => refusal("this node has no rules"),
+            },
             Question::Clients(list) => self.clients(&list, None).await,
             Question::TopClients(count) => {
                 let clients = top::clients(&*self.local, count as usize).await;
@@ -301,10 +318,16 @@ impl ThisNode {
             },
             Question::Kick(client_id) => whole(Answer::Kicked(self.local.kick(&client_id).await)),
             about_what_is_kept => match &self.stored_data {
-                Some(stored_data) => stored_data.reply(about_what_is_kept, self.identities.as_ref()).await,
+                Some(stored_data) => stored_data.reply(about_what_is_kept, self.tables()).await,
                 None => refusal("this node has no store"),
             },
         }
+    }
+
+    fn tables(&self) -> Tables<'_> {
+        let rules =
+            self.rules.as_ref().map(|rules| rules.table()).filter(|table| !table.is_empty() || !table.is_whole());
+        Tables { users: self.identities.as_ref(), rules }
     }
 
     fn member_rows(&self) -> wire::Members {

@@ -197,7 +197,7 @@ pub(super) const fn list(question: &mut Question) -> Option<&mut ListQuestion> {
     match question {
         Question::Clients(list) | Question::Subscriptions(list) | Question::Topics(list) => Some(list),
         Question::Retained(list) | Question::RetainerClean(list) | Question::RoutesOf(list) => Some(list),
-        Question::Bans(list) => Some(list),
+        Question::Bans(list) | Question::Rules(list) => Some(list),
         Question::Audit(list) => Some(list),
         _ => None,
     }

@@ -113,6 +113,8 @@ impl PendingAuditEntry {
             Some(Answer::Cleaned(cleaned)) => (None, &*cleaned.error),
             Some(Answer::Drain(drain)) => (None, &*drain.error),
             Some(Answer::Secrets(secrets)) => (None, &*secrets.why),
+            Some(Answer::RuleChanged(changed)) => (None, &*changed.why),
+            Some(Answer::RuleTrial(trial)) => (None, &*trial.why),
             Some(Answer::Admins(admins)) => (None, &*admins.why),
             Some(Answer::IdentitiesChanged(changed)) => {
                 (None, changed.rows.iter().map(|row| &*row.why).find(|why| !why.is_empty()).unwrap_or_default())

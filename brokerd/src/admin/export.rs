@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use super::answer::{refusal, whole};
 use super::stored_data::StoredData;
-use crate::identities::Identities;
+use crate::identities::{Identities, Kept};
 
 /// Limit for an answer, in bytes.
 const LIMIT: usize = 1 << 20;
@@ -27,6 +27,29 @@ const RESTS: usize = 4;
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// The mark of a node without a store, which never receives sessions.
 const NO_STORE: &[u8] = b"memory";
+
+/// Begins a position among the stored rules. No key begins with it.
+const IN_RULES: char = '\0';
+
+/// The tables whose rows are the last part of an archive: first the user database, then the stored rules.
+#[derive(Clone, Copy)]
+pub(super) struct Tables<'t> {
+    pub(super) users: Option<&'t Identities>,
+    /// `None` if there never was a stored rule.
+    pub(super) rules: Option<&'t Identities>,
+}
+
+impl Tables<'_> {
+    fn backup(self, after: &str) -> (Vec<Kept>, Option<Box<str>>) {
+        let page = |table: Option<&Identities>, after| table.map(|table| table.backup(after)).unwrap_or_default();
+        if let Some(after) = after.strip_prefix(IN_RULES) {
+            let (rows, next) = page(self.rules, after);
+            return (rows, next.map(|next| format!("{IN_RULES}{next}").into()));
+        }
+        let (rows, next) = page(self.users, after);
+        (rows, next.or_else(|| self.rules.map(|_| IN_RULES.to_string().into())))
+    }
+}
 
 #[derive(Debug, Default)]
 pub struct Rest(Mutex<(u64, VecDeque<One>)>);
@@ -64,7 +87,7 @@ impl Rest {
 }
 
 impl StoredData {
-    pub(super) async fn export(&self, question: ExportQuestion, identities: Option<&Identities>) -> NodeAnswer {
+    pub(super) async fn export(&self, question: ExportQuestion, tables: Tables<'_>) -> NodeAnswer {
         let is_first_version = question.version < VERSION.into();
         let number = |number: u32| u16::try_from(number).unwrap_or(u16::MAX);
         let part = number(question.part);
@@ -82,13 +105,10 @@ impl StoredData {
             },
             cursor => {
                 let cursor = cursor.map(|(_, cursor)| cursor).unwrap_or_default();
-                match identities {
-                    _ if !question.identities => self.of_store(&wanted, cursor, identities.is_some()).await,
-                    Some(table) => of_table(table, &wanted, cursor),
-                    None => {
-                        let bytes = export_identities(&wanted, None, Vec::new(), true);
-                        return whole(Answer::Piece(Piece { bytes, is_without: true, ..Piece::default() }));
-                    }
+                if question.identities {
+                    of_tables(tables, &wanted, cursor)
+                } else {
+                    self.of_store(&wanted, cursor, tables.users.or(tables.rules).is_some()).await
                 }
             }
         };
@@ -96,7 +116,9 @@ impl StoredData {
             Ok(mut piece) => {
                 let next = self.rest.cut(&mut piece.bytes, piece.next);
                 let (bytes, mark, is_unsettled) = (piece.bytes, piece.mark, piece.is_unsettled);
-                let piece = Piece { bytes, mark, is_unsettled, is_without: false };
+                // brokerctl then prefers a node with a user database, which has the same rules.
+                let is_without = question.identities && tables.users.is_none();
+                let piece = Piece { bytes, mark, is_unsettled, is_without };
                 NodeAnswer { next, ..whole(Answer::Piece(piece)) }
             }
             Err(why) => refusal(&why),
@@ -120,9 +142,11 @@ impl StoredData {
 }
 
 /// The cursor contains the number of rows so far and the last key.
-fn of_table(table: &Identities, wanted: &Wanted, cursor: &[u8]) -> Result<archive::Piece, String> {
-    if !table.is_whole() {
-        return Err("this node is still copying the user database from the others: try again in a moment".into());
+fn of_tables(tables: Tables<'_>, wanted: &Wanted, cursor: &[u8]) -> Result<archive::Piece, String> {
+    if tables.users.into_iter().chain(tables.rules).any(|table| !table.is_whole()) {
+        return Err(
+            "this node is still copying the user database or the rules from the others: try again in a moment".into()
+        );
     }
     let (count, after) = match cursor.split_first_chunk() {
         Some((count, after)) => {
@@ -131,7 +155,7 @@ fn of_table(table: &Identities, wanted: &Wanted, cursor: &[u8]) -> Result<archiv
         }
         None => (None, ""),
     };
-    let (rows, next) = table.backup(after);
+    let (rows, next) = tables.backup(after);
     let so_far = count.unwrap_or_default() + rows.len() as u64;
     let bytes = export_identities(wanted, count, rows, next.is_none());
     let next = next.map(|next| [&so_far.to_be_bytes()[..], next.as_bytes()].concat());

@@ -26,6 +26,7 @@ mod rights;
 mod role;
 mod room;
 mod routes;
+mod ruling;
 mod select;
 mod service;
 mod sessions;
@@ -57,6 +58,7 @@ pub use nodes::Nodes;
 pub use outside::{Doctor, Listing, Outside, ReloadSecrets};
 pub use reload::{ReloadMode, Reloaded, Reloading};
 pub use role::{Need, Role};
+pub use ruling::Ruling;
 pub use socket::StartError;
 pub use stored_data::StoredData;
 

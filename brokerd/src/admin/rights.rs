@@ -10,7 +10,9 @@ use proto::admin::identity_order::What as IdentityWhat;
 use proto::admin::listener_order::What as ListenerWhat;
 use proto::admin::node_question::Question;
 use proto::admin::rejected_order::What as RejectedWhat;
+use proto::admin::rule_order::What as RuleWhat;
 use proto::admin::trace_order::What as TraceWhat;
+use proto::admin::trial_order::What as TrialWhat;
 
 use super::role::Need;
 
@@ -27,6 +29,8 @@ pub(super) fn of(question: &Question) -> (Need, Option<Change>) {
         | Question::Members(_)
         | Question::Listeners(_)
         | Question::Bridges(_)
+        | Question::Rules(_)
+        | Question::RulesDigest(_)
         | Question::Clients(_)
         | Question::TopClients(_)
         | Question::Subscriptions(_)
@@ -106,6 +110,11 @@ pub(super) fn of(question: &Question) -> (Need, Option<Change>) {
 
         // These give access to all messages, to keys, or to an administrator's login.
         Question::Export(_) => (Need::Govern, None),
+        Question::Rule(order) => (Need::Govern, Some((rule(order.what()), order.id.clone()))),
+        Question::RuleReset(id) => (Need::Govern, Some(("rules reset", id.clone()))),
+        Question::RuleTrial(order) => {
+            (Need::Govern, (order.what() == TrialWhat::Start).then(|| ("rules try", nothing())))
+        }
         Question::LoginsEnded(_) => (Need::Govern, None),
         Question::ReloadSecrets(_) => (Need::Govern, Some(("cluster secrets reload", nothing()))),
         Question::ConfReload(_) => (Need::Govern, Some(("conf reload", nothing()))), // includes the cluster secrets
@@ -168,6 +177,17 @@ fn detail<'g>(source: &str, groups: impl Iterator<Item = &'g String>) -> String 
 
 fn subscription(order: &wire::SubscribeOrder) -> String {
     format!("{} {}", order.client_id, order.topic)
+}
+
+const fn rule(what: RuleWhat) -> &'static str {
+    match what {
+        RuleWhat::Nothing => "rules",
+        RuleWhat::Add => "rules add",
+        RuleWhat::Update => "rules update",
+        RuleWhat::Delete => "rules delete",
+        RuleWhat::Enable => "rules enable",
+        RuleWhat::Disable => "rules disable",
+    }
 }
 
 const fn listener(what: ListenerWhat) -> &'static str {

@@ -11,10 +11,9 @@ use proto::admin::{ListQuestion, NodeAnswer, PageCursor};
 use store::Store;
 
 use super::answer::{refusal, whole};
-use super::export::Rest;
+use super::export::{Rest, Tables};
 use super::import::Import;
 use super::page::{BYTES, Wanted};
-use crate::identities::Identities;
 use crate::retain::{self, Retained};
 use crate::time::NodeClock;
 use crate::worker::Workers;
@@ -33,7 +32,7 @@ pub struct StoredData {
 }
 
 impl StoredData {
-    pub(super) async fn reply(&self, question: Question, identities: Option<&Identities>) -> NodeAnswer {
+    pub(super) async fn reply(&self, question: Question, tables: Tables<'_>) -> NodeAnswer {
         match question {
             Question::Retainer(_) => whole(Answer::Retainer(self.retainer())),
             Question::Retained(list) => match wanted(&list) {
@@ -51,7 +50,7 @@ impl StoredData {
                 let is_found = self.workers.unsubscribe(&order.client_id, order.topic).await == Some(true);
                 whole(Answer::Ordered(wire::Ordered { is_found, why: String::new() }))
             }
-            Question::Export(export) => self.export(export, identities).await,
+            Question::Export(export) => self.export(export, tables).await,
             _ => refusal("invalid request for stored data"),
         }
     }

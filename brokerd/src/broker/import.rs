@@ -13,11 +13,10 @@ use store::archive::{Applied, ArchiveError, Checked, Contents, apply, check};
 use store::{Sid, State, Store, StoreError};
 use tokio::sync::Semaphore;
 
-use super::restore::Restore;
+use super::restore::{Restore, Tables, count_rules};
 use super::{Foundation, keep};
 use crate::admin::{Import, Imported, Spool};
 use crate::cluster::{Cluster, MemberState};
-use crate::identities::Identities;
 use crate::registry::Boxed;
 use crate::retain::Retained;
 use crate::time::NodeClock;
@@ -37,7 +36,7 @@ pub(super) struct Importer {
     workers: Workers,
     retained: Arc<Retained>,
     cluster: Option<Cluster>,
-    identities: Option<Identities>,
+    tables: Tables,
     node: String,
     directory: PathBuf,
     time: NodeClock,
@@ -51,7 +50,7 @@ impl Importer {
             workers: base.workers.clone(),
             retained: base.retained.clone(),
             cluster: cluster.cloned(),
-            identities: base.identities.clone(),
+            tables: tables(base),
             node: base.name.clone(),
             directory: base.data.path().to_owned(),
             time: base.time,
@@ -60,9 +59,6 @@ impl Importer {
     }
 
     async fn obstacle(&self) -> Result<Option<String>, StoreError> {
-        if self.store.is_none() && self.identities.is_none() {
-            return Ok(Some(NO_STORE.into()));
-        }
         if self.store.as_ref().is_some_and(|store| store.state() != State::Ok) {
             return Ok(Some("the store accepts no changes now: see `brokerctl status`".into()));
         }
@@ -86,13 +82,20 @@ impl Importer {
         Ok(None)
     }
 
-    fn lacks(&self, contents: &Contents) -> Option<String> {
+    /// `rules` counts the rows of `contents.identities` that are stored rules.
+    fn lacks(&self, contents: &Contents, rules: u64) -> Option<String> {
         let Contents { sessions, retained, delayed, identities, .. } = *contents;
-        if self.store.is_none() && sessions + retained + delayed > 0 {
+        let has_use = self.tables.users.is_some() || rules > 0;
+        if self.store.is_none() && (sessions + retained + delayed > 0 || !has_use) {
             return Some(NO_STORE.into());
         }
-        match &self.identities {
-            _ if identities == 0 => None,
+        if rules > 0 && !self.tables.rules.is_empty() {
+            return Some(
+                "this node is not empty: it has, or had, stored rules: start it with an empty `node.data_dir`".into(),
+            );
+        }
+        match &self.tables.users {
+            _ if identities == rules => None,
             None => {
                 Some("the archive contains users, groups or bans: start this node with `auth.identities = true`".into())
             }
@@ -108,7 +111,11 @@ impl Importer {
     async fn import(&self, archive: PathBuf) -> Result<Imported, String> {
         let path = archive.clone();
         let checked = blocking(move || check(&path)).await.map_err(|error| error.to_string())?;
-        if let Some(why) = self.lacks(&checked.contents) {
+        let rules = match checked.contents.identities {
+            0 => 0,
+            _ => count_rules(&archive).await.map_err(|error| error.to_string())?,
+        };
+        if let Some(why) = self.lacks(&checked.contents, rules) {
             return Err(why);
         }
         self.import_checked(archive, checked).await.map_err(|error| error.to_string())
@@ -119,7 +126,7 @@ impl Importer {
         let path = self.directory.join(CHECKED);
         fs::rename(&archive, &path)?;
         File::open(&self.directory)?.sync_all()?;
-        let put = put(self.store.clone(), self.identities.clone(), self.node.clone(), path.clone(), checked).await;
+        let put = put(self.store.clone(), self.tables.clone(), self.node.clone(), path.clone(), checked).await;
         fs::remove_file(&path)?;
         let (applied, restore) = put?;
         let contents = Contents { identities, ..applied.contents };
@@ -131,7 +138,7 @@ impl Importer {
 
     async fn take_up(&self, applied: Applied, restore: Restore) -> Result<(), ArchiveError> {
         // Until their users are loaded, a review would end the sessions.
-        let _reviews_wait = match &self.identities {
+        let _reviews_wait = match &self.tables.users {
             Some(identities) => Some(identities.pause_reviews().await),
             None => None,
         };
@@ -211,10 +218,14 @@ pub(super) async fn finish(base: &Foundation) -> anyhow::Result<()> {
     Ok(())
 }
 
+fn tables(base: &Foundation) -> Tables {
+    Tables { users: base.identities.clone(), rules: base.stored_rules.clone() }
+}
+
 async fn finish_one(base: &Foundation, path: PathBuf) -> Result<Applied, ArchiveError> {
     let archive = path.clone();
     let checked = blocking(move || check(&archive)).await?;
-    let (applied, restore) = put(base.store.clone(), base.identities.clone(), base.name.clone(), path, checked).await?;
+    let (applied, restore) = put(base.store.clone(), tables(base), base.name.clone(), path, checked).await?;
     restore.take_up().await?;
     Ok(applied)
 }
@@ -222,12 +233,15 @@ async fn finish_one(base: &Foundation, path: PathBuf) -> Result<Applied, Archive
 /// Writes everything into the stores, or nothing. Uses a separate thread, because it reads the archive meanwhile.
 async fn put(
     store: Option<Arc<Store>>,
-    identities: Option<Identities>,
+    tables: Tables,
     node: String,
     path: PathBuf,
     checked: Checked,
 ) -> Result<(Applied, Restore), ArchiveError> {
-    let restore = Restore::begin(identities.filter(|_| checked.contents.identities > 0), &path).await?;
+    let restore = match checked.contents.identities {
+        0 => Restore::default(),
+        _ => Restore::begin(tables, &path).await?,
+    };
     let Some(store) = store else { return Ok((Applied::default(), restore)) };
     let runtime = tokio::runtime::Handle::current();
     match blocking(move || runtime.block_on(apply(&store, &node, Path::new(&path), &checked))).await {

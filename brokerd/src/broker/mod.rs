@@ -18,6 +18,7 @@ mod ready;
 mod reload;
 mod replicas;
 mod restore;
+mod ruling;
 mod table;
 mod tasks;
 mod upkeep;
@@ -59,6 +60,7 @@ use crate::time::{self, Gap, NodeClock, wall_nanos};
 use crate::worker::{Parts, Restored, Workers};
 pub use bridging::bridge_metrics;
 pub use reload::Origin;
+pub use ruling::rule_metrics;
 use tokio_util::sync::DropGuard;
 pub use watch::Gauge;
 
@@ -117,6 +119,7 @@ struct Foundation {
     system: Arc<Retained>,
     access: Access,
     identities: Option<Identities>,
+    stored_rules: Identities,
     workers: Workers,
     store: Option<Arc<Store>>,
     time: NodeClock,
@@ -187,8 +190,10 @@ impl Broker {
             }
             _ => None,
         };
-        let peers = cluster.as_ref().and_then(|cluster| table::share(base.identities.as_ref(), cluster));
+        let peers =
+            cluster.as_ref().and_then(|cluster| table::share(base.identities.as_ref(), &base.stored_rules, cluster));
         import::finish(&base).await?;
+        ruling::load(&base.stored_rules, base.workers.rulebook()).await;
         let restored = keep::restore(&base, handoff.is_some()).await?;
         let late_clock = base.gap.clone().map(|gap| LateClock::new(&base, gap, &restored, serial));
         base.start_workers(config, cluster.as_ref(), restored).await?;
@@ -201,7 +206,8 @@ impl Broker {
         let is_here = bridging::is_here(&base.workers, cluster.as_ref(), &drain);
         let bridges = Bridges::new(config, &base.workers, base.retained.clone(), base.time, is_here);
         let this_node = this_node.bridging(Some(bridges.clone() as Arc<dyn Bridging>));
-        let this_node = this_node.identifying(base.identities.clone());
+        let rules = ruling::Rules::new(&base, bridges.clone(), cluster.clone()).await;
+        let this_node = this_node.identifying(base.identities.clone()).ruling(rules.clone());
         let audit = Audit::new(config.node.data_dir.join("audit"), base.metrics.clone());
         let this_node = this_node.auditing(audit);
         let this_node = Arc::new(this_node.keeping(glue::stored_data(&base, cluster.as_ref())));
@@ -230,6 +236,11 @@ impl Broker {
             table::serve(&identities, &base.workers).await;
             let work = table::run(identities.clone(), peers, base.alarms.clone(), upkeep.clone());
             tasks.spawn(crate::boxed(async move { drop(identities.spawn(work).await) }));
+        }
+        if cluster.is_some() {
+            tasks.spawn(crate::boxed(rules.clone().keep_in_step(upkeep.clone())));
+            let rulebook = base.workers.rulebook().clone();
+            tasks.spawn(crate::boxed(ruling::watch(rulebook, asker.clone(), base.alarms.clone(), upkeep.clone())));
         }
         tasks::begin(&tasks, &upkeep, config, &base, cluster.as_ref());
 
@@ -270,6 +281,7 @@ impl Broker {
             identities.wait_until_whole(config.cluster.join_timeout).await;
             identities.review_everybody().await;
         }
+        rules.catch_up(config.cluster.join_timeout).await;
         broker.publish_sys(sys, config.sys.interval).await;
         broker.bridges.reconfigure(config).await;
         broker.bridges.watch(&broker.tasks, alarms, broker.upkeep.clone());
@@ -427,6 +439,7 @@ impl Foundation {
         let (metrics, clock) = (Metrics::default(), Arc::new(clock));
         let identities = config.auth.identities.then(|| Identities::new(&config.node.name, clock.clone()));
         Ok(Self {
+            stored_rules: Identities::new(&config.node.name, clock.clone()),
             name: config.node.name.clone(),
             generation,
             clock,
@@ -460,6 +473,7 @@ impl Foundation {
         if let Some(identities) = &self.identities {
             table::open(identities, &config.node.data_dir).await?;
         }
+        ruling::open(&self.stored_rules, &config.node.data_dir).await?;
         if self.store.is_some() {
             let (before, is_own) = (self.data.calendar(), self.keeps_for_itself());
             if is_own {

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::watch::POLL_INTERVAL;
-use super::{Foundation, bridging};
+use super::{Foundation, bridging, ruling};
 use crate::admin::ThisNode;
 use crate::bridges::Bridges;
 use crate::cluster::{Cluster, MemberState};
@@ -19,6 +19,7 @@ use crate::health::{Figure, Named, Subject};
 use crate::metrics;
 use crate::overload::Overload;
 use crate::registry::{Boxed, Elsewhere};
+use crate::rulebook::Rulebook;
 
 /// A node becomes ready after this time even if its sessions have no copy yet.
 const MAX_COPY: Duration = Duration::from_secs(300);
@@ -39,6 +40,7 @@ pub(super) struct Watched {
     handoff: Option<Arc<Handoff>>,
     since: Instant,
     bridges: Option<Arc<Bridges>>,
+    rulebook: Arc<Rulebook>,
 }
 
 impl Watched {
@@ -62,6 +64,7 @@ impl Watched {
             handoff,
             since,
             bridges: None,
+            rulebook: base.workers.rulebook().clone(),
         }
     }
 
@@ -144,6 +147,7 @@ impl Subject for Watched {
     }
 
     fn named(&self) -> Vec<Named> {
-        self.bridges.as_deref().map(bridging::figures).unwrap_or_default()
+        let of_bridges = self.bridges.as_deref().map(bridging::figures).unwrap_or_default();
+        of_bridges.into_iter().chain(ruling::figures(&self.rulebook)).collect()
     }
 }

@@ -1,17 +1,25 @@
-//! Imports the table of identities from an archive. First writes the rows to disk, where they can still be removed.
-//! Merges with existing rows and replaces none.
+//! Imports the user database and the stored rules from an archive. First writes the rows to disk, where they can still
+//! be removed. Merges with existing rows and replaces none.
 
 use std::path::Path;
 
 use store::archive::{ArchiveError, identities};
 
 use super::import::blocking;
+use crate::identities::rules::is_rule;
 use crate::identities::{Identities, Kept, Restoring, is_key};
 
 const PAGE: usize = 1000;
 
+#[derive(Clone)]
+pub(super) struct Tables {
+    pub(super) users: Option<Identities>,
+    pub(super) rules: Identities,
+}
+
 /// Rows on the disk that are not yet in effect.
-pub(super) struct Restore(Option<Begun>);
+#[derive(Default)]
+pub(super) struct Restore(Vec<Begun>);
 
 struct Begun {
     table: Identities,
@@ -19,36 +27,61 @@ struct Begun {
     _restoring: Restoring,
 }
 
+/// The number of rows that are stored rules, deleted ones included.
+pub(super) async fn count_rules(archive: &Path) -> Result<u64, ArchiveError> {
+    let path = archive.to_owned();
+    blocking(move || identities(&path)?.try_fold(0, |count, row| Ok(count + u64::from(is_rule(&row?.0))))).await
+}
+
 impl Restore {
-    pub(super) async fn begin(table: Option<Identities>, archive: &Path) -> Result<Self, ArchiveError> {
-        let Some(table) = table else { return Ok(Self(None)) };
+    pub(super) async fn begin(tables: Tables, archive: &Path) -> Result<Self, ArchiveError> {
         let path = archive.to_owned();
         let rows = blocking(move || identities(&path)?.collect::<Result<Vec<Kept>, _>>()).await?;
         if rows.iter().any(|(key, _)| !is_key(key)) {
             return Err(ArchiveError::Refused("a row of its user database has no name"));
         }
-        let restore = Begun { _restoring: table.restoring(), table, rows };
-        for rows in restore.rows.chunks(PAGE) {
-            if let Err(error) = restore.table.put_by(rows).await {
-                Self(Some(restore)).give_up().await;
-                return Err(error.into());
+        let (rules, users): (Vec<_>, Vec<_>) = rows.into_iter().partition(|(key, _)| is_rule(key));
+        // Rules come first, because users can publish as soon as they are activated.
+        let parts = [(tables.rules, rules)].into_iter().chain(tables.users.map(|table| (table, users)));
+        let begun = |(table, rows): (Identities, _)| Begun { _restoring: table.restoring(), table, rows };
+        let restore = Self(parts.filter(|(_, rows)| !rows.is_empty()).map(begun).collect());
+        match restore.write().await {
+            Ok(()) => Ok(restore),
+            Err(error) => {
+                restore.give_up().await;
+                Err(error)
             }
         }
-        Ok(Self(Some(restore)))
+    }
+
+    async fn write(&self) -> Result<(), ArchiveError> {
+        for Begun { table, rows, .. } in &self.0 {
+            for rows in rows.chunks(PAGE) {
+                table.put_by(rows).await?;
+            }
+        }
+        Ok(())
     }
 
     pub(super) async fn take_up(self) -> Result<(), ArchiveError> {
-        let Some(Begun { table, rows, _restoring }) = self.0 else { return Ok(()) };
-        let restored = table.clone();
-        let taken = table.spawn(async move { restored.take_up(&rows).await }).await;
-        taken.map_err(std::io::Error::other)?.map_err(Into::into)
+        for Begun { table, rows, _restoring } in self.0 {
+            let (restored, has_rules) = (table.clone(), rows.iter().any(|(key, _)| is_rule(key)));
+            let taken = table.spawn(async move { restored.take_up(&rows).await }).await;
+            taken.map_err(std::io::Error::other)??;
+            if has_rules {
+                table.review_everybody().await;
+            }
+        }
+        Ok(())
     }
 
     pub(super) async fn give_up(self) {
-        let Some(Begun { table, rows, _restoring }) = self.0 else { return };
-        for rows in rows.chunks(PAGE) {
-            if let Err(error) = table.drop_by(rows).await {
-                return tracing::error!(%error, "cannot remove the users of a failed import from disk");
+        for Begun { table, rows, _restoring } in self.0 {
+            for rows in rows.chunks(PAGE) {
+                if let Err(error) = table.drop_by(rows).await {
+                    tracing::error!(%error, "cannot remove the users or rules of a failed import from disk");
+                    break;
+                }
             }
         }
     }

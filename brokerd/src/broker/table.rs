@@ -52,12 +52,18 @@ impl Peers for Others {
     }
 }
 
-struct Answerer(Option<Identities>);
+struct Answerer {
+    users: Option<Identities>,
+    rules: Identities,
+}
 
 impl Answer for Answerer {
     fn answer(&self, question: Bytes) -> Boxed<'_, Bytes> {
         Box::pin(async move {
-            match &self.0 {
+            if let Some(question) = identities::rules::unwrap(&question) {
+                return self.rules.answer(question).await;
+            }
+            match &self.users {
                 Some(identities) => identities.answer(question).await,
                 None => identities::off(),
             }
@@ -65,9 +71,10 @@ impl Answer for Answerer {
     }
 }
 
-/// Shares one table between all nodes of a cluster.
-pub(super) fn share(identities: Option<&Identities>, cluster: &Cluster) -> Option<Arc<dyn Peers>> {
-    cluster.answer_identities_with(Arc::new(Answerer(identities.cloned())));
+/// Shares the user database and the stored rules between all nodes of a cluster.
+pub(super) fn share(identities: Option<&Identities>, rules: &Identities, cluster: &Cluster) -> Option<Arc<dyn Peers>> {
+    super::ruling::share(rules, cluster);
+    cluster.answer_identities_with(Arc::new(Answerer { users: identities.cloned(), rules: rules.clone() }));
     let peers: Arc<dyn Peers> = Arc::new(Others(cluster.clone()));
     identities?.share_with(peers.clone());
     Some(peers)

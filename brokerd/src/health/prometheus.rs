@@ -1,4 +1,4 @@
-//! Writes metrics in the text format of Prometheus, version 0.0.4. Histograms have labels, and figures of bridges.
+//! Writes metrics in the text format of Prometheus, version 0.0.4. Histograms have labels, and figures of bridges and rules.
 //! Other labels could have any number of values.
 
 use std::fmt::Write;

@@ -32,7 +32,7 @@ pub(super) struct PendingAuditEntry {
 impl PendingAuditEntry {
     /// `None` for requests that change nothing.
     pub(super) fn of(route: &Route, call: &Call) -> Option<Self> {
-        (route.method != Method::GET).then(|| {
+        (route.method != Method::GET && route.need != Need::See).then(|| {
             let body = serde_json::from_slice(&call.body).unwrap_or_default();
             let (subject, names, detail) = (subject(call, &body), names_of(call, &body), groups(&body));
             Self { subject, names, detail, begun: Instant::now() }

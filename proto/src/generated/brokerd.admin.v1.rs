@@ -117,7 +117,7 @@ pub struct Contents {
 pub struct NodeQuestion {
     #[prost(
         oneof = "node_question::Question",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 30, 31, 32, 33, 34, 35, 36, 37, 38, 50, 51, 52, 40, 41, 42, 200, 201, 60, 61, 80, 81, 120, 240, 100, 101, 130, 131, 132, 150, 151, 152, 170, 160, 161, 190, 191, 192, 193"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 30, 31, 32, 33, 34, 35, 36, 37, 38, 50, 51, 52, 40, 41, 42, 200, 201, 60, 61, 80, 81, 120, 240, 100, 101, 130, 131, 132, 150, 151, 152, 170, 160, 161, 190, 191, 192, 193, 260, 261, 262, 263, 264"
     )]
     pub question: ::core::option::Option<node_question::Question>,
 }
@@ -281,6 +281,21 @@ pub mod node_question {
         /// List, show, retry or drop the messages in the dead-letter queue of a bridge.
         #[prost(message, tag = "193")]
         BridgeRejected(super::RejectedOrder),
+        /// The rules of this node, ordered by id. With `only`, that rule with its last errors.
+        #[prost(message, tag = "260")]
+        Rules(super::ListQuestion),
+        /// Change a stored rule. Only the node that is asked is told; it tells the others.
+        #[prost(message, tag = "261")]
+        Rule(super::RuleOrder),
+        /// Set the metrics of this rule to 0. The answer is `Ordered`.
+        #[prost(string, tag = "262")]
+        RuleReset(::prost::alloc::string::String),
+        /// Run a rule on the traffic of this node, without effects.
+        #[prost(message, tag = "263")]
+        RuleTrial(super::TrialOrder),
+        /// A digest of the rules in its configuration.
+        #[prost(message, tag = "264")]
+        RulesDigest(super::Nothing),
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -948,7 +963,7 @@ pub struct NodeAnswer {
     pub total: u64,
     #[prost(
         oneof = "node_answer::Answer",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 16, 17, 18, 30, 31, 32, 33, 34, 35, 50, 40, 60, 61, 80, 81, 120, 100, 101, 131, 132, 150, 151, 152, 170, 200, 160, 190, 193"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 16, 17, 18, 30, 31, 32, 33, 34, 35, 50, 40, 60, 61, 80, 81, 120, 100, 101, 131, 132, 150, 151, 152, 170, 200, 160, 190, 193, 260, 261, 263, 264"
     )]
     pub answer: ::core::option::Option<node_answer::Answer>,
 }
@@ -1039,6 +1054,14 @@ pub mod node_answer {
         Bridges(super::Bridges),
         #[prost(message, tag = "193")]
         BridgeRejected(super::RejectedMessages),
+        #[prost(message, tag = "260")]
+        Rules(super::RuleStates),
+        #[prost(message, tag = "261")]
+        RuleChanged(super::RuleChanged),
+        #[prost(message, tag = "263")]
+        RuleTrial(super::TrialResult),
+        #[prost(bytes, tag = "264")]
+        RulesDigest(::prost::alloc::vec::Vec<u8>),
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1702,7 +1725,7 @@ pub struct Member {
     /// Ids of the secrets that it holds, the one in use first. Empty: it does not say.
     #[prost(string, tag = "13")]
     pub secrets: ::prost::alloc::string::String,
-    /// It was stopped without sessions and delayed messages, so a backup does not need it.
+    /// It was stopped without sessions and delayed messages, or they have failed over. A backup does not need it.
     #[prost(bool, tag = "14")]
     pub is_empty: bool,
 }
@@ -2104,6 +2127,215 @@ pub struct PageCursor {
     /// Of subscriptions: `after` has more of them, behind this filter.
     #[prost(string, optional, tag = "5")]
     pub within: ::core::option::Option<::prost::alloc::string::String>,
+}
+/// A rule on one node.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RuleState {
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    /// JSON, with the keys of the HTTP API.
+    #[prost(string, tag = "2")]
+    pub definition: ::prost::alloc::string::String,
+    /// Whether it is from the configuration file, and not stored in the cluster.
+    #[prost(bool, tag = "3")]
+    pub is_configured: bool,
+    /// What FROM names.
+    #[prost(string, repeated, tag = "4")]
+    pub sources: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Why it cannot run on this node; empty if it can.
+    #[prost(string, tag = "5")]
+    pub error: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "6")]
+    pub counts: ::core::option::Option<RuleCounts>,
+    /// The oldest first.
+    #[prost(message, repeated, tag = "7")]
+    pub errors: ::prost::alloc::vec::Vec<RuleError>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RuleStates {
+    #[prost(message, repeated, tag = "1")]
+    pub rows: ::prost::alloc::vec::Vec<RuleState>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RuleCounts {
+    #[prost(uint64, tag = "1")]
+    pub passed: u64,
+    #[prost(uint64, tag = "2")]
+    pub no_result: u64,
+    #[prost(uint64, tag = "3")]
+    pub exceptions: u64,
+    #[prost(uint64, tag = "4")]
+    pub actions: u64,
+    #[prost(uint64, tag = "5")]
+    pub actions_failed: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RuleError {
+    /// Milliseconds since 1970.
+    #[prost(uint64, tag = "1")]
+    pub at: u64,
+    #[prost(string, tag = "2")]
+    pub topic: ::prost::alloc::string::String,
+    /// Contains no part of the payload.
+    #[prost(string, tag = "3")]
+    pub message: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RuleOrder {
+    #[prost(enumeration = "rule_order::What", tag = "1")]
+    pub what: i32,
+    #[prost(string, tag = "2")]
+    pub id: ::prost::alloc::string::String,
+    /// A JSON object, with the keys of the HTTP API.
+    #[prost(string, tag = "3")]
+    pub definition: ::prost::alloc::string::String,
+}
+/// Nested message and enum types in `RuleOrder`.
+pub mod rule_order {
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum What {
+        Nothing = 0,
+        Add = 1,
+        /// Replaces the keys that `definition` has.
+        Update = 2,
+        Delete = 3,
+        Enable = 4,
+        Disable = 5,
+    }
+    impl What {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Nothing => "NOTHING",
+                Self::Add => "ADD",
+                Self::Update => "UPDATE",
+                Self::Delete => "DELETE",
+                Self::Enable => "ENABLE",
+                Self::Disable => "DISABLE",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "NOTHING" => Some(Self::Nothing),
+                "ADD" => Some(Self::Add),
+                "UPDATE" => Some(Self::Update),
+                "DELETE" => Some(Self::Delete),
+                "ENABLE" => Some(Self::Enable),
+                "DISABLE" => Some(Self::Disable),
+                _ => None,
+            }
+        }
+    }
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RuleChanged {
+    /// Why nothing was changed; empty after a change.
+    #[prost(string, tag = "1")]
+    pub why: ::prost::alloc::string::String,
+    #[prost(bool, tag = "2")]
+    pub is_unknown: bool,
+    /// Whether `why` is a mistake in the rule.
+    #[prost(bool, tag = "3")]
+    pub is_mistake: bool,
+    /// The rule after the change, on the node that was asked. Missing after a deletion.
+    #[prost(message, optional, tag = "4")]
+    pub rule: ::core::option::Option<RuleState>,
+    /// A node without an error has stored the change and put it into force.
+    #[prost(message, repeated, tag = "5")]
+    pub nodes: ::prost::alloc::vec::Vec<Told>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TrialOrder {
+    #[prost(enumeration = "trial_order::What", tag = "1")]
+    pub what: i32,
+    /// Chosen at random by the caller.
+    #[prost(fixed64, tag = "2")]
+    pub trial: u64,
+    /// For START: the rule as in `RuleOrder`, and when the trial ends by itself.
+    #[prost(string, tag = "3")]
+    pub definition: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "4")]
+    pub lasts_ms: u64,
+}
+/// Nested message and enum types in `TrialOrder`.
+pub mod trial_order {
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum What {
+        Read = 0,
+        Start = 1,
+        /// Answers with the results, and forgets them.
+        End = 2,
+    }
+    impl What {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Read => "READ",
+                Self::Start => "START",
+                Self::End => "END",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "READ" => Some(Self::Read),
+                "START" => Some(Self::Start),
+                "END" => Some(Self::End),
+                _ => None,
+            }
+        }
+    }
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct TrialResult {
+    /// Why the trial does not run on this node; empty if it does.
+    #[prost(string, tag = "1")]
+    pub why: ::prost::alloc::string::String,
+    /// Whether `why` is a mistake in the rule.
+    #[prost(bool, tag = "2")]
+    pub is_mistake: bool,
+    #[prost(message, optional, tag = "3")]
+    pub counts: ::core::option::Option<RuleCounts>,
+    /// Only for END.
+    #[prost(message, repeated, tag = "4")]
+    pub samples: ::prost::alloc::vec::Vec<TrialSample>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TrialSample {
+    #[prost(string, tag = "1")]
+    pub topic: ::prost::alloc::string::String,
+    /// JSON, with rows, outputs, and the reasons or the error. It shows parts of the payload.
+    #[prost(string, tag = "2")]
+    pub report: ::prost::alloc::string::String,
 }
 /// Generated client implementations.
 pub mod admin_client {

@@ -66,6 +66,9 @@ pub struct About {
     /// Of an admin: what it may do.
     #[prost(string, tag = "9")]
     pub role: ::prost::alloc::string::String,
+    /// Of a stored rule: its definition, as JSON.
+    #[prost(string, tag = "10")]
+    pub definition: ::prost::alloc::string::String,
 }
 /// One way to prove who somebody is. All but `adopted`, `fate` and `rehashed` stay as they were made.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -210,7 +213,7 @@ pub struct Entry {
 /// What a node asks another one.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Ask {
-    #[prost(oneof = "ask::What", tags = "1, 2, 3")]
+    #[prost(oneof = "ask::What", tags = "1, 2, 3, 4")]
     pub what: ::core::option::Option<ask::What>,
 }
 /// Nested message and enum types in `Ask`.
@@ -226,6 +229,9 @@ pub mod ask {
         /// The rows of these buckets, from behind `after` on.
         #[prost(message, tag = "3")]
         List(super::List),
+        /// An encoded `Ask` for the table of stored rules, which nodes have with or without a user database.
+        #[prost(bytes, tag = "4")]
+        Rules(::prost::alloc::vec::Vec<u8>),
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -16,7 +16,7 @@ use crate::retain::{BUCKETS, Buckets};
 /// The interval between comparisons with a node, if all is well.
 const PERIOD: Duration = Duration::from_secs(10);
 /// The interval after a failure, and between attempts to send what a node missed.
-const RETRY: Duration = Duration::from_millis(500);
+pub(super) const RETRY: Duration = Duration::from_millis(500);
 /// How long a change may be in transit.
 const MOMENT: Duration = Duration::from_secs(1);
 /// The number of buckets to request together. If the link breaks, the buckets received so far are kept, and other nodes

@@ -1,5 +1,7 @@
 //! The rows on the disk of a node. They have a store of their own, wherever the sessions are stored.
 
+use std::fs::DirBuilder;
+use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -17,8 +19,7 @@ const RESERVE: u64 = 16 << 20;
 impl Identities {
     /// Reads the rows in this directory, and stores further changes there. Returns the number of rows.
     pub async fn open(&self, directory: &Path) -> Result<usize, StoreError> {
-        let settings = DiskSettings { reserve: RESERVE, ..DiskSettings::new(directory.to_owned()) };
-        let store = Store::embedded(store::disk(&settings)?, Settings::default())?;
+        let store = open_store(directory)?;
         let (mut page, mut ready) = (store.scan_retained(None, PAGE).await?, Vec::new());
         loop {
             // Three steps run at the same time: one page is inserted, the next is decoded, and the one after it is
@@ -64,8 +65,22 @@ impl Identities {
         .await
     }
 
+    /// `None` for a table that is only in memory.
+    async fn store(&self) -> Result<Option<&Store>, StoreError> {
+        if let (None, Some(directory)) = (self.0.store.get(), self.0.on_demand.get()) {
+            let _one_at_a_time = self.0.opening.lock().await;
+            if self.0.store.get().is_none() {
+                let directory = directory.clone();
+                let created = crate::blocking(move || create_store(&directory)).await;
+                let _ = self.0.store.set(created.map_err(|error| StoreError::Down(error.to_string()))??);
+            }
+        }
+        Ok(self.0.store.get())
+    }
+
     pub(super) async fn write(&self, ops: impl FnOnce(&Table, Stamp) -> Vec<Op>) -> Result<(), StoreError> {
-        let Some(store) = self.0.store.get() else { return Ok(()) };
+        self.0.used.notify_one();
+        let Some(store) = self.store().await? else { return Ok(()) };
         let kept = {
             // Under the lock, so that the last write of a row is also the last on the disk.
             let mut table = self.0.table.write();
@@ -82,6 +97,17 @@ impl Identities {
             Err(_) => Err(StoreError::Down("it was closed".into())),
         }
     }
+}
+
+fn open_store(directory: &Path) -> Result<Store, StoreError> {
+    let settings = DiskSettings { reserve: RESERVE, ..DiskSettings::new(directory.to_owned()) };
+    Store::embedded(store::disk(&settings)?, Settings::default())
+}
+
+fn create_store(directory: &Path) -> Result<Store, StoreError> {
+    let created = DirBuilder::new().recursive(true).mode(0o700).create(directory);
+    created.map_err(|error| StoreError::Down(format!("cannot create {}: {error}", directory.display())))?;
+    open_store(directory)
 }
 
 pub(super) fn put(key: Box<str>, stamp: Stamp, row: &[u8]) -> Op {

@@ -14,6 +14,8 @@ pub enum Kind {
     Everybody,
     Group,
     Identity,
+    /// A stored rule of the rule engine. See [`super::rules`].
+    Rule,
     /// Rules for a user name, whichever source knows the user.
     UserName,
     /// A kind of a later version. This version stores such rows and passes them on.
@@ -23,8 +25,16 @@ pub enum Kind {
 pub const EVERYBODY: &str = "all";
 
 impl Kind {
-    const KNOWN: [Self; 7] =
-        [Self::Admin, Self::Ban, Self::Client, Self::Everybody, Self::Group, Self::Identity, Self::UserName];
+    const KNOWN: [Self; 8] = [
+        Self::Admin,
+        Self::Ban,
+        Self::Client,
+        Self::Everybody,
+        Self::Group,
+        Self::Identity,
+        Self::Rule,
+        Self::UserName,
+    ];
 
     pub(super) const fn letter(self) -> char {
         match self {
@@ -34,6 +44,7 @@ impl Kind {
             Self::Everybody => 'e',
             Self::Group => 'g',
             Self::Identity => 'i',
+            Self::Rule => 'r',
             Self::UserName => 'u',
             Self::Later(letter) => letter,
         }

@@ -47,6 +47,7 @@ mod key;
 pub mod orders;
 mod peers;
 mod review;
+pub mod rules;
 mod salts;
 mod secret;
 mod soon;
@@ -96,6 +97,11 @@ struct Shared {
     clock: Arc<Clock>,
     table: RwLock<Table>,
     store: OnceLock<Store>,
+    /// The directory of a store that the first write creates, and the lock for that.
+    on_demand: OnceLock<std::path::PathBuf>,
+    opening: tokio::sync::Mutex<()>,
+    /// See [`Identities::wait_until_used`].
+    used: Notify,
     thread: OnceLock<crate::BackgroundThread>,
     uses: Uses,
     soon: soon::QueuedBans,
@@ -136,6 +142,9 @@ impl Identities {
             clock,
             table: RwLock::default(),
             store: OnceLock::new(),
+            on_demand: OnceLock::new(),
+            opening: tokio::sync::Mutex::default(),
+            used: Notify::new(),
             thread: OnceLock::new(),
             uses: Uses::default(),
             soon: soon::QueuedBans::default(),

@@ -148,6 +148,9 @@ impl Identities {
             Some(ask::What::Keep(entries)) => Some(answer::What::Kept(self.take(entries.entries).await)),
             Some(ask::What::Compare(total)) => {
                 let sums = self.0.table.read().sums.clone();
+                if sums.total != total {
+                    self.0.used.notify_one();
+                }
                 let buckets = if sums.total == total { Vec::new() } else { sums.buckets };
                 Some(answer::What::Sums(Sums { buckets }))
             }
@@ -155,7 +158,7 @@ impl Identities {
                 Some(buckets) => Some(answer::What::Entries(self.list(&buckets, list.after).await)),
                 None => None,
             },
-            None => None,
+            Some(ask::What::Rules(_)) | None => None,
         };
         Answer { what }.encode_to_vec().into()
     }

@@ -50,7 +50,7 @@ impl Identities {
         let keys: Vec<Key> = lessened.iter().filter_map(|text| Key::from_text(text)).collect();
         let is_ban = |key: &Key| key.kind == Kind::Ban && tokens::holder(key).is_none();
         let banned = if keys.iter().any(is_ban) { reviewer.review_banned().await } else { 0 };
-        if keys.iter().any(|key| matches!(key.kind, Kind::Group | Kind::Everybody)) {
+        if keys.iter().any(|key| matches!(key.kind, Kind::Group | Kind::Everybody | Kind::Rule)) {
             return banned + reviewer.review_all().await;
         }
         let client_ids = keys.iter().filter(|key| key.kind == Kind::Client);

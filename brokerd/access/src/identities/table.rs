@@ -140,7 +140,7 @@ impl Table {
         if let Some(end) = bans::next_look(key, &next, now).or_else(|| next_end(&next, now)) {
             self.ends.insert((end, key.into()));
         }
-        if self.bans.note(key, Some(&next), now) || tokens::is_one(key) {
+        if self.bans.note(key, Some(&next), now) || tokens::is_one(key) || super::rules::is_rule(key) {
             self.lessened.insert(key.into());
         }
         true

@@ -23,6 +23,8 @@ mod prometheus;
 mod publish;
 mod retained;
 mod rule;
+mod rule_engine;
+mod rule_tests;
 mod settings;
 mod status;
 mod subscribe;
@@ -53,8 +55,6 @@ macro_rules! routes {
         },)*];
     };
 }
-
-const PAGES: &[&str] = &["page", "limit", "_page", "_limit"];
 
 routes! {
     GET    "/status"                             Nothing &["format"]            => status::status;
@@ -145,15 +145,23 @@ routes! {
     DELETE "/users/{}"                           Govern  &[]                    => people::remove;
     POST   "/users/{}/change_pwd"                Login   &[]                    => people::change_password;
 
-    GET    "/rules"                              See     PAGES                  => absent::no_rows;
-    POST   "/rules"                              Govern  &[]                    => absent::rules;
+    GET    "/rules"                             See     rule_engine::FILTERS   => rule_engine::list;
+    POST   "/rules"                             Govern  &[]                    => rule_engine::add;
+    GET    "/rules/{}"                          See     &[]                    => rule_engine::one;
+    PUT    "/rules/{}"                          Govern  &[]                    => rule_engine::update;
+    DELETE "/rules/{}"                          Govern  &[]                    => rule_engine::remove;
+    GET    "/rules/{}/metrics"                  See     &[]                    => rule_engine::metrics;
+    PUT    "/rules/{}/metrics/reset"            Govern  &[]                    => rule_engine::reset;
+    POST   "/rule_test"                         See     &["details"]           => rule_tests::test;
+    POST   "/rule_try"                          Govern  &[]                    => rule_tests::live;
+
     GET    "/connectors"                         See     &[]                    => absent::none;
-    POST   "/connectors"                         Govern  &[]                    => absent::rules;
+    POST   "/connectors"                         Govern  &[]                    => absent::bridges;
     GET    "/actions"                            See     &[]                    => absent::none;
-    POST   "/actions"                            Govern  &[]                    => absent::rules;
+    POST   "/actions"                            Govern  &[]                    => absent::bridges;
     GET    "/bridges"                            See     &[]                    => bridges::list;
     GET    "/bridges/{}/metrics"                 See     &[]                    => bridges::metrics;
-    POST   "/bridges"                            Govern  &[]                    => absent::rules;
+    POST   "/bridges"                            Govern  &[]                    => absent::bridges;
     GET    "/plugins"                            See     &[]                    => absent::none;
     GET    "/gateways"                           See     &[]                    => absent::none;
 }

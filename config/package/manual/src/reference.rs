@@ -150,6 +150,10 @@ pub(crate) fn figures() -> String {
     for (name, help) in brokerd::broker::bridge_metrics() {
         let _ = writeln!(page, "| `{name}` | {help} |");
     }
+    page.push_str("\n## Rules\n\nThe `name` label contains the id of the rule.\n\n| in Prometheus | what it counts |\n|---|---|\n");
+    for (name, help) in brokerd::broker::rule_metrics() {
+        let _ = writeln!(page, "| `{name}` | {help} |");
+    }
     let _ = write!(page, "\n## Histograms, in seconds\n\n| in Prometheus | what it measures |\n|---|---|\n");
     for (name, help) in metrics::spans() {
         let _ = writeln!(page, "| `brokerd_{}` | {help} |", name.replace('.', "_"));

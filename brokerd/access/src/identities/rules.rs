@@ -1,0 +1,93 @@
+//! The stored rules of the rule engine: rows of kind `Rule`. They have a table of their own, so that nodes share them
+//! with or without `auth.identities`, and no row of it can admit a client. Until a node sees its first rule, this table
+//! has no files and compares nothing.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use bytes::Bytes;
+use prost::Message;
+use proto::identities::{Ask, ask};
+use tokio::task::JoinSet;
+
+use super::compare::RETRY;
+use super::{Identities, Key, Kind, Peers, is_there, table};
+use crate::retain::Buckets;
+
+/// Whether a row of a backup belongs to the table of rules.
+#[must_use]
+pub fn is_rule(key: &str) -> bool {
+    key.starts_with(Kind::Rule.letter())
+}
+
+/// Addresses a question to the table of rules of another node.
+#[must_use]
+pub fn wrap(question: &[u8]) -> Bytes {
+    Ask { what: Some(ask::What::Rules(question.to_vec())) }.encode_to_vec().into()
+}
+
+/// The question for the table of rules; `None` if it is for the user database.
+#[must_use]
+pub fn unwrap(question: &Bytes) -> Option<Bytes> {
+    // The tag of the field `rules`. A page of users is not decoded only to find that it is none.
+    const TAG: u8 = 4 << 3 | 2;
+    question.first().filter(|tag| **tag == TAG)?;
+    let ask::What::Rules(inner) = Ask::decode(question.clone()).ok()?.what? else { return None };
+    Some(inner.into())
+}
+
+impl Identities {
+    /// Stores the rows in this directory, which the first row creates.
+    pub fn open_on_demand(&self, directory: PathBuf) {
+        let _ = self.0.on_demand.set(directory);
+    }
+
+    /// The id and the definition of each rule, ordered by id.
+    #[must_use]
+    pub fn rules(&self) -> Vec<(Box<str>, String)> {
+        let (table, prefix) = (self.0.table.read(), Kind::Rule.letter().to_string());
+        let rule = |(key, row)| {
+            let row = Some(table::decode(row)).filter(is_there)?;
+            Some((Key::from_text(key)?.name, row.about?.definition))
+        };
+        table.behind(&prefix, "").filter_map(rule).collect()
+    }
+
+    /// Completes when this table has a row, or has heard from one that differs. A node with rows compares its table
+    /// with every node that comes up, so an empty table need not ask.
+    pub async fn wait_until_used(&self) {
+        if self.is_empty() {
+            self.0.used.notified().await;
+        }
+    }
+
+    /// Fetches what the other nodes know, at a start. Tries again until one of them answers, or `timeout` has passed.
+    pub async fn catch_up(&self, timeout: Duration) {
+        let Some(peers) = self.0.peers.get() else { return };
+        let rounds = async {
+            while !self.compare_with_all(peers).await {
+                tokio::time::sleep(RETRY).await;
+            }
+        };
+        if tokio::time::timeout(timeout, rounds).await.is_err() {
+            tracing::warn!("no other node has compared its stored rules with this node yet");
+        }
+        self.0.is_whole.store(true, Ordering::Release);
+    }
+
+    /// Returns false if there are other nodes, and none has answered.
+    async fn compare_with_all(&self, peers: &Arc<dyn Peers>) -> bool {
+        let mut comparing = JoinSet::new();
+        for node in peers.up() {
+            let (table, peers) = (self.clone(), peers.clone());
+            comparing.spawn(crate::boxed(async move { table.compare(&*peers, &node, &Buckets::all()).await.is_ok() }));
+        }
+        let mut is_done = comparing.is_empty();
+        while let Some(has_answered) = comparing.join_next().await {
+            is_done |= has_answered.unwrap_or_default();
+        }
+        is_done
+    }
+}

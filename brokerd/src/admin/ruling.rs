@@ -1,0 +1,16 @@
+//! The management API's interface to the rules of this node.
+
+use std::sync::Arc;
+
+use proto::admin::NodeAnswer;
+use proto::admin::node_question::Question;
+
+use crate::identities::Identities;
+use crate::registry::Boxed;
+
+pub trait Ruling: Send + Sync {
+    /// Answers a question about rules. A change is finished even if the caller stops waiting.
+    fn reply(self: Arc<Self>, question: Question) -> Boxed<'static, NodeAnswer>;
+    /// The table of stored rules, for backups.
+    fn table(&self) -> &Identities;
+}
