@@ -1,4 +1,4 @@
-mod reload;
+pub(super) mod reload;
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -28,6 +28,7 @@ mod passwd;
 mod rebalance;
 mod retainer;
 mod routes;
+mod rules;
 mod sessions;
 mod status;
 mod subscriptions;
@@ -105,6 +106,8 @@ pub(crate) enum Command {
     #[command(subcommand)]
     Bridges(bridges::Bridges),
     #[command(subcommand)]
+    Rules(rules::Rules),
+    #[command(subcommand)]
     Conf(conf::Conf),
     #[command(subcommand)]
     Tls(tls::Tls),
@@ -158,6 +161,7 @@ impl Command {
             Self::Data(data) => data.run(session).await,
             Self::Listeners(listeners) => listeners.run(session).await,
             Self::Bridges(bridges) => bridges.run(session).await,
+            Self::Rules(rules) => rules.run(session).await,
             Self::Conf(conf) => conf.run(session).await,
             Self::Tls(tls) => tls.run(session).await,
             Self::Auth(auth) => auth.run(session).await,

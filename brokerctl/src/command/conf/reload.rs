@@ -35,7 +35,7 @@ struct Change {
 
 type Nodes = BTreeMap<String, NodeReload>;
 
-pub(super) async fn run(session: &mut Session<'_>, dry_run: bool) -> Result<(), Failure> {
+pub(crate) async fn run(session: &mut Session<'_>, dry_run: bool) -> Result<(), Failure> {
     let mut api = Api::connect(&session.global).await?;
     let mut gathered = api.ask_all(Scope::Cluster, Question::ConfCheck(Nothing {})).await?;
     let mut nodes = nodes_of(&gathered, false)?;

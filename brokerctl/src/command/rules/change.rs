@@ -1,0 +1,138 @@
+//! Changes stored rules, and reports the result on each node.
+
+use std::path::PathBuf;
+
+use proto::admin::node_answer::Answer;
+use proto::admin::node_question::Question;
+use proto::admin::rule_order::What;
+use proto::admin::{RuleOrder, Silent, Told};
+use serde_json::{Value, json};
+
+use super::file::{self, Flags, Keys};
+use super::show::{self, unknown};
+use crate::api::{Api, Scope};
+use crate::args::Format;
+use crate::failure::Failure;
+use crate::output::{json, paragraph};
+use crate::session::Session;
+use crate::text::printable;
+
+/// The management API takes no larger request. The limit for a rule is lower.
+const MAX_REQUEST: usize = 200 << 10;
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Given {
+    /// File with SQL, a rule in JSON, or TOML with `[rules.NAME]` sections; `-` is standard input.
+    /// Or the id of the rule, if flags have its keys
+    #[arg(value_name = "FILE|ID")]
+    source: PathBuf,
+    /// SQL of the rule
+    #[arg(long, allow_hyphen_values = true, conflicts_with = "rule")]
+    sql: Option<String>,
+    /// What the rule is for
+    #[arg(long, value_name = "TEXT")]
+    description: Option<String>,
+    #[command(flatten)]
+    flags: Flags,
+}
+
+impl Given {
+    pub(super) async fn run(self, session: &mut Session<'_>, what: What) -> Result<(), Failure> {
+        let source = self.source.to_string_lossy();
+        let has_keys = self.flags.changes_keys() || self.description.is_some();
+        // An id has neither a dot nor a slash.
+        let may_be_id = source != "-" && !source.contains(['.', '/']);
+        let mut keys = if self.sql.is_some() || what == What::Update && has_keys && may_be_id {
+            let mut keys = Keys::from_iter([("id".to_owned(), source.into())]);
+            self.flags.apply(&mut keys);
+            keys
+        } else if may_be_id && !self.source.exists() {
+            return Err(Failure::Usage(format!(
+                "there is no file `{source}`: name a file, or give the rule with --sql"
+            )));
+        } else {
+            self.flags.read(&self.source)?.one()?
+        };
+        for (key, text) in [("sql", self.sql), ("description", self.description)] {
+            keys.extend(text.map(|text| (key.to_owned(), text.into())));
+        }
+        let id = file::id(&keys).ok_or_else(|| Failure::Usage("the rule has no id: give one with --rule".into()))?;
+        order(session, what, id.to_owned(), encoded(keys)?).await
+    }
+}
+
+pub(super) fn encoded(keys: Keys) -> Result<String, Failure> {
+    let text = Value::Object(keys).to_string();
+    if text.len() > MAX_REQUEST {
+        return Err(Failure::Usage(format!("the rule has {} bytes, more than a rule may have: split it", text.len())));
+    }
+    Ok(text)
+}
+
+pub(super) async fn order(
+    session: &mut Session<'_>,
+    what: What,
+    id: String,
+    definition: String,
+) -> Result<(), Failure> {
+    if session.global.node.is_some() {
+        return Err(Failure::Usage("a stored rule is the same on all nodes: leave out --node".into()));
+    }
+    let mut api = Api::connect(&session.global).await?;
+    let question = Question::Rule(RuleOrder { what: what.into(), id: id.clone(), definition });
+    let Answer::RuleChanged(changed) = api.ask_here(question).await? else { return Err(Failure::unexpected()) };
+    match changed.why {
+        why if why.is_empty() => {}
+        why if changed.is_unknown => return Err(Failure::NotFound(why)),
+        why if changed.is_mistake => return Err(Failure::Usage(why)),
+        why => return Err(Failure::Failed(why)),
+    }
+    let done = match what {
+        What::Add => "added",
+        What::Delete => "deleted",
+        What::Enable => "enabled",
+        What::Disable => "disabled",
+        What::Update | What::Nothing => "updated",
+    };
+    tell(session, &id, done, &changed.nodes)?;
+    let silent = |told: Told| Silent {
+        reason: format!("{}; the change applies there once the link is back", told.error),
+        node: told.node,
+        refused: false,
+    };
+    let silent: Vec<_> = changed.nodes.into_iter().filter(|told| !told.error.is_empty()).map(silent).collect();
+    if !silent.is_empty() {
+        return Err(Failure::Partial(silent));
+    }
+    // Only the other nodes know whether they have its bridges. The change stands even if they do not tell.
+    if !matches!(what, What::Delete | What::Disable)
+        && let Ok((rules, _)) = show::gather(session, Some(&id)).await
+        && let Some(why) = rules.get(&id).and_then(|rule| rule.error())
+    {
+        paragraph(session.err, &format!("warning: the rule does not run {why}"))?;
+    }
+    Ok(())
+}
+
+fn tell(session: &mut Session<'_>, id: &str, done: &str, nodes: &[Told]) -> Result<(), Failure> {
+    if session.global.output == Format::Json {
+        let node = |told: &Told| json!({ "node": told.node, "error": Some(&told.error).filter(|why| !why.is_empty()) });
+        return json(session.out, &json!({ "id": id, "nodes": nodes.iter().map(node).collect::<Vec<_>>() }));
+    }
+    for told in nodes.iter().filter(|told| told.error.is_empty()) {
+        writeln!(session.out, "{}: rule {} {done}", printable(&told.node), printable(id))?;
+    }
+    Ok(())
+}
+
+pub(super) async fn reset(session: &mut Session<'_>, id: &str) -> Result<(), Failure> {
+    let mut api = Api::connect(&session.global).await?;
+    let gathered = api.ask_all(Scope::Cluster, Question::RuleReset(id.to_owned())).await?;
+    let found = gathered.answers.iter().filter(|(_, answer)| matches!(answer, Answer::Ordered(it) if it.is_found));
+    let nodes: Vec<_> = found.map(|(node, _)| Told { node: node.clone(), ..Told::default() }).collect();
+    if nodes.is_empty() {
+        return Err(gathered.not_found(unknown(id)));
+    }
+    tell(session, id, "has counts of 0", &nodes)?;
+    gathered.complete()
+}
