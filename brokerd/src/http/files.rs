@@ -50,6 +50,10 @@ files! {
     "/login.js" = "login.js": SCRIPT,
     "/mqtt.js" = "mqtt.js": SCRIPT,
     "/now.js" = "now.js": SCRIPT,
+    "/rule-actions.js" = "rule-actions.js": SCRIPT,
+    "/rule-editor.js" = "rule-editor.js": SCRIPT,
+    "/rule-test.js" = "rule-test.js": SCRIPT,
+    "/rules.js" = "rules.js": SCRIPT,
     "/topics.js" = "topics.js": SCRIPT,
     "/users.js" = "users.js": SCRIPT,
     "/watch.js" = "watch.js": SCRIPT,
@@ -117,9 +121,9 @@ mod tests {
         }
     }
 
-    /// For slow connections, and without compression.
+    /// For slow connections, and without compression. A quarter of it is the view that edits and tests rules.
     #[test]
     fn the_page_is_small() {
-        assert!(FILES.iter().map(|file| file.bytes.len()).sum::<usize>() < 104 * 1024);
+        assert!(FILES.iter().map(|file| file.bytes.len()).sum::<usize>() < 140 * 1024);
     }
 }

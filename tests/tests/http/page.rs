@@ -104,6 +104,17 @@ async fn dashboard_shows_clients_of_dead_node() {
     tests::npm::run("dead_node.mjs", &[&link]).await;
 }
 
+#[tokio::test]
+async fn dashboard_writes_tests_and_watches_rules() {
+    let options = NodeOptions::alone("n1")
+        .set("bridges.shop.address", &format!("http://{}", tests::ports::free()))
+        .set("rules.fixed.sql", r#"SELECT topic FROM "fixed/+""#);
+    let doors = Doors::new();
+    let node = Node::start(doors.open(options)).await;
+    let link = node.ctl().run(&["dashboard"]).await.ok()["url"].as_str().unwrap().to_owned();
+    tests::npm::run_within(Duration::from_secs(600), "rules.mjs", &[&link, &node.mqtt().to_string()]).await;
+}
+
 /// EMQX's exporter reads the figures of each listed bridge, and gives up without them.
 #[tokio::test]
 async fn bridges_have_rows_and_figures() {

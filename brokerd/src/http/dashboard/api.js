@@ -13,9 +13,10 @@ export class Refused extends Error {
 
 /**
  * @param {string} method @param {string} path @param {unknown} [body]
+ * @param {(key: string, value: any) => unknown} [reviver] for `JSON.parse`
  * @returns {Promise<any>}
  */
-export async function call(method, path, body) {
+export async function call(method, path, body, reviver) {
   const sent = body === undefined ? {} : { body: JSON.stringify(body), headers: { 'content-type': 'application/json' } };
   let answer;
   try {
@@ -26,7 +27,7 @@ export async function call(method, path, body) {
   const text = await answer.text();
   /** @type {any} */
   let said = null;
-  try { said = text ? JSON.parse(text) : null; } catch { said = { message: text.slice(0, 200) }; }
+  try { said = text ? JSON.parse(text, reviver) : null; } catch { said = { message: text.slice(0, 200) }; }
   if (answer.ok) return said;
   if (answer.status === 401 && path !== '/login') dispatchEvent(new Event('loggedout'));
   throw new Refused(answer.status, said?.code ?? '', said?.message ?? `The node answered with HTTP status ${answer.status}.`);

@@ -3,8 +3,8 @@
 import { problem } from './clients.js';
 import { foreign, h } from './dom.js';
 
-/** @param {string[]} heads @param {HTMLElement[]} rows */
-export const table = (heads, rows) => h('div', { class: 'scroll', tabindex: '0', role: 'region', 'aria-label': 'Table' }, h('table', { class: 'cards' }, h('thead', null, h('tr', null, heads.map((name) => h('th', { scope: 'col' }, name)))), h('tbody', null, rows)));
+/** @param {string[]} heads @param {HTMLElement[]} rows @param {string} [label] */
+export const table = (heads, rows, label = 'Table') => h('div', { class: 'scroll', tabindex: '0', role: 'region', 'aria-label': label }, h('table', { class: 'cards' }, h('thead', null, h('tr', null, heads.map((name) => h('th', { scope: 'col' }, name)))), h('tbody', null, rows)));
 
 /** A secret is here, and then nowhere. @param {string} whose @param {string} secret */
 export const once = (whose, secret) => h('div', { class: 'card once', role: 'status' }, h('p', null, 'Copy the secret of ', foreign(whose), ' now. It is not stored and will not be shown again.'), h('code', { tabindex: '0' }, secret));
@@ -29,3 +29,24 @@ export const form = (act, ...children) => h('form', { class: 'search', onsubmit:
   event.preventDefault();
   act(new FormData(/** @type {HTMLFormElement} */ (event.target)));
 } }, ...children);
+
+/** @param {string} title @param {...Node} children */
+export const card = (title, ...children) => h('section', { class: 'card' }, h('header', null, h('h2', null, title)), children);
+
+/** A phone must not correct or capitalize a topic or SQL. */
+const VERBATIM = { autocomplete: 'off', autocapitalize: 'none', autocorrect: 'off', spellcheck: 'false' };
+
+/** @param {string} label @param {Record<string, unknown>} attributes */
+export const field = (label, attributes) => h('label', null, label, h('input', { ...VERBATIM, ...attributes }));
+
+/** @param {string} label @param {Record<string, unknown>} attributes @param {string} value */
+export function textField(label, attributes, value) {
+  return h('label', null, label, Object.assign(h('textarea', { ...VERBATIM, ...attributes }), { value }));
+}
+
+/** SQL or a payload, with its line breaks and tabs. It has room for the longest SQL. @param {string} text */
+export function textBlock(text) {
+  const MAX_LENGTH = 16384;
+  const parts = text.slice(0, MAX_LENGTH).split(/([\n\t])/).map((part, at) => (at % 2 ? part : foreign(part, MAX_LENGTH).textContent));
+  return h('pre', null, parts.join(''), text.length > MAX_LENGTH && h('span', { class: 'small' }, `… and ${text.length - MAX_LENGTH} more characters`));
+}

@@ -7,6 +7,7 @@ import { h } from './dom.js';
 import * as past from './history.js';
 import * as login from './login.js';
 import * as now from './now.js';
+import * as rules from './rules.js';
 import * as topics from './topics.js';
 import * as watching from './watch.js';
 
@@ -27,7 +28,7 @@ const isNow = () => !location.hash || location.hash.startsWith('#/now');
 
 /** What is shown is of then, and whoever reads it has to know. */
 function lost() {
-  if (!isNow() || document.querySelector('#lost')) return;
+  if (!(isNow() || location.hash.startsWith('#/rules')) || document.querySelector('#lost')) return;
   const since = new Date().toLocaleTimeString('en-GB');
   main.before(h('p', { id: 'lost', class: 'problem', role: 'alert' }, `This node has not answered since ${since}, and the metrics below are from that time. The dashboard of another node may show the reason.`));
 }
@@ -39,6 +40,7 @@ function looked(event) {
   silence = setTimeout(lost, 8000);
   now.note(JSON.parse(event.data));
   if (isNow()) now.draw(main);
+  rules.refresh();
 }
 
 /** One stream, and none while nobody can see the page. */
@@ -75,6 +77,7 @@ function show() {
   if (view === 'clients' && part) clients.one(main, decodeURIComponent(part), me);
   else if (view === 'clients') clients.list(main, wanted);
   else if (view === 'topics') topics.draw(main, wanted);
+  else if (view === 'rules') rules.draw(main, decodeURIComponent(part ?? ''), wanted, me);
   else if (view === 'history') past.draw(main, wanted);
   else if (view === 'watch') watching.draw(main, wanted, me);
   else if (view === 'access') access.draw(main, part ?? '', wanted, me);
