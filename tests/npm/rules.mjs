@@ -133,7 +133,7 @@ assert.deepEqual(await page.locator('main button').allInnerTexts(), ['Reset coun
 await click('Test');
 await result.getByText('1 row').waitFor();
 
-for (let number = 0; number < 51; number += 1) await api('POST', '/rules', { id: `many-${number}`, sql: 'SELECT * FROM "$events/client/disconnected"' });
+for (let number = 0; number < 51; number += 1) await api('POST', '/rules', { id: `many-${number}`, sql: 'SELECT * FROM "$events/client/disconnected"', actions: ['http:shop'] });
 await go('#/rules');
 await input('text').fill('many');
 await input('text').press('Enter');
@@ -153,7 +153,7 @@ await click('Log in');
 await heading('Counts');
 assert.deepEqual(await page.locator('main button').allInnerTexts(), ['Test']);
 await click('Test');
-await result.getByText('1 row').waitFor();
+await result.getByText('1 row, 0 outputs').waitFor();
 await go('#/rules');
 await heading('52 rules');
 assert.equal(await button('New rule').count(), 0);

@@ -77,6 +77,7 @@ const WORDS = new Map(Object.entries({
   dashboard: 'created a login link', 'post /login': 'logged in', 'post /logout': 'logged out', 'delete /clients/{}': 'disconnected', 'post /clients/kickout/bulk': 'disconnected', 'post /clients/{}/subscribe': 'subscribed', 'post /clients/{}/unsubscribe': 'unsubscribed',
   'post /authentication/{}/users': 'added user', 'put /authentication/{}/users/{}': 'changed user', 'delete /authentication/{}/users/{}': 'deleted user', 'post /authentication/{}/users/{}/credentials': 'created a secret for', 'delete /authentication/{}/users/{}/credentials/{}': 'revoked a secret of', 'post /api_key': 'added key', 'put /api_key/{}': 'changed key', 'delete /api_key/{}': 'deleted key', 'post /users': 'added login', 'put /users/{}': 'changed login', 'delete /users/{}': 'deleted login',
   'post /banned': 'banned', 'delete /banned/{}/{}': 'lifted the ban on', 'post /authorization/sources/{}/rules/{}': 'added rules', 'put /authorization/sources/{}/rules/{}/{}': 'changed rules', 'delete /authorization/sources/{}/rules/{}': 'removed rules', 'delete /authorization/sources/{}/rules/{}/{}': 'removed rules',
+  'post /rules': 'added rule', 'put /rules/{}': 'changed rule', 'delete /rules/{}': 'deleted rule', 'put /rules/{}/metrics/reset': 'reset the counts of rule', 'post /rule_try': 'tried a rule on live traffic',
   'post /listeners/{}/{}': 'controlled listener', 'delete /mqtt/retainer/message/{}': 'deleted retained message', 'delete /mqtt/retainer/messages': 'deleted all retained messages',
 }));
 

@@ -16,7 +16,7 @@ const argsOf = (action) => (typeof action === 'string' ? {} : action.args ?? {})
 /** @param {unknown} value */
 const textOf = (value) => (typeof value === 'string' ? value : JSON.stringify(value));
 /** @param {Action} action */
-const kindOf = (action) => ['republish', 'console', 'reject'].find((name) => name === nameOf(action)) ?? 'bridge';
+export const kindOf = (action) => ['republish', 'console', 'reject'].find((name) => name === nameOf(action)) ?? 'bridge';
 
 /** @param {Action} action */
 export const describe = (action) => [foreign(nameOf(action)),

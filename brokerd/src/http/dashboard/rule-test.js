@@ -1,9 +1,10 @@
 // @ts-check
 // Runs a rule without effects: on a made-up message or event, or on live traffic.
-import { call } from './api.js';
+import { call, get } from './api.js';
 import { problem } from './clients.js';
 import { foreign, h, sentence } from './dom.js';
 import { card, field, textBlock, textField } from './forms.js';
+import { kindOf } from './rule-actions.js';
 import { count, some } from './words.js';
 
 /** @typedef {import('./rule-editor.js').Logic} Logic */
@@ -19,8 +20,12 @@ const EVENTS = {
   session_subscribed: ['Client subscribed', ['topic', 'qos']],
   session_unsubscribed: ['Client unsubscribed', ['topic', 'qos']],
 };
+const BRIDGE_SOURCE = '$bridges/mqtt:';
 /** A FOREACH can yield a thousand rows. */
 const MAX_SHOWN = 20;
+
+/** A message that an MQTT bridge fetches has its source as its type. @param {string} type */
+const fieldsOf = (type) => (EVENTS[type] ?? EVENTS.message_publish)[1];
 
 /** Keeps the digits of a 64-bit integer, such as a time in nanoseconds, if the browser can. @param {string} _ @param {unknown} value @param {{source?: string}} [context] */
 function exactIntegers(_, value, context) {
@@ -35,6 +40,7 @@ function exactIntegers(_, value, context) {
  */
 export function tester(sources, tested, me) {
   const result = h('div', { class: 'charts slot', 'aria-live': 'polite' });
+  const isAdministrator = me.role === 'administrator';
   /** Counts runs: only the last one shows its result. */
   let runs = 0;
 
@@ -45,7 +51,7 @@ export function tester(sources, tested, me) {
     result.replaceChildren(h('p', { class: 'small' }, progress));
     try {
       const { sql, actions, on_error } = rule.read();
-      const nodes = await run({ sql, actions, on_error: on_error ?? undefined }, new FormData(/** @type {HTMLFormElement} */ (event.target)));
+      const nodes = await run({ sql, actions, on_error }, new FormData(/** @type {HTMLFormElement} */ (event.target)));
       if (mine === runs) result.replaceChildren(...nodes);
     } catch (error) {
       if (mine === runs) result.replaceChildren(rule.showMistake(error) ? h('p', { class: 'bad' }, 'The definition has a mistake.') : problem(error));
@@ -53,13 +59,16 @@ export function tester(sources, tested, me) {
   };
 
   const test = h('form', { class: 'charts', onsubmit: submit('Testing…', async (logic, given) => {
-    const names = ['event_type', 'clientid', 'username', ...EVENTS[String(given.get('event_type'))][1]];
+    const names = ['event_type', 'clientid', 'username', ...fieldsOf(String(given.get('event_type')))];
     const context = Object.fromEntries(names.map((name) => [name, name === 'qos' ? Number(given.get(name)) : given.get(name)]));
-    return report(await call('POST', '/rule_test?details=true', { ...logic, context }, exactIntegers));
+    // The templates of a bridge may contain a token, so the broker refuses to show its outputs to other roles.
+    const actions = logic.actions.filter((action) => isAdministrator || kindOf(action) !== 'bridge');
+    const nodes = report(await call('POST', '/rule_test?details=true', { ...logic, actions, context }, exactIntegers));
+    return actions.length < logic.actions.length ? [...nodes, h('p', { class: 'small' }, 'Actions for bridges were not tested. Only administrators see their outputs.')] : nodes;
   }) }, inputFields(sources[0] ?? ''), h('div', { class: 'row' }, h('button', null, 'Test')));
 
-  const live = me.role === 'administrator' && h('form', { class: 'row', onsubmit: submit('Running on the live traffic of all nodes…', async ({ sql, actions }, given) =>
-    trial(await call('POST', '/rule_try', { sql, actions, seconds: Number(given.get('seconds')) }, exactIntegers))) },
+  const live = isAdministrator && h('form', { class: 'row', onsubmit: submit('Running on the live traffic of all nodes…', async (logic, given) =>
+    trial(await call('POST', '/rule_try', { ...logic, seconds: Number(given.get('seconds')) }, exactIntegers))) },
   field('Seconds', { name: 'seconds', type: 'number', min: 1, max: 10, value: 5, required: true }), h('button', null, 'Try on live traffic'));
 
   return card('Test (nothing is sent)', h('div', { class: 'stack' }, test, live, result));
@@ -78,9 +87,14 @@ function inputFields(source) {
   const select = /** @type {HTMLSelectElement} */ (h('select', { name: 'event_type', onchange: showFields },
     Object.entries(EVENTS).map(([value, [name]]) => h('option', { value, selected: value === event }, name))));
   function showFields() {
-    for (const [name, label] of Object.entries(optional)) label.hidden = !EVENTS[select.value][1].includes(name);
+    for (const [name, label] of Object.entries(optional)) label.hidden = !fieldsOf(select.value).includes(name);
   }
   showFields();
+  get('/bridges').then((/** @type {{type: string, name: string}[]} */ bridges) => {
+    for (const name of new Set(bridges.filter((it) => it.type === 'mqtt').map((it) => it.name))) {
+      select.append(h('option', { value: BRIDGE_SOURCE + name, selected: source === BRIDGE_SOURCE + name }, `Message from the bridge ${name}`));
+    }
+  }, () => null); // the other inputs work without this list
   return [h('div', { class: 'row' }, h('label', null, 'Input', select), field('Client id', { name: 'clientid', value: 'client-1' }), field('User name', { name: 'username', value: 'user-1' })),
     h('div', { class: 'row' }, optional.topic, optional.qos, optional.reason), optional.payload];
 }
