@@ -14,8 +14,8 @@ const SQL = 'SELECT payload.celsius AS celsius, payload.at AS at\nFROM "sensors/
 const device = await require('mqtt').connectAsync(`mqtt://${address}`, { reconnectPeriod: 0 });
 const publish = (payload) => device.publishAsync(TOPIC, payload, { qos: 1 });
 const page = await (await browser.newContext({ viewport: { width: 390, height: 800 } })).newPage();
-// The caller limits the whole run.
-page.setDefaultTimeout(0);
+// Ample for a busy machine. Without a limit, a failure would not name its step.
+page.setDefaultTimeout(120_000);
 const wrong = [];
 page.on('pageerror', (error) => wrong.push(error.message));
 
@@ -144,7 +144,7 @@ assert.equal(await page.locator('tbody tr').count(), 1);
 await page.locator('tbody a').click();
 await input('reason').fill('takenover');
 await click('Test');
-await result.getByText('"reason":"takenover"').waitFor();
+await result.getByText('"reason":"takenover"').first().waitFor();
 
 await click('Log out');
 await input('password').fill('bob');

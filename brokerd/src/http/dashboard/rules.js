@@ -169,7 +169,7 @@ function one(root, id, me) {
     rule = stored;
     if (!summary.parentNode) build();
     toggle.textContent = rule.enable ? 'Disable' : 'Enable';
-    update(summary, h('p', null, 'This rule is ', state(rule), ...(rule.error ? [': ', sentence(rule.error)] : ['.']),
+    update(summary, h('p', null, 'This rule is ', state(rule), ...(rule.error ? [' ', sentence(rule.error)] : ['.']),
       rule.origin === 'configuration' && ' It comes from the configuration file, so it is read-only here.'));
     update(definition, definitionCard(rule));
     update(metrics, ...(counted instanceof Node ? [counted] : metricsCards(counted)));
