@@ -10,6 +10,7 @@ mod migrate;
 mod names;
 mod one_node;
 mod retainer;
+mod rules;
 mod sessions;
 mod terminal;
 mod trace;

@@ -19,6 +19,7 @@ mod presence;
 mod retain;
 mod rolling_restart;
 mod routes_storm;
+mod rules_stored;
 mod secrets;
 mod tickets;
 mod troubles;

@@ -81,6 +81,12 @@ async fn brokerctl_uses_tls_and_token() {
     assert_eq!(ask(&["--token-file", &file("ci"), "cluster", "status"]).await.0, 0);
     let (code, said) = ask(&["--token-file", &file("ci"), "clients", "kick", "x"]).await;
     assert!(code == 5 && said.contains("viewer"), "{code}: {said}");
+    assert_eq!(ask(&["--token-file", &file("ci"), "rules", "list"]).await.0, 0);
+    std::fs::write(file("all.sql"), "SELECT * FROM \"#\"").unwrap();
+    for (command, what) in [("add", &*file("all.sql")), ("try", &file("all.sql")), ("reset", "all"), ("delete", "all")]
+    {
+        assert_eq!(ask(&["--token-file", &file("ci"), "rules", command, what]).await.0, 5, "{command}");
+    }
     assert_eq!(ask(&["--token-file", &file("junk"), "cluster", "status"]).await.0, 5);
     issue(home.path()); // the node still has the previous certificate
     assert_eq!(ask(&["--token-file", &file("ci"), "cluster", "status"]).await.0, 6);

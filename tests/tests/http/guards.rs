@@ -31,6 +31,15 @@ const REQUESTS: &[(&str, &str, &[&str])] = &[
     ("POST", "/authentication/x/import_users", SECURE),
     ("GET", "/authentication/x/status", SEE),
     ("GET", "/authorization/sources/x/status", SEE),
+    ("GET", "/rules", SEE),
+    ("GET", "/rules/x", SEE),
+    ("GET", "/rules/x/metrics", SEE),
+    ("POST", "/rule_test", SEE),
+    ("POST", "/rules", GOVERN),
+    ("PUT", "/rules/x", GOVERN),
+    ("DELETE", "/rules/x", GOVERN),
+    ("PUT", "/rules/x/metrics/reset", GOVERN),
+    ("POST", "/rule_try", GOVERN),
     ("GET", "/login", &ROLES),
     ("POST", "/users/x/change_pwd", &ROLES),
     ("POST", "/logout", &ROLES),
@@ -46,6 +55,7 @@ const REQUESTS: &[(&str, &str, &[&str])] = &[
     ("POST", "/publish/bulk", &["administrator", "security", "operator", "publisher"]),
 ];
 const SEE: &[&str] = &["administrator", "security", "operator", "viewer"];
+const GOVERN: &[&str] = &["administrator"];
 const SECURE: &[&str] = &["administrator", "security"];
 const OPERATE: &[&str] = &["administrator", "security", "operator"];
 

@@ -15,6 +15,7 @@ mod login;
 mod page;
 mod permissions;
 mod publish;
+mod rules;
 mod scripts;
 mod watch;
 

@@ -46,7 +46,7 @@ for source in get("/authorization/sources")["sources"]:
         whole(node["metrics"], "total", "allow", "deny")
         assert node["metrics"]["allow"] >= 1, node
 
-# There is no rule engine, and an exporter goes on.
+# There are no rules, and an exporter goes on.
 assert get("/rules", limit=10000)["data"] == []
 for path in ("/bridges", "/connectors", "/actions"):
     assert get(path) == [], path
