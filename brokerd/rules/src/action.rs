@@ -36,6 +36,8 @@ pub(crate) enum Action {
     Bridge(Arc<str>, Arc<Shape>),
     Console,
     Reject,
+    /// Stands for actions that this node cannot perform.
+    Impossible,
 }
 
 #[derive(Debug)]
@@ -159,7 +161,7 @@ impl Republish {
         ] {
             if template
                 .as_ref()
-                .is_some_and(|it| !it.is_value() && !(it.is_constant() && allowed.contains(&it.prefix())))
+                .is_some_and(|it| !(it.is_value() || it.is_constant() && allowed.contains(&it.prefix())))
             {
                 return Err(format!("{name} is invalid: write {}, or one placeholder", allowed.join(", ")));
             }

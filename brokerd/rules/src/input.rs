@@ -45,6 +45,14 @@ const OF_EVENTS: [&str; 9] = [
     "is_bridge",
 ];
 
+/// Explains a name that only EMQX has.
+pub(crate) fn field_of_emqx(name: &str) -> Option<String> {
+    let names = ["sockname", "mountpoint", "receive_maximum", "metadata", "headers"];
+    let is_of_emqx =
+        names.contains(&name) || matches!(name.strip_suffix("_props"), Some("conn" | "disconn" | "sub" | "unsub"));
+    is_of_emqx.then(|| format!("brokerd lacks the field `{name}` of EMQX: remove it, or select a fixed text AS {name}"))
+}
+
 pub(crate) fn field_names() -> impl Iterator<Item = &'static str> {
     OF_MESSAGE.into_iter().chain(OF_BRIDGE).chain(OF_EVENTS)
 }

@@ -13,6 +13,7 @@ mod input;
 mod json;
 mod operators;
 mod parser;
+mod pattern;
 mod query;
 mod report;
 mod rule;

@@ -202,6 +202,9 @@ impl Parser<'_> {
 
     fn resolve(&mut self, name: &str, at: usize, remedy: &str) -> Parsed<Expr> {
         let Some(found) = self.find(name) else {
+            if let Some(why) = crate::input::field_of_emqx(name) {
+                return Err(self.scanner.wrong(at, why));
+            }
             let known = self.scope.iter().map(|(name, _)| &**name).chain(field_names().map(|name| name as &str));
             let (shown, remedy) = (excerpt(name), suggestion(name, known, remedy));
             return Err(self.scanner.wrong(at, format_args!("`{shown}` is no field of a message or event: {remedy}")));

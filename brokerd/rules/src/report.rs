@@ -55,6 +55,7 @@ impl ShownOutput {
         let payload_base64 = payload.is_none().then(|| STANDARD.encode(message.payload()));
         let shown = Self { payload, payload_base64, ..Self::default() };
         match destination {
+            Destination::Nowhere => shown,
             Destination::Console => Self { action: "console".into(), ..shown },
             Destination::Bridge(name) => {
                 let Request { path, key, .. } = Request::of_output(message).unwrap_or_default();

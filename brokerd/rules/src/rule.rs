@@ -33,6 +33,8 @@ pub struct Rule {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Destination {
+    /// The node cannot make the output, and must not acknowledge the original.
+    Nowhere,
     /// The subscribers of its topic. `is_direct` says that no rule runs for it.
     Subscribers { is_direct: bool },
     /// The queue of this bridge, which subscribes to its topic.
@@ -90,6 +92,13 @@ impl Rule {
             return Err(Mistake::new("actions", "an event cannot be rejected: remove `reject`, or the events"));
         }
         rule.check_examples().map(|()| rule)
+    }
+
+    /// Stands in for a rule whose actions this node cannot perform. `None` if the SQL has a mistake too.
+    #[must_use]
+    pub fn without_actions(definition: Definition) -> Option<Self> {
+        let query = parser::parse(&definition.sql).ok()?;
+        Some(Self { definition, query, actions: vec![Action::Impossible] })
     }
 
     #[must_use]
@@ -210,6 +219,12 @@ fn perform(action: &Action, rule: usize, scope: &Scope<'_, '_>, budget: &mut Bud
             let expires_in = if let Input::Message(original) = input { original.expires_in } else { None };
             Ok(Output { rule, destination: Destination::Bridge(name.clone()), message, expires_in })
         }
+        Action::Impossible => Ok(Output {
+            rule,
+            destination: Destination::Nowhere,
+            message: Message::new(TOPIC_PREFIX, &[], &[]),
+            expires_in: None,
+        }),
         Action::Console | Action::Reject => {
             let mut row = Vec::new();
             json::write_object(scope.row, &mut row, budget)?;

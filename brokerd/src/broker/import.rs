@@ -76,7 +76,8 @@ impl Importer {
         let (retained, delayed) = (self.retained.counts().messages, self.workers.delayed());
         if sessions > 0 || kept || retained > 0 || delayed > 0 {
             return Ok(Some(format!(
-                "this node is not empty: {sessions} sessions, {retained} retained and {delayed} delayed messages"
+                "this node is not empty: {sessions} sessions, {retained} retained and {delayed} delayed messages. \
+                 Start it with an empty `node.data_dir`, and without the sections of bridges and rules, whose queues are sessions"
             )));
         }
         Ok(None)

@@ -152,9 +152,14 @@ async fn each_export_during_a_drain_has_all_sessions() {
     }
 }
 
+/// With replicas, the data of a lost node would fail over.
+async fn without_replicas(nodes: usize) -> Cluster {
+    Cluster::start_with(nodes, |it| it.set("persistence.backend", "disk").set("persistence.replicas", "0")).await
+}
+
 #[tokio::test]
 async fn a_member_that_was_forced_out_is_no_obstacle() {
-    let mut cluster = Cluster::start_with(2, |options| options.set("persistence.backend", "disk")).await;
+    let mut cluster = without_replicas(2).await;
     cluster.nodes[1].kill9();
     let first = &cluster.nodes[0];
     wait_for_states(first, &[("n2", "down")]).await;
@@ -169,7 +174,7 @@ async fn a_member_that_was_forced_out_is_no_obstacle() {
 
 #[tokio::test]
 async fn stopped_node_stops_backups_only_if_it_kept_data() {
-    let mut cluster = Cluster::start_with(3, |options| options.set("persistence.backend", "disk")).await;
+    let mut cluster = without_replicas(3).await;
     let directory = tempfile::tempdir().unwrap();
     let path = |name: &str| directory.path().join(name).display().to_string();
     Raw::connect(cluster.nodes[2].mqtt(), &Connect::v5("pump").persistent()).await.disconnect().await;

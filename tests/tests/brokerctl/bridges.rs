@@ -42,13 +42,16 @@ async fn node_with(cloud: &OtherBroker, messages: &[(&str, &[u8])]) -> (Node, Vi
     let node = Node::start(options).await;
     let mut visit = cloud.accept(&[]).await;
     let mut device = Raw::connect(node.mqtt(), &Connect::v5("device")).await;
-    for (topic, payload) in messages {
-        device.publish(topic, payload, 1).await;
-        // While the other side accepts nothing, the bridge counts as down and keeps its messages.
-        device.publish(ACCEPTED, b"", 1).await;
-    }
+    let publishing = async {
+        for (topic, payload) in messages {
+            device.publish(topic, payload, 1).await;
+            // While the other side accepts nothing, the bridge counts as down and keeps its messages.
+            device.publish(ACCEPTED, b"", 1).await;
+        }
+        wait_for_rows(&node, messages.len()).await
+    };
     let rows = tokio::select! {
-        rows = wait_for_rows(&node, messages.len()) => rows,
+        rows = publishing => rows,
         () = reject_others(&mut visit) => panic!("the bridge has closed its connection"),
     };
     (node, visit, rows.iter().map(|row| row["id"].as_str().unwrap().to_owned()).collect())

@@ -165,7 +165,10 @@ async fn configured_rules_cannot_be_changed_and_differences_are_reported() {
 
     let added = add_with(&first, "a", "http:shop").await;
     assert!(added.code == 0 && added.stderr.contains("does not run on n2"), "{added:?}");
+    let mut device = Raw::connect(second.mqtt(), &Connect::v5("device")).await;
+    assert_eq!(device.try_publish("in", b"{}").await, 0x83, "n2 cannot make the output");
     run(&second, &["rules", "disable", "a"]).await;
+    assert!(device.try_publish("in", b"{}").await < 0x80);
     assert_eq!(second.ctl().run(&["rules", "enable", "a"]).await.code, 2, "n2 lacks the bridge");
 
     eventually(3 * SOON, "an alarm about n2", async || {

@@ -123,3 +123,14 @@ async fn rule_try_has_samples_of_live_traffic() {
     let sample = &tried["samples"][0];
     assert_eq!((&sample["node"], &sample["report"]["rows"]), (&json!("n1"), &json!([{ "temp": 31 }])), "{tried}");
 }
+
+#[tokio::test]
+async fn rejected_publication_is_a_bad_request() {
+    let doors = Doors::new();
+    let node = Node::start(doors.open(NodeOptions::alone("n1"))).await;
+    let api = key(&node, "administrator");
+    assert_eq!(api.call("POST", "/api/v5/rules", Some(json!({ "sql": HOT, "actions": ["reject"] }))).await.status, 201);
+    let refused =
+        api.call("POST", "/api/v5/publish", Some(json!({ "topic": "t/1", "payload": r#"{"temp": 31}"# }))).await;
+    assert_eq!((refused.status, &refused.json["reason_code"]), (400, &json!(153)));
+}

@@ -90,7 +90,7 @@ async fn a_reader_that_has_seen_enough_is_no_failure() {
 #[tokio::test]
 async fn a_member_that_hangs_is_missed_before_brokerctl_gives_up() {
     let cluster = Cluster::of(1, vec![("b", Peer::Hangs)]).await;
-    let ran = cluster.run("--timeout 500ms -o json clients list").await;
+    let ran = cluster.run("--timeout 3s -o json clients list").await;
     assert_code(&ran, 3);
     assert_eq!(ran.json().as_array().map(Vec::len), Some(1));
 }

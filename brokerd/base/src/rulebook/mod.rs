@@ -29,7 +29,7 @@ pub enum Origin {
 pub struct Listed {
     pub definition: Definition,
     pub origin: Origin,
-    /// A stored rule may name a bridge that this node lacks. It does not run here then.
+    /// A stored rule may name a bridge that this node lacks. The node then refuses the messages that it selects.
     pub rule: Result<Arc<Rule>, Mistake>,
     /// They outlast a change of the rule.
     pub stats: Arc<Stats>,
@@ -165,7 +165,9 @@ impl Rulebook {
             };
             listed.insert(definition.id.clone(), Listed { definition: definition.clone(), origin, rule, stats });
         }
-        let enabled = listed.values().filter(|it| it.definition.enable).filter_map(|it| it.rule.clone().ok());
+        let enabled = listed.values().filter(|it| it.definition.enable).filter_map(|it| {
+            it.rule.clone().ok().or_else(|| Rule::without_actions(it.definition.clone()).map(Arc::new))
+        });
         let set = RuleSet::new(enabled.collect());
         let stats = set.rules().iter().filter_map(|rule| Some(listed.get(rule.id())?.stats.clone())).collect();
         let active = Active { set, stats, trials: state.trials.clone() };
@@ -182,7 +184,7 @@ impl Rulebook {
                 _ if !listed.definition.enable => None,
                 Err(mistake) => {
                     let what = format!("the rule {id} does not run on this node: {mistake}");
-                    let remedy = "Its outputs are missing. Give all nodes the same bridges, or change the rule.";
+                    let remedy = "The node refuses the messages that it selects. Give all nodes the same bridges, or change the rule.";
                     Some(Found::critical("rule_invalid", id, Description::new(what, remedy), next))
                 }
                 Ok(_) => listed.stats.lasting_failure(now).map(|why| {

@@ -28,6 +28,7 @@ const ROOMS: &[(&str, &[&str])] = &[
             "registry",
             "retain",
             "router",
+            "rulebook",
             "shutdown",
             "sockets",
             "telemetry",

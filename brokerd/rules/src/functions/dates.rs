@@ -49,6 +49,7 @@ pub(super) const ALL: &[Function] = &[
         in_unit(nanos.ok_or_else(|| Failure::new("the text is no date in this format"))?, unit(call, 0)?)
     }),
     plain("timezone_to_offset_seconds", 1..=1, |call| Ok(Value::Int(offset(call.value(0))?.into()))),
+    plain("timezone_to_second", 1..=1, |call| Ok(Value::Int(offset(call.value(0))?.into()))),
 ];
 
 /// In nanoseconds, as all times here.
@@ -141,14 +142,17 @@ fn formatted<'a>(call: &mut Call<'_, 'a>, nanos: i128, offset: i32, mut format: 
     call.built(out)
 }
 
-/// An offset in the text wins over the given one.
+/// An offset in the text wins over the given one. As in EMQX, it may be missing, and separators may differ.
 fn parsed(mut format: &str, mut text: &str, mut offset: i32) -> Option<i128> {
+    let is_sign = |c: char| c.is_ascii_punctuation();
     let (mut numbers, mut nanos) = ([1970, 1, 1, 0, 0, 0], 0);
     while let Some((part, digits)) = take_part(&mut format) {
         match PLACEHOLDERS.iter().position(|(name, _)| *name == part) {
             Some(place @ 0..6) => numbers[place] = take_digits(&mut text, digits)?,
             Some(6..9) => nanos = take_digits(&mut text, digits)? * 10_i32.pow(9 - digits as u32),
+            Some(_) if text.is_empty() => {}
             Some(_) => offset = take_offset(&mut text)?,
+            None if part.starts_with(is_sign) => text = text.strip_prefix(is_sign)?,
             None => text = text.strip_prefix(part)?,
         }
     }
@@ -162,6 +166,6 @@ fn from_rfc3339(text: &str) -> Option<i128> {
     let (whole, rest) = text.split_at_checked(19)?;
     let fraction = rest.strip_prefix('.').unwrap_or_default();
     let (digits, after) = fraction.split_at(fraction.bytes().take_while(u8::is_ascii_digit).count());
-    let zone = if digits.is_empty() { rest } else { after };
+    let zone = Some(if digits.is_empty() { rest } else { after }).filter(|zone| !zone.is_empty())?;
     parsed("%Y-%m-%dT%H:%M:%S%N%z", &format!("{}{digits:0<9.9}{zone}", whole.replace(['t', ' '], "T")), 0)
 }

@@ -49,6 +49,9 @@ pub(crate) fn all() -> impl Iterator<Item = &'static Function> {
 
 pub(crate) fn find(name: &str) -> Result<&'static Function, String> {
     all().find(|function| function.name == name).ok_or_else(|| {
+        if crate::input::field_names().any(|field| field == name) {
+            return format!("`{name}` is a field: write it without parentheses");
+        }
         let remedy = suggestion(name, all().map(|function| function.name), "docs/rules.md lists the functions");
         format!("`{}` is no function of brokerd: {remedy}", excerpt(name))
     })
@@ -59,7 +62,8 @@ impl Function {
         let (name, count, least, most) = (self.name, arguments.len(), self.arguments.start(), self.arguments.end());
         if !self.arguments.contains(&count) {
             let wanted = if least == most { least.to_string() } else { format!("{least} to {most}") };
-            return Err(format!("`{name}` takes {wanted} arguments, but has {count}: correct the call"));
+            let plural = if wanted == "1" { "" } else { "s" };
+            return Err(format!("`{name}` takes {wanted} argument{plural}, but has {count}: correct the call"));
         }
         match (name, arguments) {
             ("nth", [Expr::Int(..=0), _]) => Err("`nth` counts from 1: write a larger position".to_owned()),

@@ -175,14 +175,16 @@ fn regex_replace<'a>(call: &mut Call<'_, 'a>, regex: &Regex) -> Result<Value<'a>
     Ok(Value::copied(out))
 }
 
-/// As in EMQX, `&` stands for the match and `\1` for a group. A backslash keeps any other character.
+/// As in EMQX, `&` stands for the match and `\1` or `\g{1}` for a group. A backslash keeps any other character.
 fn expand(call: &mut Call<'_, '_>, mut new: &[u8], groups: &Captures<'_>, out: &mut Vec<u8>) -> Result<()> {
     let group = |number: u8| groups.get(number.into()).map_or(&[][..], |group| group.as_bytes());
     loop {
         let (bytes, rest) = match new {
             [] => return Ok(()),
             [b'&', rest @ ..] => (group(0), rest),
-            [b'\\', digit @ b'1'..=b'9', rest @ ..] => (group(digit - b'0'), rest),
+            [b'\\', b'g', b'{', digit @ b'0'..=b'9', b'}', rest @ ..]
+            | [b'\\', b'g', digit @ b'0'..=b'9', rest @ ..]
+            | [b'\\', digit @ b'1'..=b'9', rest @ ..] => (group(digit - b'0'), rest),
             [b'\\', byte, rest @ ..] | [byte, rest @ ..] => (std::slice::from_ref(byte), rest),
         };
         call.append(out, bytes)?;

@@ -1,7 +1,5 @@
 //! The grammar of expressions, from the weakest operator to the strongest.
 
-use regex::bytes::{Regex, RegexBuilder};
-
 use super::Parser;
 use crate::error::excerpt;
 use crate::functions::{self, Body};
@@ -9,7 +7,6 @@ use crate::operators::{Arithmetic, Comparison};
 use crate::query::{Expr, Step};
 use crate::scanner::{Number, Parsed};
 
-const MAX_REGEX_BYTES: usize = 1 << 20;
 const RESERVED: [&str; 15] = [
     "SELECT", "FOREACH", "DO", "INCASE", "FROM", "WHERE", "AS", "AND", "OR", "NOT", "IN", "WHEN", "THEN", "ELSE", "END",
 ];
@@ -218,27 +215,11 @@ impl<'t> Parser<'t> {
         let arguments = self.list(")")?;
         function.check(&arguments).map_err(|why| self.scanner.wrong(at, why))?;
         let regex = match (&function.body, arguments.get(1)) {
-            (Body::Regex(_), Some(Expr::Text(pattern))) => Some(compile(pattern)),
+            (Body::Regex(_), Some(Expr::Text(pattern))) => Some(crate::pattern::compile(pattern)),
             (Body::Regex(_), _) => Some(Err("the pattern is computed: write it as a text in quotes".to_owned())),
             (Body::Plain(_), _) => None,
         };
         let regex = regex.transpose().map_err(|why| self.scanner.wrong(at, why))?.map(Box::new);
         Ok(Expr::Call { function, arguments, regex, span: at..self.scanner.end })
     }
-}
-
-/// As in EMQX, a pattern matches bytes, unless it needs Unicode.
-fn compile(pattern: &str) -> Parsed<Regex> {
-    let build = |is_unicode| {
-        RegexBuilder::new(pattern)
-            .unicode(is_unicode)
-            .size_limit(MAX_REGEX_BYTES)
-            .dfa_size_limit(MAX_REGEX_BYTES)
-            .build()
-    };
-    build(false).or_else(|_| build(true)).map_err(|error| {
-        let text = error.to_string();
-        let reason = text.lines().last().unwrap_or_default().trim_start_matches("error: ").trim_end_matches('.');
-        format!("the pattern is refused: {reason}. Write it in the syntax of Rust's crate regex")
-    })
 }

@@ -26,6 +26,7 @@ pub(super) fn write(
         }
         (Place::InJsonString, _) => {}
         (_, Value::Missing) => return Err(Failure::new("the value is missing: test for it, or use coalesce")),
+        (Place::Topic | Place::Url, Value::Null) => return Err(Failure::new("the value is null: test for it")),
         (Place::Text, _) => return json::write_plain(value, out, budget),
         _ => {}
     }
@@ -86,6 +87,7 @@ fn write_line_protocol(place: Place, value: &Value<'_>, text: &str, out: &mut Ve
                 "a name or tag of line protocol cannot contain a backslash or a control character",
             ));
         }
+        _ if text.is_empty() => return Err(Failure::new("a name or tag of line protocol cannot be empty")),
         (Place::Measurement, _) if text.starts_with('#') => return Err(Failure::new("`#` would begin a comment")),
         (Place::Measurement, _) => (b", ", b""),
         _ => (b",= ", b""),

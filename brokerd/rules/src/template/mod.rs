@@ -110,7 +110,8 @@ impl Template {
                 && known().all(|known| known != &**name)
             {
                 let remedy = suggestion(name, known(), &format!("select it, or write ${{payload.{}}}", excerpt(name)));
-                return Err(format!("`{}` is no field of the rule or the message: {remedy}", part.shown));
+                let unknown = || format!("`{}` is no field of the rule or the message: {remedy}", part.shown);
+                return Err(crate::input::field_of_emqx(name).unwrap_or_else(unknown));
             }
         }
         Ok(())

@@ -34,6 +34,21 @@ fn numbers_and_bits() {
 }
 
 #[test]
+fn patterns_and_dates_are_read_as_in_emqx() {
+    assert_values(
+        r#"[regex_match('{"a": 1}', '^{.*}$'), regex_match('a{b}', 'a{b}'), regex_match('aa', '^a{1,2}$')] => [true, true, true]
+        [regex_match('a-b.c', '^[\w-.]+$'), regex_match('[', '[[]'), regex_match(']{', '^[]{]{2}$')] => [true, true, true]
+        [regex_match('é1', '^\p{L}[[:digit:]]$'), regex_match('&', '[a&&b]'), regex_match('b', '[a-c]')] => [true, true, true]
+        regex_replace('ab12', '(\d+)', '\g{1}0') => "ab120"
+        date_to_unix_ts('second', '+08:00', '%Y-%m-%d %H:%M:%S%:z', '2024-02-23 15:00:00') => 1708671600
+        date_to_unix_ts('second', '%Y-%m-%d %H-%M-%S', '2022-05-26 10:40:12') => 1653561612
+        rfc3339_to_unix_ts('2024-02-23T15:00:00') => !"#,
+    );
+    assert!(mistake("SELECT sockname FROM \"$events/#\"", json!([])).contains("lacks the field `sockname`"));
+    assert!(mistake("SELECT qos() AS q FROM \"t\"", json!([])).contains("without parentheses"));
+}
+
+#[test]
 fn formats() {
     assert_values(
         r#"sprintf('~s: ~p, ~.2f~~~n', 'é', 7, 2.5) => "é: 7, 2.50~\n"

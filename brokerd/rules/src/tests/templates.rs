@@ -69,6 +69,7 @@ fn text_stays_text_in_line_protocol() {
         ("m a=${v}i", json!("1i,b=2"), "expected a number"),
         ("m a=1 ${v}", json!("1 2"), "expected a number"),
         ("m a=${v}", Value::Null, "no null"),
+        ("m,t=${v} a=1", "".into(), "cannot be empty"),
     ] {
         assert!(line(template, value).unwrap_err().contains(why), "{template}");
     }

@@ -150,7 +150,13 @@ async fn publish(node: &Node, ready: Ready) -> (StatusCode, Value) {
             151,
             "the message cannot be stored: a queue, a disk or the retained messages are at their limit. See `brokerctl status`",
         ),
-        Ok(Some(Published::Refused(reason))) => refused(reason as u8, "the store of this node does not answer"),
+        Ok(Some(Published::Refused(ReasonCode::PayloadFormatInvalid))) => {
+            (StatusCode::BAD_REQUEST, json!({ "reason_code": 153, "message": "a rule rejects this message" }))
+        }
+        Ok(Some(Published::Refused(reason))) => refused(
+            reason as u8,
+            "the store of this node does not answer, or a rule cannot run: see `brokerctl status`",
+        ),
         Ok(None) => refused(139, "the node is stopping"),
         Err(_) => refused(128, "not all subscribers have it yet, and some may still get it: a node or a store is slow"),
     }

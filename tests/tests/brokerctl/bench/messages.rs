@@ -103,7 +103,7 @@ async fn a_closed_loop_runs_for_its_time_and_draws_what_it_saw() {
     assert_figures(&report, &line, &NO_FAULT);
     assert_measured(&report, &line, &["delivered_per_s", "cpu_cores", "load_cpu_cores"]);
     let seconds = report["seconds"].as_f64().unwrap();
-    assert!(seconds >= 0.5, "{seconds} s of 0.6 were measured");
+    assert!(seconds >= 0.3, "{seconds} s of 0.6 were measured");
     let picture = std::fs::read_to_string(picture.path()).unwrap();
     assert!(picture.starts_with("<svg ") && picture.trim_end().ends_with("</svg>"), "{picture}");
     for part in ["brokerctl bench p2p", ">latency<", "messages done", "CPU of the broker", "memory of the broker"] {

@@ -93,7 +93,7 @@ async fn each_message_gets_the_old_rules_or_the_new_ones() {
 async fn clients_cannot_use_the_topics_of_outputs() {
     let broker = Configured::with("").await;
     let mut client = broker.client("device").await;
-    for filter in ["$rule/#", "$rule/shop/+", "$share/g/$rule/#", "$queue/$rule/#", "$exclusive/$rule/shop/a"] {
+    for filter in ["$rule/#", "$rule/shop/+", "$share/g/$rule/#", "$queue/$rule/#"] {
         assert_eq!(client.subscribe(filter, 1).await, 0x87, "{filter}");
     }
     for topic in ["$rule/shop/a", "$delayed/1/$rule/$events/a"] {

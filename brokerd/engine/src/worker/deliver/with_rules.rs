@@ -149,7 +149,10 @@ impl Shard {
         Some(reason)
     }
 
-    fn refusal_of(&mut self, Output { message, .. }: &Output) -> Option<ReasonCode> {
+    fn refusal_of(&mut self, Output { message, destination, .. }: &Output) -> Option<ReasonCode> {
+        if *destination == Destination::Nowhere {
+            return Some(ReasonCode::ImplementationSpecificError);
+        }
         if message.qos == Qos::AtMostOnce {
             return None;
         }
@@ -205,7 +208,7 @@ impl Shard {
                 self.queue_stored(&message, retained_at, ticket)
             } else {
                 // No Local does not apply, because the rule is the publisher.
-                self.route(&message, message.topic(), retained_at, None, None, &mut share)
+                self.route(&message, message.topic(), retained_at, None, None, share)
             };
             routed.is_all_here &= of_output.is_all_here || message.qos == Qos::AtMostOnce;
             routed.ticket = routed.ticket.or(of_output.ticket);
@@ -234,6 +237,10 @@ impl Shard {
     /// Returns the message to route, and when it was retained.
     fn prepare_output(&mut self, active: &Active, output: Output) -> Option<(SharedMessage, u64)> {
         let Output { rule, destination, mut message, expires_in } = output;
+        if destination == Destination::Nowhere {
+            self.count_failed(active, rule);
+            return None;
+        }
         if destination == Destination::Console {
             if active.stats[rule].may_log(wall_millis()) {
                 const MAX_BYTES: usize = 2048;

@@ -43,7 +43,7 @@ fn fast_publisher_waits_for_slow_receiver() {
 
 #[test]
 fn stuck_receiver_is_awaited_once() {
-    let node = Node::new(&["persistence.queue_depth=50", "persistence.queue_wait=50ms"]);
+    let node = Node::new(&["persistence.queue_depth=50", "persistence.queue_wait=1s"]);
     let mut silent = node.client(Connect { client_id: "silent", ..Connect::new(V5) }.receive_maximum(1));
     silent.subscribe("t", 1);
     let mut publisher = node.id("publisher");
