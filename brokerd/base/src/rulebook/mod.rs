@@ -105,7 +105,10 @@ impl Rulebook {
             listed.into_iter().filter(|it| it.origin == Origin::Cluster && it.definition.enable && it.rule.is_ok());
         let problem = |Listed { definition, .. }| {
             let id = definition.id.clone();
-            let mistake = Rule::compile(definition, &sinks).err()?;
+            let mistake = match config.rules.iter().any(|rule| rule.id == id) {
+                true => format!("[rules.{id}] would hide it"),
+                false => Rule::compile(definition, &sinks).err()?.to_string(),
+            };
             Some(format!(
                 "the stored rule {id} would stop: {mistake}. Change or delete it first, with `brokerctl rules`"
             ))

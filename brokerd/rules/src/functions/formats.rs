@@ -7,20 +7,33 @@ use crate::value::Value;
 
 pub(super) const ALL: &[Function] = &[plain("sprintf", 1..=32, sprintf), plain("unescape", 1..=1, unescape)];
 
+const FORMATS: &str = "each value needs one of ~s for text, ~p or ~b for a number, and ~f or ~.2f for a float";
+
+/// Reads what follows a `~`. Returns its letter, its decimals, and the rest.
+fn directive(format: &[u8]) -> Option<(u8, usize, &[u8])> {
+    match format {
+        [b'.', digit @ b'1'..=b'9', b'f', rest @ ..] => Some((b'f', usize::from(digit - b'0'), rest)),
+        [kind, rest @ ..] if b"~nfsbBpw".contains(kind) => Some((*kind, 6, rest)),
+        _ => None,
+    }
+}
+
+pub(super) fn check(mut format: &[u8]) -> Result<(), String> {
+    while let Some(at) = format.iter().position(|byte| *byte == b'~') {
+        format = directive(&format[at + 1..]).ok_or_else(|| format!("brokerd lacks this format: {FORMATS}"))?.2;
+    }
+    Ok(())
+}
+
 /// The common formats of Erlang's `io:format`.
 fn sprintf<'a>(call: &mut Call<'_, 'a>) -> Result<Value<'a>> {
-    let wrong =
-        || Failure::new("each value needs one of ~s for text, ~p or ~b for a number, and ~f or ~.2f for a float");
+    let wrong = || Failure::new(FORMATS);
     let (mut format, mut out): (&[u8], _) = (call.text(0)?, Vec::new());
     let mut values = call.arguments.iter().skip(1);
     while let Some(at) = format.iter().position(|byte| *byte == b'~') {
         call.budget.step(1)?;
         call.append(&mut out, &format[..at])?;
-        let (kind, places, rest) = match &format[at + 1..] {
-            [b'.', digit @ b'1'..=b'9', b'f', rest @ ..] => (b'f', usize::from(digit - b'0'), rest),
-            [kind, rest @ ..] => (*kind, 6, rest),
-            [] => return Err(wrong()),
-        };
+        let (kind, places, rest) = directive(&format[at + 1..]).ok_or_else(wrong)?;
         format = rest;
         match kind {
             b'~' => call.append(&mut out, b"~")?,

@@ -67,6 +67,7 @@ impl Function {
         }
         match (name, arguments) {
             ("nth", [Expr::Int(..=0), _]) => Err("`nth` counts from 1: write a larger position".to_owned()),
+            ("sprintf", [Expr::Text(format), ..]) => formats::check(format.as_bytes()),
             _ => Ok(()),
         }
     }

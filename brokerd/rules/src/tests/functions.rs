@@ -45,6 +45,7 @@ fn patterns_and_dates_are_read_as_in_emqx() {
         rfc3339_to_unix_ts('2024-02-23T15:00:00') => !"#,
     );
     assert!(mistake("SELECT sockname FROM \"$events/#\"", json!([])).contains("lacks the field `sockname`"));
+    assert!(mistake("SELECT sprintf('~2..0B', qos) AS q FROM \"t\"", json!([])).contains("lacks this format"));
     assert!(mistake("SELECT qos() AS q FROM \"t\"", json!([])).contains("without parentheses"));
 }
 
@@ -55,7 +56,7 @@ fn formats() {
         sprintf('~s and ~s', 'one') => !each value needs
         sprintf('~s', 'one', 'two') => !each value needs
         sprintf('~p', 'text') => !each value needs
-        sprintf('~') => !each value needs
+        sprintf(concat('~', '')) => !each value needs
         unescape('a\tb\\n\x20ac!') => "a\tb\\n€!"
         unescape('\xd800') => !a backslash must
         unescape('\q') => !a backslash must"#,

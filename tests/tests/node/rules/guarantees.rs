@@ -143,3 +143,11 @@ async fn events_have_the_fields_of_emqx_and_keep_their_order() {
     broker.reload("").await.ok();
     assert!(!broker.node.ctl().run(&["sessions", "list"]).await.stdout.contains("$events"));
 }
+
+#[tokio::test]
+async fn section_cannot_hide_a_stored_rule() {
+    let broker = Configured::with("").await;
+    broker.node.ctl().run(&["rules", "add", "copy", "--sql", "SELECT * FROM \"in\"", "--timeout", "30s"]).await.ok();
+    let refused = broker.reload(&republishing("copy", "in", "out")).await;
+    assert!(refused.code != 0 && format!("{refused:?}").contains("[rules.copy] would hide it"), "{refused:?}");
+}

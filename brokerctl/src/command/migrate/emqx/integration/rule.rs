@@ -79,9 +79,15 @@ impl Translator<'_> {
             let why = "`client_attrs` is always empty in brokerd: use the client id, the user name or the payload";
             if origin.is_active { &mut self.report.lost } else { &mut self.report.notes }.push(origin.remark(why));
         }
+        if definition.actions.len() > 1 {
+            let why = "if the template of one action fails for a message, no action gets it. Set `on_error`, or give \
+                       each action its own rule";
+            self.report.notes.push(origin.remark(why));
+        }
         if self.rule_count == 1 {
             let why = "rules: a missing value is null in JSON and fails other templates, where EMQX writes `undefined`. \
-                       `SELECT *` has no `metadata`. docs/rules.md lists all differences";
+                       A `/` from a value is percent-encoded in a path. `SELECT *` has no `metadata`. \
+                       docs/rules.md lists all differences";
             self.report.note(&origin.place, why);
         }
     }

@@ -1,4 +1,4 @@
-//! What a rule that matches costs: `cargo bench -p brokerd --bench rules`.
+//! What a rule that matches costs: `cargo bench -p rules --bench select`.
 
 use std::hint::black_box;
 use std::sync::Arc;
@@ -10,6 +10,7 @@ use rules::{Definition, Input, Limits, Publication, Rule, RuleSet, Sinks, Verdic
 use serde_json::{Value, json};
 
 // The allocator of the broker.
+#[cfg(not(target_env = "musl"))]
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
