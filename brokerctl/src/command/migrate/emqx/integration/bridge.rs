@@ -1,11 +1,11 @@
 //! Makes a bridge of each action or source.
 
-use super::super::super::bridges::MAX_BRIDGES;
 use super::channel::{Channel, Role, family};
 use super::draft::{Draft, Translate};
 use super::origin::{Origin, Translated};
 use super::translator::{Target, Translator};
 use super::{http, influxdb, kafka, mqtt, postgres};
+use crate::command::migrate::bridges::MAX_BRIDGES;
 
 fn translation(channel: &Channel<'_>) -> Translated<Translate> {
     Ok(match (family(&channel.kind), channel.role) {

@@ -5,15 +5,15 @@ use std::sync::Arc;
 use rules::{Definition, Shape, ShapeText, Sink, SinkKind};
 use serde_json::Value as Json;
 
-use super::super::super::bridges::address;
-use super::super::super::lines::read_text;
-use super::super::super::paths::Paths;
-use super::super::super::report::Report;
-use super::super::super::section::{Section, Setting};
 use super::super::node::Node;
 use super::super::sources::resolve;
 use super::channel::Channel;
 use super::origin::Translated;
+use crate::command::migrate::bridges::address;
+use crate::command::migrate::lines::read_text;
+use crate::command::migrate::paths::Paths;
+use crate::command::migrate::report::Report;
+use crate::command::migrate::section::{Section, Setting};
 
 const MAX_CREDENTIAL: usize = 4000;
 

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use rules::{Format, ShapeText, SinkKind};
 
-use super::super::super::section::Setting;
-use super::super::super::toml_text::toml_list;
 use super::draft::{Draft, required, server, text};
 use super::origin::Translated;
 use super::tls;
+use crate::command::migrate::section::Setting;
+use crate::command::migrate::toml_text::toml_list;
 
 /// Any other header may be a secret.
 const PUBLIC: [&str; 5] = ["accept", "accept-encoding", "cache-control", "content-type", "user-agent"];

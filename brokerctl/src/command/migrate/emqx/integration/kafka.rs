@@ -2,12 +2,12 @@
 
 use rules::{ShapeText, SinkKind};
 
-use super::super::super::bridges::MAX_ADDRESSES;
-use super::super::super::toml_text::toml_list;
 use super::super::node::Node;
 use super::draft::{Draft, required, server, text};
 use super::origin::Translated;
 use super::tls;
+use crate::command::migrate::bridges::MAX_ADDRESSES;
+use crate::command::migrate::toml_text::toml_list;
 
 pub(super) fn translate(draft: &mut Draft<'_>) -> Translated<()> {
     let (connector, parameters) = (draft.connector, draft.parameters);

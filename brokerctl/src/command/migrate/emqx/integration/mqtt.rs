@@ -4,13 +4,13 @@ use mqtt::bridge_topic::BridgeTopic;
 use rules::{ShapeText, SinkKind};
 use serde_json::json;
 
-use super::super::super::toml_text::toml_text;
 use super::super::node::Node;
 use super::super::values::{boolean, milliseconds, number};
 use super::channel::Role;
 use super::draft::{Draft, one_line, required, server, text};
 use super::origin::Translated;
 use super::tls;
+use crate::command::migrate::toml_text::toml_text;
 
 /// Rules republish below this level what a bridge is to send. `#` does not match it, and the migrated access rules do
 /// not allow it.

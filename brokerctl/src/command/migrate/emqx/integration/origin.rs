@@ -1,7 +1,7 @@
 //! The parts of EMQX's configuration, and why one has no translation.
 
-use super::super::super::report::{Place, Remark};
 use super::super::node::Node;
+use crate::command::migrate::report::{Place, Remark};
 
 /// The reason and the remedy, if something has no translation. They contain no secret.
 pub(super) type Translated<T> = Result<T, String>;

@@ -3,14 +3,14 @@
 use rules::{Definition, MAX_RULES, Rule};
 use serde_json::{Map, Value as Json, json};
 
-use super::super::super::report::Remark;
-use super::super::super::section::Section;
-use super::super::super::toml_text::{toml_string, toml_text};
 use super::super::node::Node;
 use super::channel::family;
 use super::draft::text;
 use super::origin::{Origin, Translated};
 use super::translator::{Target, Translator};
+use crate::command::migrate::report::Remark;
+use crate::command::migrate::section::Section;
+use crate::command::migrate::toml_text::{toml_string, toml_text};
 
 const KEYS: [&str; 6] = ["actions", "description", "enable", "metadata", "name", "sql"];
 

@@ -6,12 +6,12 @@ use files::pem;
 use rules::SinkKind;
 use rustls::pki_types::ServerName;
 
-use super::super::super::bridges::SYSTEM_CA_FILE;
-use super::super::super::section::Setting;
 use super::super::node::Node;
 use super::super::sources::resolve;
 use super::draft::{Draft, text};
 use super::origin::Translated;
+use crate::command::migrate::bridges::SYSTEM_CA_FILE;
+use crate::command::migrate::section::Setting;
 
 /// These make brokerd accept no certificate that EMQX would refuse.
 const HARMLESS: [&str; 9] = [

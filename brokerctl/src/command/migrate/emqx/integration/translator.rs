@@ -5,11 +5,11 @@ use std::collections::{HashMap, HashSet};
 use rules::Sinks;
 use serde_json::Value as Json;
 
-use super::super::super::bridges::MAX_NAME;
-use super::super::super::paths::Paths;
-use super::super::super::report::{Remark, Report};
-use super::super::super::section::Section;
 use super::origin::Origin;
+use crate::command::migrate::bridges::MAX_NAME;
+use crate::command::migrate::paths::Paths;
+use crate::command::migrate::report::{Remark, Report};
+use crate::command::migrate::section::Section;
 
 #[derive(Default)]
 pub(crate) struct Integration {
