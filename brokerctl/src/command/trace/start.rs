@@ -51,7 +51,7 @@ impl Start {
     fn in_our_order(mut self) -> Result<Self, Failure> {
         let is_kind = |word: &str| KINDS.contains(&kind(word));
         if self.kind == RULE || self.value == RULE && !is_kind(&self.kind) {
-            let why = "brokerd has no rules to trace: use client, user, topic or address";
+            let why = "a trace cannot select a rule: use client, user, topic or address, which show their rules";
             return Err(Failure::Usage(why.into()));
         }
         let more = std::mem::take(&mut self.more);
@@ -116,8 +116,8 @@ mod tests {
         for (line, why) in [
             ("brokerctl trace start client p7 p7.log", "leave out `p7.log`"),
             ("brokerctl traces start slow pump p7", "`pump` is not a kind"),
-            ("brokerctl trace start ruleid r1 r1.log", "has no rules"),
-            ("brokerctl traces start slow ruleid r1", "has no rules"),
+            ("brokerctl trace start ruleid r1 r1.log", "cannot select a rule"),
+            ("brokerctl traces start slow ruleid r1", "cannot select a rule"),
             ("brokerctl traces start slow client p7 soon", "`soon` is not a duration"),
             ("brokerctl traces start slow client p7 90 json", "belongs to `trace show`"),
             ("brokerctl traces start slow client p7 --name other", "has two names"),
