@@ -226,7 +226,8 @@ impl Index {
 
     #[inline]
     fn level_shard(&self, filter: &str) -> &Shard<Trie<Row>> {
-        let level = filter.split_once('/').map_or(filter, |(level, _)| level);
+        // `split_once` costs 150 instructions more, whenever the compiler does not inline its searcher.
+        let level = filter.bytes().position(|byte| byte == b'/').map_or(filter, |end| &filter[..end]);
         match level {
             "+" | "#" => &self.wild[SHARDS],
             _ => &self.wild[self.key.hash(level) as usize % SHARDS],
