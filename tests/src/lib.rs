@@ -27,6 +27,7 @@ pub mod npm;
 pub mod other_broker;
 pub mod packet;
 pub mod paho;
+pub mod pki;
 pub mod ports;
 pub mod raw;
 pub mod read;

@@ -186,6 +186,7 @@ metrics! {
     TlsFull = "listener.tls.full": "Full TLS handshakes",
     TlsResumed = "listener.tls.resumed": "TLS handshakes that resumed an earlier session",
     TlsFailed = "listener.tls.failed": "Failed TLS handshakes",
+    TlsRevoked = "listener.tls.revoked": "Connections closed because a reloaded revocation list names their certificate or its CA",
     TlsWaited = "listener.tls.waited": "TLS handshakes that had to wait for others to finish",
     TicketsOfPeers = "listener.tls.tickets.of_peers": "Accepted TLS tickets that were issued by other nodes",
     TicketsUnknown = "listener.tls.tickets.unknown": "TLS tickets encrypted with an unknown key",

@@ -171,6 +171,8 @@ pub struct Tls {
     pub key: PathBuf,
     /// The PEM file with the CAs for client certificates.
     pub client_ca: Option<PathBuf>,
+    /// The file with the revocation lists of these CAs.
+    pub crl: Option<PathBuf>,
     pub require_client_certificate: bool,
     /// The most TLS handshakes that run or wait at a time.
     pub max_handshakes: usize,
@@ -283,7 +285,10 @@ fn tls(r: &mut Reader, section: &str) -> Tls {
         path
     };
     let (certificate, key) = (file("certificate", true), file("key", true));
-    let client_ca = file("client_ca", false);
+    let (client_ca, crl) = (file("client_ca", false), file("crl", false));
+    if crl.is_some() && client_ca.is_none() {
+        r.refuse(&format!("{section}.crl"), format!("has no effect without {section}.client_ca"));
+    }
     let require = format!("{section}.require_client_certificate");
     let require_client_certificate = r.boolean(&require, client_ca.is_some());
     if require_client_certificate && client_ca.is_none() {
@@ -293,6 +298,7 @@ fn tls(r: &mut Reader, section: &str) -> Tls {
         certificate: certificate.unwrap_or_default(),
         key: key.unwrap_or_default(),
         client_ca,
+        crl,
         require_client_certificate,
         max_handshakes: r.integer(&format!("{section}.max_handshakes"), 256, 1..=1_000_000),
     }

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use files::pem;
+use files::pem::{self, Revocations};
 use rustls::crypto::ring;
 use rustls::pki_types::CertificateDer;
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
@@ -33,6 +33,7 @@ pub(super) struct Loaded {
     pub(super) config: Arc<ServerConfig>,
     /// Expiry in seconds since 1970, or 0 if unreadable.
     pub(super) expires: i64,
+    pub(super) revocations: Arc<Revocations>,
     chain: Vec<CertificateDer<'static>>,
     files: Vec<Stamp>,
 }
@@ -54,8 +55,16 @@ impl Loaded {
     }
 
     pub(super) fn trouble(&self) -> Option<String> {
-        expiry::trouble(&self.chain, i64::try_from(crate::time::wall().as_secs()).unwrap_or(i64::MAX))
+        expiry::trouble(&self.chain, now())
     }
+
+    pub(super) fn crl_trouble(&self) -> Option<String> {
+        expiry::crl_trouble(&self.revocations, now())
+    }
+}
+
+fn now() -> i64 {
+    i64::try_from(crate::time::wall().as_secs()).unwrap_or(i64::MAX)
 }
 
 /// Reads the files of a listener.
@@ -71,7 +80,7 @@ pub(super) fn load(
         let path = path.to_owned();
         move |why: String| (key, path, why)
     };
-    let paths = [Some(&tls.certificate), Some(&tls.key), tls.client_ca.as_ref()];
+    let paths = [Some(&tls.certificate), Some(&tls.key), tls.client_ca.as_ref(), tls.crl.as_ref()];
     // Taken before reading, so that a concurrent change causes another reload.
     let files = paths.into_iter().flatten().map(|path| Stamp::of(path)).collect();
     let certificates = pem::certificates(&tls.certificate).map_err(named("certificate", &tls.certificate))?;
@@ -84,6 +93,8 @@ pub(super) fn load(
     let builder = builder.map_err(named("certificate", &tls.certificate))?;
     // Tickets are valid only among listeners with the same rules for client certificates.
     let mut trust = vec![u8::from(tls.require_client_certificate)];
+    // The lists are not part of `trust`, or each new list would cost every client a full handshake.
+    let mut revocations = Arc::<Revocations>::default();
     let builder = match &tls.client_ca {
         None => builder.with_no_client_auth(),
         Some(path) => {
@@ -95,24 +106,33 @@ pub(super) fn load(
                 trust.extend_from_slice(authority);
                 roots.add(authority.clone()).map_err(|error| error.to_string()).map_err(named("client_ca", path))?;
             }
+            if let Some(crl) = &tls.crl {
+                let read = Revocations::read(crl, &authorities).map_err(|error| error.to_string());
+                revocations = Arc::new(read.map_err(named("crl", crl))?);
+            }
             let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider);
             let verifier =
                 if tls.require_client_certificate { verifier } else { verifier.allow_unauthenticated() }.build();
             let verifier = verifier.map_err(|error| error.to_string()).map_err(named("client_ca", path))?;
-            builder.with_client_cert_verifier(Arc::new(Explaining { inner: verifier, authorities }))
+            let verifier = Explaining { inner: verifier, authorities, revocations: revocations.clone() };
+            builder.with_client_cert_verifier(Arc::new(verifier))
         }
     };
     // Unlike `with_single_cert`, this also accepts certificates of version 1, as OpenSSL clients do.
     let mut config = builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(certified)));
     let tickets = tickets.of_listener(&trust);
-    config.ticketer = if tls.client_ca.is_some() { Arc::new(WhileInForce(tickets)) } else { tickets };
+    config.ticketer = if tls.client_ca.is_some() {
+        Arc::new(WhileInForce { tickets, revocations: revocations.clone() })
+    } else {
+        tickets
+    };
     config.session_storage = Arc::new(NoServerSessionStorage {}); // session tickets need no server-side storage
     config.send_tls13_tickets = 1; // a device opens only one connection
     // A `tls` listener has no list, because rustls would then refuse clients that offer only other names.
     if kind == Kind::Wss {
         config.alpn_protocols = vec![b"http/1.1".to_vec(), b"mqtt".to_vec()];
     }
-    Ok(Loaded { config: Arc::new(config), expires, chain, files })
+    Ok(Loaded { config: Arc::new(config), expires, revocations, chain, files })
 }
 
 /// Reads the files of a service other than MQTT. It has few clients, so it keeps TLS sessions in memory and issues no
@@ -139,5 +159,5 @@ pub(super) fn of_service(
     let builder = builder.map_err(wrong("certificate", certificate))?.with_no_client_auth();
     let mut config = builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(certified)));
     config.alpn_protocols = protocols.iter().map(|protocol| protocol.to_vec()).collect();
-    Ok(Loaded { config: Arc::new(config), expires, chain, files })
+    Ok(Loaded { config: Arc::new(config), expires, revocations: Arc::default(), chain, files })
 }

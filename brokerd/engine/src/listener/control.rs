@@ -225,8 +225,8 @@ impl Listeners {
         }
     }
 
-    /// Reloads all certificates. Existing connections keep the old ones. If one certificate is unusable, all old ones
-    /// stay in use.
+    /// Reloads all certificates and revocation lists. Existing connections stay, unless they are revoked. If one file
+    /// is unusable, all old ones stay in use.
     ///
     /// # Errors
     /// Names the listener, the key, the file, and the problem.
@@ -239,27 +239,47 @@ impl Listeners {
         let of_services = services.iter().map(|service| service.reread()).collect::<Result<Vec<_>, _>>()?;
         services.iter().zip(of_services).for_each(|(service, new)| service.take(new));
         all.iter().zip(new).for_each(|(managed, new)| managed.listener.take_certificate(new));
+        self.close_revoked().await;
         self.warn();
         Ok(self.certificates())
     }
 
-    /// Certificates that clients refuse, now or soon, with the remedy for each listener.
+    /// Applies the current revocation lists to open connections.
+    pub(super) async fn close_revoked(&self) {
+        if !self.iter().any(|listener| listener.config.tls.as_ref().is_some_and(|tls| tls.crl.is_some())) {
+            return;
+        }
+        let clients = self.clients.clone();
+        // A task finishes the work even if the operator's command is cancelled.
+        let closing = self.tasks.spawn(crate::boxed(async move {
+            let closed = clients.close_revoked().await;
+            tracing::info!(closed, "applied the revocation lists to open connections");
+        }));
+        let _ = closing.await; // fails only if the node is stopping
+    }
+
+    /// Certificates that clients refuse, now or soon, and expired revocation lists. Each has a subject and a remedy.
     #[must_use]
     pub fn troubles(&self) -> Vec<(String, String)> {
         let trouble = |listener: Arc<Listener>| {
-            let why = doubtful(&listener.config, &listener.tls.as_ref()?.read())?;
-            Some((listener.id(), why))
+            let loaded = listener.tls.as_ref()?.read();
+            let of_certificate = doubtful(&listener.config, &loaded).map(|why| (listener.id(), why));
+            let of_crl = doubtful_crl(&listener.config, &loaded).map(|why| (format!("{}:crl", listener.id()), why));
+            Some(of_certificate.into_iter().chain(of_crl))
         };
         let of_services = self.services().into_iter().filter_map(|service| service.trouble());
-        self.iter().filter_map(trouble).chain(of_services).collect()
+        self.iter().filter_map(trouble).flatten().chain(of_services).collect()
     }
 
     /// The same for the configured files, without unusable ones, which [`Self::problems`] reports. Binds no address.
     #[must_use]
     pub fn doubts(config: &config::Listeners) -> Vec<String> {
         let tickets = Tickets::default();
-        let doubt = |listener| doubtful(listener, &loaded(listener, &tickets).ok()??);
-        config.0.values().filter_map(doubt).collect()
+        let doubts = |listener| {
+            let loaded = loaded(listener, &tickets).ok()??;
+            Some(doubtful(listener, &loaded).into_iter().chain(doubtful_crl(listener, &loaded)))
+        };
+        config.0.values().filter_map(doubts).flatten().collect()
     }
 
     pub(super) fn warn(&self) {
@@ -338,6 +358,11 @@ fn doubtful(config: &config::Listener, loaded: &Loaded) -> Option<String> {
     loaded.trouble().map(|why| wrong(config, ("certificate", path, why)).to_string())
 }
 
+fn doubtful_crl(config: &config::Listener, loaded: &Loaded) -> Option<String> {
+    let path = config.tls.as_ref()?.crl.clone()?;
+    loaded.crl_trouble().map(|why| wrong(config, ("crl", path, why)).to_string())
+}
+
 /// Closes a socket. Returns whether it was listening.
 pub(super) async fn hang_up(socket: &mut Socket) -> bool {
     match std::mem::replace(socket, Socket::Closed) {
@@ -383,6 +408,9 @@ mod tests {
         fn accept(&self, _: crate::transport::StdSocket, _: super::super::Connected, _: Option<super::super::Place>) {}
         fn send_cut_off_away(&self) -> std::pin::Pin<Box<dyn Future<Output = ()> + Send + '_>> {
             Box::pin(std::future::ready(()))
+        }
+        fn close_revoked(&self) -> std::pin::Pin<Box<dyn Future<Output = u64> + Send + '_>> {
+            Box::pin(std::future::ready(0))
         }
     }
 

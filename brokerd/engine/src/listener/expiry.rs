@@ -1,9 +1,9 @@
-//! Finds reasons why clients refuse a certificate in use, now or soon.
+//! Finds reasons why clients refuse a certificate in use, now or soon, and expired revocation lists.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use files::pem::{Facts, Purpose};
+use files::pem::{Facts, Purpose, Revocations};
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::ServerCertVerifier;
 use rustls::crypto::ring;
@@ -24,6 +24,13 @@ pub(super) fn trouble(chain: &[CertificateDer<'_>], now: i64) -> Option<String> 
     let matter = all.filter(|(at, it)| *at == 0 || it.issuer != it.subject);
     let judged = matter.filter_map(|(at, it)| judge(&it, now).or_else(|| unfit(&it, at == 0)));
     judged.chain(misfit(chain, now)).min_by_key(|(order, _)| *order).map(|(_, what)| what)
+}
+
+/// Reports an expired revocation list. The list stays in force, because a late CA must not lock out all clients.
+pub(super) fn crl_trouble(revocations: &Revocations, now: i64) -> Option<String> {
+    let (next_update, name) = revocations.next_update().filter(|(at, _)| *at < now)?;
+    let what = format!("the revocation list of `{name}` expired {} ago", span(now.saturating_sub(next_update)));
+    Some(format!("{what}, and may lack later revocations: replace it with a new list from that CA"))
 }
 
 /// Problems with the key, signature or purpose, in the same words as for client certificates.

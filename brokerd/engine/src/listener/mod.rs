@@ -31,7 +31,7 @@ pub use self::rate::{Pace, Pause, Sent};
 pub use self::reload::{NewListeners, Rebound};
 pub use self::service::Service;
 use crate::config::{self, Bind};
-use crate::transport::{Pages, StdSocket};
+use crate::transport::{Pages, StdSocket, Transport};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
@@ -237,6 +237,8 @@ pub trait Clients: Send + Sync {
     fn accept(&self, socket: StdSocket, connected: Connected, place: Option<Place>);
     /// Disconnects the clients of stopped listeners (MQTT 5: 0x8B) and publishes their wills.
     fn send_cut_off_away(&self) -> Pin<Box<dyn Future<Output = ()> + Send + '_>>;
+    /// Disconnects the clients for which [`Connected::is_revoked`] is true (MQTT 5: 0x87). Returns their number.
+    fn close_revoked(&self) -> Pin<Box<dyn Future<Output = u64> + Send + '_>>;
 }
 
 /// A connection, counted by its listener until dropped.
@@ -283,6 +285,15 @@ impl Connected {
     #[must_use]
     pub fn peername(&self) -> String {
         self.listener.peername(self.peer())
+    }
+    /// Whether the current revocation lists of the listener revoke the client's certificate. They may be newer than the
+    /// handshake.
+    #[must_use]
+    pub fn is_revoked(&self, transport: &Transport) -> bool {
+        transport.has_chain(|chain| {
+            let revocations = self.listener.latest().tls.as_ref().map(|loaded| loaded.read().revocations.clone());
+            revocations.is_some_and(|it| it.revokes(chain.iter().map(AsRef::as_ref)))
+        })
     }
     /// Whether the listener was stopped after the client had connected.
     #[must_use]

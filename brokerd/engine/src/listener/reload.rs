@@ -155,8 +155,9 @@ impl Rebound {
         }
     }
 
-    /// Puts the new listeners and certificates in force, and disconnects the clients of removed listeners. Afterwards
-    /// the other clients must follow: `Workers::follow_listeners` does this. Returns whether a listener was added.
+    /// Puts the new listeners and certificates in force, and disconnects the clients of removed listeners and those
+    /// with revoked certificates. Afterwards the other clients must follow: `Workers::follow_listeners` does this.
+    /// Returns whether a listener was added.
     pub async fn commit(self) -> bool {
         let NewListeners { listeners, old: mut all, new, services } = self.plan;
         services.into_iter().for_each(|(service, loaded)| service.take(loaded));
@@ -183,6 +184,7 @@ impl Rebound {
         if !former.is_empty() {
             listeners.clients.send_cut_off_away().await;
         }
+        listeners.close_revoked().await;
         listeners.warn();
         has_added
     }

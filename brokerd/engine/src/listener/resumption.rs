@@ -1,38 +1,44 @@
 //! Accepts a session ticket only while the client's certificate is valid. Resumption skips certificate verification, so
-//! an expired certificate requires a full handshake.
+//! an expired or revoked certificate requires a full handshake.
 
 use std::sync::Arc;
 
-use files::pem::Facts;
+use files::pem::{Facts, Revocations};
 use rustls::server::ProducesTickets;
 
 use crate::time;
 
 #[derive(Debug)]
-pub(super) struct WhileInForce(pub(super) Arc<dyn ProducesTickets>);
+pub(super) struct WhileInForce {
+    pub(super) tickets: Arc<dyn ProducesTickets>,
+    pub(super) revocations: Arc<Revocations>,
+}
 
 impl ProducesTickets for WhileInForce {
     fn enabled(&self) -> bool {
-        self.0.enabled()
+        self.tickets.enabled()
     }
     fn lifetime(&self) -> u32 {
-        self.0.lifetime()
+        self.tickets.lifetime()
     }
     fn encrypt(&self, plain: &[u8]) -> Option<Vec<u8>> {
-        self.0.encrypt(plain)
+        self.tickets.encrypt(plain)
     }
     fn decrypt(&self, cipher: &[u8]) -> Option<Vec<u8>> {
-        let now = time::wall().as_secs();
-        self.0.decrypt(cipher).filter(|session| !has_ended(session, i64::try_from(now).unwrap_or(i64::MAX)))
+        let now = i64::try_from(time::wall().as_secs()).unwrap_or(i64::MAX);
+        let session = self.tickets.decrypt(cipher)?;
+        let has_expired = certificates(&session).any(|(_, it)| *it.in_force.end() <= now);
+        let is_revoked = self.revocations.revokes(certificates(&session).map(|(der, _)| der));
+        (!has_expired && !is_revoked).then_some(session)
     }
 }
 
-/// Whether the session contains an expired certificate. The session format is private to rustls, but contains the
-/// client's chain unchanged. So every byte sequence that parses as a certificate counts.
-fn has_ended(session: &[u8], now: i64) -> bool {
+/// The certificates in a session, each with the bytes from its start on. The session format is private to rustls, but
+/// contains the client's chain unchanged. So every byte sequence that parses as a certificate counts.
+fn certificates(session: &[u8]) -> impl Iterator<Item = (&[u8], Facts<'_>)> {
     const SEQUENCE: u8 = 0x30;
     let starts = session.iter().enumerate().filter(|(_, byte)| **byte == SEQUENCE);
-    starts.filter_map(|(at, _)| Facts::of(&session[at..])).any(|certificate| *certificate.in_force.end() <= now)
+    starts.filter_map(|(at, _)| Some((&session[at..], Facts::of(&session[at..])?)))
 }
 
 #[cfg(test)]
@@ -108,6 +114,7 @@ mod tests {
                 certificate: at("server.pem"),
                 key: at("server.key"),
                 client_ca: Some(at("client.pem")),
+                crl: None,
                 require_client_certificate: true,
                 max_handshakes: 1,
             };

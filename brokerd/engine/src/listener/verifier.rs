@@ -1,8 +1,8 @@
-//! Explains why a client certificate is refused. The trust decision itself is webpki's.
+//! Explains why a client certificate is refused. The trust decision is webpki's, except for revocation.
 
 use std::sync::Arc;
 
-use files::pem::{self, Facts};
+use files::pem::{self, Facts, Revocations};
 use rustls::client::danger::HandshakeSignatureValid;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
@@ -17,6 +17,7 @@ const ALSO_ASKED_FOR: [SignatureScheme; 2] = [SignatureScheme::ECDSA_NISTP521_SH
 pub(super) struct Explaining {
     pub(super) inner: Arc<dyn ClientCertVerifier>,
     pub(super) authorities: Vec<CertificateDer<'static>>,
+    pub(super) revocations: Arc<Revocations>,
 }
 
 /// Continues a message after the words `its certificate`.
@@ -98,7 +99,11 @@ impl ClientCertVerifier for Explaining {
             }
         }
         let verified = self.inner.verify_client_cert(own, others, now);
-        verified.map_err(|error| self.explain(error, own, others, now))
+        let verified = verified.map_err(|error| self.explain(error, own, others, now))?;
+        if self.revocations.revokes(std::iter::once(own).chain(others).map(AsRef::as_ref)) {
+            return Err(CertificateError::Revoked.into());
+        }
+        Ok(verified)
     }
     fn verify_tls12_signature(
         &self,
@@ -188,6 +193,7 @@ mod tests {
             certificate: at("ca.pem"),
             key: at("ca.key"),
             client_ca: Some(at("ca.pem")),
+            crl: None,
             require_client_certificate: true,
             max_handshakes: 1,
         };

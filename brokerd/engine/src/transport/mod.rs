@@ -21,6 +21,7 @@ use std::task::{Context, Poll, ready};
 use mio::Registry;
 use parking_lot::Mutex;
 use rustls::ServerConfig;
+use rustls::pki_types::CertificateDer;
 
 pub use self::epoll::{Ready, Sockets};
 pub(crate) use self::epoll::{SharedThread, Waits};
@@ -161,7 +162,12 @@ impl Transport {
 
     /// The client's verified certificate, in DER.
     pub fn certificate(&self) -> Option<Box<[u8]>> {
-        self.of_tls(|tls| tls.certificate().map(Into::into)).flatten()
+        self.of_tls(|tls| tls.chain()?.first().map(|own| own.as_ref().into())).flatten()
+    }
+
+    /// Whether the client has sent certificates that meet the condition. Its own certificate is the first.
+    pub fn has_chain(&self, condition: impl FnOnce(&[CertificateDer<'static>]) -> bool) -> bool {
+        self.of_tls(|tls| tls.chain().is_some_and(condition)).unwrap_or(false)
     }
 
     /// The size of TLS buffers: partial records, unread plaintext and unsent ciphertext.

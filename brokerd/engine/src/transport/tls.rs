@@ -8,6 +8,7 @@ use std::io::{self, ErrorKind};
 use std::sync::Arc;
 
 use rustls::ServerConfig;
+use rustls::pki_types::CertificateDer;
 use rustls::server::{ServerConnectionData, UnbufferedServerConnection};
 use rustls::unbuffered::{ConnectionState, EncodeError, EncodeTlsData, UnbufferedStatus, WriteTraffic};
 
@@ -94,9 +95,9 @@ impl Tls {
         self.connection.handshake_kind() == Some(rustls::HandshakeKind::Resumed)
     }
 
-    /// The client's own certificate, in DER. For a resumed session, it comes from the first handshake.
-    pub(super) fn certificate(&self) -> Option<&[u8]> {
-        self.connection.peer_certificates()?.first().map(|own| &**own)
+    /// The client's certificates, its own first. For a resumed session, they come from the first handshake.
+    pub(super) fn chain(&self) -> Option<&[CertificateDer<'static>]> {
+        self.connection.peer_certificates()
     }
 
     pub(super) fn flush(&mut self, socket: &Socket) -> io::Result<()> {

@@ -117,7 +117,7 @@ fn changed(text: &str) -> Option<usize> {
     });
     let of_ours = |(at, _): &(usize, &str)| {
         let line = text[*at..].lines().next().unwrap_or_default();
-        line.contains("CERTIFICATE") || line.contains("PRIVATE KEY")
+        line.contains("CERTIFICATE") || line.contains("PRIVATE KEY") || line.contains("X509 CRL")
     };
     let is_comment =
         |at: usize| text[..at].rsplit('\n').next().is_some_and(|before| before.trim_start().starts_with('#'));

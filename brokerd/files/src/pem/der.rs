@@ -1,5 +1,6 @@
-//! Reads DER as far as certificates and keys need it. Reading never copies.
+//! Reads DER as far as certificates, keys and revocation lists need it. Reading never copies.
 
+pub(super) const BOOLEAN: u8 = 0x01;
 pub(super) const INTEGER: u8 = 0x02;
 pub(super) const BIT_STRING: u8 = 0x03;
 pub(super) const OCTET_STRING: u8 = 0x04;

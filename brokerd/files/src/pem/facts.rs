@@ -39,6 +39,7 @@ pub struct Facts<'a> {
     pub subject: &'a [u8],
     /// The SubjectPublicKeyInfo.
     pub public_key: &'a [u8],
+    pub(super) serial: &'a [u8],
     signature: &'a [u8],
     /// Consecutive DER elements.
     extensions: &'a [u8],
@@ -55,7 +56,7 @@ impl<'a> Facts<'a> {
             None => 1,
             Some(field) => der::element(field.content)?.0.content.first()?.checked_add(1)?,
         };
-        let _serial_number = fields.next().filter(|field| field.tag == INTEGER)?;
+        let serial = fields.next().filter(|field| field.tag == INTEGER)?.content;
         let signature = der::element(sequence(fields.next()?)?.content)?.0.content;
         let issuer = sequence(fields.next()?)?.whole;
         let mut validity = der::elements(sequence(fields.next()?)?.content);
@@ -64,7 +65,7 @@ impl<'a> Facts<'a> {
         let public_key = sequence(fields.next()?)?.whole;
         let extensions = fields.find(|field| field.tag == 0xa3).and_then(|field| der::element(field.content));
         let extensions = extensions.map_or(&[][..], |(list, _)| list.content);
-        Some(Self { version, in_force, issuer, subject, public_key, signature, extensions })
+        Some(Self { version, in_force, issuer, subject, public_key, serial, signature, extensions })
     }
 
     /// Describes the key if TLS does not accept it, for example `RSA with 1024 bits`.
@@ -100,19 +101,23 @@ impl<'a> Facts<'a> {
     /// The common name of the subject, safe to print. Empty if there is none.
     #[must_use]
     pub fn name(&self) -> String {
-        const COMMON_NAME: &[u8] = &[0x55, 0x04, 0x03];
-        let sets = der::elements(self.subject).flat_map(|subject| der::elements(subject.content));
-        let attributes = sets.flat_map(|set| der::elements(set.content));
-        let named = attributes.filter_map(|attribute| {
-            let mut parts = der::elements(attribute.content);
-            parts.next().filter(|kind| kind.tag == OBJECT_IDENTIFIER && kind.content == COMMON_NAME)?;
-            parts.next().map(|text| String::from_utf8_lossy(text.content).into_owned())
-        });
-        named.last().unwrap_or_default().chars().take(64).flat_map(char::escape_debug).collect()
+        common_name(self.subject)
     }
 }
 
-fn seconds(time: Element<'_>) -> Option<i64> {
+pub(super) fn common_name(name: &[u8]) -> String {
+    const COMMON_NAME: &[u8] = &[0x55, 0x04, 0x03];
+    let sets = der::elements(name).flat_map(|name| der::elements(name.content));
+    let attributes = sets.flat_map(|set| der::elements(set.content));
+    let named = attributes.filter_map(|attribute| {
+        let mut parts = der::elements(attribute.content);
+        parts.next().filter(|kind| kind.tag == OBJECT_IDENTIFIER && kind.content == COMMON_NAME)?;
+        parts.next().map(|text| String::from_utf8_lossy(text.content).into_owned())
+    });
+    named.last().unwrap_or_default().chars().take(64).flat_map(char::escape_debug).collect()
+}
+
+pub(super) fn seconds(time: Element<'_>) -> Option<i64> {
     let text = std::str::from_utf8(time.content).ok()?.strip_suffix('Z')?;
     let (year, rest) = match time.tag {
         0x17 => {

@@ -5,6 +5,7 @@
 //! the block may be a key.
 
 mod blocks;
+mod crl;
 mod der;
 mod facts;
 mod key;
@@ -21,6 +22,7 @@ use rustls::pki_types::CertificateDer;
 use rustls::sign::{CertifiedKey, SigningKey};
 
 use self::blocks::{Block, Kind, blocks};
+pub use self::crl::{CrlError, Revocations};
 pub use self::facts::{Facts, Purpose};
 pub use self::key::FIT_KEYS;
 use crate::{Others, read};

@@ -5,6 +5,7 @@ mod limits;
 mod listeners;
 mod load;
 mod logins;
+mod revocation;
 mod whole;
 
 use std::net::SocketAddr;

@@ -99,8 +99,8 @@ impl Reader {
     /// Warns about configured files with secrets or permissions that another user can change. Files of `auth` are
     /// checked where they are read.
     pub(in crate::config) fn warn_of_strangers(&mut self) {
-        const HELD: [&str; 7] =
-            [".headers_file", ".secret_file", "password_file", ".token_file", ".key", ".tls_key", ".client_ca"];
+        const HELD: [&str; 8] =
+            [".headers_file", ".secret_file", "password_file", ".token_file", ".key", ".tls_key", ".client_ca", ".crl"];
         let is_held = |key: &str| !key.starts_with("auth.") && HELD.iter().any(|name| key.ends_with(name));
         for (key, entry) in self.entries.iter().filter(|(key, _)| is_held(key) && self.known.contains_key(*key)) {
             let Some(path) = entry.text() else { continue };

@@ -66,7 +66,7 @@ fn refused(error: &CertificateError) -> String {
         }
         CertificateError::UnknownIssuer => "is from a CA that is not in client_ca".into(),
         CertificateError::BadSignature => "was presented without its private key".into(),
-        CertificateError::Revoked => "was revoked".into(),
+        CertificateError::Revoked => "or its CA was revoked".into(),
         // Either an explanation from `listener`, or an error name of webpki.
         CertificateError::Other(other) => {
             let said = other.to_string();

@@ -22,7 +22,7 @@ use crate::worker::sessions::history::History;
 use crate::worker::shard::Shard;
 use crate::worker::shard::handle::Handle;
 use crate::worker::shard::new_connections::{Client, Handover};
-use crate::worker::shard::refusals::{ANOTHERS, Caller, OUT_OF_REACH};
+use crate::worker::shard::refusals::{ANOTHERS, Caller, OUT_OF_REACH, REVOKED};
 use crate::worker::takeover::claiming::{By, Claiming};
 use crate::worker::takeover::transfer::InProgress;
 use crate::worker::takeover::{locate, resume, shared_store, transfer};
@@ -45,7 +45,8 @@ pub(crate) async fn attach(shard: Handle, transport: Transport, client: Client) 
     let denied = || Caller { cause: Some(ANOTHERS), ..caller() };
     // Check before claiming: a refused client must not take the id from its owner.
     let unavailable = || Some((ReasonCode::ServerUnavailable, Some(shard.borrow().unavailability(&connected)?)));
-    let refusal = shard.borrow().refusal(&client_id, &identity).or_else(unavailable);
+    let revoked = connected.is_revoked(&transport).then_some((ReasonCode::NotAuthorized, Some(REVOKED)));
+    let refusal = revoked.or_else(|| shard.borrow().refusal(&client_id, &identity)).or_else(unavailable);
     if let Some((reason, cause)) = refusal {
         return refuse(&shard, transport, recipient, Caller { cause, ..caller() }, &reason.into()).await;
     }
@@ -94,6 +95,7 @@ pub(crate) async fn attach(shard: Handle, transport: Transport, client: Client) 
     connected.follow_reload(); // a reload reaches only the connections that have a session
     let needs_login = shard.borrow().rules.needs_login(&identity, connected.allows_anonymous());
     let objection = shard.borrow().objection(&client_id, &identity).or(needs_login.then_some(NEEDS_LOGIN));
+    let objection = objection.or_else(|| connected.is_revoked(&transport).then_some(REVOKED));
     if objection.is_some() {
         given_up(); // another CONNECT, a reload or a revocation came in between
         shard.borrow_mut().return_claim(&client_id, grant.epoch, is_elsewhere);

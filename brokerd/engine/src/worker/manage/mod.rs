@@ -8,5 +8,6 @@ mod reconfigure;
 pub(super) mod redirect_clients;
 pub(super) mod retained;
 pub(super) mod review;
+mod revoked;
 mod subscribe;
 pub mod view;

@@ -11,6 +11,7 @@ pub(crate) const REFUSED: &str = "a client is refused";
 
 pub(crate) const OUT_OF_REACH: &str = "its session may be on a node that this one does not reach";
 pub(crate) const ANOTHERS: &str = "another user has a session of this client id";
+pub(crate) const REVOKED: &str = "its certificate or its CA was revoked";
 pub(crate) const WILL_DENIED: &str = "not authorized to publish the will";
 
 #[derive(Clone, Copy)]

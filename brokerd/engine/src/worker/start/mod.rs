@@ -189,6 +189,10 @@ impl Clients for Workers {
             }
         })
     }
+
+    fn close_revoked(&self) -> Boxed<'_, u64> {
+        Box::pin(self.close_revoked_connections())
+    }
 }
 
 impl Owners for Workers {

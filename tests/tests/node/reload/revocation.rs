@@ -1,0 +1,296 @@
+//! Certificate revocation lists: handshakes, resumed sessions, open connections, and unusable files.
+
+use std::io;
+use std::sync::Arc;
+
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer, ServerName};
+use rustls::version::{TLS12, TLS13};
+use rustls::{ClientConfig, HandshakeKind, RootCertStore, SupportedProtocolVersion};
+use tests::binaries;
+use tests::cluster::metric;
+use tests::node::Node;
+use tests::packet::Connect;
+use tests::pki::Pki;
+use tests::wait::{SOON, eventually, soon};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::process::Command;
+use tokio_rustls::TlsConnector;
+
+use super::{Configured, NOT_AUTHORIZED};
+
+type Stream = tokio_rustls::client::TlsStream<TcpStream>;
+
+/// The CA `ca` with the clients `good` (2) and `stolen` (3), and a list that revokes nothing.
+fn pki() -> Pki {
+    let pki = Pki::new();
+    pki.ca("ca", None, 1);
+    pki.client("good", "ca", 2);
+    pki.client("stolen", "ca", 3);
+    pki.write("trusted.pem", pki.read("ca.pem"));
+    pki.write("lists.crl", pki.crl("ca", [], ""));
+    pki
+}
+
+fn listener(pki: &Pki, kind: &str, has_crl: bool) -> String {
+    let files =
+        [("certificate", "server.pem"), ("key", "server.key"), ("client_ca", "trusted.pem"), ("crl", "lists.crl")];
+    let files = files.iter().filter(|(key, _)| has_crl || *key != "crl");
+    let files: String = files.map(|(key, name)| format!("{key} = \"{}\"\n", pki.file(name))).collect();
+    format!("[listeners.{kind}.a]\nbind = \"127.0.0.1:0\"\n{files}")
+}
+
+/// A client that sends these certificates, and has the key of the first.
+fn client(pki: &Pki, chain: &[&str], version: &'static SupportedProtocolVersion) -> Arc<ClientConfig> {
+    let certificate = |name: &&str| CertificateDer::from_pem_file(pki.file(&format!("{name}.pem"))).unwrap();
+    let mut roots = RootCertStore::empty();
+    roots.add(certificate(&"server")).unwrap();
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let builder = ClientConfig::builder_with_provider(provider).with_protocol_versions(&[version]).unwrap();
+    let key = PrivateKeyDer::from_pem_file(pki.file(&format!("{}.key", chain[0]))).unwrap();
+    let chain = chain.iter().map(certificate).collect();
+    Arc::new(builder.with_root_certificates(roots).with_client_auth_cert(chain, key).unwrap())
+}
+
+async fn handshake(node: &Node, listener: &str, client: &Arc<ClientConfig>) -> io::Result<Stream> {
+    let stream = TcpStream::connect(node.listener(listener)).await.unwrap();
+    let name = ServerName::try_from("127.0.0.1").unwrap();
+    soon("a handshake", TlsConnector::from(client.clone()).connect(name, stream)).await
+}
+
+/// Sends a short packet, and returns the type and the body of the answer.
+async fn exchange(stream: &mut Stream, packet: &[u8]) -> io::Result<(u8, Vec<u8>)> {
+    stream.write_all(packet).await?;
+    let answer = async {
+        let (kind, length) = (stream.read_u8().await?, stream.read_u8().await?);
+        let mut body = vec![0; length.into()];
+        stream.read_exact(&mut body).await.map(|_| (kind, body))
+    };
+    soon("an answer", answer).await
+}
+
+/// An error means that TLS has refused the client.
+async fn connect(node: &Node, client: &Arc<ClientConfig>, id: &str) -> io::Result<Stream> {
+    let mut stream = handshake(node, "tls:a", client).await?;
+    let (kind, body) = exchange(&mut stream, &Connect::v5(id).encode()).await?;
+    assert_eq!((kind, body[1]), (0x20, 0), "{id}");
+    Ok(stream)
+}
+
+async fn connect_web_socket(node: &Node, client: &Arc<ClientConfig>, id: &str) -> Stream {
+    let mut stream = handshake(node, "wss:a", client).await.unwrap();
+    let request = "GET /mqtt HTTP/1.1\r\nHost: 127.0.0.1\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\
+                   Sec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\nSec-WebSocket-Version: 13\r\n\
+                   Sec-WebSocket-Protocol: mqtt\r\n\r\n";
+    stream.write_all(request.as_bytes()).await.unwrap();
+    let mut response = Vec::new();
+    while !response.ends_with(b"\r\n\r\n") {
+        response.push(soon("an upgrade", stream.read_u8()).await.unwrap());
+    }
+    let connect = Connect::v5(id).encode();
+    let frame = [&[0x82, 0x80 | u8::try_from(connect.len()).unwrap(), 0, 0, 0, 0], &connect[..]].concat();
+    let (_, connack) = exchange(&mut stream, &frame).await.unwrap();
+    assert_eq!((connack[0], connack[3]), (0x20, 0));
+    stream
+}
+
+async fn expect_open(stream: &mut Stream) {
+    assert_eq!(exchange(stream, &[0xc0, 0]).await.unwrap().0, 0xd0, "a PINGRESP");
+}
+
+async fn expect_revoked(mut stream: Stream) {
+    let mut rest = Vec::new();
+    let _ = soon("the end", stream.read_to_end(&mut rest)).await;
+    assert!(rest.windows(3).any(|it| matches!(it, [0xe0, _, NOT_AUTHORIZED])), "{rest:x?}");
+}
+
+async fn expect_metric(node: &Node, name: &str, expected: u64) {
+    eventually(SOON, name, async || {
+        let value = metric(node, name).await;
+        if value == expected { Ok(()) } else { Err(value.to_string()) }
+    })
+    .await;
+}
+
+/// The success and the output of `--check-config`.
+async fn check_config(pki: &Pki, text: &str) -> (bool, String) {
+    pki.write("check.toml", text);
+    let mut command = Command::new(binaries::brokerd());
+    command.args(["--check-config", "--config", &pki.file("check.toml"), "--set"]);
+    command.arg(format!("node.data_dir={}", pki.file("data"))).kill_on_drop(true);
+    let output = soon("the check ends", command.output()).await.unwrap();
+    (output.status.success(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
+}
+
+#[tokio::test]
+async fn every_kind_of_reload_closes_revoked_connections() {
+    let pki = pki();
+    pki.client("second", "ca", 4);
+    pki.client("third", "ca", 0x80);
+    let config = |has_crl| listener(&pki, "tls", has_crl) + &listener(&pki, "wss", has_crl);
+    let one = Configured::start(&config(false)).await;
+    let (node, of) = (&one.node, |name| client(&pki, &[name], &TLS13));
+    let mut good = connect(node, &of("good"), "good").await.unwrap();
+    let stolen = connect(node, &of("stolen"), "stolen").await.unwrap();
+    let stolen_web = connect_web_socket(node, &of("stolen"), "web").await;
+    let mut second = connect(node, &of("second"), "second").await.unwrap();
+    let third = connect(node, &of("third"), "third").await.unwrap();
+
+    pki.write("lists.crl", pki.crl("ca", [3], ""));
+    one.reload(&config(true)).await;
+    expect_revoked(stolen).await;
+    expect_revoked(stolen_web).await;
+    expect_open(&mut second).await;
+
+    let list = pki.crl("ca", [3, 4], "-crlexts version2");
+    pki.write("lists.crl", CertificateRevocationListDer::from_pem_slice(list.as_bytes()).unwrap());
+    node.ctl().run(&["tls", "reload"]).await.ok();
+    expect_revoked(second).await;
+
+    pki.write("lists.crl", list + &pki.crl("ca", 5..100_000, ""));
+    node.hang_up();
+    expect_revoked(third).await;
+
+    for name in ["stolen", "second", "third"] {
+        assert!(connect(node, &of(name), name).await.is_err(), "{name}");
+    }
+    expect_open(&mut good).await;
+    connect(node, &of("good"), "new").await.unwrap();
+    expect_metric(node, "listener.tls.revoked", 4).await;
+    eventually(SOON, "the log names a closed client", async || {
+        let is_named = |line: &str| line.contains("stolen") && line.contains("its certificate or its CA was revoked");
+        if node.log().lines().any(is_named) { Ok(()) } else { Err(node.log()) }
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn tickets_do_not_bypass_revocation() {
+    let pki = pki();
+    let [first, second] = Configured::pair(&listener(&pki, "tls", true)).await;
+    let mut clients = Vec::new();
+    for version in [&TLS12, &TLS13] {
+        for (name, node) in [("good", &second.node), ("stolen", &first.node), ("stolen", &second.node)] {
+            let client = client(&pki, &[name], version);
+            eventually(SOON, "a ticket of the first node works", async || {
+                connect(&first.node, &client, "").await.unwrap();
+                let kind = connect(node, &client, "").await.unwrap().get_ref().1.handshake_kind();
+                if kind == Some(HandshakeKind::Resumed) { Ok(()) } else { Err(format!("{kind:?}")) }
+            })
+            .await;
+            // The client keeps a ticket of the first node, and a connection from a resumed session.
+            clients.push((name, node, connect(&first.node, &client, "").await.unwrap(), client));
+        }
+    }
+    pki.write("lists.crl", pki.crl("ca", [3], ""));
+    first.node.ctl().run(&["tls", "reload"]).await.ok();
+    for (name, node, stream, client) in clients {
+        let kind = connect(node, &client, "").await.ok().and_then(|stream| stream.get_ref().1.handshake_kind());
+        assert_eq!(kind, (name == "good").then_some(HandshakeKind::Resumed), "{name} at {}", node.name());
+        if name == "stolen" {
+            expect_revoked(stream).await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn revocation_between_handshake_and_connect() {
+    let pki = pki();
+    let config = |has_crl| format!("[mqtt]\nconnect_timeout = \"1h\"\n{}", listener(&pki, "tls", has_crl));
+    let one = Configured::start(&config(false)).await;
+    let mut owner = connect(&one.node, &client(&pki, &["good"], &TLS13), "pump").await.unwrap();
+    let mut waiting = handshake(&one.node, "tls:a", &client(&pki, &["stolen"], &TLS13)).await.unwrap();
+    expect_metric(&one.node, "listener.tls.full", 2).await;
+    pki.write("lists.crl", pki.crl("ca", [3], ""));
+    one.reload(&config(true)).await;
+    let (kind, body) = exchange(&mut waiting, &Connect::v5("pump").encode()).await.unwrap();
+    assert_eq!((kind, body[1]), (0x20, NOT_AUTHORIZED));
+    expect_open(&mut owner).await;
+}
+
+#[tokio::test]
+async fn lists_apply_to_their_own_ca_and_to_intermediate_cas() {
+    let pki = pki();
+    pki.ca("unlisted", None, 1);
+    for (name, issuer, serial) in
+        [("sent", "ca", 10), ("plant", "ca", 11), ("plant+new", "ca", 12), ("hall", "plant", 2)]
+    {
+        pki.ca(name, Some(issuer), serial);
+    }
+    let trusted = ["ca", "unlisted", "plant", "plant+new", "hall"];
+    pki.write("trusted.pem", trusted.map(|name| pki.read(&format!("{name}.pem"))).concat());
+    let one = Configured::start(&listener(&pki, "tls", true)).await;
+    let mut clients = Vec::new();
+    for (issuer, serial, sends_ca, is_revoked) in [
+        ("ca", 20, true, false), // the list has the serial number of the root
+        ("unlisted", 10, false, false),
+        ("sent", 20, true, true),
+        ("plant", 20, false, true),
+        ("hall", 20, false, true),
+        ("plant+new", 21, false, false),
+        ("plant+new", 22, false, true),
+    ] {
+        let name = format!("client-{}", clients.len());
+        pki.client(&name, issuer, serial);
+        let client = client(&pki, &[name.as_str(), issuer][..=usize::from(sends_ca)], &TLS13);
+        clients.push((connect(&one.node, &client, &name).await.unwrap(), client, name, is_revoked));
+    }
+    pki.write("lists.crl", pki.crl("ca", [1, 10, 11], "") + &pki.crl("plant+new", [22], ""));
+    one.node.ctl().run(&["tls", "reload"]).await.ok();
+    for (mut stream, client, name, is_revoked) in clients {
+        assert_eq!(connect(&one.node, &client, "").await.is_err(), is_revoked, "{name}");
+        if is_revoked { expect_revoked(stream).await } else { expect_open(&mut stream).await }
+    }
+}
+
+#[tokio::test]
+async fn expired_list_stays_in_force_and_raises_alarm() {
+    let pki = pki();
+    pki.write("lists.crl", pki.crl("ca", [3], "-crl_lastupdate 20200101000000Z -crl_nextupdate 20200201000000Z"));
+    let (config, expired) = (listener(&pki, "tls", true), "the revocation list of `ca` expired");
+    let (is_valid, output) = check_config(&pki, &config).await;
+    assert!(is_valid && output.contains(expired), "{output}");
+    let one = Configured::start(&config).await;
+    connect(&one.node, &client(&pki, &["good"], &TLS13), "good").await.unwrap();
+    assert!(connect(&one.node, &client(&pki, &["stolen"], &TLS13), "stolen").await.is_err());
+    eventually(SOON, "an alarm with a remedy", async || {
+        let alarms = one.node.ctl().run(&["alarms", "list"]).await.ok().to_string();
+        if alarms.contains(expired) && alarms.contains("a new list from that CA") { Ok(()) } else { Err(alarms) }
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn unusable_file_is_refused_and_old_list_stays() {
+    let pki = pki();
+    pki.ca("other", None, 1);
+    pki.ca("ca+forged", None, 1);
+    let (config, list) = (listener(&pki, "tls", true), pki.crl("ca", [3], ""));
+    pki.write("lists.crl", &list);
+    let one = Configured::start(&config).await;
+    let der = CertificateRevocationListDer::from_pem_slice(list.as_bytes()).unwrap().to_vec();
+    for (content, why) in [
+        (Vec::new(), "contains no revocation list"),
+        (pki.read("ca.pem").into(), "contains no revocation list, but a certificate"),
+        (format!("{list}{}", &list[..100]).into(), "-----END line is missing"),
+        (format!("{list}{}", list.replacen('\n', "\n!", 1)).into(), "incomplete or damaged"),
+        (der[..der.len() - 1].to_vec(), "incomplete or damaged"),
+        (der.repeat(2), "Several lists must be PEM"),
+        (pki.crl("other", [], "").into(), "`other`, which is not among the client CAs"),
+        (pki.crl("ca+forged", [], "").into(), "was not signed with the key of that CA"),
+        (pki.crl("ca", [], "-md sha224").into(), "unsupported signature algorithm"),
+        (pki.crl("ca", [], "-crlexts delta").into(), "use the CA's full list"),
+    ] {
+        pki.write("lists.crl", content);
+        let is_explained = |text: &str| text.contains(&pki.file("lists.crl")) && text.contains(why);
+        let answer = one.node.ctl().run(&["tls", "reload"]).await;
+        assert!(answer.code == 1 && is_explained(&answer.stderr), "{why}: {answer:?}");
+        let (is_valid, output) = check_config(&pki, &config).await;
+        assert!(!is_valid && is_explained(&output), "{why}: {output}");
+    }
+    connect(&one.node, &client(&pki, &["good"], &TLS13), "good").await.unwrap();
+    assert!(connect(&one.node, &client(&pki, &["stolen"], &TLS13), "stolen").await.is_err());
+    let (is_valid, output) = check_config(&pki, &config.replace("client_ca", "# client_ca")).await;
+    assert!(!is_valid && output.contains("has no effect without listeners.tls.a.client_ca"), "{output}");
+}
