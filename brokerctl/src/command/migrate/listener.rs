@@ -27,6 +27,7 @@ pub(super) struct Listener {
     pub(super) certificate: Option<Named>,
     pub(super) key: Option<Named>,
     pub(super) ca: Option<Named>,
+    pub(super) crl: Option<Named>,
     /// The setting that makes the listener ask for client certificates.
     pub(super) checks_certificate: Option<Place>,
     pub(super) requires_certificate: bool,
@@ -37,10 +38,11 @@ pub(super) struct Listener {
 }
 
 impl Listener {
-    pub(super) const SETTINGS: [&str; 10] = [
+    pub(super) const SETTINGS: [&str; 11] = [
         "cafile",
         "capath",
         "certfile",
+        "crlfile",
         "keyfile",
         "listener_allow_anonymous",
         "max_connections",
@@ -96,6 +98,12 @@ impl Listener {
         match name {
             "cafile" => self.ca = Some(Named::of(line, paths)),
             "certfile" => self.certificate = Some(Named::of(line, paths)),
+            "crlfile" => {
+                self.crl = Some(Named::of(line, paths));
+                let why = "`crlfile`: brokerd accepts the clients of a CA that has no list, and keeps using an expired \
+                           list. mosquitto refuses the clients in both cases";
+                return Effect::Note(why.into());
+            }
             "keyfile" => self.key = Some(Named::of(line, paths)),
             "capath" => return Effect::Note("`capath`: brokerd reads CA certificates only from one file".into()),
             "listener_allow_anonymous" => match boolean(word) {
@@ -180,7 +188,13 @@ impl Listener {
         match &self.ca {
             _ if !self.has_tls() => Some((place.clone(), "`require_certificate`: has no effect without TLS".into())),
             None => Some((place.clone(), "`require_certificate`: needs the CA certificates in a `cafile`".into())),
-            Some(ca) => pem::certificates(&ca.path).err().and_then(|why| at(ca, "cafile", why)),
+            Some(ca) => match pem::certificates(&ca.path) {
+                Err(why) => at(ca, "cafile", why),
+                Ok(trusted) => {
+                    let crl = self.crl.as_ref()?;
+                    at(crl, "crlfile", pem::Revocations::read(&crl.path, &trusted).err()?.to_string())
+                }
+            },
         }
     }
 }

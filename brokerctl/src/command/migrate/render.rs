@@ -105,6 +105,9 @@ impl Written<'_> {
         if let Some(ca) = listener.ca.as_ref().filter(|_| listener.checks_certificate.is_some()) {
             let is_required = listener.requires_certificate;
             text += &format!("client_ca = {}\nrequire_client_certificate = {is_required}\n", path(&ca.path)?);
+            if let Some(crl) = &listener.crl {
+                text += &format!("crl = {}\n", path(&crl.path)?);
+            }
         }
         if listener.closed.is_empty() {
             return Ok(format!("\n{text}"));

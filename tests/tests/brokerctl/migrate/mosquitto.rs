@@ -4,6 +4,7 @@ use std::path::Path;
 use std::process::Stdio;
 
 use tests::packet::{Connect, Version};
+use tests::pki::Pki;
 use tests::raw::Raw;
 use tests::read::Packet;
 use tests::{ports, wait};
@@ -206,6 +207,38 @@ async fn certificates_stay_required() {
     assert!(!wait::soon("a refusal", command.status()).await.unwrap().success());
     command.arg("--cert").arg(dir.path().join("c.pem")).arg("--key").arg(dir.path().join("k.pem"));
     assert!(wait::soon("a message", command.status()).await.unwrap().success());
+}
+
+#[tokio::test]
+async fn revoked_certificates_stay_revoked() {
+    let (pki, address) = (Pki::new(), ports::free());
+    pki.ca("ca", None, 1);
+    for (name, serial) in [("good", 2), ("stolen", 3)] {
+        pki.client(name, "ca", serial);
+    }
+    let config = format!(
+        "listener {} 127.0.0.1\ncertfile {}\nkeyfile {}\ncafile {}\nrequire_certificate true\ncrlfile l.crl\n\
+         allow_anonymous true",
+        address.port(),
+        pki.file("server.pem"),
+        pki.file("server.key"),
+        pki.file("ca.pem"),
+    );
+    let dir = directory(&[("m.conf", &config), ("l.crl", "")]);
+    let lost = lost(&migrate(dir.path()).await);
+    assert!(lost.iter().any(|it| it.starts_with("m.conf:6: `crlfile`: the file contains no revocation")), "{lost:?}");
+    assert!(!super::is_open(dir.path()));
+
+    let dir = directory(&[("m.conf", &config), ("l.crl", &pki.crl("ca", [3], ""))]);
+    assert_eq!(migrate(dir.path()).await.ok()["lost"], serde_json::json!([]));
+    let (_brokerd, _) = start(dir.path()).await;
+    for (name, is_accepted) in [("good", true), ("stolen", false)] {
+        let (port, ca, own) = (address.port(), pki.file("server.pem"), pki.file(name));
+        let line =
+            format!("mosquitto_pub -h 127.0.0.1 -p {port} -t a -m b --cafile {ca} --cert {own}.pem --key {own}.key");
+        let answer = shell(dir.path(), &line).await;
+        assert_eq!(answer.code == 0, is_accepted, "{name}: {answer:?}");
+    }
 }
 
 #[tokio::test]
