@@ -9,6 +9,7 @@ use mqtt::{Message, MessageId};
 use store::{Op, State, Store};
 use tokio::sync::oneshot;
 
+use super::with_rules::Sender;
 use crate::access::{Identity, Principal};
 use crate::registry::{Epoch, LastWill, WillPage, delayed_id, is_will, kept_will_id, will_id};
 use crate::worker::journal::records;
@@ -202,6 +203,11 @@ impl Workers {
             message.id = will_id(&client_id, epoch);
             if !shard.complete_broadcast(&message) {
                 shard.send_will(&client_id, &identity, epoch, message, false);
+            } else if let Some(ruled) =
+                shard.run_rules(&message, message.topic(), Sender::Absent(&client_id, &identity))
+            {
+                // The will has arrived here, but its outputs may not have left its node.
+                shard.route_outputs_alone(*ruled, None);
             }
             shard.claims.wills.hold(&client_id, &Arc::new(done));
         };
