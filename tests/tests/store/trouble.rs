@@ -48,13 +48,15 @@ async fn publish_for_answer(client: &mut Raw, qos: u8, id: u16) -> Option<Packet
 
 #[tokio::test]
 async fn full_disk_refuses_publishes_and_recovers() {
-    let directory = tempfile::tempdir().expect("a directory");
+    // On a disk, because a file system in memory needs seconds for the filler, and the delayed message does not wait.
+    let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
     let free = free(directory.path());
     if free < 6 * MARGIN {
         println!("SKIPPED: {free} bytes free, too few to use some up");
         return;
     }
-    let mut node = Node::start(durable().set("persistence.disk.reserve", &(free - MARGIN).to_string())).await;
+    let options = durable().set("node.data_dir", &directory.path().join("data").display().to_string());
+    let mut node = Node::start(options.set("persistence.disk.reserve", &(free - MARGIN).to_string())).await;
     let mut publisher = Raw::connect(node.mqtt(), &Connect::v5("publisher")).await;
     leave_a_session(&node, &mut publisher).await;
     publisher.publish("$delayed/1/t", b"delayed", 1).await;

@@ -230,7 +230,10 @@ mod tests {
     async fn a_dead_socket_is_replaced_and_a_live_one_and_a_file_are_not() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("mqtt.sock");
-        drop(std::os::unix::net::UnixListener::bind(&path).unwrap());
+        // It never listens, because a process that another test starts may hold it for a moment.
+        let dead = socket2::Socket::new(socket2::Domain::UNIX, socket2::Type::STREAM, None).unwrap();
+        dead.bind(&socket2::SockAddr::unix(&path).unwrap()).unwrap();
+        drop(dead);
         assert!(path.exists(), "the file of a dead process stays");
         let listening = bind("socket", &at(&path)).unwrap().0.listen(1).unwrap();
         assert_eq!(std::fs::metadata(&path).unwrap().mode() & 0o777, 0o600);
