@@ -47,7 +47,7 @@ pub struct Listeners {
     pub(super) tickets: Tickets,
     tasks: TaskTracker,
     ending: CancellationToken,
-    /// The last reload error, kept so that the log shows it only once.
+    /// Why changed files cannot be used. It has an alarm, and the log shows it once.
     complaint: Lock<Option<String>>,
 }
 
@@ -239,6 +239,7 @@ impl Listeners {
         let of_services = services.iter().map(|service| service.reread()).collect::<Result<Vec<_>, _>>()?;
         services.iter().zip(of_services).for_each(|(service, new)| service.take(new));
         all.iter().zip(new).for_each(|(managed, new)| managed.listener.take_certificate(new));
+        *self.complaint.lock() = None;
         self.close_revoked().await;
         self.warn();
         Ok(self.certificates())
@@ -268,7 +269,11 @@ impl Listeners {
             Some(of_certificate.into_iter().chain(of_crl))
         };
         let of_services = self.services().into_iter().filter_map(|service| service.trouble());
-        self.iter().filter_map(trouble).flatten().chain(of_services).collect()
+        let unusable = self.complaint.lock().clone().map(|why| {
+            let what = format!("new certificates and revocation lists are not in force: {why}: correct that file");
+            ("files".to_owned(), what)
+        });
+        self.iter().filter_map(trouble).flatten().chain(of_services).chain(unusable).collect()
     }
 
     /// The same for the configured files, without unusable ones, which [`Self::problems`] reports. Binds no address.
@@ -300,13 +305,11 @@ impl Listeners {
     async fn reload_changed(&self) {
         let of_services = self.services().iter().any(|service| service.is_stale());
         if !of_services && !self.iter().any(|listener| listener.tls.as_ref().is_some_and(|tls| tls.read().is_stale())) {
+            *self.complaint.lock() = None; // a reload of the configuration may have replaced the file
             return;
         }
         match self.reload_certificates().await {
-            Ok(_) => {
-                *self.complaint.lock() = None;
-                tracing::info!("certificates have changed: using the new ones for new connections");
-            }
+            Ok(_) => tracing::info!("certificates have changed: using the new ones for new connections"),
             Err(why) => {
                 let mut complaint = self.complaint.lock();
                 if complaint.as_ref() != Some(&why) {
@@ -453,6 +456,7 @@ mod tests {
         std::fs::write(directory.path().join("c.pem"), "nothing").unwrap();
         listeners.reload_changed().await;
         assert!(Arc::ptr_eq(&second, &served()), "a broken file took the certificate away");
+        assert!(matches!(&listeners.troubles()[..], [(_, what)] if what.contains("c.pem")), "it needs an alarm");
         assert!(listeners.complaint.lock().as_ref().is_some_and(|why| why.contains("listeners.tls.a.certificate")));
     }
 }
