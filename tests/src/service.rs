@@ -6,9 +6,30 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{mpsc, oneshot};
 use tokio::task::{JoinHandle, JoinSet};
 
-type Says = dyn Fn(&str) -> (u16, String) + Send + Sync;
+type Says = dyn Fn(Request) + Send + Sync;
+
+/// Dropping it closes the connection without an answer.
+#[derive(Debug)]
+pub struct Request {
+    /// The request line and the headers.
+    pub head: String,
+    pub body: String,
+    answer: oneshot::Sender<(u16, String)>,
+}
+
+impl Request {
+    pub fn answer(self, status: u16, body: &str) {
+        let _ = self.answer.send((status, body.to_owned())); // the node may have given up
+    }
+
+    /// Answers in the format of EMQX.
+    pub fn result(self, result: &str) {
+        self.answer(200, &format!(r#"{{"result":"{result}"}}"#));
+    }
+}
 
 /// Stops on drop. Then nobody answers at its address.
 #[derive(Debug)]
@@ -24,6 +45,20 @@ impl Service {
     /// # Panics
     /// If no port is free.
     pub async fn start(says: impl Fn(&str) -> (u16, String) + Send + Sync + 'static) -> Self {
+        Self::handling(move |request| {
+            let (status, body) = says(&request.body);
+            request.answer(status, &body);
+        })
+        .await
+    }
+
+    /// The test answers each request when it wants to.
+    pub async fn holding() -> (Self, mpsc::Receiver<Request>) {
+        let (sender, requests) = mpsc::channel(1000);
+        (Self::handling(move |request| drop(sender.try_send(request))).await, requests)
+    }
+
+    pub async fn handling(says: impl Fn(Request) + Send + Sync + 'static) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let (address, says) = (listener.local_addr().expect("an address"), Arc::new(says) as Arc<Says>);
         let connections = Arc::new(AtomicUsize::new(0));
@@ -65,13 +100,15 @@ impl Drop for Service {
 
 async fn answer(mut stream: TcpStream, says: Arc<Says>) -> Option<()> {
     loop {
-        let (status, said) = says(&question(&mut stream).await?);
+        let ((head, body), (answer, answered)) = (question(&mut stream).await?, oneshot::channel());
+        says(Request { head, body, answer });
+        let (status, said) = answered.await.ok()?;
         let answer = format!("HTTP/1.1 {status} Said\r\nContent-Length: {}\r\n\r\n{said}", said.len());
         stream.write_all(answer.as_bytes()).await.ok()?;
     }
 }
 
-async fn question(stream: &mut TcpStream) -> Option<String> {
+async fn question(stream: &mut TcpStream) -> Option<(String, String)> {
     let mut request = Vec::new();
     loop {
         if stream.read_buf(&mut request).await.ok()? == 0 {
@@ -85,7 +122,7 @@ async fn question(stream: &mut TcpStream) -> Option<String> {
             .nth(1)
             .map_or(0, |rest| rest.lines().next().and_then(|number| number.parse().ok()).unwrap_or(0));
         if body.len() >= length {
-            return Some(body.to_owned());
+            return Some((head.to_owned(), body.to_owned()));
         }
     }
 }

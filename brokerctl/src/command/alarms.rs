@@ -48,6 +48,7 @@ enum What {
     /// - `certificate`: clients reject a certificate, or soon will
     /// - `made_twice`: both sides of a network partition created the same user
     /// - `authenticator`: an authentication service is not responding
+    /// - `authorizer`: a source of permissions is not responding
     /// - `otel`: the OpenTelemetry collector does not accept data
     /// - `bridge_down`: a bridge has no connection, lacks a subscription, or its
     ///   messages do not move

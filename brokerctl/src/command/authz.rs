@@ -28,7 +28,7 @@ pub(crate) enum Authz {
     /// Show whether a user has access to a topic, and by which rule
     ///
     /// The node selected by --endpoint or --node evaluates the request with the same rules that it
-    /// applies to its clients.
+    /// applies to its clients. It asks external sources without their cache, for QoS 0.
     #[command(after_help = "Examples:
   brokerctl authz explain pump-7 publish cmd/7 --client-id p7 --ip 10.0.8.3
   brokerctl authz explain ann subscribe 'plant/#'
@@ -36,7 +36,10 @@ pub(crate) enum Authz {
     Explain(Explain),
     #[command(subcommand)]
     Rules(rules::Rules),
-    /// Same as `auth reload`, for users of `emqx_ctl`
+    /// Clear the cached answers of external sources
+    ///
+    /// Each node asks its HTTP service or database again, also about the subscriptions of connected
+    /// clients. It also reloads its files, as `auth reload` does.
     #[command(after_help = "Example:
   brokerctl authz cache-clean node n1")]
     CacheClean(Where),
@@ -77,6 +80,8 @@ struct Document<'a> {
     group: Option<&'a str>,
     /// `client` for a rule of the client id, `user` of the user name, `all` for a rule that applies to all clients.
     rules_of: Option<&'a str>,
+    /// The external source that decided, as in `authz.http`.
+    source: Option<&'a str>,
     why: Option<&'a str>,
     /// How to allow the request, with the command. `null` if it is allowed.
     remedy: Option<&'a str>,
@@ -125,6 +130,7 @@ fn document(explained: &Explained) -> Document<'_> {
         file: some(&explained.file),
         group: some(&explained.group),
         rules_of: some(&explained.rules_of),
+        source: some(&explained.source),
         why: some(&explained.why),
         remedy: some(&explained.remedy),
         next: some(&explained.next),

@@ -36,7 +36,7 @@ impl Where {
                 Ok(())
             }
             (other, _) => Err(Failure::Usage(format!(
-                "`{other}`: use `all`, or `node` and its name; single clients have no cache"
+                "`{other}`: use `all`, or `node` and its name; a single client cannot be selected"
             ))),
         }
     }

@@ -13,7 +13,7 @@ use files::pem;
 
 use http_body_util::Full;
 use hyper::body::Bytes;
-use hyper::header::{self, HeaderName, HeaderValue};
+use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
 use hyper::{Method, Request, StatusCode, Uri};
 use rustls::pki_types::ServerName;
 use rustls::sign::SingleCertAndKey;
@@ -57,6 +57,10 @@ pub struct Question<'a> {
     pub body: Option<Value>,
     /// Like `body`, but already encoded.
     pub json: Option<Bytes>,
+    /// Replaces the method that follows from the body.
+    pub method: Option<Method>,
+    /// Further headers. They replace those of the same name.
+    pub headers: HeaderMap,
     /// The result of [`trust`], if the caller keeps it. It replaces the files.
     pub trust: Option<Arc<ClientConfig>>,
     /// The largest answer, in bytes; 0 is 4 MiB.
@@ -208,6 +212,10 @@ fn request(question: &Question<'_>, authority: &str) -> Result<Request<Full<Byte
         *request.method_mut() = Method::POST;
         *request.body_mut() = Full::new(json);
     }
+    if let Some(method) = &question.method {
+        request.method_mut().clone_from(method);
+    }
+    request.headers_mut().extend(question.headers.clone());
     Ok(request)
 }
 

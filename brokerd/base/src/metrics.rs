@@ -168,6 +168,9 @@ metrics! {
         "Clients refused because too many password checks were queued (auth.hash_queue) or an authentication source was unavailable",
     AuthorizationAllow = "authorization.allow": "Publish and subscribe requests allowed by the rules",
     AuthorizationDeny = "authorization.deny": "Publish and subscribe requests denied by the rules",
+    AuthorizationAsked = "authorization.cache_miss": "Questions for an external source of permissions",
+    AuthorizationErrors = "authorization.errors":
+        "Questions that an external source of permissions has not answered, or not clearly",
     AuthorizationRevoked = "authorization.subscriptions_revoked":
         "Subscriptions removed because the client lost permission for them",
     ProtocolErrors = "client.protocol_errors": "Connections closed because the client violated the protocol",

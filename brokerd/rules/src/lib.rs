@@ -35,3 +35,4 @@ pub use rule::{Destination, Output, Rule};
 pub use set::{MAX_RULES, Outcome, RuleSet, Verdict};
 pub use sink::{Format, Request, Shape, ShapeText, Sink, SinkKind, Sinks, TOPIC_PREFIX};
 pub use source::{Event, Source};
+pub use template::named::{Filling, NamedTemplate, Syntax, Unfit};

@@ -26,7 +26,7 @@ pub(super) async fn explain(local: &dyn Local, settings: &[Setting], ask: &Authz
         false => return refusal(&format!("`{topic}` is not a topic filter")),
     };
     let Some(rules) = local.rules().await else { return refusal("this node is stopping and has no rules") };
-    let explained = rules.explain(&ask.client_id, &ask.user, address, action);
+    let explained = rules.explain_all(&ask.client_id, &ask.user, address, action).await;
     let remedy = explained.remedy.unwrap_or_default();
     let mut answer = wire::Authz {
         allowed: explained.is_allowed,
@@ -36,6 +36,9 @@ pub(super) async fn explain(local: &dyn Local, settings: &[Setting], ask: &Authz
         next: remedy.next,
         ..Default::default()
     };
+    if let Some((section, place)) = explained.source {
+        (answer.source, answer.why) = (section.into(), format!("{section} ({place}) {}", explained.why));
+    }
     if let Some(rule) = explained.rule {
         (answer.rule, answer.number, answer.group) = (rule.text, rule.number, rule.group.unwrap_or_default());
         answer.rules_of = rule.of.into();

@@ -6,6 +6,7 @@ use std::time::Duration;
 use store::{Commit, State, Store};
 
 use super::Foundation;
+use crate::access::Access;
 use crate::alarms::{Alarm, Board};
 use crate::cluster::{Cluster, MemberState};
 use crate::config::{Backend, Config};
@@ -17,6 +18,7 @@ const SERVER_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) struct Checkup {
     needs: Needs,
+    access: Access,
     alarms: Arc<Board>,
     store: Option<Arc<Store>>,
     /// The address of the store's server, if it has one.
@@ -42,7 +44,14 @@ impl Checkup {
             Backend::Postgres => Some(persistence.postgres.address.clone()),
             Backend::Mysql => Some(persistence.mysql.address.clone()),
         };
-        Self { needs, alarms: base.alarms.clone(), store: base.store.clone(), server, cluster: cluster.cloned() }
+        Self {
+            needs,
+            access: base.access.clone(),
+            alarms: base.alarms.clone(),
+            store: base.store.clone(),
+            server,
+            cluster: cluster.cloned(),
+        }
     }
 
     /// Logs problems of the machine at the start.
@@ -69,6 +78,10 @@ impl Checkup {
         let machine = self.machine();
         found.extend(machine.findings(&self.needs));
         let mut checked = [vec!["alarms", "certificates"], machine.checked(&self.needs)].concat();
+        if self.access.has_outsiders() {
+            found.extend(self.access.rules().leaves_external_clients_unrestricted().then(doctor::unrestricted));
+            checked.push("permissions of external clients");
+        }
         if let Some(store) = &self.store {
             let (caps, stats) = (store.caps(), store.stats());
             let mean = stats.commit_micros_sum.checked_div(stats.commits).unwrap_or(0);

@@ -37,10 +37,17 @@ pub(super) async fn run(access: Access, workers: Workers, alarms: Arc<Board>, st
 
 fn alarm(silent: &Silent) -> Found {
     let Silent { key, place, why } = silent;
-    let what = Description::new(
-        format!("logins cannot be checked with `{key}`: {why}"),
-        "Clients may be refused. Check the file or the service.",
-    );
-    let command = if place.contains("://") { "curl -i" } else { "ls -l" };
-    Found::warning("authenticator", place, what, named(command, place, "brokerctl conf show"))
+    let (name, what) = if key.starts_with("authz.") {
+        let statement = format!("permissions cannot be checked with `{key}`: {why}");
+        ("authorizer", Description::new(statement, "Clients may be denied access. Check the service or the database."))
+    } else {
+        let statement = format!("logins cannot be checked with `{key}`: {why}");
+        ("authenticator", Description::new(statement, "Clients may be refused. Check the file or the service."))
+    };
+    let show = "brokerctl conf show";
+    let next = match key.strip_suffix(".query") {
+        Some(section) => format!("{show} {section}"),
+        None => named(if place.contains("://") { "curl -i" } else { "ls -l" }, place, show),
+    };
+    Found::warning(name, place, what, next)
 }

@@ -104,8 +104,10 @@ pub(super) async fn reload_access(
         let _one_at_a_time = one_at_a_time;
         access.reload()
     });
-    let loaded = reload.await.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
+    let loaded = reload.await.map_err(|error| error.to_string())?;
+    // The cached permissions are cleared even if a file has an error.
     let reviewed = workers.review().await;
+    let loaded = loaded.map_err(|error| error.to_string())?;
     log_access(loaded, reviewed);
     Ok(vec![
         ("users", loaded.users as u64),

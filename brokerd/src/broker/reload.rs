@@ -119,7 +119,7 @@ impl Reloader {
         let warnings = plan.after_restart.warnings.iter().map(ToString::to_string).collect();
         let reloaded = Reloaded { changes: plan.changes.clone(), warnings };
         if mode == ReloadMode::Apply {
-            self.commit(prepared, listeners).await?;
+            Box::pin(self.commit(prepared, listeners)).await?;
             self.report(&reloaded);
         }
         Ok(reloaded)

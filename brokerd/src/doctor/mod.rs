@@ -65,6 +65,14 @@ pub fn promise(commit: &str) -> Option<Finding> {
     (commit == "none").then(|| Finding::warning("store_promise", what, why, CHECK))
 }
 
+#[must_use]
+pub fn unrestricted() -> Finding {
+    let what = "clients of a token, an HTTP service or a database get every topic if no rule applies to them";
+    let why = "any valid token without rules can subscribe to #. Give the clients their rules, set authz.no_match to \
+               deny, and reload";
+    Finding::warning("unrestricted_clients", what.to_owned(), why, "brokerctl conf show authz")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

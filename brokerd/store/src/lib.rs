@@ -12,6 +12,7 @@ mod embedded;
 mod error;
 mod format;
 mod front;
+pub mod lookup;
 #[cfg(feature = "mysql")]
 mod mysql;
 mod note;

@@ -1092,6 +1092,9 @@ pub struct Authz {
     pub remedy: ::prost::alloc::string::String,
     #[prost(string, tag = "221")]
     pub next: ::prost::alloc::string::String,
+    /// The section of the external source that decided, as in `authz.http`.
+    #[prost(string, tag = "530")]
+    pub source: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Bans {

@@ -1,5 +1,7 @@
 //! Further endpoints of EMQX, as scripts use them.
 
+use std::sync::atomic::Ordering::Relaxed;
+
 use serde_json::{Value, json};
 use tests::api::Api;
 use tests::node::{Node, NodeOptions};
@@ -120,4 +122,25 @@ async fn figures_have_emqx_names() {
     names.sort_unstable();
     names.dedup();
     assert_eq!(names.len(), all, "a name is there twice: {page}");
+}
+
+#[tokio::test]
+async fn authorization_cache_is_cleared_on_all_nodes() {
+    let status = std::sync::Arc::new(std::sync::atomic::AtomicU16::new(204));
+    let said = status.clone();
+    let service = tests::service::Service::start(move |_| (said.load(Relaxed), String::new())).await;
+    let (doors, url) = (Doors::new(), service.url());
+    let source = |options: NodeOptions| {
+        options.set("authz.http.url", &url).set("authz.http.timeout", "1m").set("authz.cache_for", "1h")
+    };
+    let cluster = tests::cluster::Cluster::start_with(2, |options| source(doors.open(options))).await;
+    let mut device = tests::raw::Raw::connect(cluster.nodes[1].mqtt(), &tests::packet::Connect::v5("d")).await;
+    assert_eq!(device.try_publish("a", b"").await, 0);
+    status.store(403, Relaxed);
+    assert_eq!(device.try_publish("a", b"").await, 0, "the answer is cached");
+    let api = key(&cluster.nodes[0], "security");
+    let settings = api.get("/api/v5/authorization/settings").await.json;
+    assert_eq!(settings["cache"], json!({ "enable": true, "ttl": "1h", "max_size": 32 }));
+    assert_eq!(api.call("DELETE", "/api/v5/authorization/cache", None).await.status, 204);
+    assert_eq!(device.try_publish("a", b"").await, 0x87);
 }

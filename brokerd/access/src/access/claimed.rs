@@ -1,5 +1,5 @@
-//! Rules that a token (claim `acl`) or an HTTP service sends for a client, in either form of EMQX. They only restrict a
-//! client: the broker's own rules must allow an action too. Rules that the broker cannot enforce are rejected.
+//! Rules that a token (claim `acl`) or an HTTP service sends for a client, in either form of EMQX. Without
+//! `authz.trust_login`, they only restrict a client. Rules that the broker cannot enforce are rejected.
 
 use std::sync::Arc;
 
@@ -53,11 +53,15 @@ impl Claimed {
 }
 
 impl Identity {
-    pub(super) fn exceeds_claim(&self, client_id: &str, action: Action<'_>) -> bool {
-        let statement = self.proof.as_ref().and_then(|proof| proof.statement.as_ref());
-        let Some(Claimed(rules)) = statement.and_then(|statement| statement.rules.as_ref()) else { return false };
+    /// Whether the rules of its login allow it; `None` if they leave it to the broker's rules.
+    pub(super) fn claim(&self, client_id: &str, action: Action<'_>) -> Option<bool> {
+        let Claimed(rules) = self.statement()?.rules.as_ref()?;
         let subject = Subject { client_id, user: self.principal.name(), ip: self.ip() };
-        rules.acl.deciding(&subject, action).map_or(rules.is_whole, |rule| !rule.allows())
+        rules.acl.deciding(&subject, action).map(|rule| rule.allows()).or(rules.is_whole.then_some(false))
+    }
+
+    pub(super) fn exceeds_claim(&self, client_id: &str, action: Action<'_>) -> bool {
+        self.claim(client_id, action) == Some(false)
     }
 }
 

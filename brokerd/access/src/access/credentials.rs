@@ -2,6 +2,7 @@ use std::borrow::Cow;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use super::{Identity, Rules};
 use crate::config::{Authenticator, Listener};
 use crate::identities::known_as;
 
@@ -21,6 +22,18 @@ pub struct Credentials {
     /// Whether the broker generated the client id for this connection, so that it does not identify the client.
     pub has_made_up_id: bool,
     pub ip: Option<IpAddr>,
+    /// Only backends need it.
+    pub connection: Option<Box<Connection>>,
+}
+
+/// The values of further placeholders.
+pub struct Connection {
+    /// As in `tcp:default`.
+    pub listener: String,
+    pub port: u16,
+    /// The client certificate in DER. The listener has verified it.
+    pub certificate: Option<Box<[u8]>>,
+    pub is_mqtt_31: bool,
 }
 
 impl Credentials {
@@ -44,5 +57,15 @@ impl Credentials {
     /// The name with its tenant, which is unique on this node.
     pub(super) fn known_as<'a>(&self, name: &'a str) -> Cow<'a, str> {
         known_as(&self.tenant, name)
+    }
+}
+
+impl Rules {
+    /// What external sources of permissions learn about a client. `claimed` is the user name in its CONNECT.
+    #[must_use]
+    pub fn credentials(&self, client_id: Arc<str>, identity: &Identity, claimed: Option<&str>) -> Credentials {
+        let username = identity.principal.name().or(claimed.filter(|_| self.permissions.config.trust_username));
+        let (username, tenant) = (username.map(Into::into), identity.tenant().into());
+        Credentials { username, tenant, client_id, ip: Some(identity.ip()), ..Credentials::default() }
     }
 }

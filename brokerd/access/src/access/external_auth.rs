@@ -1,4 +1,4 @@
-//! Clients accepted on the statement of an external source: the issuer of a token, or an HTTP service. Tracks when
+//! Clients accepted on the statement of an external source: the issuer of a token, or a backend. Tracks when
 //! these statements expire.
 
 use std::collections::{BTreeSet, HashSet};
@@ -11,6 +11,7 @@ use super::claimed::Claimed;
 use super::identify::Answer;
 use super::table::{By, Proof};
 use super::{Access, Credentials, Denied, Principal, Proven, Rules};
+use crate::config::BackendKind;
 use crate::identities::{self, Key};
 use crate::time::wall;
 
@@ -30,6 +31,10 @@ pub(super) struct Statement {
     pub(super) issued: Option<u64>,
     /// The most that the client may do.
     pub(super) rules: Option<Claimed>,
+    /// Counts only with `authz.trust_login`.
+    pub(super) is_superuser: bool,
+    /// `None` for a token.
+    pub(super) backend: Option<BackendKind>,
 }
 
 impl Statement {
@@ -66,26 +71,29 @@ impl Rules {
 }
 
 impl Access {
+    /// A client without a `name` is anonymous, but has logged in.
     pub(super) fn admit_external(
         &self,
         rules: &Rules,
         given: &Credentials,
-        name: &str,
+        name: Option<&str>,
         statement: Statement,
     ) -> Answer {
-        if Key::new(identities::Kind::Identity, name).is_err() || !statement.holds() {
+        if name.is_some_and(|name| Key::new(identities::Kind::Identity, name).is_err()) || !statement.holds() {
             return Err(Denied::BadUserNameOrPassword);
         }
-        let name: Arc<str> = (&*given.known_as(name)).into();
+        let user: Option<Arc<str>> = name.map(|name| (&*given.known_as(name)).into());
+        let name = user.clone().unwrap_or_default();
         if rules.is_void(&name, &statement) {
             return Err(Denied::BadUserNameOrPassword);
         }
         if statement.until.is_some_and(|until| !self.0.ends.note(until, &name)) {
             return Err(Denied::Busy);
         }
-        let rights = rules.table.as_ref().and_then(|table| table.rights_of(&name, &statement.groups));
-        let proof = Arc::new(Proof { rights, statement: Some(statement), ..Proof::by(By::OTHERS) });
-        Ok(Some(Proven { principal: Principal::User(name), proof }))
+        let rights = rules.table.as_ref().and_then(|table| table.rights_of(&given.known_as(""), &statement.groups));
+        let proof =
+            Arc::new(Proof { by: By::OTHERS, rights, statement: Some(statement), tenant: given.tenant.clone() });
+        Ok(Some(Proven { principal: user.map_or(Principal::Anonymous, Principal::User), proof }))
     }
 
     #[must_use]
@@ -93,7 +101,8 @@ impl Access {
         self.rules().has_outsiders
     }
 
-    /// Waits until statements expire, and returns the names of their users. The caller must then check their
+    /// Waits until statements expire, and returns the names of their users, with an empty one for anonymous clients.
+    /// The caller must then check their
     /// connections.
     pub async fn ended(&self) -> HashSet<Box<str>> {
         loop {

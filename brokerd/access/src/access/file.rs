@@ -31,6 +31,8 @@ pub enum AccessError {
         /// Includes the line, if one line is invalid.
         why: String,
     },
+    #[error("[{section}]: {}", printable(why))]
+    Backend { section: &'static str, why: String },
     #[error("the system provides no random numbers")]
     NoRandomness,
 }

@@ -12,6 +12,7 @@ use base64::alphabet::STANDARD;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 
 use foreign::Foreign;
+pub(super) use foreign::hexadecimal;
 
 /// The most memory for one check, in KiB. The pool uses up to `auth.hash_threads` times as much.
 const MAX_MEMORY: u32 = 1 << 20;

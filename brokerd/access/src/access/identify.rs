@@ -8,7 +8,7 @@ use super::hash::Hash;
 use super::recent::Tag;
 use super::verify::Memory;
 use super::{Access, Credentials, Denied, Principal, Proven, Rules, users};
-use crate::config::{Authenticator, Network};
+use crate::config::{Authenticator, Network, OnDown};
 use crate::identities::id_of;
 
 /// The answer of one source. `None` means that the source does not know the client, so the next one is asked. An error
@@ -46,21 +46,30 @@ impl Access {
             return Ok(Principal::Anonymous.into());
         }
         let asked = given.sources.as_ref().unwrap_or(&rules.logins.asked);
+        let mut has_skipped = false;
         for one in asked.iter() {
             let answer = match one {
                 Authenticator::File => self.ask_file(&rules, given).await,
                 Authenticator::Identities => self.ask_table(&rules, given).await,
                 Authenticator::Certificate => self.ask_certificate(&rules, given),
                 Authenticator::Jwt => Box::pin(self.ask_jwt(&rules, given)).await,
-                Authenticator::Http => Box::pin(self.ask_http(&rules, given)).await,
+                Authenticator::Http | Authenticator::Postgres | Authenticator::Mysql | Authenticator::Redis => {
+                    Box::pin(self.ask_backend(&rules, *one, given)).await
+                }
             };
-            if let Some(proven) = answer? {
-                return Ok(proven);
+            let on_down = || Some(rules.logins.backend(one.backend()?)?.settings.on_down);
+            match answer {
+                Err(Denied::Unavailable) if on_down() == Some(OnDown::Next) => has_skipped = true,
+                Err(denied) => return Err(denied),
+                Ok(Some(proven)) => return Ok(proven),
+                Ok(None) => {}
             }
         }
         let is_hashed = |one: &Authenticator| matches!(one, Authenticator::File | Authenticator::Identities);
         let has_hashes = asked.iter().any(is_hashed);
-        self.refuse_unknown_client(&rules, has_hashes, given).await
+        // The source that is down may know the client, which should try again.
+        let refused = self.refuse_unknown_client(&rules, has_hashes, given).await;
+        refused.map_err(|denied| if has_skipped { Denied::Unavailable } else { denied })
     }
 
     async fn ask_file(&self, rules: &Rules, given: &Credentials) -> Answer {

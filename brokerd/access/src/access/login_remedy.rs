@@ -17,7 +17,7 @@ impl Access {
         let asks = |source| listener.sources.contains(&source);
         let has_file = asks(Authenticator::File) && tenant.is_empty() && rules.logins.files.passwords().is_some();
         let has_external = (asks(Authenticator::Jwt) && rules.logins.jwt.is_some())
-            || (asks(Authenticator::Http) && rules.logins.http.is_some());
+            || listener.sources.iter().filter_map(|it| it.backend()).any(|kind| rules.logins.backend(kind).is_some());
         let table =
             rules.table.as_ref().filter(|_| asks(Authenticator::Identities) || asks(Authenticator::Certificate));
         let row = |name: &str| table?.rows.identity(&identities::known_as(tenant, name));
@@ -30,7 +30,7 @@ impl Access {
             }
             (_, Some((name, row))) => of_known_user(tenant, name, &row, client_id, has_external),
             _ if has_external => Remedy::new(
-                "Give the client a valid token or password: `auth.jwt` or `auth.http` checks it. Do not add a user of \
+                "Give the client a valid token or password: `auth.jwt`, `auth.http` or a database checks it. Do not add a user of \
                  this name here, because it would be checked instead.",
                 trace(user, client_id),
             ),

@@ -3,12 +3,11 @@
 use std::sync::Arc;
 
 use super::external_auth::Statement;
-use super::http::Http;
 use super::jwt::{Jwt, KeyFiles};
+use super::login::Login;
 use super::sources::Sources;
-use super::table::Table;
 use super::{Access, AccessError, Loaded, Rules};
-use crate::config::{self, Authenticator};
+use crate::config::{self, Authenticator, BackendKind};
 
 #[derive(Default)]
 pub(super) struct Logins {
@@ -17,7 +16,7 @@ pub(super) struct Logins {
     /// The sources to ask if a listener names none.
     pub(super) asked: Arc<[Authenticator]>,
     pub(super) jwt: Option<Arc<Jwt>>,
-    pub(super) http: Option<Arc<Http>>,
+    pub(super) backends: Vec<Arc<Login>>,
     /// Whether the program has added mechanisms, which know their users themselves.
     pub(super) has_mechanisms: bool,
 }
@@ -33,27 +32,38 @@ impl Logins {
         Self { has_mechanisms, ..Self::default() }
     }
 
-    /// Reads all files of `config`. An unchanged service keeps its connections and caches, which bridge an outage.
-    pub(super) fn read(&self, config: &config::Auth, table: Option<Table>) -> Result<NewRules, AccessError> {
-        let (jwt, keys) = match (&self.jwt, &config.jwt) {
-            (Some(jwt), _) if config.jwt == self.config.jwt => (Some(jwt.clone()), jwt.read_files()?),
-            (_, new) => (new.as_ref().map(Jwt::load).transpose()?.map(Arc::new), KeyFiles::default()),
-        };
-        let load = |http| Http::load(http, config.hash_queue, config.cache_size).map(Arc::new);
-        let http = match config.http == self.config.http {
-            true => self.http.clone(),
-            false => config.http.as_ref().map(load).transpose()?,
-        };
-        let (has_mechanisms, has_outsiders) = (self.has_mechanisms, jwt.is_some() || http.is_some());
-        let files = Sources::of(config, has_mechanisms);
-        let of_files = files.load()?;
-        let logins = Self { config: config.clone(), files, asked: config.asked(), jwt, http, has_mechanisms };
-        Ok(NewRules { rules: Rules { table, has_outsiders, logins, ..of_files }, keys })
+    pub(super) fn backend(&self, kind: BackendKind) -> Option<&Arc<Login>> {
+        self.backends.iter().find(|login| login.settings.backend.kind == kind)
     }
 
     /// Whether the kind of source that made a statement is still configured.
-    pub(super) const fn has_source_of(&self, statement: &Statement) -> bool {
-        if statement.issued.is_some() { self.jwt.is_some() } else { self.http.is_some() }
+    pub(super) fn has_source_of(&self, statement: &Statement) -> bool {
+        statement.backend.map_or(self.jwt.is_some(), |kind| self.backend(kind).is_some())
+    }
+}
+
+impl Rules {
+    /// Reads all files of `config`. An unchanged source keeps its connections and caches, which bridge an outage.
+    pub(super) fn read(&self, config: &config::Auth) -> Result<NewRules, AccessError> {
+        let former = &self.logins;
+        let (jwt, keys) = match (&former.jwt, &config.jwt) {
+            (Some(jwt), _) if config.jwt == former.config.jwt => (Some(jwt.clone()), jwt.read_files()?),
+            (_, new) => (new.as_ref().map(Jwt::load).transpose()?.map(Arc::new), KeyFiles::default()),
+        };
+        let backends = config.logins().map(|it| Login::load(it, config.cache_size, former.backend(it.backend.kind)));
+        let backends = backends.collect::<Result<Vec<_>, _>>()?;
+        let permissions = self.permissions.read(&config.authz)?;
+        let (has_mechanisms, has_outsiders) = (former.has_mechanisms, jwt.is_some() || !backends.is_empty());
+        let files = Sources::of(config, has_mechanisms);
+        let of_files = files.load()?;
+        let logins = Logins { config: config.clone(), files, asked: config.asked(), jwt, backends, has_mechanisms };
+        Ok(NewRules { rules: Self { table: self.table.clone(), has_outsiders, logins, permissions, ..of_files }, keys })
+    }
+
+    /// Whether a login can need [`super::Credentials::connection`].
+    #[must_use]
+    pub const fn has_login_backends(&self) -> bool {
+        !self.logins.backends.is_empty()
     }
 }
 
@@ -77,8 +87,7 @@ impl NewRules {
 impl Access {
     /// Loads the sources and files of a changed configuration, and changes nothing. Blocks on the disk.
     pub fn prepare(&self, config: &config::Auth) -> Result<NewRules, AccessError> {
-        let rules = self.rules();
-        rules.logins.read(config, rules.table.clone())
+        self.rules().read(config)
     }
 
     /// Puts the rules in force. Afterwards the workers must take them and check their clients: `Workers::review` does
@@ -91,10 +100,11 @@ impl Access {
         loaded
     }
 
-    /// Reads the files again and replaces the rules, or changes nothing on an error. Blocks on the disk. Afterwards the
+    /// Clears the cached permissions. Reads the files again and replaces the rules, or keeps them on an error. Blocks on the disk. Afterwards the
     /// workers must take the new rules and check their clients: `Workers::review` does this.
     pub fn reload(&self) -> Result<Loaded, AccessError> {
         let _one_at_a_time = self.0.reloading.lock();
+        self.rules().permissions.backends().for_each(|backend| backend.invalidate());
         let new = self.prepare(&self.rules().logins.config)?;
         Ok(self.commit(new))
     }

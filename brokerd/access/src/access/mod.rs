@@ -6,11 +6,13 @@
 
 mod acl;
 mod authorize;
+mod backend;
 mod bans;
 mod certificate;
 mod claimed;
 mod clients;
 mod credentials;
+mod explain;
 mod external_auth;
 mod file;
 mod flapping;
@@ -18,14 +20,15 @@ mod flapping;
 pub mod fuzz;
 mod guesses;
 mod hash;
-mod http;
 mod identify;
 mod jwt;
 mod kept;
 mod latest;
+mod login;
 mod login_remedy;
 mod logins;
 mod mechanism;
+mod permissions;
 mod pool;
 mod recent;
 mod remedy;
@@ -53,21 +56,24 @@ use acl::Acl;
 use external_auth::Ends;
 use flapping::Flapping;
 use guesses::Guesses;
-use http::Http;
 use jwt::Jwt;
+use login::Login;
 use logins::Logins;
+use permissions::Permissions;
 use scram::Scram;
 use sources::Sources;
 use table::{By, Proof, Table};
 use users::Users;
 use verify::Verifier;
 
-pub use authorize::{Deciding, Explained};
+pub use authorize::{Check, Verdict};
 pub use clients::check_client_id;
-pub use credentials::Credentials;
+pub use credentials::{Connection, Credentials};
+pub use explain::{Deciding, Explained};
 pub use file::AccessError;
 pub use logins::NewRules;
 pub use mechanism::{Conversation, Mechanism, Step};
+pub use permissions::{Answers, Decisions, Known, Question};
 pub use remedy::{Remedy, command};
 pub use scram::{scram_check, scram_salt};
 pub use table::{Proven, Standing};
@@ -155,6 +161,10 @@ impl Identity {
         }
     }
 
+    fn statement(&self) -> Option<&external_auth::Statement> {
+        self.proof.as_ref()?.statement.as_ref()
+    }
+
     fn by(&self) -> By {
         self.proof.as_ref().map_or(By::UNKNOWN, |proof| proof.by)
     }
@@ -214,6 +224,7 @@ pub struct Rules {
     /// Whether only nodes publish below `$presence`.
     has_presence: bool,
     logins: Logins,
+    permissions: Permissions,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -231,16 +242,20 @@ impl Rules {
         self.users.as_ref().is_some_and(|users| users.has(name))
     }
 
+    fn is_here(&self, name: &str) -> bool {
+        self.is_in_file(name) || self.table.as_ref().is_some_and(|table| table.rows.identity(name).is_some())
+    }
+
     /// Gives a connected client its current rights.
     pub fn renew(&self, identity: &mut Identity) {
-        let (Some(table), Principal::User(name)) = (&self.table, &identity.principal) else { return };
-        let Some(proof) = &identity.proof else { return };
+        let (Some(table), Some(proof)) = (&self.table, &identity.proof) else { return };
         let rights = match &proof.statement {
-            Some(statement) => table.rights_of(name, &statement.groups),
-            None if proof.by.is_of_table() => table.rights(name),
+            Some(statement) => table.rights_of(&identities::known_as(identity.tenant(), ""), &statement.groups),
+            None if proof.by.is_of_table() => table.rights(identity.principal.full_name().unwrap_or_default()),
             None => return,
         };
-        identity.proof = Some(Arc::new(Proof { rights, statement: proof.statement.clone(), ..Proof::by(proof.by) }));
+        let (statement, tenant) = (proof.statement.clone(), proof.tenant.clone());
+        identity.proof = Some(Arc::new(Proof { by: proof.by, rights, statement, tenant }));
     }
 
     #[must_use]
@@ -251,7 +266,10 @@ impl Rules {
     /// Whether a client is anonymous, although its listener requires a login. Only a reload can cause that.
     #[must_use]
     pub fn needs_login(&self, identity: &Identity, allows_anonymous: bool) -> bool {
-        identity.principal == Principal::Anonymous && !allows_anonymous && self.has_users()
+        identity.principal == Principal::Anonymous
+            && identity.statement().is_none()
+            && !allows_anonymous
+            && self.has_users()
     }
 
     /// Whether a principal still exists and is enabled. Without any source here, users belong to a mechanism, which
@@ -280,8 +298,8 @@ impl Rules {
     }
 
     fn standing_of_user(&self, client_id: &str, identity: &Identity) -> Standing {
-        let Principal::User(name) = &identity.principal else { return Standing::Stands };
-        if let Some(statement) = identity.proof.as_ref().and_then(|proof| proof.statement.as_ref()) {
+        if let Some(statement) = identity.statement() {
+            let name = identity.principal.full_name().unwrap_or_default();
             // A user who is disabled in the table is refused, whatever its token or service says.
             let row = self.table.as_ref().and_then(|table| table.rows.identity(name));
             let is_disabled = row.is_some_and(|row| identities::is_disabled(&row));
@@ -291,9 +309,8 @@ impl Rules {
                 && !self.is_void(name, statement);
             return if is_taken { Standing::Stands } else { Standing::Closed };
         }
-        let is_here =
-            || self.is_in_file(name) || self.table.as_ref().is_some_and(|table| table.rows.identity(name).is_some());
-        if self.has_outsiders && !identity.by().is_of_table() && !is_here() {
+        let Principal::User(name) = &identity.principal else { return Standing::Stands };
+        if self.has_outsiders && !identity.by().is_of_table() && !self.is_here(name) {
             // An external source may know this user. A user removed from the password file can return through that
             // source, and resume its session.
             let is_of_mechanism = self.logins.has_mechanisms && self.users.is_none() && self.table.is_none();
@@ -317,7 +334,7 @@ impl Rules {
     /// Whether [`Self::authorize`] can refuse any subscriber at all.
     #[must_use]
     pub const fn restricts_subscribers(&self) -> bool {
-        self.acl.is_some() || self.table.is_some() || self.has_outsiders
+        self.acl.is_some() || self.table.is_some() || self.has_outsiders || self.permissions.restricts
     }
 }
 
@@ -341,8 +358,9 @@ impl Access {
     #[must_use]
     pub fn problems(config: &config::Auth) -> Vec<AccessError> {
         let jwt = config.jwt.as_ref().and_then(|jwt| Jwt::load(jwt).err());
-        let http = config.http.as_ref().and_then(|http| Http::load(http, 0, 0).err());
-        Sources::of(config, false).problems().into_iter().chain(jwt).chain(http).collect()
+        let logins = config.logins().filter_map(|login| Login::load(login, 0, None).err());
+        let permissions = Permissions::default().read(&config.authz).err();
+        Sources::of(config, false).problems().into_iter().chain(jwt).chain(logins).chain(permissions).collect()
     }
 
     #[must_use]
@@ -374,7 +392,8 @@ impl Access {
     ) -> Result<Self, AccessError> {
         let flapping = Flapping::new(&config.flapping_detect, table.as_ref());
         let table = table.map(Table::new);
-        let rules = Logins::none(!mechanisms.is_empty()).read(config, table.clone())?.finish();
+        let rules = Rules { table: table.clone(), logins: Logins::none(!mechanisms.is_empty()), ..Rules::default() };
+        let rules = rules.read(config)?.finish();
         let guesses = Guesses::new(config.identities || config.throttle_failures);
         let scram = table.map(|table| Arc::new(Scram(table, guesses.clone())) as Arc<dyn Mechanism>);
         mechanisms.extend(scram);

@@ -1,8 +1,9 @@
 //! Tells operators how to allow what a client tried. Each suggestion fits the configuration of this node.
 
 use super::authorize::Decided;
+use super::permissions::Answer;
 use super::rights::Whose;
-use super::{Action, Identity, Rules};
+use super::{Action, Check, Identity, Known, Rules};
 use crate::alarms::{named, quoted};
 use crate::identities::{self, plain};
 
@@ -41,14 +42,28 @@ pub(super) fn list(names: &[String]) -> String {
 impl Rules {
     #[must_use]
     pub fn remedy(&self, client_id: &str, identity: &Identity, action: Action<'_>) -> Remedy {
-        self.decide(client_id, identity, action, |decided| match decided {
+        self.remedy_for(&Check::new(client_id, identity, action), Known::default())
+    }
+
+    #[must_use]
+    pub fn remedy_for(&self, check: &Check<'_>, known: Known<'_>) -> Remedy {
+        let Check { client_id, identity, action, .. } = *check;
+        self.decide(check, known, |decided| match decided {
+            Decided::External { source, answer: Answer::Failed(_), .. } => Remedy::new(
+                format!("`{}` is failing: its alarm has the cause.", source.backend.section()),
+                "brokerctl alarms list",
+            ),
+            Decided::External { source, .. } | Decided::Unknown(source, _) => Remedy::new(
+                format!("`{}` denies it: allow it there, then clear the cache.", source.backend.section()),
+                "brokerctl authz cache-clean",
+            ),
             Decided::Unmatched { .. } if identity.exceeds_claim(client_id, action) => Remedy::new(
                 "The `acl` of its token or of `auth.http` denies it, whatever the rules here allow: change it there.",
                 named("brokerctl clients show", client_id, "brokerctl clients list"),
             ),
             Decided::By(whose, rule) => self.other_rule(client_id, identity, whose, rule.line()),
             Decided::Unmatched { .. } => self.new_rule(client_id, identity),
-            Decided::System | Decided::Free => Remedy::new(
+            Decided::System | Decided::Free | Decided::Login => Remedy::new(
                 "Only the broker may publish below `$SYS` and `$presence`, or use `$rule`: change the client.",
                 named("brokerctl clients show", client_id, "brokerctl clients list"),
             ),
@@ -104,6 +119,12 @@ impl Rules {
             }
             (None, _) => Vec::new(),
         };
+        if let Some(backend) = self.permissions.backends().next().filter(|_| groups.is_empty()) {
+            return Remedy::new(
+                format!("No source allows it: allow it in `{}`, then clear the cache.", backend.section()),
+                "brokerctl authz cache-clean",
+            );
+        }
         if let Some(first) = groups.first() {
             let of = if groups.len() == 1 { "its group" } else { "its groups" };
             return Remedy::new(
@@ -116,6 +137,11 @@ impl Rules {
                 format!("User `{user}` has no group: add it to one."),
                 command("brokerctl users edit --group GROUP", tenant, user),
             );
+        }
+        if self.acl.is_none() && self.table.is_none() {
+            let what =
+                "`authz.no_match` denies it: set `auth.acl_file` to a file with a rule that allows it, then reload.";
+            return Remedy::new(what, "brokerctl conf reload");
         }
         if self.acl.is_some() {
             return Remedy::new(

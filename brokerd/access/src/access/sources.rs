@@ -13,6 +13,8 @@ pub(super) struct Sources {
     passwords: Option<PathBuf>,
     acl: Option<PathBuf>,
     has_presence: bool,
+    /// Whether anything else than a rule in a file or in the user database can allow access.
+    has_other_permissions: bool,
     /// Whether clients can have user names without a password file: from a mechanism, the table or an external source.
     has_mechanisms: bool,
 }
@@ -23,7 +25,13 @@ impl Sources {
             passwords: config.password_file.clone(),
             acl: config.acl_file.clone(),
             has_presence: config.has_presence,
-            has_mechanisms: has_mechanisms || config.identities || config.jwt.is_some() || config.http.is_some(),
+            has_other_permissions: !config.authz.backends.is_empty()
+                || config.authz.trust_login
+                || config.authz.no_match == config::NoMatch::Allow,
+            has_mechanisms: has_mechanisms
+                || config.identities
+                || config.jwt.is_some()
+                || config.logins().next().is_some(),
         }
     }
 
@@ -66,7 +74,10 @@ impl Sources {
                 .map(|why| format!("`{key}` = `{}`: {why}", config::printable(&path.to_string_lossy())))
         };
         let whose = [whose("auth.password_file", &self.passwords), whose("auth.acl_file", &self.acl)];
-        let empty = [self.nobody(rules), rules.acl.as_ref().and_then(vain)];
+        let empty = [
+            self.nobody(rules),
+            rules.acl.as_ref().filter(|acl| acl.len() > 0 || !self.has_other_permissions).and_then(vain),
+        ];
         whose.into_iter().chain([in_vain, self.unknown_users(rules)]).chain(empty).flatten().collect()
     }
 

@@ -116,7 +116,7 @@ impl Table {
         self.compiled(name, &self.rows.identity(name)?.about?)
     }
 
-    /// The rights of a client whose groups come from an external source.
+    /// The rights of a client whose groups come from an external source. Only the tenant of `name` counts.
     pub(super) fn rights_of(&self, name: &str, groups: &[String]) -> Option<Rights> {
         self.compiled(name, &About { groups: groups.to_vec(), ..About::default() })
     }

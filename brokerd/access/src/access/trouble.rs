@@ -1,6 +1,7 @@
 use parking_lot::Mutex;
 
 use super::Access;
+use super::backend::Backend;
 use crate::config::{self, printable};
 
 /// The error of the last attempt; `None` if it succeeded.
@@ -37,9 +38,11 @@ impl Access {
             };
             Some(Silent { key: "auth.jwt.keys", place: printable(&place), why: jwt.trouble.0.lock().clone()? })
         });
-        let of_http = rules.logins.http.as_ref().and_then(|http| {
-            Some(Silent { key: "auth.http.url", place: url(http.url()), why: http.trouble.0.lock().clone()? })
-        });
-        of_jwt.into_iter().chain(of_http).collect()
+        let of_backend = |backend: &std::sync::Arc<Backend>| {
+            let (why, settings) = (backend.trouble()?, &backend.settings);
+            Some(Silent { key: settings.kind.key(settings.role), place: settings.place(), why })
+        };
+        let backends = rules.logins.backends.iter().map(|login| &login.backend).chain(rules.permissions.backends());
+        of_jwt.into_iter().chain(backends.filter_map(of_backend)).collect()
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::reader::Reader;
-use super::{Auth, Config, Listener};
+use super::{Auth, BackendKind, Config, Listener};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Authenticator {
@@ -16,11 +16,23 @@ pub enum Authenticator {
     Jwt,
     /// `[auth.http]`
     Http,
+    Postgres,
+    Mysql,
+    Redis,
 }
 
 impl Authenticator {
-    const ALL: [Self; 5] = [Self::File, Self::Identities, Self::Certificate, Self::Jwt, Self::Http];
-    const ALLOWED: &str = "a list of file, identities, certificate, jwt and http, as in [\"file\", \"identities\"]";
+    const ALL: [Self; 8] = [
+        Self::File,
+        Self::Identities,
+        Self::Certificate,
+        Self::Jwt,
+        Self::Http,
+        Self::Postgres,
+        Self::Mysql,
+        Self::Redis,
+    ];
+    const ALLOWED: &str = "a list of file, identities, certificate, jwt, http, postgres, mysql and redis, as in [\"file\", \"identities\"]";
 
     #[must_use]
     pub const fn name(self) -> &'static str {
@@ -30,6 +42,20 @@ impl Authenticator {
             Self::Certificate => "certificate",
             Self::Jwt => "jwt",
             Self::Http => "http",
+            Self::Postgres => "postgres",
+            Self::Mysql => "mysql",
+            Self::Redis => "redis",
+        }
+    }
+
+    #[must_use]
+    pub const fn backend(self) -> Option<BackendKind> {
+        match self {
+            Self::File | Self::Identities | Self::Certificate | Self::Jwt => None,
+            Self::Http => Some(BackendKind::Http),
+            Self::Postgres => Some(BackendKind::Postgres),
+            Self::Mysql => Some(BackendKind::Mysql),
+            Self::Redis => Some(BackendKind::Redis),
         }
     }
 
@@ -44,6 +70,9 @@ impl Authenticator {
             Self::Identities | Self::Certificate => "auth.identities = true",
             Self::Jwt => "auth.jwt.keys, and with it auth.jwt.issuer and auth.jwt.audience",
             Self::Http => "auth.http.url",
+            Self::Postgres => "auth.postgres.query",
+            Self::Mysql => "auth.mysql.query",
+            Self::Redis => "auth.redis.query",
         }
     }
 
@@ -53,6 +82,9 @@ impl Authenticator {
             Self::Identities | Self::Certificate => auth.identities,
             Self::Jwt => auth.jwt.is_some(),
             Self::Http => auth.http.is_some(),
+            Self::Postgres => auth.postgres.is_some(),
+            Self::Mysql => auth.mysql.is_some(),
+            Self::Redis => auth.redis.is_some(),
         }
     }
 }
@@ -118,7 +150,7 @@ pub(super) fn check(r: &mut Reader, config: &mut Config) {
 
 fn check_list(r: &mut Reader, key: &str, list: &[Authenticator], auth: &Auth) {
     // A value of a wrong type, or an invalid file name, was already reported.
-    let is_told = |one: &Authenticator| *one == Authenticator::File && r.is_set("auth.password_file");
+    let is_told = |one: &Authenticator| r.is_set(one.wants());
     let missing = list.iter().find(|one| !one.is_configured(auth) && !is_told(one));
     let twice = list.iter().enumerate().find(|(at, one)| list[..*at].contains(one));
     if let Some(one) = missing {

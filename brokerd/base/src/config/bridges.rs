@@ -18,7 +18,8 @@ const CLIENT_ID: &str = "a text of 1 to 23 bytes, or more if the other broker al
 const STATEMENT: &str = "an SQL statement with $1, which is a JSON array of messages";
 const TOPIC: &str =
     "a list of lines PATTERN [out|in|both [QOS [LOCAL-PREFIX REMOTE-PREFIX]]], as in [\"sensors/# out\"]";
-const HEADERS: &str = "a list of lines NAME: VALUE, without Host, Connection, Content-Length and Transfer-Encoding";
+pub(super) const HEADERS: &str =
+    "a list of lines NAME: VALUE, without Host, Connection, Content-Length and Transfer-Encoding";
 const SYSTEM_CA: &str = "/etc/ssl/certs/ca-certificates.crt";
 const MAX_ADDRESSES: usize = 16;
 const NAME: &str = "1 to 64 characters of A-Z a-z 0-9 . _ @ -";
@@ -328,6 +329,19 @@ pub fn header(line: &str) -> Option<(String, String)> {
     let is_ours = ["host", "connection", "content-length", "transfer-encoding", "upgrade"].contains(&&*name);
     let is_valid = hyper::header::HeaderName::try_from(&name).is_ok() && value.chars().all(|c| matches!(c, ' '..='~'));
     (is_valid && !is_ours).then(|| (name, value.to_owned()))
+}
+
+/// Reads a file with secret headers. An error shows no part of a line.
+pub fn read_headers(path: &std::path::Path) -> Result<Vec<(String, String)>, String> {
+    const MAX_SIZE: u64 = 64 << 10;
+    let wrong = |number| {
+        format!(
+            "line {number} is not a header: expected NAME: VALUE, without Host, Connection, Content-Length and \
+             Transfer-Encoding"
+        )
+    };
+    let text = files::read_text(path, MAX_SIZE, files::Others::Nothing)?;
+    files::lines(&text).map(|(number, line)| header(line).ok_or_else(|| wrong(number))).collect()
 }
 
 fn proxy(text: &str) -> Option<(String, u16)> {

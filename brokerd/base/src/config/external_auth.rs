@@ -1,18 +1,20 @@
-//! `[auth.jwt]` and `[auth.http]`: external sources of identity.
+//! `[auth.jwt]`, and what the backends in `[auth]` have for logins: external sources of identity.
 
 use std::path::PathBuf;
 use std::time::Duration;
 
+use super::backends::{self, AuthBackend, BackendKind, Role};
 use super::discovery::{is_open, is_url};
 use super::notation::is_path;
 use super::reader::Reader;
 use super::{Auth, Config};
 
 const KEYS: &str = "a path, or an https URL, as in https://id.example.org/jwks";
-const URL: &str = "an http or https URL, as in https://users.example.org/mqtt";
+pub(super) const URL: &str = "an http or https URL, as in https://users.example.org/mqtt";
 const TEXT: &str = "a text of 1 to 1024 bytes";
 const ON_DOWN: &str = "refuse, cached or next";
-const AUTHORITIES: &str = "/etc/ssl/certs/ca-certificates.crt";
+const HASH: &str = "auto, plain, DIGEST, DIGEST:prefix, DIGEST:suffix or pbkdf2:DIGEST:ROUNDS";
+pub(super) const AUTHORITIES: &str = "/etc/ssl/certs/ca-certificates.crt";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Url {
@@ -23,15 +25,15 @@ pub struct Url {
 }
 
 impl Url {
-    fn parse(text: &str) -> Option<Self> {
+    pub(super) fn parse(text: &str) -> Option<Self> {
         let host = text.find("://")? + 3;
-        let (base, path) = text.split_at(text[host..].find('/').map_or(text.len(), |at| host + at));
+        let (base, path) = text.split_at(text[host..].find(['/', '?']).map_or(text.len(), |at| host + at));
         let is_plain = path.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'#');
-        let path = if path.is_empty() { "/" } else { path };
-        (is_url(base) && is_plain).then(|| Self { base: base.to_owned(), path: path.to_owned() })
+        let path = if path.starts_with('/') { path.to_owned() } else { format!("/{path}") };
+        (is_url(base) && is_plain).then(|| Self { base: base.to_owned(), path })
     }
 
-    fn is_open(&self) -> bool {
+    pub(super) fn is_open(&self) -> bool {
         is_open(&self.base)
     }
 }
@@ -71,18 +73,72 @@ pub struct Jwt {
     pub tls_ca: PathBuf,
 }
 
-/// `[auth.http]`
+/// A backend that checks logins.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct AuthHttp {
-    pub url: Url,
+pub struct AuthLogin {
+    pub backend: AuthBackend,
     pub on_down: OnDown,
     /// How long an earlier answer is valid for `on_down`.
     pub cache_for: Duration,
-    /// How long to refuse a client without asking the service again.
+    /// How long to refuse a client without asking the backend again.
     pub refused_for: Duration,
-    pub timeout: Duration,
-    pub connections: usize,
-    pub tls_ca: PathBuf,
+    /// Whether a service means `ignore` by the statuses 400 to 499.
+    pub ignore_4xx: bool,
+    /// Only for databases.
+    pub password_hash: PasswordHash,
+}
+
+/// `[auth.http]`
+pub type AuthHttp = AuthLogin;
+
+/// How a database stores passwords.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PasswordHash {
+    /// Each hash names its algorithm.
+    Auto,
+    Plain,
+    Unsalted(HashDigest),
+    SaltFirst(HashDigest),
+    SaltLast(HashDigest),
+    Pbkdf2(HashDigest, u32),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum HashDigest {
+    Md5,
+    Sha1,
+    Sha256,
+    Sha512,
+}
+
+impl PasswordHash {
+    fn parse(text: &str) -> Option<Self> {
+        let digest = |name| match name {
+            "md5" => Some(HashDigest::Md5),
+            "sha1" => Some(HashDigest::Sha1),
+            "sha256" => Some(HashDigest::Sha256),
+            "sha512" => Some(HashDigest::Sha512),
+            _ => None,
+        };
+        match text.split(':').collect::<Vec<_>>()[..] {
+            ["auto"] => Some(Self::Auto),
+            ["plain"] => Some(Self::Plain),
+            [name] => digest(name).map(Self::Unsalted),
+            [name, "prefix"] => digest(name).map(Self::SaltFirst),
+            [name, "suffix"] => digest(name).map(Self::SaltLast),
+            ["pbkdf2", name, rounds] if name != "md5" => {
+                Some(Self::Pbkdf2(digest(name)?, rounds.parse().ok().filter(|it| (1..=1_000_000).contains(it))?))
+            }
+            _ => None,
+        }
+    }
+}
+
+impl Auth {
+    /// The configured backends for logins.
+    pub fn logins(&self) -> impl Iterator<Item = &AuthLogin> {
+        [&self.http, &self.postgres, &self.mysql, &self.redis].into_iter().flatten()
+    }
 }
 
 /// What to do with a client while the service does not answer.
@@ -117,7 +173,14 @@ pub(super) fn jwt(r: &mut Reader) -> Option<Jwt> {
     (jwt.keys.is_some() || jwt.secret_file.is_some()).then_some(jwt)
 }
 
-pub(super) fn http(r: &mut Reader) -> Option<AuthHttp> {
+/// In the order of [`BackendKind::ALL`].
+pub(super) fn logins(r: &mut Reader, hash_queue: usize) -> [Option<AuthLogin>; 4] {
+    // Configurations of version 0.2 limit the requests to the service with this key.
+    let queue = r.is_set("auth.hash_queue").then_some(hash_queue);
+    BackendKind::ALL.map(|kind| login(r, kind, queue.filter(|_| kind == BackendKind::Http)))
+}
+
+fn login(r: &mut Reader, kind: BackendKind, queue: Option<usize>) -> Option<AuthLogin> {
     let on_down = |text: &str| match text {
         "refuse" => Some(OnDown::Refuse),
         "cached" => Some(OnDown::Cached),
@@ -125,19 +188,28 @@ pub(super) fn http(r: &mut Reader) -> Option<AuthHttp> {
         _ => None,
     };
     let (second, day) = (Duration::from_secs(1), Duration::from_secs(86_400));
-    r.section("auth.http");
-    let url = r.text("auth.http.url", URL, Url::parse);
-    let on_down = r.text("auth.http.on_down", ON_DOWN, on_down).unwrap_or(OnDown::Refuse);
-    let cache_for = r.duration("auth.http.cache_for", 3600 * second, second..=30 * day);
-    let refused_for = r.duration("auth.http.refused_for", 10 * second, Duration::ZERO..=300 * second);
-    let timeout = r.duration("auth.http.timeout", 2 * second, second / 10..=60 * second);
-    let connections = r.integer("auth.http.connections", 64, 1..=10_000);
-    let tls_ca = r.path("auth.http.tls_ca").unwrap_or_else(|| AUTHORITIES.into());
-    url.map(|url| AuthHttp { url, on_down, cache_for, refused_for, timeout, connections, tls_ca })
+    let key = |name: &str| format!("{}.{name}", kind.section(Role::Login));
+    let backend = backends::read(r, kind, Role::Login, queue);
+    let on_down = r.text(&key("on_down"), ON_DOWN, on_down).unwrap_or(OnDown::Refuse);
+    let cache_for = r.duration(&key("cache_for"), 3600 * second, second..=30 * day);
+    let refused_for = r.duration(&key("refused_for"), 10 * second, Duration::ZERO..=300 * second);
+    let hash = (kind != BackendKind::Http).then(|| r.text(&key("password_hash"), HASH, PasswordHash::parse));
+    let ignore_4xx = kind == BackendKind::Http && r.boolean(&key("ignore_4xx"), false);
+    backends::refuse_idle_keys(r, kind, Role::Login);
+    let backend = backend?;
+    if on_down != OnDown::Cached && r.is_set(&key("cache_for")) {
+        r.refuse(&key("cache_for"), format!("has no effect without {} = \"cached\"", key("on_down")));
+    }
+    if on_down == OnDown::Next {
+        let why = "while the service is down, a client that it would refuse may connect if the next source accepts it";
+        r.warn(&key("on_down"), why);
+    }
+    let password_hash = hash.flatten().unwrap_or(PasswordHash::Auto);
+    Some(AuthLogin { backend, on_down, cache_for, refused_for, ignore_4xx, password_hash })
 }
 
 pub(super) fn check(r: &mut Reader, config: &Config) {
-    let Auth { jwt, http, identities, .. } = &config.auth;
+    let Auth { jwt, identities, .. } = &config.auth;
     for key in ["issuer", "audience", "username", "groups", "acl", "tls_ca"].map(|name| format!("auth.jwt.{name}")) {
         let is_needed = ["issuer", "audience"].iter().any(|name| key.ends_with(name));
         match (jwt, r.is_set(&key)) {
@@ -153,25 +225,5 @@ pub(super) fn check(r: &mut Reader, config: &Config) {
     }
     if jwt.as_ref().is_some_and(|jwt| jwt.groups.is_some()) && !identities {
         r.refuse("auth.jwt.groups", "names groups of the user database: set auth.identities = true");
-    }
-    for name in ["on_down", "cache_for", "refused_for", "timeout", "connections", "tls_ca"] {
-        let key = format!("auth.http.{name}");
-        if r.is_set(&key) && !r.is_set("auth.http.url") {
-            r.refuse(&key, "has no effect without auth.http.url: set it to the URL of the service");
-        }
-    }
-    if let Some(http) = http {
-        if http.on_down != OnDown::Cached && r.is_set("auth.http.cache_for") {
-            r.refuse("auth.http.cache_for", "has no effect without auth.http.on_down = \"cached\"");
-        }
-        if http.on_down == OnDown::Next {
-            r.warn(
-                "auth.http.on_down",
-                "while the service is down, a client that it would refuse may connect if the next source accepts it",
-            );
-        }
-        if http.url.is_open() {
-            r.warn("auth.http.url", "would send passwords unencrypted: use https");
-        }
     }
 }

@@ -4,6 +4,8 @@
 //! Default < file < environment < `--set` < `--node-name`, `--seed`. The later layer wins for each key.
 
 mod authenticators;
+mod authz;
+mod backends;
 mod bridge_address;
 mod bridge_rules;
 mod bridges;
@@ -42,12 +44,14 @@ mod value;
 mod tests;
 
 pub use authenticators::Authenticator;
+pub use authz::{Authorizer, Authz, NoMatch};
+pub use backends::{AuthBackend, AuthBody, AuthService, AuthTarget, BackendKind, Role as BackendRole};
 pub use bridge_address::{Address as BridgeAddress, Sasl, Target};
-pub use bridges::{Bridge, DEFAULT_BRIDGE_QUEUE, EVENT_BRIDGE, HIDDEN_EVENTS, header as bridge_header};
+pub use bridges::{Bridge, DEFAULT_BRIDGE_QUEUE, EVENT_BRIDGE, HIDDEN_EVENTS, header as bridge_header, read_headers};
 pub use client_queues::ClientQueue;
 pub use discovery::{Discovery, Dns, DnsRecord, Etcd, Kubernetes};
 pub use effect::Effect;
-pub use external_auth::{AuthHttp, Jwt, Keys, OnDown, Url};
+pub use external_auth::{AuthHttp, AuthLogin, HashDigest, Jwt, Keys, OnDown, PasswordHash, Url};
 pub use http::Http;
 pub use listen::Listen;
 pub use listeners::{Bind, Kind, Listener, Listeners, Rates, Tls};

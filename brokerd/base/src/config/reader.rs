@@ -52,6 +52,10 @@ impl Reader {
         self.entries.contains_key(key)
     }
 
+    pub(super) fn is_known(&self, key: &str) -> bool {
+        self.known.contains_key(key)
+    }
+
     /// Declares a section, and refuses any other value for it.
     pub(super) fn section(&mut self, key: &str) {
         self.known.insert(key.to_owned(), String::new());

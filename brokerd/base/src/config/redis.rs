@@ -12,24 +12,31 @@ const PREFIX: &str = "1 to 64 printable ASCII characters";
 
 pub(super) fn read(r: &mut Reader) -> Redis {
     r.section("persistence.redis");
-    let address = |text: &str| is_address(text).then(|| text.to_owned());
-    let user = |text: &str| (!text.is_empty()).then(|| text.to_owned());
+    let server = server(r, "persistence.redis");
     let is_prefix = |text: &str| (1..=64).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_graphic());
     let prefix = |text: &str| is_prefix(text).then(|| text.to_owned());
-    let default = "redis://127.0.0.1:6379";
+    let times = Duration::from_millis(100)..=Duration::from_secs(60);
     Redis {
-        address: r.text("persistence.redis.address", ADDRESS, address).unwrap_or_else(|| default.into()),
-        user: r.text("persistence.redis.user", "a text", user),
-        password: r.text("persistence.redis.password", "a text", secret),
-        password_file: r.path("persistence.redis.password_file"),
-        database: r.integer("persistence.redis.database", 0, 0..=65_535),
         prefix: r.text("persistence.redis.prefix", PREFIX, prefix).unwrap_or_else(|| "{brokerd}:".into()),
-        timeout: r.duration(
-            "persistence.redis.timeout",
-            Duration::from_secs(2),
-            Duration::from_millis(100)..=Duration::from_secs(60),
-        ),
-        tls_ca: r.path("persistence.redis.tls_ca"),
+        timeout: r.duration("persistence.redis.timeout", server.timeout, times),
+        ..server
+    }
+}
+
+/// Reads the keys for the address and the login.
+pub(super) fn server(r: &mut Reader, section: &str) -> Redis {
+    let key = |name: &str| format!("{section}.{name}");
+    let address = |text: &str| is_address(text).then(|| text.to_owned());
+    let user = |text: &str| (!text.is_empty()).then(|| text.to_owned());
+    Redis {
+        address: r.text(&key("address"), ADDRESS, address).unwrap_or_else(|| "redis://127.0.0.1:6379".into()),
+        user: r.text(&key("user"), "a text", user),
+        password: r.text(&key("password"), "a text", secret),
+        password_file: r.path(&key("password_file")),
+        database: r.integer(&key("database"), 0, 0..=65_535),
+        prefix: String::new(),
+        timeout: Duration::from_secs(2),
+        tls_ca: r.path(&key("tls_ca")),
     }
 }
 

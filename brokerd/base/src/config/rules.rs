@@ -23,6 +23,7 @@ pub(super) fn check(reader: &mut Reader, config: &mut Config) {
     super::sql::check(reader, &mut config.persistence);
     super::external_auth::check(reader, config);
     super::authenticators::check(reader, config);
+    super::authz::check(reader, &config.auth);
     listeners(reader, config);
     cluster(reader, config);
     super::http::check(reader, &config.http);

@@ -77,6 +77,9 @@ pub(super) fn reserved(key: &str) -> Option<&'static str> {
         }
         ("bridges", _) => super::bridges::translate(levels.next()?),
         ("cluster", "discovery") => Some("discovery takes a single word, as in cluster.discovery = \"dns\""),
+        ("authz", _) if matches!(levels.next(), Some("on_down" | "cache_for")) => {
+            Some("this key applies to all sources of permissions: move it to [authz]")
+        }
         ("admin", "tokens") => Some("create tokens with `brokerctl admins add`"),
         _ => None,
     }
@@ -133,17 +136,23 @@ fn default_data_dir(sources: &Sources, name: &str) -> Option<PathBuf> {
 }
 
 fn auth(r: &mut Reader) -> Auth {
+    let hash_queue = r.integer("auth.hash_queue", 1000, 0..=1_000_000);
+    let [http, postgres, mysql, redis] = super::external_auth::logins(r, hash_queue);
     Auth {
         password_file: r.path("auth.password_file"),
         identities: r.boolean("auth.identities", false),
         sources: super::authenticators::read(r, "auth.sources"),
         jwt: super::external_auth::jwt(r),
-        http: super::external_auth::http(r),
+        http,
+        postgres,
+        mysql,
+        redis,
+        authz: super::authz::read(r),
         acl_file: r.path("auth.acl_file"),
         has_presence: r.boolean("mqtt.presence", false),
         unrestricted_users: r.boolean("auth.unrestricted_users", false),
         hash_threads: r.integer("auth.hash_threads", 0, 0..=64),
-        hash_queue: r.integer("auth.hash_queue", 1000, 0..=1_000_000),
+        hash_queue,
         cache_size: r.integer("auth.cache_size", 100_000, 0..=100_000_000),
         throttle_failures: r.boolean("auth.throttle_failures", false),
         flapping_detect: FlappingDetect {

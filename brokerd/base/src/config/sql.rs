@@ -15,6 +15,17 @@ const TLS: &str = "auto, on or off";
 /// `section` is `persistence.postgres` or `persistence.mysql`.
 pub(super) fn read(r: &mut Reader, section: &'static str, port: u16) -> SqlServer {
     r.section(section);
+    let (server, key) = (server(r, section, port), |name: &str| format!("{section}.{name}"));
+    let (shortest, longest) = (Duration::from_millis(100), Duration::from_secs(60));
+    SqlServer {
+        readers: r.integer(&key("readers"), server.readers, 1..=64),
+        timeout: r.duration(&key("timeout"), server.timeout, shortest..=longest),
+        ..server
+    }
+}
+
+/// Reads the keys for the address and the login.
+pub(super) fn server(r: &mut Reader, section: &str, port: u16) -> SqlServer {
     let key = |name: &str| format!("{section}.{name}");
     let address = |text: &str| is_address(text).then(|| text.to_owned());
     let is_name = |text: &str| (1..=63).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_graphic());
@@ -25,7 +36,6 @@ pub(super) fn read(r: &mut Reader, section: &'static str, port: u16) -> SqlServe
         "off" => Some(SqlTls::Off),
         _ => None,
     };
-    let (shortest, longest) = (Duration::from_millis(100), Duration::from_secs(60));
     SqlServer {
         address: r.text(&key("address"), ADDRESS, address).unwrap_or_else(|| format!("127.0.0.1:{port}")),
         database: r.text(&key("database"), NAME, name).unwrap_or_else(|| "brokerd".into()),
@@ -34,8 +44,8 @@ pub(super) fn read(r: &mut Reader, section: &'static str, port: u16) -> SqlServe
         password_file: r.path(&key("password_file")),
         tls: r.text(&key("tls"), TLS, tls).unwrap_or(SqlTls::Auto),
         tls_ca: r.path(&key("tls_ca")).unwrap_or_else(|| "/etc/ssl/certs/ca-certificates.crt".into()),
-        readers: r.integer(&key("readers"), 3, 1..=64),
-        timeout: r.duration(&key("timeout"), Duration::from_secs(5), shortest..=longest),
+        readers: 3,
+        timeout: Duration::from_secs(5),
     }
 }
 

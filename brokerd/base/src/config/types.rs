@@ -4,7 +4,9 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use super::{AuthHttp, Authenticator, Bridge, ClientQueue, Discovery, Http, Jwt, Listeners, Otel, OwnTls, Problem};
+use super::{
+    AuthLogin, Authenticator, Authz, Bridge, ClientQueue, Discovery, Http, Jwt, Listeners, Otel, OwnTls, Problem,
+};
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct Config {
@@ -73,7 +75,11 @@ pub struct Auth {
     /// The sources of identity, in this order; empty is all that are configured.
     pub sources: Vec<Authenticator>,
     pub jwt: Option<Jwt>,
-    pub http: Option<AuthHttp>,
+    pub http: Option<AuthLogin>,
+    pub postgres: Option<AuthLogin>,
+    pub mysql: Option<AuthLogin>,
+    pub redis: Option<AuthLogin>,
+    pub authz: Authz,
     pub acl_file: Option<PathBuf>,
     /// Whether only nodes publish below `$presence`, because `mqtt.presence` is on.
     pub has_presence: bool,

@@ -50,7 +50,11 @@ impl Open {
         let response = self.sender.send_request(request).await.map_err(|error| broken(&error))?;
         let status = response.status();
         let body = Limited::new(response.into_body(), largest).collect().await;
-        Ok((status, body.map_err(|error| format!("its answer: {error}"))?.to_bytes()))
+        match body {
+            Ok(body) => Ok((status, body.to_bytes())),
+            Err(_) if !status.is_success() => Ok((status, Bytes::new())), // a long error page is still a refusal
+            Err(error) => Err(format!("its answer: {error}")),
+        }
     }
 
     fn is_usable(&self) -> bool {

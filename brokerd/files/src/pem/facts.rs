@@ -2,7 +2,7 @@
 
 use std::ops::RangeInclusive;
 
-use super::der::{self, Element, INTEGER, OBJECT_IDENTIFIER, OCTET_STRING, SEQUENCE};
+use super::der::{self, Element, INTEGER, OCTET_STRING, SEQUENCE};
 use super::key;
 
 const EXTENDED_KEY_USAGE: &[u8] = &[0x55, 0x1d, 0x25];
@@ -106,15 +106,7 @@ impl<'a> Facts<'a> {
 }
 
 pub(super) fn common_name(name: &[u8]) -> String {
-    const COMMON_NAME: &[u8] = &[0x55, 0x04, 0x03];
-    let sets = der::elements(name).flat_map(|name| der::elements(name.content));
-    let attributes = sets.flat_map(|set| der::elements(set.content));
-    let named = attributes.filter_map(|attribute| {
-        let mut parts = der::elements(attribute.content);
-        parts.next().filter(|kind| kind.tag == OBJECT_IDENTIFIER && kind.content == COMMON_NAME)?;
-        parts.next().map(|text| String::from_utf8_lossy(text.content).into_owned())
-    });
-    named.last().unwrap_or_default().chars().take(64).flat_map(char::escape_debug).collect()
+    super::subject::common_name(name).unwrap_or_default().chars().take(64).flat_map(char::escape_debug).collect()
 }
 
 pub(super) fn seconds(time: Element<'_>) -> Option<i64> {

@@ -9,6 +9,7 @@ mod crl;
 mod der;
 mod facts;
 mod key;
+mod subject;
 #[cfg(test)]
 mod tests;
 
@@ -25,6 +26,7 @@ use self::blocks::{Block, Kind, blocks};
 pub use self::crl::{CrlError, Revocations};
 pub use self::facts::{Facts, Purpose};
 pub use self::key::FIT_KEYS;
+pub use self::subject::{common_name, distinguished_name};
 use crate::{Others, read};
 
 /// Enough for ten thousand authorities.

@@ -85,6 +85,12 @@ impl Connection {
         self.authentication.as_ref().map(|authentication| authentication.method())
     }
 
+    /// The topic of an alias that the client has set.
+    #[must_use]
+    pub fn topic_of_alias(&self, alias: u16) -> Option<&str> {
+        self.aliases.get(usize::from(alias).wrapping_sub(1))?.as_deref()
+    }
+
     /// The topic of an alias that we sent to the client.
     #[must_use]
     pub fn topic_behind(&self, alias: u16) -> Option<String> {

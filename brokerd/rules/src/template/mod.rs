@@ -2,6 +2,7 @@
 //! from a device stays text.
 
 mod escape;
+pub(crate) mod named;
 mod places;
 
 use self::places::Place;

@@ -6,9 +6,8 @@ use bridge::Failure;
 use hyper::HeaderMap;
 use hyper::header::{HeaderName, HeaderValue, USER_AGENT};
 
-use crate::config::{Bridge, bridge_header};
+use crate::config::Bridge;
 
-const MAX_HEADERS_FILE: u64 = 64 << 10;
 pub(super) const AGENT: &str = concat!("brokerd/", env!("CARGO_PKG_VERSION"));
 
 /// Reads files on a thread that may block.
@@ -52,14 +51,5 @@ pub(super) fn header_map(lines: &[(impl AsRef<str>, impl AsRef<str>)]) -> Result
 
 /// An error shows no part of a line, because the line may be a secret.
 pub(super) fn read_headers(path: &Path) -> Result<Vec<(String, String)>, String> {
-    let text = files::read_text(path, MAX_HEADERS_FILE, files::Others::Nothing);
-    let text = text.map_err(|why| format!("{} {why}", path.display()))?;
-    let wrong = |number| {
-        format!(
-            "{} line {number} is not a header: expected NAME: VALUE, without Host, Connection, Content-Length and \
-             Transfer-Encoding",
-            path.display()
-        )
-    };
-    files::lines(&text).map(|(number, line)| bridge_header(line).ok_or_else(|| wrong(number))).collect()
+    crate::config::read_headers(path).map_err(|why| format!("{} {why}", path.display()))
 }

@@ -5,8 +5,9 @@ use proto::admin::node_answer::Answer as Said;
 use proto::admin::node_question::Question;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
-use serde_json::json;
+use serde_json::{Value, json};
 
+use crate::config::{BackendKind, BackendRole};
 use crate::http::answer::{self, Answer, Refusal};
 use crate::http::call::{Call, shown};
 use crate::http::node::{Node, Whom};
@@ -16,6 +17,8 @@ struct Settings {
     no_match: &'static str,
     /// What happens to a client that publishes without the right to: `ignore` or `disconnect`.
     deny_action: String,
+    /// `None` without an external source of permissions.
+    cache: Option<Value>,
 }
 
 impl Settings {
@@ -25,18 +28,25 @@ impl Settings {
             Said::Settings(settings) => settings.rows,
             _ => Vec::new(),
         });
-        let rows: Vec<_> = rows.filter(|row| matches!(&*row.key, "auth.acl_file" | "mqtt.deny_action")).collect();
+        let rows: Vec<_> = rows.collect();
         let value = |key: &str| rows.iter().find(|row| row.key == key).map_or("", |row| row.value.trim_matches('"'));
-        let has_rules = node.has_identities || !value("auth.acl_file").is_empty();
+        let has_source = BackendKind::ALL.iter().any(|kind| !value(kind.key(BackendRole::Permissions)).is_empty());
+        let has_rules = node.has_identities || has_source || !value("auth.acl_file").is_empty();
+        let (ttl, max_size) = (value("authz.cache_for"), value("authz.cache_size").parse::<u64>().ok());
         Ok(Self {
-            no_match: if has_rules { "deny" } else { "allow" },
+            no_match: match (value("authz.no_match"), has_rules) {
+                ("deny", _) | ("auto" | "deny_external", true) => "deny",
+                _ => "allow",
+            },
             deny_action: value("mqtt.deny_action").to_owned(),
+            cache: has_source.then(|| json!({ "enable": !ttl.starts_with('0'), "ttl": ttl, "max_size": max_size })),
         })
     }
 
     fn answer(&self) -> Answer {
-        let Self { no_match, deny_action } = self;
-        answer::ok(&json!({ "no_match": no_match, "deny_action": deny_action, "cache": { "enable": false } }))
+        let Self { no_match, deny_action, cache } = self;
+        let cache = cache.clone().unwrap_or_else(|| json!({ "enable": false }));
+        answer::ok(&json!({ "no_match": no_match, "deny_action": deny_action, "cache": cache }))
     }
 }
 
@@ -49,7 +59,7 @@ pub(super) async fn get(node: &Node, _: &Call) -> Result<Answer, Refusal> {
 struct Given {
     no_match: Option<String>,
     deny_action: Option<String>,
-    /// Ignored: there is no cache, and changed rules apply at once.
+    /// Ignored: the configuration has it.
     #[serde(rename = "cache")]
     _cache: Option<IgnoredAny>,
 }
@@ -58,7 +68,12 @@ struct Given {
 pub(super) async fn put(node: &Node, call: &Call) -> Result<Answer, Refusal> {
     let (given, settings): (Given, _) = (call.json()?, Settings::of(node).await?);
     for (name, given, own, instead) in [
-        ("no_match", given.no_match, settings.no_match, "add a rule for all clients, with /rules/all"),
+        (
+            "no_match",
+            given.no_match,
+            settings.no_match,
+            "set `authz.no_match`, or add a rule for all clients, with /rules/all",
+        ),
         ("deny_action", given.deny_action, &settings.deny_action, "set `mqtt.deny_action` on every node"),
     ] {
         if let Some(other) = given.filter(|given| given != own) {
@@ -69,7 +84,11 @@ pub(super) async fn put(node: &Node, call: &Call) -> Result<Answer, Refusal> {
     Ok(settings.answer())
 }
 
-/// Succeeds without a cache: the next request already follows the current rules.
-pub(super) async fn empty_cache(_: &Node, _: &Call) -> Result<Answer, Refusal> {
+/// Only external sources have a cache. Scripts call this after each change of a rule, which must not reload the files.
+pub(super) async fn empty_cache(node: &Node, _: &Call) -> Result<Answer, Refusal> {
+    if Settings::of(node).await?.cache.is_some() {
+        // A node clears its cache even if one of its files has an error.
+        node.ask(Question::AuthReload(Nothing {}), Whom::All).await?;
+    }
     Ok(answer::done())
 }

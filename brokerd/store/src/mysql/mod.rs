@@ -1,6 +1,7 @@
 //! The store for MySQL 8.0.13 or later, and MariaDB 10.3 or later. `sql` selects the statements.
 
 mod link;
+pub(crate) mod lookup;
 mod words;
 
 use std::sync::Arc;

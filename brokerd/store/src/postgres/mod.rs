@@ -5,6 +5,7 @@
 
 mod insertion;
 mod link;
+pub(crate) mod lookup;
 mod tls;
 mod words;
 
@@ -54,7 +55,10 @@ impl std::fmt::Debug for Postgres {
 
 impl Postgres {
     fn new(settings: &ServerSettings) -> Result<Self, String> {
-        let (host, port) = settings.target(PORT);
+        // The driver wants the directory of a socket, and the port in its name.
+        let socket =
+            settings.address.rsplit_once("/.s.PGSQL.").and_then(|(path, port)| Some((path, port.parse().ok()?)));
+        let (host, port) = socket.unwrap_or_else(|| settings.target(PORT));
         let millis = settings.timeout.as_millis().max(1);
         let mut config = Config::new();
         config.host(host).port(port).dbname(&settings.database).user(&settings.user);

@@ -130,20 +130,26 @@ impl Link {
         Ok(fresh)
     }
 
+    /// Opens a connection that knows nothing of the store.
+    pub(super) async fn log_in(&self) -> RedisResult<MultiplexedConnection> {
+        let config = AsyncConnectionConfig::new()
+            .set_connection_timeout(Some(self.timeout))
+            .set_response_timeout(Some(self.timeout))
+            .set_write_backpressure_boundary(WRITE_BUFFER);
+        let mut connection = self.client.get_multiplexed_async_connection_with_config(&config).await?;
+        for command in &self.greeting {
+            command.exec_async(&mut connection).await?;
+        }
+        Ok(connection)
+    }
+
     async fn connect(&self) -> Result<Open, StoreError> {
         let refused = |why: String| StoreError::Open(self.address.clone(), why);
         let failed = |error: RedisError| match is_refusal(&error) {
             true => refused(error.to_string()),
             false => self.unavailable(&error),
         };
-        let config = AsyncConnectionConfig::new()
-            .set_connection_timeout(Some(self.timeout))
-            .set_response_timeout(Some(self.timeout))
-            .set_write_backpressure_boundary(WRITE_BUFFER);
-        let mut connection = self.client.get_multiplexed_async_connection_with_config(&config).await.map_err(failed)?;
-        for command in &self.greeting {
-            command.exec_async(&mut connection).await.map_err(failed)?;
-        }
+        let mut connection = self.log_in().await.map_err(failed)?;
         let info: String = redis::cmd("INFO").query_async(&mut connection).await.map_err(failed)?;
         if let Some(why) = promises::useless(&info) {
             return Err(refused(why.into()));

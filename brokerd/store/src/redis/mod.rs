@@ -8,6 +8,7 @@ mod calls;
 mod changes;
 mod claims;
 mod link;
+pub(crate) mod lookup;
 mod losses;
 mod promises;
 mod read;

@@ -1,10 +1,13 @@
 //! `brokerctl conf reload` and SIGHUP: changes of the configuration while clients stay connected.
 
+mod backends;
 mod bridges;
+mod databases;
 mod limits;
 mod listeners;
 mod load;
 mod logins;
+mod permissions;
 mod revocation;
 mod whole;
 
@@ -93,6 +96,19 @@ impl Configured {
         })
         .await;
     }
+}
+
+/// The first block of this language below a heading of `docs/users.md`.
+fn example(heading: &str, language: &str) -> String {
+    let page = include_str!("../../../../docs/users.md").split_once(&format!("\n### {heading}\n")).unwrap().1;
+    page.split_once(&format!("```{language}\n")).unwrap().1.split_once("```").unwrap().0.to_owned()
+}
+
+/// A file that only its owner can read.
+fn secret_file(text: &str) -> tempfile::NamedTempFile {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, text).unwrap();
+    file
 }
 
 /// Publishes at QoS 1, and returns the code of the PUBACK.

@@ -294,3 +294,20 @@ async fn unusable_file_is_refused_and_old_list_stays() {
     let (is_valid, output) = check_config(&pki, &config.replace("client_ca", "# client_ca")).await;
     assert!(!is_valid && output.contains("has no effect without listeners.tls.a.client_ca"), "{output}");
 }
+
+#[tokio::test]
+async fn service_identifies_a_client_by_its_certificate() {
+    let (pki, (service, mut requests)) = (pki(), tests::service::Service::holding().await);
+    let login = format!(
+        "[auth.http]\nurl = '{}'\ntimeout = '1m'\nbody = '[\"${{cert_common_name}}\",\"${{cert_subject}}\",\"${{listener}}\"]'\n",
+        service.url()
+    );
+    let it = Configured::start(&(login + &listener(&pki, "tls", false))).await;
+    let answer = async {
+        let request = requests.recv().await.unwrap();
+        assert_eq!(request.body, r#"["good","CN=good","tls:a"]"#);
+        request.result("allow");
+    };
+    let good = client(&pki, &["good"], &TLS13);
+    tokio::join!(connect(&it.node, &good, "c"), answer).0.unwrap();
+}

@@ -17,7 +17,7 @@ use hashbrown::HashMap;
 use super::Action;
 use crate::config::Network;
 use beginnings::Beginnings;
-use pattern::Pattern;
+pub(super) use pattern::Pattern;
 use what::What;
 
 /// The words of a rule that was accepted before.

@@ -12,7 +12,7 @@ const USER: &str = "%u";
 
 /// A topic filter whose levels may be `%c` or `%u`.
 #[derive(Debug)]
-pub(super) struct Pattern {
+pub(in crate::access) struct Pattern {
     levels: Box<[Level]>,
     has_values: bool,
 }
@@ -55,9 +55,20 @@ impl Pattern {
         Ok(Self { levels, has_values })
     }
 
+    /// A filter in which nothing is a placeholder.
+    pub(in crate::access) fn literal(text: &str) -> Option<Self> {
+        let level = |level: &str| match level {
+            "+" => Level::Any,
+            "#" => Level::Rest,
+            _ => Level::Literal(level.into()),
+        };
+        mqtt::topic::valid_filter(text)
+            .then(|| Self { levels: text.split('/').map(level).collect(), has_values: false })
+    }
+
     /// Whether this pattern matches every topic that `filter` matches. A topic name is a filter that matches only
     /// itself.
-    pub(super) fn covers(&self, subject: &Subject<'_>, filter: &str) -> bool {
+    pub(in crate::access) fn covers(&self, subject: &Subject<'_>, filter: &str) -> bool {
         // [MQTT-4.7.2-1]: a wildcard in the first level does not match topics that begin with `$`.
         if !self.is_usable(subject) || (filter.starts_with('$') && self.begins_with_wildcard()) {
             return false;
@@ -76,7 +87,7 @@ impl Pattern {
         asked.next().is_none()
     }
 
-    pub(super) fn is_exactly(&self, subject: &Subject<'_>, filter: &str) -> bool {
+    pub(in crate::access) fn is_exactly(&self, subject: &Subject<'_>, filter: &str) -> bool {
         let text = |level| match level {
             &Level::Any => Some("+"),
             &Level::Rest => Some("#"),
@@ -91,7 +102,7 @@ impl Pattern {
         self.covers(&anybody, &other.to_string())
     }
 
-    pub(super) fn overlaps(&self, subject: &Subject<'_>, filter: &str) -> bool {
+    pub(in crate::access) fn overlaps(&self, subject: &Subject<'_>, filter: &str) -> bool {
         let asks_for_all = filter.starts_with(['+', '#']);
         let is_system = |level: &Level| level.value(subject).is_some_and(|value| value.starts_with('$'));
         let apart = (filter.starts_with('$') && self.begins_with_wildcard())
@@ -126,7 +137,7 @@ impl Pattern {
         self.levels.contains(&Level::User)
     }
 
-    fn begins_with_wildcard(&self) -> bool {
+    pub(in crate::access) fn begins_with_wildcard(&self) -> bool {
         matches!(self.levels.first(), Some(Level::Any | Level::Rest))
     }
 

@@ -2,6 +2,8 @@
 
 use proptest::prelude::*;
 
+use std::net::IpAddr;
+
 use super::*;
 use crate::access::acl::Acl;
 

@@ -91,7 +91,10 @@ fn of_emqx(name: &str, rest: &str) -> Result<Foreign, String> {
     match words[..] {
         ["sha256", place @ ("prefix" | "suffix")] => digest(&digest::SHA256, salt, place == "prefix", &hash),
         ["sha512", place @ ("prefix" | "suffix")] => digest(&digest::SHA512, salt, place == "prefix", &hash),
-        ["pbkdf2", "sha256" | "sha512", _] if hash.len() < SHORTEST_HASH => Err(CUT_SHORT.into()),
+        ["pbkdf2", "sha1" | "sha256" | "sha512", _] if hash.len() < SHORTEST_HASH => Err(CUT_SHORT.into()),
+        ["pbkdf2", "sha1", count] => {
+            Ok(Foreign::Pbkdf2 { algorithm: pbkdf2::PBKDF2_HMAC_SHA1, rounds: rounds(count)?, salt, hash })
+        }
         ["pbkdf2", "sha256", count] => {
             Ok(Foreign::Pbkdf2 { algorithm: pbkdf2::PBKDF2_HMAC_SHA256, rounds: rounds(count)?, salt, hash })
         }
@@ -118,7 +121,7 @@ fn rounds(text: &str) -> Result<NonZeroU32, String> {
     rounds.ok_or_else(|| format!("the number of rounds in the hash must be from 1 to {MAX_ROUNDS}"))
 }
 
-fn hexadecimal(text: &str) -> Option<Vec<u8>> {
+pub(in crate::access) fn hexadecimal(text: &str) -> Option<Vec<u8>> {
     let (pairs, rest) = text.as_bytes().as_chunks::<2>();
     let digit = |byte: u8| char::from(byte).to_digit(16).and_then(|digit| u8::try_from(digit).ok());
     let bytes = pairs.iter().map(|[high, low]| Some(digit(*high)? << 4 | digit(*low)?));

@@ -170,7 +170,8 @@ impl Access {
         jwt.judge(&token).await?;
         let claims = token.claims(&jwt.settings, wall().as_secs_f64()).map_err(Denied::BadWord)?;
         let Claims { username, groups, until, issued, rules: claimed } = claims;
-        let statement = Statement { groups, until: Some(until), issued: Some(issued), rules: claimed };
-        self.admit_external(rules, given, &username, statement)
+        let statement =
+            Statement { groups, until: Some(until), issued: Some(issued), rules: claimed, ..Statement::default() };
+        self.admit_external(rules, given, Some(&username), statement)
     }
 }

@@ -118,6 +118,10 @@ pub(in crate::config) fn shown(key: &str, entry: &Entry) -> String {
         return "(not shown)".into();
     }
     let text = without_password(&entry.value.to_string());
+    // The query may contain a token.
+    if let Some((url, _)) = text.split_once('?').filter(|_| matches!(key, "auth.http.url" | "authz.http.url")) {
+        return format!("{url}?...\"");
+    }
     if key.starts_with("bridges.") && key.ends_with(".address") { without_paths(&text) } else { text }
 }
 
@@ -143,5 +147,6 @@ fn is_secret(key: &str, entry: &Entry) -> bool {
         || key == "cluster.accept_secrets"
         || key.ends_with(".password")
         || key.starts_with("bridges.") && key.split('.').skip(2).any(|part| matches!(part, "headers" | "path"))
+        || key.starts_with("auth") && key.split('.').skip(2).any(|part| part == "headers")
         || (is_of_file && entry.text().is_some_and(is_no_path))
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::*;
-use crate::config::{Effect, effect, resolve};
+use crate::config::{BackendKind, Effect, effect, resolve};
 
 const FILE: &str = include_str!("../../../../../config/brokerd.toml");
 
@@ -49,6 +49,11 @@ fn the_reference_file_names_every_key_and_what_it_allows() {
         let last = key.rsplit('.').next().unwrap_or_default();
         let elsewhere = ["tcp", "tls", "ws"].map(|kind| format!("listeners.{kind}.default.{last}"));
         let keys = std::iter::once(key).chain(elsewhere.iter().filter(|_| key.starts_with("listeners.")));
+        // So are those of backends.
+        let kind = key.split('.').nth(1).filter(|kind| BackendKind::ALL.iter().any(|known| known.name() == *kind));
+        let kinds = kind.filter(|_| key.starts_with("auth")).map(|kind| [kind, "postgres", "http"]);
+        let of_backends: Vec<_> = kinds.iter().flatten().map(|kind| format!("auth.{kind}.{last}")).collect();
+        let keys = keys.chain(&of_backends);
         let comment = keys
             .filter_map(|key| documented.get(key))
             .next()

@@ -82,7 +82,9 @@ fn a_zero_is_refused_where_it_is_not_said_to_be_allowed() {
         }
         numbers += 1;
         let told = load(&with_set(&[&format!("{key}={zero}")]));
-        let is_refused = told.as_ref().is_err_and(|problems| problems.iter().any(|problem| problem.key == *key));
+        let is_about_value =
+            |problem: &crate::config::Problem| problem.key == *key && !problem.why.starts_with("has no effect");
+        let is_refused = told.as_ref().is_err_and(|problems| problems.iter().any(is_about_value));
         let is_allowed = allowed.contains("from 0");
         assert_eq!(is_refused, !is_allowed, "{key} = {zero}, where allowed is {allowed}: {told:?}");
     }

@@ -19,6 +19,7 @@ use crate::time::wall_millis;
 use crate::transport::Transport;
 use crate::worker::sessions::connection::Conn;
 use crate::worker::sessions::history::History;
+use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;
 use crate::worker::shard::handle::Handle;
 use crate::worker::shard::new_connections::{Client, Handover};
@@ -287,9 +288,14 @@ impl Shard {
         Some(slot)
     }
 
+    fn begin_after_answers(&mut self, session: SessionHandle) {
+        self.auto_subscribe(session.slot, Self::begin_after_answers);
+        self.read_on(session);
+    }
+
     /// Handles bytes that arrived after the CONNECT, and schedules another read if necessary.
     fn begin(&mut self, slot: u32, rest: &[u8]) {
-        self.auto_subscribe(slot);
+        self.auto_subscribe(slot, Self::begin_after_answers);
         if !rest.is_empty() {
             self.begin_turn();
             let used = self.packets(slot, rest, 0);

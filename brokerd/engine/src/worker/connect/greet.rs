@@ -11,12 +11,15 @@ use tokio::time::{Instant, timeout_at};
 use super::authenticate::{self, Applicant};
 use super::refuse::refuse;
 use super::transport_layers::set_up_layers;
-use crate::access::{Action, Credentials, Denied, Identity, Mechanism, Principal, Proven};
+use crate::access::{
+    Action, Check, Credentials, Denied, Identity, Known, Mechanism, Principal, Proven, Rules, Verdict,
+};
 use crate::listener::Connected;
 use crate::metrics::Metric;
 use crate::transport::Transport;
 use crate::worker::close::refusal::Refusal;
 use crate::worker::receive::partials::PreConnectMemory;
+use crate::worker::sessions::access::describe;
 use crate::worker::shard::handle::Handle;
 use crate::worker::shard::limit_texts;
 use crate::worker::shard::mailbox::Mail;
@@ -24,6 +27,8 @@ use crate::worker::shard::new_connections::{Accepted, Client, Handover};
 use crate::worker::shard::refusals::{Caller, REFUSED, WILL_DENIED};
 use crate::worker::shard::rewrite::Who;
 
+/// No client gives up sooner.
+const SLOW_LOGIN: std::time::Duration = std::time::Duration::from_millis(100);
 const TO_PAUSE: &str = "too many wrong passwords: it must wait for up to 30 s";
 
 /// Reads the CONNECT, authenticates the client, and passes the connection on. An error ends only this connection.
@@ -92,6 +97,8 @@ async fn receive(
         _ if connected.through().is_of_bridges() => Ok(Principal::bridge().into()),
         Proof::Credentials(mut credentials) => {
             credentials.certificate = credentials.wants_certificate().then(|| transport.certificate()).flatten();
+            let has_backends = shard.borrow().shared.access.rules().has_login_backends();
+            credentials.connection = has_backends.then(|| describe(&connected, &transport, negotiated.version));
             identify(shard, credentials, deadline).await
         }
         Proof::Exchange(mechanism, who, data) => {
@@ -102,7 +109,10 @@ async fn receive(
             applicant.prove(shard, &*mechanism, who, data).await
         }
     };
-    let admitted = admit(shard, &connected, proven, &mut negotiated);
+    let admitted = match admit(shard, &connected, proven, &mut negotiated) {
+        Ok(identity) => check_will(shard, (&connected, &transport), identity, &mut negotiated, deadline).await,
+        refused => refused,
+    };
     let identity = match admitted {
         Ok(identity) => identity,
         Err(refusal) => {
@@ -117,8 +127,29 @@ async fn receive(
             return None;
         }
     };
-    let rest = greeting.rest().to_vec();
+    let mut rest = greeting.rest().to_vec();
+    let has_backends = |rules: &Rules| rules.has_login_backends() || rules.has_authorizers();
+    if came.elapsed() >= SLOW_LOGIN && has_backends(&shard.borrow().rules) && has_given_up(&transport, &mut rest) {
+        let caller = Caller::of(&connected, &negotiated.client_id, negotiated.username.as_deref());
+        shard.borrow().tell(REFUSED, caller, &"it closed the connection while it waited for its login");
+        return None;
+    }
     Some((transport, Client { negotiated, rest, connected, identity }))
+}
+
+/// A client that has given up may have connected again. Its old CONNECT must not take over or clean the session then. A
+/// client that has sent a message without waiting for CONNACK has not given up: it is done.
+fn has_given_up(transport: &Transport, rest: &mut Vec<u8>) -> bool {
+    const PUBLISH: u8 = 3;
+    if !transport.is_abandoned() {
+        return false;
+    }
+    if rest.is_empty() {
+        rest.resize(1024, 0);
+        let read = transport.try_read(rest).map_or(0, |taken| taken.bytes);
+        rest.truncate(read);
+    }
+    rest.first().is_none_or(|first| first >> 4 != PUBLISH)
 }
 
 enum Proof {
@@ -232,7 +263,7 @@ async fn identify(shard: &Handle, credentials: Credentials, deadline: Instant) -
     answer.map_err(|denied| Some(Refusal { cause: denied.cause(), ..denied.reason().into() }))
 }
 
-/// Counts the result of authentication, and checks whether the client may publish its will.
+/// Counts the result of authentication.
 fn admit(
     shard: &Handle,
     connected: &Connected,
@@ -258,13 +289,37 @@ fn admit(
     if let Some(name) = identity.principal.name().filter(|name| negotiated.username.as_deref() != Some(*name)) {
         negotiated.username = Some(name.into()); // a certificate or token defines the name, not the CONNECT
     }
-    if let Some(will) = &negotiated.will {
-        let action = Action::Publish(will.message.topic());
-        let is_allowed = shard.count_decision(shard.rules.authorize(&negotiated.client_id, &identity, action));
-        if !is_allowed && !shard.drop_notice(connected, negotiated) {
-            let text = WILL_DENIED.into();
-            return Err(Some(Refusal { reason: ReasonCode::NotAuthorized, text, cause: None }));
-        }
+    Ok(identity)
+}
+
+async fn check_will(
+    shard: &Handle,
+    (connected, transport): (&Connected, &Transport),
+    identity: Identity,
+    negotiated: &mut Negotiated,
+    deadline: Instant,
+) -> Result<Identity, Option<Refusal>> {
+    let Some(will) = negotiated.will.as_ref().map(|will| &will.message) else { return Ok(identity) };
+    let check = Check::new(&negotiated.client_id, &identity, Action::Publish(will.topic()));
+    let (check, rules) = (Check { qos: will.qos as u8, retain: will.retain, ..check }, shard.borrow().rules.clone());
+    let mut verdict = rules.check(&check, Known::default());
+    if verdict == Verdict::Unknown {
+        let connection = describe(connected, transport, negotiated.version);
+        let client = rules.credentials(negotiated.client_id.clone(), &identity, negotiated.username.as_deref());
+        let client = Credentials { connection: Some(connection), ..client };
+        shard.borrow().counters.inc(Metric::AuthorizationAsked);
+        // Boxed, because every connection has this task, and few need this part.
+        let asked = Box::pin(timeout_at(deadline, rules.ask_about(&check, client))).await;
+        verdict = asked.map_or(Verdict::Failed, |decisions| rules.check(&check, Known::any(&decisions)));
+    }
+    let shard = shard.borrow();
+    if verdict == Verdict::Failed {
+        shard.counters.inc(Metric::AuthorizationErrors);
+        let cause = Some("a source of permissions has not answered about its will");
+        return Err(Some(Refusal { cause, ..ReasonCode::ServerUnavailable.into() }));
+    }
+    if !shard.count_decision(verdict == Verdict::Allow) && !shard.drop_notice(connected, negotiated) {
+        return Err(Some(Refusal { reason: ReasonCode::NotAuthorized, text: WILL_DENIED.into(), cause: None }));
     }
     Ok(identity)
 }

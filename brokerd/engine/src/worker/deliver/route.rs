@@ -10,7 +10,7 @@ use mqtt::{Message, Qos, topic};
 use super::delayed::OPERATOR;
 use super::groups::share;
 use super::with_rules::{RULE, Sender};
-use crate::access::{Action, Identity};
+use crate::access::{Action, Check, Identity, Known, Verdict};
 use crate::metrics::Metric;
 use crate::registry::{Service, is_will};
 use crate::retain::Full;
@@ -37,14 +37,6 @@ pub(crate) fn is_notice(topic: &str) -> bool {
 }
 
 impl Shard {
-    pub(crate) fn may(&self, slot: u32, action: Action<'_>) -> bool {
-        let Some(entry) = self.sessions.at(slot) else {
-            return false;
-        };
-        let is_allowed = self.rules.authorize(entry.session.client_id(), &entry.identity, action);
-        self.count_decision(is_allowed)
-    }
-
     pub(crate) fn count_decision(&self, is_allowed: bool) -> bool {
         self.counters.inc(Metric::ClientAuthorize);
         self.counters.inc(if is_allowed { Metric::AuthorizationAllow } else { Metric::AuthorizationDeny });
@@ -62,8 +54,8 @@ impl Shard {
         ticket: impl FnOnce(&mut Self, u32) -> Option<Ticket>,
     ) -> Routed {
         let is_allowed = |shard: &Self| {
-            shard.rules.knows(&identity.principal)
-                && shard.rules.authorize(client_id, identity, Action::Publish(message.topic()))
+            let check = Check::new(client_id, identity, Action::Publish(message.topic()));
+            shard.rules.knows(&identity.principal) && shard.rules.check_again(&check, Known::default()) != Verdict::Deny
         };
         let sender = match client_id {
             OPERATOR => Some(Sender::Operator),

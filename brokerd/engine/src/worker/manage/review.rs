@@ -58,12 +58,13 @@ impl Workers {
         sum
     }
 
-    /// Applies the current rules to the sessions of these users. All workers run in parallel, so that revoked clients
+    /// Applies the current rules to the sessions of these users; an empty name stands for anonymous clients.
+    /// All workers run in parallel, so that revoked clients
     /// are closed soon.
     pub async fn review_users(&self, names: HashSet<Box<str>>) -> Reviewed {
         self.review_some(move |_, _, identity| match &identity.principal {
             Principal::User(name) => names.contains(&**name),
-            Principal::Anonymous => false,
+            Principal::Anonymous => names.contains(""),
         })
         .await
     }

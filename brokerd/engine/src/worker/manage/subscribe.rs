@@ -5,17 +5,31 @@ use mqtt::packet::{Subscription, SubscriptionOptions};
 use mqtt::session::Granted;
 use mqtt::{Qos, topic};
 
+use crate::access::{Action, Check};
 use crate::worker::shard::Shard;
 use crate::worker::shard::workers::Workers;
 
 impl Workers {
     /// Returns the reason if the subscription was refused, or `None` if the client has no session here.
     pub async fn subscribe(&self, client_id: &str, filter: String, qos: u8) -> Option<Result<(), &'static str>> {
+        let describe = |shard: &mut Shard, slot: u32| {
+            let entry = shard.sessions.at(slot)?;
+            Some((
+                shard.rules.clone(),
+                entry.identity.clone(),
+                entry.credentials(&shard.rules),
+                shard.limits.capabilities.max_qos,
+            ))
+        };
+        let (rules, identity, client, max_qos) = self.on_session(client_id, describe).await??;
+        let Some(qos) = Qos::from_bits(qos) else { return Some(Err("the QoS must be 0, 1 or 2")) };
+        if !topic::valid_filter(&filter) {
+            return Some(Err("not a valid topic filter"));
+        }
+        let action = Action::Subscribe(topic::parse_exclusive(&filter).unwrap_or(&filter));
+        let check = Check { qos: qos.min(max_qos) as u8, ..Check::new(client_id, &identity, action) };
+        let decisions = rules.ask_about(&check, client).await;
         let subscribe = move |shard: &mut Shard, slot: u32| {
-            let Some(qos) = Qos::from_bits(qos) else { return Err("the QoS must be 0, 1 or 2") };
-            if !topic::valid_filter(&filter) {
-                return Err("not a valid topic filter");
-            }
             shard.begin_turn();
             let shared = shard.shared.clone();
             let Some(entry) = shard.sessions.at_mut(slot) else { return Err("the session has ended") };
@@ -24,7 +38,9 @@ impl Workers {
                 options: SubscriptionOptions { qos, ..SubscriptionOptions::default() },
             };
             let requested = entry.session.request(std::iter::once(asked), &shared.settings.session);
+            shard.permissions.for_operator = Some(decisions);
             shard.subscribe(slot, None, requested);
+            shard.permissions.for_operator = None;
             let is_there = shard.subscribed(slot, &filter).is_some();
             if is_there {
                 Ok(())

@@ -21,7 +21,7 @@ impl Shard {
         };
         let method = entry.session.connection().and_then(|connection| connection.authentication_method());
         let mechanism = method.and_then(|method| shared.access.mechanism(method));
-        let kept = entry.conn.as_mut().and_then(|conn| conn.conversation.take().map(|conversation| *conversation));
+        let kept = entry.conn.as_mut().and_then(|conn| conn.access.as_mut()?.conversation.take());
         let who = entry.conn.as_ref().map(|conn| {
             let (connected, client_id) = (&conn.connected, entry.session.client_id().clone());
             Credentials::of_stranger(&connected.through().config, client_id, connected.peer().ip())
@@ -58,7 +58,7 @@ impl Shard {
         let Some(conn) = &mut entry.conn else { return };
         let verdict = match step {
             Step::Continue(data) => {
-                conn.conversation = Some(Box::new(conversation));
+                conn.access.get_or_insert_default().conversation = Some(conversation);
                 Verdict::Continue(data)
             }
             // The identity must not change, because the session belongs to its first owner.

@@ -5,6 +5,7 @@ pub(super) mod authenticate;
 pub(super) mod pace;
 pub(super) mod packets;
 pub(super) mod partials;
+pub(super) mod permissions;
 pub(super) mod publish;
 pub(super) mod quota;
 pub(super) mod read;

@@ -7,7 +7,7 @@ use mqtt::session::Closing;
 use mqtt::{Message, Qos, ReasonCode, Version, topic};
 use tokio::time::Instant;
 
-use crate::access::Action;
+use crate::access::{Action, Verdict};
 use crate::metrics::Metric;
 use crate::router::Outcome;
 use crate::worker::deliver::route::{Routed, is_notice};
@@ -33,13 +33,12 @@ impl Shard {
         let session = entry.handle(slot);
         let can_be_refused = token.is_some() && entry.session.version() == Version::V5;
         let topic = message.topic(); // call this once, because it validates UTF-8 each time
-        if !self.may(slot, Action::Publish(topic)) {
-            let is_notice = is_notice(topic);
-            if !is_notice {
-                self.report_denied(slot, Action::Publish(topic));
-                self.log_denied(slot, "publish", topic);
-            }
-            return self.deny_publish(session, token, is_notice);
+        let is_allowed = match self.rules.has_authorizers() {
+            true => self.permissions.publication == Verdict::Allow,
+            false => self.rules.authorize(entry.session.client_id(), &entry.identity, Action::Publish(topic)),
+        };
+        if !self.count_decision(is_allowed) {
+            return self.deny_publish(session, token, &message);
         }
         if token.is_some()
             && self.turn.service.is_replicated()
@@ -152,10 +151,22 @@ impl Shard {
     /// Refuses a publication. MQTT 5 clients see this in the acknowledgement. MQTT 3 clients get a normal one, or are
     /// closed if configured. A bridge's status notice never closes the connection, because bridges send it right after
     /// connecting.
-    fn deny_publish(&mut self, session: SessionHandle, token: Option<u64>, is_notice: bool) {
+    #[cold]
+    fn deny_publish(&mut self, session: SessionHandle, token: Option<u64>, message: &Message) {
+        let (topic, is_notice) = (message.topic(), is_notice(message.topic()));
+        if !is_notice {
+            self.report_denied(session.slot, Action::Publish(topic), message.qos, message.retain);
+            self.log_denied(session.slot, "publish", topic);
+        }
         self.counters.inc(Metric::PublishAuthError);
         self.counters.inc(Metric::MessagesDropped);
         let is_v5 = self.sessions.at(session.slot).is_some_and(|entry| entry.session.version() == Version::V5);
+        // A normal acknowledgement would lose a message that is allowed after the outage.
+        if !is_v5 && token.is_some() && self.rules.has_authorizers() && self.permissions.publication == Verdict::Failed
+        {
+            self.log_closed_client(session.slot, &"a source of permissions has not answered about its message");
+            return self.turn_away(session, token, ReasonCode::NotAuthorized);
+        }
         if !is_v5 && self.shared.settings.deny_disconnects && !is_notice {
             self.log_closed_client(session.slot, &"it published to a topic without permission (`mqtt.deny_action`)");
             return self.close(session.slot, Closing::Server(ReasonCode::NotAuthorized));

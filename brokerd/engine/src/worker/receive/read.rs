@@ -39,7 +39,7 @@ impl Shard {
     fn read(&mut self, slot: u32) {
         let write_buffer = self.shared.settings.session.write_buffer;
         let Some(conn) = self.sessions.at(slot).and_then(|entry| entry.conn.as_ref()) else { return };
-        if !conn.is_broken && (conn.is_paused() || conn.is_stuffed(write_buffer)) {
+        if (conn.is_paused() || conn.is_stuffed(write_buffer)) && (!conn.is_broken || conn.is_asking) {
             return; // the end of the pause schedules another read
         }
         let has_more = self.read_turn(slot);
@@ -174,9 +174,13 @@ impl Shard {
                     break;
                 }
             };
+            let decoded = codec::decode(version, packet, &limits);
+            if self.rules.has_authorizers() && decoded.as_ref().is_ok_and(|packet| !self.is_decided(slot, packet)) {
+                break;
+            }
             used += packet.len();
             self.counters.inc(Metric::PacketsReceived);
-            match codec::decode(version, packet, &limits) {
+            match decoded {
                 Ok(packet) => {
                     if self.watching.traces.are_on() {
                         self.trace_received(slot, &packet);
@@ -241,7 +245,7 @@ impl Shard {
         }
     }
 
-    /// Continues with the packets after a long SUBSCRIBE or UNSUBSCRIBE.
+    /// Continues with the packets after a long SUBSCRIBE or UNSUBSCRIBE, or after answers about permissions.
     pub(crate) fn read_on(&mut self, session: SessionHandle) {
         let conn = self.sessions.get_mut(session).and_then(|entry| entry.conn.as_mut());
         let Some(partial) = conn.and_then(|conn| conn.partial.as_mut()) else {

@@ -3,9 +3,9 @@
 use mio::Registry;
 use mqtt::session::Large;
 
+use super::access::AccessState;
 use super::barriers::Held;
 use super::partials::Partial;
-use crate::access::Conversation;
 use crate::listener::Connected;
 use crate::transport::Transport;
 
@@ -40,8 +40,9 @@ pub(crate) struct Conn {
     pub(crate) has_ended: bool,
     /// Whether the next round reads it without a report from epoll.
     pub(crate) is_read_again: bool,
-    /// The mechanism's state during re-authentication, while it is the mechanism's turn.
-    pub(crate) conversation: Option<Box<Box<dyn Conversation>>>,
+    /// Not read, because an external source is being asked about its next packet.
+    pub(crate) is_asking: bool,
+    pub(crate) access: Option<Box<AccessState>>,
     /// Counts as a connection of its listener until dropped.
     pub(crate) connected: Connected,
 }
@@ -66,7 +67,8 @@ impl Conn {
             is_broken: false,
             has_ended: false,
             is_read_again: false,
-            conversation: None,
+            is_asking: false,
+            access: None,
             connected,
         }
     }

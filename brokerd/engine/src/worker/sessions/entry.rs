@@ -1,14 +1,15 @@
 //! A session with its connection and the data around it.
 
-use mqtt::Time;
 use mqtt::session::Session;
+use mqtt::{Qos, Time};
 use store::Sid;
 
+use super::access::describe;
 use super::connection::Conn;
 use super::history::History;
 use super::replays::Replays;
 use super::table::SessionHandle;
-use crate::access::Identity;
+use crate::access::{Action, Check, Credentials, Decisions, Identity, Rules};
 use crate::registry::Epoch;
 
 pub(crate) struct Entry {
@@ -66,6 +67,23 @@ impl Entry {
 
     pub(crate) fn is_bridge(&self) -> bool {
         self.own_queue() != 0 && self.identity.principal.is_bridge()
+    }
+
+    pub(crate) fn check<'a>(&'a self, action: Action<'a>, qos: Qos, retain: bool) -> Check<'a> {
+        Check { qos: qos as u8, retain, ..Check::new(self.session.client_id(), &self.identity, action) }
+    }
+
+    /// What external sources of permissions learn about the client.
+    pub(crate) fn credentials(&self, rules: &Rules) -> Credentials {
+        let connection = self.conn.as_ref().map(|it| describe(&it.connected, &it.transport, self.session.version()));
+        Credentials {
+            connection,
+            ..rules.credentials(self.session.client_id().clone(), &self.identity, self.username())
+        }
+    }
+
+    pub(crate) fn decisions(&self) -> Option<&Decisions> {
+        Some(&self.conn.as_ref()?.access.as_ref()?.decisions)
     }
 
     pub(crate) fn username(&self) -> Option<&str> {

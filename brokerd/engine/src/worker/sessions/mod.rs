@@ -1,5 +1,6 @@
 //! The sessions of a worker and tables beside them. Independent of the store, peers and rules.
 
+pub(super) mod access;
 pub(super) mod arrival;
 pub(super) mod barriers;
 pub(super) mod buffers;

@@ -4,7 +4,7 @@ use super::connection::Conn;
 
 impl Conn {
     pub(crate) const fn is_paused(&self) -> bool {
-        self.is_congested || self.is_owed || self.is_paced
+        self.is_congested || self.is_owed || self.is_paced || self.is_asking
     }
 
     /// Whether too much output waits for the kernel or the store to add more answers. Messages stop at `write_buffer`.

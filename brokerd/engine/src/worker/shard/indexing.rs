@@ -78,6 +78,8 @@ pub(crate) struct Answer {
     pub(crate) replays: Vec<Granted>,
     /// The filters for an event about the client, if there are such events.
     pub(crate) filters: Vec<(Arc<str>, mqtt::Qos)>,
+    /// The serials of subscriptions that were allowed with external sources. A later change reaches them by a review.
+    pub(crate) allowed: platform::hash::HashSet<u32>,
 }
 
 pub(crate) struct Making {

@@ -16,6 +16,7 @@ pub(super) mod mailbox;
 pub(super) mod new_connections;
 pub(super) mod outbox;
 pub(super) mod own_queues;
+pub(super) mod permissions;
 pub(super) mod refusals;
 pub(super) mod repeated_errors;
 pub(super) mod rewrite;
@@ -175,6 +176,7 @@ pub(crate) struct Shard {
     pub(super) counters: Arc<Counters>,
     /// The current rules. [`Shard::review`] replaces them after a reload.
     pub(super) rules: Arc<Rules>,
+    pub(super) permissions: permissions::Permissions,
     pub(super) sessions: Sessions,
     /// Sessions that have recently moved here from other nodes, to filter duplicates.
     pub(super) arrivals: HashMap<SessionHandle, Arrival>,
@@ -222,6 +224,7 @@ impl Shard {
             sessions: Sessions::default(),
             arrivals: HashMap::default(),
             offline: Offline::new(shared.offline.clone()),
+            permissions: permissions::Permissions::default(),
             claims: Claims::default(),
             intake: Intake::new(shared.settings.max_partial_bytes / workers),
             backlog: Backlog::default(),

@@ -6,7 +6,7 @@ use std::fmt::Display;
 use tokio::time::Instant;
 
 use super::Shard;
-use crate::access::{Action, Remedy};
+use crate::access::{Action, Known, Remedy};
 use crate::alarms::{Description, Repeated, named};
 use crate::listener::Connected;
 use crate::worker::sessions::table::SessionHandle;
@@ -88,7 +88,7 @@ impl Shard {
         self.shared.repeats.note(Repeated::Takeover, short(id), Instant::now(), told);
     }
 
-    pub(crate) fn report_denied(&self, slot: u32, action: Action<'_>) {
+    pub(crate) fn report_denied(&self, slot: u32, action: Action<'_>, qos: mqtt::Qos, retain: bool) {
         let Some(entry) = self.sessions.at(slot) else { return };
         let id = entry.session.client_id();
         let told = || {
@@ -97,7 +97,8 @@ impl Shard {
                 Action::Subscribe(filter) | Action::Receive(filter) => ("subscribe", filter),
             };
             let user = entry.username().map_or_else(String::new, |user| format!(" (user `{}`)", short(user)));
-            let Remedy { what, next } = self.rules.remedy(id, &entry.identity, action);
+            let known = entry.decisions().map_or_else(Known::default, Known::any);
+            let Remedy { what, next } = self.rules.remedy_for(&entry.check(action, qos, retain), known);
             let statement = format!(
                 "client `{}`{user} repeatedly tries to {verb} to `{}` without permission",
                 short(id),

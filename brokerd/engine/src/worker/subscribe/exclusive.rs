@@ -9,7 +9,6 @@ use mqtt::{PacketId, ReasonCode};
 use platform::hash::HashSet;
 use tokio::time::Instant;
 
-use crate::access::Action;
 use crate::metrics::Metric;
 use crate::registry::{Claim, Epoch, Holder, Service, exclusive_key};
 use crate::worker::sessions::table::SessionHandle;
@@ -28,6 +27,7 @@ pub(crate) struct Claiming {
     epoch: Epoch,
     packet_id: Option<PacketId>,
     requested: Vec<Requested>,
+    allowed: HashSet<u32>,
     keys: HashSet<Arc<str>>,
 }
 
@@ -39,12 +39,17 @@ impl Shard {
             return;
         };
         let (epoch, session) = (entry.epoch, entry.handle(slot));
+        // The cache may lose the answers while the subscriptions wait for a claim or for their turn.
+        let granted = requested.iter().filter_map(|one| one.outcome.as_ref().ok());
+        let allowed =
+            granted.filter(|it| self.rules.has_authorizers() && self.may_subscribe(slot, it.plain(), it.options.qos));
+        let allowed = allowed.map(|granted| granted.serial).collect();
         let keys = self.reserve(slot, &mut requested);
         if keys.is_empty() {
-            return self.make_live(slot, epoch, packet_id, requested);
+            return self.make_live(slot, epoch, packet_id, requested, allowed);
         }
         let client_id = self.sessions.client_id(slot);
-        let claiming = Claiming { session, epoch, packet_id, requested, keys };
+        let claiming = Claiming { session, epoch, packet_id, requested, allowed, keys };
         let (shared, worker) = (self.shared.clone(), self.worker);
         self.runtime.spawn(crate::boxed(async move {
             let (until, mut outcomes) = (Instant::now() + TIMEOUT, Vec::new());
@@ -114,13 +119,11 @@ impl Shard {
         if !self.shared.settings.session.capabilities.exclusive {
             return keys;
         }
-        let Some(entry) = self.sessions.at_mut(slot) else { return keys };
-        let client_id = entry.session.client_id().clone();
+        let client_id = self.sessions.client_id(slot);
         for one in requested {
-            let Some(filter) = one.outcome.as_ref().ok().and_then(Granted::exclusive) else { continue };
-            if !self.rules.authorize(&client_id, &entry.identity, Action::Subscribe(filter)) {
-                continue;
-            }
+            let Ok(granted) = &one.outcome else { continue };
+            let filter = granted.exclusive().filter(|filter| self.may_subscribe(slot, filter, granted.options.qos));
+            let (Some(filter), Some(entry)) = (filter, self.sessions.at_mut(slot)) else { continue };
             let key = exclusive_key(filter);
             match self.shared.exclusives.reserve(&key, &client_id) {
                 Reserved::Held => {}
@@ -137,7 +140,7 @@ impl Shard {
 
     fn claimed(&mut self, claiming: Claiming, outcomes: &[Option<Epoch>]) {
         self.begin_turn();
-        let Claiming { session, epoch, packet_id, mut requested, keys } = claiming;
+        let Claiming { session, epoch, packet_id, mut requested, allowed, keys } = claiming;
         let mut refused = HashSet::default();
         for (key, granted) in keys.into_iter().zip(outcomes) {
             if !self.shared.exclusives.settle(&key, *granted) {
@@ -157,7 +160,7 @@ impl Shard {
                 refuse(one, |filter| entry.session.forget_subscription(filter));
             }
         }
-        self.make_live(session.slot, epoch, packet_id, requested);
+        self.make_live(session.slot, epoch, packet_id, requested, allowed);
     }
 
     /// Releases an exclusive filter, so that another client can subscribe to it.

@@ -3,6 +3,7 @@
 pub(super) mod automatic;
 pub(super) mod exclusive;
 pub(super) mod index;
+pub(super) mod permissions;
 pub(super) mod revoke;
 
 use std::sync::Arc;
@@ -11,6 +12,8 @@ use mqtt::packet::SubscriptionOptions;
 use mqtt::session::{Granted, Long, Requested};
 use mqtt::topic::{abbreviate_queue, is_shared, parse_exclusive};
 use mqtt::{PacketId, ReasonCode, RetainHandling};
+
+use platform::hash::HashSet;
 
 use super::shard::{Entry, Shard};
 use crate::access::Action;
@@ -35,6 +38,7 @@ impl Shard {
         epoch: Epoch,
         packet_id: Option<PacketId>,
         requested: Vec<Requested>,
+        allowed: HashSet<u32>,
     ) {
         let Some(entry) = self.sessions.at(slot) else { return };
         let answer = Answer {
@@ -43,6 +47,7 @@ impl Shard {
             codes: Vec::with_capacity(requested.len()),
             replays: Vec::new(),
             filters: Vec::new(),
+            allowed,
         };
         let most = self.indexing.begin(requested.len());
         let session = entry.handle(slot);
@@ -55,8 +60,14 @@ impl Shard {
         self.counters.inc(Metric::SubscribeReceived);
         let Some(entry) = self.sessions.at(slot) else { return };
         let packet_id = Some(long.packet_id);
-        let answer =
-            Answer { packet_id, epoch: entry.epoch, codes: Vec::new(), replays: Vec::new(), filters: Vec::new() };
+        let answer = Answer {
+            packet_id,
+            epoch: entry.epoch,
+            codes: Vec::new(),
+            replays: Vec::new(),
+            filters: Vec::new(),
+            allowed: HashSet::default(),
+        };
         let (session, requested) = (entry.handle(slot), Vec::new().into_iter());
         let most = self.indexing.begin(AT_ONCE);
         self.make_some_live(Making { session, requested, long: Some(long), answer, version: 0 }, most);
@@ -115,8 +126,10 @@ impl Shard {
         // An UNSUBSCRIBE or another SUBSCRIBE may have removed it meanwhile.
         let present = self.sessions.at(slot).and_then(|entry| entry.session.subscription(asked.serial));
         let granted = present.cloned().ok_or(ReasonCode::UnspecifiedError)?;
-        let refusal = if !self.may(slot, Action::Subscribe(granted.plain())) {
-            self.report_denied(slot, Action::Subscribe(abbreviate_queue(granted.plain())));
+        let is_allowed =
+            answer.allowed.contains(&asked.serial) || self.may_subscribe(slot, granted.plain(), granted.options.qos);
+        let refusal = if !self.count_decision(is_allowed) {
+            self.report_denied(slot, Action::Subscribe(abbreviate_queue(granted.plain())), granted.options.qos, false);
             Some((ReasonCode::NotAuthorized, Metric::SubscribeAuthError))
         } else if one.is_new && self.shared.overload.sheds(Step::Publishers) {
             Some((ReasonCode::QuotaExceeded, Metric::SubscriptionsShed))

@@ -3,27 +3,39 @@
 use mqtt::session::Granted;
 use mqtt::topic;
 
-use crate::access::Action;
+use crate::access::{Action, Check, Known, Verdict};
 use crate::metrics::Metric;
 use crate::worker::shard::Shard;
 
 impl Shard {
     /// Ends forbidden subscriptions of a session, and drops forbidden messages from its queue. Returns the number of
-    /// each.
+    /// each. External sources answer later, and may end more.
     pub(crate) fn revoke(&mut self, slot: u32) -> (u64, u64) {
+        let revoked = self.revoke_known(slot);
+        self.review_subscriptions(slot);
+        revoked
+    }
+
+    pub(super) fn revoke_known(&mut self, slot: u32) -> (u64, u64) {
         let Some(entry) = self.sessions.at_mut(slot).filter(|_| self.rules.restricts_subscribers()) else {
             return (0, 0);
         };
         let (client_id, identity) = (&entry.session.client_id().clone(), &entry.identity);
-        let is_forbidden =
-            |granted: &&Granted| !self.rules.authorize(client_id, identity, Action::Subscribe(granted.plain()));
+        let known = Known::at(entry.conn.as_ref().and_then(|it| Some(&it.access.as_ref()?.decisions)), self.turn.now);
+        let verdict = |filter: &str, qos: u8| {
+            self.rules.check_again(&Check { qos, ..Check::new(client_id, identity, Action::Subscribe(filter)) }, known)
+        };
+        let is_forbidden = |granted: &Granted| verdict(granted.plain(), granted.options.qos as u8) == Verdict::Deny;
         let (forbidden, allowed): (Vec<Granted>, Vec<Granted>) =
-            entry.session.subscriptions().cloned().partition(|granted| is_forbidden(&granted));
+            entry.session.subscriptions().cloned().partition(is_forbidden);
         // A message is allowed if an allowed subscription matches it, even if the client could not subscribe to that
-        // exact topic.
-        let is_of_allowed = |name: &str| allowed.iter().any(|granted| brings(granted, name));
-        let may_not_have =
-            |topic: &str| !self.rules.authorize(client_id, identity, Action::Subscribe(topic)) && !is_of_allowed(topic);
+        // exact topic. Sources are not asked about each message: one that came by a forbidden subscription goes with it.
+        let is_of = |all: &[Granted], name: &str| all.iter().any(|granted| brings(granted, name));
+        let may_not_have = |topic: &str| match verdict(topic, 0) {
+            Verdict::Allow => false,
+            Verdict::Deny => !is_of(&allowed, topic),
+            Verdict::Failed | Verdict::Unknown => is_of(&forbidden, topic) && !is_of(&allowed, topic),
+        };
         // This includes messages from subscriptions that ended earlier.
         let dropped = entry.session.drop_forbidden(may_not_have, &mut self.out) as u64;
         entry.history.lost(dropped);

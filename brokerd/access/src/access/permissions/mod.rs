@@ -1,0 +1,182 @@
+//! External sources of permissions. A check never waits for one: it reads the answers that the connection has
+//! [cached](Decisions). If one is missing, the caller [asks](Rules::ask) and repeats the check.
+
+mod answer;
+mod cache;
+mod listed;
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use mqtt::Time;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, timeout_at};
+
+pub(super) use self::answer::Answer;
+pub use self::cache::{Answers, Decisions, Known, Question};
+use self::cache::{Key, Reply};
+use super::authorize::Check;
+use super::backend::{Backend, Failure, Topic, Values};
+use super::file::AccessError;
+use super::{Action, Credentials, Rules};
+use crate::config::{Authorizer, Authz, NoMatch};
+
+/// The most concurrent requests for one packet, so that a long SUBSCRIBE leaves connections to other clients.
+const MAX_CONCURRENT: usize = 8;
+/// The time for all questions of one call.
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+pub(super) struct Permissions {
+    pub(super) config: Authz,
+    pub(super) order: Box<[Source]>,
+    pub(super) has_backends: bool,
+    /// Whether a client can be denied something although there is no ACL file and no user database.
+    pub(super) restricts: bool,
+}
+
+pub(super) enum Source {
+    File,
+    Identities,
+    External(External),
+}
+
+#[derive(Clone)]
+pub(super) struct External {
+    pub(super) backend: Arc<Backend>,
+    /// What the request contains. The answer is cached for everything else.
+    has_topic: bool,
+    has_action: bool,
+    has_qos: bool,
+    has_retain: bool,
+}
+
+impl Default for Permissions {
+    fn default() -> Self {
+        let order = [Source::File, Source::Identities].into();
+        Self { config: Authz::default(), order, has_backends: false, restricts: false }
+    }
+}
+
+impl std::fmt::Debug for Permissions {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Permissions").field("has_backends", &self.has_backends).finish_non_exhaustive()
+    }
+}
+
+impl Permissions {
+    /// Reads the files of `config`. An unchanged backend keeps its connections, and its answers stay valid.
+    pub(super) fn read(&self, config: &Authz) -> Result<Self, AccessError> {
+        let mut order = Vec::new();
+        for source in config.order() {
+            order.push(match source {
+                Authorizer::File => Source::File,
+                Authorizer::Identities => Source::Identities,
+                Authorizer::Backend(kind) => {
+                    let Some(settings) = config.backends.iter().find(|it| it.kind == kind) else { continue };
+                    Source::External(External {
+                        backend: Backend::load(settings, self.backends().find(|it| it.settings.kind == kind))?,
+                        has_topic: settings.uses("topic"),
+                        has_action: settings.uses("action") || settings.uses("access"),
+                        has_qos: settings.uses("qos"),
+                        has_retain: settings.uses("retain"),
+                    })
+                }
+            });
+        }
+        let has_backends = !config.backends.is_empty();
+        let restricts = has_backends || matches!(config.no_match, NoMatch::Deny | NoMatch::DenyExternal);
+        Ok(Self { config: config.clone(), order: order.into(), has_backends, restricts })
+    }
+
+    pub(super) fn backends(&self) -> impl Iterator<Item = &Arc<Backend>> {
+        self.order.iter().filter_map(|source| if let Source::External(it) = source { Some(&it.backend) } else { None })
+    }
+}
+
+impl External {
+    fn key<'a>(&self, topic: Topic<'a>) -> Key<'a> {
+        let bits = u8::from(self.has_action && topic.is_publish)
+            | u8::from(self.has_retain && topic.retain) << 1
+            | if self.has_qos { topic.qos << 2 } else { 0 };
+        Key::new(self.backend.settings.kind, bits, if self.has_topic { topic.name } else { "" })
+    }
+}
+
+impl<'a> Check<'a> {
+    /// What an external source is asked about; `None` if it has no say.
+    pub(super) fn topic(&self, action: Action<'a>) -> Option<Topic<'a>> {
+        let (name, is_publish) = match action {
+            Action::Publish(topic) => (topic, true),
+            Action::Subscribe(filter) => (mqtt::topic::parse_share_or_queue(filter).map_or(filter, |it| it.1), false),
+            Action::Receive(_) => return None,
+        };
+        Some(Topic { name, is_publish, qos: self.qos, retain: self.retain })
+    }
+}
+
+impl Rules {
+    /// Whether a check can have to wait for an external source.
+    #[must_use]
+    pub const fn has_authorizers(&self) -> bool {
+        self.permissions.has_backends
+    }
+
+    /// Asks the sources. `client` has the verified user name, and no password.
+    pub async fn ask(&self, client: Arc<Credentials>, questions: Vec<Question>) -> Answers {
+        let deadline = Instant::now() + TIMEOUT;
+        let (mut waiting, mut running, mut replies) = (questions.into_iter(), JoinSet::new(), Vec::new());
+        let mut failure: Option<Failure> = None;
+        loop {
+            while running.len() < MAX_CONCURRENT
+                && let Some(question) = waiting.next()
+            {
+                // The other filters of a SUBSCRIBE do not wait for a source that has just failed.
+                if let Some(failure) = &failure {
+                    replies.push(Reply { question, answer: Err(failure.clone()) });
+                    continue;
+                }
+                let client = client.clone();
+                running.spawn(crate::boxed(async move {
+                    let answer = timeout_at(deadline, ask(&question, &client)).await.unwrap_or(Err(Failure::Busy));
+                    question.source.backend.note(answer.as_ref().err());
+                    Reply { question, answer }
+                }));
+            }
+            let Some(reply) = running.join_next().await else { break };
+            let Ok(reply) = reply else { continue }; // a panic there is already in the log
+            failure = failure.or_else(|| reply.answer.as_ref().err().cloned());
+            replies.push(reply);
+        }
+        Answers(replies)
+    }
+
+    /// Collects all answers for one check, without the cache of a connection. They stay valid in the result.
+    pub async fn ask_about(&self, check: &Check<'_>, client: Credentials) -> Decisions {
+        let (client, mut decisions) = (Arc::new(client), Decisions::default());
+        for _ in self.permissions.backends() {
+            let Some(question) = self.question(check, Known::any(&decisions)) else { break };
+            let answers = self.ask(client.clone(), vec![question]).await;
+            self.learn(&mut decisions, answers, Time::default());
+        }
+        decisions
+    }
+
+    pub fn learn(&self, decisions: &mut Decisions, answers: Answers, now: Time) {
+        decisions.learn(answers, &self.permissions.config, now);
+    }
+
+    /// Limits the cache to `authz.cache_size`.
+    pub fn trim(&self, decisions: &mut Decisions) {
+        decisions.trim(self.permissions.config.cache_size);
+    }
+}
+
+async fn ask(question: &Question, client: &Credentials) -> Result<Answer, Failure> {
+    let (backend, values) = (&question.source.backend, Values { client, topic: Some(question.topic()) });
+    let Some(request) = backend.request(&values) else { return Ok(Answer::Unsendable) };
+    let reply = backend.ask(request).await?;
+    let unclear = |why| Failure::Down(format!("{why} (client `{}`)", crate::http_client::shown(&client.client_id)));
+    answer::read(&reply, backend.settings.kind, &values).map_err(unclear)
+}

@@ -1,0 +1,27 @@
+//! What a connection keeps for re-authentication and for external sources of permissions. Most connections have none of it.
+
+use mqtt::Version;
+
+use crate::access::{Connection, Conversation, Decisions};
+use crate::listener::Connected;
+use crate::transport::Transport;
+
+#[derive(Default)]
+pub(crate) struct AccessState {
+    /// The mechanism's state during re-authentication, while it is the mechanism's turn.
+    pub(crate) conversation: Option<Box<dyn Conversation>>,
+    pub(crate) decisions: Decisions,
+    /// Tells this connection from later ones of its session, when answers arrive.
+    pub(crate) id: Option<u64>,
+    /// Whether sources are being asked about its existing subscriptions.
+    pub(crate) is_in_review: bool,
+}
+
+pub(crate) fn describe(connected: &Connected, transport: &Transport, version: Version) -> Box<Connection> {
+    Box::new(Connection {
+        listener: connected.listener(),
+        port: connected.peer().port(),
+        certificate: transport.certificate(),
+        is_mqtt_31: version == Version::V31,
+    })
+}

@@ -1,0 +1,253 @@
+//! An HTTP service decides about each topic, and may be slow or away.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU16, Ordering::Relaxed};
+
+use serde_json::json;
+use tests::cluster::metric;
+use tests::packet::{self, Will, property_two};
+use tests::service::{Request, Service};
+use tests::users::Files;
+use tests::wait::soon;
+use tokio::sync::mpsc::Receiver;
+
+use super::*;
+
+fn source(service: &Service, keys: &str) -> String {
+    format!("[authz.http]\nurl = '{}'\ntimeout = '1m'\n{keys}\n", service.url())
+}
+
+/// The last level of a topic is the answer.
+async fn by_topic() -> Service {
+    Service::handling(|request: Request| {
+        let asked: Value = serde_json::from_str(&request.body).unwrap();
+        match asked["topic"].as_str().unwrap().split_once('/') {
+            Some((first, _)) if first.starts_with('$') => request.answer(500, ""),
+            _ => request.result(asked["topic"].as_str().unwrap().rsplit('/').next().unwrap()),
+        }
+    })
+    .await
+}
+
+async fn by_status() -> (Service, Arc<AtomicU16>) {
+    let status = Arc::new(AtomicU16::new(204));
+    let said = status.clone();
+    (Service::start(move |_| (said.load(Relaxed), String::new())).await, status)
+}
+
+async fn next(requests: &mut Receiver<Request>) -> Request {
+    soon("a request", requests.recv()).await.unwrap()
+}
+
+async fn wait_for_metric(node: &Node, name: &str, wanted: u64) {
+    eventually(SOON, name, async || {
+        let value = metric(node, name).await;
+        if value == wanted { Ok(()) } else { Err(value.to_string()) }
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn packets_wait_in_order_while_other_clients_go_on() {
+    let (service, mut requests) = Service::holding().await;
+    let files = Files::new(&[], "allow all all free\nallow all subscribe #\n");
+    let it =
+        Configured::start(&format!("auth.acl_file = '{}'\n{}", files.rules().display(), source(&service, ""))).await;
+    let (mut reader, mut device) = (it.client("reader").await, it.client("device").await);
+    reader.subscribe("#", 0).await;
+    let publication = |topic| PublishOut::new(topic, b"", 0, 0).encode(Version::V5);
+    device.send(&[["a", "free", "b", "a"].map(publication).concat(), packet::frame(0xE0, &[])].concat()).await;
+    drop(device);
+    let request = next(&mut requests).await;
+    let wanted = json!({ "clientid": "device", "peerhost": "127.0.0.1", "action": "publish", "topic": "a", "qos": 0, "retain": false });
+    assert_eq!(serde_json::from_str::<Value>(&request.body).unwrap(), wanted);
+    it.client("other").await.publish("free", b"other", 1).await;
+    assert_eq!(reader.receive().await.payload, b"other");
+    request.result("allow");
+    next(&mut requests).await.result("deny");
+    for topic in ["a", "free", "a"] {
+        assert_eq!(reader.receive().await.topic, topic);
+    }
+}
+
+#[tokio::test]
+async fn equal_questions_are_asked_once_and_the_queue_is_bounded() {
+    let (service, mut requests) = Service::holding().await;
+    let it = Configured::start(&source(&service, "body = '\"${topic}\"'\nconnections = 1\nqueue = 0")).await;
+    let mut clients = Vec::new();
+    for id in ["a", "b", "c"] {
+        let mut client = it.client(id).await;
+        client.send(&PublishOut::new("same", b"", 1, 1).encode(Version::V5)).await;
+        clients.push(client);
+    }
+    let request = next(&mut requests).await;
+    wait_for_metric(&it.node, "authorization.cache_miss", 3).await;
+    assert_eq!(it.client("d").await.try_publish("other", b"").await, NOT_AUTHORIZED);
+    request.result("allow");
+    for client in &mut clients {
+        assert_eq!(client.expect().await, Packet::Puback(1, 0));
+    }
+    assert_eq!(metric(&it.node, "authorization.errors").await, 1);
+}
+
+#[tokio::test]
+async fn waiting_packet_has_no_effect_after_a_takeover() {
+    let (service, mut requests) = Service::holding().await;
+    let it = Configured::start(&source(&service, "")).await;
+    let (connect, message) = (Connect::v5("d").persistent(), PublishOut::new("a", b"", 2, 7).encode(Version::V5));
+    let mut first = Raw::connect(it.node.mqtt(), &connect).await;
+    first.send(&packet::subscribe(Version::V5, 1, &[("secret", 1)])).await;
+    let late = next(&mut requests).await;
+    let mut second = Raw::connect(it.node.mqtt(), &connect).await;
+    late.result("allow");
+    second.send(&message).await;
+    next(&mut requests).await.result("allow");
+    assert_eq!(second.expect().await, Packet::Pubrec(7, 0));
+    assert_eq!(second.unsubscribe("secret").await, [0x11]);
+}
+
+#[tokio::test]
+async fn service_is_asked_about_the_real_topic() {
+    let service = by_topic().await;
+    let more = "[[rewrite]]\naction = 'all'\nsource = 'old/#'\nregex = '^old/.*$'\ndestination = 'new/deny'\n\
+                [[auto_subscribe]]\ntopic = 'auto/allow'\n[[auto_subscribe]]\ntopic = 'auto/deny'\n";
+    let keys = "mqtt.exclusive_subscription = true\nauthz.cache_size = 1\n";
+    let it = Configured::start(&format!("{keys}{more}{}", source(&service, ""))).await;
+    let mut client = it.client("c").await;
+    let filters = ["$share/g/a/allow", "$queue/a/deny", "$exclusive/b/allow", "old/allow", "a/ignore", "c/allow"];
+    client.send(&packet::subscribe(Version::V5, 9, &filters.map(|filter| (filter, 0)))).await;
+    assert_eq!(client.expect().await, Packet::Suback(9, vec![0, 0x87, 0, 0x87, 0x87, 0]));
+    assert_eq!([client.unsubscribe("auto/allow").await, client.unsubscribe("auto/deny").await], [[0], [0x11]]);
+    for (topic, wanted) in [("$delayed/99/p/allow", 0), ("$delayed/99/p/deny", 0x87), ("old/allow", 0x87)] {
+        assert_eq!(client.try_publish(topic, b"").await, wanted, "{topic}");
+    }
+    for (topic, wanted) in [("p/allow", 0), ("", 0), ("p/deny", 0x87), ("", 0x87)] {
+        let aliased = PublishOut { properties: property_two(0x23, 1), ..PublishOut::new(topic, b"", 1, 1) };
+        client.send(&aliased.encode(Version::V5)).await;
+        assert_eq!(client.expect().await, Packet::Puback(1, wanted), "{topic}");
+    }
+    for (topic, wanted) in [("w/allow", 0), ("w/deny", 0x87), ("w/nonsense", 0x88)] {
+        let connect = Connect::v5("w").will(Will::new(topic, ""));
+        assert_eq!(Raw::try_connect(it.node.mqtt(), &connect).await.1.code, wanted, "{topic}");
+    }
+    let subscribe = async |filter| it.node.ctl().run(&["subscriptions", "add", "c", filter, "0"]).await.code;
+    assert_eq!((subscribe("o/allow").await, subscribe("o/deny").await == 0), (0, false));
+}
+
+#[tokio::test]
+async fn sources_decide_in_their_order() {
+    let (service, files) = (by_topic().await, Files::new(&[], "allow all all file/#\n"));
+    let text = |keys: &str| format!("auth.acl_file = '{}'\n{keys}\n{}", files.rules().display(), source(&service, ""));
+    let it = Configured::start(&text("")).await;
+    let mut client = it.client("c").await;
+    for (keys, wanted) in [
+        ("", [0, 0, 0, 0x87]),
+        ("authz.sources = ['http']", [0x87, 0, 0x87, 0x87]),
+        ("authz.sources = ['http']\nauthz.no_match = 'allow'", [0x87, 0, 0x87, 0]),
+    ] {
+        it.reload(&text(keys)).await;
+        for (topic, wanted) in ["file/deny", "file/ignore", "file/nonsense", "other/ignore"].into_iter().zip(wanted) {
+            assert_eq!(client.try_publish(topic, b"").await, wanted, "{keys}: {topic}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn cleared_cache_ends_subscriptions_on_all_nodes() {
+    let (service, status) = by_status().await;
+    let [first, second] = Configured::pair(&format!("authz.cache_for = '1h'\n{}", source(&service, ""))).await;
+    let mut client = second.client("c").await;
+    assert_eq!([client.subscribe("a/#", 1).await, client.try_publish("b", b"").await], [1, 0]);
+    status.store(403, Relaxed);
+    assert_eq!(client.try_publish("b", b"").await, 0);
+    first.node.ctl().run(&["authz", "cache-clean", "all", "--timeout", "30s"]).await.ok();
+    assert_eq!(client.try_publish("b", b"").await, NOT_AUTHORIZED);
+    wait_for_metric(&second.node, "authorization.subscriptions_revoked", 1).await;
+}
+
+#[tokio::test]
+async fn outage_denies_but_loses_neither_subscriptions_nor_acknowledged_messages() {
+    let (service, status) = by_status().await;
+    let text = |on_down| format!("authz.cache_for = '0s'\nauthz.on_down = '{on_down}'\n{}", source(&service, ""));
+    let it = Configured::start(&text("cached")).await;
+    let (mut reader, mut device) = (it.client("reader").await, it.client("device").await);
+    assert_eq!([reader.subscribe("a", 0).await, device.try_publish("a", b"1").await], [0, 0]);
+    status.store(503, Relaxed);
+    it.reload(&text("cached")).await;
+    assert_eq!([device.try_publish("a", b"2").await, device.try_publish("new", b"").await], [0, NOT_AUTHORIZED]);
+    assert_eq!([reader.receive().await.payload, reader.receive().await.payload], [b"1", b"2"]);
+    it.wait_for_alarm("`authz.http.url`: it answered 503", true).await;
+
+    let mut old = Raw::connect(it.node.mqtt(), &Connect::v311("old")).await;
+    old.send(&PublishOut::new("a", b"", 1, 1).encode(Version::V311)).await;
+    assert_eq!(old.next_or_end().await, None, "an acknowledgement would lose the message");
+    it.node.ctl().run(&["authz", "cache-clean"]).await.ok();
+    assert_eq!(device.try_publish("a", b"").await, NOT_AUTHORIZED);
+
+    status.store(204, Relaxed);
+    it.client("later").await.publish("a", b"3", 1).await;
+    assert_eq!(reader.receive().await.payload, b"3");
+}
+
+#[tokio::test]
+async fn failure_for_one_client_does_not_keep_old_answers_of_others() {
+    let (service, mut requests) = Service::holding().await;
+    let keys = "authz.cache_for = '0s'\nauthz.on_down = 'cached'\nauthz.trust_username = true\n";
+    let it = Configured::start(&(keys.to_owned() + &source(&service, "connections = 1"))).await;
+    let mut device = Raw::connect(it.node.mqtt(), &Connect::v5("d").login("claimed", "")).await;
+    let mut other = it.client("other").await;
+    let allow = async {
+        let request = next(&mut requests).await;
+        assert!(request.body.contains(r#""username":"claimed""#), "{}", request.body);
+        request.result("allow");
+    };
+    assert_eq!(tokio::join!(device.try_publish("a", b""), allow).0, 0);
+    // The node repeats a request once if a reused connection ends.
+    let hang_up = async {
+        loop {
+            drop(next(&mut requests).await);
+        }
+    };
+    tokio::select! {
+        code = other.try_publish("a", b"") => assert_eq!(code, NOT_AUTHORIZED),
+        () = hang_up => {}
+    }
+    assert_eq!(device.try_publish("a", b"").await, 0, "it does not wait for a source that seems to be down");
+    next(&mut requests).await.result("deny");
+    tokio::spawn(async move {
+        while let Some(request) = requests.recv().await {
+            request.result("deny");
+        }
+    });
+    eventually(SOON, "the new answer", async || {
+        if device.try_publish("a", b"").await == NOT_AUTHORIZED { Ok(()) } else { Err("allowed".to_owned()) }
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn silent_service_denies_after_its_timeout() {
+    let (service, _requests) = Service::holding().await;
+    let it = Configured::start(&source(&service, "").replace("'1m'", "'100ms'")).await;
+    assert_eq!(it.client("c").await.subscribe("a", 0).await, NOT_AUTHORIZED);
+    it.wait_for_alarm("no answer within 100ms", true).await;
+}
+
+#[tokio::test]
+async fn cleared_cache_reaches_open_questions_and_outlasts_an_outage() {
+    let (service, mut requests) = Service::holding().await;
+    let files = Files::new(&[], "deny all all other\n");
+    let it =
+        Configured::start(&format!("auth.acl_file = '{}'\n{}", files.rules().display(), source(&service, ""))).await;
+    let mut client = it.client("c").await;
+    client.send(&packet::subscribe(Version::V5, 1, &[("a", 0)])).await;
+    let outdated = next(&mut requests).await;
+    it.node.ctl().run(&["authz", "cache-clean"]).await.ok();
+    outdated.result("allow");
+    next(&mut requests).await.answer(500, "");
+    next(&mut requests).await.result("allow");
+    files.write_rules("a mistake\n");
+    assert_eq!(it.node.ctl().run(&["authz", "cache-clean"]).await.code, 1);
+    next(&mut requests).await.result("deny");
+    wait_for_metric(&it.node, "authorization.subscriptions_revoked", 1).await;
+}
