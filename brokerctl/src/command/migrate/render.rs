@@ -5,7 +5,7 @@ use std::path::Path;
 
 use super::listener::Listener;
 use super::plan::Plan;
-use super::toml_text::{commented_out, path, toml_string};
+use super::toml_text::{commented_out, path, toml_list, toml_string};
 use crate::failure::Failure;
 
 /// The names of the files beside `brokerd.toml`.
@@ -50,6 +50,9 @@ impl Written<'_> {
         }
         if plan.security.import.is_some() || plan.global.has_bans() {
             auth += "identities = true\n";
+        }
+        if !plan.security.sources.is_empty() {
+            auth += &format!("sources = {}\n", toml_list(&plan.security.sources));
         }
         if !auth.is_empty() {
             text += &format!("\n[auth]\n{auth}");

@@ -1,4 +1,4 @@
-//! A `[bridges.NAME]` or `[rules.NAME]` section, with the files for its secrets.
+//! A section such as `[bridges.NAME]` or `[auth.http]`, with the files for its secrets.
 
 use std::path::{Path, PathBuf};
 
@@ -17,8 +17,8 @@ pub(super) enum Setting {
 }
 
 pub(super) struct Section {
-    /// `bridge` or `rule`
-    noun: &'static str,
+    /// `auth`, `authz`, `bridges` or `rules`
+    table: &'static str,
     pub(super) name: String,
     pub(super) keys: Vec<(&'static str, Setting)>,
     /// Why the section is commented out.
@@ -26,8 +26,8 @@ pub(super) struct Section {
 }
 
 impl Section {
-    pub(super) const fn new(noun: &'static str, name: String) -> Self {
-        Self { noun, name, keys: Vec::new(), disabled: Vec::new() }
+    pub(super) const fn new(table: &'static str, name: String) -> Self {
+        Self { table, name, keys: Vec::new(), disabled: Vec::new() }
     }
 
     pub(super) fn set(&mut self, key: &'static str, toml: impl ToString) {
@@ -38,8 +38,12 @@ impl Section {
         self.set(key, toml_text(text));
     }
 
+    fn noun(&self) -> &str {
+        self.table.trim_end_matches('s')
+    }
+
     fn file_name(&self, extension: &str) -> String {
-        format!("{}-{}.{extension}", self.noun, self.name)
+        format!("{}-{}.{extension}", self.noun(), self.name)
     }
 
     /// The names and the texts of the files.
@@ -52,7 +56,7 @@ impl Section {
 
     /// The section for `brokerd.toml` in `dir`.
     pub(super) fn text(&self, dir: &Path) -> Result<String, Failure> {
-        let mut text = format!("[{}s.{}]\n", self.noun, self.name);
+        let mut text = format!("[{}.{}]\n", self.table, self.name);
         for (key, setting) in &self.keys {
             let value = match setting {
                 Setting::Toml(toml) => toml.clone(),
@@ -64,6 +68,6 @@ impl Section {
         if self.disabled.is_empty() {
             return Ok(format!("\n{text}"));
         }
-        Ok(commented_out(&format!("This {} is disabled", self.noun), &self.disabled, &text))
+        Ok(commented_out(&format!("This {} is disabled", self.noun()), &self.disabled, &text))
     }
 }

@@ -14,6 +14,8 @@ pub(super) struct Security {
     pub(super) rules: Option<Named>,
     /// Users that must be imported into brokerd's table: those of the dynamic security plugin, or EMQX's database.
     pub(super) import: Option<Import>,
+    /// `auth.sources`, if EMQX asks services or databases.
+    pub(super) sources: Vec<&'static str>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,5 +1,6 @@
 //! `brokerctl migrate`: brokerd starts with the result, and clients have the permissions that they had.
 
+mod backends;
 mod bridges;
 mod differences;
 mod emqx;

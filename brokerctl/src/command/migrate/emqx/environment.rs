@@ -31,12 +31,16 @@ impl Environment {
     /// Reads `NAME=VALUE` as shells, Docker and systemd write it, and `NAME: VALUE` as Compose and Helm do.
     /// Returns the number of variables. `gaps` gets the conflicts with earlier files.
     pub(super) fn add(&mut self, text: &str, file: &Path, gaps: &mut Vec<Remark>) -> Result<usize, Remark> {
-        let mut seen = BTreeMap::new();
+        let (mut seen, is_compose) = (BTreeMap::new(), text.lines().any(|line| line.starts_with("services:")));
         for (line, text) in files::lines(text).filter(|(_, text)| text.contains(PREFIX)) {
             let place = Place { file: file.display().to_string(), line };
             let Some((name, value)) = assignment(text) else {
                 return Err(Remark::at(&place, "expected `EMQX_NAME=VALUE` or `EMQX_NAME: VALUE`, on one line"));
             };
+            // Compose needs `$${username}` to pass a placeholder on to EMQX.
+            let is_escaped =
+                is_compose && ["EMQX_AUTHENTICATION", "EMQX_AUTHORIZATION"].iter().any(|it| name.starts_with(it));
+            let value = if is_escaped { value.replace("$$", "$") } else { value };
             if seen.insert(name.clone(), value.clone()).is_some_and(|before| before != value) {
                 return Err(Remark::at(&place, "this variable has another value above: keep the lines of one node"));
             }

@@ -7,7 +7,7 @@ use super::super::listener::Listener;
 use super::super::report::Report;
 use super::super::security::Security;
 use super::super::toml_text::{toml_list, toml_string};
-use super::access::Authentication;
+use super::authentication::Authentication;
 use super::context::Context;
 use super::leftovers;
 use super::node::{Node, Value};
@@ -24,6 +24,7 @@ const RATES: [(&str, &str, u64); 3] = [
     ("bytes_rate", "bytes_rate", 1 << 40),
 ];
 
+const CRL_CHECK: &str = "ssl_options.enable_crl_check";
 const ONLY_IPV6: &str = "tcp_options.ipv6_v6only";
 
 pub(super) struct Reader<'a> {
@@ -120,19 +121,29 @@ impl Reader<'_> {
     }
 
     fn authenticate(&self, listener: &mut Listener, node: &Node, report: &mut Report) {
-        let Authentication { import, closed, .. } = self.authentication;
+        let Authentication { import, sources, backends, closed, .. } = self.authentication;
         let mode = node.choice("enable_authn", &["true", "false", "quick_deny_anonymous"]).unwrap_or("true");
-        let has_authenticator = import.is_some() || !closed.is_empty();
+        let has_authenticator = !sources.is_empty() || !closed.is_empty();
         let is_public = mode == "false" || mode == "true" && !has_authenticator && !self.context.is_hardened;
-        let import = import.clone().filter(|_| !is_public);
+        // With backends, `auth.sources` names the built-in user database.
+        let import = import.clone().filter(|_| !is_public && backends.is_empty());
         listener.security = Security { allow_anonymous: Some(is_public), import, ..Security::default() };
         let place = node.place_of("enable_authn");
-        if is_public && self.authentication.import.is_some() {
+        if is_public && !backends.is_empty() {
+            let why =
+                "`enable_authn`: EMQX accepts every client here. brokerd asks the authenticators, which may refuse it";
+            report.lose(place, why);
+        } else if is_public && !sources.is_empty() {
             let why = "`enable_authn`: EMQX accepts every user name here. brokerd checks the password of a client that \
                        sends one";
             report.lose(place, why);
         } else if !is_public && has_authenticator {
             listener.close_for(report, closed);
+            if mode == "quick_deny_anonymous" && !backends.is_empty() {
+                let why = "`enable_authn`: brokerd also asks a backend about clients without a user name. If the backend \
+                           refuses them, set `enable_authn = true`";
+                listener.close(report, place, why);
+            }
         } else if !is_public {
             let why = "EMQX refuses anonymous clients here, but has no authenticator. brokerd needs users for that";
             listener.close(report, place, why);
@@ -154,6 +165,11 @@ impl Reader<'_> {
         } else {
             node.choice("ssl_options.fail_if_no_peer_cert", &["false"]);
             node.ignore("ssl_options.depth");
+        }
+        if node.choice(CRL_CHECK, &["true"]).is_some() {
+            let why =
+                "brokerd does not download revocation lists. Save them in a file, and name it in the listener's `crl`";
+            listener.close(report, node.place_of(CRL_CHECK), &format!("`{CRL_CHECK}`: {why}"));
         }
         // brokerd cannot refuse TLS 1.2.
         if node.get("ssl_options.versions").and_then(Node::words).is_some_and(|all| all.contains(&"tlsv1.2")) {

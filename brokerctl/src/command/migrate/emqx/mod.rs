@@ -2,8 +2,11 @@
 //!
 //! Each translation consumes the settings that it understands. [`leftovers`] judges all others.
 
-mod access;
+mod authentication;
+mod authorization;
+mod backends;
 mod cluster;
+mod connection;
 mod context;
 mod deployment;
 mod environment;
@@ -18,12 +21,14 @@ mod node;
 mod rules;
 mod sources;
 mod term;
+mod tls;
 mod values;
 mod who;
 mod zones;
 
 use std::path::{Path, PathBuf};
 
+use self::authorization::Authorization;
 use self::context::{Context, Version};
 use self::node::Node;
 use self::sources::{Loaded, Sources};
@@ -115,16 +120,25 @@ impl Emqx {
         plan.report
             .note(&top, "bans are in EMQX's database and are not migrated: see \"Banned Clients\" in its dashboard");
         paths.report_guesses(&top, &mut plan.report);
-        Outcome { program: "emqx", main, files, plan, passwords: None, rules: Some(rules) }.write(&directory, session)
+        Outcome { program: "emqx", main, files, plan, passwords: None, rules }.write(&directory, session)
     }
 }
 
-/// Also returns the text of the ACL file, and the number of rules.
-fn translate(config: &Node, acl: Option<&Path>, context: &Context<'_>, mut report: Report) -> (Plan, (String, usize)) {
-    let authentication = access::authentication(config, context, &mut report);
-    let rules = access::rules(config, acl, authentication.has_user_names, context, &mut report);
-    let mut listeners = listeners::Reader { config, context, authentication: &authentication }.read(&mut report);
+/// Also returns the text of the ACL file, and the number of rules, if there is such a file.
+fn translate(
+    config: &Node,
+    acl: Option<&Path>,
+    context: &Context<'_>,
+    mut report: Report,
+) -> (Plan, Option<(String, usize)>) {
+    let authentication = authentication::read(config, context, &mut report);
     let mut common = Global::without_byte_limit();
+    let Authorization { rules, has_file, backends } =
+        authorization::read(config, acl, authentication.has_user_names, context, &mut common, &mut report);
+    let mut listeners = listeners::Reader { config, context, authentication: &authentication }.read(&mut report);
+    if !authentication.backends.is_empty() {
+        common.set("authz", "trust_login", true);
+    }
     let has_cluster = cluster::read(config, &mut common, &mut report);
     let integration::Integration { sections, closed } = integration::read(config, context.paths, &mut report);
     let global = zones::settle(config, &mut listeners, &common, authentication.import.is_some(), &mut report);
@@ -135,6 +149,11 @@ fn translate(config: &Node, acl: Option<&Path>, context: &Context<'_>, mut repor
         let why = "brokerd ignores X-Forwarded-For. Behind an HTTP proxy, rules for addresses see the proxy's address";
         report.note(&listener.place, why);
     }
-    let security = Security { import: authentication.import, ..Security::default() };
-    (Plan { listeners, bridges: Vec::new(), sections, global, security, has_cluster, report }, rules.file())
+    let sources = if authentication.backends.is_empty() { Vec::new() } else { authentication.sources };
+    let sections = authentication.backends.into_iter().chain(backends).chain(sections).collect();
+    let security = Security { import: authentication.import, sources, ..Security::default() };
+    (
+        Plan { listeners, bridges: Vec::new(), sections, global, security, has_cluster, report },
+        has_file.then(|| rules.file()),
+    )
 }

@@ -4,6 +4,7 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 
 use super::super::report::Place;
+use super::values::boolean;
 
 const BAD_INDEX: &str = "the list has no element with this number. The first element has the number 1";
 
@@ -112,6 +113,15 @@ impl Node {
             Value::Object(_) => Some(vec![self]),
             Value::Null | Value::Text(_) => None,
         }
+    }
+
+    /// The elements of a list that are enabled. `None` if it is not a list of objects with this key. An element without
+    /// it changes a list in a file that was not read.
+    pub(super) fn enabled_items(&self, key: &str) -> Option<Vec<&Self>> {
+        let items = self.items().filter(|items| items.iter().all(|item| item.get(key).is_some()))?;
+        let (off, on): (Vec<_>, Vec<_>) = items.into_iter().partition(|it| it.read("enable", boolean) == Some(false));
+        off.into_iter().for_each(Self::consume);
+        Some(on)
     }
 
     /// The texts of a list, or the parts of a text with commas.

@@ -31,12 +31,18 @@ pub(super) struct Rules {
     /// Whether a rule denies all publishing, and all subscribing, to everybody. Later rules for that action are left
     /// out: they would have no effect, until somebody deletes the denial.
     is_closed: [bool; 2],
+    /// Whether a rule allows or denies all publishing, and all subscribing, to everybody.
+    is_decided: [bool; 2],
+    /// The rules that deny a filter with a wildcard at its beginning. In brokerd, they miss most topics that begin with
+    /// `$`, so they rely on the denial at the end of the file.
+    pub(super) wide_denials: Vec<Place>,
 }
 
 impl Rules {
     pub(super) fn new(has_user_names: bool, is_hardened: bool) -> Self {
         let (facts, systems) = (Facts { has_user_names, is_hardened }, BTreeSet::from(["$SYS".to_owned()]));
-        Self { facts, terms: Vec::new(), systems, lines: Vec::new(), is_closed: [false; 2] }
+        let (terms, lines, is_closed, is_decided, wide_denials) = Default::default();
+        Self { facts, terms, systems, lines, is_closed, is_decided, wide_denials }
     }
 
     pub(super) fn add(&mut self, text: &str, file: &str) -> Result<(), Remark> {
@@ -50,16 +56,15 @@ impl Rules {
         Ok(())
     }
 
-    pub(super) fn finish(&mut self, mut rest: Rest, report: &mut Report) {
-        let mut is_decided = [false; 2];
+    /// Translates the rules that were added. After a rule that is not known, all others are left out.
+    pub(super) fn translate_all(&mut self, report: &mut Report) -> Result<(), Remark> {
         for (place, term) in std::mem::take(&mut self.terms) {
-            if self.is_closed == [true; 2] {
+            if self.denies_everything() {
                 break;
             }
             let Some(rule) = Rule::new(&term) else {
                 let why = "brokerd does not know this rule, so it denies everything from here on";
-                rest = Rest::Unreadable(Remark::at(&place, why));
-                break;
+                return Err(Remark::at(&place, why));
             };
             let start = self.lines.len();
             if !self.guard(&rule) {
@@ -67,47 +72,70 @@ impl Rules {
                            or `#`. brokerd cannot express this exactly, so it denies more";
                 report.lose(&place, why);
             }
-            self.settle(start, &mut is_decided);
+            self.settle(start);
             let start = self.lines.len();
             if !self.translate(&rule) {
                 let result = if rule.allows { "Parts of it were left out" } else { "It now denies more" };
                 report.lose(&place, format!("brokerd cannot express this rule exactly{}. {result}", self.hint(&term)));
             }
-            self.settle(start, &mut is_decided);
+            self.settle(start);
             if rule.allows && rule.has_leading_wildcard() && self.lines.len() > start {
                 report.note(&place, SYSTEM_TOPICS);
+            } else if rule.has_leading_wildcard() && self.lines.len() > start {
+                self.wide_denials.push(place);
             }
         }
+        self.lines.dedup();
+        Ok(())
+    }
+
+    pub(super) fn denies_everything(&self) -> bool {
+        self.is_closed == [true; 2]
+    }
+
+    /// Whether the rules leave no request to `no_match`.
+    fn decides_everything(&self) -> bool {
+        self.is_decided == [true; 2]
+    }
+
+    /// Adds the last line, which decides all other requests.
+    pub(super) fn finish(&mut self, rest: Rest, report: &mut Report) {
         let last = match (&rest, self.is_closed) {
             (Rest::Allowed(_), [false, false]) => "allow all all",
             (Rest::Allowed(_), [false, true]) => "allow all publish",
             (Rest::Allowed(_), [true, false]) => "allow all subscribe",
             _ => "deny all all",
         };
-        let is_decided = is_decided == [true; 2];
         match rest {
-            Rest::Unknown(place) if !is_decided => {
-                let why = "`authorization.no_match` is not set. Its default is `allow` in EMQX 5 and `deny` in EMQX 6, so \
-                           brokerd denies what no rule allows. For EMQX 5, repeat the command with --emqx-version 5";
-                report.lose(&place, why);
-            }
-            Rest::Allowed(place) if !is_decided => report.note(&place, SYSTEM_TOPICS),
-            Rest::Unreadable(remark) => report.lost.push(remark),
-            _ => {}
+            Rest::Allowed(place) if !self.decides_everything() => report.note(&place, SYSTEM_TOPICS),
+            rest => self.report_denial(rest, report),
         }
         self.lines.push(format!("{last} {}", self.with_systems("#")));
         self.lines.dedup();
     }
 
+    /// Reports why brokerd denies what no rule decides, if EMQX might allow it.
+    pub(super) fn report_denial(&self, rest: Rest, report: &mut Report) {
+        match rest {
+            Rest::Unknown(place) if !self.decides_everything() => {
+                let why = "`authorization.no_match` is not set. Its default is `allow` in EMQX 5 and `deny` in EMQX 6, so \
+                           brokerd denies what no rule allows. For EMQX 5, repeat the command with --emqx-version 5";
+                report.lose(&place, why);
+            }
+            Rest::Unreadable(remark) => report.lost.push(remark),
+            _ => {}
+        }
+    }
+
     /// Records the actions that the lines from `start` on decide for all clients and topics.
-    fn settle(&mut self, start: usize, is_decided: &mut [bool; 2]) {
+    fn settle(&mut self, start: usize) {
         for (at, actions) in [&["publish"][..], &["subscribe", "subscribe-within"]].into_iter().enumerate() {
             let is_for_all = |verdict: &str| {
                 let starts = actions.iter().map(|action| format!("{verdict} all {action} \"#\""));
                 starts.into_iter().any(|it| self.lines[start..].iter().any(|line| line.starts_with(&it)))
             };
             self.is_closed[at] |= is_for_all("deny");
-            is_decided[at] |= is_for_all("deny") || is_for_all("allow");
+            self.is_decided[at] |= is_for_all("deny") || is_for_all("allow");
         }
     }
 
@@ -309,7 +337,8 @@ mod tests {
     /// The lines without the last one, and the lines of the source that are reported.
     fn rules(text: &str, has_user_names: bool) -> (Vec<String>, Vec<usize>) {
         let (mut rules, mut report) = (Rules::new(has_user_names, false), Report::default());
-        let rest = rules.add(text, "acl.conf").map_or_else(Rest::Unreadable, |()| Rest::Denied);
+        let translated = rules.add(text, "acl.conf").and_then(|()| rules.translate_all(&mut report));
+        let rest = translated.map_or_else(Rest::Unreadable, |()| Rest::Denied);
         rules.finish(rest, &mut report);
         assert!(rules.lines.pop().is_some_and(|last| last.starts_with("deny all all \"#\" \"$SYS/#\"")));
         (

@@ -62,6 +62,11 @@ pub(super) fn duration(range: RangeInclusive<u64>) -> impl Fn(&str) -> Option<St
     }
 }
 
+/// Like [`duration`], but a duration outside the range becomes the nearest one inside.
+pub(super) fn clamped_duration(range: RangeInclusive<u64>) -> impl Fn(&str) -> Option<String> {
+    move |text| duration(range.clone())(&milliseconds(text)?.clamp(*range.start(), *range.end()).to_string())
+}
+
 /// A rate such as `1000/s` or `10MB/2m`, per second and rounded down. 0 means no limit.
 pub(super) fn rate(text: &str) -> Option<u64> {
     if text == "infinity" {

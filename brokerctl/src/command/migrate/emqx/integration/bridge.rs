@@ -1,8 +1,9 @@
 //! Makes a bridge of each action or source.
 
+use super::super::connection::Translated;
 use super::channel::{Channel, Role, family};
 use super::draft::{Draft, Translate};
-use super::origin::{Origin, Translated};
+use super::origin::Origin;
 use super::translator::{Target, Translator};
 use super::{http, influxdb, kafka, mqtt, postgres};
 use crate::command::migrate::bridges::MAX_BRIDGES;

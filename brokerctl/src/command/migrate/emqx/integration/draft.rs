@@ -5,17 +5,13 @@ use std::sync::Arc;
 use rules::{Definition, Shape, ShapeText, Sink, SinkKind};
 use serde_json::Value as Json;
 
+use super::super::connection::{Translated, one_line, password, text};
 use super::super::node::Node;
-use super::super::sources::resolve;
+use super::super::tls::{self, Options};
 use super::channel::Channel;
-use super::origin::Translated;
-use crate::command::migrate::bridges::address;
-use crate::command::migrate::lines::read_text;
 use crate::command::migrate::paths::Paths;
 use crate::command::migrate::report::Report;
 use crate::command::migrate::section::{Section, Setting};
-
-const MAX_CREDENTIAL: usize = 4000;
 
 /// Settings that only describe a connection, or tune its pool, buffers and timers.
 const TUNING: &[&str] = &[
@@ -85,7 +81,7 @@ impl<'a> Draft<'a> {
         let (connector, node) = (channel.connector.ok_or_else(missing)?, channel.node);
         let parameters = ["parameters", "kafka", "remote"].iter().find_map(|key| node.get(key)).unwrap_or(node);
         let (sink, action, is_source, rules, report) = Default::default();
-        let section = Section::new("bridge", name);
+        let section = Section::new("bridges", name);
         let mut draft = Self { channel, connector, parameters, paths, section, sink, action, is_source, rules, report };
         translate(&mut draft)?;
         draft.forward(text(node, "local_topic"))?;
@@ -132,29 +128,24 @@ impl<'a> Draft<'a> {
 
     /// Reads `username` and `password`.
     pub(super) fn login(&mut self, node: &Node) -> Translated<()> {
-        let (user, password) = (text(node, "username"), self.secret(node, "password")?);
+        let (user, password) = (text(node, "username"), password(node, self.paths)?);
         let Some(user) = user else {
             return password.map_or(Ok(()), |_| Err("the password has no user name: set `username`".into()));
         };
-        if password.as_ref().is_some_and(|it| !files::secrets(it).is_ok_and(|read| read == [it.as_str()])) {
-            return Err("a password file cannot hold `password`, because of its spaces or quotes: change it".into());
-        }
         self.section.set_text("remote_username", one_line(user, "username")?);
         let file = password.map(|text| ("remote_password_file", Setting::Secret { extension: "password", text }));
         self.section.keys.extend(file);
         Ok(())
     }
 
-    /// EMQX reads a secret that begins with `file://` from that file.
-    pub(super) fn secret(&self, node: &Node, key: &str) -> Translated<Option<String>> {
-        let Some(value) = text(node, key) else { return Ok(None) };
-        let unreadable = |why| format!("the file in `{key}` {why}: copy it to this machine, or use --map-path");
-        let secret = match value.strip_prefix("file://") {
-            Some(file) => read_text(&resolve(file, self.paths)).map_err(unreadable)?.trim_end().to_owned(),
-            None => value.to_owned(),
-        };
-        one_line(&secret, key)?;
-        Ok(Some(secret).filter(|it| !it.is_empty()))
+    /// `is_on` tells whether the address has TLS.
+    pub(super) fn tls(&mut self, kind: SinkKind, is_on: bool) -> Translated<()> {
+        let has_server_name = matches!(kind, SinkKind::Http | SinkKind::Mqtt);
+        let options = Options { has_server_name, can_skip_verification: kind == SinkKind::Postgres };
+        if let Some(why) = tls::translate(self.connector, is_on, options, self.paths, &mut self.section)? {
+            self.lose(why);
+        }
+        Ok(())
     }
 
     /// Reports the settings that no step has consumed.
@@ -174,33 +165,4 @@ impl<'a> Draft<'a> {
             }
         }
     }
-}
-
-/// Consumes a text. An empty one counts as missing.
-pub(super) fn text<'n>(node: &'n Node, key: &str) -> Option<&'n str> {
-    node.read(key, Some).filter(|it| !it.is_empty())
-}
-
-pub(super) fn required<'n>(node: &'n Node, key: &str) -> Translated<&'n str> {
-    text(node, key).ok_or_else(|| format!("`{key}` is missing: set it, or name the file that has it too"))
-}
-
-pub(super) fn one_line<'t>(text: &'t str, key: &str) -> Translated<&'t str> {
-    if text.len() > MAX_CREDENTIAL || text.contains(char::is_control) {
-        return Err(format!("`{key}` has a control character or more than {MAX_CREDENTIAL} bytes: change it"));
-    }
-    Ok(text)
-}
-
-/// Returns `HOST:PORT`.
-pub(super) fn server(text: &str, usual_port: u16) -> Translated<String> {
-    if text.contains("${") {
-        return Err("the host has a placeholder, but a bridge has a fixed host: write an action for each host".into());
-    }
-    if text.contains('@') {
-        return Err("the address has a user name: move it into `username`, or into an Authorization header".into());
-    }
-    let has_port = text.contains(':') && !text.ends_with(']');
-    address(&if has_port { text.to_owned() } else { format!("{text}:{usual_port}") })
-        .ok_or_else(|| "the address of the server is not valid: write HOST:PORT".into())
 }

@@ -4,32 +4,16 @@ use std::collections::BTreeMap;
 
 use rules::{Format, ShapeText, SinkKind};
 
-use super::draft::{Draft, required, server, text};
-use super::origin::Translated;
-use super::tls;
+use super::super::connection::{
+    CONNECTION_HEADERS, MAX_HEADERS, PUBLIC_HEADERS, RESERVED_HEADERS, Translated, required, split_url, text,
+};
+use super::draft::Draft;
 use crate::command::migrate::section::Setting;
 use crate::command::migrate::toml_text::toml_list;
 
-/// Any other header may be a secret.
-const PUBLIC: [&str; 5] = ["accept", "accept-encoding", "cache-control", "content-type", "user-agent"];
-/// EMQX's defaults have these. brokerd keeps its connections open without them.
-const OF_CONNECTION: [&str; 2] = ["connection", "keep-alive"];
-const RESERVED: [&str; 4] = ["content-length", "host", "transfer-encoding", "upgrade"];
-/// Below brokerd's limit for `headers_file`.
-const MAX_HEADERS: usize = 60_000;
-
 pub(super) fn translate(draft: &mut Draft<'_>) -> Translated<()> {
     let (url, parameters) = (required(draft.connector, "url")?.trim(), draft.parameters);
-    let (scheme, rest, port) = match url.split_once("://") {
-        Some(("http", rest)) => ("http", rest, 80),
-        Some(("https", rest)) => ("https", rest, 443),
-        _ => return Err("`url` is not valid: begin it with http:// or https://".into()),
-    };
-    let (host, base) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
-    server(host, port)?;
-    if host.matches(':').count() > 1 && !host.starts_with('[') || host.contains(['[', ']']) && !is_bracketed(host) {
-        return Err("the host in `url` is not valid: write an IPv6 address in brackets".into());
-    }
+    let (scheme, host, base) = split_url(url)?;
     let path = joined(base, text(parameters, "path").unwrap_or_default());
     if !path.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'#') {
         return Err("the path has `#`, a space or a character that is not ASCII: encode it, as in %20".into());
@@ -56,14 +40,7 @@ pub(super) fn translate(draft: &mut Draft<'_>) -> Translated<()> {
     let (format, content_type) = (Some(Format::Single), Some(*content_type));
     draft.shape(SinkKind::Http, ShapeText { body, path: template, format, content_type, key: None })?;
     write_headers(draft, &headers)?;
-    tls::translate(draft, SinkKind::Http, scheme == "https")
-}
-
-fn is_bracketed(host: &str) -> bool {
-    let parts = host.strip_prefix('[').and_then(|rest| rest.split_once(']'));
-    parts.is_some_and(|(ip, port)| {
-        ip.parse::<std::net::Ipv6Addr>().is_ok() && (port.is_empty() || port.starts_with(':') && !port.contains(']'))
-    })
+    draft.tls(SinkKind::Http, scheme == "https")
 }
 
 /// The path and query of the connector, followed by those of the action.
@@ -90,7 +67,7 @@ fn headers<'a>(draft: &Draft<'a>) -> Translated<BTreeMap<String, &'a str>> {
             node.consume();
         }
     }
-    headers.retain(|name, _| !OF_CONNECTION.contains(&&**name));
+    headers.retain(|name, _| !CONNECTION_HEADERS.contains(&&**name));
     headers.values_mut().for_each(|value| *value = value.trim());
     Ok(headers)
 }
@@ -105,12 +82,12 @@ pub(super) fn write_headers(draft: &mut Draft<'_>, headers: &BTreeMap<String, &s
         }
         let why = if value.contains("${") {
             "has a placeholder, but brokerd's headers are fixed: move the value into the path or the body"
-        } else if RESERVED.contains(&&**name) {
+        } else if RESERVED_HEADERS.contains(&&**name) {
             "is set by brokerd itself: remove it"
         } else if !value.chars().all(|c| matches!(c, ' '..='~')) {
             "has a character that is not printable ASCII: encode it"
         } else {
-            if PUBLIC.contains(&&**name) { &mut public } else { &mut secret }.push(format!("{name}: {value}"));
+            if PUBLIC_HEADERS.contains(&&**name) { &mut public } else { &mut secret }.push(format!("{name}: {value}"));
             continue;
         };
         return Err(format!("the header `{name}` {why}"));

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 
 use rules::{Format, ShapeText, SinkKind};
 
-use super::draft::{Draft, required, server, text};
-use super::origin::Translated;
-use super::{http, tls};
+use super::super::connection::{Translated, required, secret, server, text};
+use super::super::tls;
+use super::draft::Draft;
+use super::http;
 
 const MESSAGE_TIME: &str = "${timestamp}";
 
@@ -37,7 +38,7 @@ pub(super) fn translate(draft: &mut Draft<'_>) -> Translated<()> {
         "influxdb_api_v2" => {
             let query = format!("org={}&bucket={}&precision={precision}", value("org")?, value("bucket")?);
             draft.section.set_text("address", &format!("{origin}/api/v2/write?{query}"));
-            let token = format!("Token {}", draft.secret(api, "token")?.ok_or("`token` is missing: set it")?);
+            let token = format!("Token {}", secret(api, "token", draft.paths)?.ok_or("`token` is missing: set it")?);
             http::write_headers(draft, &BTreeMap::from([("authorization".to_owned(), &*token)]))?;
         }
         _ => return Err("`influxdb_type` is not translated: write influxdb_api_v1 or influxdb_api_v2".into()),
@@ -49,7 +50,7 @@ pub(super) fn translate(draft: &mut Draft<'_>) -> Translated<()> {
         "a missing or null value fails the rule for that message, where EMQX omits the field. If devices leave out \
          values, use coalesce or test for them in WHERE",
     );
-    tls::translate(draft, SinkKind::Http, has_tls)
+    draft.tls(SinkKind::Http, has_tls)
 }
 
 /// Returns the template, and the unit of its timestamps. As in EMQX, the default is the time of the message. InfluxDB

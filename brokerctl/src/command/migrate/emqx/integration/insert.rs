@@ -3,7 +3,7 @@
 //! In EMQX, PostgreSQL infers the type of each placeholder. Here, a placeholder that is a whole value gets the type of
 //! its column from `json_populate_record`. One in an expression is translated only if its type is evident.
 
-use super::origin::Translated;
+use super::super::connection::Translated;
 use super::sql_text::{after, items, parentheses, unquoted};
 
 const FORM: &str = "is not translated: write INSERT INTO TABLE(COLUMNS) VALUES (...), with one row and no comments";

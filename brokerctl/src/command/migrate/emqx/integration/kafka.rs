@@ -2,10 +2,10 @@
 
 use rules::{ShapeText, SinkKind};
 
+use super::super::connection::{Translated, required, server, text};
 use super::super::node::Node;
-use super::draft::{Draft, required, server, text};
-use super::origin::Translated;
-use super::tls;
+use super::super::tls;
+use super::draft::Draft;
 use crate::command::migrate::bridges::MAX_ADDRESSES;
 use crate::command::migrate::toml_text::toml_list;
 
@@ -45,5 +45,5 @@ pub(super) fn translate(draft: &mut Draft<'_>) -> Translated<()> {
         draft.note("the key chooses the partition, where EMQX chooses one at random");
     }
     login.map_or(Ok(()), |login| draft.login(login))?;
-    tls::translate(draft, SinkKind::Kafka, has_tls)
+    draft.tls(SinkKind::Kafka, has_tls)
 }

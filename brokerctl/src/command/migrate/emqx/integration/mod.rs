@@ -15,7 +15,6 @@ mod origin;
 mod postgres;
 mod rule;
 mod sql_text;
-mod tls;
 mod translator;
 
 use self::origin::objects;

@@ -4,12 +4,12 @@ use mqtt::bridge_topic::BridgeTopic;
 use rules::{ShapeText, SinkKind};
 use serde_json::json;
 
+use super::super::connection::{Translated, one_line, required, server, text};
 use super::super::node::Node;
+use super::super::tls;
 use super::super::values::{boolean, milliseconds, number};
 use super::channel::Role;
-use super::draft::{Draft, one_line, required, server, text};
-use super::origin::Translated;
-use super::tls;
+use super::draft::Draft;
 use crate::command::migrate::toml_text::toml_text;
 
 /// Rules republish below this level what a bridge is to send. `#` does not match it, and the migrated access rules do
@@ -32,7 +32,7 @@ pub(super) fn translate(draft: &mut Draft<'_>) -> Translated<()> {
     draft.section.set("topic", format!("[{}]", toml_text(&line)));
     session(draft)?;
     draft.login(connector)?;
-    tls::translate(draft, SinkKind::Mqtt, has_tls)
+    draft.tls(SinkKind::Mqtt, has_tls)
 }
 
 /// Returns the line for `topic`.

@@ -3,9 +3,6 @@
 use super::super::node::Node;
 use crate::command::migrate::report::{Place, Remark};
 
-/// The reason and the remedy, if something has no translation. They contain no secret.
-pub(super) type Translated<T> = Result<T, String>;
-
 /// A part of EMQX's configuration, as remarks name it.
 #[derive(Clone)]
 pub(super) struct Origin {

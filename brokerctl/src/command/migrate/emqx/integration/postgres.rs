@@ -2,10 +2,10 @@
 
 use rules::{ShapeText, SinkKind};
 
-use super::draft::{Draft, required, server, text};
+use super::super::connection::{Translated, required, server, text};
+use super::super::tls;
+use super::draft::Draft;
 use super::insert::Insert;
-use super::origin::Translated;
-use super::tls;
 
 /// EMQX's statement for an action without `sql`.
 const DEFAULT: &str = "INSERT INTO t_mqtt_msg(msgid, topic, qos, payload, arrived) \
@@ -32,5 +32,5 @@ pub(super) fn translate(draft: &mut Draft<'_>) -> Translated<()> {
          binary value fails the rule. For a bytea column, select base64_encode(...) and decode it in `statement`",
     );
     draft.login(connector)?;
-    tls::translate(draft, SinkKind::Postgres, tls::is_enabled(connector))
+    draft.tls(SinkKind::Postgres, tls::is_enabled(connector))
 }

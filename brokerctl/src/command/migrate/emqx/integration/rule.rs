@@ -3,10 +3,10 @@
 use rules::{Definition, MAX_RULES, Rule};
 use serde_json::{Map, Value as Json, json};
 
+use super::super::connection::{Translated, text};
 use super::super::node::Node;
 use super::channel::family;
-use super::draft::text;
-use super::origin::{Origin, Translated};
+use super::origin::Origin;
 use super::translator::{Target, Translator};
 use crate::command::migrate::report::Remark;
 use crate::command::migrate::section::Section;
@@ -148,7 +148,7 @@ fn fields(node: &Node) -> Map<String, Json> {
 }
 
 fn section(definition: &Definition) -> Section {
-    let mut section = Section::new("rule", definition.id.clone());
+    let mut section = Section::new("rules", definition.id.clone());
     if !definition.description.is_empty() {
         section.set_text("description", &definition.description);
     }

@@ -1,17 +1,16 @@
-//! The `ssl` section of a connector.
+//! The `ssl` section of a connector or a backend.
 
 use std::path::Path;
 
 use files::pem;
-use rules::SinkKind;
 use rustls::pki_types::ServerName;
 
-use super::super::node::Node;
-use super::super::sources::resolve;
-use super::draft::{Draft, text};
-use super::origin::Translated;
-use crate::command::migrate::bridges::SYSTEM_CA_FILE;
-use crate::command::migrate::section::Setting;
+use super::super::bridges::SYSTEM_CA_FILE;
+use super::super::paths::Paths;
+use super::super::section::{Section, Setting};
+use super::connection::{Translated, text};
+use super::node::Node;
+use super::sources::resolve;
 
 /// These make brokerd accept no certificate that EMQX would refuse.
 const HARMLESS: [&str; 9] = [
@@ -26,6 +25,13 @@ const HARMLESS: [&str; 9] = [
     "user_lookup_fun",
 ];
 
+/// What brokerd's section can express besides its files.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Options {
+    pub(super) has_server_name: bool,
+    pub(super) can_skip_verification: bool,
+}
+
 pub(super) fn is_enabled(connector: &Node) -> bool {
     connector.is("ssl.enable", "true")
 }
@@ -34,27 +40,32 @@ pub(super) fn verifies(connector: &Node) -> bool {
     is_enabled(connector) && connector.is("ssl.verify", "verify_peer")
 }
 
-/// Reads the files, as brokerd does at its start. `is_on` tells whether the address has TLS.
-pub(super) fn translate(draft: &mut Draft<'_>, kind: SinkKind, is_on: bool) -> Translated<()> {
-    let connector = draft.connector;
+/// Reads the files, as brokerd does at its start. `is_on` tells whether the address has TLS. Returns what is lost.
+pub(super) fn translate(
+    connector: &Node,
+    is_on: bool,
+    options: Options,
+    paths: &Paths,
+    section: &mut Section,
+) -> Translated<Option<&'static str>> {
     if !is_on || !is_enabled(connector) {
         connector.ignore("ssl");
     }
     if !is_on {
-        return Ok(());
+        return Ok(None);
     }
     let ssl = connector.get("ssl").filter(|_| is_enabled(connector));
-    let file = |key| ssl.and_then(|ssl| text(ssl, key)).map(|file| resolve(file, draft.paths));
+    let file = |key| ssl.and_then(|ssl| text(ssl, key)).map(|file| resolve(file, paths));
     let unusable = |key: &'static str| {
         move |why: String| format!("the file in `ssl.{key}` {why}. Correct that, or use --map-path")
     };
     let (ca, certificate, key) = (file("cacertfile"), file("certfile"), file("keyfile"));
     // Without verification, EMQX does not need the CA. With a CA, brokerd would verify PostgreSQL's certificate.
-    let ca = ca.filter(|ca| verifies(connector) || kind != SinkKind::Postgres && pem::certificates(ca).is_ok());
+    let ca = ca.filter(|ca| verifies(connector) || !options.can_skip_verification && pem::certificates(ca).is_ok());
     match ca {
         Some(ca) => {
             pem::certificates(&ca).map_err(unusable("cacertfile"))?;
-            draft.section.keys.push(("tls_ca", Setting::Path(ca)));
+            section.keys.push(("tls_ca", Setting::Path(ca)));
         }
         None => drop(
             pem::certificates(Path::new(SYSTEM_CA_FILE))
@@ -65,21 +76,17 @@ pub(super) fn translate(draft: &mut Draft<'_>, kind: SinkKind, is_on: bool) -> T
         (Some(certificate), Some(key)) => {
             let chain = pem::certificates(&certificate).map_err(unusable("certfile"))?;
             pem::certified(chain, &key).map_err(unusable("keyfile"))?;
-            draft
-                .section
-                .keys
-                .extend([("tls_certificate", Setting::Path(certificate)), ("tls_key", Setting::Path(key))]);
+            section.keys.extend([("tls_certificate", Setting::Path(certificate)), ("tls_key", Setting::Path(key))]);
         }
         (None, None) => {}
         _ => return Err("a client certificate needs both `ssl.certfile` and `ssl.keyfile`: set the other".into()),
     }
-    if !verifies(connector) && kind != SinkKind::Postgres {
-        draft.lose("EMQX accepts any certificate here, but brokerd verifies it. For a private CA, set `tls_ca`");
-    }
-    ssl.map_or(Ok(()), |ssl| options(draft, ssl, kind))
+    ssl.map_or(Ok(()), |ssl| handshake(ssl, options, section))?;
+    let why = "EMQX accepts any certificate here, but brokerd verifies it. For a private CA, set `tls_ca`";
+    Ok((!verifies(connector) && !options.can_skip_verification).then_some(why))
 }
 
-fn options(draft: &mut Draft<'_>, ssl: &Node, kind: SinkKind) -> Translated<()> {
+fn handshake(ssl: &Node, options: Options, section: &mut Section) -> Translated<()> {
     let words = |key| ssl.get(key).and_then(Node::words).filter(|words| !words.is_empty());
     if words("ciphers").is_some() {
         return Err("the ciphers of brokerd are fixed: remove `ssl.ciphers`".into());
@@ -88,12 +95,12 @@ fn options(draft: &mut Draft<'_>, ssl: &Node, kind: SinkKind) -> Translated<()> 
         return Err("brokerd offers both TLS 1.2 and 1.3: add tlsv1.2 to `ssl.versions`".into());
     }
     HARMLESS.iter().chain(&["ciphers", "verify", "versions"]).for_each(|key| ssl.ignore(key));
-    let has_key = matches!(kind, SinkKind::Http | SinkKind::Mqtt);
     if ssl.choice("server_name_indication", &["auto", "disable"]).is_none()
-        && let Some(name) =
-            ssl.read("server_name_indication", |it| (has_key && ServerName::try_from(it).is_ok()).then_some(it))
+        && let Some(name) = ssl.read("server_name_indication", |it| {
+            (options.has_server_name && ServerName::try_from(it).is_ok()).then_some(it)
+        })
     {
-        draft.section.set_text("tls_server_name", name);
+        section.set_text("tls_server_name", name);
     }
     Ok(())
 }

@@ -1,0 +1,138 @@
+//! Users and rules in PostgreSQL, MySQL and Redis.
+
+use super::super::connection::{Translated, one_line, password, required, server, text};
+use super::super::node::Node;
+use super::super::tls;
+use super::super::values::number;
+use super::draft::{Draft, Kind, Purpose};
+use super::template::parts;
+
+const HASH: &str = "password_hash_algorithm";
+
+pub(super) fn sql(draft: &mut Draft<'_>) -> Translated<()> {
+    let (node, is_mysql) = (draft.node, draft.kind == Kind::Mysql);
+    let query = required(node, "query")?.trim();
+    if has_placeholder_in_text(query) {
+        return Err("`query` has a placeholder inside a longer quoted text: join the parts with CONCAT()".into());
+    }
+    set_query(draft, "query", query)?;
+    let address = address(node, if is_mysql { 3306 } else { 5432 })?;
+    draft.section.set_text("address", &address);
+    let user = if is_mysql { text(node, "username").unwrap_or("root") } else { required(node, "username")? };
+    for (from, to, name) in [("database", "database", required(node, "database")?), ("username", "user", user)] {
+        if name.len() > 63 || name.contains("${") || !name.bytes().all(|byte| byte.is_ascii_graphic()) {
+            return Err(format!("`{from}` is not a fixed name of at most 63 ASCII characters: change it"));
+        }
+        draft.section.set_text(to, name);
+    }
+    draft.section.set_text("tls", if tls::is_enabled(node) { "on" } else { "off" });
+    if is_mysql && node.is("disable_prepared_statements", "true") {
+        draft
+            .lost
+            .push("`disable_prepared_statements`: if a proxy needs this, let brokerd connect to the database itself");
+    }
+    connection(draft, &address)
+}
+
+pub(super) fn redis(draft: &mut Draft<'_>) -> Translated<()> {
+    let node = draft.node;
+    if text(node, "redis_type").is_some_and(|it| it != "single") {
+        return Err("brokerd asks a single Redis server, without Sentinel or Cluster: name one in `server`".into());
+    }
+    node.choice("compatibility_mode", &["disabled"]);
+    let command = command(required(node, "cmd")?, draft.purpose)?;
+    set_query(draft, "cmd", &command)?;
+    let (address, scheme) = (address(node, 6379)?, if tls::is_enabled(node) { "rediss" } else { "redis" });
+    draft.section.set_text("address", &format!("{scheme}://{address}"));
+    if let Some(database) = node.read("database", number(0..=65_535)) {
+        draft.section.set("database", database);
+    }
+    if let Some(user) = text(node, "username") {
+        draft.section.set_text("user", one_line(user, "username")?);
+    }
+    connection(draft, &address)
+}
+
+fn address(node: &Node, usual_port: u16) -> Translated<String> {
+    let address = required(node, "server")?.trim();
+    server(address, usual_port).map_err(|_| "`server` is not a fixed address: write HOST:PORT".into())
+}
+
+fn connection(draft: &mut Draft<'_>, address: &str) -> Translated<()> {
+    draft.set_secret("password_file", "password", password(draft.node, draft.paths)?);
+    draft.timeout("query_timeout", "5s");
+    if let Some(size) = draft.node.read("pool_size", number(1..=10_000)) {
+        draft.section.set("connections", size);
+    }
+    draft.tls(tls::is_enabled(draft.node), address)
+}
+
+fn set_query(draft: &mut Draft<'_>, key: &str, query: &str) -> Translated<()> {
+    draft.scan(query, key)?;
+    draft.set_template("query", query)?;
+    if draft.purpose == Purpose::Topics {
+        return Ok(());
+    }
+    let unknown = || format!("brokerd does not have this `{HASH}`: store the passwords with another one");
+    let format = hash_format(draft.node).ok_or_else(unknown)?;
+    if format == "plain" && query.contains("salt") && !draft.node.is(&format!("{HASH}.salt_position"), "disable") {
+        draft.lost.push("brokerd adds no salt to a plain password, so it refuses the users that have a salt");
+    }
+    draft.node.ignore(HASH);
+    draft.section.set_text("password_hash", &format);
+    Ok(())
+}
+
+/// The value for `password_hash`.
+fn hash_format(node: &Node) -> Option<String> {
+    let text = |key, default| node.get(HASH).and_then(|it| it.field(key)).map_or(Some(default), Node::text);
+    let digest = |name| match name {
+        "sha" => Some("sha1"),
+        "md5" | "sha256" | "sha512" => Some(name),
+        _ => None,
+    };
+    // EMQX's default applies only if the whole setting is missing.
+    match text("name", if node.get(HASH).is_none() { "sha256" } else { "" })? {
+        "bcrypt" => Some("auto".to_owned()),
+        "plain" => Some("plain".to_owned()),
+        "pbkdf2" => {
+            let function = digest(text("mac_fun", "")?).filter(|it| *it != "md5")?;
+            Some(format!("pbkdf2:{function}:{}", text("iterations", "").and_then(number(1..=1_000_000))?))
+        }
+        name => match text("salt_position", "prefix")? {
+            "disable" => digest(name).map(str::to_owned),
+            position @ ("prefix" | "suffix") => Some(format!("{}:{position}", digest(name)?)),
+            _ => None,
+        },
+    }
+}
+
+/// Whether a placeholder is only a part of a quoted text, as in `'dev-${clientid}'`. It cannot be a parameter there.
+fn has_placeholder_in_text(query: &str) -> bool {
+    let mut texts = ['\'', '"'].into_iter().flat_map(|quote| query.split(quote).skip(1).step_by(2));
+    texts.any(|quoted| quoted.contains("${") && parts(quoted).next() != Some(("", quoted)))
+}
+
+/// Checks a command for Redis, and removes the quotes around its words.
+fn command(text: &str, purpose: Purpose) -> Translated<String> {
+    let words: Vec<&str> = text
+        .split_whitespace()
+        .map(|word| ['"', '\''].iter().find_map(|it| word.strip_prefix(*it)?.strip_suffix(*it)).unwrap_or(word))
+        .collect();
+    if words.iter().any(|word| word.is_empty() || word.contains(['"', '\'', '\\'])) {
+        return Err("a word in `cmd` has a space, a quote or a backslash: use a key without them".into());
+    }
+    let (name, arguments) = words.split_first().map_or((String::new(), &[][..]), |it| (it.0.to_uppercase(), it.1));
+    let is_hash = |field: &&str| matches!(*field, "password" | "password_hash");
+    let is_field = |field: &&str| is_hash(field) || matches!(*field, "salt" | "is_superuser");
+    match (purpose, &*name, arguments) {
+        (Purpose::Login, "HGET", [_, field]) if is_hash(field) => {}
+        (Purpose::Login, "HMGET", [_, fields @ ..]) if fields.iter().any(is_hash) && fields.iter().all(is_field) => {}
+        (Purpose::Login, ..) => {
+            return Err("`cmd` is not valid: write HMGET KEY password_hash salt is_superuser".into());
+        }
+        (Purpose::Topics, "HGETALL", [_]) => {}
+        (Purpose::Topics, ..) => return Err("`cmd` is not valid: write HGETALL KEY".into()),
+    }
+    Ok(format!("{name} {}", arguments.join(" ")))
+}

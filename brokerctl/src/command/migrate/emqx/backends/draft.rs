@@ -1,0 +1,166 @@
+//! A backend while it is translated, and the steps that all kinds share.
+
+use std::collections::BTreeSet;
+
+use super::super::connection::Translated;
+use super::super::node::Node;
+use super::super::tls::{self, Options};
+use super::super::values::clamped_duration;
+use super::template;
+use crate::command::migrate::paths::Paths;
+use crate::command::migrate::section::{Section, Setting};
+
+const MAX_TEMPLATE: usize = 16 << 10;
+
+const OF_CLIENT: [&str; 6] = ["cert_common_name", "cert_subject", "clientid", "peerhost", "peername", "username"];
+/// brokerd refuses a request that has only these placeholders.
+const OF_CONNECTION: [&str; 4] = ["mountpoint", "peerport", "proto_name", "zone"];
+/// EMQX replaces these only in a request to an HTTP service.
+const OF_ACTION: [&str; 5] = ["access", "action", "qos", "retain", "topic"];
+
+/// Settings that only tune connections. `allowed_hosts` applies to a host with a placeholder, which is refused.
+const TUNING: [&str; 13] = [
+    "allowed_hosts",
+    "application_name",
+    "auto_reconnect",
+    "connect_timeout",
+    "disable_prepared_statements",
+    "enable_pipelining",
+    "hostname_resolution",
+    "max_inactive",
+    "max_retries",
+    "pool_size",
+    "pool_type",
+    "resource_opts",
+    "retry_interval",
+];
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Kind {
+    Http,
+    Mysql,
+    Postgres,
+    Redis,
+}
+
+impl Kind {
+    /// Reads EMQX's `backend` or `type`.
+    pub(crate) fn of(name: &str) -> Option<Self> {
+        match name {
+            "http" => Some(Self::Http),
+            "mysql" => Some(Self::Mysql),
+            "postgresql" => Some(Self::Postgres),
+            "redis" => Some(Self::Redis),
+            _ => None,
+        }
+    }
+
+    /// The name in brokerd.
+    pub(crate) const fn name(self) -> &'static str {
+        match self {
+            Self::Http => "http",
+            Self::Mysql => "mysql",
+            Self::Postgres => "postgres",
+            Self::Redis => "redis",
+        }
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    Login,
+    Topics,
+}
+
+pub(super) struct Draft<'a> {
+    pub(super) node: &'a Node,
+    pub(super) kind: Kind,
+    pub(super) purpose: Purpose,
+    pub(super) paths: &'a Paths,
+    pub(super) section: Section,
+    /// The names of the placeholders in the request.
+    pub(super) placeholders: BTreeSet<String>,
+    /// What makes brokerd refuse more than EMQX. It is reported only if the translation succeeds.
+    pub(super) lost: Vec<&'static str>,
+}
+
+impl<'a> Draft<'a> {
+    pub(super) fn new(node: &'a Node, kind: Kind, purpose: Purpose, paths: &'a Paths) -> Self {
+        let section = Section::new(if purpose == Purpose::Login { "auth" } else { "authz" }, kind.name().to_owned());
+        Self { node, kind, purpose, paths, section, placeholders: BTreeSet::new(), lost: Vec::new() }
+    }
+
+    /// Checks and records the placeholders in a text of the setting `key`.
+    pub(super) fn scan(&mut self, text: &str, key: &str) -> Translated<()> {
+        for name in template::names(text) {
+            let is_for_purpose = match self.purpose {
+                Purpose::Login => name == "password",
+                Purpose::Topics => self.kind == Kind::Http && OF_ACTION.contains(&name),
+            };
+            if name == "listener" {
+                return Err(format!(
+                    "`{key}` has `${{listener}}`, but brokerd's listeners have other names: remove it"
+                ));
+            }
+            if !is_for_purpose && !OF_CLIENT.contains(&name) && !OF_CONNECTION.contains(&name) {
+                let examples = "`${client_attrs.NAME}`, `${cert_pem}` or a variable of Compose";
+                return Err(format!(
+                    "`{key}` has a placeholder that brokerd lacks here, such as {examples}: replace it"
+                ));
+            }
+            self.placeholders.insert(name.to_owned());
+        }
+        Ok(())
+    }
+
+    pub(super) fn set_template(&mut self, key: &'static str, text: &str) -> Translated<()> {
+        if text.len() > MAX_TEMPLATE {
+            return Err(format!("`{key}` has more than {MAX_TEMPLATE} bytes: shorten it"));
+        }
+        self.section.set_text(key, text);
+        Ok(())
+    }
+
+    pub(super) fn set_secret(&mut self, key: &'static str, extension: &'static str, text: Option<String>) {
+        self.section.keys.extend(text.map(|text| (key, Setting::Secret { extension, text })));
+    }
+
+    /// brokerd's default is shorter than EMQX's, so the key is always written.
+    pub(super) fn timeout(&mut self, key: &str, default: &str) {
+        let timeout = self.node.read(key, clamped_duration(100..=60_000));
+        self.section.set("timeout", timeout.unwrap_or_else(|| format!("\"{default}\"")));
+    }
+
+    /// `address` is the host, with or without a port.
+    pub(super) fn tls(&mut self, is_on: bool, address: &str) -> Translated<()> {
+        self.node.choice("ssl.enable", &["true", "false"]);
+        self.node.choice("ssl.server_name_indication", &[address.split(':').next().unwrap_or(address)]);
+        self.lost.extend(tls::translate(self.node, is_on, Options::default(), self.paths, &mut self.section)?);
+        if self.kind != Kind::Http && self.section.keys.iter().any(|(key, _)| *key == "tls_certificate") {
+            return Err("brokerd sends no client certificate to a database: use a password".into());
+        }
+        Ok(())
+    }
+
+    /// The last step.
+    pub(super) fn check(&self, config: &Node) -> Translated<()> {
+        if self.placeholders.iter().all(|name| OF_CONNECTION.contains(&&**name)) {
+            return Err("its request has no placeholder about the client: add one, such as `${clientid}`".into());
+        }
+        let has_zones = config.get("zones").is_some_and(|it| it.children().iter().any(|(name, _)| name != "default"));
+        if has_zones && self.placeholders.contains("zone") {
+            return Err("`${zone}` is always `default` in brokerd: remove it".into());
+        }
+        TUNING.iter().for_each(|key| self.node.ignore(key));
+        leftover(self.node)
+            .map_or(Ok(()), |key| Err(format!("brokerd does not support `{key}`, or not with this value")))
+    }
+}
+
+/// The path of a setting that is neither consumed nor empty.
+fn leftover(node: &Node) -> Option<String> {
+    node.children().into_iter().filter(|(_, child)| !child.is_consumed()).find_map(|(key, child)| match child.text() {
+        Some(text) => (!text.is_empty()).then_some(key),
+        None => leftover(child).map(|below| format!("{key}.{below}")),
+    })
+}

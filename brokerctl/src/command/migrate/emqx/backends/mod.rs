@@ -1,0 +1,60 @@
+//! Translates an authenticator or an authorization source that is an HTTP service or a database.
+//!
+//! A backend is translated completely or not at all, because a changed request could get another answer.
+
+mod database;
+mod draft;
+mod http;
+mod template;
+
+use self::draft::Draft;
+pub(super) use self::draft::{Kind, Purpose};
+use super::super::report::Report;
+use super::super::section::Section;
+use super::connection::Translated;
+use super::context::Context;
+use super::node::Node;
+
+pub(super) struct Backend {
+    pub(super) section: Section,
+    /// Whether the request contains `${username}`.
+    pub(super) uses_user_name: bool,
+}
+
+impl Backend {
+    /// Consumes the node, even if it has no translation.
+    pub(super) fn translate(
+        node: &Node,
+        kind: Kind,
+        purpose: Purpose,
+        config: &Node,
+        context: &Context<'_>,
+        report: &mut Report,
+    ) -> Translated<Self> {
+        let mut draft = Draft::new(node, kind, purpose, context.paths);
+        let translated = match kind {
+            Kind::Http => http::translate(&mut draft),
+            Kind::Mysql | Kind::Postgres => database::sql(&mut draft),
+            Kind::Redis => database::redis(&mut draft),
+        };
+        let checked = translated.and_then(|()| draft.check(config));
+        node.consume();
+        checked?;
+        draft.lost.iter().for_each(|why| report.lose(&node.place, *why));
+        report.note(&node.place, difference(kind, purpose));
+        Ok(Self { uses_user_name: draft.placeholders.contains("username"), section: draft.section })
+    }
+}
+
+const fn difference(kind: Kind, purpose: Purpose) -> &'static str {
+    match (kind, purpose) {
+        (Kind::Http, Purpose::Login) => {
+            "EMQX ignores responses with an error status. In brokerd, 408, 429 and those from 500 on count as an outage"
+        }
+        (Kind::Http, Purpose::Topics) => {
+            "by default, EMQX skips this source after an error status or during an outage. brokerd denies the request"
+        }
+        (_, Purpose::Login) => "brokerd reads only the hash, the salt, the user name and `is_superuser` of a user",
+        (_, Purpose::Topics) => "by default, EMQX skips this source during an outage. brokerd denies the request",
+    }
+}

@@ -1,0 +1,264 @@
+//! EMQX's authenticators and authorization sources that are HTTP services or databases.
+
+use std::os::unix::fs::PermissionsExt;
+
+use serde_json::{Value, json};
+use tempfile::TempDir;
+use tests::ctl::Answer;
+use tests::packet::Connect;
+use tests::ports;
+use tests::raw::Raw;
+use tests::webhook::{Request, Webhook};
+
+use super::{DENIED, check, directory, is_open, lost, may_publish, migrate_emqx, shell, start, written};
+
+const LOGIN: &str = "mechanism = password_based, backend";
+const HTTP: &str = r#"http, method = post, url = "http://127.0.0.1:1/a", body.user = "${username}""#;
+const SQL: &str =
+    r#"server = "127.0.0.1", database = d, username = u, query = "SELECT * FROM t WHERE c = ${clientid}""#;
+const FILE: &str = r#"{type = file, path = "etc/acl.conf"}"#;
+
+async fn migrate(config: &str, rules: &str) -> (TempDir, Answer) {
+    let dir = directory(&[("emqx.conf", config), ("acl.conf", rules)]);
+    let migrated = migrate_emqx(dir.path(), &["emqx.conf"], true).await;
+    assert_hidden(&dir, &migrated);
+    check(dir.path()).await;
+    (dir, migrated)
+}
+
+fn file(dir: &TempDir, name: &str) -> String {
+    std::fs::read_to_string(dir.path().join("new").join(name)).unwrap()
+}
+
+fn assert_hidden(dir: &TempDir, migrated: &Answer) {
+    assert!(!format!("{migrated:?}{}", file(dir, "brokerd.toml")).contains("hunter"), "{migrated:?}");
+}
+
+fn assert_written(dir: &TempDir, parts: &[&str]) {
+    let config = written(dir.path());
+    parts.iter().for_each(|part| assert!(config.contains(&format!("\n{part}\n")), "{part}\n{config}"));
+}
+
+fn assert_secret(dir: &TempDir, name: &str, text: &str) {
+    let mode = std::fs::metadata(dir.path().join("new").join(name)).unwrap().permissions().mode();
+    assert_eq!((file(dir, name), mode & 0o777), (format!("{text}\n"), 0o600));
+}
+
+async fn respond(service: &mut Webhook, body: Value) -> Request {
+    let (request, body) = (service.request().await, body.to_string());
+    let head = format!("HTTP/1.1 200 OK\r\ncontent-type: application/json\r\ncontent-length: {}", body.len());
+    service.send(format!("{head}\r\n\r\n{body}").as_bytes()).await;
+    request
+}
+
+fn has_header(request: &Request, header: &str) -> bool {
+    request.head.lines().any(|line| line.eq_ignore_ascii_case(header))
+}
+
+#[tokio::test]
+async fn unchanged_service_decides_logins_and_topics() {
+    let (address, mut logins, mut topics) = (ports::free(), Webhook::start().await, Webhook::start().await);
+    let config = include_str!("backends.hocon")
+        .replace("LISTENER", &address.to_string())
+        .replace("LOGINS", &logins.address().to_string())
+        .replace("TOPICS", &topics.address().to_string());
+    let (dir, migrated) = migrate(&config, r#"{deny, all, publish, ["closed"]}."#).await;
+    assert_eq!(migrated.code, 0, "{migrated:?}");
+    let _brokerd = start(dir.path()).await;
+
+    let connect = Connect::v5("c1").login("ann", "wrong");
+    let ((_, refused), _) =
+        tokio::join!(Raw::try_connect(address, &connect), respond(&mut logins, json!({"result": "deny"})));
+    assert_ne!(refused.code, 0);
+    let connect = Connect::v5("c1").login("ann", "a\"b");
+    let (mut client, request) =
+        tokio::join!(Raw::connect(address, &connect), respond(&mut logins, json!({"result": "allow"})));
+    assert!(request.head.starts_with("POST /login/c1?v=2 "), "{request:?}");
+    assert!(
+        has_header(&request, "authorization: Bearer hunter2") && has_header(&request, "x-device: c1"),
+        "{request:?}"
+    );
+    let body: Value = serde_json::from_str(request.text()).unwrap();
+    assert_eq!(body, json!({"apiKey": "hunter&3", "deviceName": "ann", "pin": "a\"b"}));
+
+    // The file decides first, and `no_match` last.
+    assert!(!may_publish(&mut client, "closed").await);
+    for (topic, result, is_allowed) in [("a", "allow", true), ("b", "deny", false), ("c", "ignore", true)] {
+        let (allowed, request) =
+            tokio::join!(may_publish(&mut client, topic), respond(&mut topics, json!({"result": result})));
+        assert_eq!((allowed, request.text()), (is_allowed, &*format!("channel={topic}&op=publish&site=a%26b&who=ann")));
+        assert!(has_header(&request, "x-api-key: hunter4"), "{request:?}");
+    }
+    let (code, request) = tokio::join!(client.subscribe("a", 0), respond(&mut topics, json!({"result": "deny"})));
+    assert!(code == DENIED && request.text().contains("op=subscribe"), "{request:?}");
+
+    let (connect, answer) = (Connect::v5("c2").login("root", "x"), json!({"result": "allow", "is_superuser": true}));
+    let (mut root, _) = tokio::join!(Raw::connect(address, &connect), respond(&mut logins, answer));
+    assert!(may_publish(&mut root, "closed").await);
+}
+
+#[tokio::test]
+async fn variables_of_compose_change_a_saved_request() {
+    let saved = format!("authentication = [{{{LOGIN} = {HTTP}, headers.keep-alive = \"timeout=30\"}}]");
+    let compose = "services:\n  emqx:\n    environment:\n      EMQX_AUTHENTICATION__1__METHOD: get\n      \
+                   EMQX_AUTHENTICATION__1__URL: http://127.0.0.1:1?token=hunter%262&a=b%20c\n      \
+                   EMQX_AUTHENTICATION__1__BODY__PASS: $${password}\n      \
+                   EMQX_AUTHORIZATION__SOURCES: '[{type = http, url = \"http://127.0.0.1:1/$${clientid}\"}]'\n";
+    let main = "authorization { no_match = deny, cache.enable = false }";
+    let dir = directory(&[("etc/emqx.conf", main), ("data/configs/cluster.hocon", &saved), ("compose.yml", compose)]);
+    let migrated = shell(dir.path(), "brokerctl -o json migrate emqx --to new etc/emqx.conf --env compose.yml").await;
+    assert_eq!(migrated.code, 0, "{migrated:?}");
+    let login =
+        "url = \"http://127.0.0.1:1/?token=${secret}&a=b+c&pass=${password}&user=${username}\"\nmethod = \"GET\"";
+    let topics = "[authz.http]\nurl = \"http://127.0.0.1:1/${clientid}\"\nbody = \"{}\"\ntimeout = \"30s\"";
+    assert_written(&dir, &[login, topics, "cache_for = \"0s\"", "no_match = \"deny\""]);
+    assert!(!written(dir.path()).contains("headers"));
+    assert_secret(&dir, "auth-http.secret", "hunter&2");
+    assert_hidden(&dir, &migrated);
+    check(dir.path()).await;
+}
+
+#[tokio::test]
+async fn databases_keep_their_order_and_queries() {
+    let redis = "redis, server = \"127.0.0.1:2\", database = 3, password = hunter3";
+    let config = format!(
+        "authentication = [{{{LOGIN} = {redis}, cmd = \"hmget 'u:${{clientid}}' password_hash salt\"}}, \
+         {{{LOGIN} = built_in_database}}, {{{LOGIN} = mysql, {SQL}, enable = false}}, \
+         {{{LOGIN} = postgresql, {SQL}, password = hunter2, pool_size = 4, ssl {{enable = false, depth = 10}}}}]\n\
+         authorization {{ no_match = allow, cache {{ttl = 5m, max_size = 64, excludes = []}}, sources = [\
+         {{type = mysql, {SQL}}}, {FILE}, {{type = {redis}, cmd = \"HGETALL a:${{clientid}}\"}}] }}"
+    );
+    let (dir, migrated) = migrate(&config, r#"{allow, all, publish, ["a"]}."#).await;
+    assert!(matches!(&lost(&migrated)[..], [one] if one.contains("users import")), "{migrated:?}");
+    assert_written(
+        &dir,
+        &[
+            "identities = true\nsources = [\"redis\", \"identities\", \"postgres\"]",
+            "[authz]\ncache_for = \"300s\"\ncache_size = 64\nno_match = \"allow\"",
+            "sources = [\"mysql\", \"file\", \"redis\"]\ntrust_login = true",
+            "query = \"HMGET u:${clientid} password_hash salt\"\npassword_hash = \"sha256:prefix\"",
+            "address = \"redis://127.0.0.1:2\"\ndatabase = 3",
+            "on_down = \"next\"\n\n[auth.postgres]",
+            "address = \"127.0.0.1:5432\"\ndatabase = \"d\"\nuser = \"u\"\ntls = \"off\"",
+            "connections = 4\n\n[authz.mysql]",
+            "address = \"127.0.0.1:3306\"",
+        ],
+    );
+    assert!(!written(dir.path()).contains("sources = [\"identities\"]"));
+    assert!(file(&dir, "acl.conf").ends_with(".\nallow all publish \"a\"\n"));
+    assert_secret(&dir, "auth-postgres.password", "hunter2");
+    assert_secret(&dir, "authz-redis.password", "hunter3");
+}
+
+#[tokio::test]
+async fn hash_algorithms_have_the_names_of_brokerd() {
+    for (algorithm, format) in [
+        ("name = sha, salt_position = suffix", "sha1:suffix"),
+        ("name = md5, salt_position = disable", "md5"),
+        ("name = sha512", "sha512:prefix"),
+        ("name = bcrypt", "auto"),
+        ("name = plain", "plain"),
+        ("name = pbkdf2, mac_fun = sha, iterations = 4096, dk_length = 32", "pbkdf2:sha1:4096"),
+    ] {
+        let config = format!("authentication = [{{{LOGIN} = mysql, {SQL}, password_hash_algorithm {{{algorithm}}}}}]");
+        let (dir, migrated) = migrate(&config, "{allow, all}.").await;
+        assert_eq!(migrated.code, 0, "{migrated:?}");
+        assert_written(&dir, &[&format!("password_hash = \"{format}\"")]);
+    }
+}
+
+#[tokio::test]
+async fn tls_files_are_carried_over() {
+    let made = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).unwrap();
+    let ssl = "ssl {enable = true, cacertfile = \"etc/ca.pem\", depth = 10, ciphers = []";
+    let config = format!(
+        "authentication = [{{{LOGIN} = {HTTP}, url = \"https://127.0.0.1:1\", {ssl}, verify = verify_peer, \
+         certfile = \"etc/ca.pem\", keyfile = \"etc/key.pem\"}}}}]\n\
+         authorization {{ no_match = deny, sources = [{{type = postgresql, {SQL}, {ssl}}}}}] }}"
+    );
+    let dir = directory(&[
+        ("emqx.conf", &config),
+        ("ca.pem", &made.cert.pem()),
+        ("key.pem", &made.signing_key.serialize_pem()),
+    ]);
+    std::fs::set_permissions(dir.path().join("key.pem"), std::fs::Permissions::from_mode(0o600)).unwrap();
+    let migrated = migrate_emqx(dir.path(), &["emqx.conf"], true).await;
+    assert!(matches!(&lost(&migrated)[..], [one] if one.starts_with("emqx.conf:2: EMQX accepts any")), "{migrated:?}");
+    let config = written(dir.path());
+    assert!(config.matches("tls_ca =").count() == 2 && config.contains("tls_key =") && config.contains("tls = \"on\""));
+    check(dir.path()).await;
+}
+
+#[tokio::test]
+async fn backend_without_a_translation_opens_nothing() {
+    let redis = "redis, server = \"127.0.0.1\", password = hunter2";
+    for (backend, reason) in [
+        (format!("{HTTP}, body.a = \"${{client_attrs.a}}\""), "placeholder that brokerd lacks"),
+        (format!("{HTTP}, body.a = \"${{secret}}\""), "placeholder that brokerd lacks"),
+        (format!("{HTTP}, headers.a = \"${{hunter2\""), "placeholder that brokerd lacks"),
+        (format!("{HTTP}, body.a = \"${{listener}}\""), "other names"),
+        (format!("{HTTP}, body.user = fixed"), "no placeholder about the client"),
+        (format!("{HTTP}, body {{token = hunter2, key = hunter3}}"), "several secrets"),
+        (format!("{HTTP}, headers.authorization = \"hunter2:${{clientid}}\""), "both a secret and"),
+        (format!("{HTTP}, headers.Host = a"), "`host`"),
+        (format!("{HTTP}, url = \"http://${{clientid}}/a\""), "fixed host"),
+        (format!("{HTTP}, precondition = \"str_eq(zone, 'a')\""), "`precondition`"),
+        (format!("{HTTP}, oauth2 {{enable = true, client_secret = hunter2}}"), "`oauth2."),
+        (format!("postgresql, {SQL}, query = \"SELECT 'a${{clientid}}'\""), "quoted text"),
+        (format!("postgresql, {SQL}, query = \"SELECT ${{clientid}}, ${{topic}}\""), "placeholder that brokerd lacks"),
+        (format!("{redis}, redis_type = sentinel"), "Sentinel"),
+        (format!("{redis}, cmd = \"GET ${{clientid}}\""), "`cmd`"),
+    ] {
+        let config = format!(
+            "authentication = [{{{LOGIN} = {backend}}}]\nauthorization {{ no_match = allow, sources = [\
+             {{type = mysql, {SQL}}}, {{type = {backend}}}, {FILE}] }}"
+        );
+        let (dir, migrated) = migrate(&config, "{allow, all}.").await;
+        let lost = lost(&migrated);
+        assert!(lost.len() == 2 && lost.iter().all(|it| it.contains(reason)), "{backend}: {lost:?}");
+        assert!(!is_open(dir.path()) && !dir.path().join("new/acl.conf").exists(), "{backend}");
+        assert_written(&dir, &["no_match = \"deny\"\nsources = [\"mysql\"]"]);
+    }
+}
+
+#[tokio::test]
+async fn sources_after_a_gap_are_left_out() {
+    let config = format!(
+        "authentication = [{{{LOGIN} = {HTTP}}}, {{mechanism = jwt}}, {{{LOGIN} = mysql, {SQL}}}]\n\
+         authorization {{ no_match = allow, sources = [{{type = mongodb}}, {{type = {HTTP}}}] }}"
+    );
+    let (dir, migrated) = migrate(&config, "").await;
+    assert_eq!(lost(&migrated).iter().filter(|it| it.contains("is left out")).count(), 2, "{migrated:?}");
+    assert_written(&dir, &["sources = [\"http\"]", "[authz]\ntrust_login = true"]);
+    assert!(is_open(dir.path()) && !written(dir.path()).contains("on_down"));
+    assert!(file(&dir, "acl.conf").ends_with(".\ndeny all all \"#\" \"$SYS/#\"\n"));
+}
+
+#[tokio::test]
+async fn denial_of_all_topics_is_not_weakened_silently() {
+    let (service, rules) = (format!("{{type = mysql, {SQL}}}"), r##"{deny, {client, "x"}, all, ["#"]}."##);
+    let config = |first, second| format!("authorization {{ no_match = allow, sources = [{first}, {second}] }}");
+    let (dir, migrated) = migrate(&config(&*service, FILE), rules).await;
+    assert_eq!(migrated.code, 0, "{migrated:?}");
+    assert_written(&dir, &["no_match = \"deny\""]);
+    assert!(file(&dir, "acl.conf").ends_with("allow all all \"#\" \"$SYS/#\"\n"));
+    let (_, migrated) = migrate(&config(FILE, &*service), rules).await;
+    assert!(matches!(&lost(&migrated)[..], [one] if one.starts_with("acl.conf:1:")), "{migrated:?}");
+}
+
+#[tokio::test]
+async fn differences_for_clients_are_reported() {
+    let login = format!("authentication = [{{{LOGIN} = {HTTP}}}]\n");
+    let topics = format!("authorization {{ no_match = deny, sources = [{{type = {HTTP}}}] }}\n");
+    assert_written(&migrate(&topics, "").await.0, &["trust_username = true"]);
+    for (config, reason, is_closed) in [
+        (format!("{login}{topics}authorization.cache.excludes = [a]"), "the cache is off", false),
+        (format!("{login}listeners.tcp.default.enable_authn = false"), "may refuse it", false),
+        (format!("{login}listeners.tcp.default.enable_authn = quick_deny_anonymous"), "without a user name", true),
+        ("listeners.ssl.default.ssl_options.enable_crl_check = true".to_owned(), "the listener's `crl`", true),
+    ] {
+        let (_, migrated) = migrate(&config, "{allow, all}.").await;
+        assert!(lost(&migrated).concat().contains(reason), "{migrated:?}");
+        assert_eq!(migrated.json["listeners"]["open"] != migrated.json["listeners"]["all"], is_closed, "{migrated:?}");
+    }
+}
