@@ -200,6 +200,8 @@ pub struct Persistence {
     pub redis: Redis,
     pub postgres: SqlServer,
     pub mysql: SqlServer,
+    /// How long the write of a QoS 1 message waits for the PUBACK of its subscriber.
+    pub write_delay: Duration,
     pub queue_depth: usize,
     pub queue_bytes: usize,
     /// How long publishers wait for a connected client whose queue is half full.
@@ -380,6 +382,8 @@ pub struct Cluster {
     /// A peer whose clock is further ahead is not believed.
     pub max_clock_skew: Duration,
     pub peer_queue: usize,
+    /// How long messages for a busy link may wait, to share a frame.
+    pub link_delay: Duration,
     /// Bytes kept for a peer that is down.
     pub away_queue: usize,
     /// For how long they are kept.

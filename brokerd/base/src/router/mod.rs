@@ -230,6 +230,10 @@ pub trait Forward: Send + Sync {
     /// QoS 0 is dropped and counted. QoS 1 and 2 are still accepted, and [`Forward::is_congested`] applies
     /// back-pressure.
     fn forward(&self, peer: PeerSlot, batch: &mut Vec<Outbound>);
+    /// Like [`Forward::forward`], for messages that may wait a moment for later ones.
+    fn forward_soon(&self, peer: PeerSlot, batch: &mut Vec<Outbound>) {
+        self.forward(peer, batch);
+    }
     /// Whether a peer's queue is above its limit. Workers then stop reading from publishers. [`Mailboxes::uncongested`]
     /// tells them when to resume.
     fn is_congested(&self) -> bool;

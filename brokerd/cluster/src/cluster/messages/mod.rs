@@ -2,6 +2,7 @@
 //! link.
 
 mod away;
+pub(super) mod batching;
 pub(super) mod flood;
 pub(super) mod held;
 pub(super) mod hot;

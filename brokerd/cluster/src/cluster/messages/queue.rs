@@ -7,6 +7,7 @@ use mqtt::Qos;
 use proto::peer::forward_refused::Why;
 use proto::peer::{ForwardAck, ForwardRefused};
 
+use super::batching::Batching;
 use crate::router::{Outbound, Outcome, Share, Ticket};
 
 const FRAME_MESSAGES: usize = 512;
@@ -54,6 +55,7 @@ pub(crate) struct Queue {
     pub(super) away: Option<usize>,
     /// Up to this mark, frames have to be acknowledged although no publisher waits.
     pub(super) kept: u64,
+    pub(crate) batching: Batching,
 }
 
 #[derive(Debug, Default)]
@@ -76,6 +78,7 @@ impl Queue {
             doubted: 0,
             away: None,
             kept: 0,
+            batching: Batching::OFF,
         }
     }
 

@@ -282,7 +282,15 @@ async fn write_messages(core: &Core, peer: &Peer, writer: Writer) -> io::Result<
     let _opened = outlet.open(writer);
     loop {
         outlet.send(|writer| core.write_next(peer.slot, writer).map(drop)).await?;
-        core.hot.queued(peer.slot).notified().await;
+        let queued = core.hot.queued(peer.slot).notified();
+        if !core.hot.with_queue(peer.slot, |queue| queue.batching.is_on()).0 {
+            queued.await;
+            continue;
+        }
+        let tick = core.hot.together(Instant::now(), core.parts.settings.link_delay);
+        if tokio::time::timeout_at(tick, queued).await.is_err() {
+            core.hot.with_queue(peer.slot, |queue| queue.batching.tick(Instant::now()));
+        }
     }
 }
 

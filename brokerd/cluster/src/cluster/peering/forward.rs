@@ -10,6 +10,7 @@ use tokio::time::Instant;
 
 use crate::cluster::links::Writer;
 use crate::cluster::members::core::Core;
+use crate::cluster::messages::batching::Departure;
 use crate::cluster::messages::inbound;
 use crate::cluster::messages::queue::{Batch, Queue, Released};
 use crate::cluster::routes::gather;
@@ -30,6 +31,53 @@ pub(crate) fn settle(mailboxes: &dyn Mailboxes, mut settled: Vec<(Ticket, Outcom
 }
 
 impl Core {
+    /// Queues messages, which may wait for `delay`.
+    fn queue_for(&self, peer: PeerSlot, batch: &mut Vec<Outbound>, delay: Duration) {
+        let (count, mut may_gather) = (batch.len() as u64, self.may_gather(batch));
+        if self.parts.has_replicas && self.hot.held().contains(peer) {
+            // Its queue would fill and hold up the publishers of QoS 0, who need no majority.
+            batch.retain(|outbound| outbound.message.qos != mqtt::Qos::AtMostOnce);
+            self.parts.tally.add(Metric::DroppedPeerDown, count - batch.len() as u64);
+        }
+        // Check under the queue's lock whether the peer is up. Once a peer is down, its queue was released or is kept.
+        let (mut released, mut kept) = (Released::default(), 0);
+        let mut departure = Departure::Now;
+        let (dropped, _) = self.hot.with_queue(peer, |queue| {
+            let is_up = self.hot.up().contains(peer);
+            if !is_up && !self.parts.sessions_move {
+                kept = queue.keep(batch, &mut released);
+            }
+            let new = batch.len();
+            let dropped = is_up.then(|| queue.push(batch));
+            may_gather &= !queue.fills_a_frame();
+            if is_up && !delay.is_zero() && !may_gather && !queue.fills_a_frame() {
+                departure = queue.batching.add(new, Instant::now(), delay);
+            }
+            dropped
+        });
+        let Some(dropped) = dropped else {
+            if self.parts.sessions_move {
+                return self.orphan_at(peer, std::mem::take(batch));
+            }
+            self.parts.tally.add(Metric::MessagesAway, kept);
+            return self.give_back(released);
+        };
+        self.parts.tally.add(Metric::DroppedPeerQueueFull, dropped);
+        self.parts.tally.add(Metric::MessagesForward, count - dropped);
+        if may_gather {
+            self.hot.flood.set_gathered(peer, true);
+            return;
+        }
+        let needs_task = match departure {
+            Departure::Now => !self.hot.outlet(peer).send_now(|writer| self.write_next(peer, writer)),
+            Departure::NextTick => false,
+            Departure::FirstTick => true,
+        };
+        if needs_task {
+            self.hot.queued(peer).notify_one();
+        }
+    }
+
     /// Appends the next frame of messages for a peer, if there is one. Returns whether nothing else waits.
     pub(crate) fn write_next(&self, peer: PeerSlot, writer: &mut Writer) -> io::Result<bool> {
         let (batch, is_relieved) = self.hot.with_queue(peer, Queue::next);
@@ -130,37 +178,11 @@ impl Forward for Core {
     }
 
     fn forward(&self, peer: PeerSlot, batch: &mut Vec<Outbound>) {
-        let (count, mut may_gather) = (batch.len() as u64, self.may_gather(batch));
-        if self.parts.has_replicas && self.hot.held().contains(peer) {
-            // Its queue would fill and hold up the publishers of QoS 0, who need no majority.
-            batch.retain(|outbound| outbound.message.qos != mqtt::Qos::AtMostOnce);
-            self.parts.tally.add(Metric::DroppedPeerDown, count - batch.len() as u64);
-        }
-        // Check under the queue's lock whether the peer is up. Once a peer is down, its queue was released or is kept.
-        let (mut released, mut kept) = (Released::default(), 0);
-        let (dropped, _) = self.hot.with_queue(peer, |queue| {
-            let is_up = self.hot.up().contains(peer);
-            if !is_up && !self.parts.sessions_move {
-                kept = queue.keep(batch, &mut released);
-            }
-            let dropped = is_up.then(|| queue.push(batch));
-            may_gather &= !queue.fills_a_frame();
-            dropped
-        });
-        let Some(dropped) = dropped else {
-            if self.parts.sessions_move {
-                return self.orphan_at(peer, std::mem::take(batch));
-            }
-            self.parts.tally.add(Metric::MessagesAway, kept);
-            return self.give_back(released);
-        };
-        self.parts.tally.add(Metric::DroppedPeerQueueFull, dropped);
-        self.parts.tally.add(Metric::MessagesForward, count - dropped);
-        if may_gather {
-            self.hot.flood.set_gathered(peer, true);
-        } else if !self.hot.outlet(peer).send_now(|writer| self.write_next(peer, writer)) {
-            self.hot.queued(peer).notify_one();
-        }
+        self.queue_for(peer, batch, Duration::ZERO);
+    }
+
+    fn forward_soon(&self, peer: PeerSlot, batch: &mut Vec<Outbound>) {
+        self.queue_for(peer, batch, self.parts.settings.link_delay);
     }
 
     fn names(&self, peers: PeerSet) -> Vec<String> {

@@ -188,6 +188,7 @@ pub(super) fn settings(cluster: &str, secret: &str) -> config::Cluster {
         gossip_interval: Duration::from_millis(100),
         max_clock_skew: Duration::from_secs(60),
         peer_queue: 1 << 20,
+        link_delay: Duration::from_millis(2),
         away_queue: 1 << 20,
         away_time: Duration::from_secs(3600),
         max_wills_bytes: 1 << 20,

@@ -17,7 +17,7 @@ impl Shard {
         self.turn.steps = 0; // later steps may need another flush
         self.indexing.made = 0;
         self.count_steps();
-        self.submit();
+        self.end_batch();
         self.hold_promises();
         self.post_to_workers();
         self.forward_to_peers();

@@ -326,6 +326,10 @@ impl Shard {
         if self.shared.forward.is_congested() {
             self.turn.under_pressure = from;
         }
+        let publisher = from.and_then(|slot| self.sessions.at(slot));
+        if message.qos == Qos::ExactlyOnce || publisher.is_none_or(|entry| entry.has_just_got_puback(self.turn.now)) {
+            self.turn.urgent_peers = self.turn.urgent_peers.union(peers);
+        }
         let flooded = peers.intersection(self.turn.flood);
         for peer in peers.iter() {
             let share = share(peer, flooded);
@@ -352,7 +356,12 @@ impl Shard {
 
     pub(crate) fn forward_to_peers(&mut self) {
         for peer in std::mem::take(&mut self.turn.peers_waiting).iter() {
-            self.shared.forward.forward(peer, &mut self.turn.to_peers[usize::from(peer.0)]);
+            let batch = &mut self.turn.to_peers[usize::from(peer.0)];
+            match self.turn.urgent_peers.contains(peer) {
+                true => self.shared.forward.forward(peer, batch),
+                false => self.shared.forward.forward_soon(peer, batch),
+            }
+            self.turn.urgent_peers = self.turn.urgent_peers.without(peer);
         }
     }
 

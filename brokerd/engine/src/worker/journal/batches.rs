@@ -7,11 +7,29 @@ use platform::hash::HashMap;
 use store::{Batch, Body, Entry, Op, Outcome, StoreError};
 
 use super::transaction::Transaction;
-use crate::router::OnDelivered;
+use crate::router::{OnDelivered, Ticket};
 
 /// Minimum payload for storing a body once for several sessions. Smaller messages are stored inline, because a separate
 /// record costs more.
 const WORTH_SHARING: usize = 64;
+
+/// The changes of one turn, and everything that waits for them.
+#[derive(Default)]
+pub(crate) struct Changes {
+    pub(crate) number: u64,
+    pub(crate) ops: Vec<Op>,
+    /// Publications of this worker.
+    pub(crate) tickets: Vec<Ticket>,
+    /// Deliveries from other workers and nodes.
+    pub(crate) receipts: Vec<Arc<OnDelivered>>,
+    pub(crate) transactions: Vec<Arc<Transaction>>,
+}
+
+impl Changes {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.ops.is_empty() && self.transactions.is_empty()
+    }
+}
 
 pub(crate) struct Kept {
     pub(crate) number: u64,

@@ -2,6 +2,7 @@
 //! to the store, and `receive/acknowledge` handles the answers.
 
 pub(super) mod batches;
+pub(super) mod delay;
 pub(super) mod moves;
 pub(super) mod passing;
 pub(super) mod records;
@@ -16,6 +17,7 @@ use store::Op;
 use tokio::sync::oneshot;
 
 use self::batches::{Ready, Undecided};
+use self::delay::WriteDelay;
 use self::moves::Moves;
 use self::transaction::Transaction;
 use self::transactions::Transactions;
@@ -43,6 +45,10 @@ pub(super) struct Journal {
     opened: Option<Arc<Transaction>>,
     /// Transactions that must reach the store before the next batch.
     pub(super) joined: Vec<Arc<Transaction>>,
+    /// Batches that wait for PUBACKs. They are later than those in `ready`.
+    pub(super) delay: WriteDelay,
+    /// Batches of which nothing was left to write. Each counts as answered once the one before it is.
+    pub(super) unwritten: VecDeque<u64>,
     /// Batches that wait for their transactions, or behind one that the store refused for lack of room. Transactions take only as
     /// long as other workers need to read their mail.
     pub(super) ready: VecDeque<Ready>,
@@ -127,7 +133,7 @@ impl Journal {
 
     /// Returns a receiver that fires when all current changes have reached the store, or `None` if they have.
     pub(super) fn when_submitted(&mut self) -> Option<oneshot::Receiver<()>> {
-        let last = self.ready.back()?.number;
+        let last = self.delay.last().or(self.ready.back().map(|last| last.number))?;
         let (tell, told) = oneshot::channel();
         self.waiting.push((last, tell));
         Some(told)

@@ -64,8 +64,10 @@ impl Moves {
 
     pub(crate) fn copies_of(&mut self, batch: u64) -> Vec<Copy> {
         let mut copies = Vec::new();
-        while let Some((_, of_batch)) = self.copies.pop_front_if(|(number, _)| *number <= batch) {
-            copies = of_batch;
+        while let Some((number, of_batch)) = self.copies.pop_front_if(|(number, _)| *number <= batch) {
+            if number == batch {
+                copies = of_batch;
+            }
         }
         copies
     }

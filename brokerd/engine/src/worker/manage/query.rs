@@ -24,8 +24,8 @@ impl Workers {
     /// are not copied.
     pub async fn clients_above(&self, from: Option<Cursor>, limit: usize, least: [u64; 4]) -> Page<ClientView> {
         let look = move |entry: &Entry, shared: &Shared, rows: &mut Vec<_>| {
-            let History { dropped, received, delivered, .. } = entry.history;
-            let has = [entry.session.depths().2 as u64, dropped.into(), received, delivered];
+            let History { received, delivered, .. } = entry.history;
+            let has = [entry.session.depths().2 as u64, entry.history.dropped(), received, delivered];
             if has.iter().zip(least).any(|(has, least)| *has > least) {
                 rows.push(client_view(entry, shared));
             }

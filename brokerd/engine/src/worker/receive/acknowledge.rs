@@ -2,6 +2,7 @@
 //! committed. If a commit fails, the connections are closed instead. Batches are never undone, because their result may
 //! be unknown.
 
+use mqtt::packet::AckKind;
 use mqtt::session::Closing;
 use mqtt::{ReasonCode, Version};
 
@@ -27,14 +28,38 @@ impl Shard {
                 receipts.iter().for_each(|receipt| receipt.fail());
             }
             drop(receipts);
+            self.journal.has_failed = failure.is_some();
+            self.journal.delay.write_ends(number, self.turn.now);
             self.finish(number, failure);
+            self.finish_unwritten();
+        }
+    }
+
+    /// Ends the write delay of the batches that are due. If subscribers have acknowledged all messages of a batch, that
+    /// confirms it.
+    pub(crate) fn release_batches(&mut self) {
+        while let Some(changes) = self.journal.delay.pop(self.turn.now) {
+            if !changes.is_empty() || !self.journal.ready.is_empty() {
+                self.hand_to_store(changes);
+                continue;
+            }
+            self.journal.submitted(changes.number);
+            self.journal.unwritten.push_back(changes.number);
+            self.finish_unwritten();
+            self.settled(changes.tickets.into_iter().map(|ticket| (ticket.token, Outcome::Done)));
+        }
+    }
+
+    fn finish_unwritten(&mut self) {
+        while let Some(number) = self.journal.unwritten.pop_front_if(|number| *number == self.journal.answered + 1) {
+            self.journal.moves.copies_of(number);
+            self.finish(number, None);
         }
     }
 
     fn finish(&mut self, number: u64, failure: Option<ReasonCode>) {
         self.journal.answered = number;
         self.journal.moves.tell_flushed(number);
-        self.journal.has_failed = failure.is_some();
         while let Some((_, tell)) = self.journal.awaited.pop_front_if(|(batch, _)| *batch <= number) {
             let _ = tell.send(failure.is_none()); // the caller may have given up
         }
@@ -70,6 +95,20 @@ impl Shard {
         }
     }
 
+    /// Like [`Self::settle`], once the store and all other receivers have confirmed the publication. A PUBACK then waits for
+    /// no later batch. A PUBREC does, because its packet identifier may be in it.
+    fn confirm(&mut self, session: SessionHandle, token: u64) {
+        if let Some(entry) = self.sessions.get_mut(session) {
+            entry.confirmed_at = self.turn.now.0 as u8;
+            self.step(session.slot, |session, _, _, out| {
+                let pubrecs = out.tally.acks_sent[AckKind::PubRec as usize];
+                session.routed(token, ReasonCode::Success, out);
+                out.promises &= out.tally.acks_sent[AckKind::PubRec as usize] != pubrecs;
+            });
+            self.resume_reading(session.slot);
+        }
+    }
+
     /// Refuses a publication that was not stored. MQTT 5 clients see this in the acknowledgement. MQTT 3 has no such
     /// code, so the connection is closed without one.
     pub(crate) fn refuse(&mut self, session: SessionHandle, token: Option<u64>, reason: ReasonCode) {
@@ -94,7 +133,7 @@ impl Shard {
         self.settle(session, Some(token), if is_v5 { ReasonCode::QuotaExceeded } else { ReasonCode::Success });
     }
 
-    pub(crate) fn settled(&mut self, tickets: Vec<(u64, Outcome)>) {
+    pub(crate) fn settled(&mut self, tickets: impl IntoIterator<Item = (u64, Outcome)>) {
         for (token, outcome) in tickets {
             let Some(waiting) = self.turn.waiting.get_mut(&token) else { continue };
             if let Some((remaining, worst)) = waiting.progress() {
@@ -112,7 +151,7 @@ impl Shard {
                 }
                 Some(Waiting::Routed { session, token, since, .. }) => {
                     self.counters.took(Span::Forward, since.elapsed());
-                    self.settle(session, Some(token), ReasonCode::Success);
+                    self.confirm(session, token);
                 }
                 Some(Waiting::Released { id, size, worst, .. }) => {
                     self.count_not_kept(u64::from(worst.is_refusal()));
@@ -123,7 +162,7 @@ impl Shard {
                 Some(Waiting::Outbox { id, ticket, worst, .. }) => {
                     self.settle_row(id);
                     if let Some(ticket) = ticket {
-                        self.settled(vec![(ticket.token, worst)]);
+                        self.settled([(ticket.token, worst)]);
                     }
                 }
                 Some(Waiting::Arrived(known)) => drop(known.send(outcome)), // its CONNECT may have been abandoned

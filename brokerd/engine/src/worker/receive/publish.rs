@@ -84,9 +84,18 @@ impl Shard {
         if self.is_store_behind() {
             self.turn.under_pressure = Some(session.slot);
         }
-        if routed.ticket.is_none() {
-            self.settle(session, token, ReasonCode::Success);
+        match token.filter(|_| routed.ticket.is_none()) {
+            // A held acknowledgement would block the later messages to this client, whose PUBACKs the batch may wait for.
+            Some(token) if self.journal.delay.delays_turn() => self.wait_for_batch(session, token),
+            token => self.settle(session, token, ReasonCode::Success),
         }
+    }
+
+    /// Acknowledges a publication once the batch of this turn is confirmed.
+    fn wait_for_batch(&mut self, session: SessionHandle, token: u64) {
+        let waiting = Waiting::Routed { session, token, remaining: 1, worst: Outcome::Done, since: Instant::now() };
+        let ticket = self.turn.wait(self.worker, waiting);
+        self.turn.receipts[usize::from(self.worker)].push(ticket);
     }
 
     /// The rest of [`Self::publish`] for a message that rules have rejected, or have made outputs of.
@@ -138,10 +147,7 @@ impl Shard {
         if let Some(token) = token.filter(|_| reason == ReasonCode::Success) {
             self.step(slot, |session, _, _, out| session.received(token, out));
             if self.waits_for_itself(Some(slot), 0) {
-                let waiting =
-                    Waiting::Routed { session, token, remaining: 1, worst: Outcome::Done, since: Instant::now() };
-                let ticket = self.turn.wait(self.worker, waiting);
-                return self.turn.receipts[usize::from(self.worker)].push(ticket);
+                return self.wait_for_batch(session, token);
             }
         }
         // MQTT 3 cannot express a refusal.

@@ -33,6 +33,8 @@ pub(crate) struct Entry {
     pub(crate) stay: Stay,
     /// Whether the client connected with Clean Session or Clean Start.
     pub(crate) clean_start: bool,
+    /// The lowest byte of the time at which other workers or nodes last confirmed a publication of the client.
+    pub(crate) confirmed_at: u8,
 }
 
 /// Whether a session is certain to belong to this node. Until it is, its timers wait and no other node gets it.
@@ -50,6 +52,11 @@ pub(crate) enum Stay {
 impl Entry {
     pub(crate) fn is_moving(&self) -> bool {
         self.is_departing || self.stay != Stay::Settled
+    }
+
+    /// Whether the client seems to wait for each PUBACK before it publishes again. A delay would then limit its rate.
+    pub(crate) const fn has_just_got_puback(&self, now: Time) -> bool {
+        (now.0 as u8).wrapping_sub(self.confirmed_at) <= 1
     }
 
     pub(crate) fn sid(&self) -> Option<Sid> {

@@ -1,8 +1,9 @@
-//! Data about a session for operators: times, message counts, and the last connection.
+//! Data about a session: times, message counts, and the last connection. Also how soon its client answers.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use super::promptness::Promptness;
 use crate::access::Principal;
 use crate::listener::{Connected, Listener};
 
@@ -30,8 +31,7 @@ pub(crate) struct History {
     since: Moment,
     pub(crate) received: u64,
     pub(crate) delivered: u64,
-    /// Publications that its queue has dropped. Stops at four billion.
-    pub(crate) dropped: u32,
+    pub(crate) promptness: Promptness,
     rare: Option<Box<RareFields>>,
 }
 
@@ -40,6 +40,8 @@ struct RareFields {
     /// The user name from CONNECT, if it differs from the authenticated one.
     username: Option<Option<Box<str>>>,
     last: Option<Last>,
+    /// Publications that its queue has dropped.
+    dropped: u64,
 }
 
 #[derive(Debug)]
@@ -77,13 +79,13 @@ impl History {
         self.since.millis()
     }
 
-    pub(crate) const fn dropped(&self) -> u64 {
-        self.dropped as u64
+    pub(crate) fn dropped(&self) -> u64 {
+        self.rare.as_ref().map_or(0, |rare| rare.dropped)
     }
 
     pub(crate) fn lost(&mut self, count: u64) {
         if count > 0 {
-            self.dropped = self.dropped.saturating_add(u32::try_from(count).unwrap_or(u32::MAX));
+            self.rare.get_or_insert_default().dropped += count;
         }
     }
 
@@ -93,7 +95,8 @@ impl History {
             Principal::Anonymous => None,
         };
         let is_another = username.as_deref() != known_by;
-        self.rare = is_another.then(|| Box::new(RareFields { username: Some(username), last: None }));
+        let rare = RareFields { username: is_another.then_some(username), last: None, dropped: self.dropped() };
+        self.rare = (is_another || rare.dropped > 0).then(|| Box::new(rare));
         self.since = Moment::at(now);
     }
 

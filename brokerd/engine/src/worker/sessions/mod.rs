@@ -12,6 +12,7 @@ pub(super) mod ids;
 pub(super) mod offline;
 pub(super) mod partials;
 pub(super) mod paused;
+pub(super) mod promptness;
 pub(super) mod replays;
 pub(super) mod seen;
 pub(super) mod table;

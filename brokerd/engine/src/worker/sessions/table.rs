@@ -94,6 +94,7 @@ impl Sessions {
             is_departing: false,
             stay: super::entry::Stay::Settled,
             clean_start: false,
+            confirmed_at: 0,
         }));
         let slot = u32::try_from(slot).unwrap_or(u32::MAX);
         self.by_id.insert(&client_id, slot);

@@ -158,6 +158,8 @@ pub(super) struct Settings {
     pub(super) max_offline_sessions: usize,
     /// How many milliseconds publishers wait for a slow consumer.
     pub(super) queue_wait: u64,
+    /// How many milliseconds a batch waits for the PUBACKs of its messages while writes are fast.
+    pub(super) write_delay: u64,
     /// Whether to publish events about clients.
     pub(super) presence: bool,
     /// Whether an unauthorized publication disconnects MQTT 3 clients.

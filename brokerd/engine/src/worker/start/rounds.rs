@@ -5,6 +5,7 @@ use std::pin::pin;
 use std::task::{Context, Waker};
 use std::time::Duration;
 
+use mqtt::Time;
 use tokio::sync::Notify;
 use tokio::task::LocalSet;
 
@@ -98,12 +99,19 @@ impl Shard {
         }
         let sweep = self.wakeup.sweep.0;
         self.wakeup.until = self.first_due().map_or(sweep, |first| first.min(sweep));
+        if let Some(due) = self.journal.delay.wakeup(self.turn.now, self.shared.settings.write_delay) {
+            self.wakeup.until = self.wakeup.until.min(due);
+        }
         Duration::from_millis(self.wakeup.until.since(self.turn.now))
     }
 
     /// Whether the worker must wake up after another thread has worked on its state.
     pub(super) fn is_to_wake(&self) -> bool {
-        self.has_more() || !self.intake.parted.is_empty() || self.first_due().is_some_and(|due| due < self.wakeup.until)
+        let is_early = |due: Option<Time>| due.is_some_and(|due| due < self.wakeup.until);
+        self.has_more()
+            || !self.intake.parted.is_empty()
+            || is_early(self.first_due())
+            || is_early(self.journal.delay.due())
     }
 
     fn has_more(&self) -> bool {
@@ -113,6 +121,9 @@ impl Shard {
     /// Sends the output of the turn, then continues postponed index changes.
     pub(crate) fn end_turn(&mut self) {
         self.watch_members();
+        if !self.journal.delay.is_empty() {
+            self.release_batches();
+        }
         if self.turn.steps > 0 || self.indexing.is_behind() {
             self.flush();
             self.index_postponed();

@@ -30,6 +30,7 @@ impl Shard {
             }
         }
         let (before, published, dropped) = (out.wire.len(), out.tally.all_published(), out.tally.all_dropped());
+        let acked = out.tally.acked;
         let limits = match entry.own_queue() {
             0 => &self.limits,
             own => self.shared.settings.own_queues.at(own),
@@ -59,7 +60,7 @@ impl Shard {
         }
         self.flush_soon(); // even without output, because the flush also updates the counters
         if has_changes {
-            self.note_changes(slot);
+            self.note_step(slot, self.out.tally.acked != acked);
         }
         if self.out.fills || !self.backlog.is_empty() {
             self.out.fills = false;

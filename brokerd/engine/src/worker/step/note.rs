@@ -2,27 +2,46 @@
 
 use std::sync::Arc;
 
+use mqtt::Qos;
 use mqtt::message::SharedMessage;
 use mqtt::session::Change;
 use store::{Op, Stamp};
 
+use crate::metrics::Metric;
 use crate::retain::{self, What};
 use crate::router::OnDelivered;
-use crate::worker::journal::records;
+use crate::worker::journal::{Journal, records};
 use crate::worker::shard::Shard;
 
 impl Shard {
     /// Notes the changes of the last step, if the session is stored.
     pub(crate) fn note_changes(&mut self, slot: u32) {
-        let clock = self.shared.clock();
-        let Some(entry) = self.sessions.at(slot) else {
+        self.note_step(slot, false);
+    }
+
+    /// `is_acknowledgement` means that the client has acknowledged a message. Messages that other steps remove may be on
+    /// their way to another session, so their write is never saved.
+    pub(super) fn note_step(&mut self, slot: u32, is_acknowledgement: bool) {
+        let (clock, now) = (self.shared.clock(), self.turn.now);
+        let limit = self.journal.delay.length(now, self.shared.settings.write_delay);
+        let Some(entry) = self.sessions.at_mut(slot) else {
             return self.out.changes.clear();
         };
         let Some(sid) = entry.sid() else { return self.out.changes.clear() };
-        let (epoch, ops, moves) = (entry.epoch.0, &mut self.journal.ops, &mut self.journal.moves);
+        let (epoch, Journal { ops, moves, delay, last, .. }) = (entry.epoch.0, &mut self.journal);
+        // A bridge also acknowledges the messages that it moves to its dead-letter queue.
+        let may_delay = limit > 0 && entry.conn.is_some() && !entry.is_bridge();
+        let mut promptness = may_delay.then_some(&mut entry.history.promptness);
         for change in self.out.changes.drain(..) {
             match change {
                 Change::Queued { seq, delivery, id } => {
+                    // A QoS 2 message is stored together with its packet identifier or watermark.
+                    if delivery.qos == Qos::AtLeastOnce
+                        && delivery.message.qos == Qos::AtLeastOnce
+                        && promptness.as_mut().is_some_and(|promptness| promptness.expects(seq, now, limit))
+                    {
+                        delay.expect(sid, seq, *last + 1);
+                    }
                     let queued = records::entry(delivery, clock);
                     if moves.is_store_shared {
                         moves.copy(sid, entry.session.client_id(), &queued);
@@ -32,7 +51,13 @@ impl Shard {
                 }
                 Change::Sent { seq, id } => ops.push(Op::Sent { sid, epoch, seq, packet_id: id }),
                 Change::Released { seq, id } => ops.push(Op::Released { sid, epoch, seq, packet_id: id }),
-                Change::Gone { seq } => ops.push(Op::Ack { sid, epoch, seq }),
+                Change::Gone { seq } => {
+                    if is_acknowledgement {
+                        promptness.iter_mut().for_each(|promptness| promptness.acknowledged(seq, now, limit));
+                        self.counters.add(Metric::StoreSkipped, delay.acknowledge(sid, seq).into());
+                    }
+                    ops.push(Op::Ack { sid, epoch, seq });
+                }
                 Change::Received(id) => ops.push(Op::Received { sid, epoch, packet_id: id }),
                 Change::Finished(id) => ops.push(Op::ReceivedReleased { sid, epoch, packet_id: id }),
             }

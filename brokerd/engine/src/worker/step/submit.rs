@@ -8,20 +8,33 @@ use store::{Batch, Done, Op, Outcome, State, Store, StoreError};
 
 use crate::registry::Service;
 use crate::router::OnDelivered;
-use crate::worker::journal::batches::{Kept, Ready, Undecided, share_bodies};
+use crate::worker::journal::batches::{Changes, Kept, Ready, Undecided, share_bodies};
 use crate::worker::journal::records;
 use crate::worker::journal::transaction::Transaction;
 use crate::worker::sessions::entry::Stay;
-use crate::worker::shard::Shard;
 use crate::worker::shard::mailbox::Mail;
+use crate::worker::shard::{NEVER, Shard};
 
 /// Batches that may wait before the worker refuses a CONNECT that needs the store. Connected clients are not read
 /// meanwhile, so only work in progress adds more.
 const MAX_BEHIND: usize = 64;
 
 impl Shard {
-    /// Turns the changes into a batch, and hands over all batches that may go. The store's answer arrives as mail.
+    /// Turns the changes into a batch, and hands over all batches that may go, without the write delay. The store's answer
+    /// arrives as mail.
     pub(crate) fn submit(&mut self) {
+        self.end_batch();
+        self.end_delay();
+    }
+
+    fn end_delay(&mut self) {
+        while let Some(changes) = self.journal.delay.pop(NEVER) {
+            self.hand_to_store(changes);
+        }
+    }
+
+    /// Like [`Self::submit`], but the batch may wait for the PUBACKs of its messages.
+    pub(crate) fn end_batch(&mut self) {
         if self.shared.store.is_none() {
             return self.journal.receipts.clear();
         }
@@ -34,24 +47,45 @@ impl Shard {
             let op = Op::SaveSession { sid, epoch: entry.epoch.0, record: Box::new(records::record(entry, clock)) };
             self.journal.ops.push(op);
         }
-        let tickets = std::mem::take(&mut self.turn.receipts[usize::from(self.worker)]);
-        if !tickets.is_empty() {
-            self.journal.receipts.push(self.shared.boxes.receipt(tickets));
-        }
         if !self.outbox.unsaved.is_empty() && !self.journal.ops.is_empty() {
             self.save_watermarks();
         }
         self.journal.split_transaction((self.shared.origin, self.worker));
         let journal = &mut self.journal;
-        let receipts = std::mem::take(&mut journal.receipts);
-        if journal.ops.is_empty() && journal.joined.is_empty() {
-            return; // no delivery from elsewhere changed stored data
+        let mut changes = Changes {
+            number: journal.last + 1,
+            ops: std::mem::take(&mut journal.ops),
+            tickets: std::mem::take(&mut self.turn.receipts[usize::from(self.worker)]),
+            receipts: std::mem::take(&mut journal.receipts),
+            transactions: std::mem::take(&mut journal.joined),
+        };
+        let is_delayed = journal.delay.delays_turn() || !journal.delay.is_empty();
+        if !is_delayed {
+            journal.delay.strike_out(&mut changes.ops);
         }
-        journal.last += 1;
+        if changes.is_empty() {
+            // No delivery changed stored data.
+            journal.ops = changes.ops;
+            if !changes.tickets.is_empty() {
+                drop(self.shared.boxes.receipt(changes.tickets));
+            }
+            return;
+        }
+        journal.last = changes.number;
         journal.has_submitted = true;
-        let (mut ops, transactions) = (std::mem::take(&mut journal.ops), std::mem::take(&mut journal.joined));
-        let number = journal.last;
-        journal.moves.submitted(number);
+        journal.moves.submitted(changes.number);
+        match is_delayed {
+            true => journal.delay.push(changes, self.turn.now, self.shared.settings.write_delay),
+            false => self.hand_to_store(changes),
+        }
+    }
+
+    pub(crate) fn hand_to_store(&mut self, Changes { number, mut ops, tickets, mut receipts, transactions }: Changes) {
+        if !tickets.is_empty() {
+            receipts.push(self.shared.boxes.receipt(tickets));
+        }
+        let journal = &mut self.journal;
+        journal.delay.write_begins(number, self.turn.now);
         if !receipts.is_empty() {
             journal.outside.push_back((number, receipts.iter().map(Arc::downgrade).collect()));
         }
@@ -148,6 +182,7 @@ impl Shard {
     /// acknowledged. Returns false if the store had no room, so that the caller must try again.
     pub(crate) fn submit_all(&mut self) -> bool {
         let Some(store) = self.shared.store.clone() else { return true };
+        self.end_delay();
         self.journal.is_stuck = false;
         while !self.journal.is_stuck
             && let Some(ready) = self.journal.ready.pop_front()

@@ -25,6 +25,7 @@ mod reading;
 mod revoking;
 mod slow_store;
 mod takeover;
+mod write_delay;
 
 #[allow(dead_code, reason = "the session's own tests use all of it")]
 #[path = "../../../../mqtt/src/session/tests/lines.rs"]

@@ -1,0 +1,148 @@
+//! The write delay: a batch waits for the PUBACKs of its messages. An acknowledged message and its deletion cancel out, so
+//! neither reaches the store. The store passes through the same states as without the delay, less those messages.
+//! docs/contributing/decisions/0039-a-batch-waits-for-acknowledgements.md
+
+use std::collections::VecDeque;
+
+use mqtt::Time;
+use platform::hash::HashMap;
+use store::{Op, Sid};
+
+use super::batches::Changes;
+
+/// For how many milliseconds after the last delayed batch a worker expects another one.
+const EXPECTED: u64 = 20;
+/// The delay grows by at most this factor while writes are slow.
+const STRETCH: u64 = 8;
+/// Without new writes, their known duration is halved after so many milliseconds.
+const HALF_LIFE: u64 = 2000;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Fate {
+    /// The batch with this number has the message, and waits for its PUBACK.
+    Awaited(u64),
+    /// The changes that concern the message are left out. The last of them is its [`Op::Ack`].
+    Acknowledged,
+}
+
+struct Delayed {
+    changes: Changes,
+    /// How many PUBACKs are missing.
+    awaited: usize,
+    until: Time,
+}
+
+#[derive(Default)]
+pub(crate) struct WriteDelay {
+    /// By session and number in its queue.
+    fates: HashMap<(Sid, u64), Fate>,
+    /// Their numbers are consecutive.
+    batches: VecDeque<Delayed>,
+    /// How many PUBACKs the batch of this turn waits for.
+    awaited: usize,
+    expected_until: Time,
+    /// The batch whose write is measured, and since when.
+    measured: Option<(u64, Time)>,
+    /// The moving average of the duration of writes, in eighths of a millisecond, and when it was measured.
+    duration: (u64, Time),
+}
+
+impl WriteDelay {
+    /// How many milliseconds a batch waits: `configured`, or about as long as writing a message and its deletion would take. On a busy
+    /// machine, subscribers answer late. With a fixed delay, the writes would then keep the machine busy.
+    pub(crate) fn length(&self, now: Time, configured: u64) -> u64 {
+        (self.write_duration(now) / 4).clamp(configured, STRETCH * configured)
+    }
+
+    fn write_duration(&self, now: Time) -> u64 {
+        self.duration.0 >> (now.since(self.duration.1) / HALF_LIFE).min(63)
+    }
+
+    pub(crate) fn write_begins(&mut self, batch: u64, now: Time) {
+        self.measured.get_or_insert((batch, now));
+    }
+
+    pub(crate) fn write_ends(&mut self, batch: u64, now: Time) {
+        if let Some((_, since)) = self.measured.take_if(|(measured, _)| *measured <= batch) {
+            // An outage must not count for minutes.
+            let took = now.since(since).min(100);
+            self.duration = (self.write_duration(now) * 3 / 4 + took * 2, now);
+        }
+    }
+
+    /// Makes the batch of this turn wait for the PUBACK of one of its messages.
+    pub(crate) fn expect(&mut self, sid: Sid, seq: u64, batch: u64) {
+        self.fates.insert((sid, seq), Fate::Awaited(batch));
+        self.awaited += 1;
+    }
+
+    /// Notes that no session will ever need this message again. Returns whether that saves its write. The caller notes the
+    /// [`Op::Ack`] in any case.
+    pub(crate) fn acknowledge(&mut self, sid: Sid, seq: u64) -> bool {
+        let Some(fate) = self.fates.get_mut(&(sid, seq)) else { return false };
+        let Fate::Awaited(number) = std::mem::replace(fate, Fate::Acknowledged) else { return false };
+        let first = self.batches.front().map_or(number, |first| first.changes.number);
+        let batch = usize::try_from(number - first).ok().and_then(|place| self.batches.get_mut(place));
+        *batch.map_or(&mut self.awaited, |batch| &mut batch.awaited) -= 1;
+        true
+    }
+
+    /// Whether the batch of this turn will wait for a PUBACK.
+    pub(crate) const fn delays_turn(&self) -> bool {
+        self.awaited > 0
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.batches.is_empty()
+    }
+
+    /// The number of the last batch that waits.
+    pub(crate) fn last(&self) -> Option<u64> {
+        self.batches.back().map(|last| last.changes.number)
+    }
+
+    /// Takes the batch of this turn.
+    pub(crate) fn push(&mut self, changes: Changes, now: Time, configured: u64) {
+        self.expected_until = now.after_millis(EXPECTED);
+        let awaited = std::mem::take(&mut self.awaited);
+        self.batches.push_back(Delayed { changes, awaited, until: now.after_millis(self.length(now, configured)) });
+    }
+
+    /// The first batch, if it has all its PUBACKs or has waited long enough.
+    pub(crate) fn pop(&mut self, now: Time) -> Option<Changes> {
+        let mut changes = self.batches.pop_front_if(|first| first.awaited == 0 || first.until <= now)?.changes;
+        self.strike_out(&mut changes.ops);
+        Some(changes)
+    }
+
+    /// Removes the changes of acknowledged messages. The other messages are written now, and so will be their deletion.
+    pub(crate) fn strike_out(&mut self, ops: &mut Vec<Op>) {
+        if self.fates.is_empty() {
+            return;
+        }
+        ops.retain(|op| match *op {
+            Op::Enqueue { sid, seq, .. } => match self.fates.get(&(sid, seq)) {
+                Some(Fate::Acknowledged) => false,
+                Some(Fate::Awaited(_)) => self.fates.remove(&(sid, seq)).is_some(),
+                None => true,
+            },
+            // `Awaited` is impossible from here on, because its `Enqueue` has passed.
+            Op::Sent { sid, seq, .. } => !self.fates.contains_key(&(sid, seq)),
+            Op::Ack { sid, seq, .. } => self.fates.remove(&(sid, seq)).is_none(),
+            _ => true,
+        });
+    }
+
+    /// When the first batch has waited long enough.
+    pub(crate) fn due(&self) -> Option<Time> {
+        self.batches.front().map(|first| if first.awaited == 0 { Time(0) } else { first.until })
+    }
+
+    /// When the worker must wake up. Other threads add batches while it sleeps, and would have to wake it for each.
+    pub(crate) fn wakeup(&self, now: Time, configured: u64) -> Option<Time> {
+        self.due().or_else(|| (now < self.expected_until).then(|| now.after_millis(self.length(now, configured))))
+    }
+}
+
+#[cfg(test)]
+mod tests;

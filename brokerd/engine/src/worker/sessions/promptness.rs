@@ -1,0 +1,86 @@
+//! Whether a client acknowledges messages within the write delay. Only then is a write worth delaying for it.
+//! One message at a time is measured.
+
+use mqtt::Time;
+
+/// How many prompt acknowledgements make up for a late one. Otherwise a client that is late only while its message is
+/// delayed would delay every second batch.
+const PENALTY: u8 = 8;
+
+/// Has only the lowest byte of the number and of the time, because every session has one. A wrong guess costs a
+/// delay or a write, and nothing else.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Promptness {
+    seq: u8,
+    since: u8,
+    /// Twice the number of prompt acknowledgements that are missing, plus 1 while a message is measured.
+    state: u8,
+}
+
+impl Default for Promptness {
+    /// A client must first prove to be prompt, so that distant devices never delay a publisher.
+    fn default() -> Self {
+        Self { seq: 0, since: 0, state: 2 }
+    }
+}
+
+impl Promptness {
+    /// Notes a new message. Returns whether the client will probably acknowledge it in time.
+    pub(crate) fn expects(&mut self, seq: u64, now: Time, delay: u64) -> bool {
+        if self.is_measuring() && self.is_late(now, delay) {
+            self.state = 2 * PENALTY;
+        }
+        if !self.is_measuring() {
+            *self = Self { seq: seq as u8, since: now.0 as u8, state: self.state | 1 };
+        }
+        self.state == 1
+    }
+
+    pub(crate) fn acknowledged(&mut self, seq: u64, now: Time, delay: u64) {
+        if self.is_measuring() && seq as u8 == self.seq {
+            self.state = if self.is_late(now, delay) { 2 * PENALTY } else { self.state.saturating_sub(3) };
+        }
+    }
+
+    const fn is_measuring(self) -> bool {
+        self.state & 1 == 1
+    }
+
+    fn is_late(self, now: Time, delay: u64) -> bool {
+        u64::from((now.0 as u8).wrapping_sub(self.since)) >= delay
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// For which messages a write is delayed, if the client takes so many milliseconds for each.
+    fn delayed(times: &[u64]) -> Vec<bool> {
+        let (mut promptness, mut now) = (Promptness::default(), Time(250));
+        let play = |(seq, time): (u64, &u64)| {
+            let is_expected = promptness.expects(seq, now, 3);
+            now = now.after_millis(*time);
+            promptness.acknowledged(seq, now, 3);
+            is_expected
+        };
+        (1..).zip(times).map(play).collect()
+    }
+
+    #[test]
+    fn only_prompt_clients_delay_writes() {
+        assert_eq!(delayed(&[0, 2, 1]), [false, true, true]);
+        assert_eq!(delayed(&[40; 20]), [false; 20]);
+        let after_one_late = delayed(&[0, 3, 0, 0, 0, 0, 0, 0, 0, 0, 0]);
+        assert_eq!(after_one_late, [&[false, true][..], &[false; 8], &[true]].concat());
+    }
+
+    #[test]
+    fn steady_stream_over_a_long_distance_is_not_prompt() {
+        let mut promptness = Promptness::default();
+        for seq in 1..1000 {
+            assert!(!promptness.expects(seq, Time(seq), 3), "{seq}");
+            promptness.acknowledged(seq.saturating_sub(40), Time(seq), 3);
+        }
+    }
+}
