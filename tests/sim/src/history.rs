@@ -80,6 +80,8 @@ pub(crate) struct History {
     pub(crate) faults: Vec<Range<Millis>>,
     /// From the failure of one node to that of a second one, if the first failover may not have ended by then.
     pub(crate) double_faults: Vec<Range<Millis>>,
+    /// At least so many deliveries were acknowledged without a write.
+    pub(crate) unwritten: u64,
     /// Those that are evident when they happen.
     pub(crate) violations: Vec<Violation>,
 }

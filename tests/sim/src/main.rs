@@ -65,11 +65,12 @@ fn many(seeds: Range<u64>, threads: usize) -> bool {
     let sum = |of: fn(&Outcome) -> usize| outcomes.iter().map(of).sum::<usize>();
     let failed = sum(|outcome| usize::from(!outcome.violations.is_empty()));
     println!(
-        "{failed} of {} seeds failed, {} with lost messages ({} messages acknowledged, {} delivered, {} s of virtual time)",
+        "{failed} of {} seeds failed, {} with lost messages ({} messages acknowledged, {} delivered, {} of them without a write, {} s of virtual time)",
         outcomes.len(),
         sum(|outcome| usize::from(outcome.violations.iter().any(|violation| violation.kind == Kind::Lost))),
         sum(|outcome| outcome.acknowledged),
         sum(|outcome| outcome.deliveries),
+        sum(|outcome| outcome.unwritten),
         sum(|outcome| outcome.virtual_time.as_secs() as usize),
     );
     failed == 0

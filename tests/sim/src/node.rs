@@ -4,7 +4,7 @@
 //! A runtime does not tell when its next timer is due. So an idle process runs in steps of up to [`LONGEST_STEP`]. Its
 //! timers fire on time by its own clock, and what it sends then may take up to one step longer to arrive.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
@@ -72,6 +72,8 @@ struct Control {
     check: Notify,
     /// The answer to the last check: the node's number of sessions if it has recovered, or why it has not.
     health: RefCell<Option<Result<u64, String>>>,
+    /// `store.skipped` at the last check.
+    unwritten: Cell<u64>,
     exit: RefCell<Option<Result<(), String>>>,
 }
 
@@ -147,6 +149,10 @@ impl Process {
         self.control.health.borrow().clone()
     }
 
+    pub(crate) fn unwritten(&self) -> u64 {
+        self.control.unwritten.get()
+    }
+
     /// The result of `main`, once it has returned.
     pub(crate) fn exit(&self) -> Option<Result<(), String>> {
         self.control.exit.borrow().clone()
@@ -177,7 +183,7 @@ async fn serve(config: &Config, control: &Control) -> Result<(), String> {
     let answer_checks = async {
         loop {
             control.check.notified().await;
-            control.health.replace(Some(health(&broker).await));
+            control.health.replace(Some(health(&broker, &control.unwritten).await));
         }
     };
     let failure = tokio::select! {
@@ -194,10 +200,11 @@ async fn serve(config: &Config, control: &Control) -> Result<(), String> {
 }
 
 /// The manual's condition for a node that has recovered.
-async fn health(broker: &Broker) -> Result<u64, String> {
+async fn health(broker: &Broker, unwritten: &Cell<u64>) -> Result<u64, String> {
     broker.status().why_not_ready().map_or(Ok(()), Err)?;
     let metrics = broker.status().figures().await;
     let value = |name| metrics.iter().find(|metric| metric.name == name).map(|metric| metric.value);
+    unwritten.set(value("store.skipped").unwrap_or(0));
     for (name, wanted) in [("store.copies", 1), ("cluster.away.messages", 0)] {
         if value(name) != Some(wanted) {
             return Err(format!("{name} is {:?}", value(name)));

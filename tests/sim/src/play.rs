@@ -38,6 +38,8 @@ pub(crate) fn play(story: &Story, root: &Path, mut random: Random) -> History {
             play.world.history.subscriptions.values_mut().for_each(|subscription| subscription.confirmed_at = None);
         }
     }
+    let processes = play.world.nodes.iter().filter_map(|node| node.process.as_ref());
+    play.world.history.unwritten += processes.map(Process::unwritten).sum::<u64>();
     std::mem::take(&mut play.world.history)
 }
 

@@ -31,6 +31,8 @@ pub struct Outcome {
     pub log: Vec<String>,
     pub acknowledged: usize,
     pub deliveries: usize,
+    /// At least so many deliveries were acknowledged without a write.
+    pub unwritten: usize,
     pub virtual_time: Duration,
 }
 
@@ -74,6 +76,7 @@ fn play_and_check(story: &Story, root: &Path, random: Random, log_filter: Option
         log: log.into_iter().map(|line| line.replace(&root, "")).collect(),
         acknowledged: history.messages.iter().filter(|message| message.acknowledged_at.is_some()).count(),
         deliveries: history.subscriptions.values().map(|subscription| subscription.arrivals.len()).sum(),
+        unwritten: history.unwritten as usize,
         virtual_time: Duration::from_millis(clock::now()),
         ..Outcome::default()
     }

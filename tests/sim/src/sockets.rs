@@ -34,7 +34,8 @@ impl Sockets {
 
     pub(crate) fn connect(&mut self, client: usize, node: usize) -> u64 {
         self.last += 1;
-        let delay = self.random.within(1..10);
+        // A near subscriber answers within the write delay, so that its QoS 1 messages are never written.
+        let delay = if self.random.one_in(2) { self.random.within(0..2) } else { self.random.within(1..10) };
         self.open.insert(self.last, Socket { client, node, delay, stream: None });
         self.agenda.add(clock::now() + delay, Event::ClientConnects { socket: self.last });
         self.last

@@ -95,6 +95,7 @@ impl World {
         let Node { disk, process, listener, .. } = &mut self.nodes[node];
         let Some(process) = process.take() else { return };
         let image = disk.borrow().image(crash);
+        self.history.unwritten += process.unwritten();
         process.end();
         let _ = std::fs::remove_file(listener); // a task may have removed it
         disk.borrow_mut().restore(image);

@@ -4,9 +4,10 @@ use parking_lot::Mutex;
 
 #[test]
 fn first_seeds_keep_all_guarantees() {
-    let (failures, deliveries) = (Mutex::new(Vec::new()), Mutex::new(0));
+    let (failures, deliveries, unwritten) = (Mutex::new(Vec::new()), Mutex::new(0), Mutex::new(0));
     sim::run_all(0..20, 2, |outcome| {
         *deliveries.lock() += outcome.deliveries;
+        *unwritten.lock() += outcome.unwritten;
         if !outcome.violations.is_empty() {
             failures.lock().push(outcome.to_string());
         }
@@ -14,6 +15,7 @@ fn first_seeds_keep_all_guarantees() {
     let failures = failures.into_inner();
     assert!(failures.is_empty(), "`sim SEED` prints the log of a seed\n{}", failures.join("\n"));
     assert!(deliveries.into_inner() > 2000, "the clients hardly got any messages");
+    assert!(unwritten.into_inner() > 200, "the write delay hardly saved any writes");
 }
 
 #[test]

@@ -153,6 +153,9 @@ impl Session {
 
     fn take(&mut self, publish: &Publish, role: Role, subscription: &str, history: &mut History) {
         let Publish { id, qos, dup, retain, .. } = *publish;
+        if qos == 1 && self.received.contains(&id) {
+            history.violate(Kind::Protocol, &format!("{subscription} got packet {id} at QoS 1 before its PUBREL"));
+        }
         let is_new = qos < 2 || self.received.insert(id);
         if qos > 0 {
             self.output.extend(acknowledge(if qos == 1 { PUBACK } else { PUBREC }, id));
