@@ -160,7 +160,11 @@ impl Outbox {
         self.good_topics.remove(&entry.key);
         let reaches = |strikes: u8| is_certain || entry.strikes + if is_bad_topic { HEAD_START } else { 0 } >= strikes;
         match (entry.origin, entry.evidence) {
-            (Origin::DeadLetter | Origin::Repair(_), _) if is_certain || entry.strikes >= STRIKES_OF_TIMEOUT => {
+            (Origin::DeadLetter, _) if is_certain || entry.strikes >= STRIKES_OF_TIMEOUT => {
+                self.finish(at, Fate::Returned(failure.why.clone()));
+            }
+            // Nothing else would make both sides equal, so a repair outlasts a target that fails for all messages.
+            (Origin::Repair(_), Evidence::Overtaken) if reaches(STRIKES_OF_REJECTION) => {
                 self.finish(at, Fate::Returned(failure.why.clone()));
             }
             (Origin::LookAhead { .. }, _) => {
@@ -175,7 +179,7 @@ impl Outbox {
                 self.pace.progressed();
                 self.look = self.look.again();
             }
-            (Origin::Queue(_), Evidence::None | Evidence::Refused { .. })
+            (Origin::Queue(_) | Origin::Repair(_), Evidence::None | Evidence::Refused { .. })
                 if others_are_refused || reaches(STRIKES_OF_REFUSAL) =>
             {
                 if entry.evidence == Evidence::None {

@@ -122,3 +122,9 @@ fn guarantees_hold_in_every_history() {
     });
     assert!(failed.is_empty(), "run again with BRIDGE_HISTORY set to one of {failed:?}");
 }
+
+/// Both sides change a retained message at once, and the target then fails for every message.
+#[test]
+fn repair_of_a_retained_message_outlasts_a_failing_target() {
+    history(850_320_107, false);
+}
