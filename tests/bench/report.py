@@ -10,6 +10,8 @@ PAGES = ["README.md", "docs/performance.md"]
 CHART = "docs/images/cpu-by-load.svg"
 CPU, RATE = "cpu_us_per_delivery", "delivered_per_s"
 FLEET = 1_000_000
+#: Set-ups of tests/bench/production.
+BASELINE, REPLICATED, REPLICATED_AND_WRITTEN = "one node, memory", "three nodes, replicas", "three nodes, replicas, all written"
 
 #: Label, workload of tests/bench/compare, figure, and the divisor for the unit of the label.
 COMPARISON = [
@@ -65,12 +67,23 @@ def comparison(results):
     return table(["", results["run"]["mosquitto"], "brokerd", "ratio"], rows)
 
 
+def production(setups: dict[str, dict[str, dict[str, float]]]) -> str:
+    def with_ratio(setup: dict[str, dict[str, float]], load: str, figure: str) -> str:
+        value = setup[load][figure]
+        return f"{short(value)} ({short(value / setups[BASELINE][load][figure])})" + (", with losses" if setup[load]["lost"] else "")
+
+    def steady(setup: dict[str, dict[str, float]]) -> list[str]:
+        if setup["steady"][RATE] < 0.95 * 5_000:
+            return ["too slow for this rate", "-"]
+        return [with_ratio(setup, "steady", CPU), short(setup["steady"]["ack_p99_us"] / 1000)]
+
+    head = ["set-up", "CPU per message at 5,000 per second, µs", "PUBACK p99 at this rate, ms", "messages per second at full load"]
+    return table(head, [[name, *steady(setup), with_ratio(setup, "full", RATE)] for name, setup in setups.items()])
+
+
 def costs(results):
-    rows = [[name, short(of["steady"][CPU]), short(of["full"][CPU]), short(of["full"][RATE])]
-            for name, of in results["messages"].items()]
-    head = ["set-up", "CPU per message at 5,000 per second, µs", "at full load, µs", "messages per second at full load"]
     memory = [[name, short(value)] for name, value in results["memory"].items()]
-    return table(head, rows) + "\n\n" + table(["memory", "bytes"], memory)
+    return production(results["production"]) + "\n\n" + table(["memory", "bytes"], memory)
 
 
 def example(of):
@@ -84,7 +97,7 @@ def estimate(results):
     compared = results["compare"]
     connection = compared["idle-tls"]["brokerd"]["bytes_per_connection"]
     session = results["memory"]["offline client with one subscription"]
-    message = results["messages"]["three nodes, disk, replicas"]["steady"][CPU]
+    message = results["production"][REPLICATED_AND_WRITTEN]["steady"][CPU]
     handshake = compared["tls"]["brokerd"]["cpu_us_per_connection"]
     return table(["all nodes together", "estimate"], [
         ["memory for connections and sessions", f"{short(FLEET * (connection + session) / 1e9)} GB"],

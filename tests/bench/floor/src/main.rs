@@ -1,11 +1,13 @@
 //! The baseline for measurements of brokers: one thread that reads, looks up the topic in a hash map, and writes.
 //! Supports only the part of MQTT 3.1.1 that `brokerctl bench` uses. Stores and checks nothing.
 //!
-//! `floor` listens on a free port of 127.0.0.1, prints its address, and runs until it is stopped.
+//! `floor` listens on a free port of 127.0.0.1, prints its address, and runs until it is stopped. `floor MICROSECONDS` sleeps
+//! that long after each round, which shows how much CPU time a broker can save by adding latency.
 
 use std::collections::HashMap;
 use std::io::{self, ErrorKind, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
+use std::time::Duration;
 
 use rustix::buffer::spare_capacity;
 use rustix::event::epoll::{self, EventData, EventFlags};
@@ -46,6 +48,9 @@ struct Floor {
 }
 
 fn main() -> io::Result<()> {
+    let pause = std::env::args().nth(1).map(|text| text.parse().map(Duration::from_micros)).transpose();
+    let pause =
+        pause.map_err(|error| io::Error::other(format!("the pause must be a number of microseconds: {error}")))?;
     let listener = TcpListener::bind("127.0.0.1:0")?;
     listener.set_nonblocking(true)?;
     println!("listening on {}", listener.local_addr()?);
@@ -55,6 +60,8 @@ fn main() -> io::Result<()> {
     let mut floor = Floor { epoll, listener, clients: vec![None], topics: HashMap::new(), dirty: Vec::new() };
     let (mut events, mut buffer) = (Vec::with_capacity(EVENTS), vec![0; READ]);
     loop {
+        #[expect(clippy::disallowed_methods, reason = "stopping every connection is what is measured")]
+        pause.into_iter().for_each(std::thread::sleep);
         epoll::wait(&floor.epoll, spare_capacity(&mut events), None)?;
         for event in events.drain(..) {
             match event.data.u64() {
