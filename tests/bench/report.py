@@ -70,14 +70,15 @@ def comparison(results):
 def production(setups: dict[str, dict[str, dict[str, float]]]) -> str:
     def with_ratio(setup: dict[str, dict[str, float]], load: str, figure: str) -> str:
         value = setup[load][figure]
-        return f"{short(value)} ({short(value / setups[BASELINE][load][figure])})" + (", with losses" if setup[load]["lost"] else "")
+        remark = ", with losses" if setup[load]["lost"] else ""
+        return f"{short(value)} ({short(value / setups[BASELINE][load][figure])}){remark}"
 
     def steady(setup: dict[str, dict[str, float]]) -> list[str]:
         if setup["steady"][RATE] < 0.95 * 5_000:
             return ["too slow for this rate", "-"]
         return [with_ratio(setup, "steady", CPU), short(setup["steady"]["ack_p99_us"] / 1000)]
 
-    head = ["set-up", "CPU per message at 5,000 per second, µs", "PUBACK p99 at this rate, ms", "messages per second at full load"]
+    head = ["set-up", "CPU per message at 5,000 per second, µs", "its PUBACK p99, ms", "messages per second at full load"]
     return table(head, [[name, *steady(setup), with_ratio(setup, "full", RATE)] for name, setup in setups.items()])
 
 

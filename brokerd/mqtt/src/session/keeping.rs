@@ -107,6 +107,11 @@ impl Session {
         }
     }
 
+    /// Continues with the packet identifiers after `last`, except for those in flight.
+    pub const fn continue_packet_ids_after(&mut self, last: u16) {
+        (self.outbound.last_id, self.outbound.free_ids) = (last, 0);
+    }
+
     /// Drops the bodies that are stored elsewhere. Only for a session without a connection.
     pub fn unload(&mut self) {
         self.outbound.places_mut().for_each(Place::unload);

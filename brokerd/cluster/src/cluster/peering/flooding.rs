@@ -14,7 +14,7 @@ impl Core {
     /// Whether these messages may wait for the next frame, or for the next question about a lease.
     pub(crate) fn may_gather(&self, batch: &[Outbound]) -> bool {
         let is_guess = |one: &Outbound| one.retained_at == 0 && one.share.as_ref().is_some_and(|share| share.is_guess);
-        batch.iter().all(is_guess) && gather::is_large(self.hot.up().len())
+        !batch.is_empty() && batch.iter().all(is_guess) && gather::is_large(self.hot.up().len())
     }
 
     pub(crate) fn send_gathered(&self, peer: PeerSlot) {

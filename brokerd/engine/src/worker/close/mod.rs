@@ -59,6 +59,9 @@ impl Shard {
     fn drop_conn(&mut self, slot: u32, closing: Closing) {
         let now = self.turn.now;
         let event = self.event(slot, "disconnected");
+        if self.sessions.at(slot).is_some_and(|entry| entry.history.received > 0) {
+            self.hurry_to_peers();
+        }
         let Some(entry) = self.sessions.at_mut(slot) else {
             return;
         };

@@ -357,11 +357,23 @@ impl Shard {
     pub(crate) fn forward_to_peers(&mut self) {
         for peer in std::mem::take(&mut self.turn.peers_waiting).iter() {
             let batch = &mut self.turn.to_peers[usize::from(peer.0)];
-            match self.turn.urgent_peers.contains(peer) {
-                true => self.shared.forward.forward(peer, batch),
-                false => self.shared.forward.forward_soon(peer, batch),
+            if self.turn.urgent_peers.contains(peer) {
+                self.shared.forward.forward(peer, batch);
+                self.turn.urgent_peers = self.turn.urgent_peers.without(peer);
+                self.turn.delayed_peers = self.turn.delayed_peers.without(peer);
+            } else {
+                self.shared.forward.forward_soon(peer, batch);
+                self.turn.delayed_peers = self.turn.delayed_peers.with(peer);
             }
-            self.turn.urgent_peers = self.turn.urgent_peers.without(peer);
+        }
+    }
+
+    /// Ends the link delay when a publisher disconnects. Its next messages may come through another node, and would overtake.
+    pub(crate) fn hurry_to_peers(&mut self) {
+        let peers = self.turn.delayed_peers.intersection(self.turn.up).union(self.turn.peers_waiting);
+        if !peers.is_empty() {
+            (self.turn.peers_waiting, self.turn.urgent_peers) = (peers, peers);
+            self.forward_to_peers();
         }
     }
 

@@ -41,6 +41,8 @@ pub(crate) struct Turn {
     pub(crate) peers_waiting: PeerSet,
     /// Those of `peers_waiting` with a message that must leave at once.
     pub(crate) urgent_peers: PeerSet,
+    /// The peers whose links may still delay messages of this worker.
+    pub(crate) delayed_peers: PeerSet,
     /// How many of this turn's messages lost to full queues are already attributed to a client.
     pub(crate) told_full: u64,
     /// The connection that published to a full queue while its packets were processed.
@@ -164,6 +166,7 @@ impl Turn {
             to_peers: (0..PeerSet::CAPACITY).map(|_| Vec::new()).collect(),
             peers_waiting: PeerSet::default(),
             urgent_peers: PeerSet::default(),
+            delayed_peers: PeerSet::default(),
             told_full: 0,
             under_pressure: None,
             loser: None,

@@ -9,7 +9,7 @@ use store::{Op, SessionHead, Sid, UnixMillis, Waiting};
 use crate::access::Identity;
 use crate::metrics::Metric;
 use crate::registry::{Epoch, is_will, kept_will_id};
-use crate::time::{Reading, wall_millis};
+use crate::time::{Reading, wall_millis, wall_nanos};
 use crate::worker::journal::records;
 use crate::worker::sessions::entry::Stay;
 use crate::worker::sessions::history::History;
@@ -46,10 +46,16 @@ impl Shard {
         if self.sessions.find(&client_id).is_some() {
             return None; // after an import, the client may already have a new session
         }
-        let detached_at = record.detached_at.unwrap_or(clock.wall);
+        let (was_connected, detached_at) = (record.detached_at.is_none(), record.detached_at.unwrap_or(clock.wall));
         let (identity, kept) = records::kept(record, clock);
         let messages = head.queue.into_iter().map(|waiting| message(waiting, clock));
-        let session = Session::restore(client_id, kept, head.received, messages, clock.now);
+        let mut session = Session::restore(client_id, kept, head.received, messages, clock.now);
+        if was_connected {
+            // The client may have QoS 1 messages that the store never got. A late PUBACK must not find another message under
+            // their identifiers. These are unknown, so an arbitrary start is the least likely to meet them.
+            let arbitrary = (wall_nanos() ^ head.sid.0).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 48;
+            session.continue_packet_ids_after(arbitrary as u16);
+        }
         self.counters.inc(Metric::SessionRestored);
         Some(self.settle_in(session, identity, Some(head.sid), (Epoch(head.epoch), stay), detached_at))
     }

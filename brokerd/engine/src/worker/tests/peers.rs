@@ -16,6 +16,8 @@ pub(super) struct Peer {
     is_congested: AtomicBool,
     pub(super) live: Mutex<Vec<Ticket>>,
     pub(super) routed: Mutex<Vec<Ticket>>,
+    /// Whether the link delays a message.
+    is_delaying: AtomicBool,
 }
 
 impl Forward for Peer {
@@ -34,6 +36,11 @@ impl Forward for Peer {
     }
     fn forward(&self, _: PeerSlot, batch: &mut Vec<Outbound>) {
         self.routed.lock().extend(batch.drain(..).filter_map(|outbound| outbound.ticket));
+        self.is_delaying.store(false, Ordering::Relaxed);
+    }
+    fn forward_soon(&self, peer: PeerSlot, batch: &mut Vec<Outbound>) {
+        self.forward(peer, batch);
+        self.is_delaying.store(true, Ordering::Relaxed);
     }
     fn is_congested(&self) -> bool {
         self.is_congested.load(Ordering::Relaxed)
@@ -51,6 +58,19 @@ pub(super) fn settle(boxes: &Arc<dyn Mailboxes>, tickets: &Mutex<Vec<Ticket>>) {
     for ticket in tickets.lock().drain(..) {
         boxes.settled(ticket.worker, vec![(ticket.token, Outcome::Done)]);
     }
+}
+
+#[test]
+fn link_delay_ends_when_the_publisher_disconnects() {
+    let (node, peer, _) = beside();
+    peer.is_up.store(true, Ordering::Relaxed);
+    let mut client = node.id("a");
+    node.until("the link delays a message", || {
+        client.send(publish(V5, Q0, 0, "x")).until_pong();
+        peer.is_delaying.load(Ordering::Relaxed)
+    });
+    drop(client);
+    node.until("the message has left", || !peer.is_delaying.load(Ordering::Relaxed));
 }
 
 #[test]

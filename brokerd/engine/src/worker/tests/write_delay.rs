@@ -133,3 +133,29 @@ fn stopping_worker_writes_its_delayed_batches() {
     drop(scene.node);
     assert_eq!(stored(&scene.store), 1);
 }
+
+/// A client may still acknowledge a message that was never written.
+#[test]
+fn restored_sessions_do_not_repeat_their_packet_ids() {
+    let scene = Scene::new();
+    drop(scene.subscriber(0));
+    let (id, Scene { node, store, .. }) = (scene.node.id_on(0, "s"), scene);
+    drop(node);
+    let first_message = || {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        let mut sessions = runtime.block_on(store.scan_sessions(None, 10, true)).unwrap().items;
+        sessions[0].record.as_mut().unwrap().detached_at = None; // as after a crash
+        let node = Node::keeping(store.clone());
+        node.ask(0, |shard| {
+            shard.restore(crate::worker::takeover::restore::Restored { sessions, delayed: Vec::new() })
+        });
+        let mut subscriber = node.client(Connect { client_id: id, ..Connect::kept(V5) });
+        node.id("p").send(publish(V5, Q1, 1, "new")).line();
+        let line = subscriber.line();
+        let number = line.split('#').nth(1).unwrap().split(' ').next().unwrap().parse().unwrap();
+        subscriber.send(puback(number)).until_pong();
+        number
+    };
+    let numbers: [u16; 3] = std::array::from_fn(|_| first_message());
+    assert!(numbers.iter().any(|number| *number > 3), "{numbers:?}");
+}
