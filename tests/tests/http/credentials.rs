@@ -70,3 +70,11 @@ async fn dashboard_finds_users_and_replaces_secrets() {
     let states: Vec<_> = listed.as_array().unwrap().iter().map(|one| one["state"].as_str().unwrap()).collect();
     assert_eq!(states, ["revoked", "valid"], "{listed}");
 }
+
+#[tokio::test]
+async fn invalid_name_is_an_error_of_the_caller() {
+    let node = start().await;
+    let api = key(&node, "security");
+    assert_eq!(api.call("POST", USERS, Some(json!({ "user_id": "" }))).await.status, 400);
+    assert_eq!(api.call("DELETE", &format!("{USERS}/a%C2%90"), None).await.status, 404);
+}
