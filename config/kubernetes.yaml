@@ -1,5 +1,6 @@
-# Three brokerd nodes in a namespace with the Pod Security Standard "restricted". The image is the one that config/package/build
-# makes: push it to your registry and write its name below.
+# Three brokerd nodes without Helm, for a namespace with the Pod Security Standard "restricted". config/package/kubernetes writes
+# this file from the chart in config/helm, which has more options: see docs/kubernetes.md. Push the image to your registry, and
+# write its name below.
 #
 #   kubectl create namespace mqtt
 #   kubectl label namespace mqtt pod-security.kubernetes.io/enforce=restricted
@@ -9,131 +10,203 @@
 #   kubectl rollout status statefulset brokerd
 #   kubectl exec brokerd-0 -- brokerctl users add dev-1        # prints the secret of the new user
 #
-# After scaling in, remove each former pod from the cluster. Otherwise the alarm member_down begins ten minutes later. If the pod
-# could not hand over all its sessions, backups fail until then, and this command gives up those that have no replica:
-#
-#   kubectl exec brokerd-0 -- brokerctl cluster force-leave brokerd-3
-#
-# Clients connect to the service "brokerd-mqtt". docs/clustering.md explains discovery, config/brokerd.toml every key.
-
-# The nodes find each other by this name.
-apiVersion: v1
-kind: Service
-metadata:
-  name: brokerd
-spec:
-  clusterIP: None
-  # Nodes that wait for each other are not ready yet. Without this line DNS omits them, and they never meet.
-  publishNotReadyAddresses: true
-  selector: { app: brokerd }
-  ports:
-    - { name: gossip, port: 7946, protocol: UDP }
-    - { name: peers, port: 7946, protocol: TCP }
----
-# For clients. It leaves out nodes that are not ready: those that start, drain, or are overloaded.
-apiVersion: v1
-kind: Service
-metadata:
-  name: brokerd-mqtt
-spec:
-  # LoadBalancer reaches clients outside the cluster. Add TLS first: see the listener below.
-  type: ClusterIP
-  selector: { app: brokerd }
-  ports:
-    - { name: mqtt, port: 1883, targetPort: mqtt, protocol: TCP }
-    # - { name: mqtts, port: 8883, targetPort: mqtts, protocol: TCP }
+# Clients connect to the service "brokerd-mqtt". The nodes reload the ConfigMap when it changes.
 ---
 # `kubectl drain` and upgrades of the machines take one node at a time.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
-  name: brokerd
+  name: "brokerd"
+  labels:
+    app.kubernetes.io/name: brokerd
+    app.kubernetes.io/instance: "brokerd"
 spec:
   maxUnavailable: 1
   # A pod that is broken already must not block the upgrade of its machine.
   unhealthyPodEvictionPolicy: AlwaysAllow
   selector:
-    matchLabels: { app: brokerd }
+    matchLabels:
+      app: "brokerd"
+---
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: "brokerd"
+  labels:
+    app.kubernetes.io/name: brokerd
+    app.kubernetes.io/instance: "brokerd"
+automountServiceAccountToken: false
+---
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: "brokerd"
+  labels:
+    app.kubernetes.io/name: brokerd
+    app.kubernetes.io/instance: "brokerd"
+data:
+  brokerd.toml: |
+    admin.listen = "unix:/run/brokerd/admin.sock"
+    auth.identities = true
+    authz.no_match = "deny_external"
+    cluster.discovery = "kubernetes"
+    cluster.kubernetes.service = "brokerd"
+    cluster.kubernetes.statefulset = "brokerd"
+    cluster.secret_file = "/etc/brokerd/cluster.secret"
+    health.listen = "0.0.0.0:8081"
+    http.listen = "127.0.0.1:18083"
+    listeners.tcp.default.bind = "0.0.0.0:1883"
+    node.data_dir = "/var/lib/brokerd"
+    node.drain_on_stop = "60s"
+    node.reload_on_change = true
+    persistence.backend = "disk"
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: "brokerd"
+  labels:
+    app.kubernetes.io/name: brokerd
+    app.kubernetes.io/instance: "brokerd"
+rules:
+  - apiGroups:
+    - discovery.k8s.io
+    resources:
+    - endpointslices
+    verbs:
+    - list
+  - apiGroups:
+    - apps
+    resourceNames:
+    - brokerd
+    resources:
+    - statefulsets/scale
+    verbs:
+    - get
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: "brokerd"
+  labels:
+    app.kubernetes.io/name: brokerd
+    app.kubernetes.io/instance: "brokerd"
+subjects:
+  - { kind: ServiceAccount, name: "brokerd" }
+roleRef: { apiGroup: rbac.authorization.k8s.io, kind: Role, name: "brokerd" }
+---
+# The nodes find each other among the endpoints of this service.
+apiVersion: v1
+kind: Service
+metadata:
+  name: "brokerd"
+  labels:
+    app.kubernetes.io/name: brokerd
+    app.kubernetes.io/instance: "brokerd"
+    app.kubernetes.io/component: nodes
+spec:
+  clusterIP: None
+  ipFamilies: [IPv4]
+  # Nodes that wait for each other are not ready yet.
+  publishNotReadyAddresses: true
+  selector:
+    app: "brokerd"
+  ports:
+    - { name: gossip, port: 7946, protocol: UDP }
+    - { name: peers, port: 7946, protocol: TCP }
+    - { name: health, port: 8081, protocol: TCP }
+---
+# For clients. It leaves out nodes that are not ready: those that start, drain, or are overloaded.
+apiVersion: v1
+kind: Service
+metadata:
+  name: "brokerd-mqtt"
+  labels:
+    app.kubernetes.io/name: brokerd
+    app.kubernetes.io/instance: "brokerd"
+spec:
+  type: ClusterIP
+  ipFamilies: [IPv4]
+  selector:
+    app: "brokerd"
+  ports:
+    - { name: mqtt, port: 1883, targetPort: mqtt, protocol: TCP }
 ---
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  name: brokerd
+  name: "brokerd"
+  labels:
+    app.kubernetes.io/name: brokerd
+    app.kubernetes.io/instance: "brokerd"
 spec:
-  serviceName: brokerd
+  serviceName: "brokerd"
   replicas: 3
-  # All start at once, for they wait for each other. Updates still replace one pod after the other.
+  # All start at once, because they wait for each other. Updates still replace one pod after the other.
   podManagementPolicy: Parallel
+  # A node that has just become ready still copies replicas.
+  minReadySeconds: 10
   selector:
-    matchLabels: { app: brokerd }
+    matchLabels:
+      app: "brokerd"
   template:
     metadata:
-      labels: { app: brokerd }
+      labels:
+        app: brokerd
+        app.kubernetes.io/instance: brokerd
+        app.kubernetes.io/name: brokerd
+      annotations:
+        checksum/restart-keys: 618140cb343ca9a1ca10e9f25f50db004c0e738f634ba8267b071bf157dc9f0a
     spec:
-      serviceAccountName: brokerd
-      # Only discovery by the Kubernetes API needs the token: see the end of this file.
-      automountServiceAccountToken: false
+      serviceAccountName: "brokerd"
+      automountServiceAccountToken: true
+      # Their variables would begin with BROKERD_, like those of the configuration.
+      enableServiceLinks: false
       securityContext:
-        # The user of the image. Its group owns the volume and the secret.
-        runAsNonRoot: true
-        runAsUser: 65532
-        runAsGroup: 65532
         fsGroup: 65532
         fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: { type: RuntimeDefault }
-      # "Preferred", so that three nodes also start on a single machine for a trial.
-      affinity:
-        podAntiAffinity:
-          preferredDuringSchedulingIgnoredDuringExecution:
-            - weight: 100
-              podAffinityTerm:
-                topologyKey: kubernetes.io/hostname
-                labelSelector: { matchLabels: { app: brokerd } }
-            - weight: 50
-              podAffinityTerm:
-                topologyKey: topology.kubernetes.io/zone
-                labelSelector: { matchLabels: { app: brokerd } }
-      # Longer than BROKERD_NODE__DRAIN_ON_STOP, and 5 s more for the stop itself.
+        runAsGroup: 65532
+        runAsNonRoot: true
+        runAsUser: 65532
+        seccompProfile:
+          type: RuntimeDefault
+      topologySpreadConstraints:
+        - topologyKey: topology.kubernetes.io/zone
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector: { matchLabels: { app: "brokerd" } }
+        - topologyKey: kubernetes.io/hostname
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector: { matchLabels: { app: "brokerd" } }
       terminationGracePeriodSeconds: 75
       containers:
         - name: brokerd
           image: brokerd:0.3.0
+          imagePullPolicy: IfNotPresent
           args: ["--node-name", "$(POD_NAME)"]
           env:
             - { name: POD_NAME, valueFrom: { fieldRef: { fieldPath: metadata.name } } }
             - { name: POD_IP, valueFrom: { fieldRef: { fieldPath: status.podIP } } }
-            # With IPv6 addresses, write "[$(POD_IP)]" in these four.
             - { name: BROKERD_CLUSTER__BIND, value: "$(POD_IP):7946" }
-            - { name: BROKERD_CLUSTER__ADVERTISE, value: "$(POD_IP):7946" }
-            - { name: BROKERD_HEALTH__LISTEN, value: "$(POD_IP):8081" }
-            - { name: BROKERD_LISTENERS__TCP__DEFAULT__BIND, value: "$(POD_IP):1883" }
-            # TLS for clients, with a secret of type kubernetes.io/tls. Add its volume, the port and the line in the service too.
-            # - { name: BROKERD_LISTENERS__TLS__PUBLIC__BIND, value: "$(POD_IP):8883" }
-            # - { name: BROKERD_LISTENERS__TLS__PUBLIC__CERTIFICATE, value: /etc/brokerd-tls/tls.crt }
-            # - { name: BROKERD_LISTENERS__TLS__PUBLIC__KEY, value: /etc/brokerd-tls/tls.key }
-            # Users are the same on all nodes: `brokerctl users`. Nobody connects without one.
-            - { name: BROKERD_AUTH__IDENTITIES, value: "true" }
-            # A node that is stopped hands its clients and sessions to the others first.
-            - { name: BROKERD_NODE__DRAIN_ON_STOP, value: 60s }
-            - { name: BROKERD_CLUSTER__SECRET_FILE, value: /etc/brokerd-secret/cluster }
-            - { name: BROKERD_CLUSTER__DISCOVERY, value: dns }
-            # Completed by the search list of the pod's /etc/resolv.conf.
-            - { name: BROKERD_CLUSTER__DNS__NAME, value: brokerd }
-            # Instead of DNS, the Kubernetes API can name the peers. It needs the Role below and the token above.
-            # - { name: BROKERD_CLUSTER__DISCOVERY, value: kubernetes }
-            # - { name: BROKERD_CLUSTER__KUBERNETES__SERVICE, value: brokerd }
-          # Size the memory for your clients: brokerd keeps to four fifths of the limit. A limit on CPU would only delay messages;
-          # add one if your namespace demands it.
+            # From version 1.35, Kubernetes copies this label from the machine to the pod.
+            - { name: BROKERD_NODE__ZONE, valueFrom: { fieldRef: { fieldPath: "metadata.labels['topology.kubernetes.io/zone']" } } }
           resources:
-            requests: { cpu: "1", memory: 2Gi }
-            limits: { memory: 2Gi }
+            limits:
+              memory: 2Gi
+            requests:
+              cpu: "1"
+              memory: 2Gi
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
             capabilities: { drop: [ALL] }
+          # All listeners are named, so that enabling one restarts no pod.
           ports:
             - { name: mqtt, containerPort: 1883, protocol: TCP }
-            # - { name: mqtts, containerPort: 8883, protocol: TCP }
+            - { name: mqtts, containerPort: 8883, protocol: TCP }
+            - { name: ws, containerPort: 8083, protocol: TCP }
+            - { name: wss, containerPort: 8084, protocol: TCP }
             - { name: gossip, containerPort: 7946, protocol: UDP }
             - { name: peers, containerPort: 7946, protocol: TCP }
             - { name: health, containerPort: 8081, protocol: TCP }
@@ -144,13 +217,22 @@ spec:
           volumeMounts:
             - { name: data, mountPath: /var/lib/brokerd }
             - { name: run, mountPath: /run/brokerd }
-            - { name: secret, mountPath: /etc/brokerd-secret, readOnly: true }
+            - { name: config, mountPath: /etc/brokerd, readOnly: true }
+            - { name: tls, mountPath: /etc/brokerd-tls, readOnly: true }
       volumes:
         # The socket for brokerctl.
         - name: run
           emptyDir: { medium: Memory, sizeLimit: 1Mi }
-        - name: secret
-          secret: { secretName: brokerd, defaultMode: 0400 }
+        # Kubernetes replaces all files of a volume together, so a change of any of them causes one reload.
+        - name: config
+          projected:
+            defaultMode: 288 # 0440
+            sources:
+              - configMap: { name: "brokerd" }
+              - secret: { name: "brokerd", items: [{ key: cluster, path: cluster.secret }] }
+              - secret: { name: brokerd-users, optional: true }
+        - name: tls
+          secret: { secretName: "brokerd-tls", optional: true, defaultMode: 288 }
   volumeClaimTemplates:
     - metadata:
         name: data
@@ -158,25 +240,3 @@ spec:
         accessModes: [ReadWriteOnce]
         resources:
           requests: { storage: 10Gi }
----
-apiVersion: v1
-kind: ServiceAccount
-metadata:
-  name: brokerd
-automountServiceAccountToken: false
----
-# Only for BROKERD_CLUSTER__DISCOVERY=kubernetes.
-apiVersion: rbac.authorization.k8s.io/v1
-kind: Role
-metadata:
-  name: brokerd
-rules:
-  - { apiGroups: [discovery.k8s.io], resources: [endpointslices], verbs: [list] }
----
-apiVersion: rbac.authorization.k8s.io/v1
-kind: RoleBinding
-metadata:
-  name: brokerd
-subjects:
-  - { kind: ServiceAccount, name: brokerd }
-roleRef: { apiGroup: rbac.authorization.k8s.io, kind: Role, name: brokerd }

@@ -12,6 +12,7 @@ mod guesses;
 mod lists;
 mod moving;
 mod output;
+mod payload;
 mod rules;
 mod session;
 mod table;

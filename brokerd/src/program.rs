@@ -1,14 +1,17 @@
 //! The broker's process: reads the configuration, runs the node, stops it on a signal, and sets the exit code.
 
+mod triggers;
+
 use std::io::{stderr, stdout};
 use std::ops::ControlFlow;
 use std::process::ExitCode;
 use std::sync::Arc;
 
 use rustix::fs::Mode;
-use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
+use self::triggers::{Triggers, WatchedFile};
 use crate::broker::{self, Broker, Given, Origin, Reread};
 use crate::cli::Cli;
 use crate::config::{Config, Machine, Running};
@@ -27,11 +30,12 @@ pub fn run() -> ExitCode {
     // Only this user may read files that the node creates, even in a directory open to others.
     rustix::process::umask(Mode::RWXG | Mode::RWXO);
     let environment = std::env::vars_os().collect();
+    let file = cli.config.clone().map(WatchedFile::new); // before it is read, so that no change is missed
     let running = match cli.start(environment, Machine::here(), &mut stdout(), &mut stderr()) {
         ControlFlow::Continue(running) => running,
         ControlFlow::Break(code) => return ExitCode::from(code),
     };
-    let ended = run_node(&cli, &running);
+    let ended = run_node(&cli, &running, file.filter(|_| running.config().node.reload_on_change));
     if let Err(error) = &ended {
         telemetry::say_why(error);
     }
@@ -39,7 +43,7 @@ pub fn run() -> ExitCode {
     if ended.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-fn run_node(cli: &Cli, running: &Running) -> anyhow::Result<()> {
+fn run_node(cli: &Cli, running: &Running, file: Option<WatchedFile>) -> anyhow::Result<()> {
     let config = running.config();
     telemetry::open(&config.log.filter, cli.verbose, config.log.format)?;
     warn(config);
@@ -52,7 +56,7 @@ fn run_node(cli: &Cli, running: &Running) -> anyhow::Result<()> {
         let hangups = signal(SignalKind::hangup())?; // install early: otherwise an early SIGHUP would end the process
         tokio::select! {
             () = signals.obey(stop.clone()) => Ok(()),
-            served = serve(cli, running, hangups, &stop) => served,
+            served = serve(cli, running, Triggers { hangups, file }, &stop) => served,
         }
     })
 }
@@ -62,7 +66,7 @@ fn warn(config: &Config) {
 }
 
 /// Runs the node until `stop` or a fatal error. Scripts read the printed lines: see the README.
-async fn serve(cli: &Cli, running: &Running, hangups: Signal, stop: &CancellationToken) -> anyhow::Result<()> {
+async fn serve(cli: &Cli, running: &Running, triggers: Triggers, stop: &CancellationToken) -> anyhow::Result<()> {
     let (config, again) = (running.config(), cli.clone());
     let reread: Reread = Arc::new(move || {
         let config = again.load(std::env::vars_os().collect(), Machine::here());
@@ -92,7 +96,7 @@ async fn serve(cli: &Cli, running: &Running, hangups: Signal, stop: &Cancellatio
     let failure = tokio::select! {
         () = stop.cancelled() => None,
         why = broker.failed() => Some(why),
-        () = reload_on_sighup(&broker, hangups, &manager) => None,
+        () = reload_when_asked(&broker, triggers, &manager) => None,
         () = manager.watch(async || broker.workers().answer().await) => None,
     };
     manager.stopping();
@@ -103,9 +107,9 @@ async fn serve(cli: &Cli, running: &Running, hangups: Signal, stop: &Cancellatio
     failure.map_or(Ok(()), |why| Err(anyhow::anyhow!(why)))
 }
 
-/// Reloads the configuration on each SIGHUP.
-async fn reload_on_sighup(broker: &Broker, mut hangups: Signal, manager: &Manager) {
-    while hangups.recv().await.is_some() {
+async fn reload_when_asked(broker: &Broker, mut triggers: Triggers, manager: &Manager) {
+    loop {
+        triggers.next().await;
         manager.reloading();
         let is_reloaded = broker.reload().await.is_ok();
         if !is_reloaded {
@@ -113,7 +117,6 @@ async fn reload_on_sighup(broker: &Broker, mut hangups: Signal, manager: &Manage
         }
         manager.ready(if is_reloaded { SERVING } else { NOT_RELOADED });
     }
-    std::future::pending().await
 }
 
 /// Reloads the files of the running configuration, each kind on its own. An unrelated mistake in the configuration must

@@ -42,5 +42,6 @@ pub mod otlp {
 pub mod renamed;
 #[cfg(feature = "lists")]
 pub mod rules;
+mod samples;
 pub mod similar;
 pub mod time;

@@ -3,6 +3,7 @@ updates that lose nothing, and logs that do not fill a disk. Needs PyYAML (tests
 
 import re
 import sys
+import tomllib
 from pathlib import Path
 from typing import Any
 
@@ -42,10 +43,10 @@ def kubernetes() -> None:
     pod, labels = stateful["template"]["spec"], stateful["template"]["metadata"]["labels"]
     container = pod["containers"][0]
     restricted(pod)
-    assert pod["affinity"]["podAntiAffinity"]
+    assert pod["topologySpreadConstraints"]
     assert container["resources"]["requests"].keys() >= {"cpu", "memory"} and container["resources"]["limits"]["memory"]
-    settings = {variable["name"]: variable.get("value") for variable in container["env"]}
-    assert seconds(settings["BROKERD_NODE__DRAIN_ON_STOP"]) + STOP < pod["terminationGracePeriodSeconds"]
+    settings = tomllib.loads(objects["ConfigMap", "brokerd"]["data"]["brokerd.toml"])
+    assert seconds(settings["node"]["drain_on_stop"]) + STOP < pod["terminationGracePeriodSeconds"]
     budget = objects["PodDisruptionBudget", "brokerd"]["spec"]
     assert budget["maxUnavailable"] == 1 and budget["selector"]["matchLabels"].items() <= labels.items()
     clients = objects["Service", "brokerd-mqtt"]["spec"]

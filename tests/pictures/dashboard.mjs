@@ -1,10 +1,28 @@
-// Takes a picture of the dashboard's overview: node dashboard.mjs LINK FILE
-import { browser } from '../npm/browser.mjs';
+// Takes pictures of the dashboard's overview and topic tree: node dashboard.mjs LINK MQTT_ADDRESS FOLDER
+import { browser, require } from '../npm/browser.mjs';
 
-const [link, file] = process.argv.slice(2);
+const [link, address, folder] = process.argv.slice(2);
 const page = await browser.newPage({ viewport: { width: 1200, height: 402 } });
 await page.goto(link);
 await page.waitForSelector('.tiles');
 await page.waitForTimeout(30_000); // the small charts need some points
-await page.screenshot({ path: file });
+await page.screenshot({ path: `${folder}/dashboard.png` });
+
+const plant = await require('mqtt').connectAsync(`mqtt://${address}`, { clientId: 'plant', reconnectPeriod: 0 });
+let step = 0;
+const timer = setInterval(() => {
+  step += 1;
+  for (const hall of [1, 2]) {
+    plant.publish(`plant/hall-${hall}/temperature`, (20 + hall + Math.sin(step / 9) + Math.sin(step / 2) / 5).toFixed(1));
+    plant.publish(`plant/hall-${hall}/press`, JSON.stringify({ state: 'running', strokes: 8100 * hall + step }));
+  }
+}, 500);
+for (const hall of [1, 2]) await plant.publishAsync(`plant/hall-${hall}/door`, 'closed', { qos: 1, retain: true });
+await page.setViewportSize({ width: 1200, height: 560 });
+await page.evaluate(() => { window.location.hash = `#/topics/tree?filter=${encodeURIComponent('plant/#')}`; });
+await page.locator('.tree button', { hasText: 'temperature' }).first().click();
+await page.waitForTimeout(30_000);
+await page.screenshot({ path: `${folder}/topics.png` });
+clearInterval(timer);
+await plant.endAsync();
 await browser.close();

@@ -56,6 +56,8 @@ enum What {
     ///   messages
     /// - `queue_full`: a queue is full, and publishers are refused
     /// - `restart_pending`: a reload has found changed keys that need a restart
+    /// - `reload_failed`: with `node.reload_on_change`, the changed configuration has an
+    ///   error
     /// - `bridge_unknown`: a node has messages for a bridge, but no
     ///   configuration section for it
     /// - `bridge_refused`: messages are in the dead-letter queue of a bridge, or were
@@ -80,7 +82,8 @@ enum What {
     List(Selection),
     /// List past alarms, with their start and end times
     ///
-    /// Each node keeps its last 256 past alarms until it stops. Its log has every alarm.
+    /// Each node keeps its last 256 past alarms, also over a restart. An alarm that was active
+    /// at a stop or crash ends there. The log has every alarm.
     #[command(after_help = lists::help(&PAST_ALARMS, "Examples:
   brokerctl alarms history
   brokerctl alarms history --filter 'name=member_down' --sort -lasted

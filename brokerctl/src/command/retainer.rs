@@ -12,15 +12,17 @@ use crate::api::{Api, Scope};
 use crate::args::Format;
 use crate::failure::Failure;
 use crate::lists::{self, Selection, Wanted};
-use crate::output::json;
+use crate::output::{json, pairs};
+use crate::payload;
 use crate::session::Session;
 use crate::table::{self, Layout};
 
-/// List and remove retained messages
+/// List, show and remove retained messages
 #[derive(Debug, Subcommand)]
 #[command(after_help = "Examples:
   brokerctl retainer info
   brokerctl retainer topics 'plant/+/temp'
+  brokerctl retainer show plant/7/temp
   brokerctl retainer clean 'plant/#'")]
 pub(crate) enum Retainer {
     /// Show the count, size and limits of retained messages per node
@@ -45,6 +47,20 @@ pub(crate) enum Retainer {
         size: Option<u64>,
         #[command(flatten)]
         selection: Selection,
+    },
+    /// Show the retained message of a topic
+    ///
+    /// JSON is formatted, and binary data is shown in hexadecimal. The exit code is 4 if the topic
+    /// has no retained message. This needs the role operator.
+    #[command(after_help = "Examples:
+  brokerctl retainer show plant/7/temp
+  brokerctl retainer show firmware/latest --raw >firmware.bin")]
+    Show {
+        /// Topic, without wildcards
+        topic: String,
+        /// Print only the payload, unchanged
+        #[arg(long)]
+        raw: bool,
     },
     /// Remove retained messages from every node and its store
     ///
@@ -75,6 +91,7 @@ impl Retainer {
                 }
                 lists::list(session, wanted, &selection).await
             }
+            Self::Show { topic, raw } => show(session, topic, raw).await,
             Self::Clean { filter } => clean(session, filter).await,
         }
     }
@@ -126,6 +143,38 @@ fn render_info(rows: &[InfoRow], format: Format, layout: Layout, out: &mut dyn W
     table.flush()
 }
 
+async fn show(session: &mut Session<'_>, topic: String, is_raw: bool) -> Result<(), Failure> {
+    if !mqtt::topic::valid_name(&topic) {
+        return Err(Failure::Usage(format!("`{topic}` is not a topic: list filters with `brokerctl retainer topics`")));
+    }
+    let mut api = Api::connect(&session.global).await?;
+    let mut gathered = api.ask_all(Scope::Here, Question::RetainedMessage(topic.clone())).await?;
+    let message = match gathered.answers.pop() {
+        Some((_, Answer::RetainedMessage(message))) if !message.is_missing => message,
+        _ => return Err(gathered.not_found(not_retained(&topic))),
+    };
+    let size = message.payload.len();
+    if is_raw && session.is_terminal {
+        return Err(Failure::Usage("a payload can control a terminal: redirect the output, or leave out --raw".into()));
+    } else if is_raw {
+        return Ok(session.out.write_all(&message.payload)?);
+    } else if session.global.output == Format::Json {
+        let (name, payload) = payload::field(&message.payload);
+        let (qos, at) = (message.qos, message.at);
+        return json(
+            session.out,
+            &serde_json::json!({ "topic": topic, "qos": qos, "at": at, "size": size, name: payload }),
+        );
+    }
+    let at = crate::time::rfc3339(message.at);
+    pairs(session.out, [("topic", topic), ("qos", message.qos.to_string()), ("at", at), ("size", size.to_string())])?;
+    Ok(writeln!(session.out, "\n{}", payload::lines(&message.payload).join("\n"))?)
+}
+
+fn not_retained(topic: &str) -> String {
+    format!("no message is retained for `{topic}`: see `brokerctl retainer topics`")
+}
+
 #[derive(Debug, Default, Serialize)]
 struct CleanedDocument {
     removed: u64,
@@ -154,9 +203,7 @@ async fn clean(session: &mut Session<'_>, filter: Option<String>) -> Result<(), 
     // Each node deletes its own copy of the same messages.
     document.removed = document.nodes.values().copied().max().unwrap_or_default();
     if let Some(topic) = topic.filter(|_| document.removed == 0 && trouble.is_empty()) {
-        return Err(
-            gathered.not_found(format!("no message is retained for `{topic}`: see `brokerctl retainer topics`"))
-        );
+        return Err(gathered.not_found(not_retained(&topic)));
     }
     match session.global.output {
         Format::Json => json(session.out, &document)?,

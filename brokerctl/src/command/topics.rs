@@ -1,3 +1,5 @@
+mod watch;
+
 use clap::Subcommand;
 use proto::admin::node_question::Question;
 use proto::lists::TOPICS;
@@ -6,11 +8,12 @@ use crate::failure::Failure;
 use crate::lists::{self, Selection, Wanted};
 use crate::session::Session;
 
-/// List subscribed topic filters and the nodes their subscribers are on
+/// List subscribed topic filters, or watch the topics that are published
 #[derive(Debug, Subcommand)]
 #[command(after_help = "Examples:
   brokerctl topics list
-  brokerctl topics show 'plant/+/temp'")]
+  brokerctl topics show 'plant/+/temp'
+  brokerctl topics watch 'plant/#'")]
 pub(crate) enum Topics {
     /// List all topic filters
     #[command(after_help = lists::help(&TOPICS, "Examples:
@@ -24,6 +27,15 @@ pub(crate) enum Topics {
         /// Topic filter, exactly as subscribed
         filter: String,
     },
+    /// Watch published topics, with their rates and last values
+    ///
+    /// On a terminal, the table is updated every second until you press q. At a high rate, the nodes
+    /// look only at some messages, and the numbers are estimates. Values are cut after 2 KiB.
+    /// This needs the role operator.
+    #[command(after_help = "Examples:
+  brokerctl topics watch 'plant/#'
+  brokerctl -o json topics watch 'plant/+/temp' --for 10s")]
+    Watch(watch::Watch),
 }
 
 impl Topics {
@@ -37,7 +49,12 @@ impl Topics {
                 ));
                 lists::list(session, Wanted { only: Some(filter), missing, ..all }, &Selection::default()).await
             }
+            Self::Watch(watch) => watch.run(session).await,
         }
+    }
+
+    pub(super) const fn has_rows(&self) -> bool {
+        !matches!(self, Self::Watch(_))
     }
 }
 

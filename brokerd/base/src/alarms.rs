@@ -7,7 +7,7 @@ mod repeats;
 
 use std::time::Duration;
 
-pub use board::Board;
+pub use board::{Board, PAST};
 pub use command::{named, quoted};
 pub use description::Description;
 pub use repeats::{Repeated, Repeats};

@@ -2,6 +2,7 @@
 //! decisions: it asks other modules and converts their answers.
 
 mod admins;
+mod alarm_history;
 mod answer;
 mod ask;
 mod asker;
@@ -34,6 +35,7 @@ mod socket;
 mod store_state;
 mod stored_data;
 mod top;
+mod topic_tree;
 mod topics;
 mod traces;
 
@@ -48,6 +50,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Server;
 
+pub use self::alarm_history::AlarmHistory;
 pub use answer::{NodeInfo, ThisNode};
 pub use asker::{Asker, Dashboard, Parts, Take};
 pub use bridges::Bridging;

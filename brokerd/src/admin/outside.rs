@@ -28,6 +28,7 @@ pub type Doctor = Box<dyn Fn() -> Boxed<'static, Report> + Send + Sync>;
 pub struct Outside {
     pub drain: Drain,
     pub alarms: Arc<Board>,
+    pub alarm_history: Arc<super::AlarmHistory>,
     pub cluster: Option<Cluster>,
     pub handoff: Option<Arc<crate::handoff::Handoff>>,
     pub index: Arc<Index>,
@@ -52,7 +53,7 @@ fn findings(Report { findings, checked }: Report) -> wire::Findings {
     wire::Findings { rows: findings.into_iter().map(row).collect(), now: wall_millis(), checked }
 }
 
-fn alarms(alarms: Vec<Alarm>) -> wire::Alarms {
+pub(super) fn alarms(alarms: Vec<Alarm>) -> wire::Alarms {
     let number = |(name, value): (&str, u64)| wire::Number { name: name.into(), value };
     let row = |alarm: Alarm| wire::Alarm {
         name: alarm.name.into(),
@@ -79,7 +80,7 @@ impl Outside {
             Question::Drain(order) => whole(Answer::Drain(self.order(&order).await)),
             Question::Forget(forget) => self.forget(&forget),
             Question::Alarms(_) => whole(Answer::Alarms(self.active_alarms())),
-            Question::PastAlarms(_) => whole(Answer::Alarms(alarms(self.alarms.past()))),
+            Question::PastAlarms(_) => whole(Answer::Alarms(self.alarm_history.past())),
             Question::Doctor(_) => whole(Answer::Findings(findings((self.doctor)().await))),
             Question::RouteSums(_) => self.route_sums().await,
             Question::RoutesOf(list) => self.routes_of(&list).await,

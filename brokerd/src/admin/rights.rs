@@ -61,7 +61,8 @@ pub(super) fn of(question: &Question) -> (Need, Option<Change>) {
         Question::SessionDelete(client) => (Need::Operate, Some(("sessions delete", client.clone()))),
         Question::Subscribe(order) => (Need::Operate, Some(("clients subscribe", subscription(order)))),
         Question::Unsubscribe(order) => (Need::Operate, Some(("clients unsubscribe", subscription(order)))),
-        Question::RetainedMessage(_) => (Need::Operate, None), // shows a payload
+        // These show payloads.
+        Question::RetainedMessage(_) | Question::RetainedLevel(_) | Question::WatchTopics(_) => (Need::Operate, None),
         Question::RetainerClean(list) => {
             let filter = list.only.clone().unwrap_or_else(|| "#".into());
             (Need::Operate, Some(("retainer clean", filter)))

@@ -40,6 +40,8 @@ impl StoredData {
                 Err(why) => refusal(why),
             },
             Question::RetainedMessage(topic) => whole(Answer::RetainedMessage(self.message(&topic))),
+            Question::RetainedLevel(level) => self.retained_level(&level),
+            Question::WatchTopics(watch) => self.watch_topics(watch).await,
             Question::RetainerClean(list) => match wanted(&list) {
                 Ok(wanted) => self.clean(list.only, wanted).await,
                 Err(why) => refusal(why),

@@ -248,6 +248,7 @@ pub(super) fn outside(
     Outside {
         drain: drain.clone(),
         alarms: base.alarms.clone(),
+        alarm_history: base.alarm_history.clone(),
         cluster: cluster.cloned(),
         handoff,
         index: base.index.clone(),

@@ -19,6 +19,7 @@ mod reload;
 mod replicas;
 mod restore;
 mod ruling;
+mod scale_in;
 mod table;
 mod tasks;
 mod upkeep;
@@ -35,7 +36,9 @@ use tokio_util::task::TaskTracker;
 use self::late_clock::LateClock;
 use self::reload::{Reached, ReloadLock, Reloader};
 use crate::access::{Access, Mechanism};
-use crate::admin::{Admin, AdminParts, Asker, Bridging, Nodes, ReloadMode, Reloaded, Reloading, ThisNode};
+use crate::admin::{
+    Admin, AdminParts, AlarmHistory, Asker, Bridging, Nodes, ReloadMode, Reloaded, Reloading, ThisNode,
+};
 use crate::alarms::{Board, Repeats};
 use crate::audit::Audit;
 use crate::bridges::Bridges;
@@ -127,6 +130,7 @@ struct Foundation {
     /// Cancelled when this node is a member of its cluster. The workers wait for that.
     begins: CancellationToken,
     alarms: Arc<Board>,
+    alarm_history: Arc<AlarmHistory>,
     reread: Option<Reread>,
     reload_lock: ReloadLock,
     repeats: Arc<Repeats>,
@@ -241,6 +245,9 @@ impl Broker {
             tasks.spawn(crate::boxed(rules.clone().keep_in_step(upkeep.clone())));
             let rulebook = base.workers.rulebook().clone();
             tasks.spawn(crate::boxed(ruling::watch(rulebook, asker.clone(), base.alarms.clone(), upkeep.clone())));
+        }
+        if let config::Discovery::Kubernetes(settings) = &config.cluster.discovery {
+            tasks.spawn(crate::boxed(scale_in::run(settings.clone(), asker.clone(), upkeep.clone())));
         }
         tasks::begin(&tasks, &upkeep, config, &base, cluster.as_ref());
 
@@ -438,7 +445,9 @@ impl Foundation {
         data.correct_high_water(clock.high_water())?;
         let (metrics, clock) = (Metrics::default(), Arc::new(clock));
         let identities = config.auth.identities.then(|| Identities::new(&config.node.name, clock.clone()));
+        let alarms = Arc::<Board>::default();
         Ok(Self {
+            alarm_history: AlarmHistory::open(data.path().join("alarms"), alarms.clone()),
             stored_rules: Identities::new(&config.node.name, clock.clone()),
             name: config.node.name.clone(),
             generation,
@@ -456,7 +465,7 @@ impl Foundation {
             time: NodeClock::start(),
             gap: None,
             begins: CancellationToken::new(),
-            alarms: Arc::default(),
+            alarms,
             reread: given.reread,
             reload_lock: ReloadLock::default(),
             repeats: Arc::default(),

@@ -175,6 +175,19 @@ impl Reloader {
         Ok(())
     }
 
+    /// Nobody waits for the result of a reload that a changed file has caused, so it needs an alarm.
+    fn report_failure(&self, error: Option<&ReloadError>) {
+        if let Some(why) = error {
+            tracing::error!(%why, "cannot reload the configuration: keeping the old one");
+        }
+        let alarm = error.filter(|_| self.running().config().node.reload_on_change).map(|why| {
+            let remedy = "The old values stay in force, but a restart would fail. Correct the configuration.";
+            let what = Description::new(format!("the changed configuration is not in force: {why}"), remedy);
+            Found::warning("reload_failed", "", what, "brokerctl conf reload --dry-run")
+        });
+        self.alarms.report("reload_failure", alarm.into_iter().collect(), Instant::now());
+    }
+
     fn report(&self, Reloaded { changes, warnings }: &Reloaded) {
         warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
         for Change { key, old, new, effect } in changes {
@@ -210,9 +223,9 @@ impl Reloading for Reloader {
     fn reload(self: Arc<Self>, mode: ReloadMode) -> Boxed<'static, Result<Reloaded, String>> {
         // A task of its own, because a caller that times out must not leave half of the changes applied.
         let task = tokio::spawn(crate::boxed(async move {
-            let reloaded = Box::pin(self.run(mode)).await;
-            if let (Err(why), ReloadMode::Apply) = (&reloaded, mode) {
-                tracing::error!(%why, "cannot reload the configuration: keeping the old one");
+            let reloaded = Box::pin(self.clone().run(mode)).await;
+            if mode == ReloadMode::Apply {
+                self.report_failure(reloaded.as_ref().err());
             }
             reloaded
         }));

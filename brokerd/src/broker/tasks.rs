@@ -52,6 +52,7 @@ pub(super) fn watch(
     tasks.spawn(crate::boxed(watch::queues(base.workers.clone(), base.alarms.clone(), stop.clone())));
     tasks.spawn(crate::boxed(watch::log(base.metrics.block(), stop.clone())));
     tasks.spawn(crate::boxed(watch::passwords(base.access.clone(), stop.clone())));
+    tasks.spawn(crate::boxed(base.alarm_history.clone().keep(stop.clone())));
     let telling = otel::Parts {
         settings: config.otel.clone(),
         node: base.name.clone(),

@@ -41,6 +41,7 @@ files! {
     "/access.js" = "access.js": SCRIPT,
     "/api.js" = "api.js": SCRIPT,
     "/bans.js" = "bans.js": SCRIPT,
+    "/bridges.js" = "bridges.js": SCRIPT,
     "/chart.js" = "chart.js": SCRIPT,
     "/clients.js" = "clients.js": SCRIPT,
     "/dead.js" = "dead.js": SCRIPT,
@@ -50,11 +51,18 @@ files! {
     "/login.js" = "login.js": SCRIPT,
     "/mqtt.js" = "mqtt.js": SCRIPT,
     "/now.js" = "now.js": SCRIPT,
+    "/parts.js" = "parts.js": SCRIPT,
+    "/payload.js" = "payload.js": SCRIPT,
+    "/plot.js" = "plot.js": SCRIPT,
     "/rule-actions.js" = "rule-actions.js": SCRIPT,
     "/rule-editor.js" = "rule-editor.js": SCRIPT,
     "/rule-test.js" = "rule-test.js": SCRIPT,
     "/rules.js" = "rules.js": SCRIPT,
+    "/subscriptions.js" = "subscriptions.js": SCRIPT,
+    "/system.js" = "system.js": SCRIPT,
     "/topics.js" = "topics.js": SCRIPT,
+    "/tree.js" = "tree.js": SCRIPT,
+    "/tree-model.js" = "tree-model.js": SCRIPT,
     "/users.js" = "users.js": SCRIPT,
     "/watch.js" = "watch.js": SCRIPT,
     "/words.js" = "words.js": SCRIPT,
@@ -121,9 +129,9 @@ mod tests {
         }
     }
 
-    /// For slow connections, and without compression. A quarter of it is the view that edits and tests rules.
+    /// For slow connections, and without compression. A third of it is the editor of rules and the topic tree.
     #[test]
     fn the_page_is_small() {
-        assert!(FILES.iter().map(|file| file.bytes.len()).sum::<usize>() < 140 * 1024);
+        assert!(FILES.iter().map(|file| file.bytes.len()).sum::<usize>() < 180 * 1024);
     }
 }

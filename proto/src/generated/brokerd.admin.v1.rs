@@ -117,7 +117,7 @@ pub struct Contents {
 pub struct NodeQuestion {
     #[prost(
         oneof = "node_question::Question",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 30, 31, 32, 33, 34, 35, 36, 37, 38, 50, 51, 52, 40, 41, 42, 200, 201, 60, 61, 80, 81, 120, 240, 100, 101, 130, 131, 132, 150, 151, 152, 170, 160, 161, 190, 191, 192, 193, 260, 261, 262, 263, 264"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 30, 31, 32, 33, 34, 35, 36, 37, 38, 50, 51, 52, 40, 41, 42, 200, 201, 60, 61, 80, 81, 120, 240, 100, 101, 130, 131, 132, 150, 151, 152, 170, 160, 161, 190, 191, 192, 193, 260, 261, 262, 263, 264, 280, 281"
     )]
     pub question: ::core::option::Option<node_question::Question>,
 }
@@ -296,6 +296,12 @@ pub mod node_question {
         /// A digest of the rules in its configuration.
         #[prost(message, tag = "264")]
         RulesDigest(super::Nothing),
+        /// The topics that were published on this node since the last such question, with their last payloads.
+        #[prost(message, tag = "280")]
+        WatchTopics(super::WatchQuestion),
+        /// One level of the tree of retained messages.
+        #[prost(message, tag = "281")]
+        RetainedLevel(super::LevelQuestion),
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -963,7 +969,7 @@ pub struct NodeAnswer {
     pub total: u64,
     #[prost(
         oneof = "node_answer::Answer",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 16, 17, 18, 30, 31, 32, 33, 34, 35, 50, 40, 60, 61, 80, 81, 120, 100, 101, 131, 132, 150, 151, 152, 170, 200, 160, 190, 193, 260, 261, 263, 264"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 16, 17, 18, 30, 31, 32, 33, 34, 35, 50, 40, 60, 61, 80, 81, 120, 100, 101, 131, 132, 150, 151, 152, 170, 200, 160, 190, 193, 260, 261, 263, 264, 280, 281"
     )]
     pub answer: ::core::option::Option<node_answer::Answer>,
 }
@@ -1062,6 +1068,10 @@ pub mod node_answer {
         RuleTrial(super::TrialResult),
         #[prost(bytes, tag = "264")]
         RulesDigest(::prost::alloc::vec::Vec<u8>),
+        #[prost(message, tag = "280")]
+        TopicSamples(super::TopicSamples),
+        #[prost(message, tag = "281")]
+        RetainedLevel(super::RetainedLevel),
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2339,6 +2349,79 @@ pub struct TrialSample {
     /// JSON, with rows, outputs, and the reasons or the error. It shows parts of the payload.
     #[prost(string, tag = "2")]
     pub report: ::prost::alloc::string::String,
+}
+/// The first question starts a watch. It ends a few seconds after the last one.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WatchQuestion {
+    /// Chosen at random by the caller.
+    #[prost(fixed64, tag = "1")]
+    pub watch: u64,
+    #[prost(string, tag = "2")]
+    pub filter: ::prost::alloc::string::String,
+    /// Ends it instead.
+    #[prost(bool, tag = "3")]
+    pub is_end: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct TopicSamples {
+    /// Ordered by topic.
+    #[prost(message, repeated, tag = "1")]
+    pub rows: ::prost::alloc::vec::Vec<TopicSample>,
+    /// Messages whose topics are not among the rows, because there were too many.
+    #[prost(uint64, tag = "2")]
+    pub omitted: u64,
+    /// Whether only some messages were looked at, so that counts and rates are estimates.
+    #[prost(bool, tag = "3")]
+    pub is_estimate: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct TopicSample {
+    #[prost(message, optional, tag = "1")]
+    pub last: ::core::option::Option<LastMessage>,
+    #[prost(uint64, tag = "2")]
+    pub messages: u64,
+    /// Messages a second.
+    #[prost(double, tag = "3")]
+    pub rate: f64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LastMessage {
+    #[prost(string, tag = "1")]
+    pub topic: ::prost::alloc::string::String,
+    /// At most the first 2 KiB.
+    #[prost(bytes = "vec", tag = "2")]
+    pub payload: ::prost::alloc::vec::Vec<u8>,
+    /// Of the whole payload, in bytes.
+    #[prost(uint64, tag = "3")]
+    pub size: u64,
+    #[prost(uint32, tag = "4")]
+    pub qos: u32,
+    #[prost(bool, tag = "5")]
+    pub retain: bool,
+    /// Milliseconds since 1970.
+    #[prost(uint64, tag = "6")]
+    pub at: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LevelQuestion {
+    /// Only topics that begin with this text, such as `plant/7/`.
+    #[prost(string, tag = "1")]
+    pub prefix: ::prost::alloc::string::String,
+    /// `next` of the previous page, or empty.
+    #[prost(string, tag = "2")]
+    pub from: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RetainedLevel {
+    /// The messages whose topic has no `/` after the prefix.
+    #[prost(message, repeated, tag = "1")]
+    pub messages: ::prost::alloc::vec::Vec<LastMessage>,
+    /// The other topics, each up to that `/`.
+    #[prost(string, repeated, tag = "2")]
+    pub branches: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Where the next page begins; empty after the last.
+    #[prost(string, tag = "3")]
+    pub next: ::prost::alloc::string::String,
 }
 /// Generated client implementations.
 pub mod admin_client {

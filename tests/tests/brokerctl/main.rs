@@ -13,5 +13,6 @@ mod retainer;
 mod rules;
 mod sessions;
 mod terminal;
+mod topics;
 mod trace;
 mod users;

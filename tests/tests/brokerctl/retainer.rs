@@ -86,3 +86,17 @@ async fn every_node_is_cleaned() {
         assert_eq!(one[0]["messages"], 1, "{one}");
     }
 }
+
+#[tokio::test]
+async fn show_prints_json_text_and_binary_data() {
+    let node = Node::start(NodeOptions::alone("n1")).await;
+    let mut publisher = Raw::connect(node.mqtt(), &Connect::v5("publisher")).await;
+    publisher.publish_retained("json", br#"{"on":true}"#, 1).await;
+    publisher.publish_retained("binary", b"\x1b[2J\xff", 1).await;
+    let show = async |words: &[&str]| node.ctl().table(&[&["retainer", "show"], words].concat()).await;
+    assert!(show(&["json"]).await.stdout.ends_with("\n\n{\n  \"on\": true\n}\n"));
+    assert!(show(&["binary"]).await.stdout.contains("\n00000000  1b 5b 32 4a ff "));
+    assert_eq!(show(&["json", "--raw"]).await.stdout, r#"{"on":true}"#);
+    assert_eq!(node.ctl().run(&["retainer", "show", "binary"]).await.ok()["payload_base64"], "G1sySv8=");
+    assert_eq!((show(&["none"]).await.code, show(&["a/#"]).await.code), (4, 2));
+}

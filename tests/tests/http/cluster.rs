@@ -126,3 +126,25 @@ async fn the_past_of_a_node_stays_when_it_is_gone() {
         assert!(whole(&cluster.nodes[at]).await > 0, "n{} has forgotten n2", at + 1);
     }
 }
+
+#[tokio::test]
+async fn node_that_dies_keeps_its_last_seconds() {
+    let doors = Doors::new();
+    let mut cluster = Cluster::start_with(2, |options| doors.open(options)).await;
+    let _client = Raw::connect(cluster.nodes[1].mqtt(), &Connect::v5("last")).await;
+    // The node copies the unfinished row, which no request shows yet.
+    let copy = cluster.nodes[0].data_dir().join("history/others/0/10s");
+    eventually(SOON, "the other node has a row with the client", async || {
+        let rows = std::fs::read(&copy).map_err(|error| error.to_string())?;
+        let has_client = |row: &[u8]| row[8..12] == 1_f32.to_le_bytes();
+        rows.get(32..).unwrap_or_default().chunks_exact(136).any(has_client).then_some(()).ok_or_else(String::new)
+    })
+    .await;
+    cluster.nodes[1].kill9();
+    tests::cluster::wait_for_states(&cluster.nodes[0], &[("n2", "down")]).await;
+    eventually(SOON, "the history has the client", async || {
+        let rows = key(&cluster.nodes[0], "viewer").get("/api/v5/monitor?latest=300").await.json;
+        rows.as_array().unwrap().iter().any(|row| row["live_connections"] == 1).then_some(()).ok_or(rows.to_string())
+    })
+    .await;
+}

@@ -17,6 +17,7 @@ mod permissions;
 mod publish;
 mod rules;
 mod scripts;
+mod topic_tree;
 mod watch;
 
 use std::path::PathBuf;

@@ -115,6 +115,24 @@ async fn dashboard_writes_tests_and_watches_rules() {
     tests::npm::run_within(Duration::from_secs(600), "rules.mjs", &[&link, &node.mqtt().to_string()]).await;
 }
 
+#[tokio::test]
+async fn dashboard_serves_daily_work() {
+    let (doors, webhook, file) = (Doors::new(), tests::ports::free(), tempfile::NamedTempFile::new().unwrap());
+    let options = |options: NodeOptions| {
+        let options = options.set("bridges.shop.address", &format!("http://{webhook}"));
+        doors.open(options.set("bridges.shop.topic", "['orders/#']").set("bridges.shop.format", "single"))
+    };
+    let first = NodeOptions { file: Some(file.path().into()), ..NodeOptions::clustered("n1", &[]) };
+    let first = Node::start(options(first).set("mqtt.response_information", "<img src=x onerror=alert(1)>")).await;
+    let _second = Node::start(options(NodeOptions::clustered("n2", &[first.cluster()]))).await;
+    tests::cluster::wait_for_states(&first, &[("n1", "up"), ("n2", "up")]).await;
+    std::fs::write(&file, "mqtt.max_qos = 1").unwrap();
+    first.ctl().run(&["conf", "reload"]).await.ok();
+    let link = first.ctl().run(&["dashboard"]).await.ok()["url"].as_str().unwrap().to_owned();
+    let arguments = [&*link, &first.mqtt().to_string(), &webhook.to_string()];
+    tests::npm::run_within(Duration::from_secs(600), "daily.mjs", &arguments).await;
+}
+
 /// EMQX's exporter reads the figures of each listed bridge, and gives up without them.
 #[tokio::test]
 async fn bridges_have_rows_and_figures() {

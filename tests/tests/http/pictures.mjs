@@ -9,7 +9,7 @@ import { createRequire } from 'node:module';
 
 const { chromium } = createRequire(`${process.env.NODE_PATH}/`)('playwright-core');
 const [link, directory, ...more] = process.argv.slice(2);
-const views = ['#/now', '#/clients', '#/topics?topic=a/b', '#/history', '#/watch', '#/access/users', '#/access/bans', '#/access/keys', '#/access/audit', ...more];
+const views = ['#/now', '#/clients', '#/topics?topic=a/b', '#/topics/tree', '#/system/listeners', '#/system/bridges', '#/system/configuration', '#/history', '#/watch', '#/access/users', '#/access/bans', '#/access/keys', '#/access/audit', ...more];
 const wrong = [];
 
 const browser = await chromium.launch({ executablePath: process.env.CHROMIUM ?? '/usr/bin/chromium', args: ['--no-sandbox'] });

@@ -1,6 +1,6 @@
 mod picture;
 mod sample;
-mod terminal;
+pub(super) mod terminal;
 
 use std::io::Write;
 use std::time::Duration;

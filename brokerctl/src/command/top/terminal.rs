@@ -16,7 +16,7 @@ const HOME: &[u8] = b"\x1b[H";
 const CLEAR_LINE: &[u8] = b"\x1b[K\r\n";
 const CLEAR_REST: &[u8] = b"\x1b[J";
 
-pub(super) struct Terminal<'a> {
+pub(crate) struct Terminal<'a> {
     out: &'a mut dyn Write,
     keyboard: File,
     before: Termios,
@@ -24,7 +24,7 @@ pub(super) struct Terminal<'a> {
 }
 
 impl<'a> Terminal<'a> {
-    pub(super) fn take(out: &'a mut dyn Write) -> Result<Self, Failure> {
+    pub(crate) fn take(out: &'a mut dyn Write) -> Result<Self, Failure> {
         let keyboard = File::options().read(true).write(true).open("/dev/tty")?;
         let before = tcgetattr(&keyboard).map_err(std::io::Error::from)?;
         let mut modes = before.clone();
@@ -43,7 +43,7 @@ impl<'a> Terminal<'a> {
         Ok(terminal)
     }
 
-    pub(super) fn show(&mut self, text: &[u8]) -> Result<(), Failure> {
+    pub(crate) fn show(&mut self, text: &[u8]) -> Result<(), Failure> {
         let size = rustix::termios::tcgetwinsize(&self.keyboard).ok().filter(|size| size.ws_row > 1);
         let (rows, columns) = size.map_or((24, 80), |size| (usize::from(size.ws_row), usize::from(size.ws_col)));
         self.out.write_all(HOME)?;
@@ -56,7 +56,7 @@ impl<'a> Terminal<'a> {
         Ok(self.out.flush()?)
     }
 
-    pub(super) async fn key(&mut self) -> Option<u8> {
+    pub(crate) async fn key(&mut self) -> Option<u8> {
         self.keys.recv().await
     }
 }

@@ -7,7 +7,7 @@ use super::{Alarm, Found};
 use crate::time::wall_millis;
 
 /// The number of past alarms to keep. The log has all.
-const PAST: usize = 256;
+pub const PAST: usize = 256;
 
 #[derive(Debug, Default)]
 pub struct Board(Mutex<Kept>);
@@ -17,6 +17,7 @@ struct Kept {
     found: BTreeMap<(&'static str, &'static str, String), Entry>,
     /// The oldest first.
     past: VecDeque<Alarm>,
+    changes: u64,
 }
 
 #[derive(Debug)]
@@ -38,7 +39,7 @@ impl Board {
     /// Reports all current problems of a module. Its earlier problems that are not in `found` are over.
     pub fn report(&self, room: &'static str, found: Vec<Found>, now: Instant) {
         let mut kept = self.0.lock();
-        let Kept { found: board, past } = &mut *kept;
+        let Kept { found: board, past, changes } = &mut *kept;
         let present: BTreeSet<_> = found.iter().map(|it| (it.name, &*it.subject)).collect();
         board.retain(|(by, name, subject), entry| {
             let stays = *by != room || present.contains(&(*name, &**subject));
@@ -48,6 +49,7 @@ impl Board {
                     past.pop_front();
                 }
                 past.push_back(entry.alarm(Some(wall_millis())));
+                *changes += 1;
             }
             stays
         });
@@ -61,12 +63,19 @@ impl Board {
             entry.found = found;
             let is_active = now.saturating_duration_since(entry.since) >= entry.found.patience;
             if is_active && !std::mem::replace(&mut entry.is_active, is_active) {
+                *changes += 1;
                 let Found { name, description, next, .. } = &entry.found;
                 let fields = Some(description.fields_text()).filter(|fields| !fields.is_empty());
                 let remedy = Some(&*description.remedy).filter(|remedy| !remedy.is_empty());
                 tracing::warn!(alarm = name, numbers = fields, remedy, next, "{}", description.statement);
             }
         }
+    }
+
+    /// How often an alarm has begun or ended.
+    #[must_use]
+    pub fn changes(&self) -> u64 {
+        self.0.lock().changes
     }
 
     /// Ordered by module, name and subject.

@@ -67,6 +67,8 @@ pub struct Kubernetes {
     pub service: String,
     /// The name of the service port that nodes use for gossip.
     pub port_name: String,
+    /// The StatefulSet whose pods are the nodes.
+    pub statefulset: Option<String>,
     pub api: String,
     /// The token of the service account. It is read for every request, because Kubernetes replaces it.
     pub token_file: PathBuf,
@@ -148,6 +150,7 @@ fn kubernetes(r: &mut Reader) -> Kubernetes {
         namespace: r.text("cluster.kubernetes.namespace", NAME, named),
         service: r.text("cluster.kubernetes.service", NAME, named).unwrap_or_default(),
         port_name: r.text("cluster.kubernetes.port_name", NAME, named).unwrap_or_else(|| "gossip".into()),
+        statefulset: r.text("cluster.kubernetes.statefulset", NAME, named),
         api: r
             .text("cluster.kubernetes.api", URL, |text| is_url(text).then(|| text.to_owned()))
             .unwrap_or_else(|| "https://kubernetes.default.svc".into()),

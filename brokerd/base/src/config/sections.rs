@@ -113,6 +113,7 @@ fn node(r: &mut Reader, sources: &Sources) -> Node {
         drain_rate: r.integer("node.drain_rate", 500, 1..=1_000_000),
         drain_wait: r.text("node.drain_wait", WAIT, wait).unwrap_or(secs(5)),
         drain_on_stop: r.text("node.drain_on_stop", WAIT, wait).unwrap_or(secs(5)),
+        reload_on_change: r.boolean("node.reload_on_change", false),
     }
 }
 
@@ -393,8 +394,9 @@ fn log(r: &mut Reader) -> Log {
     }
 }
 
-const ZONE: &str = "a text of 1 to 63 bytes without blanks, as in eu-west-1a";
+const ZONE: &str = "a text of at most 63 bytes without blanks, as in eu-west-1a";
 
+/// Kubernetes passes an empty text if a machine has no zone.
 fn is_zone(text: &str) -> bool {
-    text.len() <= 63 && is_reference(text)
+    text.is_empty() || text.len() <= 63 && is_reference(text)
 }

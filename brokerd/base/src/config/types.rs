@@ -57,6 +57,8 @@ pub struct Node {
     pub drain_wait: Duration,
     /// How long a stop may take to move clients and sessions to other nodes; zero is off.
     pub drain_on_stop: Duration,
+    /// Whether a change of the configuration file has the effect of SIGHUP.
+    pub reload_on_change: bool,
 }
 
 /// `[health]`

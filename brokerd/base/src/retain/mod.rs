@@ -4,6 +4,7 @@
 
 mod digest;
 mod inner;
+mod level;
 mod order;
 mod replica;
 mod seek;
@@ -21,6 +22,7 @@ use mqtt::message::SharedMessage;
 use parking_lot::RwLock;
 
 pub use digest::{BUCKETS, Buckets, Digests, digest};
+pub use level::Level;
 pub use replica::{Head, List};
 
 use inner::Inner;

@@ -5,6 +5,7 @@ mod fields;
 mod kept;
 mod message_trace;
 mod received;
+pub mod sampler;
 mod sent;
 mod subject;
 

@@ -22,6 +22,7 @@ struct Status {
 #[derive(Serialize)]
 struct OfNode {
     node: String,
+    bind: String,
     status: Status,
 }
 
@@ -70,7 +71,7 @@ fn add(rows: &mut BTreeMap<String, Row>, node: String, listener: Listener) {
         id,
         kind: listener.kind,
         name: listener.name,
-        bind: listener.listen_on,
+        bind: listener.listen_on.clone(),
         enable: true,
         status: Status { running: true, max_connections: 0, current_connections: 0 },
         node_status: Vec::new(),
@@ -78,7 +79,7 @@ fn add(rows: &mut BTreeMap<String, Row>, node: String, listener: Listener) {
     row.status.running &= running;
     row.status.max_connections += max_connections;
     row.status.current_connections += current_connections;
-    row.node_status.push(OfNode { node, status });
+    row.node_status.push(OfNode { node, bind: listener.listen_on, status });
 }
 
 pub(super) async fn order(node: &Node, call: &Call) -> Result<Answer, Refusal> {

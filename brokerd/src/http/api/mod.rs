@@ -9,7 +9,9 @@ mod banned;
 mod bridges;
 mod certificates;
 mod clients;
+mod configuration;
 mod credentials;
+mod dead_letters;
 mod figures;
 mod import;
 mod keys;
@@ -17,6 +19,7 @@ mod listeners;
 mod login;
 mod monitor;
 mod nodes;
+mod openapi;
 mod people;
 mod permissions;
 mod prometheus;
@@ -30,6 +33,7 @@ mod status;
 mod subscribe;
 mod subscriptions;
 mod time;
+mod topic_tree;
 mod users;
 mod whose;
 
@@ -59,6 +63,7 @@ macro_rules! routes {
 routes! {
     GET    "/status"                             Nothing &["format"]            => status::status;
     GET    "/prometheus/stats"                   Nothing &["mode"]              => prometheus::page;
+    GET    "/openapi.json"                       Nothing &[]                    => openapi::get;
     POST   "/login"                              Nothing &[]                    => login::log_in;
     GET    "/login"                              Login   &[]                    => login::who;
     POST   "/logout"                             Login   &[]                    => login::log_out;
@@ -75,6 +80,7 @@ routes! {
     GET    "/monitor_current"                    See     &[]                    => monitor::current;
     GET    "/history"                            See     &["latest"]            => monitor::history;
     GET    "/alarms"                             See     alarms::FILTERS        => alarms::list;
+    GET    "/configuration"                      See     &[]                    => configuration::get;
     GET    "/audit"                              Secure  audit::FILTERS         => audit::list;
 
     GET    "/clients"                            See     clients::FILTERS       => clients::list;
@@ -89,11 +95,13 @@ routes! {
     GET    "/subscriptions"                      See     subscriptions::FILTERS => subscriptions::list;
     GET    "/topics"                             See     subscriptions::TOPICS  => subscriptions::topics;
     GET    "/topics/{}"                          See     &[]                    => subscriptions::topic;
+    GET    "/topic_samples"                      Operate &["watch", "topic", "end"] => topic_tree::samples;
 
     POST   "/publish"                            Publish &[]                    => publish::one;
     POST   "/publish/bulk"                       Publish &[]                    => publish::many;
     GET    "/mqtt/retainer/messages"             See     retained::FILTERS      => retained::list;
     DELETE "/mqtt/retainer/messages"             Operate &[]                    => retained::remove_all;
+    GET    "/mqtt/retainer/tree"                 Operate &["prefix", "from"]    => topic_tree::retained;
     GET    "/mqtt/retainer/message/{}"           Operate &[]                    => retained::one;
     DELETE "/mqtt/retainer/message/{}"           Operate &[]                    => retained::remove;
 
@@ -162,6 +170,10 @@ routes! {
     GET    "/bridges"                            See     &[]                    => bridges::list;
     GET    "/bridges/{}/metrics"                 See     &[]                    => bridges::metrics;
     POST   "/bridges"                            Govern  &[]                    => absent::bridges;
+    GET    "/bridges/{}/rejected"                Operate dead_letters::FILTERS  => dead_letters::list;
+    GET    "/bridges/{}/rejected/{}"             Operate &[]                    => dead_letters::one;
+    POST   "/bridges/{}/rejected/retry"          Operate &[]                    => dead_letters::retry;
+    POST   "/bridges/{}/rejected/drop"           Operate &[]                    => dead_letters::drop;
     GET    "/plugins"                            See     &[]                    => absent::none;
     GET    "/gateways"                           See     &[]                    => absent::none;
 }

@@ -2,36 +2,21 @@
 // Who may connect, who may administer, until when certificates hold, and who changed what.
 import { call, get } from './api.js';
 import { bans } from './bans.js';
-import { problem } from './clients.js';
 import { confirm, foreign, h } from './dom.js';
 import { button, form, once, table, then } from './forms.js';
+import { VIEWERS, withTabs } from './parts.js';
 import { users } from './users.js';
 import { lasted, some, when } from './words.js';
 
 const LIMIT = 50;
-/** What the roles of the page may see. @type {Record<string, [string, string[], (main: HTMLElement, query: URLSearchParams, me: {role: string}) => Promise<Node[]>]>} */
-const PARTS = {
-  users: ['MQTT users', ['administrator', 'security'], users],
-  bans: ['Bans', ['administrator', 'security', 'operator', 'viewer'], bans],
-  keys: ['API keys', ['administrator'], keys],
-  certificates: ['Certificates', ['administrator', 'security', 'operator', 'viewer'], certificates],
-  audit: ['Audit log', ['administrator', 'security'], audit],
-};
 
-/** @param {HTMLElement} main @param {string} part @param {URLSearchParams} query @param {{role: string}} me */
-export async function draw(main, part, query, me) {
-  const mine = Object.entries(PARTS).filter(([, [, roles]]) => roles.includes(me.role));
-  const [id, [, , load]] = mine.find(([name]) => name === part) ?? mine[0];
-  const tabs = h('div', { class: 'tabs', role: 'navigation', 'aria-label': 'Access' },
-    mine.map(([name, [title]]) => h('a', { href: `#/access/${name}`, 'aria-current': name === id && 'page' }, title)));
-  const body = h('div', { class: 'charts' }, h('p', { class: 'small' }, 'Loading…'));
-  main.replaceChildren(h('h1', { class: 'small' }, 'Access'), tabs, body);
-  try {
-    body.replaceChildren(...await load(body, query, me));
-  } catch (error) {
-    body.replaceChildren(problem(error));
-  }
-}
+export const draw = withTabs('access', 'Access', {
+  users: ['MQTT users', ['administrator', 'security'], users],
+  bans: ['Bans', VIEWERS, bans],
+  keys: ['API keys', ['administrator'], keys],
+  certificates: ['Certificates', VIEWERS, certificates],
+  audit: ['Audit log', ['administrator', 'security'], audit],
+});
 
 /** @param {HTMLElement} body @returns {Promise<Node[]>} */
 async function keys(body) {
@@ -78,6 +63,7 @@ const WORDS = new Map(Object.entries({
   'post /authentication/{}/users': 'added user', 'put /authentication/{}/users/{}': 'changed user', 'delete /authentication/{}/users/{}': 'deleted user', 'post /authentication/{}/users/{}/credentials': 'created a secret for', 'delete /authentication/{}/users/{}/credentials/{}': 'revoked a secret of', 'post /api_key': 'added key', 'put /api_key/{}': 'changed key', 'delete /api_key/{}': 'deleted key', 'post /users': 'added login', 'put /users/{}': 'changed login', 'delete /users/{}': 'deleted login',
   'post /banned': 'banned', 'delete /banned/{}/{}': 'lifted the ban on', 'post /authorization/sources/{}/rules/{}': 'added rules', 'put /authorization/sources/{}/rules/{}/{}': 'changed rules', 'delete /authorization/sources/{}/rules/{}': 'removed rules', 'delete /authorization/sources/{}/rules/{}/{}': 'removed rules',
   'post /rules': 'added rule', 'put /rules/{}': 'changed rule', 'delete /rules/{}': 'deleted rule', 'put /rules/{}/metrics/reset': 'reset the counts of rule', 'post /rule_try': 'tried a rule on live traffic',
+  'post /bridges/{}/rejected/retry': 'retried rejected messages of', 'post /bridges/{}/rejected/drop': 'deleted rejected messages of',
   'post /listeners/{}/{}': 'controlled listener', 'delete /mqtt/retainer/message/{}': 'deleted retained message', 'delete /mqtt/retainer/messages': 'deleted all retained messages',
 }));
 

@@ -2,6 +2,7 @@
 // Clients: find one, and see whether it is there, since when, what waits for it, and what it is subscribed to.
 import { Refused, call, get } from './api.js';
 import { confirm, foreign, h } from './dom.js';
+import { pager } from './parts.js';
 import { count, lasted, some, when } from './words.js';
 
 const LIMIT = 50;
@@ -28,15 +29,15 @@ export async function list(main, query) {
   main.replaceChildren(h('h1', { class: 'small' }, 'Clients of all nodes'), form, found);
   try {
     const answer = await get('/clients', { [by]: text, conn_state: state, page, limit: LIMIT });
-    found.replaceChildren(...rows(answer, query, page));
+    found.replaceChildren(...rows(answer, query));
   } catch (error) {
     found.replaceWith(problem(error));
   }
 }
 
-/** @param {any} answer @param {URLSearchParams} query @param {number} page */
-function rows({ data, meta }, query, page) {
-  const title = h('header', null, h('h2', null, some(meta.count, 'client')), pager(meta, query, page));
+/** @param {any} answer @param {URLSearchParams} query */
+function rows({ data, meta }, query) {
+  const title = h('header', null, h('h2', null, some(meta.count, 'client')), pager('#/clients', query, meta));
   if (!data.length) return [title, h('p', { class: 'note' }, 'No matching clients. A client without a session disappears from this list when it disconnects.')];
   const heads = ['Client id', 'User', 'State', 'Node', 'Address', 'Subscriptions', 'Queued', 'Dropped'];
   return [title, h('div', { class: 'scroll' }, h('table', { class: 'cards' },
@@ -46,19 +47,9 @@ function rows({ data, meta }, query, page) {
       h('td', { class: it.username ? '' : 'none' }, it.username ? foreign(it.username) : ''),
       h('td', null, h('span', { class: it.connected ? 'good' : 'small' }, it.connected ? 'connected' : 'offline')),
       h('td', null, it.node), h('td', { class: 'small' }, foreign(it.ip_address)),
-      h('td', { class: 'n', 'data-label': 'Subscriptions' }, count(it.subscriptions_cnt)),
-      h('td', { class: 'n', 'data-label': 'Queued' }, count(it.mqueue_len)),
-      h('td', { class: 'n', 'data-label': 'Dropped' }, count(it.mqueue_dropped)))))))];
-}
-
-/** @param {{hasnext: boolean}} meta @param {URLSearchParams} query @param {number} page */
-function pager(meta, query, page) {
-  const to = (/** @type {number} */ number, /** @type {string} */ name) => {
-    const next = new URLSearchParams(query);
-    next.set('page', String(number));
-    return h('a', { href: `#/clients?${next}` }, name);
-  };
-  return h('span', { class: 'row small' }, page > 1 && to(page - 1, 'Previous'), (page > 1 || meta.hasnext) && `Page ${page}`, meta.hasnext && to(page + 1, 'Next'));
+      h('td', { class: 'n' }, count(it.subscriptions_cnt)),
+      h('td', { class: 'n' }, count(it.mqueue_len)),
+      h('td', { class: 'n' }, count(it.mqueue_dropped)))))))];
 }
 
 /** Is it there, where, since when, and if not, why not. @param {any} it */
@@ -91,7 +82,7 @@ export async function one(main, id, me) {
       h('div', { class: 'row' }, h('span', { class: `mark ${it.connected ? 'good' : 'warn'}`, 'aria-hidden': 'true' }, it.connected ? '✓' : '–'), h('p', null, story(it)), may && trace, may && end),
       h('section', { class: 'card' }, h('header', null, h('h2', null, 'Details')), h('dl', { class: 'facts' }, facts.map(([name, value]) => h('div', null, h('dt', null, name), h('dd', null, value))))),
       h('section', { class: 'card' }, h('header', null, h('h2', null, some(subscriptions.length, 'subscription'))), subscriptions.length
-        ? h('table', null, h('tbody', null, subscriptions.map((/** @type {any} */ one) => h('tr', null, h('td', null, foreign(one.topic)), h('td', { class: 'n' }, `QoS ${one.qos}`)))))
+        ? h('table', null, h('thead', null, h('tr', null, h('th', { scope: 'col' }, 'Topic filter'), h('th', { scope: 'col', class: 'n' }, 'Maximum QoS'))), h('tbody', null, subscriptions.map((/** @type {any} */ one) => h('tr', null, h('td', null, foreign(one.topic)), h('td', { class: 'n' }, one.qos)))))
         : h('p', { class: 'note' }, 'No subscriptions, so this client receives no messages.')));
   } catch (error) {
     const isGone = error instanceof Refused && error.code === 'CLIENTID_NOT_FOUND';

@@ -11,7 +11,17 @@
  * @returns {HTMLElement}
  */
 export function h(tag, attributes, ...children) {
-  return /** @type {HTMLElement} */ (fill(document.createElement(tag), attributes, children));
+  const element = fill(document.createElement(tag), attributes, children);
+  if (element instanceof HTMLTableElement) label(element);
+  return element;
+}
+
+/** On a phone, a row becomes a card, and each cell shows the heading of its column. @param {HTMLTableElement} table */
+function label(table) {
+  const heads = [...(table.tHead?.rows[0].cells ?? [])].map((head) => head.textContent ?? '');
+  for (const row of table.tBodies[0]?.rows ?? []) {
+    for (const cell of row.querySelectorAll('td:not(.acts)')) cell.setAttribute('data-label', heads[/** @type {HTMLTableCellElement} */ (cell).cellIndex] ?? '');
+  }
 }
 
 /** The same for drawings. @param {string} tag @param {Record<string, any>} attributes @param {...Child} children */

@@ -3,6 +3,8 @@
 import { get } from './api.js';
 import { problem } from './clients.js';
 import { h, sentence, svg } from './dom.js';
+import { table } from './forms.js';
+import { HEIGHT, WIDTH, plot } from './plot.js';
 import { count, lasted, rate, size, when } from './words.js';
 
 /** @typedef {{node: string, missing?: string, has_left?: boolean, series: Record<string, (number | null)[]>}} OfNode */
@@ -10,7 +12,8 @@ import { count, lasted, rate, size, when } from './words.js';
 /** @typedef {(number | null)[]} Line */
 
 const RANGES = /** @type {[number, string][]} */ ([[3600, '1 hour'], [21600, '6 hours'], [86400, '1 day'], [604800, '7 days']]);
-const [WIDTH, HEIGHT] = [720, 90];
+/** So many lines have colours that differ. */
+const COLOURS = 8;
 
 /** The sum over all nodes that know; nothing where none does. @param {Past} past @param {string} name @returns {Line} */
 export function sum(past, name) {
@@ -39,23 +42,9 @@ const CHARTS = /** @type {[string, string, (past: Past) => Line, (value: number)
   ['Dropped', 'per second', dropped, rate],
   ['Refused clients', 'per second', (past) => sum(past, 'packets.connack.error'), rate],
   ['Disconnects', 'per second', (past) => sum(past, 'client.disconnected'), rate],
-  ['Memory of all nodes', '', (past) => sum(past, 'memory.used.bytes'), size],
+  ['Memory', '', (past) => sum(past, 'memory.used.bytes'), size],
   ['Queued for other nodes', '', (past) => sum(past, 'cluster.queue.bytes'), size],
 ]);
-
-/** @param {Line} values @param {number} most */
-function pieces(values, most) {
-  /** @type {string[]} */
-  const paths = [''];
-  values.forEach((value, at) => {
-    if (value === null) return paths.push('');
-    const place = `${((at + 0.5) * WIDTH / values.length).toFixed(1)} ${(HEIGHT - 2 - (value / most) * (HEIGHT - 12)).toFixed(1)}`;
-    paths[paths.length - 1] += `${paths[paths.length - 1] ? 'L' : 'M'}${place}`;
-    return 0;
-  });
-  // One value alone is a short line.
-  return paths.filter(Boolean).map((path) => svg('path', { class: 'line', d: path.includes('L') ? path : `${path}h1.5` }));
-}
 
 /** Times at which a node that says something otherwise said nothing. @param {Past} past */
 function gaps(past) {
@@ -70,44 +59,53 @@ function gaps(past) {
 /** @param {HTMLElement} main @param {URLSearchParams} query */
 export async function draw(main, query) {
   const range = Number(query.get('range') ?? 3600);
-  const tabs = h('div', { class: 'tabs' }, RANGES.map(([seconds, name]) => h('a', { href: `#/history?range=${seconds}`, 'aria-current': seconds === range && 'true' }, name)));
+  const node = query.get('node') ?? '';
+  const at = (/** @type {number} */ seconds, /** @type {string} */ of) => `#/history?${new URLSearchParams({ range: String(seconds), node: of })}`;
+  const tabs = h('div', { class: 'tabs' }, RANGES.map(([seconds, name]) => h('a', { href: at(seconds, node), 'aria-current': seconds === range && 'true' }, name)));
   const view = h('div', { class: 'charts' }, h('p', { class: 'small' }, 'Loading from all nodes…'));
   main.replaceChildren(h('div', { class: 'row' }, h('h1', { class: 'small' }, 'History of the cluster'), tabs), view);
   try {
-    const [past, alarms] = await Promise.all([get('/history', { latest: range }), get('/alarms', { activated: 'false', limit: 1000 })]);
-    show(view, past, alarms.data);
+    const [past, alarms] = await Promise.all([get('/history', { latest: range }), get('/alarms', { activated: 'false', limit: 10000 })]);
+    const names = /** @type {Past} */ (past).nodes.map((of) => of.node);
+    const choices = [['', 'Sum of all nodes'], ...(names.length <= COLOURS ? [['*', 'Each node']] : []), ...names.map((name) => [name, name])];
+    const chosen = choices.some(([value]) => value === node) ? node : '';
+    const select = h('select', { 'aria-label': 'Nodes', onchange: (/** @type {any} */ event) => { location.hash = at(range, event.target.value); } },
+      choices.map(([value, name]) => h('option', { value, selected: value === chosen }, name)));
+    if (names.length > 1) tabs.after(select);
+    show(view, past, alarms.data.filter((/** @type {any} */ alarm) => ['', '*', alarm.node].includes(chosen)), chosen);
   } catch (error) {
     view.replaceChildren(problem(error));
   }
 }
 
-/** @param {HTMLElement} view @param {Past} past @param {any[]} alarms */
-function show(view, past, alarms) {
+/** @param {HTMLElement} view @param {Past} past @param {any[]} alarms @param {string} chosen a node, `*` for each, or nothing for their sum */
+function show(view, past, alarms, chosen) {
   const missing = past.nodes.filter((of) => of.missing);
+  const parts = chosen ? past.nodes.filter((of) => chosen === '*' || of.node === chosen).map((of) => ({ ...past, nodes: [of] })) : [past];
   const lines = CHARTS.map(([name, unit, of, say]) => {
-    const values = of(past);
-    const most = Math.max(...values.map((value) => value ?? 0));
+    const all = parts.map(of);
+    const [values] = [...all].sort((a, b) => b.length - a.length);
     const read = h('span', { class: 'small' });
-    const mark = svg('line', { class: 'cursor', x1: -9, x2: -9, y1: 0, y2: HEIGHT });
+    const legend = h('div', { class: 'legend small', hidden: parts.length < 2 });
+    const mark = svg('line', { class: 'cursor', x1: -9, x2: -9, y1: 0, y2: HEIGHT, visibility: 'hidden' });
     /** @param {number | null} at nothing is nowhere */
     const point = (at) => {
-      const value = at === null ? undefined : values[at];
-      read.textContent = at === null ? `peak ${say(most)} ${unit}` : value === null || value === undefined ? `${when(past.from + at * past.step)}: no data` : `${when(past.from + at * past.step)}: ${say(value)} ${unit}`;
+      const said = all.map((line) => (at === null ? Math.max(0, ...line.map((value) => value ?? 0)) : line[at] ?? null)).map((value) => (value === null ? 'no data' : say(value)));
+      read.textContent = `${at === null ? 'peak' : when(past.from + at * past.step)}${parts.length > 1 ? ',' : `: ${said[0]}`} ${unit}`.replace(/,? $/, '');
+      legend.replaceChildren(...parts.map((part, place) => h('span', { class: `c${place}` }, `${part.nodes[0]?.node}: ${said[place]}`)));
       const x = at === null ? -9 : ((at + 0.5) * WIDTH) / values.length;
-      mark.setAttribute('x1', String(x));
-      mark.setAttribute('x2', String(x));
+      for (const [attribute, value] of [['x1', x], ['x2', x], ['visibility', at === null ? 'hidden' : 'visible']]) mark.setAttribute(String(attribute), String(value));
     };
     point(null);
-    const drawing = svg('svg', { viewBox: `0 0 ${WIDTH} ${HEIGHT}`, preserveAspectRatio: 'none', role: 'img', 'aria-label': `${name}, ${read.textContent}` },
-      ...gaps(past), ...pieces(values, most || 1), mark);
-    return { values, point, card: h('section', { class: 'card chart' }, h('header', null, h('h2', null, name), read), drawing) };
+    const drawing = plot(all, { label: `${name}, ${read.textContent}`, say, base: say === size ? 1024 : 1000, behind: [...gaps(parts.length > 1 ? past : parts[0]), mark] });
+    return { values, point, legend, card: h('section', { class: 'card chart' }, h('header', null, h('h2', null, name), read), drawing) };
   });
   const length = Math.max(1, ...lines.map((line) => line.values.length));
   const [first, middle] = [past.from, past.from + (length * past.step) / 2];
   const began = alarms.filter((alarm) => Date.parse(alarm.deactivate_at) > past.from)
     .sort((a, b) => Date.parse(b.activate_at) - Date.parse(a.activate_at)).slice(0, 50);
   const grid = h('div', { class: 'two' }, lines.map((line) => {
-    line.card.append(h('div', { class: 'axis small' }, h('span', null, when(first)), h('span', null, when(middle)), h('span', null, 'now')));
+    line.card.append(h('div', { class: 'axis small' }, h('span', null, when(first)), h('span', null, when(middle)), h('span', null, 'now')), line.legend);
     return line.card;
   }));
   grid.addEventListener('pointermove', (event) => {
@@ -119,9 +117,9 @@ function show(view, past, alarms) {
   grid.addEventListener('pointerleave', () => lines.forEach((line) => line.point(null)));
   const shaded = gaps(past).length;
   view.replaceChildren(...[...missing.map((of) => h('p', { class: 'problem' }, h('strong', null, of.node), ' is missing from these charts: ', sentence(of.missing ?? ''))), grid,
-    shaded ? h('p', { class: 'small' }, 'In shaded periods a node reported no data. The lines then show only the other nodes.') : '',
+    shaded && !chosen ? h('p', { class: 'small' }, 'In shaded periods a node reported no data. The lines then show only the other nodes.') : '',
     h('section', { class: 'card' }, h('header', null, h('h2', null, 'Past alarms')), began.length
-      ? h('table', { class: 'cards' }, h('tbody', null, began.map((alarm) => h('tr', null, h('td', { class: 'small name' }, when(alarm.activate_at)),
-        h('td', { class: 'wide' }, sentence(alarm.message), h('small', null, ` Reported by ${alarm.node}.`)), h('td', { class: 'n' }, lasted(alarm.duration))))))
+      ? table(['Began', 'Alarm', 'Node', 'Lasted'], began.map((alarm) => h('tr', null, h('td', { class: 'small name' }, when(alarm.activate_at)),
+        h('td', { class: 'wide' }, sentence(alarm.message)), h('td', { class: 'name' }, alarm.node), h('td', { class: 'name' }, lasted(alarm.duration)))), 'Past alarms')
       : h('p', { class: 'note' }, 'No past alarms in this period.'))]);
 }

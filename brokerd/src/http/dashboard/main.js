@@ -8,6 +8,7 @@ import * as past from './history.js';
 import * as login from './login.js';
 import * as now from './now.js';
 import * as rules from './rules.js';
+import * as system from './system.js';
 import * as topics from './topics.js';
 import * as watching from './watch.js';
 
@@ -76,7 +77,8 @@ function show() {
   watching.leave();
   if (view === 'clients' && part) clients.one(main, decodeURIComponent(part), me);
   else if (view === 'clients') clients.list(main, wanted);
-  else if (view === 'topics') topics.draw(main, wanted);
+  else if (view === 'topics') topics.draw(main, part ?? (wanted.has('topic') ? 'subscriptions' : ''), wanted, me);
+  else if (view === 'system') system.draw(main, part ?? '', wanted, me);
   else if (view === 'rules') rules.draw(main, decodeURIComponent(part ?? ''), wanted, me);
   else if (view === 'history') past.draw(main, wanted);
   else if (view === 'watch') watching.draw(main, wanted, me);

@@ -3,9 +3,11 @@
 import { line } from './chart.js';
 import { deed } from './access.js';
 import { get } from './api.js';
+import { bridgeTable } from './bridges.js';
 import * as dead from './dead.js';
 import { foreign, h, morph, sentence } from './dom.js';
 import { dropped, sum as total } from './history.js';
+import { OPERATORS } from './parts.js';
 import { count, lasted, rate, size, some, when } from './words.js';
 
 /** @typedef {{in: number, out: number, dropped: number, connected: number, disconnected: number, refused: number}} Rates */
@@ -60,6 +62,7 @@ let changes = null;
 /** When they were asked for. */
 let asked = 0;
 let may = false;
+let role = '';
 
 async function askChanges() {
   if (!may || Date.now() - asked < STEP) return;
@@ -69,6 +72,7 @@ async function askChanges() {
 
 /** What was before the page was opened. @param {{role: string}} me */
 export async function remember(me) {
+  role = me.role;
   may = ['administrator', 'security'].includes(me.role);
   if (!may) changes = null;
   asked = 0;
@@ -128,7 +132,8 @@ function alarms(look) {
 function tile(name, value, say, unit, series) {
   const tone = name === 'Dropped' && (value ?? 0) > 0 ? ' warn' : '';
   return h('div', { class: `card tile${tone}` }, h('h2', null, name),
-    h('div', { class: `value${tone}` }, say(value), ' ', h('small', null, unit)), line(series, Math.max(15, series.length)));
+    h('div', { class: `value${tone}` }, say(value), ' ', h('small', null, unit)),
+    h('div', { class: 'spark' }, h('span', { class: 'small' }, `0 to ${say(Math.max(1, ...series.map((value) => value ?? 0)))}`), line(series, Math.max(15, series.length))));
 }
 
 /** @param {Look} look */
@@ -166,14 +171,14 @@ function nodes(look) {
     const isUp = node.state === 'up';
     const tone = { up: 'good', joining: 'warn', leaving: 'warn' }[node.state] ?? 'bad';
     const state = isUp ? 'up' : `${node.state} for ${lasted(look.at - node.since)}`;
-    /** @param {number} at @param {import('./dom.js').Child} value */
-    const cell = (at, value) => h('td', { class: `n${isUp ? '' : ' none'}`, 'data-label': heads[at] }, value);
+    /** @param {import('./dom.js').Child} value */
+    const cell = (value) => h('td', { class: `n${isUp ? '' : ' none'}` }, value);
     return h('tr', null,
       h('td', { class: 'name' }, h('strong', null, node.name), node.name === look.node && look.nodes.length > 1 && h('small', null, ' this node')),
       h('td', { class: isUp ? '' : 'wide' }, h('span', { class: tone }, state), !isUp && node.reason && h('small', null, ' ', sentence(node.reason))),
-      cell(2, count(node.stats['live_connections.count'])), cell(3, rate(node.rates?.in)), cell(4, rate(node.rates?.out)),
-      cell(5, rate(node.rates?.dropped)), cell(6, memory(node)),
-      cell(7, count(node.stats['cluster.queue.messages'])), cell(8, store(node)), cell(9, node.uptime === null ? '–' : lasted(node.uptime)));
+      cell(count(node.stats['live_connections.count'])), cell(rate(node.rates?.in)), cell(rate(node.rates?.out)),
+      cell(rate(node.rates?.dropped)), cell(memory(node)),
+      cell(count(node.stats['cluster.queue.messages'])), cell(store(node)), cell(node.uptime === null ? '–' : lasted(node.uptime)));
   });
   return h('section', { class: 'card', 'aria-label': 'Nodes' }, h('div', { class: 'scroll' }, h('table', { class: 'cards' },
     h('thead', null, h('tr', null, heads.map((name, at) => h('th', { scope: 'col', class: at > 1 ? 'n' : '' }, name)))), h('tbody', null, rows))));
@@ -181,10 +186,7 @@ function nodes(look) {
 
 /** @param {Look} look */
 function bridges({ bridges }) {
-  return h('section', { class: 'card', 'aria-label': 'Bridges', hidden: !bridges.length }, h('table', { class: 'cards' }, h('tbody', null, bridges.map((it) => h('tr', null,
-    h('td', null, 'Bridge ', h('strong', null, it.name)), h('td', { class: 'wide' }, h('span', { class: it.status === 'connected' ? 'good' : 'bad' }, it.node ? it.status : 'no node runs it'), ' ', sentence(it.reason)),
-    h('td', { class: 'n' }, some(it.waiting, 'message'), ' waiting', it.oldest === null ? '' : `, oldest ${lasted(it.oldest * 1000)}`),
-    h('td', { class: it.rejected ? 'n bad' : 'n' }, count(it.rejected), ' rejected'))))));
+  return h('section', { class: 'card', 'aria-label': 'Bridges', hidden: !bridges.length }, bridgeTable(bridges, OPERATORS.includes(role)));
 }
 
 const KINDS = { waiting: 'Queued', dropped: 'Dropped', received: 'Published', sent: 'Delivered' };
@@ -220,7 +222,7 @@ function more(look) {
 function changed() {
   if (!changes) return null;
   return h('section', { class: 'card', 'aria-label': 'Recent changes' }, h('header', null, h('h2', null, 'Recent changes'), h('a', { class: 'small', href: '#/access/audit' }, 'All')),
-    changes.length ? h('table', null, h('tbody', null, changes.map((it) => h('tr', null, h('td', { class: 'small name' }, when(it.created_at)), h('td', null, deed(it), it.failure && h('span', { class: 'warn' }, ' failed'))))))
+    changes.length ? h('table', null, h('thead', null, h('tr', null, ['Time', 'Change'].map((name) => h('th', { scope: 'col' }, name)))), h('tbody', null, changes.map((it) => h('tr', null, h('td', { class: 'small name' }, when(it.created_at)), h('td', null, deed(it), it.failure && h('span', { class: 'warn' }, ' failed'))))))
       : h('p', { class: 'note' }, 'No changes yet.'));
 }
 

@@ -59,7 +59,7 @@ const back = () => h('p', { class: 'small' }, h('a', { href: '#/rules' }, 'All r
 /** @param {Rule} rule */
 const state = ({ enable, error }) => h('span', { class: error ? 'bad' : enable ? 'good' : 'warn' }, error ? 'not running' : enable ? 'enabled' : 'disabled');
 /** @param {Metrics | undefined} metrics */
-const counters = (metrics) => Object.entries(COUNTERS).map(([key, name]) => h('td', { class: key.match(/exception|actions.failed/) && metrics?.[key] ? 'n bad' : 'n', 'data-label': name }, count(metrics?.[key])));
+const counters = (metrics) => Object.entries(COUNTERS).map(([key]) => h('td', { class: key.match(/exception|actions.failed/) && metrics?.[key] ? 'n bad' : 'n' }, count(metrics?.[key])));
 
 /** @param {HTMLElement} root @param {URLSearchParams} query @param {Login} me @returns {Load} */
 function list(root, query, me) {

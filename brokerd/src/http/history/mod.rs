@@ -26,6 +26,8 @@ use series::{Figures, mean, names};
 /// several nodes can be added.
 const STEP: u64 = 10_000;
 const MINUTE: u64 = 60_000;
+/// How often the unfinished row is written and copied, so that a node that dies keeps its last seconds.
+const UPDATE_INTERVAL: u64 = 2_000;
 /// 25 hours, and 8 days.
 const ROWS: (usize, usize) = (9_000, 11_520);
 const LIMIT: u64 = 1_000;
@@ -72,16 +74,14 @@ impl Past {
         rings.minutes.keep_in(&directory.join("1m"))
     }
 
-    /// Adds the row of the ten seconds before `at`. At the end of a minute, also adds its average.
+    /// Adds or replaces the row of the ten seconds before `at`, and the average of its minute.
     fn note(&self, at: u64, values: series::Values) -> Vec<Write> {
         let mut rings = self.0.lock();
         let of_row = at.saturating_sub(STEP);
         let mut writes: Vec<Write> = rings.tens.note(of_row, values).into_iter().collect();
-        if at.is_multiple_of(MINUTE) {
-            let minute = at - MINUTE;
-            let mean = mean(rings.tens.between(minute, at));
-            writes.extend(rings.minutes.note(minute, mean));
-        }
+        let minute = of_row / MINUTE * MINUTE;
+        let mean = mean(rings.tens.between(minute, at));
+        writes.extend(rings.minutes.note(minute, mean));
         writes
     }
 
@@ -120,7 +120,7 @@ impl Past {
     }
 }
 
-/// Records this node's figures every ten seconds, until the API stops.
+/// Records this node's figures until the API stops.
 pub(super) async fn remember(node: Arc<Node>, directory: std::path::PathBuf, stop: CancellationToken) {
     let (opening, name) = (node.clone(), node.asker.name().to_owned());
     let opened = crate::blocking(move || {
@@ -135,21 +135,39 @@ pub(super) async fn remember(node: Arc<Node>, directory: std::path::PathBuf, sto
     if node.history.own.last() == 0 {
         others::recall(&node).await; // this node may have lost its directory
     }
+    tokio::select! {
+        () = record(&node, &stop) => {}
+        () = follow_others(&node) => {}
+    }
+}
+
+async fn record(node: &Node, stop: &CancellationToken) {
     let begun = Instant::now();
     let mut before: Option<Figures> = None;
     loop {
-        let next = Duration::from_millis(STEP - wall_millis() % STEP);
+        let next = Duration::from_millis(UPDATE_INTERVAL - wall_millis() % UPDATE_INTERVAL);
         if tokio::time::timeout(next, stop.cancelled()).await.is_ok() {
             return;
         }
-        // Round to the nearest ten seconds, because a timer may fire slightly early.
-        let at = (wall_millis() + STEP / 2) / STEP * STEP;
-        let Some(values) = figures(&node).await else { continue };
+        // Round, because a timer may fire slightly early.
+        let at = (wall_millis() + UPDATE_INTERVAL / 2) / UPDATE_INTERVAL * UPDATE_INTERVAL;
+        let Some(values) = figures(node).await else { continue };
         let now = Figures { at: u64::try_from(begun.elapsed().as_millis()).unwrap_or(u64::MAX), values };
-        let writes = before.as_ref().map(|before| node.history.own.note(at, now.since(before)));
-        before = Some(now);
+        let end = at.next_multiple_of(STEP);
+        let writes = before.as_ref().map(|before| node.history.own.note(end, now.since(before)));
+        if before.is_none() || at == end {
+            before = Some(now);
+        }
         write(writes.unwrap_or_default()).await;
-        others::follow(&node).await;
+    }
+}
+
+/// Copies the rows of other nodes, between their updates. A silent node thus never delays this node's own rows.
+async fn follow_others(node: &Arc<Node>) {
+    loop {
+        let since_update = (wall_millis() + UPDATE_INTERVAL * 3 / 4) % UPDATE_INTERVAL;
+        tokio::time::sleep(Duration::from_millis(UPDATE_INTERVAL - since_update)).await;
+        others::follow(node).await;
     }
 }
 

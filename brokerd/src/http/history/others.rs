@@ -66,11 +66,11 @@ impl Others {
         self.all.lock().iter().find(|other| other.name == name).map(|other| look(&other.past))
     }
 
-    /// The start of the missing history of another node. `None` if that node is not stored.
+    /// The start of the missing history of another node, whose last row may be unfinished. `None` if it is not stored.
     fn lacks(&self, name: &str, until: u64) -> Option<u64> {
         let all = self.all.lock();
         let other = all.iter().find(|other| other.name == name)?;
-        let known = (other.past.last() + STEP).max(other.asked.saturating_sub(LATE));
+        let known = other.past.last().max(other.asked.saturating_sub(LATE));
         Some(known.max(until.saturating_sub(AGE)))
     }
 
@@ -143,7 +143,7 @@ pub(super) async fn follow(node: &Arc<Node>) {
     let mut names: Vec<&str> = live.map(|member| &*member.name).collect();
     names.sort_unstable_by_key(|name| (*name < own, *name));
     for name in names.into_iter().take(FOLLOWED) {
-        let until = wall_millis() / STEP * STEP;
+        let until = wall_millis().next_multiple_of(STEP);
         if node.history.others.lacks(name, until).is_none() {
             let (begins, name) = (node.clone(), name.to_owned());
             let begun = crate::blocking(move || begins.history.others.begin(&name)).await;
@@ -219,7 +219,7 @@ mod tests {
         names.sort();
         assert_eq!(names, (1..=KEPT).map(|number| format!("n{number}")).collect::<Vec<_>>());
         assert_eq!(open().with("n3", Past::last), Some(now + 2 * STEP));
-        assert_eq!(open().lacks("n3", now + 10 * STEP), Some(now + 3 * STEP));
+        assert_eq!(open().lacks("n3", now + 10 * STEP), Some(now + 2 * STEP));
     }
 
     #[test]

@@ -26,6 +26,8 @@ pub(super) struct Ring {
     /// The duration of a row, in milliseconds.
     pub(super) step: u64,
     rows: Vec<Row>,
+    /// The highest tick.
+    last: u64,
     file: Option<Arc<File>>,
 }
 
@@ -44,7 +46,7 @@ impl Write {
 
 impl Ring {
     pub(super) fn new(step: u64, rows: usize) -> Self {
-        Self { step, rows: vec![EMPTY; rows], file: None }
+        Self { step, rows: vec![EMPTY; rows], last: 0, file: None }
     }
 
     pub(super) fn keep_in(&mut self, path: &Path) -> io::Result<()> {
@@ -55,6 +57,7 @@ impl Ring {
         if bytes.len() == length && bytes.starts_with(MARK) {
             for (row, bytes) in self.rows.iter_mut().zip(bytes[MARK.len()..].chunks_exact(ROW)) {
                 *row = decode(bytes);
+                self.last = self.last.max(row.tick);
             }
         } else {
             file.set_len(0)?;
@@ -70,14 +73,14 @@ impl Ring {
         let tick = at / self.step;
         let place = (tick % self.rows.len() as u64) as usize;
         let row = Row { tick, values };
-        self.rows[place] = row;
+        (self.rows[place], self.last) = (row, self.last.max(tick));
         let file = self.file.clone()?;
         Some(Write { file, at: (MARK.len() + place * ROW) as u64, bytes: encode(&row) })
     }
 
     /// The start of the last row in milliseconds since 1970, or 0 without any.
     pub(super) fn last(&self) -> u64 {
-        self.rows.iter().map(|row| row.tick).max().unwrap_or(0) * self.step
+        self.last.saturating_mul(self.step)
     }
 
     /// The known rows from `from` until before `until`.

@@ -52,6 +52,7 @@ pub(crate) fn kubernetes(api: &Kubernetes) -> config::Kubernetes {
         namespace: Some("mqtt".into()),
         service: "brokerd".into(),
         port_name: "gossip".into(),
+        statefulset: None,
         api: api.url(),
         token_file: api.file("token"),
         ca_file: api.file("ca.crt"),

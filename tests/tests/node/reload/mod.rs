@@ -7,6 +7,7 @@ mod limits;
 mod listeners;
 mod load;
 mod logins;
+mod on_change;
 mod permissions;
 mod revocation;
 mod whole;

@@ -32,18 +32,13 @@ impl Kubernetes {
     /// If a list fails midway, the result includes what was read before.
     async fn ask(&self) -> Result<Found, String> {
         let settings = &self.0;
-        let namespace = match &settings.namespace {
-            Some(given) => given.clone(),
-            None => http::read(&settings.namespace_file).await?,
-        };
-        let token = http::read(&settings.token_file).await?;
+        let (namespace, authorization) = account(settings).await?;
         // The configuration validates these parts of the path, and the API's rules for names cover the namespace.
         let path = format!(
             "/apis/discovery.k8s.io/v1/namespaces/{namespace}/endpointslices\
              ?limit={SLICES}&labelSelector=kubernetes.io%2Fservice-name%3D{}",
             settings.service
         );
-        let authorization = format!("Bearer {token}");
         let mut tries = 1;
         let (slices, trouble) = loop {
             match self.list(&path, &authorization).await {
@@ -86,6 +81,36 @@ impl Kubernetes {
             }
         }
     }
+}
+
+/// The namespace, and the value of the header `Authorization`.
+async fn account(settings: &config::Kubernetes) -> Result<(String, String), String> {
+    let namespace = match &settings.namespace {
+        Some(given) => given.clone(),
+        None => http::read(&settings.namespace_file).await?,
+    };
+    Ok((namespace, format!("Bearer {}", http::read(&settings.token_file).await?)))
+}
+
+/// How many pods a StatefulSet should have.
+///
+/// # Errors
+/// If the API does not say so in time.
+pub async fn statefulset_replicas(settings: &config::Kubernetes, name: &str) -> Result<u64, String> {
+    let ask = async {
+        let (namespace, authorization) = account(settings).await?;
+        let path = format!("/apis/apps/v1/namespaces/{namespace}/statefulsets/{name}/scale");
+        let answer = http::ask(http::Question {
+            base: &settings.api,
+            ca_file: Some(&settings.ca_file),
+            path: &path,
+            authorization: Some(authorization),
+            ..http::Question::default()
+        });
+        // The API omits a 0.
+        Ok(answer.await.map_err(|trouble| trouble.why)?["spec"]["replicas"].as_u64().unwrap_or(0))
+    };
+    in_time(DEADLINE, ask).await
 }
 
 /// Escapes a value for a query string (RFC 3986, 2.3).
@@ -186,6 +211,7 @@ mod tests {
             namespace: Some("mqtt".into()),
             service: "brokerd".into(),
             port_name: "gossip".into(),
+            statefulset: None,
             api,
             token_file: token.path().into(),
             ca_file: token.path().into(),

@@ -14,6 +14,7 @@ mod tests;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+pub use self::kubernetes::statefulset_replicas;
 pub(super) use self::search::{Outlook, Plan, Search};
 pub use self::seeds::Seeds;
 use crate::config;

@@ -167,6 +167,9 @@ impl Shard {
         ticket: impl FnOnce(&mut Self, u32) -> Option<Ticket>,
     ) -> Routed {
         let message_trace = self.message_trace(message).map(|message_trace| (message_trace, wall_nanos()));
+        if self.watching.topics.is_on() {
+            self.watching.topics.note(topic, message, self.turn.now);
+        }
         let mut matches = std::mem::take(&mut self.turn.matches);
         matches.clear();
         self.shared.index.matches(topic, &mut matches);

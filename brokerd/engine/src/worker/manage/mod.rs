@@ -11,3 +11,4 @@ pub(super) mod review;
 mod revoked;
 mod subscribe;
 pub mod view;
+mod watch_topics;

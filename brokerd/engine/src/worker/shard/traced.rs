@@ -6,6 +6,7 @@ use mqtt::packet::Packet;
 use platform::hash::HashMap;
 
 use super::Shard;
+use crate::trace::sampler::Sampler;
 use crate::trace::{self, About, Fields, Traces, Ways};
 use crate::worker::sessions::table::SessionHandle;
 
@@ -43,11 +44,17 @@ pub(crate) struct Watching {
     pub(crate) traces: Arc<Traces>,
     pub(crate) shown: Shown,
     pub(crate) message_traces: Option<Arc<Ways>>,
+    pub(crate) topics: Sampler,
 }
 
 impl Watching {
     pub(crate) fn of(traces: &Arc<Traces>) -> Self {
-        Self { traces: traces.clone(), shown: Shown::default(), message_traces: traces.ways().cloned() }
+        Self {
+            traces: traces.clone(),
+            shown: Shown::default(),
+            message_traces: traces.ways().cloned(),
+            topics: Sampler::default(),
+        }
     }
 }
 

@@ -22,6 +22,7 @@ impl Shard {
         if from == 0 {
             self.limits.queue.slow_qos0 = !self.shared.overload.sheds(Step::WaitingQos0);
             self.give_back();
+            self.watching.topics.expire(self.turn.now);
             if !std::mem::take(&mut self.is_stirred) {
                 return 0; // skip the scan if all sessions are idle
             }

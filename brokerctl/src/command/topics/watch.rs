@@ -1,0 +1,188 @@
+//! `brokerctl topics watch`: the topics that are being published, with their rates and last values.
+
+use std::collections::BTreeMap;
+use std::io::Write;
+use std::time::Duration;
+
+use proto::admin::node_answer::Answer;
+use proto::admin::node_question::Question;
+use proto::admin::{Silent, TopicSample, TopicSamples, WatchQuestion};
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep_until, timeout_at};
+
+use crate::api::{Api, Scope, complete};
+use crate::args::{Format, duration};
+use crate::command::top::terminal::Terminal;
+use crate::failure::Failure;
+use crate::output::json;
+use crate::payload;
+use crate::session::Session;
+use crate::table::{self, Layout};
+use crate::text::printable;
+
+const READ_INTERVAL: Duration = Duration::from_secs(1);
+/// A silent node must not let the watch lapse on the others.
+const READ_TIMEOUT: Duration = Duration::from_secs(3);
+const DEFAULT_TIME: Duration = Duration::from_secs(5);
+const MAX_TOPICS: usize = 10_000;
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Watch {
+    /// Topic filter
+    #[arg(default_value = "#", value_parser = topic_filter)]
+    filter: String,
+    /// Watch for this long, then print the result [default without a terminal: 5s]
+    #[arg(long = "for", value_name = "TIME", value_parser = duration)]
+    lasts: Option<Duration>,
+}
+
+fn topic_filter(text: &str) -> Result<String, &'static str> {
+    mqtt::topic::valid_filter(text).then(|| text.to_owned()).ok_or("not a topic filter, such as 'sensors/#'")
+}
+
+/// The sum of all reads.
+#[derive(Default)]
+struct Seen {
+    topics: BTreeMap<String, TopicSample>,
+    omitted: u64,
+    is_estimate: bool,
+    /// The nodes that missed a read.
+    silent: Vec<Silent>,
+}
+
+impl Watch {
+    pub(super) async fn run(self, session: &mut Session<'_>) -> Result<(), Failure> {
+        let mut api = Api::connect(&session.global).await?;
+        api.lower_timeout(READ_TIMEOUT);
+        let watch = std::hash::BuildHasher::hash_one(&std::hash::RandomState::new(), std::process::id());
+        let (question, mut seen) = (WatchQuestion { watch, filter: self.filter, is_end: false }, Seen::default());
+        seen.read(&mut api, &question).await?;
+        if session.is_terminal && self.lasts.is_none() && session.global.output == Format::Table {
+            seen.live(session, &mut api, &question).await?;
+        } else {
+            let (start, lasts) = (Instant::now(), self.lasts.unwrap_or(DEFAULT_TIME));
+            while start.elapsed() < lasts {
+                sleep_until((Instant::now() + READ_INTERVAL).min(start + lasts)).await;
+                seen.read(&mut api, &question).await?;
+            }
+            let seconds = start.elapsed().as_secs_f64();
+            seen.topics.values_mut().for_each(|sample| sample.rate = sample.messages as f64 / seconds);
+            seen.print(session)?;
+        }
+        // Otherwise the nodes end it a few seconds later.
+        let _ = api.ask_again(Scope::Cluster, Question::WatchTopics(WatchQuestion { is_end: true, ..question })).await;
+        complete(seen.silent)
+    }
+}
+
+impl Seen {
+    /// Afterwards, the rates are those since the previous read.
+    async fn read(&mut self, api: &mut Api, question: &WatchQuestion) -> Result<(), Failure> {
+        let gathered = api.ask_again(Scope::Cluster, Question::WatchTopics(question.clone())).await?;
+        if gathered.answers.is_empty() {
+            return gathered.agreed();
+        }
+        for silent in gathered.silent() {
+            self.silent.retain(|known| known.node != silent.node);
+            self.silent.push(silent.clone());
+        }
+        let of_node = |(_, answer)| if let Answer::TopicSamples(samples) = answer { Some(samples) } else { None };
+        self.add(gathered.answers.into_iter().filter_map(of_node).sum());
+        Ok(())
+    }
+
+    fn add(&mut self, TopicSamples { rows, omitted, is_estimate }: TopicSamples) {
+        self.topics.values_mut().for_each(|sample| sample.rate = 0.0);
+        (self.omitted, self.is_estimate) = (self.omitted + omitted, self.is_estimate || is_estimate);
+        for row in rows {
+            if self.topics.len() < MAX_TOPICS || self.topics.contains_key(row.topic()) {
+                self.topics.entry(row.topic().to_owned()).or_default().add(row);
+            } else {
+                self.omitted += row.messages;
+            }
+        }
+    }
+
+    async fn live(
+        &mut self,
+        session: &mut Session<'_>,
+        api: &mut Api,
+        question: &WatchQuestion,
+    ) -> Result<(), Failure> {
+        let layout = Layout { has_header: true, ..session.layout() };
+        let mut terminal = Terminal::take(session.out)?;
+        let (mut by_rate, mut next) = (false, Instant::now() + READ_INTERVAL);
+        loop {
+            let (mut drawn, filter) = (Vec::new(), printable(&question.filter));
+            writeln!(drawn, "{filter}   topics: {}   sort: (t)opic (r)ate   (q)uit", self.topics.len())?;
+            self.remarks(&mut drawn)?;
+            self.silent
+                .iter()
+                .try_for_each(|silent| writeln!(drawn, "{} has missed a read.", printable(&silent.node)))?;
+            let mut rows: Vec<&TopicSample> = self.topics.values().collect();
+            if by_rate {
+                rows.sort_by(|a, b| b.rate.total_cmp(&a.rate));
+            }
+            table(rows.into_iter().take(crate::terminal::size().1), layout, &mut drawn)?;
+            terminal.show(&drawn)?;
+            match timeout_at(next, terminal.key()).await {
+                Ok(None | Some(b'q' | 0x03 | 0x04)) => return Ok(()),
+                Ok(Some(key)) => by_rate = key == b'r',
+                Err(_) => {
+                    self.read(api, question).await?;
+                    next = Instant::now() + READ_INTERVAL;
+                }
+            }
+        }
+    }
+
+    fn remarks(&self, out: &mut dyn Write) -> Result<(), Failure> {
+        if self.is_estimate {
+            writeln!(out, "The numbers are estimates, and rare topics may be missing: narrow the filter.")?;
+        }
+        if self.omitted > 0 {
+            writeln!(out, "{} messages of further topics are left out: narrow the filter.", self.omitted)?;
+        }
+        Ok(())
+    }
+
+    fn print(&self, session: &mut Session<'_>) -> Result<(), Failure> {
+        if session.global.output == Format::Json {
+            let topics = Vec::from_iter(self.topics.values().map(object));
+            return json(
+                session.out,
+                &json!({ "topics": topics, "omitted": self.omitted, "estimated": self.is_estimate }),
+            );
+        }
+        table(self.topics.values(), session.layout(), session.out)?;
+        if self.topics.is_empty() {
+            writeln!(session.err, "Nothing was published. `brokerctl retainer topics` lists retained messages.")?;
+        }
+        self.remarks(session.err)
+    }
+}
+
+fn object(sample: &TopicSample) -> Value {
+    let last = sample.last.clone().unwrap_or_default();
+    let (name, payload) = payload::field(&last.payload);
+    json!({
+        "topic": last.topic,
+        "messages": sample.messages,
+        "rate": sample.rate,
+        "at": last.at,
+        "qos": last.qos,
+        "retain": last.retain,
+        "size": last.size,
+        "truncated": last.size > last.payload.len() as u64,
+        name: payload,
+    })
+}
+
+fn table<'a>(rows: impl Iterator<Item = &'a TopicSample>, layout: Layout, out: &mut dyn Write) -> Result<(), Failure> {
+    let mut table = table::Writer::new(out, &["TOPIC", "PER_SECOND", "MESSAGES", "LAST_VALUE"], layout);
+    for (row, last) in rows.filter_map(|row| Some((row, row.last.as_ref()?))) {
+        let value = payload::line(&last.payload, last.size > last.payload.len() as u64);
+        table.push(vec![last.topic.clone(), format!("{:.1}", row.rate), row.messages.to_string(), value])?;
+    }
+    table.flush()
+}

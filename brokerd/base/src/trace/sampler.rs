@@ -1,0 +1,215 @@
+//! Samples the topics that one worker routes, while somebody watches them. Performs no I/O, and takes no lock.
+//! docs/contributing/decisions/0041-workers-sample-topics-while-somebody-reads.md
+
+use mqtt::{Message, Qos, Time, topic};
+use platform::hash::HashMap;
+
+pub const MAX_WATCHES: usize = 8;
+/// Longer payloads are cut.
+pub const MAX_PAYLOAD: usize = 2048;
+/// Limits for the topics between two reads, and for the bytes of each.
+const MAX_TOPICS: usize = 1000;
+const MAX_TOPIC: usize = 1024;
+/// After so many samples, only half as many messages are looked at. The work thus grows with the logarithm of the load.
+const SAMPLES_PER_STRIDE: u32 = 4096;
+/// A watch ends after so many milliseconds without a read.
+const UNREAD: u64 = 6000;
+
+#[derive(Default)]
+pub struct Sampler {
+    watches: Vec<Watch>,
+}
+
+struct Watch {
+    id: u64,
+    filter: Box<str>,
+    /// The start of every matching topic. Other messages must not use up the samples.
+    prefix: Box<str>,
+    /// How many messages a sample stands for.
+    stride: u32,
+    /// Messages until the next sample, and samples until the next stride.
+    skip: u32,
+    left: u32,
+    random: u64,
+    since: Time,
+    samples: Samples,
+}
+
+/// What was published between two reads.
+#[derive(Debug, Default)]
+pub struct Samples {
+    pub topics: HashMap<Box<str>, Sample>,
+    /// Messages of further topics.
+    pub omitted: u64,
+    pub is_estimate: bool,
+    /// The time between the reads.
+    pub millis: u64,
+}
+
+/// The number of a topic's messages, and the last one that was looked at.
+#[derive(Debug)]
+pub struct Sample {
+    pub messages: u64,
+    pub payload: Vec<u8>,
+    pub size: usize,
+    pub qos: Qos,
+    pub retain: bool,
+    /// Milliseconds after the earlier read.
+    pub after: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{MAX_WATCHES} others are watching topics already: close a topic tree, or end a `brokerctl topics watch`")]
+pub struct TooManyWatches;
+
+impl Sampler {
+    #[inline]
+    #[must_use]
+    pub const fn is_on(&self) -> bool {
+        !self.watches.is_empty()
+    }
+
+    #[inline(never)]
+    pub fn note(&mut self, topic: &str, message: &Message, now: Time) {
+        for watch in self.watches.iter_mut().filter(|watch| topic.starts_with(&*watch.prefix)) {
+            match watch.skip.checked_sub(1) {
+                Some(skip) => watch.skip = skip,
+                None => watch.sample(topic, message, now),
+            }
+        }
+    }
+
+    /// Takes the samples since the last read. The first read starts the watch, and so does one with another filter.
+    pub fn read(&mut self, id: u64, filter: &str, now: Time) -> Result<Samples, TooManyWatches> {
+        self.expire(now);
+        let earlier = self.watches.extract_if(.., |watch| watch.id == id).next();
+        if self.watches.len() == MAX_WATCHES {
+            return Err(TooManyWatches);
+        }
+        self.watches.push(Watch::new(id, filter, now));
+        let earlier = earlier.filter(|watch| *watch.filter == *filter);
+        Ok(earlier.map_or_else(Samples::default, |watch| Samples { millis: now.since(watch.since), ..watch.samples }))
+    }
+
+    pub fn end(&mut self, id: u64) {
+        self.watches.retain(|watch| watch.id != id);
+    }
+
+    /// Ends the watches that nobody reads.
+    pub fn expire(&mut self, now: Time) {
+        self.watches.retain(|watch| now.since(watch.since) < UNREAD);
+    }
+}
+
+impl Watch {
+    fn new(id: u64, filter: &str, now: Time) -> Self {
+        // `a/#` also matches `a`.
+        let literal = filter.split(['+', '#']).next().unwrap_or_default();
+        Self {
+            id,
+            filter: filter.into(),
+            prefix: literal.strip_suffix('/').unwrap_or(literal).into(),
+            stride: 1,
+            skip: 0,
+            left: SAMPLES_PER_STRIDE,
+            random: id ^ now.0,
+            since: now,
+            samples: Samples::default(),
+        }
+    }
+
+    #[cold]
+    fn sample(&mut self, name: &str, message: &Message, now: Time) {
+        let weight = u64::from(self.stride);
+        self.choose_next();
+        if !topic::matches(&self.filter, name) {
+            return;
+        }
+        let (whole, topics) = (message.payload(), &mut self.samples.topics);
+        let (qos, retain, after) = (message.qos, message.retain, now.since(self.since));
+        let mut new = Sample { messages: weight, payload: Vec::new(), size: whole.len(), qos, retain, after };
+        let shown = &whole[..whole.len().min(MAX_PAYLOAD)];
+        if let Some(known) = topics.get_mut(name) {
+            (new.messages, new.payload) = (known.messages + weight, std::mem::take(&mut known.payload));
+            shown.clone_into(&mut new.payload);
+            *known = new;
+        } else if topics.len() < MAX_TOPICS && name.len() <= MAX_TOPIC {
+            topics.insert(name.into(), Sample { payload: shown.to_vec(), ..new });
+        } else {
+            self.samples.omitted += weight;
+        }
+    }
+
+    /// The gaps are random, because equal ones would always hit the same of several publishers that take turns.
+    fn choose_next(&mut self) {
+        self.left -= 1;
+        if self.left == 0 {
+            (self.stride, self.left, self.samples.is_estimate) =
+                (self.stride.saturating_mul(2), SAMPLES_PER_STRIDE, true);
+        }
+        // Knuth's linear congruential generator.
+        self.random = self.random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        self.skip = (self.random >> 32) as u32 % (self.stride.saturating_mul(2) - 1);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+
+    fn watched(filter: &str, messages: impl IntoIterator<Item = (String, Vec<u8>)>) -> Samples {
+        let mut sampler = Sampler::default();
+        sampler.read(1, filter, Time(0)).unwrap();
+        for (topic, payload) in messages {
+            sampler.note(&topic, &Message::new(&topic, &[], &payload), Time(5));
+        }
+        sampler.read(1, filter, Time(1000)).unwrap()
+    }
+
+    fn empty(topic: impl ToString) -> (String, Vec<u8>) {
+        (topic.to_string(), Vec::new())
+    }
+
+    #[test]
+    fn few_messages_are_counted_exactly() {
+        let messages = [("a", "1"), ("a/b", "2"), ("ab", "3"), ("a/b", "4")];
+        let samples = watched("a/#", messages.map(|(topic, payload)| (topic.into(), payload.into())));
+        let of = |topic: &str| (samples.topics[topic].messages, &*samples.topics[topic].payload);
+        assert_eq!((of("a"), of("a/b")), ((1, &b"1"[..]), (2, &b"4"[..])));
+        assert_eq!((samples.topics.len(), samples.is_estimate, samples.millis), (2, false, 1000));
+    }
+
+    #[test]
+    fn publishers_that_take_turns_get_fair_estimates() {
+        let samples = watched("#", (0..400_000).map(|number| empty(number % 4)));
+        assert!(samples.is_estimate && samples.topics.len() == 4);
+        assert!(samples.topics.values().all(|sample| sample.messages.abs_diff(100_000) < 10_000), "{samples:?}");
+    }
+
+    #[test]
+    fn flood_of_other_topics_does_not_hide_a_rare_one() {
+        let samples = watched("rare/+", (0..100_000).map(|_| empty("flood")).chain([empty("rare/1")]));
+        assert_eq!((samples.topics["rare/1"].messages, samples.is_estimate), (1, false));
+    }
+
+    #[test]
+    fn topics_and_payloads_are_bounded() {
+        let large = [empty("t".repeat(MAX_TOPIC + 1)), ("large".into(), vec![7; 5000])];
+        let samples = watched("#", large.into_iter().chain((0..MAX_TOPICS + 4).map(empty)));
+        assert_eq!((samples.topics.len(), samples.omitted), (MAX_TOPICS, 1 + 5));
+        assert_eq!((samples.topics["large"].payload.len(), samples.topics["large"].size), (MAX_PAYLOAD, 5000));
+    }
+
+    #[test]
+    fn watches_are_limited_and_end_without_a_reader() {
+        let mut sampler = Sampler::default();
+        (0..MAX_WATCHES as u64).for_each(|id| drop(sampler.read(id, "#", Time(0)).unwrap()));
+        assert_eq!(sampler.read(99, "#", Time(1)).err(), Some(TooManyWatches));
+        assert!(sampler.read(0, "#", Time(1)).is_ok(), "a known watch goes on");
+        sampler.expire(Time(UNREAD));
+        assert!(sampler.is_on());
+        sampler.end(0);
+        assert!(!sampler.is_on());
+    }
+}

@@ -1,0 +1,146 @@
+// @ts-check
+// The topics that the page has learned, as a tree. It draws nothing.
+import { decode } from './payload.js';
+
+/** @typedef {{topic: string, payload: string, size: number, qos: number, retain: boolean, publish_at: string}} Message */
+/** @typedef {{payload: import('./payload.js').Payload, qos: number, retain: boolean, at: number}} Last */
+
+/** Further live topics are left out. Each one keeps up to 2 KiB of its payload. */
+export const MAX_NODES = 10000;
+/** Children that are shown before "Show more". */
+export const PAGE = 100;
+/** Further levels stay part of the last name. */
+const MAX_DEPTH = 32;
+const MAX_VALUES = 120;
+
+const byName = new Intl.Collator('en', { numeric: true }).compare;
+
+/** @param {Level | null} parent @param {string} name @returns {string} */
+const topicOf = (parent, name) => (parent?.parent ? `${parent.topic}/${name}` : name);
+
+/** One level of a topic. */
+export class Level {
+  /** @param {number} id @param {string} name @param {Level | null} parent */
+  constructor(id, name, parent) {
+    this.id = id;
+    this.name = name;
+    this.parent = parent;
+    this.topic = topicOf(parent, name);
+    /** @type {Map<string, Level>} */
+    this.children = new Map();
+    /** @type {Level[] | null} */
+    this.sorted = null;
+    this.isOpen = false;
+    this.shown = PAGE;
+    /** Where the next page of retained topics below begins, if there is one. @type {string | null} */
+    this.unloaded = null;
+    this.isLoaded = false;
+    /** @type {Last | null} */
+    this.last = null;
+    /** Messages a second on this topic, and together with all below it. */
+    this.rate = 0;
+    this.total = 0;
+    this.messages = 0;
+    /** The last payloads that were numbers. @type {number[]} */
+    this.values = [];
+  }
+
+  get hasChildren() {
+    return this.children.size > 0 || this.unloaded !== null;
+  }
+
+  inOrder() {
+    this.sorted ??= [...this.children.values()].sort((a, b) => byName(a.name, b.name));
+    return this.sorted;
+  }
+}
+
+export class Tree {
+  /** @param {string} filter */
+  constructor(filter) {
+    this.filter = filter;
+    this.root = new Level(0, '', null);
+    /** By id. */
+    this.levels = [this.root];
+    /** Messages whose topics are not in the tree. */
+    this.omitted = 0;
+  }
+
+  /** Finds or adds a topic. @param {string} topic */
+  level(topic) {
+    const names = topic.split('/');
+    let level = this.root;
+    for (const name of names.length > MAX_DEPTH ? [...names.slice(0, MAX_DEPTH), names.slice(MAX_DEPTH).join('/')] : names) {
+      let child = level.children.get(name);
+      if (!child) {
+        child = new Level(this.levels.length, name, level);
+        this.levels.push(child);
+        level.children.set(name, child);
+        level.sorted = null;
+      }
+      level = child;
+    }
+    return level;
+  }
+
+  /** @param {string} topic */
+  has(topic) {
+    /** @type {Level | undefined} */
+    let level = this.root;
+    for (const name of topic.split('/')) level = level?.children.get(name);
+    return level !== undefined;
+  }
+
+  /** Whether the filter matches the topic, or with `isBranch` some topics below it. @param {string} topic @param {boolean} isBranch */
+  matches(topic, isBranch) {
+    const [wanted, names] = [this.filter.split('/'), topic.split('/')];
+    if (topic.startsWith('$') && /^[#+]/.test(this.filter)) return false;
+    for (const [at, name] of names.entries()) {
+      if (wanted[at] === '#') return true;
+      if (wanted[at] !== '+' && wanted[at] !== name) return false;
+    }
+    return isBranch ? wanted.length > names.length : wanted.length === names.length || wanted[names.length] === '#';
+  }
+
+  /** @param {Message} message */
+  note(message) {
+    const [level, at] = [this.level(message.topic), Date.parse(message.publish_at)];
+    if (level.last && level.last.at > at) return level;
+    level.last = { payload: decode(message), qos: message.qos, retain: message.retain, at };
+    const { kind, text } = level.last.payload;
+    if (kind === 'number') level.values = [...level.values.slice(1 - MAX_VALUES), Number(text)];
+    return level;
+  }
+
+  /** Adds an answer of `/topic_samples`. The rates are smoothed. @param {{data: (Message & {messages: number, rate: number})[], omitted: number}} samples */
+  addSamples({ data, omitted }) {
+    this.omitted += omitted;
+    /** @type {Map<Level, number>} */
+    const rates = new Map();
+    for (const row of data) {
+      if (this.levels.length >= MAX_NODES && !this.has(row.topic)) {
+        this.omitted += row.messages;
+        continue;
+      }
+      const level = this.note(row);
+      if (!level.messages) level.rate = row.rate;
+      level.messages += row.messages;
+      rates.set(level, row.rate);
+    }
+    for (const level of this.levels) {
+      level.rate += ((rates.get(level) ?? 0) - level.rate) / 4;
+      level.total = level.rate;
+    }
+    // A child has a higher id than its parent.
+    for (const level of [...this.levels].reverse()) if (level.parent) level.parent.total += level.total;
+  }
+
+  /** Adds an answer of `/mqtt/retainer/tree`. @param {{data: Message[], branches: string[]}} page */
+  addRetained({ data, branches }) {
+    for (const message of data) if (this.matches(message.topic, false)) this.note(message);
+    for (const branch of branches.filter((branch) => this.matches(branch, true))) {
+      const level = this.level(branch);
+      if (!level.isLoaded) level.unloaded = '';
+    }
+  }
+}

@@ -1,0 +1,56 @@
+//! What causes a reload of the configuration: SIGHUP, and with `node.reload_on_change` a change of its file.
+
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use tokio::signal::unix::Signal;
+
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+pub(super) struct Triggers {
+    pub(super) hangups: Signal,
+    pub(super) file: Option<WatchedFile>,
+}
+
+impl Triggers {
+    pub(super) async fn next(&mut self) {
+        tokio::select! {
+            Some(()) = self.hangups.recv() => {}
+            Some(()) = async { self.file.as_mut()?.changed().await; Some(()) } => {}
+            else => std::future::pending().await,
+        }
+    }
+}
+
+/// Inode, size and time of a file. Kubernetes replaces all files of a volume at once, so this also covers those beside it.
+type Version = Option<(u64, u64, i64, i64)>;
+
+pub(super) struct WatchedFile {
+    path: PathBuf,
+    loaded: Version,
+}
+
+impl WatchedFile {
+    pub(super) fn new(path: PathBuf) -> Self {
+        Self { loaded: version(&path), path }
+    }
+
+    /// Waits until the file has changed and then stayed the same for a poll, because a program may write it in pieces.
+    async fn changed(&mut self) {
+        let mut seen = self.loaded;
+        loop {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            let path = self.path.clone();
+            let now = crate::blocking(move || version(&path)).await.unwrap_or(seen);
+            if std::mem::replace(&mut seen, now) == now && now != self.loaded {
+                self.loaded = now;
+                return;
+            }
+        }
+    }
+}
+
+fn version(path: &Path) -> Version {
+    path.metadata().ok().map(|file| (file.ino(), file.len(), file.ctime(), file.ctime_nsec()))
+}

@@ -1,0 +1,30 @@
+//! `node.reload_on_change`, and the alarms that it leaves behind.
+
+use tests::node::{Node, NodeOptions};
+use tests::wait::{SOON, eventually};
+
+use super::Configured;
+
+async fn wait_for(node: &Node, words: &[&str], field: &str, expected: &[&str]) {
+    eventually(SOON, &words.join(" "), async || {
+        let rows = node.ctl().run(words).await.ok();
+        let found = Vec::from_iter(rows.as_array().unwrap().iter().map(|row| row[field].as_str().unwrap()));
+        (found == expected).then_some(()).ok_or(rows.to_string())
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn changed_file_is_loaded_or_raises_an_alarm_that_survives_a_restart() {
+    let options = NodeOptions::alone("n1").set("node.reload_on_change", "true").set("node.zone", "");
+    let mut one = Configured::start_with(options, "mqtt.max_inflight = 5").await;
+    one.write("mqtt.max_inflight = -1");
+    wait_for(&one.node, &["alarms", "list"], "name", &["reload_failed"]).await;
+    wait_for(&one.node, &["conf", "get", "mqtt.max_inflight"], "value", &["5"]).await;
+    one.write("mqtt.max_inflight = 6");
+    wait_for(&one.node, &["conf", "get", "mqtt.max_inflight"], "value", &["6"]).await;
+    wait_for(&one.node, &["alarms", "list"], "name", &[]).await;
+    one.node.terminate().await;
+    one.node.restart().await;
+    wait_for(&one.node, &["alarms", "history"], "name", &["reload_failed"]).await;
+}
