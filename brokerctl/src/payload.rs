@@ -10,20 +10,24 @@ use crate::text::printable;
 /// Deeper JSON is not indented further, or its output would grow with the square of its size.
 const MAX_INDENT: usize = 20;
 
-/// `None` for binary data. A payload that was cut may end within a character.
+/// A payload that was cut may end within a character.
+fn utf8(payload: &[u8], is_cut: bool) -> Option<&str> {
+    match std::str::from_utf8(payload) {
+        Err(error) if is_cut && error.error_len().is_none() => utf8(&payload[..error.valid_up_to()], false),
+        other => other.ok(),
+    }
+}
+
+/// `None` for binary data.
 fn text(payload: &[u8], is_cut: bool) -> Option<&str> {
-    let text = match std::str::from_utf8(payload) {
-        Err(error) if is_cut && error.error_len().is_none() => std::str::from_utf8(&payload[..error.valid_up_to()]),
-        other => other,
-    };
-    text.ok().filter(|text| !text.contains(|c: char| c.is_control() && !matches!(c, '\t' | '\n' | '\r')))
+    utf8(payload, is_cut).filter(|text| !text.contains(|c: char| c.is_control() && !matches!(c, '\t' | '\n' | '\r')))
 }
 
 /// The name and the value of the field in JSON output.
-pub(crate) fn field(payload: &[u8]) -> (&'static str, Value) {
-    match std::str::from_utf8(payload) {
-        Ok(text) => ("payload", text.into()),
-        Err(_) => ("payload_base64", STANDARD.encode(payload).into()),
+pub(crate) fn field(payload: &[u8], is_cut: bool) -> (&'static str, Value) {
+    match utf8(payload, is_cut) {
+        Some(text) => ("payload", text.into()),
+        None => ("payload_base64", STANDARD.encode(payload).into()),
     }
 }
 
@@ -37,7 +41,7 @@ pub(crate) fn line(payload: &[u8], is_cut: bool) -> String {
 
 /// Lines that are safe for a terminal.
 pub(crate) fn lines(payload: &[u8]) -> Vec<String> {
-    let safe = |text: &str| text.lines().map(|line| printable(line).into_owned()).collect();
+    let safe = |text: &str| text.lines().map(|line| printable(&line.replace('\t', "    ")).into_owned()).collect();
     match text(payload, false) {
         Some(text) if serde_json::from_str::<IgnoredAny>(text).is_ok() => safe(&indented(text)),
         Some(text) => safe(text),
@@ -106,5 +110,6 @@ mod tests {
     #[test]
     fn text_that_was_cut_within_a_character_stays_text() {
         assert_eq!([line(b"a\n b\xc3", true), line(b"a\xc3", false)], ["a b", "0x61c3"]);
+        assert_eq!(field(b"a\xc3", true), ("payload", "a".into()));
     }
 }

@@ -74,6 +74,13 @@ await page.locator('.detail .scale').waitFor();
 await level('temperature').getByText('per second').waitFor();
 await check('tree');
 
+// A retained message outlives a later one without RETAIN, until an empty one deletes it.
+await level('firmware').click();
+await publish('plant/firmware', 'passing');
+await see('The retained message');
+await publish('plant/firmware', '', true);
+await level('firmware').getByText('retained').waitFor({ state: 'detached' });
+
 // A large level comes in pages, and a filter is searched on the server.
 await go(`#/topics/tree?filter=${encodeURIComponent('fleet/#')}`);
 await level('0').waitFor();
@@ -82,6 +89,9 @@ await button('Show more').click();
 await level('99').waitFor();
 await go(`#/topics/tree?filter=${encodeURIComponent('fleet/99/state')}`);
 await level('state').getByText('retained').waitFor();
+await go(`#/topics/tree?filter=${encodeURIComponent('+/98/state')}`);
+await level('98').waitFor();
+await level('plant').waitFor({ state: 'detached' });
 
 // Another view ends the watch.
 const ended = page.waitForRequest(/topic_samples.*state.*end=true/);

@@ -159,7 +159,7 @@ async fn show(session: &mut Session<'_>, topic: String, is_raw: bool) -> Result<
     } else if is_raw {
         return Ok(session.out.write_all(&message.payload)?);
     } else if session.global.output == Format::Json {
-        let (name, payload) = payload::field(&message.payload);
+        let (name, payload) = payload::field(&message.payload, false);
         let (qos, at) = (message.qos, message.at);
         return json(
             session.out,

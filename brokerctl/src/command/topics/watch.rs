@@ -37,6 +37,9 @@ pub(crate) struct Watch {
 }
 
 fn topic_filter(text: &str) -> Result<String, &'static str> {
+    if text.starts_with("$share/") {
+        return Err("no topic begins with $share/: leave out $share/GROUP/");
+    }
     mqtt::topic::valid_filter(text).then(|| text.to_owned()).ok_or("not a topic filter, such as 'sensors/#'")
 }
 
@@ -164,7 +167,7 @@ impl Seen {
 
 fn object(sample: &TopicSample) -> Value {
     let last = sample.last.clone().unwrap_or_default();
-    let (name, payload) = payload::field(&last.payload);
+    let (name, payload) = payload::field(&last.payload, last.size > last.payload.len() as u64);
     json!({
         "topic": last.topic,
         "messages": sample.messages,

@@ -30,7 +30,8 @@ impl Retained {
             let from = Bound::Included(&Probe(topic.as_bytes()) as &dyn Topic);
             inner.topics.range::<dyn Topic, _>((from, Bound::Unbounded))
         };
-        let (mut range, mut steps, mut bytes) = (starting_at(prefix.max(from)), 0, 0);
+        let (mut range, mut steps, mut bytes) =
+            (starting_at(if from.starts_with(prefix) { from } else { prefix }), 0, 0);
         while let Some(kept) = range.next() {
             let topic = kept.message.topic();
             let Some(rest) = topic.strip_prefix(prefix) else { break };
@@ -44,7 +45,7 @@ impl Retained {
                 None => level.messages.push((Arc::clone(&kept.message), kept.stamp.hlc)),
                 Some((name, _)) => {
                     level.branches.push(format!("{prefix}{name}"));
-                    range = starting_at(&format!("{prefix}{name}0")); // `0` follows `/`
+                    range = starting_at(&format!("{prefix}{name}\0")); // NUL follows `/` in this order
                 }
             }
         }

@@ -12,6 +12,8 @@ export const PAGE = 100;
 /** Further levels stay part of the last name. */
 const MAX_DEPTH = 32;
 const MAX_VALUES = 120;
+/** The scale of a chart would overflow. */
+const MAX_NUMBER = 1e300;
 
 const byName = new Intl.Collator('en', { numeric: true }).compare;
 
@@ -37,6 +39,8 @@ export class Level {
     this.isLoaded = false;
     /** @type {Last | null} */
     this.last = null;
+    /** A later message without RETAIN does not replace it. @type {Last | null} */
+    this.retained = null;
     /** Messages a second on this topic, and together with all below it. */
     this.rate = 0;
     this.total = 0;
@@ -49,9 +53,16 @@ export class Level {
     return this.children.size > 0 || this.unloaded !== null;
   }
 
+  /** Whether it has turned out to have no topic that matches the filter. @returns {boolean} */
+  get isEmpty() {
+    if (this.last || this.unloaded !== null) return false;
+    for (const child of this.children.values()) if (!child.isEmpty) return false;
+    return true;
+  }
+
   inOrder() {
     this.sorted ??= [...this.children.values()].sort((a, b) => byName(a.name, b.name));
-    return this.sorted;
+    return this.sorted.filter((child) => !child.isEmpty);
   }
 }
 
@@ -102,13 +113,23 @@ export class Tree {
     return isBranch ? wanted.length > names.length : wanted.length === names.length || wanted[names.length] === '#';
   }
 
+  /** The names that the filter prescribes right below a level. @param {Level} level */
+  namesBelow(level) {
+    const [wanted, depth] = [this.filter.split('/'), level.parent ? level.topic.split('/').length : 0];
+    const wildcard = wanted.findIndex((name, at) => at >= depth && (name === '+' || name === '#'));
+    return wanted.slice(depth, wildcard < 0 ? undefined : wildcard);
+  }
+
   /** @param {Message} message */
   note(message) {
     const [level, at] = [this.level(message.topic), Date.parse(message.publish_at)];
+    const noted = { payload: decode(message), qos: message.qos, retain: message.retain, at };
+    // An empty payload deletes the retained message.
+    if (message.retain && at >= (level.retained?.at ?? 0)) level.retained = message.payload ? noted : null;
     if (level.last && level.last.at > at) return level;
-    level.last = { payload: decode(message), qos: message.qos, retain: message.retain, at };
+    level.last = noted;
     const { kind, text } = level.last.payload;
-    if (kind === 'number') level.values = [...level.values.slice(1 - MAX_VALUES), Number(text)];
+    if (kind === 'number' && Math.abs(Number(text)) < MAX_NUMBER) level.values = [...level.values.slice(1 - MAX_VALUES), Number(text)];
     return level;
   }
 

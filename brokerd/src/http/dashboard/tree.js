@@ -63,25 +63,32 @@ class View {
     this.draw();
   }
 
-  /** Loads the retained topics at the levels of the filter before its first wildcard. */
-  loadStart() {
-    const names = this.tree.filter.split('/');
-    const wildcard = names.findIndex((name) => name === '+' || name === '#');
-    if (wildcard === 0) return this.load(this.tree.root);
-    const start = names.slice(0, wildcard < 0 ? undefined : wildcard).join('/');
+  /** Loads and opens the levels of the filter before its first wildcard. */
+  async loadStart() {
+    const names = this.tree.namesBelow(this.tree.root);
+    await this.load(this.tree.root);
+    if (names.length === 0) return;
+    const start = this.tree.level(names.join('/'));
+    for (let level = /** @type {Level | null} */ (start); level; level = level.parent) level.isOpen = true;
+    if (start.unloaded !== null) await this.load(start);
+  }
+
+  /** Loads the next page of the retained topics below a level, or the one topic and branch that the filter names. @param {Level} level */
+  load(level) {
+    const [names, above] = [this.tree.namesBelow(level), level.parent ? `${level.topic}/` : ''];
     return this.attempt(async () => {
-      this.tree.addRetained(await get('/mqtt/retainer/tree', { prefix: start }));
-      for (let level = /** @type {Level | null} */ (this.tree.level(start)); level; level = level.parent) level.isOpen = true;
-      if (wildcard > 0) await this.load(this.tree.level(start));
+      const page = await get('/mqtt/retainer/tree', { prefix: above + names.join('/'), from: level.unloaded ?? '' });
+      this.tree.addRetained(page);
+      [level.unloaded, level.isLoaded] = [names.length ? null : page.next, true];
     });
   }
 
-  /** Loads the next page of the retained topics below a level. @param {Level} level */
-  load(level) {
+  /** Samples do not tell of a retained message that expires, or that an operator deletes. @param {Level} level */
+  checkRetained(level) {
     return this.attempt(async () => {
-      const page = await get('/mqtt/retainer/tree', { prefix: level.parent ? `${level.topic}/` : '', from: level.unloaded ?? '' });
-      this.tree.addRetained(page);
-      [level.unloaded, level.isLoaded] = [page.next, true];
+      const { data } = await get('/mqtt/retainer/tree', { prefix: level.topic });
+      if (data[0]?.topic !== level.topic) level.retained = null;
+      else if (!level.retained) this.tree.note(data[0]);
     });
   }
 
@@ -97,6 +104,7 @@ class View {
     }
     if (action === 'select') {
       this.selected = level.last ? level : this.selected;
+      if (level.last) this.checkRetained(level);
       this.chosen.add(level);
       level.isOpen = !level.isOpen;
       if (level.isOpen && !level.isLoaded && level.hasChildren) this.load(level);
@@ -113,7 +121,7 @@ class View {
     return h('li', null, h('button', { ...attributes, 'aria-expanded': level.hasChildren && String(isOpen) },
       h('strong', null, level.name ? foreign(level.name, 80) : h('em', null, '(empty)')),
       h('span', { class: 'value' }, level.last ? foreign(preview(level.last.payload)) : ''),
-      level.last?.retain && h('span', { class: 'small' }, 'retained'), total), isOpen && this.list(level));
+      level.retained && h('span', { class: 'small' }, 'retained'), total), isOpen && this.list(level));
   }
 
   /** @param {Level} parent @returns {HTMLElement} */
@@ -158,7 +166,7 @@ class View {
     const header = h('header', null, h('h2', null, this.isPaused ? 'Paused' : `${rate(root.total)} messages per second`),
       h('button', { type: 'button', class: 'quiet', 'data-action': 'pause' }, this.isPaused ? 'Resume' : 'Pause'));
     const tree = h('section', { class: 'card tree', 'aria-label': 'Topic tree' }, header, h('div', { class: 'stack slot' }, this.remarks()),
-      root.hasChildren ? this.list(root) : h('p', { class: 'note' }, 'No retained messages match. Topics appear here when they are published.'));
+      !root.isEmpty ? this.list(root) : h('p', { class: 'note' }, 'No retained messages match. Topics appear here when they are published.'));
     morph(this.element, h('div', { class: 'pair' }, tree, detail(this.selected)));
   }
 }
@@ -167,13 +175,14 @@ class View {
 function detail(level) {
   const card = { class: 'card detail', 'aria-label': 'Selected topic' };
   if (!level?.last) return h('section', card, h('header', null, h('h2', null, 'Last message')), h('p', { class: 'note' }, 'Select a topic to see its payload.'));
-  const { topic, values, last } = level;
-  const facts = [['Published', when(last.at)], ['QoS', last.qos], ['Retained', last.retain ? 'yes' : 'no'], ['Messages seen', count(level.messages)]];
+  const { topic, values, last, retained } = level;
+  const facts = [['Published', when(last.at)], ['QoS', last.qos], ['Retained', retained ? when(retained.at) : 'nothing'], ['Messages seen', count(level.messages)]];
   const link = (/** @type {string} */ view, /** @type {string} */ name) => h('a', { href: `#/${view}?${new URLSearchParams({ topic })}` }, name);
   const label = `The last ${values.length} values`;
   const chart = values.length > 1 && last.payload.kind === 'number'
     && h('div', { class: 'output' }, plot([values], { label, say: exact.format, isFromZero: false }), h('p', { class: 'small' }, `${label}, at most one per second.`));
-  return h('section', card, h('header', null, h('h2', null, foreign(topic, 1024))), h('div', { class: 'stack' }, block(last.payload), chart),
+  return h('section', card, h('header', null, h('h2', null, foreign(topic, 1024))), h('div', { class: 'stack' }, block(last.payload), chart,
+    retained && retained !== last && [h('h3', { class: 'small' }, 'The retained message'), block(retained.payload)].flat()),
     h('dl', { class: 'facts' }, facts.map(([name, value]) => h('div', null, h('dt', null, name), h('dd', null, value)))),
     h('p', { class: 'row inner small' }, link('topics/subscriptions', 'Who receives it?'), link('watch', 'Watch every message')));
 }
