@@ -108,10 +108,12 @@ async fn serve(cli: &Cli, running: &Running, triggers: Triggers, stop: &Cancella
 }
 
 async fn reload_when_asked(broker: &Broker, mut triggers: Triggers, manager: &Manager) {
+    let mut failures = 0_u32;
     loop {
-        triggers.next().await;
+        triggers.next(failures).await;
         manager.reloading();
         let is_reloaded = broker.reload().await.is_ok();
+        failures = if is_reloaded { 0 } else { failures.saturating_add(1) };
         if !is_reloaded {
             reload_files(broker).await;
         }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use tokio::signal::unix::Signal;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(60);
 
 pub(super) struct Triggers {
     pub(super) hangups: Signal,
@@ -14,10 +15,15 @@ pub(super) struct Triggers {
 }
 
 impl Triggers {
-    pub(super) async fn next(&mut self) {
+    /// After `failures` reloads that failed in a row, the watched file is also tried again. It may name a certificate that
+    /// arrives later.
+    pub(super) async fn next(&mut self, failures: u32) {
+        let retry = POLL_INTERVAL.saturating_mul(2_u32.saturating_pow(failures)).min(MAX_RETRY_DELAY);
+        let is_retried = failures > 0 && self.file.is_some();
         tokio::select! {
             Some(()) = self.hangups.recv() => {}
             Some(()) = async { self.file.as_mut()?.changed().await; Some(()) } => {}
+            () = tokio::time::sleep(retry), if is_retried => {}
             else => std::future::pending().await,
         }
     }

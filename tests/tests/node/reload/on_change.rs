@@ -28,3 +28,15 @@ async fn changed_file_is_loaded_or_raises_an_alarm_that_survives_a_restart() {
     one.node.restart().await;
     wait_for(&one.node, &["alarms", "history"], "name", &["reload_failed"]).await;
 }
+
+/// On Kubernetes, a Secret can arrive after the ConfigMap that names it.
+#[tokio::test]
+async fn failed_reload_succeeds_once_the_missing_file_is_there() {
+    let options = NodeOptions::alone("n1").set("node.reload_on_change", "true");
+    let (one, folder) = (Configured::start_with(options, "").await, tempfile::tempdir().unwrap());
+    let acl = folder.path().join("acl");
+    one.write(&format!("mqtt.max_inflight = 6\nauth.acl_file = {acl:?}"));
+    wait_for(&one.node, &["alarms", "list"], "name", &["reload_failed"]).await;
+    std::fs::write(acl, "allow all all #").unwrap();
+    wait_for(&one.node, &["conf", "get", "mqtt.max_inflight"], "value", &["6"]).await;
+}
