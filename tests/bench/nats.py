@@ -38,9 +38,10 @@ mqtt {{
     return text
 
 
-def accepts(address: str, tls: Identity | None) -> bool:
+def accepts(address: str, pid: int, tls: Identity | None) -> bool:
     """The first CONNECT creates the streams, and fails until JetStream has a leader."""
     command = [f"{PROGRAMS}/brokerctl", "--timeout", "5s", "bench", "idle", "--connections", "1", "--target", address]
+    command += ["--pid", str(pid)]
     command += ["--tls-ca", tls.certificate] if tls else []
     return subprocess.run(command, capture_output=True, stdin=subprocess.DEVNULL).returncode == 0
 
@@ -58,5 +59,5 @@ def running(program: str, count: int, tls: Identity | None) -> Iterator[tuple[li
             started.callback(process.kill)
             pids.append(process.pid)
         for address in addresses:
-            until(lambda address=address: accepts(address, tls), f"nats-server accepts clients at {address}", 60, 0.2)
+            until(lambda address=address: accepts(address, pids[0], tls), f"nats-server accepts clients at {address}", 60, 0.2)
         yield addresses, pids
