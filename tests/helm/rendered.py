@@ -70,7 +70,14 @@ class Rendered(unittest.TestCase):
     def test_every_default_of_the_reference_passes_the_schema(self):
         keys = tomllib.loads((CHART.parent / "brokerd.toml").read_text())
         del keys["node"]["drain_on_stop"], keys["cluster"]["bind"], keys["cluster"]["accept_secrets"], keys["health"]
+        del keys["listeners"]["tcp"]["default"]["bind"]
         render({"config": keys})
+
+    def test_empty_values_count_as_missing(self):
+        action = {"function": "republish", "args": {"topic": "t", "payload": None}}
+        values = {"config": None, "podLabels": None, "rules": {"r": {"sql": "-", "actions": [action]}}}
+        found = tomllib.loads(render(values)["ConfigMap", ""]["data"]["brokerd.toml"])
+        self.assertEqual(found["rules"]["r"]["actions"][0]["args"], {"topic": "t"})
 
     def test_only_keys_that_need_a_restart_change_the_pods(self):
         def pods(values):
@@ -94,6 +101,13 @@ class Rendered(unittest.TestCase):
             ({"config": {"cluster": {"secret": "in a ConfigMap"}}}, "secret"),
             ({"config": {"listeners": {"ws": {"default": {"path": "/"}}}}}, "listeners.ws.enabled"),
             ({"bridges": {"cloud": {"topic": ["a/#"]}}}, "address"),
+            ({"bridges": {"cloud": {"address": "mqtt://hub"}}}, "remote_clientid"),
+            ({"config": {"auth": {"password_file": "/etc/brokerd-secrets/mine/p"}}}, "add mine to extraSecrets"),
+            ({"config": {"listeners": {"tcp": {"default": {"bind": "0.0.0.0:1884"}}}}}, "listeners.tcp.port"),
+            ({"config": {"mqtt": {"max_packet_size": "8s"}}}, "max_packet_size"),
+            ({"listeners": {"ws": {"enabled": True, "port": 1883}}}, "same port"),
+            ({"service": {"externalTrafficPolicy": "Local"}}, "LoadBalancer"),
+            ({"tls": None}, "missing property 'tls'"),
             ({"users": {"ann": {}}}, "ann"),
             ({"users": {"ann": {"password": "x" * 73}}}, "passwordHash"),
             ({"acl": ["allow ann sensors/#"]}, "acl"),

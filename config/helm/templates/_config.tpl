@@ -8,6 +8,7 @@ wss: { name: wss, port: 8084 }
 
 {{/* The keys that the chart sets. Addresses and names of a single pod are in its environment. */}}
 {{- define "brokerd.chartKeys" -}}
+{{- $config := .Values.config | default dict -}}
 {{- $any := ternary "[::]" "0.0.0.0" (eq .Values.ipFamily "IPv6") -}}
 node:
   data_dir: /var/lib/brokerd
@@ -58,7 +59,10 @@ listeners:
       certificate: /etc/brokerd-tls/tls.crt
       key: /etc/brokerd-tls/tls.key
       {{- end }}
-  {{- else if dig "listeners" $kind "default" false $.Values.config }}
+  {{- if dig "listeners" $kind "default" "bind" false $config }}
+  {{- fail (printf "config.listeners.%s.default.bind would not match the service: set listeners.%s.port instead" $kind $kind) }}
+  {{- end }}
+  {{- else if dig "listeners" $kind "default" false $config }}
   {{- fail (printf "config.listeners.%s.default is set, but that listener is off: set listeners.%s.enabled" $kind $kind) }}
   {{- end }}
   {{- end }}
@@ -68,7 +72,9 @@ listeners:
 {{- define "brokerd.value" -}}
 {{- $parts := list -}}
 {{- if kindIs "map" . -}}
-{{- range $key, $value := . }}{{ $parts = append $parts (printf "%s = %s" (toRawJson $key) (include "brokerd.value" $value)) }}{{ end -}}
+{{- range $key, $value := . -}}
+{{- if not (kindIs "invalid" $value) }}{{ $parts = append $parts (printf "%s = %s" (toRawJson $key) (include "brokerd.value" $value)) }}{{ end -}}
+{{- end -}}
 { {{ join ", " $parts }} }
 {{- else if kindIs "slice" . -}}
 {{- range . }}{{ $parts = append $parts (include "brokerd.value" .) }}{{ end -}}
@@ -94,7 +100,17 @@ listeners:
 {{- $keys := include "brokerd.chartKeys" . | fromYaml -}}
 {{- if not $keys.listeners }}{{ fail "all listeners are off: set listeners.tcp.enabled or listeners.tls.enabled" }}{{ end -}}
 {{- $given := dict "bridges" .Values.bridges "rules" .Values.rules -}}
-{{- include "brokerd.lines" (list "" (mergeOverwrite $keys (deepCopy $given) (deepCopy .Values.config))) -}}
+{{- $keys = mergeOverwrite $keys (deepCopy $given) (deepCopy (.Values.config | default dict)) -}}
+{{- range $name, $bridge := $keys.bridges -}}
+{{- if and (not (regexMatch "(https?|postgres(ql)?|kafkas?)://" (toString $bridge.address))) (not $bridge.remote_clientid) -}}
+{{- fail (printf "bridges.%s needs a remote_clientid, because any node may run the bridge" $name) -}}
+{{- end -}}
+{{- end -}}
+{{- $text := include "brokerd.lines" (list "" $keys) -}}
+{{- range regexFindAll "/etc/brokerd-secrets/[^/\"]+" $text -1 -}}
+{{- if not (has (base .) ($.Values.extraSecrets | default list)) }}{{ fail (printf "%s is not mounted: add %s to extraSecrets" . (base .)) }}{{ end -}}
+{{- end -}}
+{{- $text -}}
 {{- end -}}
 
 {{/* Changes only with a key that needs a restart. */}}

@@ -24,16 +24,15 @@ metadata:
 data:
   passwords: {{ join "" $lines | b64enc }}
 {{- end }}
-{{- if not .Values.cluster.existingSecret }}
-{{- $earlier := lookup "v1" "Secret" .Release.Namespace (include "brokerd.clusterSecret" .) }}
+{{- if not (or .Values.cluster.existingSecret (lookup "v1" "Secret" .Release.Namespace (include "brokerd.clusterSecret" .))) }}
 ---
 apiVersion: v1
 kind: Secret
 metadata:
   {{- include "brokerd.metadata" (list . "-cluster") | nindent 2 }}
   annotations:
-    # The volumes of the nodes outlive `helm uninstall` too.
-    helm.sh/resource-policy: keep
+    # Helm does not manage what a hook creates. So no rollback undoes a rotation, and `helm uninstall` keeps it, like the volumes.
+    helm.sh/hook: pre-install,pre-upgrade
 data:
-  cluster: {{ dig "data" "cluster" (randAlphaNum 48 | b64enc) $earlier }}
+  cluster: {{ randAlphaNum 48 | b64enc }}
 {{- end }}

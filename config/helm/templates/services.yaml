@@ -1,3 +1,12 @@
+{{- $service := .Values.service -}}
+{{- if and $service.externalTrafficPolicy (eq $service.type "ClusterIP") -}}
+{{- fail "service.externalTrafficPolicy needs the type LoadBalancer or NodePort" -}}
+{{- else if and $service.loadBalancerSourceRanges (ne $service.type "LoadBalancer") -}}
+{{- fail "service.loadBalancerSourceRanges needs the type LoadBalancer" -}}
+{{- end -}}
+{{- $ports := list -}}
+{{- range .Values.listeners }}{{ if .enabled }}{{ $ports = append $ports (int .port) }}{{ end }}{{ end -}}
+{{- if ne (len $ports) (len (uniq $ports)) }}{{ fail (printf "two listeners have the same port: %v" $ports) }}{{ end -}}
 # The nodes find each other among the endpoints of this service.
 apiVersion: v1
 kind: Service

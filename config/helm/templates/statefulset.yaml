@@ -17,9 +17,9 @@ spec:
   template:
     metadata:
       labels:
-        {{- toYaml (merge (dict "app" $name "app.kubernetes.io/name" "brokerd" "app.kubernetes.io/instance" .Release.Name) .Values.podLabels) | nindent 8 }}
+        {{- toYaml (merge (dict "app" $name "app.kubernetes.io/name" "brokerd" "app.kubernetes.io/instance" .Release.Name) (.Values.podLabels | default dict)) | nindent 8 }}
       annotations:
-        {{- toYaml (merge (dict "checksum/restart-keys" (include "brokerd.restartChecksum" .)) .Values.podAnnotations) | nindent 8 }}
+        {{- toYaml (merge (dict "checksum/restart-keys" (include "brokerd.restartChecksum" .)) (.Values.podAnnotations | default dict)) | nindent 8 }}
     spec:
       serviceAccountName: {{ $name | quote }}
       automountServiceAccountToken: true
