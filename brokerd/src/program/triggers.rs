@@ -43,13 +43,15 @@ impl WatchedFile {
     }
 
     /// Waits until the file has changed and then stayed the same for a poll, because a program may write it in pieces.
+    /// A shell empties the file long before a slow program fills it.
     async fn changed(&mut self) {
         let mut seen = self.loaded;
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
             let path = self.path.clone();
             let now = crate::blocking(move || version(&path)).await.unwrap_or(seen);
-            if std::mem::replace(&mut seen, now) == now && now != self.loaded {
+            let is_empty = matches!(now, Some((_, 0, ..)));
+            if std::mem::replace(&mut seen, now) == now && now != self.loaded && !is_empty {
                 self.loaded = now;
                 return;
             }
@@ -59,4 +61,21 @@ impl WatchedFile {
 
 fn version(path: &Path) -> Version {
     path.metadata().ok().map(|file| (file.ino(), file.len(), file.ctime(), file.ctime_nsec()))
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn empty_file_is_not_a_change() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, "old").unwrap();
+        let mut watched = WatchedFile::new(file.path().into());
+        for (text, is_change) in [("", false), ("newer", true)] {
+            std::fs::write(&file, text).unwrap();
+            assert_eq!(tokio::time::timeout(10 * POLL_INTERVAL, watched.changed()).await.is_ok(), is_change);
+        }
+    }
 }
