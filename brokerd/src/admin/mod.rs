@@ -162,3 +162,8 @@ pub async fn serve_with(parts: AdminParts, tls: Option<Arc<Service>>) -> Result<
     }));
     Ok(Admin { endpoint, stop, task, _files: files })
 }
+
+/// Lets a caller tell an invalid name from other refusals of an order.
+pub(crate) fn check_user_name(name: &str) -> Result<(), crate::identities::BadName> {
+    crate::identities::Key::new(crate::identities::Kind::Identity, name).map(drop)
+}

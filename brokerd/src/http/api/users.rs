@@ -12,12 +12,12 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 
 use super::authenticator::check;
+use crate::admin::check_user_name;
 use crate::http::answer::{self, Answer, Refusal};
 use crate::http::call::{Call, shown};
 use crate::http::list::Gathering;
 use crate::http::listings::Asked;
 use crate::http::node::{Node, Whom};
-use crate::identities::{Key, Kind};
 use crate::time::wall_millis;
 
 pub(super) const FILTERS: &[&str] = &["page", "limit", "_page", "_limit", "like_user_id", "is_superuser"];
@@ -91,7 +91,7 @@ pub(super) async fn add(node: &Node, call: &Call) -> Result<Answer, Refusal> {
     check(node, call)?;
     let Given { user_id, password, is_superuser, enable, groups } = call.json()?;
     let user_id = user_id.ok_or_else(|| Refusal::bad("the body has no `user_id`"))?;
-    Key::new(Kind::Identity, &user_id).map_err(|why| Refusal::bad(format!("`user_id`: {why}")))?;
+    check_user_name(&user_id).map_err(|why| Refusal::bad(format!("`user_id`: {why}")))?;
     if enable == Some(false) {
         return Err(Refusal::bad(
             "nothing was done: new users are enabled: create it, then set `enable` to false with PUT",
@@ -149,7 +149,7 @@ async fn give_password(node: &Node, to: &Identity, hash: String) -> Result<(), R
 
 pub(super) async fn remove(node: &Node, call: &Call) -> Result<Answer, Refusal> {
     check(node, call)?;
-    Key::new(Kind::Identity, name(call)).map_err(|_| unknown(name(call)))?;
+    check_user_name(name(call)).map_err(|_| unknown(name(call)))?;
     let changed = order(node, What::Delete, name(call), |_| {}).await?;
     if changed.why.is_empty() { Ok(answer::done()) } else { Err(unknown(name(call))) }
 }
