@@ -55,6 +55,7 @@ pub(crate) struct Devices {
     dial: Dial,
     name: String,
     which: Which,
+    keep: Keep,
     window: usize,
     patience: u64,
     devices: Vec<Device>,
@@ -67,6 +68,8 @@ pub(crate) struct Devices {
     pub(crate) complete: Option<u64>,
     pub(crate) failed: u64,
     pub(crate) broken: u64,
+    /// How often a device returned, and its persistent session was gone.
+    pub(crate) lost_sessions: u64,
     /// The commands that arrived, by their stamps. The time tells two runs of `bench pub` apart.
     pub(crate) commands: HashSet<(u64, u32, u32)>,
     pub(crate) repeated: u64,
@@ -78,12 +81,13 @@ pub(crate) struct Devices {
 }
 
 impl Devices {
-    pub(crate) fn new(place: &Place, which: Which, window: usize) -> Self {
+    pub(crate) fn new(place: &Place, which: Which, keep: Keep, window: usize) -> Self {
         let device = Device { phase: Phase::Away, attempts: 0, since: 0, lost: 0 };
         Self {
             dial: place.any.clone(),
             name: place.name.clone(),
             which,
+            keep,
             window,
             patience: place.patience.as_nanos() as u64,
             devices: vec![device; which.count],
@@ -94,6 +98,7 @@ impl Devices {
             complete: None,
             failed: 0,
             broken: 0,
+            lost_sessions: 0,
             commands: HashSet::new(),
             repeated: 0,
             suback: Durations::new(),
@@ -133,7 +138,7 @@ impl Devices {
         let target = (number as usize + moved) % targets;
         (device.phase, device.since, device.attempts) = (Phase::Connecting, now(), device.attempts + 1);
         self.under_way += 1;
-        let client = self.dial.open(at / targets * targets + target, &topic(&self.name, number), Keep::Nothing);
+        let client = self.dial.open(at / targets * targets + target, &topic(&self.name, number), self.keep);
         match client {
             Ok(client) => {
                 let added = fleet.add(at, client);
@@ -150,22 +155,17 @@ impl Devices {
     fn take(&mut self, at: usize, packet: Packet<'_>, out: &mut Vec<u8>) {
         let (version, time) = (self.dial.version, now());
         let device = &mut self.devices[at];
+        let expects_session = self.keep == Keep::Session && device.lost > 0;
         match (packet.kind(), device.phase) {
+            (2, Phase::Connecting) if expects_session && packet.has_session() => self.note_ready(at, time),
             (2, Phase::Connecting) if packet.reason() == 0 => {
+                self.lost_sessions += u64::from(expects_session);
                 (device.phase, device.since) = (Phase::Subscribing, time);
                 wire::subscribe(out, version, 1, &[topic(&self.name, self.which.number(at))], 1);
             }
             (9, Phase::Subscribing) if packet.refused(version) == Some(0) => {
                 self.suback.record(time.saturating_sub(device.since));
-                if device.lost > 0 {
-                    self.back.record(time.saturating_sub(device.lost));
-                }
-                device.phase = Phase::Ready;
-                self.under_way -= 1;
-                self.ready += 1;
-                if self.ready == self.devices.len() {
-                    self.complete.get_or_insert(time);
-                }
+                self.note_ready(at, time);
             }
             (3, _) => {
                 if let Some(stamp) = packet.publish(version).and_then(|publish| Stamp::read(publish.payload)) {
@@ -178,6 +178,19 @@ impl Devices {
                 acknowledge(packet, version, out);
             }
             _ => {} // a refusal: the broker closes the connection, or the device gives up
+        }
+    }
+
+    fn note_ready(&mut self, at: usize, time: u64) {
+        let device = &mut self.devices[at];
+        if device.lost > 0 {
+            self.back.record(time.saturating_sub(device.lost));
+        }
+        device.phase = Phase::Ready;
+        self.under_way -= 1;
+        self.ready += 1;
+        if self.ready == self.devices.len() {
+            self.complete.get_or_insert(time);
         }
     }
 

@@ -125,6 +125,11 @@ impl<'a> Packet<'a> {
         self.body.get(at).copied().unwrap_or(0)
     }
 
+    /// Session Present of a CONNACK.
+    pub(crate) fn has_session(self) -> bool {
+        self.body.first() == Some(&1)
+    }
+
     pub(crate) fn publish(self, version: Version) -> Option<Publish<'a>> {
         let qos = self.first >> 1 & 3;
         let topic = usize::from(self.id()?);

@@ -10,6 +10,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use super::steps::fleet;
 use crate::args::duration;
 use crate::bench::devices::{Devices as Crowd, Which};
+use crate::bench::dial::Keep;
 use crate::bench::place::{Place, PlaceArgs};
 use crate::bench::process::{need_open_files, now};
 use crate::bench::progress::Progress;
@@ -40,6 +41,9 @@ pub(crate) struct Devices {
     /// reconnect at once
     #[arg(short, long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     window: u32,
+    /// Give devices persistent sessions, and count those that a reconnect does not find
+    #[arg(long)]
+    persistent: bool,
     /// Stop after this time [default: run until Ctrl+C]
     #[arg(long, value_parser = duration)]
     duration: Option<Duration>,
@@ -50,7 +54,8 @@ impl Devices {
         need_open_files(self.devices as usize)?;
         let (mut fleet, mut progress, is_over) = (fleet()?, Progress::new(), interrupted()?);
         let which = Which { first: self.first, step: self.step, count: self.devices as usize };
-        let mut crowd = Crowd::new(place, which, self.window as usize);
+        let keep = if self.persistent { Keep::Session } else { Keep::Nothing };
+        let mut crowd = Crowd::new(place, which, keep, self.window as usize);
         let (start, all) = (now(), u64::from(self.devices));
         let end = self.duration.map_or(u64::MAX, |time| start.saturating_add(time.as_nanos() as u64));
         while now() < end && !is_over.load(Ordering::Relaxed) {
@@ -62,6 +67,7 @@ impl Devices {
             .with("devices", all)
             .with_figure("all_ready_after_seconds", crowd.complete.map_or(0.0, |at| (at - start) as f64 / 1e9))
             .with_fault("not_connected", missing, true)
+            .with_fault("lost_sessions", crowd.lost_sessions, true)
             .with("attempts_that_failed", crowd.failed)
             .with("broken_connections", crowd.broken)
             .with("commands", crowd.commands.len())
