@@ -310,6 +310,11 @@ pub trait Owners: Send + Sync {
     fn owned(&self, cursor: u64, limit: usize) -> Boxed<'_, OwnedPage>;
     /// The epoch and the holder of an id, if it is owned here.
     fn owned_one(&self, client_id: &Arc<str>) -> Boxed<'_, Option<(Epoch, Holder)>>;
+    /// Whether this node has a session with a higher epoch. `None` while that session is arriving: its move may still fail.
+    fn has_later(&self, client_id: &Arc<str>, epoch: Epoch) -> Boxed<'_, Option<bool>> {
+        let owned = self.owned_one(client_id);
+        Box::pin(async move { Some(owned.await.is_some_and(|(own, _)| own > epoch)) })
+    }
     /// Whether the workers have begun to stop. They then find no sessions, although the store may have some.
     fn is_stopping(&self) -> bool {
         false

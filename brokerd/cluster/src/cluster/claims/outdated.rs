@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use proto::claims::{self as pb, Done, reply, request};
 use tokio::task::JoinSet;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use super::Claims;
 use crate::registry::Epoch;
@@ -25,7 +25,8 @@ impl Claims {
         while let Some(answer) = asked.join_next().await {
             let later = match answer.ok().flatten() {
                 Some(reply::What::Done(Done { held })) => Some(held > 0),
-                Some(reply::What::Refused(_)) => Some(true), // an older node, which would have deleted the session
+                // An older node, which would have deleted the session. No member of a view is that old.
+                Some(reply::What::Refused(_)) if !self.is_pinned() => Some(true),
                 _ => None,
             };
             found = match (found, later) {
@@ -47,8 +48,11 @@ impl Claims {
     async fn has_later(&self, client_id: &Arc<str>, epoch: Epoch) -> Option<bool> {
         // Keep this order: a claim that ends in between has become a session.
         let is_claiming = self.is_claiming(client_id).await;
-        let here = self.found_here(client_id).await.map(|found| found.epoch);
-        if here.max(Some(self.engine.lock().ends.of(client_id))) > Some(epoch) {
+        let is_here = match self.owners.get() {
+            Some(owners) => timeout(self.timeout(), owners.has_later(client_id, epoch)).await.ok()??,
+            None => false,
+        };
+        if is_here || self.engine.lock().ends.of(client_id) > epoch {
             return Some(true);
         }
         (!is_claiming).then_some(false)

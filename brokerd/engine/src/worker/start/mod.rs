@@ -253,6 +253,10 @@ impl Owners for Workers {
             }
         })
     }
+    fn has_later(&self, client_id: &Arc<str>, epoch: Epoch) -> Boxed<'_, Option<bool>> {
+        let (worker, client_id) = (self.boxes.worker_of(client_id), client_id.clone());
+        Box::pin(async move { self.ask(worker, move |shard| shard.has_later_than(&client_id, epoch)).await? })
+    }
     fn is_stopping(&self) -> bool {
         self.is_stopping.load(Ordering::Acquire)
     }

@@ -7,6 +7,7 @@ use super::claiming::{By, Claiming};
 use super::serve::TIMEOUT;
 use crate::metrics::Metric;
 use crate::registry::{Claim, Epoch};
+use crate::worker::sessions::entry::Stay;
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;
 use crate::worker::shard::claims::holder_of;
@@ -35,6 +36,8 @@ async fn settle(shard: Handle, session: SessionHandle) {
     let Some(claim) = shard.borrow_mut().claim_back(session) else { return };
     let elsewhere = shard.borrow().shared.elsewhere.clone();
     let is_settled = match elsewhere.is_outdated(&claim.client_id, claim.known).await {
+        // The client has been back meanwhile, so the later session may be this one.
+        Some(true) if shard.borrow().sessions.get(session).is_some_and(|entry| entry.epoch != claim.known) => false,
         Some(true) => {
             shard.borrow_mut().abandon(session);
             true
@@ -65,6 +68,14 @@ impl Shard {
         }
     }
 
+    /// See [`crate::registry::Owners::has_later`].
+    pub(crate) fn has_later_than(&self, client_id: &str, epoch: Epoch) -> Option<bool> {
+        match self.sessions.find(client_id).and_then(|slot| self.sessions.at(slot)) {
+            Some(entry) if entry.epoch > epoch => (entry.stay == Stay::Settled).then_some(true),
+            _ => Some(false),
+        }
+    }
+
     /// The claim with which this node takes a departing session back.
     fn claim_back(&mut self, session: SessionHandle) -> Option<Claim> {
         let entry = self.sessions.get_mut(session).filter(|entry| entry.is_departing)?;
@@ -89,7 +100,9 @@ impl Shard {
 
     fn abandon(&mut self, session: SessionHandle) {
         self.begin_turn();
-        let Some(entry) = self.sessions.get_mut(session).filter(|entry| entry.is_departing) else { return };
+        let Some(entry) = self.sessions.get_mut(session).filter(|entry| entry.is_departing) else {
+            return;
+        };
         let (in_flight, _, queued, _) = entry.session.depths();
         let lost = (in_flight + queued) as u64;
         let client_id = entry.session.client_id().clone();

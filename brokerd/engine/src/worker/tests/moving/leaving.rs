@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use super::super::peers::{Peer, settle as answer};
 use super::*;
 use crate::registry::{Loss, Owners};
+use crate::worker::sessions::entry::Stay;
 
 fn alone(is_outdated: bool) -> (Node, Arc<Others>) {
     let nobody = |_: &str, _: &Fetch| Some(Fetched::NotHere);
@@ -72,6 +73,41 @@ fn an_unclaimed_session_ends_only_if_a_later_one_exists() {
         node.until("it is decided", || node.look("panel", |entry| entry.is_departing) != Some(true));
         assert_eq!(node.count().0, left);
     }
+}
+
+/// The former node would delete the only whole copy, and the move can still fail.
+#[test]
+fn arriving_copy_is_no_later_session() {
+    let (node, _) = alone(false);
+    for (stay, expected) in [(Stay::Incomplete, None), (Stay::Complete, None), (Stay::Settled, Some(true))] {
+        node.ask(node.worker_of("panel"), move |shard| {
+            let slot = shard.sessions.find("panel").unwrap();
+            shard.sessions.at_mut(slot).unwrap().stay = stay;
+        });
+        let has_later = |epoch| node.runtime.block_on(node.workers.has_later(&"panel".into(), Epoch(epoch)));
+        assert_eq!((has_later(1), has_later(u64::MAX)), (expected, Some(false)), "{stay:?}");
+    }
+}
+
+#[test]
+fn unclaimed_session_stays_if_its_client_was_back_during_the_question() {
+    let (node, others) = alone(true);
+    let depart = || {
+        let loss = Loss { epoch: Epoch(others.clock.above(0)), is_awaited: true, ..Loss::default() };
+        node.runtime.block_on(node.workers.superseded(&"panel".into(), loss));
+    };
+    let answer = others.outdated_answer.try_lock().unwrap();
+    depart();
+    node.ask(node.worker_of("panel"), |shard| {
+        let slot = shard.sessions.find("panel").unwrap();
+        shard.queue_unclaimed(shard.sessions.handle(slot).unwrap());
+    });
+    node.until("the others are asked", || others.count("is outdated") == 1);
+    drop(node.client(panel()));
+    depart();
+    drop(answer);
+    node.until("it is decided", || !node.ask(node.worker_of("panel"), |shard| shard.claims.takeovers.is_settling));
+    assert_eq!(node.count().0, 1);
 }
 
 /// A client that connects again and again would hold back what others kept for the sessions of a dead node.

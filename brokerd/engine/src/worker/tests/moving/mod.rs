@@ -25,6 +25,8 @@ struct Others {
     /// What a node answers.
     answers: Answers,
     is_outdated: bool,
+    /// A test locks this to delay that answer.
+    outdated_answer: tokio::sync::Mutex<()>,
     log: Mutex<Vec<String>>,
 }
 
@@ -42,6 +44,7 @@ impl Others {
             answers: Box::new(answers),
 
             is_outdated: false,
+            outdated_answer: <_>::default(),
             log: Mutex::default(),
         }
     }
@@ -73,7 +76,11 @@ impl Elsewhere for Others {
         Box::pin(std::future::ready(()))
     }
     fn is_outdated(&self, _: &Arc<str>, _: Epoch) -> Boxed<'_, Option<bool>> {
-        Box::pin(std::future::ready(Some(self.is_outdated)))
+        self.log.lock().push("is outdated".to_owned());
+        Box::pin(async {
+            drop(self.outdated_answer.lock().await);
+            Some(self.is_outdated)
+        })
     }
     fn fetch(&self, node: String, fetch: Fetch) -> Boxed<'_, Option<Fetched>> {
         self.answer(&node, &fetch)
