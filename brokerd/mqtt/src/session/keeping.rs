@@ -107,9 +107,11 @@ impl Session {
         }
     }
 
-    /// Continues with the packet identifiers after `last`, except for those in flight.
-    pub const fn continue_packet_ids_after(&mut self, last: u16) {
-        (self.outbound.last_id, self.outbound.free_ids) = (last, 0);
+    /// Skips between a quarter and three quarters of the packet identifiers. The client may have messages that were never
+    /// stored, and their late PUBACKs must not remove other messages.
+    pub const fn skip_packet_ids(&mut self, random: u16) {
+        self.outbound.last_id = self.outbound.last_id.wrapping_add((1 << 14) + random / 2);
+        self.outbound.free_ids = 0;
     }
 
     /// Drops the bodies that are stored elsewhere. Only for a session without a connection.

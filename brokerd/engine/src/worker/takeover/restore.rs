@@ -9,7 +9,7 @@ use store::{Op, SessionHead, Sid, UnixMillis, Waiting};
 use crate::access::Identity;
 use crate::metrics::Metric;
 use crate::registry::{Epoch, is_will, kept_will_id};
-use crate::time::{Reading, wall_millis, wall_nanos};
+use crate::time::{Reading, wall_millis};
 use crate::worker::journal::records;
 use crate::worker::sessions::entry::Stay;
 use crate::worker::sessions::history::History;
@@ -46,16 +46,10 @@ impl Shard {
         if self.sessions.find(&client_id).is_some() {
             return None; // after an import, the client may already have a new session
         }
-        let (was_connected, detached_at) = (record.detached_at.is_none(), record.detached_at.unwrap_or(clock.wall));
+        let detached_at = record.detached_at.unwrap_or(clock.wall);
         let (identity, kept) = records::kept(record, clock);
         let messages = head.queue.into_iter().map(|waiting| message(waiting, clock));
-        let mut session = Session::restore(client_id, kept, head.received, messages, clock.now);
-        if was_connected {
-            // The client may have QoS 1 messages that the store never got. A late PUBACK must not find another message under
-            // their identifiers. These are unknown, so an arbitrary start is the least likely to meet them.
-            let arbitrary = (wall_nanos() ^ head.sid.0).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 48;
-            session.continue_packet_ids_after(arbitrary as u16);
-        }
+        let session = Session::restore(client_id, kept, head.received, messages, clock.now);
         self.counters.inc(Metric::SessionRestored);
         Some(self.settle_in(session, identity, Some(head.sid), (Epoch(head.epoch), stay), detached_at))
     }
@@ -64,12 +58,14 @@ impl Shard {
     /// routes.
     pub(crate) fn settle_in(
         &mut self,
-        session: Session,
+        mut session: Session,
         identity: Identity,
         sid: Option<Sid>,
         (epoch, stay): (Epoch, Stay),
         detached_at: UnixMillis,
     ) -> (u32, u64) {
+        // A crash may lie several restarts or moves back, and no record shows it.
+        session.skip_packet_ids(platform::random() as u16);
         let gone_for = self.shared.clock().wall.saturating_sub(detached_at);
         let slot = self.insert(session, identity, History::new(0, wall_millis().saturating_sub(gone_for)));
         if let Some(entry) = self.sessions.at_mut(slot) {

@@ -43,9 +43,9 @@ fn session_resumes_from_the_shared_store() {
     node.runtime.block_on(elsewhere(&store, b"there", 1));
     let mut panel = node.client(kept());
     say(2, "again");
-    let came = panel.until_pong();
+    let came = panel.without_ids();
     assert_eq!(node.metric(Metric::SessionFenced), 1, "what was here was not gone on with");
-    assert_eq!(came, ["PUBLISH t=here q1 #1", "PUBLISH t=there q1 #2", "PUBLISH t=again q1 #3"]);
+    assert_eq!(came, ["PUBLISH t=here q1", "PUBLISH t=there q1", "PUBLISH t=again q1"]);
 }
 
 #[test]
@@ -58,5 +58,5 @@ fn queue_of_killed_node_is_sorted_on_connect() {
     // The later message arrived directly, and the earlier one was forwarded after it.
     node.runtime.block_on(elsewhere(&store, b"later", 2));
     node.runtime.block_on(elsewhere(&store, b"earlier", 1));
-    assert_eq!(node.client(kept()).until_pong(), ["PUBLISH t=earlier q1 #1", "PUBLISH t=later q1 #2"]);
+    assert_eq!(node.client(kept()).without_ids(), ["PUBLISH t=earlier q1", "PUBLISH t=later q1"]);
 }

@@ -51,8 +51,8 @@ fn many_subscriptions_move_in_pages() {
         assert!(pump.line().starts_with(&format!("PUBACK #{id}")));
     }
     let mut panel = here.client(kept());
-    let came: Vec<usize> = panel.until_pong().iter().map(String::len).collect();
-    assert_eq!(came, ["PUBLISH t=small q1 #1".len(), "PUBLISH t= q1 #2".len() + 300_000]);
+    let came: Vec<usize> = panel.without_ids().iter().map(String::len).collect();
+    assert_eq!(came, ["PUBLISH t=small q1".len(), "PUBLISH t= q1".len() + 300_000]);
     assert_eq!(here.look("panel", |entry| entry.session.subscriptions().count()), Some(21));
     let longest = beside.longest.load(Ordering::Relaxed);
     assert!(longest <= 256 << 10, "a page of {longest} bytes");

@@ -273,6 +273,12 @@ impl Client {
         self
     }
 
+    /// Like [`Self::until_pong`], without the packet identifiers. Those of a session that has moved are random.
+    fn without_ids(&mut self) -> Vec<String> {
+        let strip = |line: &String| line.split(' ').filter(|word| !word.starts_with('#')).collect::<Vec<_>>().join(" ");
+        self.until_pong().iter().map(strip).collect()
+    }
+
     /// Sends a PINGREQ, and returns the packets that arrive before its answer.
     fn until_pong(&mut self) -> Vec<String> {
         self.send(packets::pingreq());

@@ -134,7 +134,7 @@ fn stopping_worker_writes_its_delayed_batches() {
     assert_eq!(stored(&scene.store), 1);
 }
 
-/// A client may still acknowledge a message that was never written.
+/// A client may still acknowledge a message that was never written. After a second restart, the record shows no crash.
 #[test]
 fn restored_sessions_do_not_repeat_their_packet_ids() {
     let scene = Scene::new();
@@ -143,8 +143,7 @@ fn restored_sessions_do_not_repeat_their_packet_ids() {
     drop(node);
     let first_message = || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-        let mut sessions = runtime.block_on(store.scan_sessions(None, 10, true)).unwrap().items;
-        sessions[0].record.as_mut().unwrap().detached_at = None; // as after a crash
+        let sessions = runtime.block_on(store.scan_sessions(None, 10, true)).unwrap().items;
         let node = Node::keeping(store.clone());
         node.ask(0, |shard| {
             shard.restore(crate::worker::takeover::restore::Restored { sessions, delayed: Vec::new() })
@@ -157,5 +156,5 @@ fn restored_sessions_do_not_repeat_their_packet_ids() {
         number
     };
     let numbers: [u16; 3] = std::array::from_fn(|_| first_message());
-    assert!(numbers.iter().any(|number| *number > 3), "{numbers:?}");
+    assert!(numbers.iter().all(|number| (16_385..=49_152).contains(number)), "{numbers:?}");
 }
