@@ -11,14 +11,14 @@ use crate::access::{Identity, Principal};
 use crate::time::Reading;
 use crate::worker::sessions::entry::Entry;
 
-/// Converts a queued message. The body may later be moved to a shared record.
-pub(crate) fn entry(delivery: Delivery, clock: Reading) -> store::Entry {
+/// Converts a queued message. The body may later be moved to a shared record. Only a message that expires needs the clock.
+pub(crate) fn entry(delivery: Delivery, clock: impl FnOnce() -> Reading) -> store::Entry {
     store::Entry {
         qos: delivery.qos,
         retain: delivery.retain,
         subscription_ids: delivery.subscription_ids,
         shared: delivery.shared,
-        expires_at: delivery.message.expires_at.map(|at| clock.to_wall(at)),
+        expires_at: delivery.message.expires_at.map(|at| clock().to_wall(at)),
         body: Body::Inline(delivery.message),
     }
 }

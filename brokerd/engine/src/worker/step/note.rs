@@ -22,7 +22,7 @@ impl Shard {
     /// `is_acknowledgement` means that the client has acknowledged a message. Messages that other steps remove may be on
     /// their way to another session, so their write is never saved.
     pub(super) fn note_step(&mut self, slot: u32, is_acknowledgement: bool) {
-        let (clock, now) = (self.shared.clock(), self.turn.now);
+        let now = self.turn.now;
         let limit = self.journal.delay.length(now, self.shared.settings.write_delay);
         let Some(entry) = self.sessions.at_mut(slot) else {
             return self.out.changes.clear();
@@ -42,7 +42,7 @@ impl Shard {
                     {
                         delay.expect(sid, seq, *last + 1);
                     }
-                    let queued = records::entry(delivery, clock);
+                    let queued = records::entry(delivery, || self.shared.clock());
                     if moves.is_store_shared {
                         moves.copy(sid, entry.session.client_id(), &queued);
                     }

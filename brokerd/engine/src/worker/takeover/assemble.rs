@@ -226,7 +226,7 @@ impl Begun {
                 sid,
                 epoch,
                 seq,
-                entry: records::entry(delivery, here),
+                entry: records::entry(delivery, || here),
             }));
             match stage {
                 Stage::Queued => {}

@@ -63,7 +63,7 @@ async fn fill(shard: &Handle, mut draft: Draft, offset: usize) -> Fetched {
             Stage::Sent(id) => (id.get(), false),
             Stage::Released(id) => (id.get(), true),
         };
-        let entry = body.map(|delivery| relay::encode(&records::entry(delivery, clock))).unwrap_or_default();
+        let entry = body.map(|delivery| relay::encode(&records::entry(delivery, || clock))).unwrap_or_default();
         if entry.is_empty() && !is_released {
             lost += 1;
             page.up_to = message.seq;
