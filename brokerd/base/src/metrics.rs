@@ -149,6 +149,8 @@ metrics! {
         "Moved sessions that missed messages from their previous node, because too many sessions were waiting for it",
     NoQuorumRefused = "session.no_quorum.refused":
         "Clients refused because their persistent session may be on a node that cannot be reached",
+    BusyRefused = "session.busy.refused":
+        "Clients with persistent sessions refused because they waited behind others for `mqtt.connect_timeout`",
     PauseClosed = "client.closed_after_pause": "Connections closed without reading their pending data because this node was suspended",
     SessionFenced = "session.fenced": "Sessions ended because the store assigns them to another node",
     MessagesRelayed = "messages.relayed": "Messages forwarded to the node that now owns the session",
@@ -218,6 +220,8 @@ metrics! {
     ClaimsRefused = "cluster.claims.refused": "Client id claims that were refused",
     ClaimsSearched = "cluster.claims.searched":
         "Cluster-wide lookups for the owner of a client id",
+    ClaimsUnsent = "cluster.claims.unsent":
+        "Requests about client ids that timed out behind earlier requests to the same node",
     ClaimsLeft = "cluster.claims.left":
         "Client id releases that did not reach the coordinator: corrected at the next CONNECT",
     DelayedAdopted = "messages.delayed.adopted": "Delayed messages taken over from a failed node",

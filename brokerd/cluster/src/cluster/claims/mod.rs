@@ -7,6 +7,7 @@
 //! that there is no owner (cluster-traps 5).
 
 mod announcer;
+mod barriers;
 mod claimant;
 mod ends;
 mod engine;
@@ -23,6 +24,7 @@ mod send_wills;
 mod tests;
 mod view;
 mod wills;
+mod windows;
 pub(super) mod wire;
 
 use std::sync::atomic::AtomicBool;
@@ -105,6 +107,10 @@ pub struct Claims {
     owners: OnceLock<Arc<dyn Owners>>,
 
     engine: Mutex<Engine>,
+    windows: windows::Windows,
+    barriers: Mutex<barriers::Barriers>,
+    /// Held by the one claim that polls for announcements. The others wait behind it.
+    awaiting_proof: tokio::sync::Mutex<()>,
     news: mpsc::Sender<ClaimEvent>,
     scans: mpsc::Sender<scan::Order>,
     /// Wills that this node has seen, to detect second copies.
@@ -140,7 +146,9 @@ impl Claims {
             counters: Mutex::new(counters),
             peers,
             owners: OnceLock::new(),
-
+            windows: <_>::default(),
+            barriers: <_>::default(),
+            awaiting_proof: <_>::default(),
             news,
             scans,
             seen_wills: Mutex::new(Recent::new()),
@@ -167,6 +175,7 @@ impl Claims {
 
     /// Applies a new set of live nodes. It always includes this node, named or not.
     pub fn on_view(&self, live: Vec<String>) {
+        self.windows.sweep();
         let changes = self.engine.lock().set_live(live);
         self.announce_changes(changes);
     }
@@ -547,7 +556,7 @@ impl Elsewhere for Claims {
 
     fn barrier(&self, node: String) -> Boxed<'_, bool> {
         match self.this.upgrade() {
-            Some(claims) => Box::pin(claims.drain_members(node)),
+            Some(claims) => Box::pin(claims.await_barrier(node)),
             None => Box::pin(std::future::ready(false)),
         }
     }

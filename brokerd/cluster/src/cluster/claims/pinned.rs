@@ -4,12 +4,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use proto::claims::{Done, Drain, LetGo, Refused, reply, request};
-use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep};
+use proto::claims::{Done, LetGo, Refused, reply, request};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use super::Claims;
-use super::moving::HAND_OVER;
 use super::rows::Rows;
 use crate::registry::{Deletion, Epoch};
 
@@ -51,25 +49,23 @@ impl Claims {
 
     /// Waits until a missing row proves that there is no session. Returns false if that takes too long.
     pub(super) async fn await_proof(&self, until: Instant) -> bool {
-        while !self.is_in_sync() && Instant::now() < until {
-            sleep(POLL_INTERVAL).await;
-        }
-        self.is_in_sync()
+        let announced = async {
+            let _first = self.awaiting_proof.lock().await;
+            while !self.is_in_sync() {
+                sleep(POLL_INTERVAL).await;
+            }
+        };
+        self.is_in_sync() || timeout_at(until, announced).await.is_ok()
     }
 
-    /// See [`crate::registry::Elsewhere::barrier`].
-    pub(super) async fn drain_members(self: Arc<Self>, node: String) -> bool {
-        let others: Vec<String> = self.engine.lock().others().map(str::to_owned).collect();
-        let (mut drains, until) = (JoinSet::new(), Instant::now() + self.timeout() + HAND_OVER);
-        for member in others {
-            let (claims, drain) = (self.clone(), request::What::Drain(Drain { node: node.clone() }));
-            drains.spawn_on(crate::boxed(async move { claims.ask(&member, drain, until).await }), &self.runtime);
-        }
-        let mut is_drained = self.on_drain(&node).await;
-        while is_drained && let Some(answer) = drains.join_next().await {
-            is_drained = matches!(answer, Ok(Some(reply::What::Done(Done { held: 1 }))));
-        }
-        is_drained
+    /// Whether the session is on another member, which cannot learn of a claim now. A failed claim would replace the row,
+    /// and the next one would have to search all members.
+    pub(super) fn is_owner_unlinked(&self, claimant: &str, client_id: &str) -> bool {
+        let member = {
+            let engine = self.engine.lock();
+            engine.found(client_id).map(|row| row.owner).filter(|owner| engine.view().contains(owner))
+        };
+        member.is_some_and(|owner| owner != self.node && owner != claimant && !self.peers.is_linked(&owner))
     }
 
     pub(super) async fn delete_at(&self, node: String, client_id: Arc<str>, epoch: Epoch) -> Option<Deletion> {

@@ -99,7 +99,7 @@ impl Claims {
             if claimant != self.node {
                 asked.found.extend(self.found_here(&claim.client_id).await); // own sessions are not announced
             }
-            if claim.is_persistent() && self.lacks_proof() {
+            if claim.is_persistent() && (self.lacks_proof() || self.is_owner_unlinked(claimant, &claim.client_id)) {
                 return Err(Refusal::Silent);
             }
             self.engine.lock().decide(claimant, claim, &asked.found, &[])

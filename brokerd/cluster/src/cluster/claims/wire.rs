@@ -14,6 +14,7 @@ use tokio::time::{Instant, timeout_at};
 use super::Claims;
 use super::send_wills::LARGEST;
 use crate::cluster::versions;
+use crate::metrics::Metric;
 use crate::registry::{Clock, Epoch, Holder, LastWill, Owned};
 
 pub(super) const PAGE: usize = 1_000;
@@ -57,7 +58,16 @@ impl Claims {
     /// Like [`Claims::ask`], but returns refusals. An older node refuses requests that it does not know. Invalid
     /// answers and answers with an unbelievable clock count as refusals. The node has received the request, and a retry
     /// would give the same result.
-    pub(super) async fn ask_any(&self, node: &str, what: request::What, until: Instant) -> Option<reply::What> {
+    pub(super) async fn ask_any(&self, node: &str, mut what: request::What, until: Instant) -> Option<reply::What> {
+        let began = Instant::now();
+        let Ok(_permit) = timeout_at(until, self.windows.enter(node, &what)).await else {
+            self.count(Metric::ClaimsUnsent);
+            return quiet(node, &"too many earlier requests are open");
+        };
+        if let request::What::Claim(claim) = &mut what {
+            let waited = u32::try_from(began.elapsed().as_millis()).unwrap_or(u32::MAX);
+            claim.patience_ms = claim.patience_ms.saturating_sub(waited);
+        }
         let request = Request { hlc: self.clock.now(), what: Some(what) };
         let patience = until.saturating_duration_since(Instant::now());
         if patience == Duration::ZERO {

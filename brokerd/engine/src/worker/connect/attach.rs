@@ -20,17 +20,18 @@ use crate::transport::Transport;
 use crate::worker::sessions::connection::Conn;
 use crate::worker::sessions::history::History;
 use crate::worker::sessions::table::SessionHandle;
-use crate::worker::shard::Shard;
 use crate::worker::shard::handle::Handle;
 use crate::worker::shard::new_connections::{Client, Handover};
-use crate::worker::shard::refusals::{ANOTHERS, Caller, OUT_OF_REACH, REVOKED};
+use crate::worker::shard::refusals::{ANOTHERS, Caller, REVOKED};
+use crate::worker::shard::{Shard, Shared};
 use crate::worker::takeover::claiming::{By, Claiming};
-use crate::worker::takeover::transfer::InProgress;
+use crate::worker::takeover::queue::{self, InProgress, NotAdmitted};
 use crate::worker::takeover::{locate, resume, shared_store, transfer};
 
 /// The shortest pause between two attempts of a CONNECT.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 const CLAIMED: &str = "another node has claimed its client id at the same time";
+const ABANDONED: &str = "it closed its connection while it waited for its session";
 const NEEDS_LOGIN: &str = "its listener requires a login since a reload";
 
 pub(crate) async fn arrive(shard: Handle, handover: Handover) {
@@ -53,9 +54,12 @@ pub(crate) async fn attach(shard: Handle, transport: Transport, client: Client) 
     }
     // A new user must not get the session of a deleted user with the same name.
     negotiated.clean_start |= shard.borrow().has_former_session(&client_id);
-    let Some((taken, in_progress)) = take_in_time(&shard, &transport, &negotiated, &identity).await else {
-        let caller = Caller { cause: Some(OUT_OF_REACH), ..caller() };
-        return refuse(&shard, transport, recipient, caller, &ReasonCode::ServerUnavailable.into()).await;
+    let (taken, in_progress) = match take_in_time(&shard, &transport, &negotiated, &identity).await {
+        Ok(taken) => taken,
+        Err(cause) => {
+            let caller = Caller { cause: Some(cause), ..caller() };
+            return refuse(&shard, transport, recipient, caller, &ReasonCode::ServerUnavailable.into()).await;
+        }
     };
     let Taken { granted, place, entrusted, ended } = taken;
     let Ok(grant) = granted else {
@@ -128,34 +132,39 @@ struct Taken {
 }
 
 /// With replicas, a node that has just failed makes an attempt fail. The CONNECT then waits for the failover, up to
-/// `mqtt.connect_timeout`. Returns `None` if the session is out of reach.
+/// `mqtt.connect_timeout`. An error is the cause of the refusal.
 async fn take_in_time(
     shard: &Handle,
     transport: &Transport,
     negotiated: &Negotiated,
     identity: &Identity,
-) -> Option<(Taken, Option<InProgress>)> {
+) -> Result<(Taken, Option<InProgress>), &'static str> {
     let is_persistent = (!negotiated.clean_start && !negotiated.is_assigned) || negotiated.session_expiry > 0;
-    if !is_persistent || !shard.borrow().shared.settings.has_replicas {
-        return Some((take(shard, negotiated, identity, false).await, None));
+    let is_alone = |shared: &Shared| !shared.settings.has_replicas && shared.elsewhere.is_alone();
+    if !is_persistent || is_alone(&shard.borrow().shared) {
+        return Ok((take(shard, negotiated, identity, false).await, None));
     }
     let began = Instant::now();
     let until = began + shard.borrow().shared.settings.connect_timeout;
     loop {
-        let in_progress = transfer::admit(shard, until).await.ok()?;
+        let mut in_progress = queue::admit(shard, until).await.map_err(NotAdmitted::cause)?;
         // A client that has given up may have connected elsewhere. It must not lose that connection.
         if began.elapsed() >= RETRY_DELAY && transport.is_abandoned() {
-            return None;
+            return Err(ABANDONED);
         }
-        let taken = take(shard, negotiated, identity, in_progress.is_some()).await;
+        let taken = take(shard, negotiated, identity, in_progress.is_replicated).await;
+        if !in_progress.is_replicated {
+            return Ok((taken, None));
+        }
         let is_silent = taken.granted == Err(Refusal::Silent);
         let has_failed = is_silent || matches!(taken.place, Err(StoreError::Unavailable(_))) && taken.ended.is_ok();
         let may_pass = matches!(shard.borrow().shared.forward.service(), Service::Serving | Service::Paused);
+        in_progress.has_failed = has_failed && may_pass;
         // The pause grows, so that late answers do not multiply the claims.
         let again = Instant::now() + RETRY_DELAY.max(began.elapsed() / 4);
-        if !(has_failed && may_pass && in_progress.is_some() && again < until) {
+        if !in_progress.has_failed || again >= until {
             shard.borrow().counters.add(Metric::NoQuorumRefused, is_silent.into());
-            return (!is_silent).then_some((taken, in_progress));
+            return (!is_silent).then_some((taken, Some(in_progress))).ok_or(NotAdmitted::OutOfReach.cause());
         }
         drop(in_progress);
         sleep_until(again).await;

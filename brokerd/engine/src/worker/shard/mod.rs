@@ -5,6 +5,7 @@ pub(super) mod alarm;
 pub(super) mod arrivals;
 pub(super) mod backlog;
 pub(super) mod claims;
+pub(super) mod connect_queue;
 pub(super) mod delayed;
 pub(super) mod exclusives;
 pub(super) mod handle;
@@ -46,6 +47,7 @@ use tokio_util::sync::CancellationToken;
 
 use self::backlog::{AllBacklogs, Backlog};
 use self::claims::Claims;
+use self::connect_queue::ConnectQueue;
 use self::delayed::{Budget, DelayLimits, Delayed};
 use self::exclusives::Exclusives;
 use self::indexing::Indexing;
@@ -184,6 +186,7 @@ pub(crate) struct Shard {
     pub(super) arrivals: HashMap<SessionHandle, Arrival>,
     pub(super) offline: Offline,
     pub(super) claims: Claims,
+    pub(super) connect_queue: ConnectQueue,
     pub(super) timers: Timers,
     pub(super) delayed: Delayed,
     pub(super) passing: Passing,
@@ -228,6 +231,7 @@ impl Shard {
             offline: Offline::new(shared.offline.clone()),
             permissions: permissions::Permissions::default(),
             claims: Claims::default(),
+            connect_queue: ConnectQueue::new(workers),
             intake: Intake::new(shared.settings.max_partial_bytes / workers),
             backlog: Backlog::default(),
             timers: Timers::default(),

@@ -30,8 +30,6 @@ pub(crate) struct Takeovers {
     pub(crate) unclaimed: Vec<SessionHandle>,
     /// Whether a task is deciding about them.
     pub(crate) is_settling: bool,
-    /// The CONNECTs and moves of persistent sessions that a change of the view has to wait for.
-    pub(crate) in_progress: usize,
     /// Sessions for which another node still has messages.
     pub(crate) apart: HashMap<Arc<str>, Apart>,
 }

@@ -24,7 +24,7 @@ async fn take_one(shard: &Handle, owned: Owned, session_expiry: u32, from: Strin
         return false; // or an earlier request is still trying
     }
     let until = tokio::time::Instant::now() + shard.borrow().shared.settings.connect_timeout;
-    let Ok(in_progress) = super::transfer::admit(shard, until).await else { return false };
+    let Ok(in_progress) = super::queue::admit(shard, until).await else { return false };
     let claim = Claim {
         client_id: client_id.clone(),
         holder,
@@ -39,7 +39,7 @@ async fn take_one(shard: &Handle, owned: Owned, session_expiry: u32, from: Strin
         // Without the session, this node answers that it has not taken it.
         let (taking, previous) =
             (Taking::of(shard, &client_id, grant.epoch), grant.previous.as_deref().unwrap_or(&from));
-        let _ = if in_progress.is_some() {
+        let _ = if in_progress.is_replicated {
             taking.transfer(Some(previous)).await
         } else {
             taking.run(Some(previous)).await

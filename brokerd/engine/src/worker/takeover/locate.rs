@@ -25,8 +25,8 @@ const MAX_UNFINISHED: usize = 1024;
 pub(super) enum Search {
     Found(String),
     Nowhere,
-    /// A node is still receiving the session, or is too busy to answer.
-    Busy,
+    /// This node is still receiving the session, or is too busy to answer.
+    Busy(String),
 }
 
 /// Prepares the session for a CONNECT by moving it here if necessary. Returns the same as [`resume::ready`].
@@ -171,8 +171,8 @@ impl Taking {
                     found => return found,
                 },
                 Search::Nowhere => return outcome,
-                Search::Busy if Instant::now() >= until => return TransferResult::Unfinished,
-                Search::Busy => sleep(GAP).await,
+                Search::Busy(_) if Instant::now() >= until => return TransferResult::Unfinished,
+                Search::Busy(_) => sleep(GAP).await,
             }
         }
     }
@@ -194,8 +194,8 @@ impl Taking {
             match fetched {
                 Some(Fetched::Page(page)) => latest = latest.max(Some((page.epoch, node))),
                 // These nodes may have a later session than any that was found.
-                Some(Fetched::Busy) => return Search::Busy,
-                None if needs_all => return Search::Busy,
+                Some(Fetched::Busy) => return Search::Busy(node),
+                None if needs_all => return Search::Busy(node),
                 Some(Fetched::NotHere) | None => {}
             }
         }

@@ -10,6 +10,7 @@ mod late;
 pub(super) mod locate;
 pub(super) mod older;
 pub(super) mod other_node;
+pub(super) mod queue;
 mod recover;
 pub(super) mod rejoin;
 pub(super) mod relay;

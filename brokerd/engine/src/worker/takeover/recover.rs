@@ -64,7 +64,7 @@ impl Workers {
 
     /// Completes when no persistent session is about to begin or move, and all routed messages are in their queues.
     pub async fn quiesce(&self) {
-        while self.on_each(|shard| shard.claims.takeovers.in_progress > 0).await.contains(&true) {
+        while self.on_each(|shard| shard.connect_queue.has_in_progress()).await.contains(&true) {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
         self.on_each(Shard::flush).await; // what the other workers have just handed over

@@ -20,56 +20,19 @@ use super::locate::{self, Search};
 use super::resume::in_time;
 use super::shared_store::known_everywhere;
 use crate::metrics::Metric;
-use crate::registry::{Deletion, Epoch, Grant, Service};
+use crate::registry::{Deletion, Epoch, Fetch, Fetched, Grant, Service};
 use crate::worker::sessions::entry::Stay;
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;
 use crate::worker::shard::handle::Handle;
 use crate::worker::shard::refusals::OUT_OF_REACH;
+use crate::worker::shard::takeovers::NO_MESSAGE;
 use crate::worker::shard::workers::Workers;
 
-/// How often a CONNECT checks whether the node serves again, and the pause before a node is asked again.
+/// The pause before a node is asked again.
 const RETRY_DELAY: Duration = Duration::from_millis(25);
-
-/// Holds a change of the view back until it is dropped.
-pub(crate) struct InProgress(Handle);
-
-impl Drop for InProgress {
-    fn drop(&mut self) {
-        // If the worker is being dropped, its state may be borrowed. Nobody waits then.
-        if let Some(mut shard) = self.0.try_borrow_mut() {
-            shard.claims.takeovers.in_progress -= 1;
-        }
-    }
-}
-
-fn out_of_reach(shard: &Handle) -> StoreError {
-    shard.borrow().counters.inc(Metric::NoQuorumRefused);
-    StoreError::Unavailable(OUT_OF_REACH.into())
-}
-
-/// Waits until this node may begin or take a persistent session. Returns `None` in a cluster without replicas.
-///
-/// # Errors
-/// The node has no majority, or is still paused at `until`.
-pub(crate) async fn admit(shard: &Handle, until: Instant) -> Result<Option<InProgress>, StoreError> {
-    if !shard.borrow().shared.settings.has_replicas {
-        return Ok(None);
-    }
-    loop {
-        shard.borrow_mut().begin_turn();
-        let service = shard.borrow().turn.service;
-        match service {
-            Service::Unreplicated => return Ok(None),
-            Service::Serving | Service::Degraded => {
-                shard.borrow_mut().claims.takeovers.in_progress += 1;
-                return Ok(Some(InProgress(shard.clone())));
-            }
-            Service::Paused if Instant::now() < until => sleep(RETRY_DELAY).await,
-            Service::Paused | Service::Refusing => return Err(out_of_reach(shard)),
-        }
-    }
-}
+/// A failover may have to wait as long.
+const MAX_RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// Like [`locate::ready`]. `known` is the epoch of the session that was here when the client id was claimed, or 0.
 ///
@@ -113,7 +76,7 @@ impl Taking {
             } else if must_search && !(is_own && self.here() == Some((Stay::Settled, false))) {
                 match self.latest_elsewhere().await {
                     Search::Found(node) => source = Some(node),
-                    Search::Busy => sleep(RETRY_DELAY).await,
+                    Search::Busy(node) => self.await_answer(node, until).await,
                     Search::Nowhere => must_search = false,
                 }
             } else {
@@ -122,12 +85,27 @@ impl Taking {
                 if shard.sessions.find(&self.client_id).is_some() || shard.turn.service != Service::Degraded {
                     return Ok(());
                 }
-                drop(shard);
-                return Err(out_of_reach(&self.shard));
+                shard.counters.inc(Metric::NoQuorumRefused);
+                return Err(StoreError::Unavailable(OUT_OF_REACH.into()));
             }
         }
         self.shard.borrow().counters.inc(Metric::TakeoverFailed);
         Err(StoreError::Unavailable("the session is still on another node".into()))
+    }
+
+    /// Waits for the node that has held up a search. Repeating the search meanwhile would keep all members busy.
+    async fn await_answer(&self, node: String, until: Instant) {
+        let (elsewhere, began) = (self.shard.borrow().shared.elsewhere.clone(), Instant::now());
+        let head = Fetch { is_head: true, ..self.first(NO_MESSAGE) };
+        loop {
+            sleep((began.elapsed() / 4).clamp(RETRY_DELAY, MAX_RETRY_DELAY)).await;
+            if self.must_abort()
+                || Instant::now() >= until
+                || !matches!(elsewhere.fetch(node.clone(), head.clone()).await, None | Some(Fetched::Busy))
+            {
+                return;
+            }
+        }
     }
 
     /// The state of the client's session on this node, and whether another node has claimed it.

@@ -5,6 +5,7 @@
 mod adopting;
 mod bounds;
 mod chased;
+mod connect_queue;
 mod crossing;
 mod delaying;
 mod flow;

@@ -163,7 +163,8 @@ impl Engine {
         self.rows.remove_owners(removed);
         // A removed row may have been a claim of a session that is still on this node.
         for peer in self.peers.values_mut().filter(|_| has_loaded || !removed.is_empty()) {
-            peer.announced = None;
+            // As the difference to an empty view, the announcements to all peers share one pass, which begins at once.
+            peer.announced = peer.announced.take().map(|_| Arc::new(View::new(Vec::new())));
             peer.distrusted += 1;
         }
         self.set_view(View::new(members).in_round(round))

@@ -6,6 +6,7 @@ mod history;
 mod holders;
 mod long;
 mod membership;
+mod storm;
 mod wills;
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
@@ -16,6 +17,7 @@ use prost::Message;
 use tokio::time::Instant;
 
 use super::*;
+use crate::cluster::links::asks::IN_FLIGHT;
 use crate::cluster::links::frames::MAX_BODY;
 use crate::metrics::Metrics;
 use crate::registry::{Fetched, MovingPage, OwnedPage, Reception, WillPage};
@@ -86,6 +88,11 @@ impl Owners for Sessions {
     fn is_awaited(&self, client_id: &Arc<str>) -> Boxed<'_, bool> {
         Box::pin(std::future::ready(self.3.lock().contains(client_id)))
     }
+    fn has_later(&self, client_id: &Arc<str>, epoch: Epoch) -> Boxed<'_, Option<bool>> {
+        let is_later = self.0.lock().get(client_id).is_some_and(|own| *own > epoch);
+        let is_arriving = is_later && self.3.lock().contains(client_id);
+        Box::pin(std::future::ready((!is_arriving).then_some(is_later)))
+    }
     fn relayed(&self, relayed: Relayed) -> Boxed<'_, Reception> {
         let is_here = self.0.lock().contains_key(&relayed.client_id);
         if is_here {
@@ -115,6 +122,14 @@ struct Net {
     pages: Mutex<Vec<(String, usize)>>,
     too_long: AtomicUsize,
     strain: Mutex<Duration>,
+    /// A node whose links are known to be closed.
+    unlinked: Mutex<Option<&'static str>>,
+    /// Each open request of a direction has a reference.
+    open: Mutex<BTreeMap<(String, String), Arc<()>>>,
+    most_open: AtomicUsize,
+    /// How long a queue to a peer takes to drain, and how often a node has waited for that.
+    drain: Mutex<Duration>,
+    drains: AtomicUsize,
 }
 
 impl Net {
@@ -154,6 +169,15 @@ impl Peers for Links {
         *self.net.strain.lock()
     }
 
+    fn is_linked(&self, node: &str) -> bool {
+        *self.net.unlinked.lock() != Some(node)
+    }
+
+    fn drained(&self, _: &str) -> Boxed<'_, ()> {
+        self.net.drains.fetch_add(1, Ordering::Relaxed);
+        Box::pin(tokio::time::sleep(*self.net.drain.lock()))
+    }
+
     fn may_return(&self) -> bool {
         self.net.cut.lock().iter().any(|(from, _)| *from == self.from)
     }
@@ -161,6 +185,8 @@ impl Peers for Links {
     fn request(&self, node: &str, body: Bytes, deadline: Duration) -> Boxed<'_, Result<Bytes, AskError>> {
         let to = node.to_owned();
         Box::pin(async move {
+            let open = self.net.open.lock().entry((self.from.clone(), to.clone())).or_default().clone();
+            self.net.most_open.fetch_max(Arc::strong_count(&open) - 1, Ordering::Relaxed);
             self.net.delay().await;
             if !self.net.takes(&body) {
                 return Err(AskError::TooLong(to));

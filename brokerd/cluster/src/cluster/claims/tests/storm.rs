@@ -1,0 +1,136 @@
+//! Many clients connect at the same moment.
+
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+
+use super::*;
+
+const NAMES: [&str; 3] = ["a", "b", "c"];
+const DRAIN: Duration = Duration::from_millis(100);
+
+fn claim(client_id: &str) -> Claim {
+    Claim {
+        client_id: client_id.into(),
+        holder: Holder::default(),
+        needs_registrar: true,
+        is_orphan: false,
+        clean_start: false,
+        session_expiry: 60,
+        known: Epoch(0),
+    }
+}
+
+async fn pinned() -> Sim {
+    let sim = Sim::of(&NAMES).await;
+    sim.nodes.values().for_each(|node| node.claims.pin(NAMES.map(str::to_owned).into(), 1, &[], false));
+    sim.settled().await;
+    sim
+}
+
+/// The result of each barrier, and how long it took. One begins in each millisecond.
+async fn barriers(sim: &Sim, count: u64) -> Vec<(bool, Duration)> {
+    let mut moves = JoinSet::new();
+    for number in 0..count {
+        let claims = sim.nodes["a"].claims.clone();
+        moves.spawn(async move {
+            sleep(Duration::from_millis(number)).await;
+            let began = Instant::now();
+            (claims.barrier("b".to_owned()).await, began.elapsed())
+        });
+    }
+    moves.join_all().await
+}
+
+/// Each registrar has to tell another node, over a link that is busy with claims too.
+#[tokio::test(start_paused = true)]
+async fn claims_leave_part_of_each_link_free() {
+    let sim = pinned().await;
+    let clients = || (0..4_500).map(|number| (format!("id-{number}"), NAMES[number % 3], NAMES[(number + 1) % 3]));
+    for (id, from, _) in clients() {
+        sim.claim(from, &id).await;
+    }
+    *sim.net.jitter.lock() = 1;
+    let mut moves = JoinSet::new();
+    for (id, from, to) in clients() {
+        let claims = sim.nodes[to].claims.clone();
+        moves.spawn(async move { assert_eq!(claims.claim(claim(&id)).await.unwrap().previous.unwrap(), from) });
+    }
+    moves.join_all().await;
+    let most = sim.net.most_open.load(Ordering::Relaxed);
+    assert!((IN_FLIGHT / 4..=IN_FLIGHT * 3 / 4).contains(&most), "{most} open requests");
+}
+
+#[tokio::test(start_paused = true)]
+async fn waiting_request_keeps_its_deadline() {
+    let sim = pinned().await;
+    sim.cut_off("b");
+    let ask = |patience| {
+        let (claims, lookup) = (sim.nodes["a"].claims.clone(), request::What::Lookup(pb::Lookup::default()));
+        async move { claims.ask("b", lookup, Instant::now() + patience).await }
+    };
+    let _earlier: JoinSet<_> = (0..IN_FLIGHT).map(|_| ask(10 * TIMEOUT)).collect();
+    sleep(TIMEOUT).await;
+    let began = Instant::now();
+    assert!(ask(TIMEOUT).await.is_none());
+    assert_eq!((began.elapsed(), sim.nodes["a"].counters.get(Metric::ClaimsUnsent)), (TIMEOUT, 1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn moves_share_barriers_that_begin_after_them() {
+    let sim = pinned().await;
+    *sim.net.drain.lock() = DRAIN;
+    for (has_passed, took) in barriers(&sim, 250).await {
+        assert!(has_passed && (DRAIN..=2 * DRAIN).contains(&took), "{has_passed} after {took:?}");
+    }
+    assert_eq!(sim.net.drains.load(Ordering::Relaxed), 4 * NAMES.len());
+    assert!(sim.nodes["a"].claims.barriers.lock().is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn failed_barrier_ends_all_waiting_moves() {
+    let sim = pinned().await;
+    sim.cut_off("c");
+    for (has_passed, took) in barriers(&sim, 10).await {
+        assert!(!has_passed && took <= TIMEOUT + moving::HAND_OVER, "{has_passed} after {took:?}");
+    }
+    sim.net.cut.lock().clear();
+    assert!(barriers(&sim, 1).await[0].0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn claim_before_the_failover_leaves_the_row() {
+    let (sim, id) = (pinned().await, id_of(&NAMES, "b", &NAMES, "b"));
+    sim.claim("c", &id).await;
+    sim.cut_off("c");
+    *sim.net.unlinked.lock() = Some("c");
+    assert_eq!(sim.granted("a", claim(&id)).await, Err(Refusal::Silent));
+    assert_eq!(sim.row("b", &id).unwrap().owner, "c");
+}
+
+/// Registrars grant no persistent session before the announcements.
+#[tokio::test(start_paused = true)]
+async fn failover_of_busy_nodes_takes_one_pass_at_once() {
+    let sim = pinned().await;
+    for number in 0..=wire::PAGE {
+        sim.claim("a", &format!("id-{number}")).await;
+    }
+    (*sim.net.jitter.lock(), *sim.net.strain.lock()) = (1, Duration::from_secs(5));
+    for round in 2..6 {
+        let passes = &sim.nodes["a"].sessions.6;
+        passes.store(0, Ordering::Relaxed);
+        sim.nodes.values().for_each(|node| node.claims.pin(NAMES.map(str::to_owned).into(), round, &[], true));
+        sleep(TIMEOUT).await;
+        assert_eq!((sim.is_complete(), passes.load(Ordering::Relaxed)), (true, 1), "round {round}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn session_is_not_outdated_before_its_move_has_ended() {
+    let (sim, id) = (pinned().await, Arc::<str>::from("panel"));
+    let epoch = sim.claim("a", &id).await.epoch;
+    sim.claim("b", &id).await;
+    sim.nodes["b"].sessions.3.lock().insert(id.clone());
+    assert_eq!(sim.nodes["a"].claims.is_outdated(&id, epoch).await, None);
+    sim.nodes["b"].sessions.3.lock().clear();
+    assert_eq!(sim.nodes["a"].claims.is_outdated(&id, epoch).await, Some(true));
+}

@@ -1,0 +1,75 @@
+//! How many CONNECTs and moves of persistent sessions a worker has in progress. `takeover::queue` waits for it.
+//!
+//! After a failover, all nodes fetch sessions from the same one, and none knows how much that one can take. So the limit
+//! adapts, like the congestion window of TCP.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::{Mutex, Notify};
+
+/// So many attempts share their commits and frames well.
+const MAX_PER_NODE: usize = 256;
+/// A few long moves must not hold up a worker.
+const MIN: usize = 8;
+/// A longer attempt was near its deadlines, and does not raise the limit.
+const QUICK: Duration = Duration::from_secs(2);
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Attempt {
+    Took(Duration),
+    Failed,
+}
+
+pub(crate) struct ConnectQueue {
+    /// Held by the first in the queue. The others wait for it in order, and take no CPU time.
+    pub(crate) head: Arc<Mutex<()>>,
+    pub(crate) attempt_ended: Arc<Notify>,
+    in_progress: usize,
+    limit: usize,
+    max: usize,
+}
+
+impl ConnectQueue {
+    pub(crate) fn new(workers: usize) -> Self {
+        let max = (MAX_PER_NODE / workers).max(4 * MIN);
+        Self { head: Arc::default(), attempt_ended: Arc::default(), in_progress: 0, limit: max, max }
+    }
+
+    pub(crate) const fn has_in_progress(&self) -> bool {
+        self.in_progress > 0
+    }
+
+    /// Begins an attempt, if the limit allows it.
+    pub(crate) fn try_begin(&mut self) -> bool {
+        let is_allowed = self.in_progress < self.limit;
+        self.in_progress += usize::from(is_allowed);
+        is_allowed
+    }
+
+    pub(crate) fn end(&mut self, attempt: Attempt) {
+        self.in_progress -= 1;
+        self.limit = match attempt {
+            Attempt::Took(time) => (self.limit + usize::from(time < QUICK)).min(self.max),
+            Attempt::Failed => (self.limit / 2).max(MIN),
+        };
+        self.attempt_ended.notify_one();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn limit_falls_with_failures_and_rises_with_quick_attempts() {
+        let (mut queue, quick) = (ConnectQueue::new(2), Attempt::Took(Duration::ZERO));
+        let waves =
+            [quick, Attempt::Failed, Attempt::Took(QUICK), quick, quick, quick, quick, quick, quick].map(|attempt| {
+                let count = (0..).take_while(|_| queue.try_begin()).count();
+                (0..count).for_each(|_| queue.end(attempt));
+                count
+            });
+        assert_eq!(waves, [128, 128, 8, 8, 16, 32, 64, 128, 128]);
+    }
+}
