@@ -96,6 +96,10 @@ pub trait Elsewhere: Send + Sync {
     fn collect(&self, _: String, _: Arc<str>, _: Epoch) -> Boxed<'_, ()> {
         Box::pin(std::future::ready(()))
     }
+    /// With replicas: the last epoch that the registrar has granted for an id, or 0. `None` without an answer.
+    fn last_grant(&self, _client_id: Arc<str>) -> Boxed<'_, Option<Epoch>> {
+        Box::pin(std::future::ready(Some(Epoch(0))))
+    }
     /// With replicas: completes with true when `node` has everything that any member had routed to it, and all members
     /// have settled the messages that were in their outboxes.
     fn barrier(&self, _node: String) -> Boxed<'_, bool> {
@@ -174,6 +178,11 @@ pub struct Fetch {
     pub is_drained: bool,
     /// The bytes that are already here of the next item: the record, or a message after it.
     pub offset: usize,
+}
+
+impl Fetch {
+    /// No session has a message after this number. A request for those only looks at the session, and begins no transfer.
+    pub const NO_MESSAGE: u64 = u64::MAX / 2;
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

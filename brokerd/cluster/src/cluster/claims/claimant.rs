@@ -14,8 +14,10 @@ impl Claims {
     pub(super) async fn claim_here(self: Arc<Self>, mut claim: Claim) -> Result<Grant, Refusal> {
         let until = Instant::now() + self.timeout();
         let _pending = Pending::new(self.clone(), claim.client_id.clone());
+        let mut search_from = None;
         loop {
             let mut grant = self.claim_once(&claim, until).await?;
+            grant.previous = grant.previous.or(search_from);
             // Another node claimed the id after this grant was made and before it arrived. That node was not told about
             // a session here. So this node claims again with a higher epoch: the last claim wins.
             let (fence, view) = {
@@ -33,6 +35,11 @@ impl Claims {
                 return Ok(grant);
             }
             claim.known = fence;
+            // The next grant names no owner if this node has made another claim meanwhile. The session exists all the same.
+            search_from = match self.is_pinned() {
+                true => Some(self.node.clone()),
+                false => grant.previous.or_else(|| self.engine.lock().others().next().map(str::to_owned)),
+            };
         }
     }
 

@@ -1,5 +1,5 @@
 //! Moves sessions between nodes without a shared store. The new owner fetches the session from the previous one, page
-//! by page. Pages are not interpreted here. A node that does not answer in time counts as having no session.
+//! by page. Pages are not interpreted here. A node without a link counts as having no session.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,7 +28,11 @@ impl Claims {
         let what = request::What::Fetch(to_wire(&fetch));
         let until = Instant::now() + patience;
         let reopened = until.min(Instant::now() + reopens);
-        match self.ask_once_open(&from, &what, until, reopened).await {
+        let Some(answer) = self.ask_any_once_open(&from, &what, until, reopened).await else {
+            // A search without a result starts an empty session. That needs more than a late answer.
+            return (fetch.after == Fetch::NO_MESSAGE && self.peers.is_linked(&from)).then_some(Fetched::Busy);
+        };
+        match self.used(&from, answer) {
             Some(reply::What::Page(page)) => read(page),
             _ => None,
         }
@@ -49,9 +53,19 @@ impl Claims {
         until: Instant,
         reopened: Instant,
     ) -> Option<reply::What> {
+        self.used(node, self.ask_any_once_open(node, what, until, reopened).await?)
+    }
+
+    async fn ask_any_once_open(
+        &self,
+        node: &str,
+        what: &request::What,
+        until: Instant,
+        reopened: Instant,
+    ) -> Option<reply::What> {
         loop {
             if let Some(answer) = self.ask_any(node, what.clone(), until).await {
-                return self.used(node, answer);
+                return Some(answer);
             }
             if !self.engine.lock().view().contains(node) || Instant::now() + RETRY_DELAY >= reopened {
                 return None;

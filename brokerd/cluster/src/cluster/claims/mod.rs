@@ -415,9 +415,11 @@ impl Claims {
 
         // A claim whose node did not get the session leaves its row behind.
         let is_true = |row: &Found| row.owner != self.node || here.is_some();
-        let row = self.engine.lock().found(&client_id).filter(is_true);
+        let row = self.engine.lock().found(&client_id);
+        let last_grant = row.as_ref().filter(|_| self.is_pinned()).map_or(Epoch(0), |row| row.epoch);
+        let row = row.filter(is_true);
         let found = row.into_iter().chain(here).max_by_key(|found| found.epoch);
-        let nothing = || Found { owner: String::new(), epoch: Epoch(0), holder: Holder::default() };
+        let nothing = || Found { owner: String::new(), epoch: last_grant, holder: Holder::default() };
         (found.unwrap_or_else(nothing), is_claiming)
     }
 
@@ -559,6 +561,11 @@ impl Elsewhere for Claims {
             Some(claims) => Box::pin(claims.await_barrier(node)),
             None => Box::pin(std::future::ready(false)),
         }
+    }
+
+    fn last_grant(&self, client_id: Arc<str>) -> Boxed<'_, Option<Epoch>> {
+        let until = tokio::time::Instant::now() + self.timeout();
+        Box::pin(async move { self.owner_of(&client_id, until).await.map(|(_, epoch)| epoch) })
     }
 
     fn ask_to_delete(&self, node: String, client_id: Arc<str>, epoch: Epoch) -> Boxed<'_, Option<Deletion>> {

@@ -43,7 +43,7 @@ impl Claims {
     }
 
     async fn relay_once(self: &Arc<Self>, relayed: &Relayed, until: Instant) -> Reception {
-        let owner = self.owner_of(&relayed.client_id, until).await;
+        let (owner, _) = self.owner_of(&relayed.client_id, until).await.unwrap_or_default();
         if owner == self.node {
             let Some(owners) = self.owners.get() else { return Reception::NotHere };
             return owners.relayed(relayed.clone()).await;
@@ -66,16 +66,17 @@ impl Claims {
         }
     }
 
-    /// The owner known to the registrar. Empty if there is none.
-    async fn owner_of(self: &Arc<Self>, client_id: &Arc<str>, until: Instant) -> String {
+    /// The owner known to the registrar, and its epoch. The name is empty if there is none. `None` without an answer.
+    pub(super) async fn owner_of(&self, client_id: &Arc<str>, until: Instant) -> Option<(String, Epoch)> {
         let registrar = self.engine.lock().view().registrar(client_id).to_owned();
         if registrar == self.node {
-            return self.find(client_id.clone()).await.0.owner;
+            let (found, _) = self.find(client_id.clone()).await;
+            return Some((found.owner, found.epoch));
         }
         let lookup = request::What::Lookup(Lookup { client_id: client_id.to_string() });
-        match self.ask(&registrar, lookup, until.min(Instant::now() + self.timeout())).await {
-            Some(reply::What::Found(FoundWire { owner, .. })) => owner,
-            _ => String::new(),
+        match self.ask(&registrar, lookup, until.min(Instant::now() + self.timeout())).await? {
+            reply::What::Found(FoundWire { owner, epoch, .. }) => Some((owner, Epoch(epoch))),
+            _ => None,
         }
     }
 

@@ -13,8 +13,6 @@ use crate::worker::sessions::table::SessionHandle;
 
 /// A session that changes owners faster than they can fetch it has few of them.
 const MAX_TAKERS: usize = 8;
-/// No session has a message after this number. A request for those only looks at the session, and begins no transfer.
-pub(crate) const NO_MESSAGE: u64 = u64::MAX / 2;
 
 #[derive(Debug, Default)]
 pub(crate) struct Takeovers {
@@ -130,7 +128,7 @@ impl Takeovers {
         let Some(leaving) = self.leaving.get_mut(&fetch.client_id) else { return 0 };
         leaving.asked = Some(now);
         // After a mere look, this session is no part of the later one. Its messages would arrive a second time.
-        if fetch.after != NO_MESSAGE && !leaving.takers.contains(&fetch.epoch) {
+        if fetch.after != Fetch::NO_MESSAGE && !leaving.takers.contains(&fetch.epoch) {
             leaving.takers.truncate(MAX_TAKERS - 1);
             leaving.takers.insert(0, fetch.epoch);
         }

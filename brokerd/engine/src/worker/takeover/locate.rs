@@ -14,7 +14,7 @@ use crate::registry::{Epoch, Fetch, Fetched, Grant};
 use crate::worker::shard::handle::Handle;
 use tokio::task::JoinSet;
 
-use crate::worker::shard::takeovers::{NO_MESSAGE, Unfinished};
+use crate::worker::shard::takeovers::Unfinished;
 
 /// How often all nodes are asked, if the node that had the session does not deliver it.
 const MAX_SEARCHES: u8 = 3;
@@ -183,7 +183,7 @@ impl Taking {
             let shard = self.shard.borrow();
             (shard.shared.elsewhere.clone(), shard.turn.service.is_replicated())
         };
-        let head = Fetch { is_head: true, ..self.first(NO_MESSAGE) };
+        let head = Fetch { is_head: true, ..self.first(Fetch::NO_MESSAGE) };
         let mut asked = JoinSet::new();
         for node in elsewhere.others() {
             let (elsewhere, head) = (elsewhere.clone(), head.clone());

@@ -56,10 +56,7 @@ impl NotAdmitted {
 
 /// Waits until this node may begin or take a persistent session.
 pub(crate) async fn admit(shard: &Handle, until: Instant) -> Result<InProgress, NotAdmitted> {
-    let late = |_| match service(shard) {
-        Service::Paused | Service::Refusing => Err(NotAdmitted::OutOfReach),
-        _ => Err(NotAdmitted::Busy),
-    };
+    let late = |_| Err(if service(shard).is_serving() { NotAdmitted::Busy } else { NotAdmitted::OutOfReach });
     timeout_at(until, await_turn(shard)).await.unwrap_or_else(late).inspect_err(|refusal| {
         shard.borrow().counters.inc(match refusal {
             NotAdmitted::OutOfReach => Metric::NoQuorumRefused,

@@ -26,7 +26,6 @@ use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;
 use crate::worker::shard::handle::Handle;
 use crate::worker::shard::refusals::OUT_OF_REACH;
-use crate::worker::shard::takeovers::NO_MESSAGE;
 use crate::worker::shard::workers::Workers;
 
 /// The pause before a node is asked again.
@@ -77,7 +76,8 @@ impl Taking {
                 match self.latest_elsewhere().await {
                     Search::Found(node) => source = Some(node),
                     Search::Busy(node) => self.await_answer(node, until).await,
-                    Search::Nowhere => must_search = false,
+                    Search::Nowhere if self.is_last_claim().await => must_search = false,
+                    Search::Nowhere => sleep(RETRY_DELAY).await,
                 }
             } else {
                 let mut shard = self.shard.borrow_mut();
@@ -93,10 +93,19 @@ impl Taking {
         Err(StoreError::Unavailable("the session is still on another node".into()))
     }
 
+    /// Members answer a search at different times. A later claim may have moved the session past it, and the news of that
+    /// claim may be late.
+    async fn is_last_claim(&self) -> bool {
+        let elsewhere = self.shard.borrow().shared.elsewhere.clone();
+        let Some(last) = elsewhere.last_grant(self.client_id.clone()).await else { return false };
+        self.shard.borrow_mut().claims.pending.superseded(&self.client_id, last);
+        last <= self.epoch
+    }
+
     /// Waits for the node that has held up a search. Repeating the search meanwhile would keep all members busy.
     async fn await_answer(&self, node: String, until: Instant) {
         let (elsewhere, began) = (self.shard.borrow().shared.elsewhere.clone(), Instant::now());
-        let head = Fetch { is_head: true, ..self.first(NO_MESSAGE) };
+        let head = Fetch { is_head: true, ..self.first(Fetch::NO_MESSAGE) };
         loop {
             sleep((began.elapsed() / 4).clamp(RETRY_DELAY, MAX_RETRY_DELAY)).await;
             if self.must_abort()

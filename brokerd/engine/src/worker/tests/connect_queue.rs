@@ -8,7 +8,9 @@ use crate::registry::Service;
 use crate::router::{Outbound, PeerSet, PeerSlot, Ticket};
 use crate::worker::shard::connect_queue::Attempt;
 
-struct View(Mutex<Service>);
+pub(super) const REPLICAS: [&str; 2] = ["persistence.replicas=1", "cluster.secret=a secret for a test"];
+
+pub(super) struct View(pub(super) Mutex<Service>);
 
 impl Forward for View {
     fn service(&self) -> Service {
@@ -35,8 +37,7 @@ impl Forward for View {
 #[test]
 fn connect_waits_for_earlier_ones_until_its_timeout() {
     let view = Arc::new(View(Mutex::new(Service::Serving)));
-    let set =
-        ["node.workers=1", "mqtt.connect_timeout=1s", "persistence.replicas=1", "cluster.secret=a secret for a test"];
+    let set = ["node.workers=1", "mqtt.connect_timeout=1s", REPLICAS[0], REPLICAS[1]];
     let node = Node::beside(&set, |_| view.clone());
     let head = node.ask(0, |shard| shard.connect_queue.head.clone());
     let refused =

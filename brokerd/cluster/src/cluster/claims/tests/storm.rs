@@ -134,3 +134,40 @@ async fn session_is_not_outdated_before_its_move_has_ended() {
     sim.nodes["b"].sessions.3.lock().clear();
     assert_eq!(sim.nodes["a"].claims.is_outdated(&id, epoch).await, Some(true));
 }
+
+#[tokio::test(start_paused = true)]
+async fn search_waits_for_a_late_node_while_its_link_is_open() {
+    let sim = Sim::of(&NAMES).await;
+    let (epoch, after) = (sim.claim("a", "panel").await.epoch, Fetch::NO_MESSAGE);
+    let look = Fetch { client_id: "panel".into(), epoch, after, is_head: true, is_drained: false, offset: 0 };
+    sim.cut_off("b");
+    assert_eq!(sim.nodes["a"].claims.fetch("b".to_owned(), look.clone()).await, Some(Fetched::Busy));
+    *sim.net.unlinked.lock() = Some("b");
+    assert_eq!(sim.nodes["a"].claims.fetch("b".to_owned(), look).await, None);
+}
+
+/// A client tries `a`, `c` and `a` again, before the first grant has arrived. Its session is still on `c`.
+#[tokio::test(start_paused = true)]
+async fn repeated_claim_does_not_hide_the_session() {
+    for (sim, search_from) in [(pinned().await, "a"), (Sim::of(&NAMES).await, "c")] {
+        let id = id_of(&NAMES, "b", &NAMES, "b");
+        let epoch = sim.claim("c", &id).await.epoch;
+        let claims = &sim.nodes["a"].claims;
+        let overtake = async { claims.engine.lock().fence(&id, Epoch(epoch.0 + 30_000_000)) };
+        let (grant, ()) = tokio::join!(biased; claims.claim(claim(&id)), overtake);
+        assert_eq!(grant.unwrap().previous.as_deref(), Some(search_from));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn last_grant_includes_claims_without_a_session() {
+    let (sim, id) = (pinned().await, id_of(&NAMES, "b", &NAMES, "b"));
+    for claimant in NAMES {
+        let epoch = sim.nodes[claimant].claims.claim(claim(&id)).await.unwrap().epoch;
+        for node in sim.nodes.values() {
+            assert_eq!(node.claims.last_grant(id.as_str().into()).await, Some(epoch), "{claimant}");
+        }
+    }
+    sim.cut_off("b");
+    assert_eq!(sim.nodes["a"].claims.last_grant(id.into()).await, None);
+}

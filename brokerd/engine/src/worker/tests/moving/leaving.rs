@@ -2,9 +2,10 @@
 
 use std::sync::atomic::Ordering;
 
+use super::super::connect_queue::{REPLICAS, View};
 use super::super::peers::{Peer, settle as answer};
 use super::*;
-use crate::registry::{Loss, Owners};
+use crate::registry::{Loss, Owners, Service};
 use crate::worker::sessions::entry::Stay;
 
 fn alone(is_outdated: bool) -> (Node, Arc<Others>) {
@@ -108,6 +109,19 @@ fn unclaimed_session_stays_if_its_client_was_back_during_the_question() {
     drop(answer);
     node.until("it is decided", || !node.ask(node.worker_of("panel"), |shard| shard.claims.takeovers.is_settling));
     assert_eq!(node.count().0, 1);
+}
+
+/// The later claim may have moved the session to a node that had already answered.
+#[test]
+fn empty_search_starts_no_session_after_a_later_claim() {
+    for (has_later_claim, sessions) in [(false, 1), (true, 0)] {
+        let nobody = Others::new(Some("old"), &["old", "new"], |_, _| Some(Fetched::NotHere));
+        let store = Arc::new(Store::embedded(store::memory(), <_>::default()).unwrap());
+        let view = Arc::new(View(Mutex::new(Service::Serving)));
+        let node = Node::with(&REPLICAS, |_| view, Arc::new(Others { has_later_claim, ..nobody }), Some(store));
+        node.client(panel());
+        assert_eq!(node.count().0, sessions);
+    }
 }
 
 /// A client that connects again and again would hold back what others kept for the sessions of a dead node.

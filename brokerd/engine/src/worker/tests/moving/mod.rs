@@ -25,6 +25,8 @@ struct Others {
     /// What a node answers.
     answers: Answers,
     is_outdated: bool,
+    /// Whether the registrar has granted a later claim, and could not say so.
+    has_later_claim: bool,
     /// A test locks this to delay that answer.
     outdated_answer: tokio::sync::Mutex<()>,
     log: Mutex<Vec<String>>,
@@ -44,6 +46,7 @@ impl Others {
             answers: Box::new(answers),
 
             is_outdated: false,
+            has_later_claim: false,
             outdated_answer: <_>::default(),
             log: Mutex::default(),
         }
@@ -84,6 +87,9 @@ impl Elsewhere for Others {
     }
     fn fetch(&self, node: String, fetch: Fetch) -> Boxed<'_, Option<Fetched>> {
         self.answer(&node, &fetch)
+    }
+    fn last_grant(&self, _: Arc<str>) -> Boxed<'_, Option<Epoch>> {
+        Box::pin(std::future::ready(Some(Epoch(if self.has_later_claim { self.clock.above(0) } else { 0 }))))
     }
     fn hears(&self, node: &str) -> bool {
         self.names.contains(&node) && !self.silent.contains(&node)
