@@ -31,12 +31,10 @@ impl Shard {
         self.claims.takeovers.unfinished.remove(client_id); // another node finds the session now
         let is_late = self.is_late(loss);
         self.decide_will(client_id, !is_late);
-        // With replicas, the claim may have failed. The will of a stored session then stays, and else moves with it.
+        // With replicas, a client gets its stored session only from this node. So it has sent no newer messages yet.
         let may_stay = self.turn.service.is_replicated() && !loss.is_clean;
-        let is_stored_offline = |slot| self.sessions.at(slot).is_some_and(|it| it.sid().is_some() && it.conn.is_none());
-        if is_late
-            && let Some(slot) = self.sessions.find(client_id).filter(|slot| !(may_stay && is_stored_offline(*slot)))
-        {
+        let is_stored = |slot| self.sessions.at(slot).is_some_and(|it| it.sid().is_some());
+        if is_late && let Some(slot) = self.sessions.find(client_id).filter(|slot| !(may_stay && is_stored(*slot))) {
             self.delete_will(slot);
         }
         self.let_go_to(client_id, loss, &done);

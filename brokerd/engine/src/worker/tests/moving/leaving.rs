@@ -124,6 +124,19 @@ fn empty_search_starts_no_session_after_a_later_claim() {
     }
 }
 
+#[test]
+fn late_claim_of_a_replicated_session_publishes_the_will() {
+    let store = Arc::new(Store::embedded(store::memory(), <_>::default()).unwrap());
+    let node = Node::with(&REPLICAS, |_| Arc::new(View(Mutex::new(Service::Serving))), here(), Some(store));
+    let mut watcher = node.id("watcher");
+    watcher.subscribe("w", 0);
+    let _panel = node.client(panel().will(0));
+    let epoch = Epoch(node.look("panel", |entry| entry.epoch.0).unwrap() + 1);
+    node.ask(0, move |shard| shard.shared.hybrid.above(epoch.0 + 5_000_000));
+    node.runtime.block_on(node.workers.superseded(&"panel".into(), Loss { epoch, ..Loss::default() }));
+    assert!(watcher.line().starts_with("PUBLISH w="));
+}
+
 /// A client that connects again and again would hold back what others kept for the sessions of a dead node.
 #[test]
 fn messages_for_a_dead_node_wait_only_for_sessions_that_are_arriving() {
