@@ -159,12 +159,16 @@ fn full_store_keeps_changes_in_order() {
 
 #[test]
 fn full_store_pauses_subscribing_client() {
-    let (node, _store, may) = slow_store(1);
+    let (node, store, may) = slow_store(1);
     let mut client = node.client(kept(node.id_on(0, "client")));
     node.until("all that was begun is kept", || batches(&node) == (batches(&node).0, 0, batches(&node).0));
     let held = node.runtime.block_on(may.acquire()).unwrap();
+    // If the store took its first batch later, its queue would have room again.
+    let (begun, ..) = batches(&node);
+    client.send(subscribe(V5, 1, 0, &[("t", 1)]));
+    node.until("the store is busy", || batches(&node).0 > begun && store.stats().queued_ops == 0);
     // Do not wait for answers: each SUBSCRIBE is a change for the store.
-    let mut asked = 0;
+    let mut asked = 1;
     let is_paused = || node.ask(0, |shard| !shard.turn.paused.is_empty());
     node.until("it is not read", || {
         if !is_paused() {
