@@ -111,7 +111,8 @@ def write(results):
     blocks = {
         "run": run(results), "headline": headline(results), "comparison": comparison(results), "costs": costs(results),
         "house": example(results["house"]), "plant": example(results["plant"]),
-        "fleet": table(["", "result"], results["fleet"]), "estimate": estimate(results),
+        "fleet": table(["", "1,000,000 clean sessions", "500,000 persistent sessions"], results["fleet"]),
+        "estimate": estimate(results),
     }
     for page in map(Path, PAGES):
         # A table needs empty lines around it. The headline is part of a line.

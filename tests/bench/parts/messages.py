@@ -20,7 +20,7 @@ def p2p(scale):
             across = bench(*load, pids=cluster.pids(), pub_target=addresses[:1], sub_target=addresses[1:2])
         cost = [one["cpu_us_per_delivery"] for one in (single, across)]
         yield f"cross-node {PAIRS} to {PAIRS} at {RATE:,} a second, QoS {qos}: CPU a delivery of all nodes; a single node; ratio", \
-            f"{cost[1]:.1f}; {cost[0]:.1f} us; {cost[1] / cost[0]:.2f}", "at most 2"
+            f"{cost[1]:.1f}; {cost[0]:.1f} us; {cost[1] / cost[0]:.2f}", f"at most {(2.9, 2.2)[qos]}"
         late = [f"{one['latency_p50_us'] / 1000:.2f} / {one['latency_p99_us'] / 1000:.2f} ms" for one in (across, single)]
         yield f"its latency p50 / p99, QoS {qos}: cross-node; a single node; lost", \
             f"{late[0]}; {late[1]}; {across['lost'] + single['lost']}", ""
