@@ -37,17 +37,26 @@ struct Draft {
     sid: Option<Sid>,
     messages: Vec<Moving>,
     has_more: bool,
+    /// The page lacks the messages that went to other members of a group. Until that is committed, the replica has them only in
+    /// this session, which a failover would delete in favour of the new copy.
+    needs_commit: bool,
     clock: Reading,
 }
 
 pub(crate) async fn hand_over(shard: Handle, fetch: Fetch, answer: oneshot::Sender<Fetched>) {
     let draft = shard.borrow_mut().draft(&fetch);
     let fetched = match draft {
+        Ok(draft) if draft.needs_commit && !is_committed(&shard).await => Fetched::Busy,
         // For a head request, the offset refers to the record, so messages start at 0.
         Ok(draft) => fill(&shard, draft, if fetch.is_head { 0 } else { fetch.offset }).await,
         Err(fetched) => fetched,
     };
     let _ = answer.send(fetched); // the caller may have given up
+}
+
+async fn is_committed(shard: &Handle) -> bool {
+    let committed = shard.borrow_mut().when_committed();
+    super::resume::in_time(shard, committed).await.is_ok_and(|committed| committed == Ok(true))
 }
 
 async fn fill(shard: &Handle, mut draft: Draft, offset: usize) -> Fetched {
@@ -176,7 +185,9 @@ impl Shard {
             0 => entry.session.page(fetch.after, PAGE, PAGE_BYTES),
             _ => (Vec::new(), true),
         };
-        Ok(Draft { page, sid: entry.sid(), messages, has_more, clock })
+        let is_member = entry.session.shared_subscriptions().next().is_some();
+        let needs_commit = is_member && self.turn.service.is_replicated() && fetch.after != Fetch::NO_MESSAGE;
+        Ok(Draft { page, sid: entry.sid(), messages, has_more, needs_commit, clock })
     }
 
     /// Adds the session without its messages. The record may span several pages, because clients may have many

@@ -129,12 +129,29 @@ fn late_claim_of_a_replicated_session_publishes_the_will() {
     let store = Arc::new(Store::embedded(store::memory(), <_>::default()).unwrap());
     let node = Node::with(&REPLICAS, |_| Arc::new(View(Mutex::new(Service::Serving))), here(), Some(store));
     let mut watcher = node.id("watcher");
-    watcher.subscribe("w", 0);
+    watcher.subscribe("will", 0);
     let _panel = node.client(panel().will(0));
     let epoch = Epoch(node.look("panel", |entry| entry.epoch.0).unwrap() + 1);
     node.ask(0, move |shard| shard.shared.hybrid.above(epoch.0 + 5_000_000));
     node.runtime.block_on(node.workers.superseded(&"panel".into(), Loss { epoch, ..Loss::default() }));
-    assert!(watcher.line().starts_with("PUBLISH w="));
+    assert!(watcher.line().starts_with("PUBLISH will="));
+}
+
+#[test]
+fn group_member_moves_only_after_its_changes_are_committed() {
+    let may = Arc::new(tokio::sync::Semaphore::new(1));
+    let store =
+        Arc::new(Store::embedded(Arc::new(super::super::slow_store::Slow::new(may.clone())), <_>::default()).unwrap());
+    let node = Node::with(&REPLICAS, |_| Arc::new(View(Mutex::new(Service::Serving))), here(), Some(store));
+    let mut member = node.client(panel());
+    member.subscribe("$share/g/t", 1);
+    let (held, epoch) = (node.runtime.block_on(may.acquire()), node.look("panel", |entry| entry.epoch.0).unwrap());
+    let workers = node.workers.clone();
+    let page = node.runtime.spawn(async move { workers.page_of(head(epoch + 1)).await });
+    node.until("the page waits", || node.ask(node.worker_of("panel"), |shard| !shard.journal.awaited.is_empty()));
+    assert!(!page.is_finished());
+    drop(held);
+    assert!(matches!(node.runtime.block_on(page), Ok(Fetched::Page(_))));
 }
 
 /// A client that connects again and again would hold back what others kept for the sessions of a dead node.
