@@ -274,8 +274,12 @@ impl Network for Node {
         self.cluster.retain(message, stamp);
     }
 
-    fn pin(&self, members: Vec<String>, round: u64, removed: &[String], has_loaded: bool) {
-        self.cluster.claims().pin(members, round, removed, has_loaded);
+    fn forget_owners(&self, removed: &[String]) {
+        self.cluster.claims().forget_owners(removed);
+    }
+
+    fn pin(&self, members: Vec<String>, round: u64, announces_all: bool) {
+        self.cluster.claims().pin(members, round, announces_all);
     }
 
     fn unpin(&self) {

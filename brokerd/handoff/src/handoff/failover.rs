@@ -87,7 +87,12 @@ impl Handoff {
                 // This also waits until the leases of fenced nodes have ended.
                 self.in_round(view, host.await_routes()).await?.then_some(())
             }
-            Step::Compare => self.in_round(view, self.compare(view, own)).await?,
+            Step::Compare => {
+                // All members do this before any announces the loaded sessions. A registrar would refuse those in favour of
+                // the old rows, and then have neither.
+                network.forget_owners(&self.removed(view));
+                self.in_round(view, self.compare(view, own)).await?
+            }
             Step::Replay => {
                 self.pin(view);
                 self.in_round(view, self.replay(view)).await?
@@ -95,18 +100,23 @@ impl Handoff {
         }
     }
 
+    /// The registrars whose processes are no longer members.
+    fn removed(&self, view: &View) -> Vec<String> {
+        let state = self.state.lock();
+        let before = state.round.pinned.iter().flat_map(|(_, members)| members);
+        before.filter(|it| view.process(&it.name, it.generation).is_none()).map(|it| it.name.clone()).collect()
+    }
+
     /// Sets the registrars of the round.
     fn pin(&self, view: &View) {
+        // A removed row may have been a claim of a session that is still on this node.
+        let has_removed = !self.removed(view).is_empty();
         let round = &mut self.state.lock().round;
-        let before =
-            round.pinned.replace((view.round, view.members.clone())).map(|(_, members)| members).unwrap_or_default();
-        let is_gone = |member: &Member| view.process(&member.name, member.generation).is_none();
-        let removed: Vec<Member> = before.into_iter().filter(is_gone).collect();
+        round.pinned = Some((view.round, view.members.clone()));
         self.parts.network.pin(
             names(&view.members),
             view.round,
-            &names(&removed),
-            !round.loaded.is_empty() || view.is_merge,
+            has_removed || !round.loaded.is_empty() || view.is_merge,
         );
     }
 

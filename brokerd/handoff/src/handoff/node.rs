@@ -354,7 +354,7 @@ impl Handoff {
         let was_refusing = std::mem::replace(&mut state.service, service) == Service::Refusing;
         match &state.round.pinned {
             Some(_) if !has_majority => self.parts.network.unpin(),
-            Some((round, members)) if was_refusing => self.parts.network.pin(names(members), *round, &[], false),
+            Some((round, members)) if was_refusing => self.parts.network.pin(names(members), *round, false),
             _ => {}
         }
         self.parts.network.set_service(service);

@@ -55,7 +55,8 @@ pub trait Network: Send + Sync {
     fn take_in_doubt(&self) -> Vec<(Arc<str>, Outbound)>;
     fn flush_members(&self) -> Boxed<'_, ()>;
     fn retain(&self, message: &SharedMessage, stamp: u64);
-    fn pin(&self, members: Vec<String>, round: u64, removed: &[String], has_loaded: bool);
+    fn forget_owners(&self, removed: &[String]);
+    fn pin(&self, members: Vec<String>, round: u64, announces_all: bool);
     fn unpin(&self);
     fn is_outlived(&self) -> bool;
     fn renew(&self) -> Boxed<'_, Vec<Outbound>>;

@@ -14,11 +14,11 @@ use tokio::process::Command;
 use super::{assert_figures, assert_measured, bench_at};
 
 const DEVICES: u64 = 40;
-const PATIENCE: Duration = Duration::from_secs(60);
+const FAILOVER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Waits until these nodes together have so many connected and subscribed devices.
 async fn subscribed(nodes: &[Node], count: u64) {
-    eventually(PATIENCE, "all devices are subscribed", async || {
+    eventually(FAILOVER_TIMEOUT, "all devices are subscribed", async || {
         let mut found = [0; 2];
         for node in nodes {
             let stats = node.ctl().run(&["broker", "stats", "--node", node.name()]).await.ok();
@@ -43,7 +43,7 @@ async fn command_all(nodes: &[Node], count: u64) {
     let expected = acknowledged().await + count;
     let line = format!("pub --name d --topics {count} --publishers 4 --qos 1 --count {count}");
     bench_at(&["--target", &nodes[0].mqtt().to_string()], &line).await;
-    eventually(PATIENCE, "all commands have arrived", async || {
+    eventually(FAILOVER_TIMEOUT, "all commands have arrived", async || {
         let found = acknowledged().await;
         if found >= expected { Ok(()) } else { Err(found.to_string()) }
     })
@@ -88,7 +88,7 @@ async fn lost_sessions_fail_the_run() {
 async fn devices_find_their_sessions_after_a_failover() {
     let cluster = Cluster::start_with(3, |node| node.set("persistence.backend", "disk")).await;
     for node in &cluster.nodes {
-        eventually(PATIENCE, "the node has a replica", async || {
+        eventually(FAILOVER_TIMEOUT, "the node has a replica", async || {
             let stats = node.ctl().run(&["broker", "stats", "--node", node.name()]).await.ok();
             if stats["store.copies"] == 1 { Ok(()) } else { Err(stats.to_string()) }
         })

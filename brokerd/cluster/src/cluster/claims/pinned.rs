@@ -14,10 +14,15 @@ use crate::registry::{Deletion, Epoch};
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 impl Claims {
-    /// Uses the members of a round as the registrars. `removed` are the nodes whose sessions have been loaded anew or are
-    /// offline. With any of them, or with `has_loaded`, this node announces all its sessions again.
-    pub fn pin(&self, members: Vec<String>, round: u64, removed: &[String], has_loaded: bool) {
-        let changes = self.engine.lock().pin(members, round, removed, has_loaded);
+    /// Removes the rows of nodes whose sessions have been loaded anew or are offline. They would make the loaded sessions look
+    /// outdated.
+    pub fn forget_owners(&self, removed: &[String]) {
+        self.engine.lock().rows.remove_owners(removed);
+    }
+
+    /// Uses the members of a round as the registrars. With `announces_all`, this node announces all its sessions again.
+    pub fn pin(&self, members: Vec<String>, round: u64, announces_all: bool) {
+        let changes = self.engine.lock().pin(members, round, announces_all);
         self.announce_changes(changes);
     }
 

@@ -151,18 +151,9 @@ impl Engine {
         if self.is_pinned() { <_>::default() } else { self.set_view(View::new(live)) }
     }
 
-    pub(super) fn pin(
-        &mut self,
-        members: Vec<String>,
-        round: u64,
-        removed: &[String],
-        has_loaded: bool,
-    ) -> (Vec<String>, Vec<Owned>) {
+    pub(super) fn pin(&mut self, members: Vec<String>, round: u64, announces_all: bool) -> (Vec<String>, Vec<Owned>) {
         self.pinning = Pinning::Pinned;
-        // Their rows would make the loaded sessions look outdated.
-        self.rows.remove_owners(removed);
-        // A removed row may have been a claim of a session that is still on this node.
-        for peer in self.peers.values_mut().filter(|_| has_loaded || !removed.is_empty()) {
+        for peer in self.peers.values_mut().filter(|_| announces_all) {
             // As the difference to an empty view, the announcements to all peers share one pass, which begins at once.
             peer.announced = peer.announced.take().map(|_| Arc::new(View::new(Vec::new())));
             peer.distrusted += 1;

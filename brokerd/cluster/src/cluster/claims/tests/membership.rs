@@ -244,7 +244,7 @@ async fn busy_node_repeats_announcements_in_shared_passes() {
 async fn registrar_without_a_majority_grants_no_persistent_session() {
     let names = ["a", "b", "c"];
     let sim = Sim::of(&names).await;
-    let pin = |name: &str| sim.nodes[name].claims.pin(names.map(str::to_owned).into(), 1, &[], false);
+    let pin = |name: &str| sim.nodes[name].claims.pin(names.map(str::to_owned).into(), 1, false);
     names.into_iter().for_each(pin);
     sim.settled().await;
     let id = id_of(&names, "b", &names, "b");
@@ -264,7 +264,7 @@ async fn row_of_a_former_member_is_no_proof_that_there_is_no_session() {
     let id = id_of(&names, "b", &rest, "b");
     sim.claim("a", &id).await;
     for name in rest {
-        sim.nodes[name].claims.pin(rest.map(str::to_owned).into(), 1, &[], false);
+        sim.nodes[name].claims.pin(rest.map(str::to_owned).into(), 1, false);
     }
     assert_eq!(sim.claim_for("c", &id, "ann").await.unwrap().previous.as_deref(), Some("c"));
 }

@@ -22,7 +22,7 @@ fn claim(client_id: &str) -> Claim {
 
 async fn pinned() -> Sim {
     let sim = Sim::of(&NAMES).await;
-    sim.nodes.values().for_each(|node| node.claims.pin(NAMES.map(str::to_owned).into(), 1, &[], false));
+    sim.nodes.values().for_each(|node| node.claims.pin(NAMES.map(str::to_owned).into(), 1, false));
     sim.settled().await;
     sim
 }
@@ -118,7 +118,7 @@ async fn failover_of_busy_nodes_takes_one_pass_at_once() {
     for round in 2..6 {
         let passes = &sim.nodes["a"].sessions.6;
         passes.store(0, Ordering::Relaxed);
-        sim.nodes.values().for_each(|node| node.claims.pin(NAMES.map(str::to_owned).into(), round, &[], true));
+        sim.nodes.values().for_each(|node| node.claims.pin(NAMES.map(str::to_owned).into(), round, true));
         sleep(TIMEOUT).await;
         assert_eq!((sim.is_complete(), passes.load(Ordering::Relaxed)), (true, 1), "round {round}");
     }
