@@ -44,7 +44,8 @@ def table(head, rows):
 def run(results):
     about = results["run"]
     return (
-        f"All figures come from one run of `{about['command']}`, which took {about['minutes']:.0f} minutes "
+        f"Except for the fleet and the backends, all figures come from one run of `{about['command']}`.\n"
+        f"It took {about['minutes']:.0f} minutes "
         f"(commit {about['commit']}, {about['date']}).\n"
         f"The machine had {about['cores']} cores: {about['processor']}."
     )
@@ -111,7 +112,6 @@ def write(results):
     blocks = {
         "run": run(results), "headline": headline(results), "comparison": comparison(results), "costs": costs(results),
         "house": example(results["house"]), "plant": example(results["plant"]),
-        "fleet": table(["", "1,000,000 clean sessions", "500,000 persistent sessions"], results["fleet"]),
         "estimate": estimate(results),
     }
     for page in map(Path, PAGES):
