@@ -202,7 +202,11 @@ impl Host for Node {
     }
 
     fn evict(&self) -> Boxed<'_, ()> {
-        Box::pin(self.workers.evict())
+        Box::pin(async {
+            // TCP may still deliver messages that the majority has routed again. A group would get them a second time.
+            self.cluster.stop_receiving().await;
+            self.workers.evict().await;
+        })
     }
 }
 

@@ -65,6 +65,12 @@ impl Fence {
         drop(self.control.lock().await);
     }
 
+    /// Admits no further link, and waits until no message comes in any more.
+    pub(crate) async fn close_for_good(&self) {
+        self.announce(Link::Control, u64::MAX, u64::MAX);
+        drop(self.messages.lock().await);
+    }
+
     pub(crate) fn close_before(&self, generation: u64) {
         let newest = self.newest.lock();
         if newest.generation < generation {
@@ -96,5 +102,19 @@ mod tests {
         assert!(second.await.is_some());
         assert!(fence.enter(Link::Messages, 1, 1).await.is_none(), "its control link is gone");
         assert!(fence.enter(Link::Control, 0, 9).await.is_none(), "an older generation");
+    }
+
+    #[tokio::test]
+    async fn closed_fence_ends_its_links_and_admits_none() {
+        let fence = Fence::default();
+        drop(fence.enter(Link::Control, 1, 1).await.unwrap());
+        let messages = fence.enter(Link::Messages, 1, 1).await.unwrap();
+        tokio::select! {
+            biased;
+            () = fence.close_for_good() => panic!("it did not wait for the link to end"),
+            () = messages.token.cancelled() => drop(messages),
+        }
+        assert!(fence.enter(Link::Messages, 1, 1).await.is_none());
+        assert!(fence.enter(Link::Control, 2, 2).await.is_none());
     }
 }

@@ -128,6 +128,13 @@ impl Cluster {
         !has_left && *self.shared.core.outlived_tx.borrow() >= self.own_generation()
     }
 
+    /// Takes nothing more from the present peers, until [`Self::renew`].
+    pub async fn stop_receiving(&self) {
+        for peer in self.shared.core.all_peers() {
+            peer.fence.close_for_good().await;
+        }
+    }
+
     /// Drops all links and joins again with a new generation. Returns the messages that no peer has acknowledged.
     pub async fn renew(&self) -> Vec<Outbound> {
         let core = &self.shared.core;
