@@ -83,6 +83,9 @@ impl Outbox {
 #[derive(Default)]
 pub(crate) struct Recovered {
     pub(crate) sessions: BTreeMap<u32, RecoveredSession>,
+    /// The sessions that have come to this worker since a store went offline. The worker's watermarks do not say which
+    /// messages from that store's outbox they have.
+    pub(crate) newcomers: BTreeMap<u32, RecoveredSession>,
     pub(crate) delayed: Vec<store::Delayed>,
     /// The clients that were connected when their node failed.
     pub(crate) connected: Vec<(Arc<str>, Epoch)>,
@@ -94,4 +97,10 @@ pub(crate) struct RecoveredSession {
     pub(crate) receipts: Arc<Receipts>,
     /// What was replayed to it since. A change of the view may begin again.
     pub(crate) replayed: Seen,
+}
+
+impl RecoveredSession {
+    pub(crate) fn new(handle: SessionHandle, receipts: Arc<Receipts>) -> Self {
+        Self { handle, receipts, replayed: Seen::default() }
+    }
 }

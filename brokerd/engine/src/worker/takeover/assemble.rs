@@ -10,14 +10,16 @@ use tokio::sync::oneshot;
 
 use super::resume;
 use crate::access::Identity;
-use crate::registry::{Epoch, Fetch, MovingMessage, MovingPage, Unfetched};
+use crate::registry::{Epoch, Fetch, MovingMessage, MovingPage, Service, Unfetched, is_sent_once};
 use crate::time::Reading;
 use crate::worker::journal::records;
 use crate::worker::sessions::entry::Stay;
+use crate::worker::sessions::seen::Seen;
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::sessions::watermarks::Watermarks;
 use crate::worker::shard::Shard;
 use crate::worker::shard::handle::Handle;
+use crate::worker::shard::outbox::RecoveredSession;
 
 /// A session that is being received.
 pub(crate) struct Building<'a> {
@@ -40,6 +42,8 @@ struct Begun {
     record: SessionRecord,
     sid: Option<Sid>,
     incoming: Option<Coming>,
+    /// Its wills and delayed messages. They may still be on their way to this node, and no watermark covers them.
+    seen: Seen,
 }
 
 impl<'a> Building<'a> {
@@ -131,7 +135,7 @@ impl<'a> Building<'a> {
             }
             None => None,
         };
-        self.begun = Some(Begun { session, identity, record, sid, incoming });
+        self.begun = Some(Begun { session, identity, record, sid, incoming, seen: Seen::default() });
         Ok(ops)
     }
 
@@ -149,7 +153,7 @@ impl<'a> Building<'a> {
     pub(crate) fn take_up(self) -> Option<(SessionHandle, u64, Option<Coming>)> {
         let mut shard = self.shard.borrow_mut();
         shard.begin_turn();
-        let Begun { session, identity, record, sid, incoming } = self.begun?;
+        let Begun { session, identity, record, sid, incoming, seen } = self.begun?;
         let existing = shard.sessions.find(&self.client_id);
         let found = existing.and_then(|slot| Some((slot, shard.sessions.at(slot)?)));
         if let Some((slot, entry)) = found {
@@ -175,9 +179,13 @@ impl<'a> Building<'a> {
         }
         shard.trace_session(slot, "a session has arrived from another node");
         if let Some(arrival) = shard.arrival_mut(slot) {
-            arrival.marks = self.marks;
+            (arrival.marks, arrival.seen) = (self.marks, seen);
         }
-        Some((shard.sessions.handle(slot)?, version, incoming))
+        let session = shard.sessions.handle(slot)?;
+        if shard.turn.service == Service::Degraded {
+            shard.recovered.newcomers.insert(slot, RecoveredSession::new(session, Arc::default()));
+        }
+        Some((session, version, incoming))
     }
 }
 
@@ -217,6 +225,9 @@ impl Begun {
             Some(id) => Stage::Sent(id),
         };
         let delivery = entry.map(|(entry, message)| records::delivery(store::Stored { seq, entry, message }, clock));
+        if let Some(delivery) = delivery.as_ref().filter(|delivery| is_sent_once(delivery.message.id)) {
+            self.seen.note(delivery.copy_id());
+        }
         // Only QoS 2 messages can be released.
         let qos = delivery.as_ref().map_or(mqtt::Qos::ExactlyOnce, |delivery| delivery.qos);
         if let Some(sid) = self.sid.filter(|_| qos != mqtt::Qos::AtMostOnce) {

@@ -13,8 +13,9 @@ use crate::metrics::Metric;
 use crate::registry::{Audience, Candidate, Epoch, Replayed, Service, is_from_outbox, is_sent_once};
 use crate::router::{ForGroup, Mailboxes, Matches, Outcome, Subscriber, Terms, Ticket};
 use crate::worker::sessions::entry::{Entry, Stay};
-use crate::worker::sessions::seen::{Noted, Seen};
+use crate::worker::sessions::seen::Noted;
 use crate::worker::sessions::table::SessionHandle;
+use crate::worker::sessions::watermarks::Watermarks;
 use crate::worker::shard::Shard;
 use crate::worker::shard::mailbox::{Mail, worker_among};
 use crate::worker::shard::outbox::{Outbox, Receivers, Recovered, RecoveredSession};
@@ -204,7 +205,8 @@ impl Workers {
         }
     }
 
-    /// Ends a change of the view. Outboxes that are not in `origins` never route a message again.
+    /// Ends a change of the view. Outboxes that are not in `origins` never route a message again. `None` means that any
+    /// may, because a store is offline.
     pub async fn resume(&self, origins: Option<Vec<u64>>) {
         let origins: Option<Arc<[u64]>> = origins.map(Into::into);
         self.on_each(move |shard| shard.resume(origins.as_deref())).await;
@@ -262,8 +264,7 @@ impl Shard {
             return;
         };
         self.hold_exclusives(handle.slot);
-        let recovered = RecoveredSession { handle, receipts: receipts.clone(), replayed: Seen::default() };
-        self.recovered.sessions.insert(handle.slot, recovered);
+        self.recovered.sessions.insert(handle.slot, RecoveredSession::new(handle, receipts.clone()));
         if was_connected && self.ruling.has_events {
             self.recovered.connected.push((client_id, epoch));
         }
@@ -325,21 +326,26 @@ impl Shard {
     /// Whether a session lacks a replayed message. Call this once for each replay.
     fn lacks_replayed(&mut self, slot: u32, id: MessageId, audience: Audience) -> bool {
         let Some(entry) = self.sessions.at(slot) else { return false };
-        let Some(recovered) = self.recovered.sessions.get_mut(&slot).filter(|one| one.handle == entry.handle(slot))
+        let (Recovered { sessions, newcomers, .. }, handle) = (&mut self.recovered, entry.handle(slot));
+        let newcomer = newcomers.get_mut(&slot).filter(|_| audience == Audience::Everybody);
+        let Some(recovered) = sessions.get_mut(&slot).into_iter().chain(newcomer).find(|one| one.handle == handle)
         else {
             return audience == Audience::Everybody && !self.heard.has(id);
         };
+        if let Some(arrival) = self.arrivals.get_mut(&handle) {
+            arrival.marks = Watermarks::default(); // it may have been a newcomer on its previous node too
+        }
         let worker_of = |workers| worker_among(entry.session.client_id(), usize::from(workers));
         !(is_from_outbox(id) && recovered.receipts.has(id, worker_of))
             && recovered.replayed.note((id, None)) != Noted::Duplicate
     }
 
     fn resume(&mut self, origins: Option<&[u64]>) {
-        let Recovered { sessions, delayed, connected } = std::mem::take(&mut self.recovered);
+        let Recovered { sessions, mut newcomers, delayed, connected } = std::mem::take(&mut self.recovered);
         let is_member = |session: &SessionHandle| {
             self.sessions.get(*session).is_some_and(|entry| entry.session.shared_subscriptions().next().is_some())
         };
-        let members = sessions.into_values().map(|loaded| loaded.handle).filter(is_member).collect();
+        let members = sessions.values().map(|loaded| loaded.handle).filter(is_member).collect();
         self.shared.boxes.of(self.worker).post(Mail::LoadedMembers(members));
         for slot in self.slots_where(Entry::is_moving) {
             self.settle_stay(slot);
@@ -349,7 +355,11 @@ impl Shard {
         }
         delayed.into_iter().for_each(|kept| self.restore_delayed(kept));
         self.tell_failure_soon(connected);
-        let Some(origins) = origins else { return };
+        let Some(origins) = origins else {
+            newcomers.extend(sessions);
+            self.recovered.newcomers = newcomers;
+            return;
+        };
         let receiver = self.receiver();
         let Outbox { saved, unsaved, receipts, .. } = &mut self.outbox;
         unsaved.retain(|(origin, _), _| origins.contains(origin));
