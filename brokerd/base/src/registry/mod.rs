@@ -41,7 +41,7 @@ pub struct Grant {
     /// Higher than every known epoch of the id.
     pub epoch: Epoch,
     /// The previous owner, if it is another live node. It has been told of its loss. If the registrar is silent, this
-    /// is one of the nodes that may have owned the id.
+    /// is one of the nodes that may have owned the id. The claimant's own name means that any node may have the session.
     pub previous: Option<String>,
 }
 

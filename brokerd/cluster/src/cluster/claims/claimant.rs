@@ -38,7 +38,7 @@ impl Claims {
             // The next grant names no owner if this node has made another claim meanwhile. The session exists all the same.
             search_from = match self.is_pinned() {
                 true => Some(self.node.clone()),
-                false => grant.previous.or_else(|| self.engine.lock().others().next().map(str::to_owned)),
+                false => grant.previous.or_else(|| Some(self.node.clone())),
             };
         }
     }
@@ -82,6 +82,7 @@ impl Claims {
         // Only the registrar knew the owner. Any other node may have the session.
         let others: Vec<String> = self.engine.lock().others().map(str::to_owned).collect();
         grant.previous = others.iter().find(|node| **node != registrar).cloned();
+        grant.previous = grant.previous.or_else(|| self.peers.is_linked(&registrar).then(|| registrar.clone()));
         let loss = Loss { epoch: grant.epoch, is_clean: claim.clean_start, is_awaited: true, is_alone: true };
         self.tell_all_others(others, claim.client_id.clone(), loss, until).await;
         self.send_wills_first(&claim.client_id, loss, true).await; // this node may hold the will

@@ -75,8 +75,8 @@ impl Claims {
     }
 
     pub(super) async fn on_fetch(self: &Arc<Self>, fetch: pb::Fetch) -> reply::What {
-        if fetch.drained {
-            self.drain_peers(Instant::now() + HAND_OVER / 2).await;
+        if fetch.drained && !self.drain_peers(Instant::now() + HAND_OVER / 2).await {
+            return write(Fetched::Busy); // messages for the session may still be on their way here
         }
         let Some(owners) = self.owners.get() else { return write(Fetched::NotHere) };
         match owners.fetched(from_wire(fetch)).await {

@@ -126,8 +126,9 @@ impl Claims {
         }
     }
 
-    /// Waits until messages on their way to this node have arrived, or time is up.
-    pub(super) async fn drain_peers(self: &Arc<Self>, until: Instant) {
+    /// Waits until messages on their way to this node have arrived, or time is up. Returns false if a peer with a link
+    /// was too slow.
+    pub(super) async fn drain_peers(self: &Arc<Self>, until: Instant) -> bool {
         let others: Vec<String> = self.engine.lock().others().map(str::to_owned).collect();
         let mut drains = JoinSet::new();
         for peer in others {
@@ -136,10 +137,16 @@ impl Claims {
             // forwarded as they arrive.
             let most = until.min(Instant::now() + self.timeout());
             let drain = request::What::Drain(Drain { node });
-            let drain = async move { claims.ask_once_open(&peer, &drain, most, most).await };
+            let drain = async move {
+                claims.ask_once_open(&peer, &drain, most, most).await.is_some() || !claims.peers.is_linked(&peer)
+            };
             drains.spawn_on(crate::boxed(drain), &self.runtime);
         }
-        while drains.join_next().await.is_some() {}
+        let mut is_drained = true;
+        while let Some(answer) = drains.join_next().await {
+            is_drained &= answer.unwrap_or(false);
+        }
+        is_drained
     }
 
     /// Every node now has the route to the new owner. Forwards the messages that were sent here before, then gives up

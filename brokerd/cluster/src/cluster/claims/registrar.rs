@@ -44,7 +44,7 @@ impl Claims {
                 self.count(Metric::ClaimsRefused);
             }
         })?;
-        let (mut epoch, mut is_silent) = (decided.epoch, decided.is_owner_silent());
+        let (mut epoch, mut is_silent) = (decided.epoch, decided.is_owner_silent(claimant));
         // Twice, because a previous owner may report a higher epoch. The second grant is above it.
         for _ in 0..2 {
             let until = start + patience * 4 / 5;

@@ -222,11 +222,15 @@ async fn settle(
         let shard = shard.borrow();
         (shard.shared.store.clone(), shard.is_far_behind())
     };
+    // The registrar names no other node if the session was here. But another node may have fetched it since.
+    if claim.known != Epoch::default() && !claim.clean_start {
+        grant.previous.get_or_insert_with(|| shard.borrow().shared.node.to_string());
+    }
     match store {
         // Clients that need nothing from the store may still connect.
         Some(_) if negotiated.session_expiry > 0 && is_far_behind => Err(StoreError::Full),
         Some(store) if store.caps().is_shared => shared_store::ready(shard, &store, negotiated, claim, grant).await,
-        Some(store) if claim.needs_registrar => transfer::ready(shard, &store, negotiated, (claim.known, grant)).await,
+        Some(store) if claim.needs_registrar => transfer::ready(shard, &store, negotiated, grant).await,
         store => locate::ready(shard, store.as_ref(), negotiated, grant).await,
     }
 }

@@ -59,6 +59,8 @@ struct Leaving {
     asked: Option<Time>,
     /// The epochs under which other nodes have requested it.
     takers: Vec<Epoch>,
+    /// The highest epoch under which a node has searched for it.
+    searcher: Epoch,
     /// Whether the session is live on its new owner.
     is_told: bool,
     /// The session's record, kept while it is sent in pieces. Writing it again could give a different result.
@@ -119,7 +121,8 @@ impl Takeovers {
 
     pub(crate) fn leaves(&mut self, client_id: &Arc<str>, now: Time) {
         let (asked, takers, is_told, record) = (None, Vec::new(), false, Bytes::new());
-        self.leaving.insert(client_id.clone(), Leaving { since: now, asked, takers, is_told, record });
+        let leaving = Leaving { since: now, asked, takers, searcher: Epoch::default(), is_told, record };
+        self.leaving.insert(client_id.clone(), leaving);
     }
 
     /// Notes a request for a page. Returns for how many milliseconds the session has been leaving. A request with
@@ -128,7 +131,9 @@ impl Takeovers {
         let Some(leaving) = self.leaving.get_mut(&fetch.client_id) else { return 0 };
         leaving.asked = Some(now);
         // After a mere look, this session is no part of the later one. Its messages would arrive a second time.
-        if fetch.after != Fetch::NO_MESSAGE && !leaving.takers.contains(&fetch.epoch) {
+        if fetch.after == Fetch::NO_MESSAGE {
+            leaving.searcher = leaving.searcher.max(fetch.epoch);
+        } else if !leaving.takers.contains(&fetch.epoch) {
             leaving.takers.truncate(MAX_TAKERS - 1);
             leaving.takers.insert(0, fetch.epoch);
         }
@@ -137,6 +142,20 @@ impl Takeovers {
             leaving.record = Bytes::new(); // the new owner has the whole record
         }
         now.since(leaving.since)
+    }
+
+    /// The highest epoch under which a node has begun to fetch the session. That node may have a later state of it.
+    pub(crate) fn last_taker(&self, client_id: &str) -> Option<Epoch> {
+        self.leaving.get(client_id)?.takers.iter().copied().max()
+    }
+
+    /// Whether a request may begin a transfer. A second taker has to search first, or the session could fork. A search
+    /// waits for the earlier takers, and finds their copies.
+    pub(crate) fn may_begin(&self, fetch: &Fetch) -> bool {
+        let has_searched = self.leaving.get(&fetch.client_id).is_some_and(|leaving| leaving.searcher == fetch.epoch);
+        self.last_taker(&fetch.client_id).is_none_or(|taker| {
+            taker == fetch.epoch || taker < fetch.epoch && (has_searched || fetch.after == Fetch::NO_MESSAGE)
+        })
     }
 
     /// Whether a node has begun to fetch the session under this epoch.
@@ -174,5 +193,29 @@ impl Takeovers {
     /// Whether the session is live on its new owner.
     pub(crate) fn is_told(&self, client_id: &str) -> bool {
         self.leaving.get(client_id).is_some_and(|leaving| leaving.is_told)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn second_taker_has_to_search_and_be_later() {
+        let (mut takeovers, client_id, now) = (Takeovers::default(), Arc::<str>::from("pump"), Time::default());
+        let take = |epoch| {
+            let (client_id, epoch) = (client_id.clone(), Epoch(epoch));
+            Fetch { client_id, epoch, after: 0, is_head: true, is_drained: false, offset: 0 }
+        };
+        let search = |epoch| Fetch { after: Fetch::NO_MESSAGE, ..take(epoch) };
+        takeovers.leaves(&client_id, now);
+        takeovers.asked(&search(4), now);
+        assert!(takeovers.may_begin(&take(3)) && takeovers.may_begin(&take(5)), "a search takes nothing");
+        takeovers.asked(&take(5), now);
+        assert!(takeovers.may_begin(&take(5)), "a record may have several pages");
+        assert!(!takeovers.may_begin(&take(4)) && !takeovers.may_begin(&search(4)));
+        assert!(!takeovers.may_begin(&take(6)) && takeovers.may_begin(&search(6)));
+        takeovers.asked(&search(6), now);
+        assert!(takeovers.may_begin(&take(6)) && !takeovers.may_begin(&take(7)));
     }
 }

@@ -86,10 +86,12 @@ impl Taking {
 
     /// Whether a change of the view waits for this transfer, or another node has claimed the client id since.
     pub(super) fn must_abort(&self) -> bool {
-        let shard = self.shard.borrow();
-        let service = shard.shared.forward.service();
-        service.is_replicated()
-            && (!service.is_serving() || shard.claims.pending.is_superseded(&self.client_id, self.epoch))
+        let service = self.shard.borrow().shared.forward.service();
+        service.is_replicated() && (!service.is_serving() || self.is_superseded())
+    }
+
+    pub(super) fn is_superseded(&self) -> bool {
+        self.shard.borrow().claims.pending.is_superseded(&self.client_id, self.epoch)
     }
 
     /// A node that was only slow to answer may still have messages for the session.

@@ -87,6 +87,8 @@ impl Taking {
         self.wait_for_earlier(until).await.map(|()| transfer)
     }
 
+    /// `previous` names this node if the session was here, or if an earlier claim of this node did not get it.
+    ///
     /// # Errors
     /// The session exists on another node, and is not here yet. The client must not get an empty one.
     pub(crate) async fn run(&self, previous: Option<&str>) -> Result<(), StoreError> {
@@ -101,32 +103,57 @@ impl Taking {
             epoch = self.epoch.0,
             "looking for the session of a client"
         );
-        let Some(previous) = previous else {
-            self.shard.borrow_mut().keep_departing_session(&self.client_id, TransferResult::Late);
-            return Ok(());
+        let own = self.shard.borrow().shared.node.clone();
+        let source = previous.filter(|previous| **previous != *own);
+        let outcome = match (source, self.here()) {
+            (Some(source), _) => self.bring(source, until).await,
+            (None, Some((_, false))) => return Ok(()),
+            (None, None) if previous.is_none() => return Ok(()),
+            (None, _) => TransferResult::Gone,
         };
-        let outcome = self.search(previous, until).await;
-        match outcome {
-            TransferResult::Here => return Ok(()),
-            TransferResult::Gone => {
-                self.shard.borrow_mut().drop_copy(&self.client_id);
-                return Ok(());
-            }
+        let is_fetched = self.shard.borrow().claims.takeovers.last_taker(&self.client_id).is_some();
+        if outcome == TransferResult::Here || !is_fetched && self.keep_own(outcome) {
+            return Ok(());
+        }
+        let found = self.search(until).await;
+        if self.is_superseded() {
+            return Err(StoreError::Unavailable("a later CONNECT takes the session".into()));
+        }
+        // If the registrar names no other node, the taker of the own copy has failed.
+        if found.is_none() && self.keep_own(if source.is_some() { outcome } else { TransferResult::Late }) {
+            return Ok(());
+        }
+        self.conclude(found.unwrap_or(outcome), Unfinished { node: source.unwrap_or(&own).to_owned(), since })
+    }
 
+    fn conclude(&self, outcome: TransferResult, transfer: Unfinished) -> Result<(), StoreError> {
+        match outcome {
+            TransferResult::Here => {}
+            TransferResult::Gone => self.shard.borrow_mut().drop_copy(&self.client_id),
             TransferResult::Late | TransferResult::Unfinished => {
                 self.shard.borrow().counters.inc(Metric::TakeoverFailed);
                 tracing::warn!(
                     client = &*self.client_id,
-                    node = previous,
+                    node = transfer.node,
                     "the previous node did not transfer a session in time"
                 );
             }
         }
-        if outcome == TransferResult::Late {
+        if outcome != TransferResult::Unfinished {
             return Ok(());
         }
-        self.remember(Unfinished { node: previous.to_owned(), since });
+        self.remember(transfer);
         Err(StoreError::Unavailable("the session is still on another node".into()))
+    }
+
+    /// Keeps a session that was about to leave this node. Its new epoch keeps earlier claims from fetching it.
+    fn keep_own(&self, outcome: TransferResult) -> bool {
+        let mut shard = self.shard.borrow_mut();
+        let is_kept = shard.keep_departing_session(&self.client_id, outcome);
+        if is_kept && let Some(entry) = shard.sessions.find(&self.client_id).and_then(|it| shard.sessions.at_mut(it)) {
+            entry.epoch = entry.epoch.max(self.epoch);
+        }
+        is_kept
     }
 
     /// Waits for the transfer that an earlier CONNECT has started.
@@ -154,27 +181,23 @@ impl Taking {
         unfinished.insert(self.client_id.clone(), transfer);
     }
 
-    async fn search(&self, previous: &str, until: Instant) -> TransferResult {
-        let outcome = self.bring(previous, until).await;
-        // The session may still be on this node, waiting for another owner that never fetched it.
-        if outcome == TransferResult::Here || self.shard.borrow_mut().keep_departing_session(&self.client_id, outcome) {
-            return TransferResult::Here;
-        }
-        // The previous owner may not have received the session itself. Then an earlier owner still has it.
+    /// Fetches the latest session that any node has. The previous owner may not have received it itself. A claim that has
+    /// lost stops here: later sessions are hidden from it, so it would find an outdated copy.
+    async fn search(&self, until: Instant) -> Option<TransferResult> {
         let mut searches = 1..MAX_SEARCHES;
-        loop {
+        while !self.is_superseded() {
             match self.latest_elsewhere().await {
-                Search::Found(node) => match self.bring(&node, until).await {
+                Search::Found(node) if !self.is_superseded() => match self.bring(&node, until).await {
                     // The session has moved since the search, or its node has returned or failed.
-                    TransferResult::Gone | TransferResult::Late if searches.next().is_some() => {}
-                    TransferResult::Gone | TransferResult::Late => return outcome,
-                    found => return found,
+                    TransferResult::Gone | TransferResult::Late => _ = searches.next()?,
+                    found => return Some(found),
                 },
-                Search::Nowhere => return outcome,
-                Search::Busy(_) if Instant::now() >= until => return TransferResult::Unfinished,
+                Search::Found(_) | Search::Nowhere => break,
+                Search::Busy(_) if Instant::now() >= until => return Some(TransferResult::Unfinished),
                 Search::Busy(_) => sleep(GAP).await,
             }
         }
+        None
     }
 
     /// The node with the latest session. With replicas, every member has to answer.

@@ -114,7 +114,7 @@ impl Shard {
     pub(super) fn expects_late(&mut self, client_id: &str, after: u64) -> Option<(SessionHandle, Epoch)> {
         self.begin_turn();
         let slot = self.sessions.find(client_id)?;
-        let entry = self.sessions.at(slot).filter(|entry| !entry.is_departing)?;
+        let entry = self.sessions.at(slot)?; // if it departs, its next node waits for these messages
         let found = (entry.handle(slot), entry.epoch);
         if self.arrival(slot).is_none() {
             self.arrived(slot, after, false);

@@ -146,6 +146,8 @@ impl Shard {
             {
                 return Err(Fetched::Busy);
             }
+        } else if fetch.is_head && !self.claims.takeovers.may_begin(fetch) {
+            return Err(Fetched::NotHere);
         }
         let slot = self.sessions.find(&fetch.client_id).ok_or(Fetched::NotHere)?;
         let entry = self.sessions.at(slot).filter(|entry| entry.epoch < fetch.epoch);

@@ -69,7 +69,7 @@ pub(crate) async fn ready(
     let came = shard.borrow_mut().take_in(&negotiated.client_id, claimed, grant.epoch, true);
     if let Some((session, version)) = came {
         known_everywhere(shard, version).await;
-        if let Some(previous) = grant.previous.clone() {
+        if let Some(previous) = grant.previous.clone().filter(|previous| **previous != *shard.borrow().shared.node) {
             let elsewhere = shard.borrow().shared.elsewhere.clone();
             elsewhere.collect(previous, negotiated.client_id.clone(), grant.epoch).await;
         }

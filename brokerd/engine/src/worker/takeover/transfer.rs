@@ -33,7 +33,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(25);
 /// A failover may have to wait as long.
 const MAX_RETRY_DELAY: Duration = Duration::from_millis(200);
 
-/// Like [`locate::ready`]. `known` is the epoch of the session that was here when the client id was claimed, or 0.
+/// Like [`locate::ready`].
 ///
 /// # Errors
 /// The session may exist, but is not here.
@@ -41,15 +41,13 @@ pub(crate) async fn ready(
     shard: &Handle,
     store: &Arc<Store>,
     negotiated: &Negotiated,
-    (known, grant): (Epoch, &Grant),
+    grant: &Grant,
 ) -> Result<Option<Sid>, StoreError> {
     let taking = Taking::of(shard, &negotiated.client_id, grant.epoch);
     if negotiated.clean_start || negotiated.is_assigned {
         taking.begin(Instant::now() + MAX_DURATION).await?;
     } else {
-        // The registrar names no other node if the session was here. But that may have been a move which has failed since.
-        let own = (known != Epoch::default()).then(|| shard.borrow().shared.node.clone());
-        taking.transfer(grant.previous.as_deref().or(own.as_deref())).await?;
+        taking.transfer(grant.previous.as_deref()).await?;
     }
     locate::place(shard, Some(store), negotiated, grant).await
 }
@@ -118,7 +116,7 @@ impl Taking {
     }
 
     /// The state of the client's session on this node, and whether another node has claimed it.
-    fn here(&self) -> Option<(Stay, bool)> {
+    pub(super) fn here(&self) -> Option<(Stay, bool)> {
         let shard = self.shard.borrow();
         shard.sessions.at(shard.sessions.find(&self.client_id)?).map(|entry| (entry.stay, entry.is_departing))
     }

@@ -95,8 +95,8 @@ pub(super) struct Decided {
 
 impl Decided {
     /// Whether the previous owner cannot be told, because it is gone or has not announced its sessions.
-    pub(super) fn is_owner_silent(&self) -> bool {
-        self.previous.as_ref().is_some_and(|previous| !self.losers.contains(previous))
+    pub(super) fn is_owner_silent(&self, claimant: &str) -> bool {
+        self.previous.as_ref().is_some_and(|previous| previous != claimant && !self.losers.contains(previous))
     }
 }
 
@@ -260,8 +260,8 @@ impl Engine {
         let epoch = Epoch(self.clock.above(floor.0));
 
         // The row of a claimant without a session is from a failed move, so the session may be on any node.
-        let is_unknown = self.is_pinned() && claim.known == Epoch(0);
-        let previous = known.iter().find(|found| found.owner != claimant || is_unknown);
+        let own = known.first().filter(|_| claim.known == Epoch(0) && (self.is_pinned() || !claim.clean_start));
+        let previous = known.iter().find(|found| found.owner != claimant).or(own);
         let previous = previous.map(|found| found.owner.clone());
         let mut losers: Vec<String> = Vec::new();
         for Found { owner, .. } in known {

@@ -12,8 +12,10 @@ async fn a_claim_names_the_previous_owner_and_the_loser_is_told() {
         assert_eq!(second.previous.as_deref(), Some("a"));
         assert!(second.epoch > first.epoch);
         assert_eq!(sim.owners(&id), [("b", second.epoch)]);
-        let again = sim.claim("b", &id).await;
+        let again = sim.claim_knowing("b", &id, second.epoch).await;
         assert_eq!(again.previous, None, "its own earlier session is no other node's");
+        let without_session = sim.claim("b", &id).await;
+        assert_eq!(without_session.previous.as_deref(), Some("b"), "it has to search");
     }
     assert_eq!(sim.timed_out(), 0);
 }
