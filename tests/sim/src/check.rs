@@ -59,12 +59,15 @@ fn duplicates(history: &History, name: &str, subscription: &Subscription, found:
     let mut first = BTreeMap::new();
     for arrival in &subscription.arrivals {
         let message = &history.messages[arrival.message];
-        if let Some(earlier) = first.insert(arrival.message, arrival.at)
+        if let Some(earlier) = first.insert(arrival.message, arrival)
             && arrival.qos == 2
             && message.is_publisher_persistent
             && !meets_double_fault(history, message)
+            // "A client gets a delayed message or a will, and changes nodes before that message has reached its new node."
+            && !(history.lacks_replicas && message.form == Form::Delayed && earlier.connection != arrival.connection)
         {
-            let (message, earlier, later) = (describe(history, arrival.message), seconds(earlier), seconds(arrival.at));
+            let (message, earlier, later) =
+                (describe(history, arrival.message), seconds(earlier.at), seconds(arrival.at));
             found.push(Violation {
                 kind: Kind::Duplicate,
                 text: format!("{message} reached {name} at {earlier} and {later}"),
@@ -136,8 +139,10 @@ mod tests {
             sent_at: 10,
             acknowledged_at: Some(20),
         };
-        let arrivals =
-            arrivals.iter().map(|&message| Arrival { message, qos: 2, at: 30, has_dup_flag: false }).collect();
+        let arrivals = arrivals
+            .iter()
+            .map(|&message| Arrival { message, qos: 2, at: 30, connection: 1, has_dup_flag: false })
+            .collect();
         let subscriptions = [("s".into(), Subscription { confirmed_at: Some(0), arrivals })].into();
         History { messages: vec![message; 2], subscriptions, ..History::default() }
     }
@@ -152,6 +157,7 @@ mod tests {
         assert_eq!(kinds(&history(Form::Plain, &[1])), [Kind::Lost]);
         assert_eq!(kinds(&history(Form::Delayed, &[0])), [Kind::Lost]);
         assert_eq!(kinds(&history(Form::Plain, &[0, 1, 0])), [Kind::Duplicate]);
+        assert_eq!(kinds(&History { lacks_replicas: true, ..history(Form::Delayed, &[0, 1, 0]) }), [Kind::Duplicate]);
         assert_eq!(kinds(&history(Form::Plain, &[1, 0])), [Kind::Order]);
         assert_eq!(kinds(&History { due_wills: vec![1], ..history(Form::Will, &[0]) }), [Kind::WillLost]);
         let retained = [(0, Some(1)), (1, Some(0)), (2, None)].into();

@@ -61,6 +61,8 @@ pub(crate) struct Subscription {
 pub(crate) struct Arrival {
     pub(crate) message: usize,
     pub(crate) at: Millis,
+    /// The number of its client's connection.
+    pub(crate) connection: u32,
     pub(crate) qos: u8,
     pub(crate) has_dup_flag: bool,
 }
@@ -70,6 +72,7 @@ pub(crate) const GROUP: &str = "group";
 
 #[derive(Debug, Default)]
 pub(crate) struct History {
+    pub(crate) lacks_replicas: bool,
     pub(crate) messages: Vec<Message>,
     pub(crate) subscriptions: BTreeMap<String, Subscription>,
     /// The wills of the last connections of clients that never return.

@@ -32,3 +32,4 @@ pub mod read;
 
 pub use history::{Kind, Violation};
 pub use seeds::{Outcome, run, run_all};
+pub use story::Theme;

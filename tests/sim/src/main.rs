@@ -5,22 +5,25 @@ use std::ops::Range;
 use std::process::{Command, ExitCode};
 
 use parking_lot::Mutex;
-use sim::{Kind, Outcome};
+use sim::{Kind, Outcome, Theme};
 
 const USAGE: &str = "\
-usage: sim SEED                   prints the story and its log; RUST_LOG filters it (default: info)
-       sim FIRST..END [THREADS]   prints one line for each seed that fails";
+usage: sim [THEME] SEED                   prints the story and its log; RUST_LOG filters it (default: info)
+       sim [THEME] FIRST..END [THREADS]   prints one line for each seed that fails
+themes: faults (default), overlap, offline, rejoin";
 /// A killed node does not free everything, so one process would run out of files after some 1,200 seeds.
 const SEEDS_OF_PROCESS: u64 = 500;
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let has_passed = match arguments.as_slice() {
-        [seed] if !seed.contains("..") => seed.parse().ok().map(one),
-        [seeds] => range(seeds).map(|seeds| many(seeds, 1)),
+    let named = Theme::ALL.into_iter().find(|(name, _)| arguments.first().is_some_and(|first| first == name));
+    let theme = named.unwrap_or(Theme::ALL[0]);
+    let has_passed = match &arguments[usize::from(named.is_some())..] {
+        [seed] if !seed.contains("..") => seed.parse().ok().map(|seed| one(theme.1, seed)),
+        [seeds] => range(seeds).map(|seeds| many(theme, seeds, 1)),
         [seeds, threads] => range(seeds)
             .zip(threads.parse().ok().filter(|count| *count > 0))
-            .map(|(seeds, threads)| many(seeds, threads)),
+            .map(|(seeds, threads)| many(theme, seeds, threads)),
         _ => None,
     };
     let Some(has_passed) = has_passed else {
@@ -35,8 +38,8 @@ fn range(text: &str) -> Option<Range<u64>> {
     Some(first.parse().ok()?..end.parse().ok()?)
 }
 
-fn one(seed: u64) -> bool {
-    let outcome = sim::run(seed, Some(&std::env::var("RUST_LOG").unwrap_or_else(|_| "info".to_owned())));
+fn one(theme: Theme, seed: u64) -> bool {
+    let outcome = sim::run(theme, seed, Some(&std::env::var("RUST_LOG").unwrap_or_else(|_| "info".to_owned())));
     let violations = outcome.violations.iter().map(|violation| format!("{:?}: {}", violation.kind, violation.text));
     let lines = [outcome.story.clone()].into_iter().chain(outcome.log.clone()).chain(violations);
     let mut output = std::io::stdout().lock();
@@ -44,18 +47,18 @@ fn one(seed: u64) -> bool {
     outcome.violations.is_empty()
 }
 
-fn many(seeds: Range<u64>, threads: usize) -> bool {
+fn many((name, theme): (&str, Theme), seeds: Range<u64>, threads: usize) -> bool {
     if seeds.end.saturating_sub(seeds.start) > SEEDS_OF_PROCESS {
         let play = |first: u64| {
             let part = format!("{first}..{}", seeds.end.min(first.saturating_add(SEEDS_OF_PROCESS)));
-            let status =
-                std::env::current_exe().and_then(|own| Command::new(own).args([part, threads.to_string()]).status());
+            let status = std::env::current_exe()
+                .and_then(|own| Command::new(own).args([name, &part, &threads.to_string()]).status());
             status.inspect_err(|error| eprintln!("cannot start another process: {error}")).is_ok_and(|it| it.success())
         };
         return seeds.clone().step_by(SEEDS_OF_PROCESS as usize).filter(|first| !play(*first)).count() == 0;
     }
     let outcomes = Mutex::new(Vec::new());
-    sim::run_all(seeds, threads, |outcome| {
+    sim::run_all(theme, seeds, threads, |outcome| {
         if !outcome.violations.is_empty() {
             println!("{outcome}");
         }

@@ -20,14 +20,15 @@ use tokio_util::sync::CancellationToken;
 
 use crate::clock::{self, Millis};
 use crate::machine::Machine;
+use crate::story::{Storage, Story};
 use crate::{log, network};
 
 const LONGEST_STEP: Millis = 48;
 
-/// The defaults, with `disk` and two workers.
-pub(crate) fn configure(node: usize, nodes: usize, directory: &Path) -> Config {
+/// The defaults, with two workers.
+pub(crate) fn configure(node: usize, story: &Story, directory: &Path) -> Config {
     let at = directory.display();
-    let seeds: Vec<String> = (0..nodes).map(|seed| format!("\"{}\"", network::address(seed))).collect();
+    let seeds: Vec<String> = (0..story.nodes).map(|seed| format!("\"{}\"", network::address(seed))).collect();
     let set = vec![
         format!("node.data_dir={at}/data"),
         "node.workers=2".into(),
@@ -35,7 +36,8 @@ pub(crate) fn configure(node: usize, nodes: usize, directory: &Path) -> Config {
         format!("admin.listen=unix:{at}/admin.sock"),
         format!("listeners.unix.default.socket={at}/mqtt.sock"),
         "listeners.unix.default.allow_anonymous=true".into(),
-        "persistence.backend=disk".into(),
+        format!("persistence.backend={}", if story.storage == Storage::Memory { "memory" } else { "disk" }),
+        format!("persistence.replicas={}", u8::from(story.storage == Storage::Replicas)),
         "persistence.disk.reserve=0".into(),
         "persistence.queue_depth=100000".into(),
         "sys.interval=0s".into(),
@@ -183,7 +185,7 @@ async fn serve(config: &Config, control: &Control) -> Result<(), String> {
     let answer_checks = async {
         loop {
             control.check.notified().await;
-            control.health.replace(Some(health(&broker, &control.unwritten).await));
+            control.health.replace(Some(health(&broker, config, &control.unwritten).await));
         }
     };
     let failure = tokio::select! {
@@ -200,12 +202,13 @@ async fn serve(config: &Config, control: &Control) -> Result<(), String> {
 }
 
 /// The manual's condition for a node that has recovered.
-async fn health(broker: &Broker, unwritten: &Cell<u64>) -> Result<u64, String> {
+async fn health(broker: &Broker, config: &Config, unwritten: &Cell<u64>) -> Result<u64, String> {
     broker.status().why_not_ready().map_or(Ok(()), Err)?;
     let metrics = broker.status().figures().await;
     let value = |name| metrics.iter().find(|metric| metric.name == name).map(|metric| metric.value);
     unwritten.set(value("store.skipped").unwrap_or(0));
-    for (name, wanted) in [("store.copies", 1), ("cluster.away.messages", 0)] {
+    let replica = (config.persistence.copies > 0).then_some(("store.copies", 1));
+    for (name, wanted) in replica.into_iter().chain([("cluster.away.messages", 0)]) {
         if value(name) != Some(wanted) {
             return Err(format!("{name} is {:?}", value(name)));
         }

@@ -10,7 +10,7 @@ use crate::history::{Form, History, Kind};
 use crate::network::Path as NetworkPath;
 use crate::node::Process;
 use crate::random::Random;
-use crate::story::{Fault, FaultKind, Lag, Story};
+use crate::story::{Fault, FaultKind, Lag, Story, Theme};
 use crate::world::World;
 
 /// From the end of a fault. Twice the default of `cluster.route_grace`, the longest wait of a node.
@@ -20,14 +20,17 @@ const FINISH_TIMEOUT: Millis = 90_000;
 const POLL_INTERVAL: Millis = 700;
 /// Clients are busy for this time before and after a fault begins or ends.
 const BUSY_TIME: Millis = 600;
+/// An isolated node learns within this time that it was fenced.
+const REJOIN_TIME: Millis = 2000;
 
 struct Play {
+    theme: Theme,
     world: World,
     random: Random,
 }
 
 pub(crate) fn play(story: &Story, root: &Path, mut random: Random) -> History {
-    let mut play = Play { world: World::new(story.nodes, root, random.fork()), random };
+    let mut play = Play { theme: story.theme, world: World::new(story, root, random.fork()), random };
     play.start_all(1000);
     if play.recover() {
         play.add_clients();
@@ -69,6 +72,14 @@ impl Play {
         ] {
             self.world.add_client(name, role);
         }
+        if matches!(self.theme, Theme::Offline | Theme::Rejoin) {
+            // These themes need QoS 2 messages in flight and a group member, whichever node fails.
+            for number in 0..self.world.nodes.len() {
+                let role = Role::Publisher { qos: 2, is_persistent: true, form: Form::Plain };
+                self.world.add_client(&format!("publisher{number}"), role);
+                self.world.add_client(&format!("worker{number}"), Role::GroupMember);
+            }
+        }
     }
 
     /// Returns whether the cluster has recovered.
@@ -108,14 +119,32 @@ impl Play {
         visitor.into_iter().for_each(|visitor| self.world.clients[visitor].vanish());
         let busy = BUSY_TIME.min(fault.lasts);
         self.be_busy(busy);
-        self.world.run_for(fault.lasts - busy);
+        match self.theme {
+            Theme::Faults | Theme::Rejoin => self.world.run_for(fault.lasts - busy),
+            Theme::Offline => self.be_busy(fault.lasts - busy),
+            Theme::Overlap => self.stutter(fault),
+        }
         tracing::warn!("the fault ends");
         self.end(fault, snapshot);
+        if self.theme == Theme::Rejoin {
+            self.world.run_for(REJOIN_TIME);
+        }
         self.set_lag(fault.lag, false);
         self.be_busy(BUSY_TIME);
         let has_recovered = self.recover();
         self.world.history.faults.push(began..clock::now());
         has_recovered
+    }
+
+    fn stutter(&mut self, Fault { node, lasts, .. }: Fault) {
+        let until = clock::now() + lasts;
+        self.world.pace = Pace::Impatient;
+        while clock::now() < until {
+            self.world.with_process(node, Process::pause);
+            self.world.run_for(self.random.within(200..1500));
+            self.world.with_process(node, Process::resume);
+            self.world.run_for(self.random.within(20..400));
+        }
     }
 
     fn set_lag(&mut self, lag: Option<Lag>, is_on: bool) {
@@ -146,6 +175,7 @@ impl Play {
             FaultKind::MachineFailure => world.crash(node, Crash::Machine),
             FaultKind::PowerCut => (0..world.nodes.len()).for_each(|node| world.crash(node, Crash::Machine)),
             FaultKind::Pause => world.with_process(node, Process::pause),
+            FaultKind::Stutter => {}
             FaultKind::Sigterm => world.with_process(node, Process::terminate),
             FaultKind::InterruptedStop => {
                 world.with_process(node, Process::terminate);
@@ -156,6 +186,10 @@ impl Play {
             }
             FaultKind::Isolation | FaultKind::MovingIsolation => {
                 (0..world.nodes.len()).filter(|peer| *peer != node).for_each(|peer| both_ways(peer, cut))
+            }
+            FaultKind::HeldTraffic => {
+                let held = NetworkPath { is_cut: false, delay: fault.lasts };
+                (0..world.nodes.len()).filter(|peer| *peer != node).for_each(|peer| both_ways(peer, held));
             }
             FaultKind::Blackout => self.set_all_paths(cut),
             FaultKind::BrokenLink => both_ways(peer, cut),
@@ -196,6 +230,7 @@ impl Play {
                 self.end(second, snapshot);
             }
             FaultKind::Pause => self.world.with_process(node, Process::resume),
+            FaultKind::Stutter => {}
             FaultKind::Sigterm => {
                 self.wait(FINISH_TIMEOUT, Kind::Crash, |world| {
                     world.nodes[node].process.as_ref().map(|_| format!("n{} does not stop", node + 1))
@@ -205,6 +240,7 @@ impl Play {
             }
             FaultKind::Isolation
             | FaultKind::SpreadingIsolation
+            | FaultKind::HeldTraffic
             | FaultKind::Blackout
             | FaultKind::BrokenLink
             | FaultKind::OneWayLoss

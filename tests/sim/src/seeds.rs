@@ -10,7 +10,7 @@ use std::time::Duration;
 use crate::clock;
 use crate::history::{History, Kind, Violation};
 use crate::random::Random;
-use crate::story::Story;
+use crate::story::{Story, Theme};
 use crate::{check, log, play};
 
 /// In real time. A task that never waits stops virtual time, and so would never let its story end.
@@ -38,11 +38,11 @@ pub struct Outcome {
 
 /// Plays the story of a seed. With `log_filter`, in the syntax of `RUST_LOG`, the outcome has a log.
 #[must_use]
-pub fn run(seed: u64, log_filter: Option<&str>) -> Outcome {
+pub fn run(theme: Theme, seed: u64, log_filter: Option<&str>) -> Outcome {
     let _alone = log_filter.map(|_| LOGGING.write());
     let _not_beside_a_log = log_filter.is_none().then(|| LOGGING.read());
     let mut random = Random::new(seed);
-    let story = Story::new(random.fork());
+    let story = Story::new(theme, random.fork());
     let root = tempfile::tempdir_in(MEMORY_FILE_SYSTEM).or_else(|_| tempfile::tempdir()).expect("a directory");
     let (path, filter, title) = (root.path().to_owned(), log_filter.map(str::to_owned), story.to_string());
     let (outcome_tx, outcome) = sync_channel(1);
@@ -56,12 +56,12 @@ pub fn run(seed: u64, log_filter: Option<&str>) -> Outcome {
 }
 
 /// Plays many seeds on some threads, and reports each outcome at once.
-pub fn run_all(seeds: Range<u64>, threads: usize, report: impl Fn(Outcome) + Sync) {
+pub fn run_all(theme: Theme, seeds: Range<u64>, threads: usize, report: impl Fn(Outcome) + Sync) {
     let next = AtomicU64::new(seeds.start);
     let take = || Some(next.fetch_add(1, Ordering::Relaxed)).filter(|seed| seeds.contains(seed));
     std::thread::scope(|scope| {
         for _ in 0..threads {
-            scope.spawn(|| std::iter::from_fn(take).for_each(|seed| report(run(seed, None))));
+            scope.spawn(|| std::iter::from_fn(take).for_each(|seed| report(run(theme, seed, None))));
         }
     });
 }

@@ -9,8 +9,34 @@ use crate::random::Random;
 const LONGEST_SPLIT_OF_PAIR: Millis = 15_000;
 const LONGEST_FAULT: Millis = 30_000;
 
+/// A family of stories. All but the first repeat a situation that random faults rarely cause.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Theme {
+    Faults,
+    /// One node is slow, and clients try other nodes without waiting for CONNACK. Most clusters have no replicas.
+    Overlap,
+    /// Sessions move while a store is offline, whose last messages have reached only some nodes.
+    Offline,
+    /// An isolated node rejoins slowly, and TCP still delivers what was sent to it before.
+    Rejoin,
+}
+
+impl Theme {
+    pub const ALL: [(&str, Self); 4] =
+        [("faults", Self::Faults), ("overlap", Self::Overlap), ("offline", Self::Offline), ("rejoin", Self::Rejoin)];
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Storage {
+    Memory,
+    Disk,
+    Replicas,
+}
+
 #[derive(Debug)]
 pub(crate) struct Story {
+    pub(crate) theme: Theme,
+    pub(crate) storage: Storage,
     pub(crate) nodes: usize,
     pub(crate) faults: Vec<Fault>,
 }
@@ -37,9 +63,13 @@ pub(crate) enum FaultKind {
     Kill,
     MachineFailure,
     Pause,
+    /// The node pauses again and again, each time for less than `cluster.peer_timeout`.
+    Stutter,
     Isolation,
     /// The node is isolated. At the moment when that ends, its peer is isolated for as long.
     MovingIsolation,
+    /// What the node sends and receives takes as long as the fault lasts.
+    HeldTraffic,
     /// All links fail, as when a switch restarts.
     Blackout,
     BrokenLink,
@@ -69,13 +99,44 @@ impl FaultKind {
 }
 
 impl Story {
-    pub(crate) fn new(mut random: Random) -> Self {
-        let nodes = random.pick(&[2, 3, 3, 5]);
-        Self { nodes, faults: (0..random.within(1..4)).map(|_| Fault::new(nodes, &mut random)).collect() }
+    pub(crate) fn new(theme: Theme, mut random: Random) -> Self {
+        let nodes = match theme {
+            Theme::Faults | Theme::Overlap => random.pick(&[2, 3, 3, 5]),
+            Theme::Offline => 5,
+            Theme::Rejoin => 3,
+        };
+        let count = if matches!(theme, Theme::Offline | Theme::Rejoin) { 1 } else { random.within(1..4) };
+        let faults = (0..count).map(|_| Fault::of_theme(theme, nodes, &mut random)).collect();
+        let any = random.pick(&[Storage::Memory, Storage::Disk, Storage::Replicas]);
+        Self { theme, storage: if theme == Theme::Overlap { any } else { Storage::Replicas }, nodes, faults }
     }
 }
 
 impl Fault {
+    fn of_theme(theme: Theme, nodes: usize, random: &mut Random) -> Self {
+        let any = Self::new(nodes, random);
+        let Self { node, .. } = any;
+        let (lasts, delay) = (5000 + any.lasts % 4000, 100 + any.lasts % 300);
+        match theme {
+            Theme::Faults => any,
+            Theme::Overlap => Self { kind: FaultKind::Stutter, lasts, ..any },
+            Theme::Offline => {
+                let peer = (node + 1) % nodes; // it has the replica at first
+                Self {
+                    kind: FaultKind::DoubleKill,
+                    node,
+                    peer,
+                    lasts,
+                    lag: Some(Lag::Path { from: node, to: peer, delay }),
+                }
+            }
+            // The node dials again after 7 s, and learns of its fence.
+            Theme::Rejoin => {
+                Self { kind: FaultKind::HeldTraffic, lasts: 6500 + delay, lag: Some(Lag::Disk { node, delay }), ..any }
+            }
+        }
+    }
+
     fn new(nodes: usize, random: &mut Random) -> Self {
         use FaultKind::*;
         let kind = random.pick(&[
@@ -132,7 +193,7 @@ impl fmt::Display for Fault {
 
 impl fmt::Display for Story {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} nodes", self.nodes)?;
+        write!(f, "{} nodes, {:?}", self.nodes, self.storage)?;
         self.faults.iter().try_for_each(|fault| write!(f, ", {fault}"))
     }
 }

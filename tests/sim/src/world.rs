@@ -17,6 +17,7 @@ use crate::network::Network;
 use crate::node::{self, Process};
 use crate::random::Random;
 use crate::sockets::Sockets;
+use crate::story::{Storage, Story};
 
 pub(crate) struct World {
     pub(crate) nodes: Vec<Node>,
@@ -38,12 +39,12 @@ pub(crate) struct Node {
 }
 
 impl World {
-    pub(crate) fn new(nodes: usize, root: &Path, mut random: Random) -> Self {
+    pub(crate) fn new(story: &Story, root: &Path, mut random: Random) -> Self {
         clock::set(0);
-        let agenda = Agenda::default();
+        let (agenda, nodes) = (Agenda::default(), story.nodes);
         let node = |node: usize| {
             let directory = root.join(format!("n{}", node + 1));
-            let config = Rc::new(node::configure(node, nodes, &directory));
+            let config = Rc::new(node::configure(node, story, &directory));
             let disk = Rc::new(RefCell::new(Disk::new(config.node.data_dir.clone(), random.fork())));
             Node { disk, process: None, config, listener: directory.join("mqtt.sock") }
         };
@@ -51,7 +52,7 @@ impl World {
             nodes: (0..nodes).map(node).collect(),
             clients: Vec::new(),
             network: Network::new(nodes, agenda.clone(), random.fork()),
-            history: History::default(),
+            history: History { lacks_replicas: story.storage != Storage::Replicas, ..History::default() },
             pace: Pace::Calm,
             gossip: Rc::new(RefCell::new(Gossip::new(nodes, agenda.clone(), random.fork()))),
             sockets: Sockets::new(agenda.clone(), random.fork()),

@@ -1,27 +1,49 @@
 //! A few seeds for every run of the tests. `sim 0..2000` plays more.
 
+use std::ops::Range;
+
 use parking_lot::Mutex;
+use sim::{Outcome, Theme};
+
+/// Returns how many deliveries needed no write.
+fn assert_guarantees(theme: Theme, seeds: Range<u64>) -> usize {
+    let (outcomes, count) = (Mutex::new(Vec::new()), seeds.clone().count());
+    sim::run_all(theme, seeds, 2, |outcome| outcomes.lock().push(outcome));
+    let outcomes = outcomes.into_inner();
+    let failures: Vec<String> =
+        outcomes.iter().filter(|it| !it.violations.is_empty()).map(Outcome::to_string).collect();
+    assert!(failures.is_empty(), "{theme:?}: `sim THEME SEED` prints the log of a seed\n{}", failures.join("\n"));
+    assert!(
+        outcomes.iter().map(|it| it.deliveries).sum::<usize>() > 100 * count,
+        "the clients hardly got any messages"
+    );
+    outcomes.iter().map(|it| it.unwritten).sum()
+}
 
 #[test]
 fn first_seeds_keep_all_guarantees() {
-    let (failures, deliveries, unwritten) = (Mutex::new(Vec::new()), Mutex::new(0), Mutex::new(0));
-    sim::run_all(0..20, 2, |outcome| {
-        *deliveries.lock() += outcome.deliveries;
-        *unwritten.lock() += outcome.unwritten;
-        if !outcome.violations.is_empty() {
-            failures.lock().push(outcome.to_string());
-        }
-    });
-    let failures = failures.into_inner();
-    assert!(failures.is_empty(), "`sim SEED` prints the log of a seed\n{}", failures.join("\n"));
-    assert!(deliveries.into_inner() > 2000, "the clients hardly got any messages");
-    assert!(unwritten.into_inner() > 200, "the write delay hardly saved any writes");
+    assert!(assert_guarantees(Theme::Faults, 0..20) > 200, "the write delay hardly saved any writes");
+}
+
+#[test]
+fn overlapping_connects_keep_their_session() {
+    assert_guarantees(Theme::Overlap, 0..10);
+}
+
+#[test]
+fn moved_sessions_get_the_last_messages_of_an_offline_store() {
+    assert_guarantees(Theme::Offline, 30..34);
+}
+
+#[test]
+fn fenced_node_passes_no_late_message_to_a_group() {
+    assert_guarantees(Theme::Rejoin, 0..6);
 }
 
 #[test]
 fn a_seed_gives_the_same_log_twice() {
     for seed in 0..2 {
-        let [first, second] = [seed; 2].map(|seed| sim::run(seed, Some("trace")).log);
+        let [first, second] = [seed; 2].map(|seed| sim::run(Theme::Faults, seed, Some("trace")).log);
         assert!(first.iter().any(|line| line.contains(" n1 ")), "seed {seed}: the log has no line of a node");
         let difference = first.iter().zip(&second).find(|(first, second)| first != second);
         assert_eq!(difference, None, "seed {seed}");

@@ -44,6 +44,8 @@ pub(crate) enum Pace {
     Calm,
     /// Publish and roam more often, because a fault begins or ends.
     Busy,
+    /// The same, and mostly try another node at once if CONNACK has not come.
+    Impatient,
     /// Come online, stay, and publish nothing new.
     Ending,
 }
@@ -162,13 +164,21 @@ impl Client {
                 self.leave("gets no answer", context);
             }
             State::Online(Connection { is_accepted: true, .. }) => self.act(context),
+            State::Online(_) if context.pace == Pace::Impatient && !self.random.one_in(3) => {
+                self.leave("loses patience", context);
+                self.connect(context);
+            }
             State::Offline { .. } | State::Online(_) | State::Gone => {}
         }
         self.random.within(20..300)
     }
 
     fn act(&mut self, context: &mut Context<'_>) {
-        let (roams_one_in, publishes_one_in) = if context.pace == Pace::Busy { (12, 2) } else { (80, 12) };
+        let (roams_one_in, publishes_one_in) = match context.pace {
+            Pace::Impatient => (4, 2),
+            Pace::Busy => (12, 2),
+            Pace::Calm | Pace::Ending => (80, 12),
+        };
         let is_ending = context.pace == Pace::Ending;
         if self.fate == Fate::Vanishes || (self.fate != Fate::Lives && is_ending) {
             return self.leave("vanishes", context);

@@ -23,6 +23,7 @@ pub(super) struct Session {
     pub(super) exists: bool,
     /// Packets to send.
     pub(super) output: Vec<u8>,
+    connection: u32,
     subscription: Subscribing,
     /// In the order of publishing.
     in_flight: Vec<InFlight>,
@@ -65,6 +66,7 @@ impl Session {
         if !is_present {
             *self = Self::default();
         }
+        self.connection += 1;
         self.exists = role.is_persistent();
         for InFlight { id, publish, .. } in &mut self.in_flight {
             publish.iter_mut().for_each(|publish| publish[0] |= DUP_FLAG);
@@ -165,7 +167,8 @@ impl Session {
         match role {
             Role::RetainedReader { node } if retain => drop(history.retained.insert(node, Some(message))),
             Role::Subscriber { .. } | Role::GroupMember | Role::CopyReader if is_new && !retain => {
-                let arrival = Arrival { message, qos, at: clock::now(), has_dup_flag: dup };
+                let arrival =
+                    Arrival { message, qos, at: clock::now(), connection: self.connection, has_dup_flag: dup };
                 history.subscriptions.entry(subscription.to_owned()).or_default().arrivals.push(arrival);
             }
             _ => {}
