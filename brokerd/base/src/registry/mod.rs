@@ -381,6 +381,7 @@ pub mod hlc;
 mod holder;
 mod last_will;
 mod presence;
+mod recent;
 mod replication;
 
 pub use hlc::Clock;
@@ -389,6 +390,7 @@ pub use last_will::{
     LastWill, WillPage, delayed_id, delaying, is_delayed, is_sent_once, is_will, kept_will_id, will_id,
 };
 pub use presence::{ClientEvent, EventDetails, client_of, event_id, event_order, held_event, order_text};
+pub use recent::Recent;
 pub use replication::{Audience, Candidate, Replayed, Service, group_hash, is_from_outbox, outbox_id};
 
 /// The registry of a single node, which grants every claim itself.

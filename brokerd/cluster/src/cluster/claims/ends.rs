@@ -4,9 +4,8 @@ use std::collections::VecDeque;
 use std::hash::BuildHasher;
 use std::sync::Arc;
 
-use super::recent::Recent;
 use super::view::View;
-use crate::registry::{Epoch, Holder, Owned};
+use crate::registry::{Epoch, Holder, Owned, Recent};
 
 /// Limit for departed nodes that may return. Replaced machines get new names, so the list would grow forever.
 const MAX_GONE: usize = 64;
@@ -27,11 +26,11 @@ pub(super) struct Ends {
 impl Ends {
     pub(super) fn new() -> Self {
         Self {
-            latest: Recent::new(),
-            clean_since: Recent::new(),
+            latest: Recent::default(),
+            clean_since: Recent::default(),
             hasher: <_>::default(),
             gone: VecDeque::new(),
-            apart: Recent::new(),
+            apart: Recent::default(),
         }
     }
 
@@ -79,7 +78,7 @@ impl Ends {
         };
         let again = self.apart.iter().map(owned).collect();
         if self.gone.is_empty() {
-            self.apart = Recent::new();
+            self.apart = Recent::default();
         }
         again
     }

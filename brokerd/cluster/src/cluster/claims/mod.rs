@@ -15,7 +15,6 @@ mod fetching;
 mod moving;
 mod outdated;
 mod pinned;
-mod recent;
 mod registrar;
 mod rows;
 mod scan;
@@ -40,14 +39,13 @@ use tokio::time::timeout;
 
 use self::announcer::ClaimEvent;
 use self::engine::{Engine, Found};
-use self::recent::Recent;
 use self::wire::from_wire;
 use super::AskError;
 use super::quiet::Quiet;
 use crate::metrics::{Counters, Metric};
 use crate::registry::{
     Boxed, Claim, Clock, Deletion, Elsewhere, Epoch, Fetch, Fetched, Grant, Holder, LastWill, Loss, Owned, Owners,
-    Refusal, Relayed, event_order,
+    Recent, Refusal, Relayed, event_order,
 };
 use crate::router::PeerSet;
 
@@ -151,8 +149,8 @@ impl Claims {
             awaiting_proof: <_>::default(),
             news,
             scans,
-            seen_wills: Mutex::new(Recent::new()),
-            seen_events: Mutex::new(Recent::new()),
+            seen_wills: Mutex::new(Recent::default()),
+            seen_events: Mutex::new(Recent::default()),
             will_news: Arc::default(),
             is_sweep_due: AtomicBool::new(false),
             background: Arc::new(Semaphore::new(MAX_BACKGROUND)),

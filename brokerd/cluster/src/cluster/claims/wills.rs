@@ -12,8 +12,7 @@ use mqtt::MessageId;
 use platform::hash::HashMap;
 use tokio::time::Instant;
 
-use super::recent::Recent;
-use crate::registry::{Epoch, LastWill, Loss, will_id};
+use crate::registry::{Epoch, LastWill, Loss, Recent, will_id};
 
 struct Held {
     will: LastWill,
@@ -49,7 +48,7 @@ pub(super) struct Wills {
 impl Wills {
     pub(super) fn new(limit: usize) -> Self {
         let (held, due, by_client) = (HashMap::default(), BTreeMap::new(), HashMap::default());
-        Self { held, due, by_client, number: 0, bytes: 0, limit, over: Recent::new() }
+        Self { held, due, by_client, number: 0, bytes: 0, limit, over: Recent::default() }
     }
 
     #[cfg(test)]

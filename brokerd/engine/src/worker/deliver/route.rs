@@ -228,10 +228,10 @@ impl Shard {
         let ticket = if is_awaited { ticket(self, count) } else { None };
         for of_worker in matches.local.chunk_by(|a, b| a.worker == b.worker) {
             let worker = of_worker[0].worker;
-            if worker == self.worker {
-                self.deliver_here(message, of_worker, from, self.indexing.is_behind());
-            } else {
+            if worker != self.worker {
                 self.hand_over(worker, message, of_worker, None, from, ticket);
+            } else if self.event_order.admits(message.id) {
+                self.deliver_here(message, of_worker, from, self.indexing.is_behind());
             }
         }
         self.serve_members(message, &matches.shared, key, from, ticket);

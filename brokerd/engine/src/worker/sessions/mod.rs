@@ -7,6 +7,7 @@ pub(super) mod buffers;
 pub(super) mod connected;
 pub(super) mod connection;
 pub(super) mod entry;
+pub(super) mod event_order;
 pub(super) mod history;
 pub(super) mod ids;
 pub(super) mod offline;

@@ -75,6 +75,7 @@ use crate::worker::sessions::arrival::Arrival;
 use crate::worker::sessions::buffers::BufferPool;
 use crate::worker::sessions::connected::ConnectedClients;
 pub(super) use crate::worker::sessions::entry::{Entry, NEVER};
+use crate::worker::sessions::event_order::EventOrder;
 use crate::worker::sessions::history::History;
 use crate::worker::sessions::offline::Offline;
 use crate::worker::sessions::table::{SessionHandle, Sessions};
@@ -213,6 +214,7 @@ pub(crate) struct Shard {
     pub(super) ruling: ruling::Ruling,
     /// The last message received from each worker of each node.
     pub(super) heard: Watermarks,
+    pub(super) event_order: EventOrder,
     pub(super) watching: Watching,
 }
 
@@ -255,6 +257,7 @@ impl Shard {
             last_event: 0,
             ruling,
             heard: Watermarks::default(),
+            event_order: EventOrder::default(),
             watching: Watching::of(&shared.traces),
             shared,
         }

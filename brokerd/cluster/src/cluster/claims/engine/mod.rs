@@ -10,11 +10,10 @@ use platform::hash::{HashMap, HashSet};
 use tokio::time::Instant;
 
 use super::ends::Ends;
-use super::recent::Recent;
 use super::rows::{Ownership, Rows};
 use super::view::View;
 use super::wills::Wills;
-use crate::registry::{Claim, Clock, Epoch, Holder, Loss, Owned};
+use crate::registry::{Claim, Clock, Epoch, Holder, Loss, Owned, Recent};
 
 pub(super) use self::hearing::Announcement;
 
@@ -120,7 +119,7 @@ impl Engine {
         let instance = clock.now();
         let (rows, peers, pending) = (Rows::new(), HashMap::default(), HashMap::default());
         let wills = Wills::new(max_wills_bytes);
-        let (cancelled, adopted, ends, late) = (0, HashSet::default(), Ends::new(), Recent::new());
+        let (cancelled, adopted, ends, late) = (0, HashSet::default(), Ends::new(), Recent::default());
         Self {
             node,
             clock,

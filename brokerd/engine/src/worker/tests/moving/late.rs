@@ -140,3 +140,25 @@ fn messages_that_the_old_owner_had_do_not_come_again() {
     }
     assert_eq!(text(&client.line()), "new");
 }
+
+#[test]
+fn an_event_does_not_follow_that_of_a_later_connection() {
+    let node = beside(&Arc::new(from(Part::default())), None);
+    let mut client = node.client(panel());
+    for (epoch, number, text) in [(2, Some(1), "connected"), (1, None, "late"), (2, None, "disconnected")] {
+        node.ask(node.worker_of("panel"), move |shard| {
+            shard.begin_turn();
+            let (mut message, mut matches) = (message(0, text), crate::router::Matches::default());
+            Arc::make_mut(&mut message).id = crate::registry::event_id("pump", Epoch(epoch), number);
+            shard.shared.index.matches("t", &mut matches);
+            let subscribers = matches.local[..].into();
+            shard.delivered(
+                vec![crate::router::Delivery { message, subscribers, shared: None, publisher: 0 }],
+                None,
+                None,
+            );
+            shard.flush();
+        });
+    }
+    assert_eq!([client.line(), client.line()].map(|line| text(&line)), ["connected", "disconnected"]);
+}

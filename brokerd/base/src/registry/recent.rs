@@ -10,18 +10,20 @@ use tokio::time::Instant;
 const MEMORY: Duration = Duration::from_secs(600);
 const LIMIT: usize = 65_536;
 
-pub(super) struct Recent<K, V> {
+pub struct Recent<K, V> {
     young: HashMap<K, V>,
     old: HashMap<K, V>,
     since: Instant,
 }
 
-impl<K: Hash + Eq, V> Recent<K, V> {
-    pub(super) fn new() -> Self {
+impl<K, V> Default for Recent<K, V> {
+    fn default() -> Self {
         Self { young: HashMap::default(), old: HashMap::default(), since: Instant::now() }
     }
+}
 
-    pub(super) fn note(&mut self, key: K, value: V) {
+impl<K: Hash + Eq, V> Recent<K, V> {
+    pub fn note(&mut self, key: K, value: V) {
         if self.young.len() >= LIMIT || self.since.elapsed() >= MEMORY {
             self.old = std::mem::take(&mut self.young);
             self.since = Instant::now();
@@ -29,12 +31,12 @@ impl<K: Hash + Eq, V> Recent<K, V> {
         self.young.insert(key, value);
     }
 
-    pub(super) fn get(&self, key: &K) -> Option<&V> {
+    pub fn get(&self, key: &K) -> Option<&V> {
         self.young.get(key).or_else(|| self.old.get(key))
     }
 
     /// All entries, unordered. A key that was noted again may appear twice.
-    pub(super) fn iter(&self) -> impl Iterator<Item = (&K, &V)> {
+    pub fn iter(&self) -> impl Iterator<Item = (&K, &V)> {
         self.old.iter().chain(&self.young)
     }
 }

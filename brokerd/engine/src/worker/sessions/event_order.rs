@@ -1,0 +1,41 @@
+//! Keeps the events about a client in order. The node drops late events when they come in, but two threads can pass that
+//! check in one order and reach a worker in the other.
+
+use mqtt::MessageId;
+
+use crate::registry::{Epoch, Recent, event_order};
+
+/// For the hash of each client id, the latest connection of which this worker has delivered an event.
+#[derive(Default)]
+pub(crate) struct EventOrder(Recent<u64, Epoch>);
+
+impl EventOrder {
+    /// Notes a message. Returns false for an event that one of a later connection has overtaken.
+    #[inline]
+    pub(crate) fn admits(&mut self, id: MessageId) -> bool {
+        id.worker < MessageId::EVENTS || self.admits_event(id)
+    }
+
+    #[cold]
+    fn admits_event(&mut self, id: MessageId) -> bool {
+        let Some((epoch, _)) = event_order(id) else { return true };
+        let latest = self.0.get(&id.origin).map_or(epoch, |known| epoch.max(*known));
+        self.0.note(id.origin, latest);
+        latest == epoch
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::registry::{event_id, will_id};
+
+    #[test]
+    fn only_events_of_an_earlier_connection_are_dropped() {
+        let mut order = EventOrder::default();
+        let events = [("a", 1, Some(1)), ("a", 2, Some(2)), ("a", 1, None), ("b", 1, None), ("a", 2, None)];
+        let admitted = events.map(|(client, epoch, number)| order.admits(event_id(client, Epoch(epoch), number)));
+        assert_eq!(admitted, [true, true, false, true, true]);
+        assert!(order.admits(will_id("a", Epoch(1))));
+    }
+}
