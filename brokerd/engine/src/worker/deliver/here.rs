@@ -107,7 +107,7 @@ impl Shard {
                 self.counters.add(Metric::DeliveryDroppedNoLocal, u64::from(from == Some(slot)));
                 continue;
             }
-            if self.had_on_previous_node(slot, message.id) || self.is_second_copy(slot, delivery.copy_id()) {
+            if !self.arrivals.is_empty() && self.arrival_has(slot, &delivery) {
                 continue;
             }
             self.step(slot, |session, limits, now, out| session.deliver(&delivery, limits, now, out));

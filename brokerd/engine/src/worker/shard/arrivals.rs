@@ -2,7 +2,7 @@
 //! paths.
 
 use mqtt::MessageId;
-use mqtt::session::CopyId;
+use mqtt::session::{CopyId, Delivery};
 
 use super::Shard;
 use crate::metrics::Metric;
@@ -65,9 +65,13 @@ impl Shard {
         self.arrival(slot).is_none_or(is_of_first)
     }
 
-    /// Whether the session had received a message on its previous node, which the message reached sooner.
-    pub(crate) fn had_on_previous_node(&self, slot: u32, id: MessageId) -> bool {
-        self.arrival(slot).is_some_and(|arrival| arrival.marks.has(id))
+    /// Like [`Self::is_second_copy`], but also true for a message that reached the session's previous node sooner.
+    // Inlined, these rare lookups make every delivery of a fan-out more expensive.
+    #[cold]
+    #[inline(never)]
+    pub(crate) fn arrival_has(&mut self, slot: u32, delivery: &Delivery) -> bool {
+        self.arrival(slot).is_some_and(|arrival| arrival.marks.has(delivery.message.id))
+            || self.is_second_copy(slot, delivery.copy_id())
     }
 
     /// Notes how far the messages of other workers have arrived. A node without peers skips this, because no session
@@ -103,12 +107,7 @@ impl Shard {
     }
 
     /// Whether a recently arrived session already has this message. Call this once for each copy.
-    #[inline]
     pub(crate) fn is_second_copy(&mut self, slot: u32, copy: CopyId) -> bool {
-        !self.arrivals.is_empty() && self.came_before(slot, copy)
-    }
-
-    fn came_before(&mut self, slot: u32, copy: CopyId) -> bool {
         let Some(arrival) = self.arrival_mut(slot).filter(|_| copy.0.sequence != 0) else { return false };
         let noted = arrival.seen.note(copy);
         self.counters.add(Metric::DuplicateFilterFull, u64::from(noted == Noted::Unrecorded));
