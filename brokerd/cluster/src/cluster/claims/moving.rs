@@ -46,7 +46,7 @@ impl Claims {
         let (owner, _) = self.owner_of(&relayed.client_id, until).await.unwrap_or_default();
         if owner == self.node {
             let Some(owners) = self.owners.get() else { return Reception::NotHere };
-            return owners.relayed(relayed.clone()).await;
+            return timeout_at(until, owners.relayed(relayed.clone())).await.unwrap_or(Reception::NotHere);
         }
         if owner.is_empty() {
             return Reception::NotHere;

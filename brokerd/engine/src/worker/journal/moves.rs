@@ -27,6 +27,12 @@ pub(crate) struct Answer {
     pub(crate) after: Option<u64>,
 }
 
+impl Answer {
+    fn is_complete(&self, last_answered: u64) -> bool {
+        self.relays == 0 && self.after.is_none_or(|batch| batch <= last_answered)
+    }
+}
+
 /// A copy of a stored message, kept until the store answers.
 pub(crate) struct Copy {
     pub(crate) sid: Sid,
@@ -86,25 +92,36 @@ impl Moves {
         }
     }
 
-    /// Operations that the next batch must store, now that all refused messages have arrived.
-    pub(crate) fn unreceived(&mut self) -> Option<Vec<Op>> {
-        let answer = self.answers.front_mut().filter(|answer| answer.relays == 0)?;
-        let mut ops = std::mem::take(&mut answer.unreceived);
-        answer.transactions.drain(..).for_each(|transaction| ops.extend(transaction.is_done()));
-        Some(ops).filter(|ops| !ops.is_empty() && answer.failure.is_none())
+    /// Operations that the batch `next` must store, now that the refused messages of their own batches have arrived.
+    pub(crate) fn unreceived(&mut self, next: u64) -> Vec<Op> {
+        let mut all = Vec::new();
+        for answer in self.answers.iter_mut().filter(|answer| answer.relays == 0) {
+            let mut ops = std::mem::take(&mut answer.unreceived);
+            answer.transactions.drain(..).for_each(|transaction| ops.extend(transaction.is_done()));
+            if !ops.is_empty() && answer.failure.is_none() {
+                answer.after = Some(next);
+                all.extend(ops);
+            }
+        }
+        all
     }
 
-    /// Completes the first answer only after this batch.
-    pub(crate) fn finish_after(&mut self, batch: u64) {
-        if let Some(answer) = self.answers.front_mut() {
-            answer.after = Some(batch);
+    /// Confirms or refuses the deliveries of all completed answers. They must not wait for earlier answers: the relay of one
+    /// of those may be among them.
+    pub(crate) fn release_receipts(&mut self) {
+        let last = self.answers.back().map_or(0, |answer| answer.number);
+        for answer in self.answers.iter_mut().filter(|answer| answer.is_complete(last)) {
+            if answer.failure.is_some() {
+                answer.receipts.iter().for_each(|receipt| receipt.fail());
+            }
+            answer.receipts.clear();
         }
     }
 
     /// The next completed answer, in the order of batches.
     pub(crate) fn next_answer(&mut self) -> Option<Answer> {
         let last = self.answers.back()?.number;
-        self.answers.pop_front_if(|answer| answer.relays == 0 && answer.after.is_none_or(|batch| batch <= last))
+        self.answers.pop_front_if(|answer| answer.is_complete(last))
     }
 
     /// Notes that a session has arrived after batches up to `last` were handed over.
@@ -126,6 +143,29 @@ impl Moves {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn receipt_does_not_wait_for_the_relay_of_an_earlier_batch() {
+        let (mut moves, (confirm, confirmed)) = (Moves::new(true), std::sync::mpsc::sync_channel(2));
+        for number in [1, 2] {
+            let confirm = confirm.clone();
+            let receipts = vec![OnDelivered::new(move |_| _ = confirm.send(number))];
+            let (transactions, unreceived) = <_>::default();
+            moves.answered(Answer {
+                number,
+                failure: None,
+                receipts,
+                relays: 1,
+                transactions,
+                unreceived,
+                after: None,
+            });
+        }
+        moves.relayed(2, true);
+        moves.release_receipts();
+        assert_eq!(confirmed.try_iter().collect::<Vec<_>>(), [2]);
+        assert!(moves.next_answer().is_none(), "the output of clients stays in order");
+    }
 
     #[test]
     fn refusals_before_arrival_are_ignored() {

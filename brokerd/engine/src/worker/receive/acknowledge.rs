@@ -16,18 +16,13 @@ use crate::worker::shard::turn::Waiting;
 impl Shard {
     /// Releases the output that waited for answered batches, or closes its connections after a failure.
     pub(crate) fn finish_answers(&mut self) {
-        loop {
-            if let Some(unreceived) = self.journal.moves.unreceived() {
-                self.journal.ops.extend(unreceived);
-                self.submit();
-                let last = self.journal.last();
-                self.journal.moves.finish_after(last);
-            }
-            let Some(Answer { number, failure, receipts, .. }) = self.journal.moves.next_answer() else { return };
-            if failure.is_some() {
-                receipts.iter().for_each(|receipt| receipt.fail());
-            }
-            drop(receipts);
+        let unreceived = self.journal.moves.unreceived(self.journal.last() + 1);
+        if !unreceived.is_empty() {
+            self.journal.ops.extend(unreceived);
+            self.submit();
+        }
+        self.journal.moves.release_receipts();
+        while let Some(Answer { number, failure, .. }) = self.journal.moves.next_answer() {
             self.journal.has_failed = failure.is_some();
             self.journal.delay.write_ends(number, self.turn.now);
             self.finish(number, failure);
