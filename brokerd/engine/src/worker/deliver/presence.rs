@@ -70,7 +70,7 @@ impl Shard {
         let message = message(&event, &event.topic());
         mqtt::topic::valid_name(message.topic()).then(|| LastWill {
             client_id: held_event(&event.client),
-            epoch: entry.epoch,
+            epoch: entry.will_epoch,
             user: None,
             ip: entry.identity.ip(),
             will: Will { message, delay: RETURN, expiry: None },
@@ -106,7 +106,7 @@ impl Shard {
 
     fn tell_event(&mut self, slot: u32, event: &ClientEvent) {
         let Some(entry) = self.sessions.at(slot) else { return };
-        let epoch = entry.epoch;
+        let epoch = entry.will_epoch;
         self.last_event += 1;
         self.publish_event(event.clone(), epoch, Some(self.last_event), None);
     }
@@ -114,7 +114,7 @@ impl Shard {
     /// Tells that a connection has ended. `event` was made before that.
     pub(crate) fn tell_disconnected(&mut self, slot: u32, event: Option<ClientEvent>, closing: Closing) {
         let Some((event, entry)) = event.zip(self.sessions.at(slot)) else { return };
-        let epoch = entry.epoch;
+        let epoch = entry.will_epoch;
         let mut event = ClientEvent { reason: Some(ending(closing).1), ..event };
         event.details.cause = Some(cause(closing, self.ruling.is_discarding));
         let held = held_event(&event.client);

@@ -75,7 +75,7 @@ impl Shard {
         let Some(entry) = self.sessions.at_mut(slot) else { return };
         let Some(conn) = &mut entry.conn else { return };
         conn.drop_held();
-        if entry.session.version() == Version::V5 {
+        if entry.session.version() == Version::V5 && !conn.is_unanswered() {
             let reference = to.references.get(slot as usize % to.references.len().max(1)).map(String::as_str);
             self.counters.inc(Metric::DisconnectSent);
             self.counters.inc(Metric::PacketsSent);

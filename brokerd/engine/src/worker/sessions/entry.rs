@@ -20,7 +20,7 @@ pub(crate) struct Entry {
     pub(crate) incarnation: u32,
     pub(crate) conn: Option<Conn>,
     pub(crate) epoch: Epoch,
-    /// The epoch of the connection that set the will.
+    /// The epoch of the last connection, which identifies its will and its events. A later claim raises only `epoch`.
     pub(crate) will_epoch: Epoch,
     /// The owner of the session, and the client's address.
     pub(crate) identity: Identity,
