@@ -48,6 +48,41 @@ async fn trap_8_unreleased_qos_2_is_not_routed_again() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn qos_2_arrives_once_if_its_publisher_moves_before_pubrec() {
+    let sandbox = Sandbox::start_sharing(3, &[]).await;
+    let mut panel = Raw::connect(sandbox.nodes[2].mqtt, &Connect::v5("panel").persistent()).await;
+    panel.subscribe("t", 2).await;
+    sandbox.slow_down(0, 2, std::time::Duration::from_millis(50));
+    // Several clients, because a registrar behind the slow link would give the message enough time.
+    for number in 1..=6_u16 {
+        let payload = format!("pump-{number}");
+        let mut pump = sandbox.begin(0, &payload).await;
+        let publish = PublishOut::new("t", payload.as_bytes(), 2, number);
+        pump.send(&publish.encode(Version::V5)).await;
+        pump = sandbox.take_up(1, &payload).await;
+        pump.exchange(publish.again()).await;
+        assert_eq!(panel.receive().await.text(), payload);
+    }
+    panel.expect_silence().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn events_of_a_takeover_on_one_node_sort_by_their_order() {
+    let sandbox = Sandbox::start_sharing(1, &["mqtt.presence=true"]).await;
+    let mut panel = Raw::connect(sandbox.nodes[0].mqtt, &Connect::v5("panel")).await;
+    panel.subscribe("$presence/pump", 1).await;
+    let _first = Raw::connect(sandbox.nodes[0].mqtt, &Connect::v5("pump").persistent()).await;
+    let _second = sandbox.take_up(0, "pump").await;
+    let mut orders = Vec::new();
+    for expected in ["connected", "disconnected", "connected"] {
+        let event: serde_json::Value = serde_json::from_str(panel.receive().await.text()).unwrap();
+        assert_eq!(event["event"], expected);
+        orders.push(event["order"].to_string());
+    }
+    assert!(orders.is_sorted(), "{orders:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_session_that_starts_clean_elsewhere_is_gone_everywhere() {
     let sandbox = Sandbox::start_sharing(2, &[]).await;
     let mut panel = Raw::connect(sandbox.nodes[0].mqtt, &Connect::v5("panel").persistent()).await;

@@ -233,3 +233,25 @@ async fn exclusive_subscription_stays_with_its_session_in_a_failover() {
     rivals.abort_all();
     assert_has(&cluster, 0, "holder", filters.len()).await;
 }
+
+/// The dead node was the registrar of some of these clients, so their clean starts are decided without one.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn clean_start_before_the_failover_ends_the_session_in_the_replica() {
+    let mut cluster = start_patient("1", "3s").await;
+    let clients: Vec<String> = (0..48).map(|number| format!("panel-{number}")).collect();
+    for client in &clients {
+        connect(&cluster, 1, &Connect::v5(client).persistent()).await.disconnect().await;
+    }
+    cluster.nodes[1].kill9();
+    let mut starts = tokio::task::JoinSet::new();
+    for (client, node) in clients.iter().zip([0, 2].into_iter().cycle()) {
+        let (address, clean) = (cluster.nodes[node].mqtt(), Connect::v5(client));
+        starts.spawn(async move { Raw::connect(address, &clean).await.disconnect().await });
+    }
+    starts.join_all().await;
+    wait_for_states(&cluster.nodes[0], &[("n2", "down")]).await;
+    for client in &clients {
+        let (_, connack) = Raw::connect_with_answer(cluster.nodes[0].mqtt(), &Connect::v5(client).persistent()).await;
+        assert_eq!((connack.code, connack.session_present), (0, false), "{client}");
+    }
+}

@@ -143,6 +143,10 @@ pub trait Elsewhere: Send + Sync {
     fn has_seen(&self, _: mqtt::MessageId) -> bool {
         false
     }
+    /// The epoch of the client's last clean start, if this node has learned of one recently. Otherwise 0.
+    fn clean_since(&self, _client_id: &str) -> Epoch {
+        Epoch::default()
+    }
     /// False for an event that has waited, if one of a later connection has passed it.
     fn is_current(&self, _: mqtt::MessageId) -> bool {
         true

@@ -79,6 +79,9 @@ impl Claims {
         self.count(Metric::ClaimsTimedOut);
         let mut grant = self.own_grant(claim)?;
         self.announce_again(&registrar);
+        if claim.clean_start && self.is_pinned() {
+            self.engine.lock().ends.note_clean_alone(&claim.client_id, grant.epoch);
+        }
         // Only the registrar knew the owner. Any other node may have the session.
         let others: Vec<String> = self.engine.lock().others().map(str::to_owned).collect();
         grant.previous = others.iter().find(|node| **node != registrar).cloned();

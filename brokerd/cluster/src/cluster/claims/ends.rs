@@ -47,6 +47,17 @@ impl Ends {
         self.clean_since.get(&self.hasher.hash_one(client_id)).copied().unwrap_or_default()
     }
 
+    /// A node has granted a clean start without the registrar, which may have failed. Any member may import the old session.
+    pub(super) fn note_clean_alone(&mut self, client_id: &str, epoch: Epoch) {
+        self.note_clean(client_id, epoch);
+        self.note(client_id, epoch);
+    }
+
+    /// Like [`Self::clean_since`], without grants that their claimant may never have received.
+    pub(super) fn surely_clean_since(&self, client_id: &str) -> Epoch {
+        self.clean_since(client_id).min(self.of(client_id))
+    }
+
     pub(super) fn note(&mut self, client_id: &str, epoch: Epoch) {
         let latest = self.of(client_id).max(epoch);
         self.latest.note(self.hasher.hash_one(client_id), latest);

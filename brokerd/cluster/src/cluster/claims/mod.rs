@@ -303,6 +303,9 @@ impl Claims {
             request::What::Superseded(pb::Superseded { client_id, epoch, clean, awaited, alone }) => {
                 let loss = Loss { epoch: Epoch(epoch), is_clean: clean, is_awaited: awaited, is_alone: alone };
                 let client_id: Arc<str> = Arc::from(client_id);
+                if alone && clean && self.is_pinned() {
+                    self.engine.lock().ends.note_clean_alone(&client_id, loss.epoch);
+                }
                 if alone {
                     self.note_claimed_alone(from, &client_id, loss.epoch);
                 }
@@ -531,6 +534,10 @@ impl Elsewhere for Claims {
             Some(event) => self.seen_events.lock().get(&id.origin) == Some(&event),
             None => self.seen_wills.lock().get(&id).is_some(),
         }
+    }
+
+    fn clean_since(&self, client_id: &str) -> Epoch {
+        self.engine.lock().ends.surely_clean_since(client_id)
     }
 
     fn is_current(&self, id: mqtt::MessageId) -> bool {

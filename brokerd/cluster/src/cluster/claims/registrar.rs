@@ -39,6 +39,9 @@ impl Claims {
         patience: Duration,
     ) -> Result<Grant, Refusal> {
         let start = Instant::now();
+        // If views differ, the owner may be a node that only the claimant sees. Naming this node makes the claimant search.
+        let fallback = (!claim.clean_start && claimant != self.node && self.engine.lock().may_miss_nodes_of(claimant))
+            .then(|| self.node.clone());
         let decided = self.decide(claimant, claim, start, patience).await.inspect_err(|refusal| {
             if *refusal == Refusal::Held {
                 self.count(Metric::ClaimsRefused);
@@ -68,7 +71,7 @@ impl Claims {
         self.count_cancelled();
         let (client, previous) = (&*claim.client_id, decided.previous.as_deref());
         tracing::debug!(client, claimant, epoch = epoch.0, previous, "granted a client id");
-        Ok(Grant { epoch, previous: decided.previous })
+        Ok(Grant { epoch, previous: decided.previous.or(fallback) })
     }
 
     /// Counts wills that were cancelled because their clients returned.

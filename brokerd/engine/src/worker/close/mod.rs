@@ -133,6 +133,9 @@ impl Shard {
         let gone = entry.session.end_subscriptions();
         let (epoch, will_epoch, is_stored) = (entry.epoch, entry.will_epoch, entry.sid().is_some());
         self.turn.paused.remove(&entry.handle(slot));
+        if entry.is_departing {
+            self.claims.takeovers.end_departure(&client_id);
+        }
         let left = self.reclaim(slot, of_others.iter().cloned(), true);
         self.forget(slot);
         self.unindex_all(slot, &of_others, gone);

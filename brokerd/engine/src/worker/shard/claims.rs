@@ -35,6 +35,8 @@ struct Pending {
     claims: usize,
     /// The highest epoch under which another node got the id meanwhile.
     superseded: Epoch,
+    /// The highest epoch of a clean start meanwhile, on any node.
+    clean_since: Epoch,
 }
 
 impl PendingClaims {
@@ -75,6 +77,17 @@ impl PendingClaims {
     /// Whether another node has got the id since this epoch.
     pub(crate) fn is_superseded(&self, client_id: &str, epoch: Epoch) -> bool {
         self.ids.get(client_id).is_some_and(|pending| pending.superseded > epoch)
+    }
+
+    pub(crate) fn note_clean_start(&mut self, client_id: &str, epoch: Epoch) {
+        if let Some(pending) = self.ids.get_mut(client_id) {
+            pending.clean_since = pending.clean_since.max(epoch);
+        }
+    }
+
+    /// Whether a clean start has ended the session of this epoch.
+    pub(crate) fn has_ended(&self, client_id: &str, epoch: Epoch) -> bool {
+        self.ids.get(client_id).is_some_and(|pending| pending.clean_since > epoch)
     }
 
     pub(crate) const fn last(&self) -> u64 {

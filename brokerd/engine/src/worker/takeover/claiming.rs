@@ -23,7 +23,7 @@ pub(crate) struct Claiming {
 
 impl Claiming {
     pub(crate) async fn ask(shard: &Handle, claim: Claim, by: By) -> (Self, Result<Grant, Refusal>) {
-        let client_id = claim.client_id.clone();
+        let (client_id, is_clean) = (claim.client_id.clone(), claim.clean_start);
         let (elsewhere, number, ticket) = {
             let shard = &mut *shard.borrow_mut();
             let (number, ticket) = match by {
@@ -39,6 +39,9 @@ impl Claiming {
         let granted = elsewhere.claim(claim).await;
         if let Some(ticket) = ticket {
             shard.borrow_mut().claims.takeovers.claimed(&this.client_id, ticket);
+        }
+        if is_clean && let Ok(grant) = &granted {
+            shard.borrow_mut().claims.pending.note_clean_start(&this.client_id, grant.epoch);
         }
         (this, granted)
     }

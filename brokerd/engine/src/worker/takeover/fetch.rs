@@ -62,12 +62,17 @@ impl Taking {
     /// Fetches and stores all pages of the session. Each page moves the deadline.
     pub(super) async fn build(&self, node: &str, until: &mut Instant) -> Result<Building<'_>, TransferResult> {
         let mut building = Building::new(&self.shard, self.store.clone(), self.client_id.clone(), self.epoch);
+        let mut fetched_epoch = self.epoch;
+        let has_ended = |epoch| self.shard.borrow().claims.pending.has_ended(&self.client_id, epoch);
         let outcome = loop {
             let page = match self.page(node, building.next(), *until).await {
                 Ok(page) => page,
                 Err(outcome) => break outcome,
             };
-            if self.shard.borrow().has_later(&self.client_id, &page) {
+            if page.epoch != Epoch::default() {
+                fetched_epoch = page.epoch; // only one page states it
+            }
+            if has_ended(fetched_epoch) || self.shard.borrow().has_later(&self.client_id, &page) {
                 break TransferResult::Gone;
             }
             *until = (*until).max(Instant::now() + MAX_DURATION);
@@ -75,6 +80,9 @@ impl Taking {
             if let Err(why) = building.add(page).await {
                 tracing::warn!(client = &*self.client_id, node, why, "cannot accept a transferred session");
                 break TransferResult::Unfinished;
+            }
+            if has_ended(fetched_epoch) {
+                break TransferResult::Gone;
             }
             if is_last {
                 return Ok(building);

@@ -5,13 +5,16 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use mqtt::Time;
 use mqtt::session::Granted;
 use tokio::sync::oneshot;
 
 use super::fetch::TransferResult;
+use super::serve::ROUTING;
 use crate::metrics::Metric;
 use crate::registry::{Boxed, Epoch, Loss, exclusive_filter};
 use crate::worker::sessions::entry::Stay;
+use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;
 use crate::worker::shard::mailbox::Mail;
 use crate::worker::shard::workers::Workers;
@@ -52,6 +55,9 @@ impl Shard {
     fn let_go_to(&mut self, client_id: &str, loss: Loss, done: &Arc<oneshot::Sender<()>>) {
         self.claims.pending.superseded(client_id, loss.epoch);
         self.claims.adopting.superseded(client_id, loss.epoch);
+        if loss.is_clean {
+            self.claims.pending.note_clean_start(client_id, loss.epoch);
+        }
         let Some(slot) = self.sessions.find(client_id) else { return };
         let Some(entry) = self.sessions.at(slot).filter(|entry| entry.epoch < loss.epoch) else { return };
         if entry.stay == Stay::Incomplete {
@@ -68,10 +74,11 @@ impl Shard {
         let is_kept = self.sessions.get(session).is_some_and(|entry| entry.sid().is_some() || !is_store_shared);
         if is_kept && !loss.is_clean {
             self.depart(slot);
-            let last = self.journal.last();
-            if is_store_shared && !self.journal.has_answered(last) {
-                self.journal.moves.flushes.push_back((last, done.clone()));
+            if is_store_shared {
+                self.flush_departed(session, done.clone(), self.turn.now);
             }
+        } else if is_kept && self.claims.takeovers.is_told(client_id) {
+            self.drop_moved(slot); // its new node ends it
         } else if self.sessions.get(session).is_some() {
             self.end(slot, Metric::SessionDiscarded);
             if self.turn.service.is_replicated() && is_stored {
@@ -81,7 +88,22 @@ impl Shard {
         }
     }
 
-    /// Watermarks an offline session as owned by another node. It stays while messages for it may still arrive here.
+    /// Drops `done` when the shared store has all changes of a session. The packet identifier of a QoS 2 PUBLISH is stored only
+    /// after its routing.
+    fn flush_departed(&mut self, session: SessionHandle, done: Arc<oneshot::Sender<()>>, since: Time) {
+        self.begin_turn();
+        let is_owed = self.sessions.get(session).is_some_and(|entry| entry.session.owed() > 0);
+        if is_owed && self.turn.now.since(since) < ROUTING {
+            return self.later(POLL_INTERVAL, move |shard| shard.flush_departed(session, done, since));
+        }
+        self.submit();
+        let last = self.journal.last();
+        if !self.journal.has_answered(last) {
+            self.journal.moves.flushes.push_back((last, done));
+        }
+    }
+
+    /// Marks an offline session as owned by another node. It stays while messages for it may still arrive here.
     pub(crate) fn depart(&mut self, slot: u32) {
         let is_store_shared = self.journal.moves.is_store_shared;
         if is_store_shared {

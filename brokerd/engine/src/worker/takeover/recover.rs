@@ -252,10 +252,12 @@ impl Shard {
 
     fn load_session(&mut self, head: SessionHead, receipts: &Arc<Receipts>) {
         let (client_id, epoch) = (Arc::<str>::from(&*head.client_id), Epoch(head.epoch));
-        if let Some(slot) = self.sessions.find(&client_id) {
-            if self.sessions.at(slot).is_some_and(|entry| entry.epoch > epoch) {
-                return self.note(Op::DropSession { sid: head.sid, epoch: head.epoch }); // a clean start has ended it
-            }
+        let existing = self.sessions.find(&client_id);
+        let has_later = existing.and_then(|slot| self.sessions.at(slot)).is_some_and(|entry| entry.epoch > epoch);
+        if has_later || self.shared.elsewhere.clean_since(&client_id) > epoch {
+            return self.note(Op::DropSession { sid: head.sid, epoch: head.epoch }); // a clean start has ended it
+        }
+        if let Some(slot) = existing {
             self.lose(slot, false);
         }
         let was_connected = head.record.as_ref().is_some_and(|record| record.detached_at.is_none());

@@ -29,7 +29,7 @@ pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
 /// How long it stays after the last request, if the transfer did not end: its client was refused and tries again.
 const UNFINISHED: Duration = Duration::from_secs(15);
 /// How many milliseconds the transfer waits for the routing of the client's own publications.
-const ROUTING: u64 = 1_000;
+pub(super) const ROUTING: u64 = 1_000;
 
 /// A page whose message bodies may still have to be read from the store.
 struct Draft {

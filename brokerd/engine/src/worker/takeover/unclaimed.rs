@@ -112,7 +112,6 @@ impl Shard {
         tracing::warn!(client = &*client_id, lost, "deleted a session that another node owns and did not request");
         self.counters.add(Metric::DeliveryDropped, lost);
         self.counters.add(Metric::DroppedSuperseded, lost);
-        self.claims.takeovers.end_departure(&client_id);
         self.end(session.slot, Metric::SessionTerminated);
     }
 }

@@ -19,6 +19,8 @@ pub(super) use self::hearing::Announcement;
 
 /// A node whose claim was not answered announces its session within this time.
 const DOUBT: Duration = Duration::from_secs(3);
+/// Within this time, a claimant has fetched a session, or the session's node has taken it back.
+const UNSETTLED: Duration = Duration::from_secs(30);
 
 pub(super) struct Engine {
     node: String,
@@ -213,6 +215,11 @@ impl Engine {
         others.all(|name| self.peers.get(name).is_some_and(|peer| peer.done == Some(self.view.hash)))
     }
 
+    /// Whether a peer may see nodes that this one has not met yet.
+    pub(super) fn may_miss_nodes_of(&self, peer: &str) -> bool {
+        !self.is_pinned() && self.peers.get(peer).is_none_or(|peer| peer.done != Some(self.view.hash))
+    }
+
     /// Claims of a node may have been lost. Until it has announced its own decisions, every claim asks it.
     pub(super) fn note_silence(&mut self, node: &str) {
         self.peers.entry_ref(node).or_default().doubtful_until = Some(Instant::now() + DOUBT);
@@ -263,6 +270,9 @@ impl Engine {
         let previous = known.iter().find(|found| found.owner != claimant).or(own);
         let previous = previous.map(|found| found.owner.clone());
         let mut losers: Vec<String> = Vec::new();
+        if claim.clean_start && self.may_be_moving(&claim.client_id, epoch) {
+            losers.extend(self.view.names().filter(|name| *name != claimant).map(str::to_owned));
+        }
         for Found { owner, .. } in known {
             if owner != claimant && self.is_told(owner) && !losers.contains(owner) {
                 losers.push(owner.clone());
@@ -270,6 +280,13 @@ impl Engine {
         }
         self.set(claimant, claim, epoch);
         Step::Decided(Decided { epoch, previous, losers })
+    }
+
+    /// Whether the last claimant may not have fetched the session. It is then on a node that no row names.
+    fn may_be_moving(&self, client_id: &str, now: Epoch) -> bool {
+        self.rows.get(client_id).is_some_and(|(_, row)| {
+            !row.clean_start && row.expiry > 0 && Duration::from_micros(now.0.saturating_sub(row.epoch.0)) < UNSETTLED
+        })
     }
 
     /// An old owner has a higher epoch than the granted one. Raises the grant above it, unless a later claim has

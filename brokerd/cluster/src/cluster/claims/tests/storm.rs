@@ -171,3 +171,25 @@ async fn last_grant_includes_claims_without_a_session() {
     sim.cut_off("b");
     assert_eq!(sim.nodes["a"].claims.last_grant(id.into()).await, None);
 }
+
+#[tokio::test(start_paused = true)]
+async fn clean_start_reaches_a_session_that_was_claimed_but_not_fetched() {
+    for sim in [pinned().await, Sim::of(&NAMES).await] {
+        let id = id_of(&NAMES, "b", &NAMES, "b");
+        let epoch = sim.claim("a", &id).await.epoch;
+        sim.nodes["c"].claims.claim(claim(&id)).await.unwrap();
+        sim.nodes["a"].sessions.0.lock().insert(id.as_str().into(), epoch); // a real node keeps it for `c`
+        sim.nodes["c"].claims.claim(Claim { clean_start: true, ..claim(&id) }).await.unwrap();
+        assert_eq!(sim.owners(&id), []);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn registrar_that_has_not_met_all_nodes_makes_the_claimant_search() {
+    let (mut sim, id) = (Sim::of(&["b", "c"]).await, id_of(&["b", "c"], "c", &NAMES, "a"));
+    sim.claim("c", &id).await;
+    sim.add("a", Duration::ZERO);
+    sim.nodes["a"].claims.on_view(vec!["b".to_owned()]);
+    sim.nodes["b"].claims.on_view(NAMES.map(str::to_owned).into());
+    assert_eq!(sim.claim("b", &id).await.previous.as_deref(), Some("a"));
+}

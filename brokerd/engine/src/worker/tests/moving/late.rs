@@ -83,7 +83,7 @@ fn the_old_owner_deletes_nothing_before_it_is_stored_here() {
 }
 
 /// An owner that is busy until the test lets it go on.
-fn busy(is_busy: fn(&Fetch) -> bool) -> (Arc<Others>, Arc<AtomicBool>) {
+pub(super) fn busy(is_busy: fn(&Fetch) -> bool) -> (Arc<Others>, Arc<AtomicBool>) {
     let goes_on = Arc::new(AtomicBool::new(false));
     let (old, may_go_on) = (early_and_late(), goes_on.clone());
     let answers = move |node: &str, fetch: &Fetch| match node {

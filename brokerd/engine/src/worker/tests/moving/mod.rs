@@ -2,6 +2,7 @@
 
 mod late;
 mod leaving;
+mod overlap;
 
 use mqtt::message::SharedMessage;
 use mqtt::packet::SubscriptionOptions;
