@@ -66,7 +66,7 @@ impl Shard {
     }
 
     /// Like [`Self::is_second_copy`], but also true for a message that reached the session's previous node sooner.
-    // Inlined, these rare lookups make every delivery of a fan-out more expensive.
+    // These lookups are rare, so they stay out of the loop of a fan-out.
     #[cold]
     #[inline(never)]
     pub(crate) fn arrival_has(&mut self, slot: u32, delivery: &Delivery) -> bool {
