@@ -64,7 +64,7 @@ fn duplicates(history: &History, name: &str, subscription: &Subscription, found:
             && message.is_publisher_persistent
             && !meets_double_fault(history, message)
             // "A client gets a delayed message or a will, and changes nodes before that message has reached its new node."
-            && !(history.lacks_replicas && message.form == Form::Delayed && earlier.connection != arrival.connection)
+            && !(history.lacks_replicas && message.form == Form::Delayed && earlier.moves != arrival.moves)
         {
             let (message, earlier, later) =
                 (describe(history, arrival.message), seconds(earlier.at), seconds(arrival.at));
@@ -141,7 +141,7 @@ mod tests {
         };
         let arrivals = arrivals
             .iter()
-            .map(|&message| Arrival { message, qos: 2, at: 30, connection: 1, has_dup_flag: false })
+            .map(|&message| Arrival { message, qos: 2, at: 30, moves: 0, has_dup_flag: false })
             .collect();
         let subscriptions = [("s".into(), Subscription { confirmed_at: Some(0), arrivals })].into();
         History { messages: vec![message; 2], subscriptions, ..History::default() }

@@ -61,8 +61,8 @@ pub(crate) struct Subscription {
 pub(crate) struct Arrival {
     pub(crate) message: usize,
     pub(crate) at: Millis,
-    /// The number of its client's connection.
-    pub(crate) connection: u32,
+    /// How often its client had changed nodes.
+    pub(crate) moves: u32,
     pub(crate) qos: u8,
     pub(crate) has_dup_flag: bool,
 }

@@ -78,6 +78,7 @@ pub(crate) struct Client {
     timeout: Millis,
     state: State,
     fate: Fate,
+    last_node: Option<usize>,
     session: Session,
 }
 
@@ -124,7 +125,19 @@ impl Client {
         let (timeout, state) = (random.within(2000..12_000), State::Offline { until: 0 });
         tracing::info!(client = name, ?role, ?version, "appears");
         let (habit, fate) = (Habit::Roams, Fate::Lives);
-        Self { habit, number, name, role, version, random, timeout, state, fate, session: Session::default() }
+        Self {
+            habit,
+            number,
+            name,
+            role,
+            version,
+            random,
+            timeout,
+            state,
+            fate,
+            last_node: None,
+            session: Session::default(),
+        }
     }
 
     /// The client never connects again once it has been accepted.
@@ -228,6 +241,7 @@ impl Client {
 
     fn connect(&mut self, context: &mut Context<'_>) {
         let node = if let Role::RetainedReader { node } = self.role { node } else { self.random.index(context.nodes) };
+        self.session.moves += u32::from(self.last_node.replace(node).is_some_and(|last| last != node));
         let mut connect = Connect::new(self.version, &self.name).keep_alive(KEEP_ALIVE_SECONDS);
         if self.role.is_persistent() {
             connect = connect.persistent();

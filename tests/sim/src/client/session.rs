@@ -23,7 +23,8 @@ pub(super) struct Session {
     pub(super) exists: bool,
     /// Packets to send.
     pub(super) output: Vec<u8>,
-    connection: u32,
+    /// How often the client has connected to another node than before.
+    pub(super) moves: u32,
     subscription: Subscribing,
     /// In the order of publishing.
     in_flight: Vec<InFlight>,
@@ -66,7 +67,6 @@ impl Session {
         if !is_present {
             *self = Self::default();
         }
-        self.connection += 1;
         self.exists = role.is_persistent();
         for InFlight { id, publish, .. } in &mut self.in_flight {
             publish.iter_mut().for_each(|publish| publish[0] |= DUP_FLAG);
@@ -167,8 +167,7 @@ impl Session {
         match role {
             Role::RetainedReader { node } if retain => drop(history.retained.insert(node, Some(message))),
             Role::Subscriber { .. } | Role::GroupMember | Role::CopyReader if is_new && !retain => {
-                let arrival =
-                    Arrival { message, qos, at: clock::now(), connection: self.connection, has_dup_flag: dup };
+                let arrival = Arrival { message, qos, at: clock::now(), moves: self.moves, has_dup_flag: dup };
                 history.subscriptions.entry(subscription.to_owned()).or_default().arrivals.push(arrival);
             }
             _ => {}
