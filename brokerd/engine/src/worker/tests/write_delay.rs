@@ -142,6 +142,8 @@ fn restored_sessions_do_not_repeat_their_packet_ids() {
     let (id, Scene { node, store, .. }) = (scene.node.id_on(0, "s"), scene);
     drop(node);
     let first_message = || {
+        // The store outlives its node here. A message whose deletion is pending would be restored with its identifier.
+        assert_eq!(stored(&store), 0);
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         let sessions = runtime.block_on(store.scan_sessions(None, 10, true)).unwrap().items;
         let node = Node::keeping(store.clone());
