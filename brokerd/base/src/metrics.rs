@@ -108,6 +108,7 @@ metrics! {
     RulesOutputsDropped = "rules.outputs.dropped": "Outputs of rules that were refused, for lack of space or of a majority",
     RulesDeferred = "rules.deferred": "Times that a client's packets waited for the next turn, because its rules took 100,000 steps",
     PresenceEvents = "messages.presence": "Client events published under $presence",
+    LateEvents = "messages.presence.late": "Copies of client events dropped because they were late or repeated",
     StoreLost = "delivery.dropped.not_found": "Queued messages missing from the store",
     DroppedDelayedFull = "messages.dropped.delayed_full":
         "$delayed messages dropped because mqtt.max_delayed or max_delayed_bytes was reached",

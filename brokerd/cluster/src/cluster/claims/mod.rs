@@ -546,6 +546,8 @@ impl Elsewhere for Claims {
         let last = seen.get(&id.origin).map(|(last, _)| *last);
         if last < Some(epoch) {
             seen.note(id.origin, (epoch, false));
+        } else if last > Some(epoch) {
+            self.count(Metric::LateEvents);
         }
         last <= Some(epoch)
     }

@@ -175,6 +175,8 @@ impl Claims {
         let is_latest = !seen.get(&client).is_some_and(is_late);
         if is_latest {
             seen.note(client, event);
+        } else {
+            self.count(Metric::LateEvents);
         }
         is_latest
     }

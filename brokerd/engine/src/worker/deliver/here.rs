@@ -26,7 +26,7 @@ impl Shard {
         self.hear(&batch);
         for delivery in batch {
             match &delivery.shared {
-                None if !self.event_order.admits(delivery.message.id) => {}
+                None if !self.event_order.admits(delivery.message.id, &self.counters) => {}
                 None => {
                     let own = self.own_among(&delivery.subscribers, delivery.publisher);
                     self.deliver_here(&delivery.message, &delivery.subscribers, own, true);

@@ -230,7 +230,7 @@ impl Shard {
             let worker = of_worker[0].worker;
             if worker != self.worker {
                 self.hand_over(worker, message, of_worker, None, from, ticket);
-            } else if self.event_order.admits(message.id) {
+            } else if self.event_order.admits(message.id, &self.counters) {
                 self.deliver_here(message, of_worker, from, self.indexing.is_behind());
             }
         }

@@ -3,6 +3,7 @@
 
 use mqtt::MessageId;
 
+use crate::metrics::{Counters, Metric};
 use crate::registry::{Epoch, Recent, event_order};
 
 /// For the hash of each client id, the latest connection of which this worker has delivered an event.
@@ -12,15 +13,16 @@ pub(crate) struct EventOrder(Recent<u64, Epoch>);
 impl EventOrder {
     /// Notes a message. Returns false for an event that one of a later connection has overtaken.
     #[inline]
-    pub(crate) fn admits(&mut self, id: MessageId) -> bool {
-        id.worker < MessageId::EVENTS || self.admits_event(id)
+    pub(crate) fn admits(&mut self, id: MessageId, counters: &Counters) -> bool {
+        id.worker < MessageId::EVENTS || self.admits_event(id, counters)
     }
 
     #[cold]
-    fn admits_event(&mut self, id: MessageId) -> bool {
+    fn admits_event(&mut self, id: MessageId, counters: &Counters) -> bool {
         let Some((epoch, _)) = event_order(id) else { return true };
         let latest = self.0.get(&id.origin).map_or(epoch, |known| epoch.max(*known));
         self.0.note(id.origin, latest);
+        counters.add(Metric::LateEvents, u64::from(latest != epoch));
         latest == epoch
     }
 }
@@ -32,10 +34,12 @@ mod tests {
 
     #[test]
     fn only_events_of_an_earlier_connection_are_dropped() {
-        let mut order = EventOrder::default();
+        let (mut order, counters) = (EventOrder::default(), crate::metrics::Metrics::default().block());
         let events = [("a", 1, Some(1)), ("a", 2, Some(2)), ("a", 1, None), ("b", 1, None), ("a", 2, None)];
-        let admitted = events.map(|(client, epoch, number)| order.admits(event_id(client, Epoch(epoch), number)));
+        let admitted =
+            events.map(|(client, epoch, number)| order.admits(event_id(client, Epoch(epoch), number), &counters));
         assert_eq!(admitted, [true, true, false, true, true]);
-        assert!(order.admits(will_id("a", Epoch(1))));
+        assert!(order.admits(will_id("a", Epoch(1)), &counters));
+        assert_eq!(counters.get(Metric::LateEvents), 1);
     }
 }

@@ -254,7 +254,9 @@ impl Shard {
         let (client_id, epoch) = (Arc::<str>::from(&*head.client_id), Epoch(head.epoch));
         let existing = self.sessions.find(&client_id);
         let has_later = existing.and_then(|slot| self.sessions.at(slot)).is_some_and(|entry| entry.epoch > epoch);
-        if has_later || self.shared.elsewhere.clean_since(&client_id) > epoch {
+        let has_ended = self.shared.elsewhere.clean_since(&client_id) > epoch;
+        self.counters.add(Metric::SessionDiscarded, has_ended.into());
+        if has_later || has_ended {
             return self.note(Op::DropSession { sid: head.sid, epoch: head.epoch }); // a clean start has ended it
         }
         if let Some(slot) = existing {
