@@ -3,7 +3,6 @@
 
 mod api;
 mod args;
-mod bench;
 mod command;
 mod csv;
 mod encrypted;

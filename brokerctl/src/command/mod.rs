@@ -6,6 +6,7 @@ mod audit;
 mod auth;
 mod authz;
 mod banned;
+mod bench;
 mod bridges;
 mod broker;
 mod caches;
@@ -42,7 +43,6 @@ pub(crate) mod words;
 use clap::{CommandFactory, Parser, Subcommand};
 
 use crate::args::Global;
-use crate::bench::Bench;
 use crate::failure::Failure;
 use crate::session::Session;
 
@@ -135,7 +135,7 @@ pub(crate) enum Command {
     #[command(subcommand)]
     Migrate(migrate::Migrate),
     #[command(subcommand)]
-    Bench(Box<Bench>),
+    Bench(Box<bench::Bench>),
     Completions(completions::Completions),
 }
 
@@ -176,7 +176,7 @@ impl Command {
             Self::Trace(trace) => trace.run(session).await,
             Self::Passwd(passwd) => passwd.run(session),
             Self::Migrate(migrate) => migrate.run(session),
-            Self::Bench(bench) => bench.run(session),
+            Self::Bench(bench) => bench::run(&bench, session),
             Self::Completions(completions) => completions.run(session, Args::command()),
         }
     }

@@ -6,6 +6,7 @@ mod kept;
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -122,7 +123,16 @@ pub async fn ask(question: Question<'_>) -> Result<Value, Trouble> {
 }
 
 /// Returns the answer, whatever its status.
-pub async fn send(question: Question<'_>) -> Result<(StatusCode, Bytes), String> {
+// Without the box, each crate that awaits this would compile hyper's client again.
+#[must_use]
+#[inline(never)]
+pub fn send(question: Question<'_>) -> Pin<Box<dyn Future<Output = Result<Answer, String>> + Send + '_>> {
+    Box::pin(exchange(question))
+}
+
+type Answer = (StatusCode, Bytes);
+
+async fn exchange(question: Question<'_>) -> Result<Answer, String> {
     let uri: Uri = question.base.parse().map_err(|error| format!("invalid URL: {error}"))?;
     let authority = uri.authority().ok_or_else(|| "is no URL".to_owned())?.clone();
     let request = request(&question, authority.as_str())?;

@@ -4,7 +4,6 @@
 pub mod alarms;
 pub mod audit;
 mod background;
-pub mod config;
 pub mod datadir;
 pub mod http_client;
 pub mod limits;
@@ -24,4 +23,5 @@ pub mod time;
 pub mod trace;
 
 pub use background::{BackgroundThread, lower_priority};
+pub use brokerd_config::config;
 pub use tasks::{Aborted, blocking, boxed};

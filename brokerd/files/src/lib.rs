@@ -1,6 +1,7 @@
 //! Reads files that people write. The reader limits their size, refuses files that others could change, and accepts the
-//! encodings of all common editors. It never interprets a line.
+//! encodings of all common editors. It never interprets a line. Also parses durations.
 
+pub mod durations;
 pub mod pem;
 mod read;
 mod secrets;

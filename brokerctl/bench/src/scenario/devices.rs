@@ -5,17 +5,17 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use clap::Args;
+use files::durations::duration;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::steps::fleet;
-use crate::args::duration;
-use crate::bench::devices::{Devices as Crowd, Which};
-use crate::bench::dial::Keep;
-use crate::bench::place::{Place, PlaceArgs};
-use crate::bench::process::{need_open_files, now};
-use crate::bench::progress::Progress;
-use crate::bench::report::Report;
+use crate::devices::{Devices as Crowd, Which};
+use crate::dial::Keep;
 use crate::failure::Failure;
+use crate::place::{Place, PlaceArgs};
+use crate::process::{need_open_files, now};
+use crate::progress::Progress;
+use crate::report::Report;
 
 /// Keep devices connected: each fails over to another target when its connection drops
 ///
@@ -25,7 +25,7 @@ use crate::failure::Failure;
 #[command(after_help = "Examples:
   brokerctl bench devices --name d --target b1:1883,b2:1883,b3:1883
   brokerctl bench pub --name d --topics 10000 --qos 1 --target b1:1883,b2:1883")]
-pub(crate) struct Devices {
+pub struct Devices {
     #[command(flatten)]
     pub(crate) place: PlaceArgs,
     /// Number of devices

@@ -3,8 +3,8 @@
 use clap::ValueEnum;
 use mqtt::{Qos, Version};
 
-use crate::bench::dial::{Dial, Keep};
-use crate::bench::template::topic;
+use crate::dial::{Dial, Keep};
+use crate::template::topic;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Filters {

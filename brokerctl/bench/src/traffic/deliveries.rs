@@ -1,8 +1,8 @@
 //! Checks deliveries: each message arrives once, in its publisher's order.
 
 use super::plan::{Filters, Plan, Share};
-use crate::bench::seen::{Arrival, Seen};
-use crate::bench::template::Stamp;
+use crate::seen::{Arrival, Seen};
+use crate::template::Stamp;
 
 #[derive(Debug)]
 pub(crate) struct Deliveries {

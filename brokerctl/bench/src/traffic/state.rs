@@ -6,10 +6,10 @@ use super::deliveries::{Deliveries, Delivery};
 use super::outcome::Outcome;
 use super::plan::{Pace, Plan, Share, Until};
 use super::publisher::Publisher;
-use crate::bench::fleet::Event;
-use crate::bench::process::now;
-use crate::bench::template::Stamp;
-use crate::bench::wire::Packet;
+use crate::fleet::Event;
+use crate::process::now;
+use crate::template::Stamp;
+use crate::wire::Packet;
 
 /// In nanoseconds of the monotonic clock.
 #[derive(Clone, Copy, Debug)]

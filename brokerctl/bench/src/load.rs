@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use clap::Args;
+use files::durations::{duration, time};
 use mqtt::Qos;
 
 use super::dial::Keep;
 use super::place::Place;
 use super::traffic::{Filters, Pace, Plan, Until};
-use crate::args::{duration, time};
 
 /// The messages of a scenario, and their rate.
 #[derive(Args, Clone, Debug)]

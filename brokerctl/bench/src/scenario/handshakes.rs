@@ -3,22 +3,22 @@
 use std::time::Duration;
 
 use clap::Args;
+use files::durations::duration;
 
 use super::steps::fleet;
-use crate::args::duration;
-use crate::bench::dial::Dial;
-use crate::bench::fleet::Fleet;
-use crate::bench::place::{Place, PlaceArgs};
-use crate::bench::process::{Broker, need_open_files, now};
-use crate::bench::progress::Progress;
-use crate::bench::report::Report;
-use crate::bench::visits::{Greeting, Visited, Visits};
+use crate::dial::Dial;
 use crate::failure::Failure;
+use crate::fleet::Fleet;
+use crate::place::{Place, PlaceArgs};
+use crate::process::{Broker, need_open_files, now};
+use crate::progress::Progress;
+use crate::report::Report;
+use crate::visits::{Greeting, Visited, Visits};
 
 /// Connect and disconnect repeatedly
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Example: brokerctl bench churn --window 50 --duration 10s --pid $(pidof brokerd)")]
-pub(crate) struct Churn {
+pub struct Churn {
     #[command(flatten)]
     pub(crate) place: PlaceArgs,
     #[command(flatten)]
@@ -28,7 +28,7 @@ pub(crate) struct Churn {
 /// Repeat TLS handshakes: full ones, or resumed ones with --resume
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Example: brokerctl bench tls --target localhost:8883 --tls-ca cert.pem --resume")]
-pub(crate) struct Tls {
+pub struct Tls {
     #[command(flatten)]
     pub(crate) place: PlaceArgs,
     #[command(flatten)]

@@ -6,14 +6,14 @@ use std::time::Duration;
 use super::outcome::Outcome;
 use super::plan::{Plan, Share, Until};
 use super::shard::Shard;
-use crate::bench::fleet::Fleet;
-use crate::bench::place::Place;
-use crate::bench::process::{Broker, need_open_files, now};
-use crate::bench::progress::Progress;
-use crate::bench::subscribing::Subscribing;
-use crate::bench::visits::{Greeting, Visits};
-use crate::bench::watch::{Sample, Watch};
 use crate::failure::Failure;
+use crate::fleet::Fleet;
+use crate::place::Place;
+use crate::process::{Broker, need_open_files, now};
+use crate::progress::Progress;
+use crate::subscribing::Subscribing;
+use crate::visits::{Greeting, Visits};
+use crate::watch::{Sample, Watch};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Nanoseconds between two points of a plot.

@@ -2,9 +2,9 @@
 
 use mqtt::Version;
 
-use crate::bench::template::Stamp;
-use crate::bench::visits::{Errand, Next};
-use crate::bench::wire::Packet;
+use crate::template::Stamp;
+use crate::visits::{Errand, Next};
+use crate::wire::Packet;
 
 pub(crate) struct Draining<'a> {
     version: Version,

@@ -3,18 +3,18 @@
 use std::time::Duration;
 
 use clap::Args;
+use files::durations::duration;
 
 use super::steps::{fleet, settle};
-use crate::args::duration;
-use crate::bench::fleet::{Event, Fleet};
-use crate::bench::place::{Place, PlaceArgs};
-use crate::bench::process::{Broker, need_open_files, now};
-use crate::bench::progress::Progress;
-use crate::bench::report::Report;
-use crate::bench::subscribing::Subscribing;
-use crate::bench::visits::Visits;
-use crate::bench::wire::Packet;
 use crate::failure::Failure;
+use crate::fleet::{Event, Fleet};
+use crate::place::{Place, PlaceArgs};
+use crate::process::{Broker, need_open_files, now};
+use crate::progress::Progress;
+use crate::report::Report;
+use crate::subscribing::Subscribing;
+use crate::visits::Visits;
+use crate::wire::Packet;
 
 /// Subscribe; measure SUBACK latency and memory per subscription
 #[derive(Args, Clone, Debug)]
@@ -23,7 +23,7 @@ use crate::failure::Failure;
   brokerctl bench sub --connections 3 --filters 1000 --window 1 --batch 1 \\
     --target b1:1883,b2:1883,b3:1883
   brokerctl bench sub --connections 10 --filter 'sensors/#' --listen 1m")]
-pub(crate) struct Sub {
+pub struct Sub {
     #[command(flatten)]
     pub(crate) place: PlaceArgs,
     /// Number of subscribers

@@ -6,19 +6,19 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use mqtt::{Qos, Version};
 
-use crate::bench::dial::Keep;
-use crate::bench::figures::Durations;
-use crate::bench::fleet::Fleet;
-use crate::bench::place::{Place, PlaceArgs};
-use crate::bench::process::{Broker, need_open_files};
-use crate::bench::progress::Progress;
-use crate::bench::report::Report;
-use crate::bench::scenario::draining::Draining;
-use crate::bench::subscribing::Subscribing;
-use crate::bench::template::topic;
-use crate::bench::traffic::{Filter, Filters, Pace, Plan, Until, run, summary};
-use crate::bench::visits::{Errand, Greeting, Visited, Visits};
+use crate::dial::Keep;
 use crate::failure::Failure;
+use crate::figures::Durations;
+use crate::fleet::Fleet;
+use crate::place::{Place, PlaceArgs};
+use crate::process::{Broker, need_open_files};
+use crate::progress::Progress;
+use crate::report::Report;
+use crate::scenario::draining::Draining;
+use crate::subscribing::Subscribing;
+use crate::template::topic;
+use crate::traffic::{Filter, Filters, Pace, Plan, Until, run, summary};
+use crate::visits::{Errand, Greeting, Visited, Visits};
 
 /// Queue messages for disconnected clients, then deliver them
 #[derive(Clone, Debug, Subcommand)]
@@ -26,7 +26,7 @@ use crate::failure::Failure;
   brokerctl bench offline prepare --sessions 100000
   brokerctl bench offline fill --sessions 100000 --messages 1000000
   brokerctl bench offline drain --sessions 100000 --messages 1000000")]
-pub(crate) enum Offline {
+pub enum Offline {
     /// Create the sessions: connect, subscribe, disconnect
     #[command(after_help = "Example: brokerctl bench offline prepare --sessions 100000")]
     Prepare(Sessions),
@@ -43,7 +43,7 @@ pub(crate) enum Offline {
 
 /// The sessions of all phases.
 #[derive(Args, Clone, Debug)]
-pub(crate) struct Sessions {
+pub struct Sessions {
     #[command(flatten)]
     place: PlaceArgs,
     /// Number of sessions
@@ -62,7 +62,7 @@ pub(crate) struct Sessions {
 
 /// What to publish to them.
 #[derive(Args, Clone, Debug)]
-pub(crate) struct Fill {
+pub struct Fill {
     #[command(flatten)]
     sessions: Sessions,
     /// Total number of messages
@@ -81,7 +81,7 @@ pub(crate) struct Fill {
 
 /// What was published to them.
 #[derive(Args, Clone, Debug)]
-pub(crate) struct Drain {
+pub struct Drain {
     #[command(flatten)]
     sessions: Sessions,
     /// Total number of messages

@@ -1,14 +1,14 @@
 use clap::Args;
 
 use super::steps::{fleet, settle};
-use crate::bench::place::Place;
-use crate::bench::process::{Broker, need_open_files};
-use crate::bench::progress::Progress;
-use crate::bench::report::Report;
-use crate::bench::scenario::messages::P2p;
-use crate::bench::subscribing::Subscribing;
-use crate::bench::visits::Visits;
 use crate::failure::Failure;
+use crate::place::Place;
+use crate::process::{Broker, need_open_files};
+use crate::progress::Progress;
+use crate::report::Report;
+use crate::scenario::messages::P2p;
+use crate::subscribing::Subscribing;
+use crate::visits::Visits;
 
 const BATCH: usize = 100;
 
@@ -17,7 +17,7 @@ const BATCH: usize = 100;
 #[command(
     after_help = "Example: brokerctl bench wildcard --held 1000000 --holders 100 --rate 20000 --pid $(pidof brokerd)"
 )]
-pub(crate) struct Wildcard {
+pub struct Wildcard {
     #[command(flatten)]
     pub(crate) p2p: P2p,
     /// Number of distinct wildcard subscriptions

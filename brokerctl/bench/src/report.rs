@@ -1,19 +1,15 @@
-//! The results of a run as a table or JSON, and the promises that the broker broke.
+//! The results of a run, and the promises that the broker broke.
 
-use serde_json::{Map, Value};
+use serde_json::Value;
 
 use super::figures::{Durations, PERCENTILES};
 use super::plot::Plot;
-use crate::args::Format;
-use crate::failure::Failure;
-use crate::output;
-use crate::session::Session;
 
 #[derive(Debug)]
-pub(crate) struct Report {
-    rows: Vec<(String, Value)>,
+pub struct Report {
+    pub rows: Vec<(String, Value)>,
     /// Broken promises, for the error message.
-    broken: Vec<String>,
+    pub broken: Vec<String>,
     pub(crate) plot: Plot,
 }
 
@@ -54,17 +50,5 @@ impl Report {
             self.broken.push(format!("{count} {}", name.replace('_', " ")));
         }
         self.with(name, count)
-    }
-
-    /// Prints the report. Fails if the broker broke a promise.
-    pub(crate) fn print(self, session: &mut Session<'_>) -> Result<(), Failure> {
-        match session.global.output {
-            Format::Json => output::json(session.out, &Map::from_iter(self.rows))?,
-            Format::Table => {
-                let text = |value: Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-                output::pairs(session.out, self.rows.iter().map(|(name, value)| (name.as_str(), text(value.clone()))))?;
-            }
-        }
-        if self.broken.is_empty() { Ok(()) } else { Err(Failure::Failed(self.broken.join(", "))) }
     }
 }

@@ -2,18 +2,18 @@
 
 use clap::Args;
 
-use crate::bench::load::LoadArgs;
-use crate::bench::place::{Place, PlaceArgs};
-use crate::bench::report::Report;
-use crate::bench::traffic::{Filter, Filters, Plan, run, summary};
 use crate::failure::Failure;
+use crate::load::LoadArgs;
+use crate::place::{Place, PlaceArgs};
+use crate::report::Report;
+use crate::traffic::{Filter, Filters, Plan, run, summary};
 
 type Parties = (u32, u32, Filters);
 
 /// Publish without subscribers; measure the message rate and PUBACK latency
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Example: brokerctl bench pub --publishers 10 --qos 1 --window 100 --duration 10s")]
-pub(crate) struct Pub {
+pub struct Pub {
     #[command(flatten)]
     pub(crate) place: PlaceArgs,
     #[command(flatten)]
@@ -35,7 +35,7 @@ pub(crate) struct Pub {
   brokerctl bench p2p --pairs 50 --rate 20000 --qos 1 --pid $(pidof brokerd)
   brokerctl bench p2p --pairs 50 \\
     --pub-target 127.0.0.1:1881 --sub-target 127.0.0.1:1882")]
-pub(crate) struct P2p {
+pub struct P2p {
     #[command(flatten)]
     pub(crate) place: PlaceArgs,
     #[command(flatten)]
@@ -54,7 +54,7 @@ pub(crate) struct P2p {
 /// Fan-out: each subscriber receives the messages of all publishers
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Example: brokerctl bench fanout --publishers 5 --subscribers 1000 --rate 250")]
-pub(crate) struct Fanout {
+pub struct Fanout {
     #[command(flatten)]
     pub(crate) place: PlaceArgs,
     #[command(flatten)]
@@ -73,7 +73,7 @@ pub(crate) struct Fanout {
   brokerctl bench fanin --publishers 1000 --rate 20000
   brokerctl bench fanin --publishers 20 --subscribers 20 \\
     --qos 1 --window 100 --acks-only")]
-pub(crate) struct Fanin {
+pub struct Fanin {
     #[command(flatten)]
     pub(crate) place: PlaceArgs,
     #[command(flatten)]
@@ -89,7 +89,7 @@ pub(crate) struct Fanin {
 /// Shared subscription: each message goes to one member
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Example: brokerctl bench shared --publishers 500 --subscribers 5 --qos 1 --rate 20000")]
-pub(crate) struct Shared {
+pub struct Shared {
     #[command(flatten)]
     pub(crate) place: PlaceArgs,
     #[command(flatten)]

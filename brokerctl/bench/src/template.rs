@@ -87,7 +87,7 @@ impl Template {
 mod tests {
     #![allow(clippy::unwrap_used, clippy::expect_used)]
     use super::*;
-    use crate::bench::wire::{Packet, frame};
+    use crate::wire::{Packet, frame};
 
     #[test]
     fn a_stamped_packet_is_the_one_that_would_be_encoded() {

@@ -1,9 +1,9 @@
 //! Steps that several scenarios have in common.
 
-use crate::bench::fleet::{Event, Fleet};
-use crate::bench::process::now;
-use crate::bench::traffic::pause;
 use crate::failure::Failure;
+use crate::fleet::{Event, Fleet};
+use crate::process::now;
+use crate::traffic::pause;
 
 pub(super) fn fleet() -> Result<Fleet, Failure> {
     Fleet::new().map_err(|error| Failure::Failed(format!("epoll: {error}")))

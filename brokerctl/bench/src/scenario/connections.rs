@@ -3,20 +3,20 @@
 use std::time::Duration;
 
 use clap::Args;
+use files::durations::duration;
 
 use super::steps::{fleet, settle};
-use crate::args::duration;
-use crate::bench::place::{Place, PlaceArgs};
-use crate::bench::process::{Broker, need_open_files};
-use crate::bench::progress::Progress;
-use crate::bench::report::Report;
-use crate::bench::visits::{Greeting, Visited, Visits};
 use crate::failure::Failure;
+use crate::place::{Place, PlaceArgs};
+use crate::process::{Broker, need_open_files};
+use crate::progress::Progress;
+use crate::report::Report;
+use crate::visits::{Greeting, Visited, Visits};
 
 /// Open and hold connections; measure the connection rate and cost per connection
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Example: brokerctl bench conn --connections 10000 --rate 1000 --pid $(pidof brokerd)")]
-pub(crate) struct Conn {
+pub struct Conn {
     #[command(flatten)]
     pub(crate) place: PlaceArgs,
     /// Number of connections
@@ -33,7 +33,7 @@ pub(crate) struct Conn {
 /// Hold idle connections; measure memory per connection and broker CPU usage
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Example: brokerctl bench idle --connections 15000 --pid $(pidof brokerd)")]
-pub(crate) struct Idle {
+pub struct Idle {
     #[command(flatten)]
     pub(crate) place: PlaceArgs,
     /// Number of connections
@@ -47,7 +47,7 @@ pub(crate) struct Idle {
 /// Drop all connections at once; measure the time until all have reconnected
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Example: brokerctl bench storm --connections 10000")]
-pub(crate) struct Storm {
+pub struct Storm {
     #[command(flatten)]
     pub(crate) place: PlaceArgs,
     /// Number of connections

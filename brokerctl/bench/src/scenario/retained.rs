@@ -5,22 +5,22 @@ use mqtt::Version;
 
 use super::steps::fleet;
 use super::subscriptions::acknowledge;
-use crate::bench::dial::Keep;
-use crate::bench::figures::Durations;
-use crate::bench::place::{Place, PlaceArgs};
-use crate::bench::process::{Broker, need_open_files, now};
-use crate::bench::progress::Progress;
-use crate::bench::report::Report;
-use crate::bench::template::{Stamp, topic};
-use crate::bench::traffic::{Filter, Filters, Pace, Plan, Until, run, summary};
-use crate::bench::visits::{Errand, Next, Visits};
-use crate::bench::wire::{self, Packet};
+use crate::dial::Keep;
 use crate::failure::Failure;
+use crate::figures::Durations;
+use crate::place::{Place, PlaceArgs};
+use crate::process::{Broker, need_open_files, now};
+use crate::progress::Progress;
+use crate::report::Report;
+use crate::template::{Stamp, topic};
+use crate::traffic::{Filter, Filters, Pace, Plan, Until, run, summary};
+use crate::visits::{Errand, Next, Visits};
+use crate::wire::{self, Packet};
 
 /// Publish retained messages, then receive them all at once
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Example: brokerctl bench retained --messages 100000 --subscribers 10")]
-pub(crate) struct Retained {
+pub struct Retained {
     #[command(flatten)]
     pub(crate) place: PlaceArgs,
     /// Number of retained messages, each with its own topic

@@ -8,10 +8,10 @@ use super::outcome::Outcome;
 use super::plan::{Pace, Plan, Share, Until};
 use super::publisher::Publisher;
 use super::state::Traffic;
-use crate::bench::fleet::Fleet;
-use crate::bench::process::now;
-use crate::bench::template::{Stamp, Template};
-use crate::bench::watch::Watch;
+use crate::fleet::Fleet;
+use crate::process::now;
+use crate::template::{Stamp, Template};
+use crate::watch::Watch;
 
 /// A connection with more unwritten bytes than this gets no further messages.
 const UNWRITTEN: usize = 1024 * 1024;

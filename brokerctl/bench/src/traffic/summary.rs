@@ -2,7 +2,7 @@ use mqtt::{Qos, Version};
 
 use super::plan::{Pace, Plan, Until};
 use super::run::Ran;
-use crate::bench::report::Report;
+use crate::report::Report;
 
 /// Above this share of its threads' time, the load generator is the bottleneck.
 const BUSY: f64 = 0.9;

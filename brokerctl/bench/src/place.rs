@@ -5,11 +5,11 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
+use files::durations::time;
 use mqtt::Version;
 
 use super::dial::{Dial, Keep, resolve, secure};
 use super::visits::Visits;
-use crate::args::time;
 use crate::failure::Failure;
 
 /// Default limit of concurrent connection attempts. Smaller than a listener's backlog.

@@ -4,6 +4,7 @@
 mod client;
 mod devices;
 mod dial;
+mod failure;
 mod figures;
 mod fleet;
 mod link;
@@ -22,11 +23,13 @@ mod visits;
 mod watch;
 mod wire;
 
+use std::time::Duration;
+
 use clap::Subcommand;
 
-use crate::failure::Failure;
-use crate::session::Session;
+pub use failure::Failure;
 use place::PlaceArgs;
+pub use report::Report;
 use scenario::{connections, devices as many_devices, handshakes, held, messages, offline, retained, subscriptions};
 
 /// Benchmark brokerd or any other MQTT broker
@@ -39,7 +42,7 @@ use scenario::{connections, devices as many_devices, handshakes, held, messages,
   brokerctl bench p2p --pairs 50 --rate 20000 --qos 1 --pid $(pidof brokerd)
   brokerctl bench idle --connections 15000 --pid $(pidof brokerd)
   brokerctl -o json bench fanout --publishers 5 --subscribers 1000 --rate 250")]
-pub(crate) enum Bench {
+pub enum Bench {
     Conn(connections::Conn),
     Idle(connections::Idle),
     Pub(messages::Pub),
@@ -79,13 +82,14 @@ impl Bench {
         }
     }
 
-    pub(crate) fn run(&self, session: &mut Session<'_>) -> Result<(), Failure> {
+    /// `timeout` limits each wait for the broker.
+    pub fn run(&self, timeout: Duration) -> Result<Report, Failure> {
         // The phases of `offline` are separate processes that share their sessions.
         let name = match self {
             Self::Offline(_) => "bench-offline".to_owned(),
             _ => format!("bench-{}", std::process::id()),
         };
-        let place = self.place().open(&name, session.global.timeout)?;
+        let place = self.place().open(&name, timeout)?;
         let report = match self {
             Self::Conn(scenario) => scenario.run(&place),
             Self::Idle(scenario) => scenario.run(&place),
@@ -107,6 +111,6 @@ impl Bench {
             let written = std::fs::write(path, report.plot.svg());
             written.map_err(|error| Failure::Failed(format!("{}: {error}", path.display())))?;
         }
-        report.print(session)
+        Ok(report)
     }
 }

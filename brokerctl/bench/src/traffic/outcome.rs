@@ -1,6 +1,6 @@
 //! Counts and durations of one thread's messages.
 
-use crate::bench::figures::Durations;
+use crate::figures::Durations;
 
 /// Counts cover all messages, durations only the measured ones.
 #[derive(Clone, Debug)]
