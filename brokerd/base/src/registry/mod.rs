@@ -348,6 +348,10 @@ pub trait Owners: Send + Sync {
     fn end_turns(&self) -> Boxed<'_, ()> {
         Box::pin(std::future::ready(()))
     }
+    /// Whether this node has a copy of the session, or a CONNECT for it.
+    fn may_have(&self, _: &Arc<str>) -> Boxed<'_, bool> {
+        Box::pin(std::future::ready(true))
+    }
     /// Nodes no longer route to this one for a session that was handed over. Completes when its new owner has all its
     /// messages, and then forgets the session.
     fn let_go(&self, _: &Arc<str>, _: Epoch) -> Boxed<'_, ()> {

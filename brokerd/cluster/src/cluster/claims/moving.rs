@@ -153,9 +153,10 @@ impl Claims {
     /// the session.
     pub(super) async fn on_let_go(self: &Arc<Self>, client_id: &Arc<str>, epoch: Epoch) {
         let until = Instant::now() + HAND_OVER * 4 / 5;
-        self.drain_peers(until).await;
-
-        if let Some(owners) = self.owners.get() {
+        if let Some(owners) = self.owners.get()
+            && timeout_at(until, owners.may_have(client_id)).await == Ok(true)
+        {
+            self.drain_peers(until).await;
             let _ = timeout_at(until, owners.let_go(client_id, epoch)).await; // late: its timer ends the session
         }
     }

@@ -212,6 +212,10 @@ impl Owners for Workers {
         Box::pin(self.end_all_turns())
     }
 
+    fn may_have(&self, client_id: &Arc<str>) -> Boxed<'_, bool> {
+        Box::pin(self.knows_session(client_id.clone()))
+    }
+
     fn let_go(&self, client_id: &Arc<str>, epoch: Epoch) -> Boxed<'_, ()> {
         Box::pin(self.let_go_of(client_id.clone(), epoch))
     }

@@ -212,9 +212,13 @@ impl Shard {
 
     /// Whether a transferred session is gone. It stays until the store has answered for all its messages.
     pub(crate) fn has_gone(&mut self, client_id: &str, epoch: Epoch, last: &mut Option<u64>) -> bool {
+        let is_store_shared = self.journal.moves.is_store_shared;
+        if is_store_shared && self.claims.takeovers.has_earlier(client_id, epoch) {
+            return false; // an earlier CONNECT is about to give up
+        }
         let Some(slot) = self.sessions.find(client_id) else { return true };
         let Some(entry) = self.sessions.at(slot) else { return true };
-        if self.arrival(slot).is_some_and(|arrival| arrival.is_collecting) {
+        if !is_store_shared && self.arrival(slot).is_some_and(|arrival| arrival.is_collecting) {
             return false; // it has just arrived, and still collects messages from its previous owner
         }
         if !entry.is_departing || entry.epoch >= epoch {
@@ -258,6 +262,13 @@ impl Workers {
             let worker = u16::try_from(worker).unwrap_or(0);
             let _ = self.ask(worker, Shard::flush).await; // a worker that has ended has no messages
         }
+    }
+
+    pub(crate) async fn knows_session(&self, client_id: Arc<str>) -> bool {
+        let worker = self.boxes.worker_of(&client_id);
+        let knows =
+            move |shard: &mut Shard| shard.sessions.find(&client_id).is_some() || shard.claims.pending.has(&client_id);
+        self.ask(worker, knows).await == Some(true)
     }
 
     pub(crate) async fn let_go_of(&self, client_id: Arc<str>, epoch: Epoch) {

@@ -2,12 +2,16 @@
 //! claim with a lower epoch fails. Only the connecting client waits for the store.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use mqtt::session::Negotiated;
 use store::{Claimed, Op, SessionHead, Sid, State, Store, StoreError};
 use tokio::sync::oneshot;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, timeout};
 
 use super::claiming::{By, Claiming};
+use super::fetch::{MAX_DURATION, Taking};
 use super::resume;
 use crate::metrics::Metric;
 use crate::registry::{Claim, Epoch, Grant};
@@ -23,6 +27,7 @@ use crate::worker::shard::workers::Workers;
 
 /// How often to request a higher epoch from the registrar if the store has a newer one.
 const ATTEMPTS: usize = 4;
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 enum Step {
     /// Another CONNECT of the client came first.
@@ -34,7 +39,7 @@ enum Step {
 /// node is moved here with all its messages.
 ///
 /// # Errors
-/// The store does not respond.
+/// The store does not respond, or a later CONNECT takes the session.
 pub(crate) async fn ready(
     shard: &Handle,
     store: &Arc<Store>,
@@ -48,6 +53,7 @@ pub(crate) async fn ready(
         let is_served = negotiated.clean_start && !is_kept;
         return if is_served { Ok(None) } else { Err(StoreError::Unavailable(reason)) };
     }
+    let _transfer = Taking::of(shard, &negotiated.client_id, grant.epoch).begin(Instant::now() + MAX_DURATION).await?;
     let claimed = match take(shard, store, negotiated, claim, grant).await {
         Ok(Some(claimed)) => claimed,
         Ok(None) => return Ok(None),
@@ -66,19 +72,34 @@ pub(crate) async fn ready(
         }
         return Ok(is_kept.then_some(sid));
     }
+    // A copy that has departed during the claim may have stored messages since. `claimed` would give their numbers to others.
+    let check_latest = || shard.borrow().check_latest(&negotiated.client_id, grant.epoch);
+    check_latest()?;
     let came = shard.borrow_mut().take_in(&negotiated.client_id, claimed, grant.epoch, true);
     if let Some((session, version)) = came {
-        known_everywhere(shard, version).await;
-        if let Some(previous) = grant.previous.clone().filter(|previous| **previous != *shard.borrow().shared.node) {
-            let elsewhere = shard.borrow().shared.elsewhere.clone();
-            elsewhere.collect(previous, negotiated.client_id.clone(), grant.epoch).await;
+        let mut collecting = std::pin::pin!(collect(shard, &negotiated.client_id, grant, version));
+        while timeout(POLL_INTERVAL, &mut collecting).await.is_err() {
+            check_latest()?; // the messages go to the later CONNECT now, which may be waiting for this one
         }
+        check_latest()?;
         resume::load_all(shard, store, negotiated).await?;
         shard.borrow_mut().end_collecting(session);
     }
     resume::load_all(shard, store, negotiated).await?;
     shard.borrow_mut().sort_loaded(&negotiated.client_id);
     Ok(None)
+}
+
+/// Completes when all nodes route to this one, and every former owner has passed on its messages. The registrar names only the last
+/// claimant, which may never have had the session. So all nodes are asked.
+async fn collect(shard: &Handle, client_id: &Arc<str>, grant: &Grant, version: u64) {
+    known_everywhere(shard, version).await;
+    let (elsewhere, mut answers) = (shard.borrow().shared.elsewhere.clone(), JoinSet::new());
+    for node in grant.previous.iter().flat_map(|_| elsewhere.others()) {
+        let (elsewhere, client_id, epoch) = (elsewhere.clone(), client_id.clone(), grant.epoch);
+        answers.spawn_local(crate::boxed(async move { elsewhere.collect(node, client_id, epoch).await }));
+    }
+    while answers.join_next().await.is_some() {}
 }
 
 /// Claims the session in the store. Returns `None` if another CONNECT of the client came first.
@@ -92,6 +113,7 @@ async fn take(
     let mut is_clean = negotiated.clean_start;
     let mut fenced = StoreError::Full;
     for _ in 0..ATTEMPTS {
+        shard.borrow().check_latest(&negotiated.client_id, grant.epoch)?;
         let (step, submitted) = {
             let mut shard = shard.borrow_mut();
             let step = shard.begin_taking(negotiated, grant.epoch, is_clean);
@@ -112,6 +134,7 @@ async fn take(
             Err(StoreError::Fenced { stored }) => {
                 fenced = StoreError::Fenced { stored };
                 shard.borrow_mut().was_elsewhere(&negotiated.client_id, grant.epoch);
+                shard.borrow().check_latest(&negotiated.client_id, grant.epoch)?;
                 claim.known = claim.known.max(Epoch(stored));
                 let elsewhere = shard.borrow().shared.elsewhere.clone();
                 let again = elsewhere.claim(claim.clone()).await.map_err(|_| fenced.clone())?;
@@ -259,6 +282,14 @@ impl Shard {
     pub(crate) fn lacks_session(&self, client_id: &str) -> bool {
         let entry = self.sessions.find(client_id).and_then(|slot| self.sessions.at(slot));
         entry.is_none_or(|entry| entry.is_departing) && !self.claims.pending.has(client_id)
+    }
+
+    /// A CONNECT that has lost the client id must leave the session alone.
+    fn check_latest(&self, client_id: &str, epoch: Epoch) -> Result<(), StoreError> {
+        if self.claims.pending.is_superseded(client_id, epoch) {
+            return Err(StoreError::Unavailable("a later CONNECT takes the session".into()));
+        }
+        Ok(())
     }
 
     /// Submits earlier changes before the claim. Later changes of the session carry the new epoch.

@@ -63,3 +63,30 @@ fn session_that_moved_during_adoption_stays_there() {
     let state = node.look("panel", |entry| (entry.is_departing, entry.epoch));
     assert_eq!(state, Some((true, Epoch(7))), "it leaves, before a message for it is refused");
 }
+
+/// Names a node whose CONNECT has lost as the previous owner. Records which nodes are asked for their messages.
+#[derive(Default)]
+struct Overlapped(parking_lot::Mutex<std::collections::BTreeSet<String>>);
+
+impl Elsewhere for Overlapped {
+    fn claim(&self, _: Asked) -> Boxed<'_, Result<Grant, Refusal>> {
+        Box::pin(async { Ok(Grant { epoch: Epoch(9), previous: Some("loser".into()) }) })
+    }
+    fn release(&self, _: &Arc<str>, _: Epoch) {}
+    fn others(&self) -> Vec<String> {
+        vec!["gone".into(), "loser".into()]
+    }
+    fn collect(&self, node: String, _: Arc<str>, _: Epoch) -> Boxed<'_, ()> {
+        Box::pin(async move { _ = self.0.lock().insert(node) })
+    }
+}
+
+#[test]
+fn connack_waits_for_the_owner_before_the_last_claimant() {
+    let store = Arc::new(Store::embedded(store::shared_memory(), Settings::default()).unwrap());
+    let cluster = Arc::new(Overlapped::default());
+    let node = Node::with(&[], |_| Arc::new(Alone), cluster.clone(), Some(store.clone()));
+    node.runtime.block_on(of_a_node_that_comes_back(&store));
+    node.client(Connect { client_id: "panel", ..Connect::kept(V5) });
+    assert!(cluster.0.lock().iter().eq(["gone", "loser"]));
+}

@@ -4,6 +4,7 @@ use mqtt::Message;
 use mqtt::session::{Session, Will};
 
 use super::packets::*;
+use super::slow_store::Slow;
 use super::*;
 use crate::registry::{Epoch, Fetch, Fetched, Loss};
 use crate::worker::journal::records;
@@ -74,4 +75,37 @@ fn a_node_that_is_starting_hands_over_a_session_without_sending_its_will() {
     assert!(matches!(node.runtime.block_on(node.workers.page_of(fetch)), Fetched::Page(_)));
     node.ask(node.worker_of("panel"), |_| ()); // everything that it published is on its way
     assert_eq!(watcher.until_pong(), [""; 0]);
+}
+
+/// The answer to a claim shows the queue as it was at the claim. It lacks the second message.
+#[test]
+fn connect_that_loses_during_its_claim_overwrites_no_stored_message() {
+    let may = Arc::new(tokio::sync::Semaphore::new(1));
+    let backend = Slow { inner: store::shared_memory(), ..Slow::new(may.clone()) };
+    let store = Arc::new(store::Store::embedded(Arc::new(backend), store::Settings::default()).unwrap());
+    let node = Node::keeping(store.clone());
+    let panel = || Connect { client_id: "panel", ..Connect::kept(V5) };
+    node.client(panel()).subscribe("t", 1);
+    node.until("away", || node.count() == (1, 0));
+    let mut pump = node.id(node.id_on(node.worker_of("panel"), "pump"));
+    let epoch = || node.look("panel", |entry| entry.epoch.0).unwrap();
+    let mut enqueue = |number: u16| {
+        pump.send(publish(V5, Q1, number, "x"));
+        node.until("queued", || node.look("panel", |entry| entry.session.depths().2) == Some(number.into()));
+    };
+
+    let (no_commits, before) = (node.runtime.block_on(may.acquire()), epoch());
+    enqueue(1);
+    let mut loser = node.unconnected_client(V5);
+    loser.send(panel().bytes());
+    node.until("the claim has begun", || epoch() > before);
+    let loss = Loss { epoch: Epoch(epoch() + 1), ..Loss::default() };
+    node.ask(node.worker_of("panel"), move |shard| shard.superseded("panel", loss, tokio::sync::oneshot::channel().0));
+    enqueue(2);
+    drop(no_commits);
+    assert_eq!(loser.next(), None);
+
+    pump.send(publish(V5, Q1, 3, "x"));
+    assert_eq!([(); 3].map(|()| pump.line()), ["PUBACK #1", "PUBACK #2", "PUBACK #3"]);
+    assert_eq!(node.runtime.block_on(store.scan_sessions(None, 1, true)).unwrap().items[0].queue.len(), 3);
 }
