@@ -83,6 +83,22 @@ async fn events_of_a_takeover_on_one_node_sort_by_their_order() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn clean_start_on_the_same_node_keeps_the_client_id_registered() {
+    let sandbox = Sandbox::start_sharing(2, &[]).await;
+    // Several clients, because a registrar finds the sessions of its own node anyway.
+    let clients: Vec<_> = (0..16).map(|number| Connect::v5(&format!("panel-{number}"))).collect();
+    let mut connections = Vec::new();
+    for client in &clients {
+        let _replaced = Raw::connect(sandbox.nodes[0].mqtt, client).await;
+        connections.push(Raw::connect(sandbox.nodes[0].mqtt, client).await);
+    }
+    for (client, mut connection) in clients.iter().zip(connections) {
+        let _winner = Raw::connect(sandbox.nodes[1].mqtt, client).await;
+        assert_eq!(connection.expect_close().await, Some(0x8E));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_session_that_starts_clean_elsewhere_is_gone_everywhere() {
     let sandbox = Sandbox::start_sharing(2, &[]).await;
     let mut panel = Raw::connect(sandbox.nodes[0].mqtt, &Connect::v5("panel").persistent()).await;

@@ -45,11 +45,11 @@ impl Server {
             if sids.is_empty() { Vec::new() } else { self.heads(&self.reader_behind(open), &sids, true).await? };
         let mut heads: HashMap<Sid, SessionHead, RandomState> =
             heads.into_iter().map(|head| (head.sid, head)).collect();
-        let mut claimed = |sid: Sid| match heads.remove(&sid) {
+        let mut claimed = |sid: Sid, claim: &Claim| match heads.remove(&sid) {
             Some(head) => Ok(Claimed { sid, record: head.record, queue: head.queue, received: head.received }),
-            None => Err(self.unexpected_answer("a claim")), // it ended meanwhile
+            None => Err(StoreError::Fenced { stored: claim.epoch }), // a later clean start has ended it
         };
-        Ok(granted.into_iter().map(|one| one.and_then(&mut claimed)).collect())
+        Ok(granted.into_iter().zip(claims).map(|(sid, claim)| claimed(sid?, claim)).collect())
     }
 
     fn granted(&self, answer: Result<Value, Refusal>) -> Granted {

@@ -176,9 +176,9 @@ async fn take(shard: &Handle, negotiated: &Negotiated, identity: &Identity, is_r
         let shard = shard.borrow();
         (shard.shared.clone(), Claim { needs_registrar: is_replicated, ..shard.claim(negotiated, identity) })
     };
-    let (claiming, mut granted) = Claiming::ask(shard, claim.clone(), By::Client).await;
+    let (mut claiming, mut granted) = Claiming::ask(shard, claim.clone(), By::Client).await;
     let mut place = match &mut granted {
-        Ok(grant) => settle(shard, negotiated, claim, grant).await,
+        Ok(grant) => settle(shard, negotiated, claim, grant, &mut claiming).await,
         Err(_) => Ok(None),
     };
     let entrusted = match (&granted, &place) {
@@ -217,6 +217,7 @@ async fn settle(
     negotiated: &Negotiated,
     claim: Claim,
     grant: &mut Grant,
+    claiming: &mut Claiming,
 ) -> Result<Option<Sid>, StoreError> {
     let (store, is_far_behind) = {
         let shard = shard.borrow();
@@ -229,7 +230,9 @@ async fn settle(
     match store {
         // Clients that need nothing from the store may still connect.
         Some(_) if negotiated.session_expiry > 0 && is_far_behind => Err(StoreError::Full),
-        Some(store) if store.caps().is_shared => shared_store::ready(shard, &store, negotiated, claim, grant).await,
+        Some(store) if store.caps().is_shared => {
+            shared_store::ready(shard, &store, negotiated, claim, grant, claiming).await
+        }
         Some(store) if claim.needs_registrar => transfer::ready(shard, &store, negotiated, grant).await,
         store => locate::ready(shard, store.as_ref(), negotiated, grant).await,
     }

@@ -3,6 +3,11 @@
 
 use std::sync::Arc;
 
+use store::StoreError;
+use tokio::time::Instant;
+
+use super::fetch::{MAX_DURATION, Taking};
+use super::locate::Transfer;
 use crate::registry::{Claim, Epoch, Grant, Loss, Refusal};
 use crate::worker::shard::handle::Handle;
 
@@ -19,6 +24,7 @@ pub(crate) struct Claiming {
     client_id: Arc<str>,
     by: By,
     number: u64,
+    turn: Option<Transfer>,
 }
 
 impl Claiming {
@@ -35,7 +41,7 @@ impl Claiming {
             };
             (shard.shared.elsewhere.clone(), number, ticket)
         };
-        let this = Self { shard: shard.clone(), client_id, by, number };
+        let this = Self { shard: shard.clone(), client_id, by, number, turn: None };
         let granted = elsewhere.claim(claim).await;
         if let Some(ticket) = ticket {
             shard.borrow_mut().claims.takeovers.claimed(&this.client_id, ticket);
@@ -46,11 +52,18 @@ impl Claiming {
         (this, granted)
     }
 
+    /// Waits for earlier CONNECTs on this node. Later ones then wait until this claim ends.
+    pub(super) async fn take_turn(&mut self, epoch: Epoch) -> Result<(), StoreError> {
+        self.turn = Some(Taking::of(&self.shard, &self.client_id, epoch).begin(Instant::now() + MAX_DURATION).await?);
+        Ok(())
+    }
+
     /// Ends the claim. `granted` is the last granted epoch, if any.
     ///
     /// # Errors
     /// Another node has got the id meanwhile.
     pub(crate) fn end(self, granted: Option<Epoch>) -> Result<(), Loss> {
+        drop(self.turn);
         let mut shard = self.shard.borrow_mut();
         let claims = match self.by {
             By::Client => &mut shard.claims.pending,

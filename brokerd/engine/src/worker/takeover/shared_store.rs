@@ -8,10 +8,9 @@ use mqtt::session::Negotiated;
 use store::{Claimed, Op, SessionHead, Sid, State, Store, StoreError};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
 use super::claiming::{By, Claiming};
-use super::fetch::{MAX_DURATION, Taking};
 use super::resume;
 use crate::metrics::Metric;
 use crate::registry::{Claim, Epoch, Grant};
@@ -46,6 +45,7 @@ pub(crate) async fn ready(
     negotiated: &Negotiated,
     claim: Claim,
     grant: &mut Grant,
+    claiming: &mut Claiming,
 ) -> Result<Option<Sid>, StoreError> {
     let is_kept = negotiated.session_expiry > 0;
     // A request would wait behind earlier ones that the store has not processed, so do not make one.
@@ -53,7 +53,7 @@ pub(crate) async fn ready(
         let is_served = negotiated.clean_start && !is_kept;
         return if is_served { Ok(None) } else { Err(StoreError::Unavailable(reason)) };
     }
-    let _transfer = Taking::of(shard, &negotiated.client_id, grant.epoch).begin(Instant::now() + MAX_DURATION).await?;
+    claiming.take_turn(grant.epoch).await?;
     let claimed = match take(shard, store, negotiated, claim, grant).await {
         Ok(Some(claimed)) => claimed,
         Ok(None) => return Ok(None),
@@ -304,17 +304,19 @@ impl Shard {
             if entry.epoch > epoch {
                 return Step::Stale;
             }
-            held = entry.sid().map(|_| entry.epoch.0);
-            entry.epoch = epoch;
             let is_over = entry.session.expiry() == 0 || (entry.conn.is_none() && entry.session.is_over(now));
             is_clean |= entry.sid().is_some() && is_over;
+            // A session that ends releases its epoch. The registrar must not take that for the end of the new one.
+            if entry.sid().is_some() && !is_clean {
+                held = Some(std::mem::replace(&mut entry.epoch, epoch).0);
+            }
         }
         Step::Claim(store::Claim {
             client_id: (&*negotiated.client_id).into(),
             epoch: epoch.0,
             node: (&*self.shared.node).into(),
             is_clean,
-            held: held.filter(|_| !is_clean),
+            held,
         })
     }
 
