@@ -89,10 +89,13 @@ pub(super) fn fault(error: &Error) -> Fault {
     }
 }
 
+const DEADLOCK: u16 = 1213;
+
 /// Unknown codes are temporary, because clusters and proxies have their own.
 fn judge(code: u16, state: &str, text: String) -> Fault {
     let is_of = |states: &[&str]| states.iter().any(|class| state.starts_with(class));
     match code {
+        DEADLOCK => Fault::Deadlock(text),
         _ if GOING.contains(&code) => Fault::Lost(text),
         _ if OF_OTHERS.contains(&code) => Fault::Late(text),
         _ if OF_THE_DATA.contains(&code) || is_of(&STATES_OF_THE_DATA) => Fault::Refused(text),
@@ -110,6 +113,7 @@ mod tests {
         for (code, state) in [(1153, "08S01"), (1406, "22001"), (1366, "HY000"), (1048, "23000")] {
             assert!(matches!(judge(code, state, String::new()), Fault::Refused(_)), "{code}");
         }
+        assert!(matches!(judge(1213, "40001", String::new()), Fault::Deadlock(_)));
         let passing = [
             (3100, "HY000"),
             (3101, "HY000"),
@@ -117,7 +121,6 @@ mod tests {
             (1047, "08S01"),
             (1205, "HY000"),
             (1206, "HY000"),
-            (1213, "40001"),
             (1040, "08004"),
             (1203, "42000"),
             (1226, "42000"),

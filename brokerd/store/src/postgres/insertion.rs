@@ -158,7 +158,7 @@ impl From<Error> for NotInserted {
         }
         match fault(&error) {
             Fault::Failed(why) => Self::Misconfigured(why),
-            Fault::Refused(why) | Fault::Lost(why) | Fault::Late(why) => Self::Lost(why),
+            Fault::Refused(why) | Fault::Lost(why) | Fault::Late(why) | Fault::Deadlock(why) => Self::Lost(why),
             Fault::Fenced(_) => Self::Lost(error.to_string()), // only statements of the store cause it
         }
     }

@@ -134,6 +134,7 @@ fn judge(code: &str, message: &str) -> Fault {
         _ if is_of(&OF_THE_SETTINGS) => Fault::Failed(text),
         // The connection broke, or the server is read-only, stopping or starting.
         _ if is_of(&["08", "25006", "57P"]) => Fault::Lost(text),
+        "40P01" => Fault::Deadlock(text),
         _ => Fault::Late(text),
     }
 }
@@ -180,7 +181,10 @@ mod tests {
             assert!(matches!(judge(code, ""), Fault::Refused(_)), "{code}");
         }
         for code in ["XX000", "08P01", "53300", "40001", "57014", "57P03", "25006", "58000", "P0001", "ZZZZZ"] {
-            assert!(matches!(judge(code, ""), Fault::Late(_) | Fault::Lost(_)), "{code} passes, at a start too");
+            assert!(
+                matches!(judge(code, ""), Fault::Late(_) | Fault::Lost(_) | Fault::Deadlock(_)),
+                "{code} passes, at a start too"
+            );
         }
         for code in ["28P01", "3D000", "42501"] {
             assert!(matches!(judge(code, ""), Fault::Failed(_)), "{code} ends a start");

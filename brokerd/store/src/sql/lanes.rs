@@ -181,13 +181,14 @@ impl<S: Server> PooledConnection<'_, S> {
     }
 }
 
-/// Repeats an attempt if the connection was lost, because that may have happened long before.
+/// Repeats an attempt if the connection was lost, because that may have happened long before. Also repeats the loser of a
+/// deadlock, which is no outage.
 pub(super) async fn twice<T, F>(mut attempt: impl FnMut() -> F) -> Result<T, Fault>
 where
     F: Future<Output = Result<T, Fault>>,
 {
     match attempt().await {
-        Err(Fault::Lost(_)) => attempt().await,
+        Err(Fault::Lost(_) | Fault::Deadlock(_)) => attempt().await,
         other => other,
     }
 }

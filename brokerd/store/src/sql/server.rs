@@ -9,6 +9,8 @@ pub(crate) enum Fault {
     Lost(String),
     /// The server did not answer in time, is temporarily unable, or reported an unknown error.
     Late(String),
+    /// The server has rolled the transaction back, so that another one can go on.
+    Deadlock(String),
     /// The server refuses because of a wrong configuration. A node does not start with this error.
     Failed(String),
     /// The server will never accept this change, for example because a value is too large.
@@ -19,7 +21,9 @@ pub(crate) enum Fault {
 impl From<Fault> for StoreError {
     fn from(fault: Fault) -> Self {
         match fault {
-            Fault::Lost(reason) | Fault::Late(reason) | Fault::Failed(reason) => Self::Unavailable(reason),
+            Fault::Lost(reason) | Fault::Late(reason) | Fault::Deadlock(reason) | Fault::Failed(reason) => {
+                Self::Unavailable(reason)
+            }
             Fault::Refused(reason) => Self::Refused(reason),
             Fault::Fenced(stored) => Self::Fenced { stored },
         }
@@ -30,7 +34,7 @@ impl Fault {
     /// The error for the caller that opens the store. Temporary errors let it try again.
     pub(crate) fn at_start(self, server: &str, address: &str) -> StoreError {
         match self {
-            Self::Lost(reason) | Self::Late(reason) => {
+            Self::Lost(reason) | Self::Late(reason) | Self::Deadlock(reason) => {
                 StoreError::Unavailable(format!("{server} at {address}: {reason}"))
             }
             Self::Failed(reason) | Self::Refused(reason) => StoreError::Open(address.to_owned(), reason),
