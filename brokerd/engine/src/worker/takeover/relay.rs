@@ -13,7 +13,7 @@ use store::{Body, Sid, Store, StoreError};
 use tokio::sync::oneshot;
 
 use crate::metrics::Metric;
-use crate::registry::{Reception, Relayed};
+use crate::registry::{Reception, Relayed, Service};
 use crate::router::{Matches, OnDelivered, Outcome, Subscriber};
 use crate::time::Reading;
 use crate::worker::journal::batches::Kept;
@@ -190,6 +190,8 @@ impl Shard {
             Ok(outcome) if outcome.is_full => Some(ReasonCode::QuotaExceeded),
             Ok(_) => None,
             Err(StoreError::Full) => Some(ReasonCode::QuotaExceeded),
+            // A fenced node has lost its replica. It closes all other connections with this code too.
+            Err(_) if self.turn.service == Service::Refusing => Some(ReasonCode::ServerBusy),
             Err(_) => Some(ReasonCode::ImplementationSpecificError),
         };
         let fenced = result.map(|outcome| outcome.fenced).unwrap_or_default();
