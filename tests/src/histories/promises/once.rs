@@ -1,7 +1,7 @@
 //! A session receives a message once, and once more for each of its shared subscriptions. At QoS 1, repetitions with
 //! DUP are allowed, because the receiver can recognize them. Excused: copies of retained messages, and one more copy if the
 //! receiver's node died before the publisher had its acknowledgement. With replicas, the same applies to a
-//! partition, but nothing is excused at QoS 2.
+//! partition, and to a node that passed the message on in a group before it died. Nothing is excused at QoS 2 then.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -34,11 +34,20 @@ pub(super) fn twice(facts: &Facts) -> Vec<String> {
         let excused = match facts.has_replicas {
             false => usize::from(has_died),
             true if qos == 2 => 0,
-            true => usize::from(has_died || !facts.was_whole(publication.sent, acknowledged)) * allowed,
+            true if has_died || !facts.was_whole(publication.sent, acknowledged) => allowed,
+            true => groups.iter().filter(|group| has_lost_member(facts, group, publication.sent)).count(),
         };
         if count > allowed.max(1) + excused {
             found.push(format!("message {number} to {} came {count} times to c{}", publication.topic, session.client));
         }
     }
     found
+}
+
+/// Whether a node died after `since` on which a client had joined this group.
+fn has_lost_member(facts: &Facts, group: &str, since: At) -> bool {
+    let has_died = |node| facts.deaths.iter().any(|(at, dead)| *dead == node && *at > since);
+    facts.record.events.iter().any(|(_, event)| {
+        matches!(event, Event::Subscribing { conn, filter, .. } if filter == group && has_died(facts.record.conns[*conn].node))
+    })
 }

@@ -81,7 +81,9 @@ pub(in super::super) fn untold(facts: &Facts, node: usize) -> BTreeSet<usize> {
     };
     let is_alone = |(number, conn): &(usize, &Conn)| {
         let at = begin(facts, *number);
-        facts.has_replicas && !conn.is_kept && facts.was_struck(conn.node, at, at)
+        // A fenced node is still alone after its links have healed.
+        let is_apart = facts.was_struck(conn.node, at, at) || facts.was_separated(conn.node, at, at);
+        facts.has_replicas && !conn.is_kept && is_apart
     };
     let alone = facts.record.conns.iter().enumerate().filter(is_alone);
     here.filter(is_untold).chain(alone).map(|(_, conn)| conn.client).collect()
