@@ -34,7 +34,7 @@ fn frame(number: u64) -> Frame {
         ..Message::default()
     };
     let messages = (0..MESSAGES as u64).map(message).collect();
-    Frame { hlc: number, body: Some(Body::Forward(Forward { number, ack: true, messages })) }
+    Frame { hlc: number, body: Some(Body::Forward(Forward { number, ack: true, messages, may_wait: false })) }
 }
 
 fn count(frame: &Frame) -> u64 {

@@ -400,6 +400,9 @@ pub struct Forward {
     pub ack: bool,
     #[prost(message, repeated, tag = "3")]
     pub messages: ::prost::alloc::vec::Vec<Message>,
+    /// Whether the messages may wait for the receiver's `persistence.commit_delay`.
+    #[prost(bool, tag = "4")]
+    pub may_wait: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Message {

@@ -25,7 +25,7 @@ use crate::{log, network};
 
 const LONGEST_STEP: Millis = 48;
 
-/// The defaults, with two workers.
+/// Mostly the defaults, with two workers.
 pub(crate) fn configure(node: usize, story: &Story, directory: &Path) -> Config {
     let at = directory.display();
     let seeds: Vec<String> = (0..story.nodes).map(|seed| format!("\"{}\"", network::address(seed))).collect();
@@ -38,6 +38,7 @@ pub(crate) fn configure(node: usize, story: &Story, directory: &Path) -> Config 
         "listeners.unix.default.allow_anonymous=true".into(),
         format!("persistence.backend={}", if story.storage == Storage::Memory { "memory" } else { "disk" }),
         format!("persistence.replicas={}", u8::from(story.storage == Storage::Replicas)),
+        format!("persistence.commit_delay={}ms", story.commit_delay),
         "persistence.disk.reserve=0".into(),
         "persistence.queue_depth=100000".into(),
         "sys.interval=0s".into(),

@@ -39,6 +39,8 @@ pub(crate) struct Story {
     pub(crate) storage: Storage,
     pub(crate) nodes: usize,
     pub(crate) faults: Vec<Fault>,
+    /// `persistence.commit_delay`. With a long one, more faults meet batches that wait.
+    pub(crate) commit_delay: Millis,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -108,7 +110,8 @@ impl Story {
         let count = if matches!(theme, Theme::Offline | Theme::Rejoin) { 1 } else { random.within(1..4) };
         let faults = (0..count).map(|_| Fault::of_theme(theme, nodes, &mut random)).collect();
         let any = random.pick(&[Storage::Memory, Storage::Disk, Storage::Replicas]);
-        Self { theme, storage: if theme == Theme::Overlap { any } else { Storage::Replicas }, nodes, faults }
+        let storage = if theme == Theme::Overlap { any } else { Storage::Replicas };
+        Self { theme, storage, nodes, faults, commit_delay: random.pick(&[1, 1, 40]) }
     }
 }
 
@@ -193,7 +196,7 @@ impl fmt::Display for Fault {
 
 impl fmt::Display for Story {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} nodes, {:?}", self.nodes, self.storage)?;
+        write!(f, "{} nodes, {:?}, commit delay {} ms", self.nodes, self.storage, self.commit_delay)?;
         self.faults.iter().try_for_each(|fault| write!(f, ", {fault}"))
     }
 }

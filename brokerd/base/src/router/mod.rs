@@ -276,19 +276,35 @@ pub struct OnDelivered {
     done: Mutex<Option<OnOutcome>>,
     has_failed: AtomicBool,
     is_patient: bool,
+    is_urgent: AtomicBool,
 }
 
 impl OnDelivered {
     /// Calls `done` once, when the last clone of the returned handle is dropped.
     #[must_use]
     pub fn new(done: impl FnOnce(Outcome) + Send + Sync + 'static) -> Arc<Self> {
-        Arc::new(Self { done: Mutex::new(Some(Box::new(done))), has_failed: AtomicBool::new(false), is_patient: false })
+        Self::with(Box::new(done), false)
     }
 
     /// Like [`Self::new`], for a caller that waits for as long as necessary.
     #[must_use]
     pub fn patient(done: impl FnOnce(Outcome) + Send + Sync + 'static) -> Arc<Self> {
-        Arc::new(Self { done: Mutex::new(Some(Box::new(done))), has_failed: AtomicBool::new(false), is_patient: true })
+        Self::with(Box::new(done), true)
+    }
+
+    fn with(done: OnOutcome, is_patient: bool) -> Arc<Self> {
+        let (has_failed, is_urgent) = (AtomicBool::new(false), AtomicBool::new(true));
+        Arc::new(Self { done: Mutex::new(Some(done)), has_failed, is_patient, is_urgent })
+    }
+
+    /// Lets the deliveries wait for `persistence.commit_delay`.
+    pub fn allow_delay(&self) {
+        self.is_urgent.store(false, Ordering::Relaxed);
+    }
+
+    #[must_use]
+    pub fn is_urgent(&self) -> bool {
+        self.is_urgent.load(Ordering::Relaxed)
     }
 
     pub fn fail(&self) {

@@ -49,6 +49,7 @@ const LIVE: &[&str] = &[
     "mqtt.response_information",
     "mqtt.deny_action",
     "mqtt.forward_control_characters",
+    "persistence.commit_delay",
     "persistence.write_delay",
     "persistence.queue_depth",
     "persistence.queue_bytes",

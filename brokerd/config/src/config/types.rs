@@ -194,6 +194,8 @@ pub enum DenyAction {
 pub struct Persistence {
     pub backend: Backend,
     pub commit: Commit,
+    /// The least time between the starts of two group commits, unless a change is urgent.
+    pub commit_delay: Duration,
     /// The number of other nodes that hold a copy of each stored session.
     pub copies: u32,
     /// The most bytes of changes that wait for the store.

@@ -112,7 +112,8 @@ impl Handoff {
                 });
                 self.outgoing.explain(String::new());
             }
-            if replies > 1 && !piece.rows.is_empty() {
+            // One publisher that waits for each PUBACK causes two: for a message, and for the deletion of the one before.
+            if replies > 2 && !piece.rows.is_empty() {
                 sleep_until(began + timeouts::GATHERING).await;
             }
         }

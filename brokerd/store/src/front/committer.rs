@@ -1,10 +1,12 @@
 //! Runs queued work in order, one commit at a time. Everything that arrives during a commit becomes the next one.
+//! docs/contributing/decisions/0044-a-busy-store-commits-once-a-tick.md
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use platform::hash::HashSet;
+use tokio::time::{Instant, timeout_at};
 
 use super::contain::contained;
 use super::queue::{Answer, Item, Queue, Work};
@@ -53,14 +55,16 @@ impl Committer {
 
     pub(super) async fn run(mut self) {
         let most = if self.settings.commit == Commit::Every { 1 } else { usize::MAX };
+        let mut last_commit = None;
         while !self.queue.is_over() {
             if let Some(copies) = self.backend.copies() {
                 copies.room().await;
             }
-            let taken = self.queue.take(most);
+            let taken = self.gather(most, last_commit).await;
             let is_idle = taken.is_none();
             self.queue.set_busy(true);
             if let Some(items) = taken {
+                last_commit = Some(Instant::now());
                 self.carry_out(items).await;
             }
             let is_tidy = self.dead.is_some() || !self.maintain().await;
@@ -68,6 +72,21 @@ impl Committer {
             if is_idle && is_tidy {
                 self.rest().await;
             }
+            if !is_tidy {
+                last_commit = None; // a wait would also delay the background work
+            }
+        }
+    }
+
+    /// Takes the work for the next commit, if there is any. Waits for more batches while all that are queued allow it.
+    async fn gather(&self, most: usize, last_commit: Option<Instant>) -> Option<Vec<Item>> {
+        loop {
+            let delay = self.queue.delay()?;
+            let until = last_commit.map(|began| began + delay);
+            let Some(until) = until.filter(|until| !delay.is_zero() && Instant::now() < *until) else {
+                return self.queue.take(most);
+            };
+            let _ = timeout_at(until, self.queue.wake.notified()).await;
         }
     }
 

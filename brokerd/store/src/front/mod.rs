@@ -159,17 +159,31 @@ impl Store {
     /// Returns the batch if the queue is full. `done` was not called.
     pub fn submit(&self, batch: Batch) -> Result<(), Batch> {
         if self.commit != Commit::None {
-            return self.queue.push_batch(batch);
+            return self.queue.push_batch(batch, Duration::ZERO);
         }
         let unasked = Box::new(|_: Result<Outcome, StoreError>| ());
         let done = batch.done;
-        match self.queue.push_batch(Batch { ops: batch.ops, done: unasked }) {
+        match self.queue.push_batch(Batch { ops: batch.ops, done: unasked }, Duration::ZERO) {
             Ok(()) => {
                 done(Ok(Outcome::default()));
                 Ok(())
             }
             Err(refused) => Err(Batch { ops: refused.ops, done }),
         }
+    }
+
+    /// Like [`Self::submit`], but the batch may wait until `delay` after the start of the last group commit. It then shares
+    /// a commit with later batches. Any other work ends that wait.
+    ///
+    /// # Errors
+    /// Returns the batch if the queue is full. `done` was not called.
+    pub fn submit_soon(&self, batch: Batch, delay: Duration) -> Result<(), Batch> {
+        if self.commit == Commit::Group { self.queue.push_batch(batch, delay) } else { self.submit(batch) }
+    }
+
+    /// Ends the wait of the batches that [`Self::submit_soon`] has queued.
+    pub fn hurry(&self) {
+        self.queue.hurry();
     }
 
     /// Calls `tell` once, as soon as the committer has taken work from the queue, so that there may be room. Calls it
@@ -303,7 +317,7 @@ impl Store {
         if let Some(trouble) = self.queue.trouble() {
             return Err(trouble); // the request would wait behind a failing batch
         }
-        self.queue.push(Item { work, ops: 1, bytes: 0 }).map_err(|_| StoreError::Full)
+        self.queue.push(Item { work, ops: 1, bytes: 0 }, Duration::ZERO).map_err(|_| StoreError::Full)
     }
 }
 

@@ -1,7 +1,8 @@
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::Duration;
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
@@ -12,6 +13,9 @@ use crate::error::{State, StoreError};
 use crate::op::Op;
 use crate::record::UnixMillis;
 use crate::stats::Stats;
+
+/// Keeps a deadline within the range of the clock.
+const MAX_DELAY: Duration = Duration::from_secs(3600);
 
 pub(super) type Answer<T> = oneshot::Sender<Result<T, StoreError>>;
 /// Called once, after a refusal or at the end.
@@ -60,6 +64,8 @@ struct Waiting {
     ops: usize,
     bytes: usize,
     is_closed: bool,
+    /// The shortest commit delay of the items since the queue was empty.
+    delay: Duration,
     /// Callers that wait for room in the queue, each with one refused item.
     for_room: Vec<OnTaken>,
 }
@@ -100,9 +106,9 @@ impl Queue {
         }
     }
 
-    pub(super) fn push_batch(&self, batch: Batch) -> Result<(), Batch> {
+    pub(super) fn push_batch(&self, batch: Batch, delay: Duration) -> Result<(), Batch> {
         let (ops, bytes) = (batch.ops.len().max(1), batch.ops.iter().map(Op::size).sum());
-        self.push(Item { work: Work::Batch(batch), ops, bytes }).map_err(|item| {
+        self.push(Item { work: Work::Batch(batch), ops, bytes }, delay).map_err(|item| {
             self.counters.refused.fetch_add(1, Relaxed);
             match item.work {
                 Work::Batch(batch) => batch,
@@ -113,7 +119,7 @@ impl Queue {
 
     /// Returns the item if it does not fit. An empty queue accepts any item, because otherwise a batch above the limit
     /// could never be applied.
-    pub(super) fn push(&self, item: Item) -> Result<(), Item> {
+    pub(super) fn push(&self, item: Item, delay: Duration) -> Result<(), Item> {
         let mut waiting = self.waiting.lock();
         let is_over =
             waiting.ops + item.ops > self.settings.max_ops || waiting.bytes + item.bytes > self.settings.max_bytes;
@@ -124,9 +130,30 @@ impl Queue {
         waiting.bytes += item.bytes;
         waiting.items.push_back(item);
         self.look(&waiting);
-        drop(waiting);
-        self.wake.notify_one();
+        if waiting.items.len() == 1 {
+            waiting.delay = Duration::MAX;
+        }
+        self.shorten(waiting, if self.is_half_full() { Duration::ZERO } else { delay.min(MAX_DELAY) });
         Ok(())
+    }
+
+    pub(super) fn hurry(&self) {
+        self.shorten(self.waiting.lock(), Duration::ZERO);
+    }
+
+    /// Wakes the committer only if it must start earlier than it knows.
+    fn shorten(&self, mut waiting: MutexGuard<'_, Waiting>, delay: Duration) {
+        if delay < waiting.delay && !waiting.items.is_empty() {
+            waiting.delay = delay;
+            drop(waiting);
+            self.wake.notify_one();
+        }
+    }
+
+    /// How long after the start of the last commit the next one must start. `None` if the queue is empty.
+    pub(super) fn delay(&self) -> Option<Duration> {
+        let waiting = self.waiting.lock();
+        (!waiting.items.is_empty()).then_some(if waiting.is_closed { Duration::ZERO } else { waiting.delay })
     }
 
     /// Takes as many items as fit in one commit. Returns `None` if the queue is empty. Never mixes batches with

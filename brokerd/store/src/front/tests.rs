@@ -145,6 +145,71 @@ async fn what_waits_is_one_commit() {
     assert_eq!(stats.commit_micros.iter().sum::<u64>(), 1);
 }
 
+const DELAY: Duration = Duration::from_millis(10);
+
+fn submit_soon(store: &Store) -> oneshot::Receiver<Result<Outcome, StoreError>> {
+    let (batch, answered) = batch();
+    store.submit_soon(batch, DELAY).unwrap();
+    answered
+}
+
+/// A store whose last commit has just begun.
+async fn busy_store(settings: Settings) -> Store {
+    let (store, _) = store(settings, []);
+    assert_eq!(time_of(submit_soon(&store)).await, Duration::ZERO, "a quiet store commits at once");
+    store
+}
+
+async fn time_of(answer: oneshot::Receiver<Result<Outcome, StoreError>>) -> Duration {
+    let began = tokio::time::Instant::now();
+    answer.await.unwrap().unwrap();
+    began.elapsed()
+}
+
+#[tokio::test(start_paused = true)]
+async fn steady_stream_has_one_commit_in_each_delay() {
+    let (store, told) = store(Settings::default(), []);
+    let mut ticks = tokio::time::interval(Duration::from_millis(1));
+    for _ in 0..1000 {
+        ticks.tick().await;
+        drop(submit_soon(&store));
+    }
+    assert!(time_of(submit_soon(&store)).await <= DELAY);
+    let commits = told.commits.lock();
+    assert_eq!((commits.len(), commits.iter().sum::<usize>()), (101, 1001));
+}
+
+#[tokio::test(start_paused = true)]
+async fn urgent_work_ends_the_commit_delay() {
+    let ends: [fn(&Store); 3] =
+        [Store::hurry, |store| drop(submit(store)), |store| (0..4).for_each(|_| drop(submit_soon(store)))];
+    for end in ends {
+        let store = busy_store(Settings { max_ops: 10, ..Settings::default() }).await;
+        let waiting = submit_soon(&store);
+        tokio::task::yield_now().await;
+        end(&store);
+        assert_eq!(time_of(waiting).await, Duration::ZERO);
+        assert_eq!(time_of(submit_soon(&store)).await, DELAY, "the next batch waits again");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn closing_ends_the_commit_delay() {
+    let store = busy_store(Settings::default()).await;
+    let waiting = submit_soon(&store);
+    tokio::task::yield_now().await;
+    drop(store);
+    assert_eq!(time_of(waiting).await, Duration::ZERO);
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_group_commits_are_delayed() {
+    for commit in [Commit::Every, Commit::None] {
+        let store = busy_store(Settings { commit, ..Settings::default() }).await;
+        assert_eq!(time_of(submit_soon(&store)).await, Duration::ZERO);
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn every_makes_each_batch_a_commit() {
     let (store, told) = store(Settings { commit: Commit::Every, ..Settings::default() }, []);

@@ -26,6 +26,7 @@ pub(crate) struct Batch {
     pub(crate) ack: bool,
     pub(crate) messages: Vec<Outbound>,
     pub(crate) is_last: bool,
+    pub(crate) may_wait: bool,
 }
 
 #[derive(Debug)]
@@ -56,6 +57,8 @@ pub(crate) struct Queue {
     /// Up to this mark, frames have to be acknowledged although no publisher waits.
     pub(super) kept: u64,
     pub(crate) batching: Batching,
+    /// Up to this mark, messages must not wait for the commit delay of the peer.
+    urgent: u64,
 }
 
 #[derive(Debug, Default)]
@@ -79,6 +82,7 @@ impl Queue {
             away: None,
             kept: 0,
             batching: Batching::OFF,
+            urgent: 0,
         }
     }
 
@@ -138,6 +142,11 @@ impl Queue {
         dropped
     }
 
+    /// Makes the peer commit the queued messages at once.
+    pub(crate) fn hurry(&mut self) {
+        self.urgent = self.mark();
+    }
+
     /// The next frame to write. A frame with a ticket is kept until its acknowledgement.
     pub(crate) fn next(&mut self) -> Option<Batch> {
         if let Some(after) = self.resend_after {
@@ -182,7 +191,8 @@ impl Queue {
             one.ticket.is_some() || (from < self.doubted.max(self.kept) && one.message.qos > Qos::AtMostOnce)
         };
         let is_last = self.resend_after.is_none() && self.waiting.is_empty();
-        Batch { number, ack: messages.iter().any(is_awaited), messages: messages.to_vec(), is_last }
+        let (ack, may_wait) = (messages.iter().any(is_awaited), from >= self.urgent);
+        Batch { number, ack, messages: messages.to_vec(), is_last, may_wait }
     }
 
     /// Removes the acknowledged frames and reports accepted and refused messages.
@@ -313,6 +323,17 @@ mod tests {
             queue.next().unwrap();
         }
         queue
+    }
+
+    #[test]
+    fn only_frames_without_urgent_messages_may_wait() {
+        let mut queue = Queue::new(1 << 20);
+        queue.push(&mut (0..=FRAME_MESSAGES as u64).map(|token| outbound(token, Qos::AtLeastOnce)).collect());
+        queue.hurry();
+        queue.push(&mut vec![outbound(1000, Qos::AtLeastOnce)]);
+        assert_eq!([(); 2].map(|()| queue.next().unwrap().may_wait), [false, false]);
+        queue.push(&mut vec![outbound(1001, Qos::AtLeastOnce)]);
+        assert!(queue.next().unwrap().may_wait);
     }
 
     #[test]

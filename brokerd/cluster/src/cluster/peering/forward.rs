@@ -31,8 +31,9 @@ pub(crate) fn settle(mailboxes: &dyn Mailboxes, mut settled: Vec<(Ticket, Outcom
 }
 
 impl Core {
-    /// Queues messages, which may wait for `delay`.
-    fn queue_for(&self, peer: PeerSlot, batch: &mut Vec<Outbound>, delay: Duration) {
+    /// Queues messages. Unless they are urgent, they may wait for the link delay here, and for the commit delay there.
+    fn queue_for(&self, peer: PeerSlot, batch: &mut Vec<Outbound>, is_urgent: bool) {
+        let delay = self.parts.settings.link_delay;
         let (count, mut may_gather) = (batch.len() as u64, self.may_gather(batch));
         if self.parts.has_replicas && self.hot.held().contains(peer) {
             // Its queue would fill and hold up the publishers of QoS 0, who need no majority.
@@ -50,7 +51,9 @@ impl Core {
             let new = batch.len();
             let dropped = is_up.then(|| queue.push(batch));
             may_gather &= !queue.fills_a_frame();
-            if is_up && !delay.is_zero() && !may_gather && !queue.fills_a_frame() {
+            if is_urgent {
+                queue.hurry();
+            } else if is_up && !delay.is_zero() && !may_gather && !queue.fills_a_frame() {
                 departure = queue.batching.add(new, Instant::now(), delay);
             }
             dropped
@@ -84,14 +87,14 @@ impl Core {
         if is_relieved {
             self.parts.mailboxes.uncongested();
         }
-        let Some(Batch { number, ack, messages: queued, is_last }) = batch else { return Ok(true) };
+        let Some(Batch { number, ack, messages: queued, is_last, may_wait }) = batch else { return Ok(true) };
         let mut messages = inbound::encode(&queued, self.time());
         for (message, Outbound { share, .. }) in messages.iter_mut().zip(&queued) {
             if let Some(share) = share.as_ref().filter(|share| !share.flooded.is_empty()) {
                 self.list_flooded(peer, share.flooded, message);
             }
         }
-        writer.push(self.parts.clock.now(), Body::Forward(proto::peer::Forward { number, ack, messages }))?;
+        writer.push(self.parts.clock.now(), Body::Forward(proto::peer::Forward { number, ack, messages, may_wait }))?;
         Ok(is_last)
     }
 
@@ -178,11 +181,11 @@ impl Forward for Core {
     }
 
     fn forward(&self, peer: PeerSlot, batch: &mut Vec<Outbound>) {
-        self.queue_for(peer, batch, Duration::ZERO);
+        self.queue_for(peer, batch, true);
     }
 
     fn forward_soon(&self, peer: PeerSlot, batch: &mut Vec<Outbound>) {
-        self.queue_for(peer, batch, self.parts.settings.link_delay);
+        self.queue_for(peer, batch, false);
     }
 
     fn names(&self, peers: PeerSet) -> Vec<String> {

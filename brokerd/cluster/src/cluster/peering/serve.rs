@@ -282,6 +282,9 @@ fn receive(core: &Core, peer: &Arc<Peer>, generation: u64, forward: &Forward) {
             carried_out.carried_out.notify_one();
         }
     });
+    if forward.may_wait {
+        done.allow_delay();
+    }
     // Retain before delivery, so that later subscribers find the message (cluster-traps 15).
     let retained = messages.iter().filter(|incoming| incoming.message.retain && incoming.sent.stamp != 0);
     let retained = retained.map(|incoming| replica::change(&incoming.message, incoming.sent.stamp));

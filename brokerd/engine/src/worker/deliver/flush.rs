@@ -20,6 +20,7 @@ impl Shard {
         self.end_batch();
         self.hold_promises();
         self.post_to_workers();
+        self.turn.is_urgent = false;
         self.forward_to_peers();
         let mut dirty = std::mem::take(&mut self.turn.dirty);
         if dirty.len() > AT_ONCE {

@@ -222,6 +222,9 @@ impl Shard {
             held.clear(); // QoS 0 has no acknowledgement that could wait
         }
         let count = count + u32::try_from(held.len()).unwrap_or(u32::MAX);
+        if self.shared.store.is_some() && self.is_urgent(message, from) {
+            self.turn.is_urgent = true;
+        }
         let waits_for_itself = self.waits_for_itself(from, count);
         let count = count + u32::from(waits_for_itself);
         let is_awaited = count > 0 && (message.qos != Qos::AtMostOnce || is_will);
@@ -317,6 +320,13 @@ impl Shard {
         self.flush_soon();
     }
 
+    /// Whether a message must wait for neither the link delay nor the commit delay, because that could limit the rate of its
+    /// publisher.
+    fn is_urgent(&self, message: &Message, from: Option<u32>) -> bool {
+        let publisher = from.and_then(|slot| self.sessions.at(slot));
+        message.qos == Qos::ExactlyOnce || publisher.is_none_or(|entry| entry.has_just_got_puback(self.turn.now))
+    }
+
     pub(super) fn hand_to_peers(
         &mut self,
         message: &SharedMessage,
@@ -329,8 +339,7 @@ impl Shard {
         if self.shared.forward.is_congested() {
             self.turn.under_pressure = from;
         }
-        let publisher = from.and_then(|slot| self.sessions.at(slot));
-        if message.qos == Qos::ExactlyOnce || publisher.is_none_or(|entry| entry.has_just_got_puback(self.turn.now)) {
+        if self.is_urgent(message, from) {
             self.turn.urgent_peers = self.turn.urgent_peers.union(peers);
         }
         let flooded = peers.intersection(self.turn.flood);
@@ -348,6 +357,7 @@ impl Shard {
                 let transaction = self.journal.transaction().inspect(|transaction| transaction.invite()).cloned();
                 let tickets = std::mem::take(&mut self.turn.receipts[worker]);
                 let done = (!tickets.is_empty()).then(|| self.shared.boxes.receipt(tickets));
+                done.iter().filter(|_| !self.turn.is_urgent).for_each(|done| done.allow_delay());
                 let worker = u16::try_from(worker).unwrap_or(0);
                 self.shared.boxes.deliver_in_transaction(worker, std::mem::take(batch), done, transaction);
             }

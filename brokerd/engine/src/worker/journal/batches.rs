@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use mqtt::MessageId;
+use mqtt::{MessageId, Qos};
 use platform::hash::HashMap;
 use store::{Batch, Body, Entry, Op, Outcome, StoreError};
 
@@ -23,6 +23,8 @@ pub(crate) struct Changes {
     /// Deliveries from other workers and nodes.
     pub(crate) receipts: Vec<Arc<OnDelivered>>,
     pub(crate) transactions: Vec<Arc<Transaction>>,
+    /// Whether somebody would be slowed down by the commit delay, even if only QoS 1 messages have changed.
+    pub(crate) is_urgent: bool,
 }
 
 impl Changes {
@@ -63,6 +65,21 @@ pub(crate) struct Ready {
     pub(crate) batch: Batch,
     /// Transactions that must reach the store before this batch, and are confirmed with it.
     pub(crate) transactions: Vec<Arc<Transaction>>,
+    /// Whether it may wait for the commit delay.
+    pub(crate) may_wait: bool,
+}
+
+/// Whether the changes are only new messages below QoS 2, and deletions of messages. Any other change is a step of an
+/// exchange that continues after its commit.
+pub(crate) fn are_plain_messages(ops: &[Op]) -> bool {
+    let is_plain = |(place, op): (usize, &Op)| match op {
+        Op::Enqueue { entry, .. } => entry.qos != Qos::ExactlyOnce,
+        // Without its `Enqueue`, the QoS is unknown.
+        Op::Sent { .. } => matches!(ops[..place].last(), Some(Op::Enqueue { .. })),
+        Op::Ack { .. } | Op::PutRetained { .. } => true,
+        _ => false,
+    };
+    ops.iter().enumerate().all(is_plain)
 }
 
 /// Stores the body of a message only once if several sessions wait for it.

@@ -69,13 +69,15 @@ impl Shard {
     }
 
     fn release_or_close(&mut self, session: SessionHandle, number: u64, failure: Option<ReasonCode>) {
-        let Some(conn) = self.sessions.get_mut(session).and_then(|entry| entry.conn.as_mut()) else { return };
+        let Some(entry) = self.sessions.get_mut(session) else { return };
+        let Some(conn) = &mut entry.conn else { return };
         match failure {
             // The held output is not true. The client repeats its request after reconnecting.
             Some(reason) if conn.is_held_by(number) => self.close(session.slot, Closing::Server(reason)),
             Some(_) => {}
             None => {
                 conn.release(number);
+                entry.confirmed_at = self.turn.now.0 as u8;
                 self.note_dirty(session.slot);
             }
         }

@@ -33,7 +33,7 @@ pub(crate) struct Entry {
     pub(crate) stay: Stay,
     /// Whether the client connected with Clean Session or Clean Start.
     pub(crate) clean_start: bool,
-    /// The lowest byte of the time at which other workers or nodes last confirmed a publication of the client.
+    /// The lowest byte of the time at which the store, other workers or nodes last confirmed a packet of the client.
     pub(crate) confirmed_at: u8,
 }
 

@@ -163,6 +163,7 @@ pub(super) struct Settings {
     pub(super) queue_wait: u64,
     /// How many milliseconds a batch waits for the PUBACKs of its messages while writes are fast.
     pub(super) write_delay: u64,
+    pub(super) commit_delay: std::time::Duration,
     /// Whether to publish events about clients.
     pub(super) presence: bool,
     /// Whether an unauthorized publication disconnects MQTT 3 clients.

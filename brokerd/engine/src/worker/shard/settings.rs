@@ -82,6 +82,7 @@ pub(crate) fn settings(config: &Config, queue_troubles: Arc<QueueTroubles>) -> S
         has_replicas: persistence.copies > 0 && config.cluster.secret.is_some(),
         max_offline_sessions: persistence.max_offline_sessions,
         queue_wait: u64::try_from(persistence.queue_wait.as_millis()).unwrap_or(u64::MAX),
+        commit_delay: persistence.commit_delay,
         write_delay: match persistence.commit {
             config::Commit::None => 0, // publishers wait for no store, so a delay would only widen the loss
             _ => u64::try_from(persistence.write_delay.as_millis()).unwrap_or(u64::MAX),

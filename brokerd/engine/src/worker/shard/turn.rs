@@ -41,6 +41,8 @@ pub(crate) struct Turn {
     pub(crate) peers_waiting: PeerSet,
     /// Those of `peers_waiting` with a message that must leave at once.
     pub(crate) urgent_peers: PeerSet,
+    /// Whether a message of this turn must not wait for the commit delay.
+    pub(crate) is_urgent: bool,
     /// The peers whose links may still delay messages of this worker.
     pub(crate) delayed_peers: PeerSet,
     /// How many of this turn's messages lost to full queues are already attributed to a client.
@@ -166,6 +168,7 @@ impl Turn {
             to_peers: (0..PeerSet::CAPACITY).map(|_| Vec::new()).collect(),
             peers_waiting: PeerSet::default(),
             urgent_peers: PeerSet::default(),
+            is_urgent: false,
             delayed_peers: PeerSet::default(),
             told_full: 0,
             under_pressure: None,

@@ -102,8 +102,9 @@ impl Shard {
 
     /// Confirms deliveries from elsewhere once this turn's batch is committed.
     pub(crate) fn receipt(&mut self, done: Option<Arc<OnDelivered>>) {
-        if self.shared.store.is_some() && done.is_some() {
-            self.journal.receipts.extend(done);
+        if let Some(done) = done.filter(|_| self.shared.store.is_some()) {
+            self.turn.is_urgent |= done.is_urgent();
+            self.journal.receipts.push(done);
             self.flush_soon();
         }
     }

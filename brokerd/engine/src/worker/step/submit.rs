@@ -2,13 +2,14 @@
 //! it has no room stay here, followed by all later ones.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use mqtt::ReasonCode;
 use store::{Batch, Done, Op, Outcome, State, Store, StoreError};
 
 use crate::registry::Service;
 use crate::router::OnDelivered;
-use crate::worker::journal::batches::{Changes, Kept, Ready, Undecided, share_bodies};
+use crate::worker::journal::batches::{Changes, Kept, Ready, Undecided, are_plain_messages, share_bodies};
 use crate::worker::journal::records;
 use crate::worker::journal::transaction::Transaction;
 use crate::worker::sessions::entry::Stay;
@@ -58,6 +59,7 @@ impl Shard {
             tickets: std::mem::take(&mut self.turn.receipts[usize::from(self.worker)]),
             receipts: std::mem::take(&mut journal.receipts),
             transactions: std::mem::take(&mut journal.joined),
+            is_urgent: self.turn.is_urgent,
         };
         let is_delayed = journal.delay.delays_turn() || !journal.delay.is_empty();
         if !is_delayed {
@@ -80,7 +82,9 @@ impl Shard {
         }
     }
 
-    pub(crate) fn hand_to_store(&mut self, Changes { number, mut ops, tickets, mut receipts, transactions }: Changes) {
+    pub(crate) fn hand_to_store(&mut self, changes: Changes) {
+        let Changes { number, mut ops, tickets, mut receipts, transactions, is_urgent } = changes;
+        let may_wait = !is_urgent && transactions.is_empty() && are_plain_messages(&ops);
         if !tickets.is_empty() {
             receipts.push(self.shared.boxes.receipt(tickets));
         }
@@ -92,7 +96,7 @@ impl Shard {
         share_bodies(&mut ops);
         let received = if journal.moves.is_store_shared { records::received(&ops) } else { Vec::new() };
         let done = self.answer_to(number, receipts, transactions.clone(), received);
-        self.journal.ready.push_back(Ready { number, batch: Batch { ops, done }, transactions });
+        self.journal.ready.push_back(Ready { number, batch: Batch { ops, done }, transactions, may_wait });
         self.submit_ready();
     }
 
@@ -193,11 +197,12 @@ impl Shard {
     }
 
     /// A refused batch stays at the front, so that answers keep the order of turns.
-    fn submit_one(&mut self, store: &Store, Ready { number, batch, transactions }: Ready) {
-        match store.submit(batch) {
+    fn submit_one(&mut self, store: &Store, Ready { number, batch, transactions, may_wait }: Ready) {
+        let delay = if may_wait { self.shared.settings.commit_delay } else { Duration::ZERO };
+        match store.submit_soon(batch, delay) {
             Ok(()) => self.journal.submitted(number),
             Err(batch) => {
-                self.journal.ready.push_front(Ready { number, batch, transactions });
+                self.journal.ready.push_front(Ready { number, batch, transactions, may_wait });
                 self.journal.is_stuck = true;
             }
         }

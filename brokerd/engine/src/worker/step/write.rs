@@ -11,6 +11,7 @@ impl Shard {
     pub(crate) fn hold_promises(&mut self) {
         let was_dirty = std::mem::take(&mut self.journal.has_submitted);
         let pending = self.journal.pending();
+        let mut is_held = false;
         let mut promised = std::mem::take(&mut self.turn.promised);
         for session in promised.drain(..) {
             let Some(entry) = self.sessions.get_mut(session) else { continue };
@@ -21,9 +22,14 @@ impl Shard {
                     conn.hold(batch, from);
                 }
                 self.journal.hold(batch, session);
+                is_held = true;
             }
         }
         self.turn.promised = promised;
+        // An urgent batch of this turn has ended the commit delay of the earlier ones already.
+        if is_held && self.turn.is_urgent && !was_dirty {
+            self.shared.store.iter().for_each(|store| store.hurry());
+        }
     }
 
     /// Writes a connection's buffer. Returns whether all of it left. A failed write does not close the connection,

@@ -5,6 +5,7 @@
 mod adopting;
 mod bounds;
 mod chased;
+mod commit_delay;
 mod connect_queue;
 mod crossing;
 mod delaying;
