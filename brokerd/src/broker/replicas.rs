@@ -15,7 +15,7 @@ use crate::config::{Backend, Commit, Config, Discovery};
 use crate::datadir::DataDir;
 use crate::handoff::{Contact, Departure, Former, Handoff, Host, Member, Network, Parts, Timeouts};
 use crate::limits;
-use crate::registry::{Boxed, Candidate, Replayed, Service};
+use crate::registry::{Boxed, Candidate, Owners, Replayed, Service};
 use crate::router::{Outbound, Outcome, Ticket};
 use crate::worker::Workers;
 
@@ -139,6 +139,10 @@ struct Node {
 impl Host for Node {
     fn save(&self, text: &str) -> Result<(), String> {
         self.data.save_view(text).map_err(|error| error.to_string())
+    }
+
+    fn is_stopping(&self) -> bool {
+        Owners::is_stopping(&self.workers)
     }
 
     fn quiesce(&self) -> Boxed<'_, ()> {

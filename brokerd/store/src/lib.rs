@@ -41,7 +41,7 @@ pub use error::{State, StoreError};
 pub use front::{Batch, Coming, Commit, Done, Settings, Store};
 #[cfg(feature = "mysql")]
 pub use mysql::mysql;
-pub use note::{Label, Note, NoteKey, Receipts, Receiver, Unsettled};
+pub use note::{Groups, Label, Missed, Note, NoteKey, Receipts, Receiver, Unsettled};
 pub use op::{Body, Entry, Op, Outcome};
 #[cfg(feature = "postgres")]
 pub use postgres::{Insertion, Login, NotInserted, postgres};

@@ -1,10 +1,12 @@
-//! What a replicated store keeps beside its sessions: its identity, the outbox, and proof of the messages that it has.
-//! Only the embedded stores have notes.
+//! What a replicated store keeps beside its sessions: its identity, the outbox, the messages for offline stores, and proof of
+//! the messages that it has. Only the embedded stores have notes.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use mqtt::MessageId;
 use mqtt::message::SharedMessage;
+use xxhash_rust::xxh3::xxh3_64;
 
 use crate::record::UnixMillis;
 
@@ -28,6 +30,33 @@ pub struct Unsettled {
     pub group: Option<Box<str>>,
 }
 
+/// An acknowledged message that an offline store may lack. It waits until that store is back.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Missed {
+    pub message: SharedMessage,
+    pub expires_at: Option<UnixMillis>,
+    /// The key of the publisher, or 0.
+    pub publisher: u64,
+    pub is_only_for_groups: bool,
+    pub groups: Groups,
+    /// The node of the store, unless any offline store may lack the message.
+    pub node: Option<Arc<str>>,
+}
+
+impl Missed {
+    #[must_use]
+    pub fn key(id: MessageId, node: Option<&str>) -> NoteKey {
+        NoteKey::Missed(id, node.map_or(0, |node| xxh3_64(node.as_bytes())))
+    }
+}
+
+/// The shared groups that may lack a message.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Groups {
+    Only(Vec<Arc<str>>),
+    AllBut(Vec<Arc<str>>),
+}
+
 /// The worker that received messages. A client id selects one of `count` workers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Receiver {
@@ -41,6 +70,7 @@ pub struct Receiver {
 pub enum Note {
     Label(Label),
     Outbox(Unsettled),
+    Missed(Missed),
     /// A member of the shared group with this hash has the message.
     Receipt(MessageId, u64),
     /// The sessions of a worker have all messages of one outbox up to this one.
@@ -51,6 +81,8 @@ pub enum Note {
 pub enum NoteKey {
     Label,
     Outbox(MessageId),
+    /// With the hash of the node, or 0.
+    Missed(MessageId, u64),
     Receipt(MessageId, u64),
     /// The origin and the worker of the outbox.
     Watermark(Receiver, u64, u16),
@@ -62,6 +94,7 @@ impl Note {
         match self {
             Self::Label(_) => NoteKey::Label,
             Self::Outbox(unsettled) => NoteKey::Outbox(unsettled.message.id),
+            Self::Missed(missed) => Missed::key(missed.message.id, missed.node.as_deref()),
             Self::Receipt(id, group) => NoteKey::Receipt(*id, *group),
             Self::Watermark(receiver, last) => NoteKey::Watermark(*receiver, last.origin, last.worker),
         }
@@ -85,7 +118,7 @@ impl Receipts {
                     receipts.watermarks.entry((last.origin, last.worker)).or_default().push((*receiver, last.sequence));
                 }
                 Note::Receipt(id, group) => drop(receipts.groups.insert((id.origin, id.worker, id.sequence, *group))),
-                Note::Label(_) | Note::Outbox(_) => {}
+                Note::Label(_) | Note::Outbox(_) | Note::Missed(_) => {}
             }
         }
         receipts

@@ -120,6 +120,7 @@ impl Op {
             Self::DropRetained { topic, .. } => topic.len(),
             Self::PutNote(note) => match &**note {
                 Note::Outbox(unsettled) => size_of::<Note>() + unsettled.message.heap_size(),
+                Note::Missed(missed) => size_of::<Note>() + missed.message.heap_size(),
                 _ => size_of::<Note>(),
             },
             _ => 0,

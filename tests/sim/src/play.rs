@@ -72,7 +72,7 @@ impl Play {
         ] {
             self.world.add_client(name, role);
         }
-        if matches!(self.theme, Theme::Offline | Theme::Rejoin) {
+        if matches!(self.theme, Theme::Offline | Theme::Rejoin | Theme::Shutdown) {
             // These themes need QoS 2 messages in flight and a group member, whichever node fails.
             for number in 0..self.world.nodes.len() {
                 let role = Role::Publisher { qos: 2, is_persistent: true, form: Form::Plain };
@@ -112,7 +112,9 @@ impl Play {
         self.begin(fault);
         // A majority of five nodes may start without both copies of a store.
         let may_leave_store_offline = fault.kind == FaultKind::PowerCut && self.world.nodes.len() > 3;
-        if may_leave_store_offline || matches!(fault.kind, FaultKind::SpreadingIsolation | FaultKind::DoubleKill) {
+        if may_leave_store_offline
+            || matches!(fault.kind, FaultKind::SpreadingIsolation | FaultKind::DoubleKill | FaultKind::StopAll)
+        {
             self.world.history.double_faults.push(began..clock::now());
         }
         self.world.clients[nomad].habit = Habit::Stays; // another move would repair what the fault has left
@@ -120,7 +122,7 @@ impl Play {
         let busy = BUSY_TIME.min(fault.lasts);
         self.be_busy(busy);
         match self.theme {
-            Theme::Faults | Theme::Rejoin => self.world.run_for(fault.lasts - busy),
+            Theme::Faults | Theme::Rejoin | Theme::Shutdown => self.world.run_for(fault.lasts - busy),
             Theme::Offline => self.be_busy(fault.lasts - busy),
             Theme::Overlap => self.stutter(fault),
         }
@@ -177,6 +179,17 @@ impl Play {
             FaultKind::Pause => world.with_process(node, Process::pause),
             FaultKind::Stutter => {}
             FaultKind::Sigterm => world.with_process(node, Process::terminate),
+            FaultKind::StopAll => {
+                let (count, longest) = (world.nodes.len(), self.random.pick(&[20, 150, 600]));
+                for node in (node..node + count).map(|node| node % count) {
+                    self.world.with_process(node, Process::terminate);
+                    let time = self.random.within(0..longest);
+                    self.be_busy(time);
+                }
+                // Messages are in flight until the last node has stopped.
+                self.world.pace = Pace::Busy;
+                (0..count).for_each(|node| self.await_stop(node));
+            }
             FaultKind::InterruptedStop => {
                 world.with_process(node, Process::terminate);
                 let longest = self.random.pick(&[100, 400, 1500]);
@@ -218,7 +231,7 @@ impl Play {
                 self.world.run_for(self.random.within(0..lasts));
                 self.world.start(peer);
             }
-            FaultKind::PowerCut => self.start_all(2 * lasts),
+            FaultKind::PowerCut | FaultKind::StopAll => self.start_all(2 * lasts),
             FaultKind::MovingIsolation => {
                 let (first, second) = (
                     Fault { kind: FaultKind::Isolation, ..fault },
@@ -232,10 +245,7 @@ impl Play {
             FaultKind::Pause => self.world.with_process(node, Process::resume),
             FaultKind::Stutter => {}
             FaultKind::Sigterm => {
-                self.wait(FINISH_TIMEOUT, Kind::Crash, |world| {
-                    world.nodes[node].process.as_ref().map(|_| format!("n{} does not stop", node + 1))
-                });
-                self.world.crash(node, Crash::Process);
+                self.await_stop(node);
                 self.world.start(node);
             }
             FaultKind::Isolation
@@ -246,6 +256,13 @@ impl Play {
             | FaultKind::OneWayLoss
             | FaultKind::SlowLink => self.set_all_paths(NetworkPath::default()),
         }
+    }
+
+    fn await_stop(&mut self, node: usize) {
+        self.wait(FINISH_TIMEOUT, Kind::Crash, |world| {
+            world.nodes[node].process.as_ref().map(|_| format!("n{} does not stop", node + 1))
+        });
+        self.world.crash(node, Crash::Process);
     }
 
     fn set_all_paths(&self, path: NetworkPath) {

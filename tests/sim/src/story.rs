@@ -19,11 +19,18 @@ pub enum Theme {
     Offline,
     /// An isolated node rejoins slowly, and TCP still delivers what was sent to it before.
     Rejoin,
+    /// All nodes are stopped at about the same time. Stores go offline while messages are on their way.
+    Shutdown,
 }
 
 impl Theme {
-    pub const ALL: [(&str, Self); 4] =
-        [("faults", Self::Faults), ("overlap", Self::Overlap), ("offline", Self::Offline), ("rejoin", Self::Rejoin)];
+    pub const ALL: [(&str, Self); 5] = [
+        ("faults", Self::Faults),
+        ("overlap", Self::Overlap),
+        ("offline", Self::Offline),
+        ("rejoin", Self::Rejoin),
+        ("shutdown", Self::Shutdown),
+    ];
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -91,6 +98,8 @@ pub(crate) enum FaultKind {
     Sigterm,
     /// The node is killed while it moves its sessions to the others.
     InterruptedStop,
+    /// All nodes get SIGTERM, shortly after each other.
+    StopAll,
 }
 
 impl FaultKind {
@@ -106,6 +115,7 @@ impl Story {
             Theme::Faults | Theme::Overlap => random.pick(&[2, 3, 3, 5]),
             Theme::Offline => 5,
             Theme::Rejoin => 3,
+            Theme::Shutdown => random.pick(&[3, 3, 5]),
         };
         let count = if matches!(theme, Theme::Offline | Theme::Rejoin) { 1 } else { random.within(1..4) };
         let faults = (0..count).map(|_| Fault::of_theme(theme, nodes, &mut random)).collect();
@@ -123,6 +133,7 @@ impl Fault {
         match theme {
             Theme::Faults => any,
             Theme::Overlap => Self { kind: FaultKind::Stutter, lasts, ..any },
+            Theme::Shutdown => Self { kind: FaultKind::StopAll, lasts: 100 + any.lasts % 4000, ..any },
             Theme::Offline => {
                 let peer = (node + 1) % nodes; // it has the replica at first
                 Self {
@@ -179,7 +190,7 @@ impl fmt::Display for Fault {
         use FaultKind::*;
         let Self { kind, node, peer, lasts, lag } = *self;
         match kind {
-            PowerCut | Blackout => write!(f, "{kind:?}"),
+            PowerCut | Blackout | StopAll => write!(f, "{kind:?}"),
             MovingIsolation | SpreadingIsolation | DoubleKill | BrokenLink | OneWayLoss | SlowLink => {
                 write!(f, "{kind:?} n{}-n{}", node + 1, peer + 1)
             }

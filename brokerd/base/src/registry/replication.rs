@@ -66,6 +66,8 @@ pub enum Audience {
     Recovered,
     /// Its own node has failed.
     Everybody,
+    /// As `Recovered`, and the sessions that were loaded or moved while the store that kept the message was offline.
+    Newcomers,
 }
 
 /// Marks the number of a worker in the identity of a message from its outbox. These have their own sequence.

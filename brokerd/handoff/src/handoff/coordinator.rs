@@ -157,7 +157,8 @@ impl Handoff {
             Some(None) => self.propose(view, contacts, &statuses, controller::settled(view), progress).await,
             Some(Some(step)) => {
                 progress.step.1 = step;
-                true // the next poll waits for it
+                // The next poll waits for the step, unless a member is leaving and takes no more steps.
+                !statuses.iter().any(|it| it.departure.is_some() && view.process(&it.name, it.generation).is_some())
             }
         }
     }

@@ -7,18 +7,16 @@ use store::{Label, Note, Op};
 use tokio::time::{Instant, sleep};
 use tracing::Instrument;
 
-use super::node::{Groups, Handoff, InDoubt, Role, State, names};
+use super::in_doubt::InDoubt;
+use super::node::{Handoff, Role, State, names};
 use super::timeouts;
 use super::view::{Member, View};
 use super::wire::{self, Contest, Session, Step};
-use crate::registry::{Audience, Candidate, Epoch, Replayed};
-use crate::router::{Outbound, Outcome};
+use crate::registry::{Candidate, Epoch};
 
 /// The most sessions in one request, and the most bytes of their client ids.
 const PAGE: usize = 4096;
 const PAGE_BYTES: usize = 256 << 10;
-/// Of the messages that wait for offline stores.
-const MAX_WAITING_BYTES: usize = 64 << 20;
 
 enum Work {
     Step(Step),
@@ -38,7 +36,7 @@ impl Handoff {
                 Work::Resume => self.resume(&view, own).instrument(span).await,
                 Work::Step(step) => {
                     let began = Instant::now();
-                    if self.take_step(step, &view, own).instrument(span).await.is_none() {
+                    if self.unless_stopping(self.take_step(step, &view, own).instrument(span).await).is_none() {
                         drop(stepping);
                         sleep(timeouts::TICK).await;
                         continue;
@@ -62,6 +60,12 @@ impl Handoff {
         Some((work, view.clone()))
     }
 
+    /// Discards a result for which the workers may have ended too early. The round then waits until this node has left the
+    /// view, and the next one repeats the work with the next owner of its store.
+    pub(super) fn unless_stopping<T>(&self, result: Option<T>) -> Option<T> {
+        result.filter(|_| !self.parts.host.is_stopping())
+    }
+
     /// Runs work that depends on other nodes, until the round ends.
     pub(super) async fn in_round<T>(&self, view: &View, work: impl Future<Output = T>) -> Option<T> {
         tokio::select! {
@@ -77,8 +81,8 @@ impl Handoff {
             Step::None => Some(()),
             Step::Flush => {
                 self.in_round(view, host.quiesce()).await?;
-                let missed = host.take_missed().await.into_iter().map(missed);
-                let in_doubt = missed.chain(network.take_in_doubt().into_iter().map(unacknowledged));
+                let missed = host.take_missed().await.into_iter().map(InDoubt::missed);
+                let in_doubt = missed.chain(network.take_in_doubt().into_iter().map(InDoubt::unacknowledged));
                 self.state.lock().round.in_doubt.extend(in_doubt);
                 self.in_round(view, network.flush_members()).await
             }
@@ -95,7 +99,8 @@ impl Handoff {
             }
             Step::Replay => {
                 self.pin(view);
-                self.in_round(view, self.replay(view)).await?
+                self.in_round(view, self.replay(view)).await??;
+                self.store_waiting(view).await
             }
         }
     }
@@ -156,22 +161,22 @@ impl Handoff {
             .host
             .contest(sessions.into_iter().map(candidate).collect(), self.name() < &*node, is_merge)
             .await;
-        Some(Contest { sessions: losers.iter().map(session).collect(), ..Contest::default() })
+        self.unless_stopping(Some(Contest { sessions: losers.iter().map(session).collect(), ..Contest::default() }))
     }
 
     /// Ends a round: the loaded sessions belong to this node, and the replayed messages are acknowledged.
     async fn resume(self: &Arc<Self>, view: &View, own: &Member) {
         let label = Label { cluster: view.cluster, store: own.store };
         let has_offline = view.offline().next().is_some();
-        let (in_doubt, mut ops) = self.update(|state| {
+        let mut ops = self.update(|state| {
             state.round.earlier.extend(std::mem::take(&mut state.round.loaded).into_values());
             state.round.earlier.retain(|_| has_offline);
             state.saved.merged.take().inspect(|_| state.last_saved = None);
             let mut ops: Vec<Op> = state.round.old_notes.drain(..).map(Op::DropNote).collect();
             ops.extend((state.label.replace(label) != Some(label)).then(|| Op::PutNote(Box::new(Note::Label(label)))));
-            (std::mem::take(&mut state.round.in_doubt), ops)
+            ops
         });
-        self.settle_in_doubt(view, in_doubt);
+        ops.extend(self.settle_in_doubt(view));
         // An offline store may still have an outbox.
         self.parts
             .host
@@ -185,60 +190,11 @@ impl Handoff {
         }
         self.update(|state| state.round.served = view.served_round);
     }
-
-    /// Answers the publishers. A refusal would make them repeat a message that the other receivers have. So a message for
-    /// an offline store counts as delivered, and waits here.
-    fn settle_in_doubt(&self, view: &View, in_doubt: Vec<InDoubt>) {
-        let (mut tickets, mut kept, mut bytes, mut dropped) = (Vec::new(), Vec::new(), 0, 0);
-        for mut one in in_doubt {
-            let must_wait = one.awaits_store(view);
-            bytes += if must_wait { one.replayed.message.heap_size() } else { 0 };
-            let has_failed = std::mem::take(&mut one.has_failed) || must_wait && bytes > MAX_WAITING_BYTES;
-            dropped += u64::from(has_failed);
-            tickets.extend(one.ticket.take().map(|it| (it, if has_failed { Outcome::Full } else { Outcome::Done })));
-            if must_wait && bytes <= MAX_WAITING_BYTES {
-                if one.replayed.audience == Audience::Everybody {
-                    one.replayed.audience = Audience::Recovered;
-                }
-                kept.push(InDoubt { is_only_here: true, ..one });
-            }
-        }
-        self.state.lock().round.in_doubt = kept;
-        self.count(crate::metrics::Metric::DroppedPeerDown, dropped);
-        self.parts.host.settle_tickets(tickets);
-    }
 }
 
 pub(super) fn is_current(state: &State, view: &View) -> bool {
     state.role == Role::Member
         && state.saved.view.as_ref().is_some_and(|now| (now.cluster, now.round) == (view.cluster, view.round))
-}
-
-/// A message of this node that a former member has not acknowledged.
-fn unacknowledged((node, Outbound { message, ticket, share, .. }): (Arc<str>, Outbound)) -> InDoubt {
-    let share = share.as_deref().cloned().unwrap_or_default();
-    let audience = if share.only_groups { Audience::Nobody } else { Audience::Recovered };
-    // That member may also have had groups that this node did not know.
-    let groups = if share.flooded.is_empty() { Groups::Only(share.serve) } else { Groups::AllBut(share.served) };
-    InDoubt {
-        replayed: Replayed { message, publisher: share.key, retained_at: 0, audience },
-        groups,
-        ticket,
-        has_failed: false,
-        is_only_here: false,
-        receiver: Some(node),
-    }
-}
-
-fn missed((replayed, served): (Replayed, Vec<Arc<str>>)) -> InDoubt {
-    InDoubt {
-        replayed,
-        groups: Groups::AllBut(served),
-        ticket: None,
-        has_failed: false,
-        is_only_here: true,
-        receiver: None,
-    }
 }
 
 fn session(candidate: &Candidate) -> Session {

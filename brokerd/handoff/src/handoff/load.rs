@@ -4,15 +4,15 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use store::{Body, Claim, Delayed, Held, Label, Note, Op, Receipts, SessionHead, Sid, StoreError, Unsettled};
+use store::{Body, Claim, Delayed, Held, Label, Missed, Note, Op, Receipts, SessionHead, Sid, StoreError, Unsettled};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::node::{Groups, Handoff, InDoubt, Role};
+use super::node::{Handoff, Role};
 use super::timeouts;
 use super::view::{Member, StoreEntry, View};
 use crate::metrics::Metric;
-use crate::registry::{Audience, Candidate, Epoch, Replayed};
+use crate::registry::{Candidate, Epoch};
 
 const PAGE: usize = 1000;
 /// The messages that are read, and the changes that are written, at a time.
@@ -67,7 +67,7 @@ impl Handoff {
             tracing::info!(node = store.node, sessions = contents.sessions.len(), took = ?began.elapsed(), "imported the replica of a failed node");
             self.count(Metric::SessionAdopted, contents.sessions.len() as u64);
             self.count(Metric::DelayedAdopted, contents.delayed.len() as u64);
-            self.hand_to_workers(store.id, contents).await;
+            self.hand_to_workers(store.id, false, contents).await;
         }
         Some(())
     }
@@ -77,7 +77,7 @@ impl Handoff {
         let _stepping = self.stepping.lock().await;
         if !self.state.lock().is_loaded {
             let Ok(contents) = self.read_own(&View::default()).await else { return };
-            self.hand_to_workers(0, contents).await;
+            self.hand_to_workers(0, true, contents).await;
             self.parts.host.resume(None).await;
         }
         self.update(|state| {
@@ -110,9 +110,10 @@ impl Handoff {
                 delayed = contents.delayed.len(),
                 "restored sessions and messages from the store"
             );
-            let old_notes = contents.notes.iter().filter(|note| !matches!(note, Note::Label(_))).map(Note::key);
+            let stays = |note: &Note| matches!(note, Note::Label(_) | Note::Missed(_));
+            let old_notes = contents.notes.iter().filter(|note| !stays(note)).map(Note::key);
             self.state.lock().round.old_notes = old_notes.collect();
-            self.hand_to_workers(own.store, contents).await;
+            self.hand_to_workers(own.store, true, contents).await;
         }
         self.state.lock().is_loaded = true;
         Ok(())
@@ -174,33 +175,17 @@ impl Handoff {
         }
     }
 
-    async fn hand_to_workers(&self, store: u64, Contents { mut sessions, delayed, notes }: Contents) {
-        let (receipts, clock) = (Arc::new(Receipts::of(&notes)), self.parts.time.read());
+    async fn hand_to_workers(&self, store: u64, is_own: bool, Contents { mut sessions, delayed, notes }: Contents) {
+        let receipts = Arc::new(Receipts::of(&notes));
         while !sessions.is_empty() {
             let page = sessions.split_off(sessions.len().saturating_sub(PAGE));
             self.parts.host.load_sessions(page, receipts.clone()).await;
         }
         self.parts.host.load_delayed(delayed).await;
+        let in_doubt: Vec<_> = notes.into_iter().filter_map(|note| self.in_doubt_of(note, is_own)).collect();
         let round = &mut self.state.lock().round;
         round.loaded.insert(store, receipts);
-        for note in notes {
-            let Note::Outbox(Unsettled { message, expires_at, retained_at, publisher, group }) = note else { continue };
-            let mut message = Arc::unwrap_or_clone(message);
-            message.expires_at = expires_at.map(|at| clock.to_time(at));
-            let (audience, groups) = match group {
-                Some(group) => (Audience::Nobody, Groups::Only(vec![group.into()])),
-                None => (Audience::Everybody, Groups::AllBut(Vec::new())),
-            };
-            let replayed = Replayed { message: Arc::new(message), publisher, retained_at, audience };
-            round.in_doubt.push(InDoubt {
-                replayed,
-                groups,
-                ticket: None,
-                has_failed: false,
-                is_only_here: false,
-                receiver: None,
-            });
-        }
+        round.in_doubt.extend(in_doubt);
     }
 
     /// Copies a replica into the own store. `contents` has what is there so far.
@@ -254,8 +239,8 @@ impl Handoff {
         }
         contents.notes = read(held, |held| held.notes()).await?;
         for note in &mut contents.notes {
-            if let Note::Outbox(unsettled) = note {
-                unsettled.expires_at = unsettled.expires_at.map(here);
+            if let Note::Outbox(Unsettled { expires_at, .. }) | Note::Missed(Missed { expires_at, .. }) = note {
+                *expires_at = expires_at.map(here);
             }
         }
         Ok(())

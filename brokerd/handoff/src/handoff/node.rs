@@ -9,14 +9,14 @@ use serde::{Deserialize, Serialize};
 use store::{Label, NoteKey, Outgoing, Receipts};
 use tokio::time::Instant;
 
+use super::in_doubt::InDoubt;
 use super::paxos::Acceptor;
 use super::ports::{Contact, Parts};
 use super::timeouts;
 use super::view::{Departure, Member, Replica, View};
 use super::wire::{Merged, Status, Step};
 use crate::metrics::Metric;
-use crate::registry::{Replayed, Service};
-use crate::router::Ticket;
+use crate::registry::Service;
 
 /// This node's part in the ownership of stores.
 pub struct Handoff {
@@ -127,34 +127,6 @@ pub(super) struct Round {
     pub(super) old_notes: Vec<NoteKey>,
     /// Those for an offline store stay until it is back.
     pub(super) in_doubt: Vec<InDoubt>,
-}
-
-/// A message that some receivers may lack.
-#[derive(Clone)]
-pub(super) struct InDoubt {
-    pub(super) replayed: Replayed,
-    pub(super) groups: Groups,
-    /// Its publisher waits for this.
-    pub(super) ticket: Option<Ticket>,
-    pub(super) has_failed: bool,
-    /// Whether it waits for an offline store, and exists only in this node's memory.
-    pub(super) is_only_here: bool,
-    /// The former member that has not acknowledged it, if this node has published it.
-    pub(super) receiver: Option<Arc<str>>,
-}
-
-impl InDoubt {
-    /// Whether an offline store may lack the message, or may have its receipt.
-    pub(super) fn awaits_store(&self, view: &View) -> bool {
-        view.offline().any(|store| self.receiver.as_deref().is_none_or(|receiver| receiver == store.node))
-    }
-}
-
-/// The shared groups that may lack a message.
-#[derive(Clone)]
-pub(super) enum Groups {
-    Only(Vec<Arc<str>>),
-    AllBut(Vec<Arc<str>>),
 }
 
 impl Handoff {

@@ -21,6 +21,8 @@ use crate::time::NodeClock;
 pub trait Host: Send + Sync {
     /// Replaces the file durably. May block.
     fn save(&self, text: &str) -> Result<(), String>;
+    /// Whether the workers have begun to end. The other methods then return without having done their work.
+    fn is_stopping(&self) -> bool;
     fn quiesce(&self) -> Boxed<'_, ()>;
     fn take_missed(&self) -> Boxed<'_, Vec<(Replayed, Vec<Arc<str>>)>>;
     fn commit(&self) -> Boxed<'_, bool>;

@@ -4,9 +4,11 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use store::Groups;
 use tokio::task::JoinSet;
 
-use super::node::{Groups, Handoff, InDoubt};
+use super::in_doubt::InDoubt;
+use super::node::Handoff;
 use super::timeouts;
 use super::view::View;
 use super::wire::{self, Message, Replay};
@@ -18,7 +20,7 @@ const PAGE_BYTES: usize = 256 << 10;
 /// A link carries no larger request.
 const MAX_BYTES: usize = (8 << 20) - (64 << 10);
 
-const AUDIENCES: [Audience; 3] = [Audience::Nobody, Audience::Recovered, Audience::Everybody];
+const AUDIENCES: [Audience; 4] = [Audience::Nobody, Audience::Recovered, Audience::Everybody, Audience::Newcomers];
 
 impl Handoff {
     pub(super) async fn replay(self: &Arc<Self>, view: &View) -> Option<()> {
@@ -134,6 +136,7 @@ impl Handoff {
             );
         }
         let (places, groups) = served.into_iter().map(|(place, group)| (place as u64, group)).unzip();
-        Some(wire::Replayed { places, groups, has_failed: !self.parts.host.commit().await })
+        let has_failed = !self.parts.host.commit().await;
+        self.unless_stopping(Some(wire::Replayed { places, groups, has_failed }))
     }
 }

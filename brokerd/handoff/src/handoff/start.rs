@@ -13,7 +13,6 @@ use super::ports::Parts;
 use super::timeouts;
 use super::view::{Departure, new_id};
 use crate::registry::Service;
-use crate::router::Outcome;
 
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
@@ -129,24 +128,29 @@ impl Handoff {
 
     /// Leaves the view after the workers have ended. A store with anything in it fails over like that of a fenced node.
     pub async fn stop(self: &Arc<Self>, has_no_sessions: bool) {
-        let has_outbox = self
+        let has_messages = self
             .parts
             .store
             .notes()
             .await
-            .map_or(true, |notes| notes.iter().any(|note| matches!(note, Note::Outbox(_))));
+            .map_or(true, |notes| notes.iter().any(|note| matches!(note, Note::Outbox(_) | Note::Missed(_))));
         let is_idle = {
             let round = &self.state.lock().round;
             round.loaded.is_empty() && round.in_doubt.is_empty()
         };
-        let is_empty = has_no_sessions && !has_outbox && is_idle && self.state.lock().is_loaded;
+        let is_empty = has_no_sessions && !has_messages && is_idle && self.state.lock().is_loaded;
         self.depart(Departure::Stopped { is_empty }).await;
     }
 
     /// Founds a new cluster with the own store, after this node has left the others.
     pub async fn start_alone(self: &Arc<Self>, unacknowledged: Vec<crate::router::Outbound>) {
         let _stepping = self.stepping.lock().await;
-        self.fail_in_doubt(unacknowledged.into_iter().filter_map(|outbound| outbound.ticket).collect());
+        let deletions = self.fail_in_doubt(unacknowledged);
+        if let lost @ 1.. = deletions.len() {
+            tracing::warn!(lost, "dropped the messages that waited on this node for an offline store");
+            self.count(crate::metrics::Metric::DroppedPeerDown, lost as u64);
+            let _ = self.parts.store.write(deletions).await; // else the next load replays them
+        }
         self.update(|state| {
             let directory = state.saved.directory;
             (state.saved, state.role, state.since) =
@@ -245,21 +249,11 @@ impl Handoff {
         }
         self.parts.network.unpin();
         let left = self.parts.network.renew().await;
-        self.fail_in_doubt(left.into_iter().filter_map(|outbound| outbound.ticket).collect());
+        self.fail_in_doubt(left);
         self.update(|state| {
             state.is_loaded &= !is_outdated;
             (state.role, state.since, state.round, state.has_sessions) =
                 (Role::Joining, Instant::now(), Round::default(), true);
         });
-    }
-
-    fn fail_in_doubt(&self, mut tickets: Vec<crate::router::Ticket>) {
-        let in_doubt = std::mem::take(&mut self.state.lock().round.in_doubt);
-        if let lost @ 1.. = in_doubt.iter().filter(|one| one.is_only_here).count() {
-            tracing::warn!(lost, "dropped the messages that waited on this node for an offline store");
-            self.count(crate::metrics::Metric::DroppedPeerDown, lost as u64);
-        }
-        tickets.extend(in_doubt.into_iter().filter_map(|one| one.ticket));
-        self.parts.host.settle_tickets(tickets.into_iter().map(|ticket| (ticket, Outcome::Full)).collect());
     }
 }

@@ -6,7 +6,7 @@ use mqtt::MessageId;
 
 use super::message::{decode_id, read_message};
 use super::{DecodeError, Reader, VERSION, encode_id, encode_message, put_bytes};
-use crate::note::{Label, Note, NoteKey, Receiver, Unsettled};
+use crate::note::{Groups, Label, Missed, Note, NoteKey, Receiver, Unsettled};
 
 /// The first byte of all keys of notes.
 pub(crate) const NOTE: u8 = b'x';
@@ -15,6 +15,8 @@ pub(crate) fn encode_note_key(key: NoteKey) -> Vec<u8> {
     match key {
         NoteKey::Label => vec![NOTE, b'l'],
         NoteKey::Outbox(id) => [&[NOTE, b'o'][..], &encode_id(id)].concat(),
+        // These sort before the outbox, whose messages are later.
+        NoteKey::Missed(id, node) => [&[NOTE, b'm'][..], &encode_id(id), &node.to_be_bytes()].concat(),
         NoteKey::Receipt(id, group) => [&[NOTE, b'r'][..], &encode_id(id), &group.to_be_bytes()].concat(),
         NoteKey::Watermark(Receiver { tenure, count, worker: receiver }, origin, worker) => {
             let outbox = encode_id(MessageId { origin, worker, sequence: tenure });
@@ -33,6 +35,14 @@ pub(crate) fn encode_note(note: &Note, out: &mut Vec<u8>) {
         Note::Outbox(Unsettled { message, expires_at, retained_at, publisher, group }) => {
             put(&[expires_at.unwrap_or(0), *retained_at, *publisher]);
             put_bytes(out, group.as_deref().unwrap_or_default().as_bytes());
+            encode_message(message, out);
+        }
+        Note::Missed(Missed { message, expires_at, publisher, is_only_for_groups, groups, node }) => {
+            let (Groups::Only(names) | Groups::AllBut(names)) = groups;
+            put(&[expires_at.unwrap_or(0), *publisher, names.len() as u64]);
+            out.extend([u8::from(*is_only_for_groups), u8::from(matches!(groups, Groups::AllBut(_)))]);
+            names.iter().for_each(|name| put_bytes(out, name.as_bytes()));
+            put_bytes(out, node.as_deref().unwrap_or_default().as_bytes());
             encode_message(message, out);
         }
     }
@@ -55,6 +65,36 @@ pub(crate) fn decode_note(key: &[u8], value: &[u8]) -> Result<Note, DecodeError>
             let (message, expires_at) = (Arc::new(read_message(value)?), (expires_at > 0).then_some(expires_at));
             Ok(Note::Outbox(Unsettled { message, expires_at, retained_at, publisher, group }))
         }
+        [NOTE, b'm'] => decode_missed(value).map(Note::Missed),
         _ => Err(DecodeError::Malformed),
+    }
+}
+
+fn decode_missed(mut value: Reader<'_>) -> Result<Missed, DecodeError> {
+    let (expires_at, publisher, count) = (value.u64()?, value.u64()?, value.u64()?);
+    let (is_only_for_groups, is_all_but) = (value.u8()? != 0, value.u8()? != 0);
+    let names = (0..count).map(|_| value.str().map(Arc::from)).collect::<Result<_, _>>()?;
+    let groups = if is_all_but { Groups::AllBut(names) } else { Groups::Only(names) };
+    let node = Some(value.str()?).filter(|node| !node.is_empty()).map(Arc::from);
+    let (message, expires_at) = (Arc::new(read_message(value)?), (expires_at > 0).then_some(expires_at));
+    Ok(Missed { message, expires_at, publisher, is_only_for_groups, groups, node })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn missed_message_is_read_whole_or_not_at_all() {
+        let names = || vec!["$share/a/t".into(), "$share/b/#".into()];
+        for (groups, node) in [(Groups::Only(names()), Some("n3".into())), (Groups::AllBut(names()), None)] {
+            let (message, expires_at) = (Arc::new(mqtt::Message::new("t", &[], &[])), node.as_ref().map(|_| 9));
+            let is_only_for_groups = node.is_some();
+            let note = Note::Missed(Missed { message, expires_at, publisher: 7, is_only_for_groups, groups, node });
+            let (key, mut value) = (encode_note_key(note.key()), Vec::new());
+            encode_note(&note, &mut value);
+            assert_eq!(decode_note(&key, &value), Ok(note));
+            assert!((0..value.len()).all(|length| decode_note(&key, &value[..length]).is_err()));
+        }
     }
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use mqtt::message::SharedMessage;
 use mqtt::{MessageId, Qos};
-use store::{Note, NoteKey, Op, Unsettled};
+use store::{Groups, Missed, Note, NoteKey, Op, Unsettled};
 
 use super::route::Routed;
 use crate::metrics::Metric;
@@ -262,7 +262,7 @@ impl Shard {
         }
     }
 
-    /// The round in which the store returns replays the message.
+    /// The round in which the store returns replays the message. Its note outlives this process.
     #[cold]
     pub(super) fn keep_for_offline_store(&mut self, message: &SharedMessage, publisher: u64, served: &[Chosen]) {
         let Outbox { missed, missed_bytes: bytes, .. } = &mut self.outbox;
@@ -271,7 +271,16 @@ impl Shard {
         }
         *bytes += message.heap_size();
         let replayed = Replayed { message: message.clone(), publisher, retained_at: 0, audience: Audience::Recovered };
-        missed.push((replayed, served.iter().map(|chosen| chosen.group.clone()).collect()));
+        let served: Vec<Arc<str>> = served.iter().map(|chosen| chosen.group.clone()).collect();
+        missed.push((replayed, served.clone()));
+        self.note(Op::PutNote(Box::new(Note::Missed(Missed {
+            message: message.clone(),
+            expires_at: records::expiry(message, self.shared.clock()),
+            publisher,
+            is_only_for_groups: false,
+            groups: Groups::AllBut(served),
+            node: None,
+        }))));
     }
 
     pub(super) fn may_concern_offline_store(&self, topic: &str) -> bool {

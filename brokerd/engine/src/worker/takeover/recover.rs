@@ -331,7 +331,7 @@ impl Shard {
     fn lacks_replayed(&mut self, slot: u32, id: MessageId, audience: Audience) -> bool {
         let Some(entry) = self.sessions.at(slot) else { return false };
         let (Recovered { sessions, newcomers, .. }, handle) = (&mut self.recovered, entry.handle(slot));
-        let newcomer = newcomers.get_mut(&slot).filter(|_| audience == Audience::Everybody);
+        let newcomer = newcomers.get_mut(&slot).filter(|_| audience != Audience::Recovered);
         let Some(recovered) = sessions.get_mut(&slot).into_iter().chain(newcomer).find(|one| one.handle == handle)
         else {
             return audience == Audience::Everybody && !self.heard.has(id);
@@ -389,10 +389,10 @@ impl Shard {
                 self.claims.takeovers.end_departure(&client_id);
             }
         }
-        // The next owner of the store routes its outbox, and the majority has sent the wills of clean sessions.
+        // The next owner of the store routes its outbox, and keeps the messages for offline stores. The majority has sent the
+        // wills of clean sessions.
         self.outbox.stored.clear();
         self.journal.undecided.clear();
-        self.counters.add(Metric::DroppedPeerDown, self.outbox.missed.len() as u64);
         self.refuse_rows(|_| true);
         self.outbox = Outbox { last: self.outbox.last, ..Outbox::default() };
         self.recovered = Recovered::default();
