@@ -264,6 +264,12 @@ impl Core {
         self.barrier_moved.notify_one();
     }
 
+    /// Fetches the retained messages that a peer did not send while it had no link to this node.
+    pub(crate) fn compare_soon(&self, peer: &Peer) {
+        peer.has_new_link.store(true, Ordering::Release);
+        self.replica.wake.notify_one();
+    }
+
     pub(crate) fn linked(&self, peer: &Peer) {
         let mut status = peer.status.lock();
         status.linked();
@@ -275,8 +281,7 @@ impl Core {
         drop(status);
         peer.asking.lock().due = Some(Instant::now());
         self.link_opened.notify_one();
-        peer.has_new_link.store(true, Ordering::Release);
-        self.replica.wake.notify_one();
+        self.compare_soon(peer);
         if was_down {
             self.hot.set_held(peer.slot, false);
             self.rejoin(peer);

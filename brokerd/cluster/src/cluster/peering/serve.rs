@@ -144,6 +144,8 @@ fn start_feed(core: &Core, peer: &Peer, pull: &Pull, outbox: &ControlOutbox) {
     core.barrier.lock().peer(peer.slot).restart(applied);
     *outbox.feed.lock() = Some(feed);
     outbox.pulled.notify_one();
+    // The peer's links may have opened after those of this node. It forwards its retained messages only from now on.
+    core.compare_soon(peer);
 }
 
 fn answer_request(
