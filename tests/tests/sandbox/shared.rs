@@ -165,6 +165,26 @@ async fn a_node_that_stops_takes_no_message_of_a_group_with_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn group_waits_for_the_members_of_a_stopped_node_with_a_shared_store() {
+    let mut sandbox = Sandbox::start_sharing(3, &[]).await;
+    let connect = Connect::v5("worker").persistent();
+    Raw::connect(sandbox.nodes[2].mqtt, &connect).await.subscribe("$share/workers/jobs/+", 1).await;
+    let mut publisher = client(&sandbox, 0, "publisher").await.patient(6 * SOON);
+    let node = sandbox.nodes.pop();
+    tokio::task::spawn_blocking(move || drop(node)).await.unwrap();
+    // The other nodes take over the session only when the heartbeat of its node has ended.
+    for number in 0..100_u32 {
+        publisher.publish("jobs/1", number.to_string().as_bytes(), 1).await;
+    }
+    let (mut worker, mut got) = (Raw::connect(sandbox.nodes[1].mqtt, &connect).await, Vec::new());
+    eventually(SOON, "the worker has every job", async || {
+        got.append(&mut drain(&mut worker).await);
+        if tally(&got).len() == 100 { Ok(()) } else { Err(format!("{got:?}")) }
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_of_killed_node_get_nothing() {
     let mut sandbox = Sandbox::start(3).await;
     let mut stays = member(&sandbox, 1, "stays", "$share/workers/jobs/+", 1).await;

@@ -191,7 +191,8 @@ pub trait Forward: Send + Sync {
     fn when_live(&self, version: u64, ticket: Ticket) -> bool;
     /// The peers that are up. The rows of others are masked.
     fn up(&self) -> PeerSet;
-    /// The peers that are gone, and whose sessions are about to move to other nodes. Shared groups choose none of them.
+    /// The peers that are gone, and whose sessions are about to move to other nodes. A shared group chooses one of them only if
+    /// it has no other member.
     fn held(&self) -> PeerSet {
         PeerSet::default()
     }

@@ -65,17 +65,22 @@ impl Shard {
     /// Keeps a message for the matching groups that have members only on nodes that are down. The members' sessions return
     /// with their node, or from its replica. Adds these groups to `chosen`, so that no flooded peer serves them too.
     pub(crate) fn serve_members_of_away_peers(&mut self, message: &SharedMessage, key: u64, chosen: &mut Vec<Chosen>) {
-        let mut away = Vec::new();
-        let terms = Terms { topic: message.topic(), key, peers: self.turn.away, here: false };
-        self.shared.index.groups().choose(&terms, &mut away);
-        for one in away {
-            if let Target::There(peer) = one.target
-                && chosen.iter().all(|other| other.group != one.group)
-            {
-                self.keep_for_member(peer, message, ForGroup { group: one.group.clone(), key, hops: 0, floor: 0 });
-                chosen.push(one);
+        let first = chosen.len();
+        self.choose_remaining_members(message.topic(), key, self.turn.away, chosen);
+        for Chosen { group, target } in &chosen[first..] {
+            if let Target::There(peer) = *target {
+                self.keep_for_member(peer, message, ForGroup { group: group.clone(), key, hops: 0, floor: 0 });
             }
         }
+    }
+
+    /// Adds a member on one of these peers for each matching group that `chosen` lacks.
+    #[cold]
+    pub(crate) fn choose_remaining_members(&self, topic: &str, key: u64, peers: PeerSet, chosen: &mut Vec<Chosen>) {
+        let mut found = Vec::new();
+        self.shared.index.groups().choose(&Terms { topic, key, peers, here: false }, &mut found);
+        found.retain(|one| chosen.iter().all(|other| other.group != one.group));
+        chosen.append(&mut found);
     }
 
     fn keep_for_member(&mut self, peer: PeerSlot, message: &SharedMessage, for_group: ForGroup) {

@@ -180,6 +180,11 @@ impl Shard {
             matches.local.sort_unstable_by_key(|subscriber| subscriber.worker);
         }
         let key = self.choose_members(topic, from, publisher, self.turn.living, &mut matches.shared);
+        if self.turn.living != self.turn.up && message.qos != Qos::AtMostOnce {
+            // A group may have members only on failed nodes. Its message then waits for their sessions.
+            let held = self.turn.living.iter().fold(self.turn.up, PeerSet::without);
+            self.choose_remaining_members(topic, key, held, &mut matches.shared);
+        }
         let with_members = matches.shared.iter().fold(PeerSet::default(), |peers, chosen| match chosen.target {
             Target::There(peer) => peers.with(peer),
             Target::Here(_) => peers,
