@@ -41,6 +41,11 @@ fn fenced_node_passes_no_late_message_to_a_group() {
 }
 
 #[test]
+fn stop_of_all_nodes_loses_nothing() {
+    assert_guarantees(Theme::Shutdown, 0..10);
+}
+
+#[test]
 fn a_seed_gives_the_same_log_twice() {
     for seed in 0..2 {
         let [first, second] = [seed; 2].map(|seed| sim::run(Theme::Faults, seed, Some("trace")).log);

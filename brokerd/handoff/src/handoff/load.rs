@@ -31,6 +31,12 @@ fn import_mark(store: u64) -> Box<str> {
     format!("import/{store:x}").into()
 }
 
+/// Returns the test whether a stored session is whole. An interrupted move or import leaves others behind.
+fn is_whole(view: &View) -> impl Fn(&SessionHead) -> bool + use<> {
+    let marks: BTreeSet<Box<str>> = view.stores.iter().map(|store| import_mark(store.id)).collect();
+    move |head| head.record.is_some() && !marks.contains(&head.node)
+}
+
 async fn read<T: Send + 'static>(
     held: &Arc<dyn Held>,
     read: impl FnOnce(&dyn Held) -> Result<T, StoreError> + Send + 'static,
@@ -59,7 +65,7 @@ impl Handoff {
             };
             let began = Instant::now();
             let mut contents = Contents::default();
-            if let Err(error) = self.import(store, &held, view.is_merge, &mut contents).await {
+            if let Err(error) = self.import(store, &held, view, &mut contents).await {
                 tracing::error!(%error, node = store.node, "cannot import the replica of a failed node");
                 self.abandon_import(store, contents).await;
                 return None;
@@ -156,12 +162,11 @@ impl Handoff {
     /// Reads the own store, and deletes what an interrupted move or import has left there.
     async fn read_own(&self, view: &View) -> Result<Contents, StoreError> {
         let store = &self.parts.store;
-        let marks: BTreeSet<Box<str>> = view.stores.iter().map(|store| import_mark(store.id)).collect();
+        let is_whole = is_whole(view);
         let mut contents = Contents { notes: store.notes().await?, ..Contents::default() };
         let mut page = store.scan_sessions(None, PAGE, true).await?;
         loop {
-            let (whole, left): (Vec<_>, Vec<_>) =
-                page.items.into_iter().partition(|head| head.record.is_some() && !marks.contains(&head.node));
+            let (whole, left): (Vec<_>, Vec<_>) = page.items.into_iter().partition(&is_whole);
             self.delete(&left, &[], std::iter::empty()).await?;
             contents.sessions.extend(whole);
             let Some(after) = page.next else { break };
@@ -193,15 +198,17 @@ impl Handoff {
         &self,
         store: &StoreEntry,
         held: &Arc<dyn Held>,
-        counts_loss: bool,
+        view: &View,
         contents: &mut Contents,
     ) -> Result<(), StoreError> {
         let ahead = read(held, |held| held.seal()).await?;
         let here = move |at: u64| at.saturating_add_signed(ahead.saturating_neg());
         let (own, mut ops, mut after) = (&self.parts.store, Vec::new(), None);
+        let is_whole = is_whole(view);
         loop {
-            let page = read(held, move |held| held.sessions(after, PAGE)).await?;
-            let heads = self.without_losers(page.items, counts_loss).await;
+            let mut page = read(held, move |held| held.sessions(after, PAGE)).await?;
+            page.items.retain(&is_whole);
+            let heads = self.without_losers(page.items, view.is_merge).await;
             let first = contents.sessions.len();
             let sources = self.claim_all(store.id, heads, &mut contents.sessions).await?;
             let heads = &mut contents.sessions[first..];
@@ -248,7 +255,6 @@ impl Handoff {
 
     /// A store has one place for each client, so the sessions of this node are compared before the import.
     async fn without_losers(&self, mut heads: Vec<SessionHead>, counts_loss: bool) -> Vec<SessionHead> {
-        heads.retain(|head| head.record.is_some()); // its move had not ended
         let candidate = |head: &SessionHead| Candidate {
             client_id: (*head.client_id).into(),
             epoch: Epoch(head.epoch),
