@@ -184,6 +184,7 @@ impl<'a> Building<'a> {
         let session = shard.sessions.handle(slot)?;
         if shard.turn.service == Service::Degraded {
             shard.recovered.newcomers.insert(slot, RecoveredSession::new(session, Arc::default()));
+            shard.delete_watermarks();
         }
         Some((session, version, incoming))
     }

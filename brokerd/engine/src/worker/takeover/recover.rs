@@ -268,9 +268,20 @@ impl Shard {
             return;
         };
         self.hold_exclusives(handle.slot);
+        self.delete_watermarks();
         self.recovered.sessions.insert(handle.slot, RecoveredSession::new(handle, receipts.clone()));
         if was_connected && self.ruling.has_events {
             self.recovered.connected.push((client_id, epoch));
+        }
+    }
+
+    /// The stored watermarks do not speak for a session from another store. After a further failure, they would hide the
+    /// messages of an offline store from it. Without them, the other sessions may get these messages twice.
+    pub(super) fn delete_watermarks(&mut self) {
+        let receiver = self.receiver();
+        self.outbox.unsaved.clear();
+        for (origin, worker) in std::mem::take(&mut self.outbox.saved) {
+            self.note(Op::DropNote(NoteKey::Watermark(receiver, origin, worker)));
         }
     }
 
