@@ -192,13 +192,9 @@ impl Core {
     fn settle_frame(&self, frame: Vec<Outbound>) {
         // Shared groups choose another member. The failed node may have delivered a message without saying so, but a
         // duplicate is better than the loss of an acknowledged message.
-        let is_for_groups = |outbound: &Outbound| outbound.share.as_ref().is_some_and(|share| !share.serve.is_empty());
         let mut released = Released::default();
-        for outbound in frame {
-            let (lost, is_plain) = (released.lost, !is_for_groups(&outbound));
-            released.add(outbound, mqtt::Qos::ExactlyOnce);
-            released.lost = if is_plain { lost } else { released.lost };
-        }
+        frame.into_iter().for_each(|outbound| released.add(outbound, mqtt::Qos::ExactlyOnce));
+        released.lost = 0; // the plain subscribers have just got the messages
         self.give_back(released);
     }
 
