@@ -149,3 +149,32 @@ async fn outdated_sessions_of_a_returned_node_are_not_resumed() {
         assert_eq!(client.receive().await.text(), "later");
     }
 }
+
+/// In a long partition, each of two nodes imports the other's store. The sessions with the longer queues win afterwards.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn sessions_that_a_pair_has_imported_in_a_partition_survive_later_failures() {
+    let mut sandbox = Sandbox::start_with(2, &[ON_DISK, &["cluster.pair_timeout=5s"]].concat()).await;
+    let ids = ["first", "second"];
+    for (node, id) in ids.into_iter().enumerate() {
+        let mut client = sandbox.begin(node, id).await;
+        client.subscribe(id, 1).await;
+        client.abandon();
+    }
+    wait_for_copies(&sandbox).await;
+    sandbox.cut_between(0, 1);
+    for (node, id) in ids.into_iter().rev().enumerate() {
+        let mut pump =
+            Raw::connect(sandbox.nodes[node].mqtt, &Connect::v5(&format!("pump{node}"))).await.patient(SOON * 3);
+        pump.publish(id, b"meanwhile", 1).await;
+    }
+    sandbox.heal();
+    wait_for_copies(&sandbox).await;
+    for node in 0..2 {
+        sandbox.kill(node);
+        sandbox.restart_with_disk(node).await;
+        wait_for_copies(&sandbox).await;
+    }
+    for id in ids {
+        assert_eq!(sandbox.take_up(0, id).await.receive().await.text(), "meanwhile");
+    }
+}

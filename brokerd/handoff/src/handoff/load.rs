@@ -27,13 +27,14 @@ struct Contents {
 }
 
 /// Stands for the node in the sessions that are imported from a store. While that store is in the view, they do not count.
-fn import_mark(store: u64) -> Box<str> {
-    format!("import/{store:x}").into()
+/// The mark names the cluster, because the store may live on in another one that this node joins after a partition.
+fn import_mark(view: &View, store: u64) -> Box<str> {
+    format!("import/{:x}/{store:x}", view.cluster).into()
 }
 
 /// Returns the test whether a stored session is whole. An interrupted move or import leaves others behind.
 fn is_whole(view: &View) -> impl Fn(&SessionHead) -> bool + use<> {
-    let marks: BTreeSet<Box<str>> = view.stores.iter().map(|store| import_mark(store.id)).collect();
+    let marks: BTreeSet<Box<str>> = view.stores.iter().map(|store| import_mark(view, store.id)).collect();
     move |head| head.record.is_some() && !marks.contains(&head.node)
 }
 
@@ -210,7 +211,7 @@ impl Handoff {
             page.items.retain(&is_whole);
             let heads = self.without_losers(page.items, view.is_merge).await;
             let first = contents.sessions.len();
-            let sources = self.claim_all(store.id, heads, &mut contents.sessions).await?;
+            let sources = self.claim_all(&import_mark(view, store.id), heads, &mut contents.sessions).await?;
             let heads = &mut contents.sessions[first..];
             let mut queues: Vec<Unread> = heads.iter().zip(sources).filter_map(Unread::of).rev().collect();
             while !queues.is_empty() {
@@ -270,7 +271,7 @@ impl Handoff {
     /// Adds sessions to `claimed` under their numbers in the own store. Returns their numbers in the replica.
     async fn claim_all(
         &self,
-        from: u64,
+        mark: &str,
         heads: Vec<SessionHead>,
         claimed: &mut Vec<SessionHead>,
     ) -> Result<Vec<Sid>, StoreError> {
@@ -279,7 +280,7 @@ impl Handoff {
             let claim = Claim {
                 client_id: head.client_id.clone(),
                 epoch: head.epoch,
-                node: import_mark(from),
+                node: mark.into(),
                 is_clean: true,
                 held: None,
             };
