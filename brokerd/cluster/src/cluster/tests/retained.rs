@@ -125,12 +125,13 @@ async fn a_write_that_comes_late_does_not_replace_a_later_one() {
 #[tokio::test]
 async fn a_node_that_was_cut_off_catches_up_by_what_differs_alone() {
     let (a, b) = (Node::start("a").await, Node::start("b").await);
-    connect(&[&a, &b]).await;
     for number in 0..5_000 {
         a.core.replica.take([fixture(&a, &format!("old/{number}"))], None);
     }
-    compare(&a, &b).await;
-    assert!(same(&[&a, &b]) && held(&b).len() == 5_000);
+    // The new links start comparisons. One that the test began beside them would fetch the same messages again.
+    connect(&[&a, &b]).await;
+    b.until("it has all messages", || held(&b).len() == 5_000).await;
+    assert!(same(&[&a, &b]));
     let before = (a.count("cluster.retained.sent"), b.count("cluster.retained.sent"));
     assert_eq!(before, (5_000, 0));
     part(&a, &b);
