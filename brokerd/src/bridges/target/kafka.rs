@@ -3,6 +3,7 @@
 //!
 //! Why librdkafka: docs/contributing/decisions/0034-kafka-bridges-use-librdkafka.md
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,6 +17,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
 use super::message::Record;
+use super::sink::Answer;
 use crate::config::{Bridge, Sasl, Target};
 use crate::http_client::{self, shown};
 
@@ -53,10 +55,8 @@ impl Kafka {
         Ok(Self { bridge: bridge.clone(), mode: Mode::Idempotent, producer: Some(producer) })
     }
 
-    /// Returns a result for each record. `Ok` means that all in-sync replicas have the record.
-    ///
-    /// Kafka accepts or refuses the records of a partition together. So `Refused` is certain only for a record that was sent alone.
-    pub(super) async fn put(&mut self, batch: &[Record]) -> Vec<Result<(), Failure>> {
+    /// `Ok` means that all in-sync replicas have the record.
+    pub(super) async fn put(&mut self, batch: &[Record]) -> Vec<Answer> {
         let deadline = Instant::now() + self.bridge.timeout.mul_f32(0.9);
         let mode = self.mode;
         let mut results = self.attempt(batch.iter().collect(), deadline).await;
@@ -67,7 +67,7 @@ impl Kafka {
                 *result = new;
             }
         }
-        results
+        answers(batch, results)
     }
 
     /// Owns the producer meanwhile, so that a cancelled call leaves no records behind that could overtake later ones.
@@ -102,6 +102,23 @@ impl Kafka {
 }
 
 const TIMED_OUT: &str = "Kafka has not answered in time";
+
+/// Kafka refuses the records of a request together. So they share one answer, and the bridge halves its batches to find the
+/// bad record. That answer comes last, because an acceptance lets the batches grow.
+///
+/// A single refusal keeps its place: the acceptances behind it prove that the record is at fault.
+fn answers(batch: &[Record], results: Vec<Result<(), Failure>>) -> Vec<Answer> {
+    let is_refusal = |answer: &Answer| matches!(answer.result, Err(Failure { kind: Kind::Refused, .. }));
+    let mut answers: Vec<_> = batch.chunks(1).zip(results).map(|(one, result)| Answer::about(one, result)).collect();
+    if answers.iter().filter(|answer| is_refusal(answer)).count() > 1 {
+        let shared = answers.extract_if(.., |answer| is_refusal(answer)).reduce(|mut shared, next| {
+            shared.numbers.extend(next.numbers);
+            shared
+        });
+        answers.extend(shared);
+    }
+    answers
+}
 
 /// Before Kafka 2.8, idempotence needs the permission `IdempotentWrite` for the cluster.
 fn forbids_idempotence(code: Code) -> bool {
@@ -203,23 +220,28 @@ impl Producer {
     }
 
     fn enqueue(&self, records: &[&Record]) -> Vec<Result<oneshot::Receiver<Outcome>, Code>> {
+        // librdkafka ends a request after `linger.ms`, so the slow part comes first.
         let mut json = Vec::new();
+        let encode = |record: &&Record| {
+            let start = json.len();
+            record.write(super::message::Binary::Base64, &mut json);
+            start..json.len()
+        };
+        let values: Vec<_> = records.iter().map(encode).collect();
         let mut is_full = false;
-        let enqueue = |record: &&Record| {
+        let enqueue = |(record, value): (&&Record, Range<usize>)| {
             // A small record must not overtake a large one that did not fit.
             let client = self.client.as_ref().filter(|_| !is_full).ok_or(Code::QueueFull)?;
-            json.clear();
-            record.write(super::message::Binary::Base64, &mut json);
             let (report_tx, report_rx) = oneshot::channel();
             let record = BaseRecord::with_opaque_to(&self.topic, Box::new(report_tx))
                 .key(record.request.key.as_deref().unwrap_or(record.topic.as_bytes()))
-                .payload(&json)
+                .payload(&json[value])
                 .timestamp(record.envelope.at.cast_signed());
             let sent = client.send(record).map_err(|(error, _)| code_of(&error));
             is_full = sent == Err(Code::QueueFull);
             sent.map(|()| report_rx)
         };
-        records.iter().map(enqueue).collect()
+        records.iter().zip(values).map(enqueue).collect()
     }
 
     /// The error after which the producer accepts no more records.

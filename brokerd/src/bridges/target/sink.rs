@@ -67,9 +67,7 @@ impl Sink {
                 (done > 0).then(|| Answer::about(&batch[..done], Ok(()))).into_iter().chain(rest).collect()
             }
             #[cfg(feature = "kafka")]
-            Self::Kafka(kafka) => {
-                batch.chunks(1).zip(kafka.put(&batch).await).map(|(one, it)| Answer::about(one, it)).collect()
-            }
+            Self::Kafka(kafka) => kafka.put(&batch).await,
             #[cfg(feature = "postgres")]
             Self::Postgres(postgres) => vec![Answer::about(&batch, postgres.insert(&batch, progress).await)],
         }

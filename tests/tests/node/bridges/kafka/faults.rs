@@ -150,6 +150,18 @@ async fn batch_of_over_a_mebibyte_of_json_is_split() {
     assert_written(&node, &kafka, &payloads).await;
 }
 
+/// Kafka ends with these payloads in order, and has no others. Before that, a record may have overtaken a refused request, once.
+async fn assert_ends_in_order(node: &Node, kafka: &Fake, payloads: &[String]) {
+    kafka.records(payloads.len()).await;
+    has(node, "waiting", 0).await;
+    let written: Vec<_> = kafka.state().records.iter().map(|record| record.payload.clone()).collect();
+    let last_copies = written.iter().enumerate().filter(|(at, payload)| !written[at + 1..].contains(payload));
+    let starts: Vec<_> = written.iter().map(|payload| &payload[..payload.len().min(4)]).collect();
+    assert!(last_copies.map(|(_, payload)| payload).eq(payloads), "{starts:?}");
+    let copies = |payload| written.iter().filter(|one| *one == payload).count();
+    assert!(payloads.iter().all(|payload| copies(payload) <= 2), "{starts:?}");
+}
+
 #[tokio::test]
 async fn only_the_oversized_record_of_a_batch_is_skipped() {
     let kafka = Fake::start(None).await;
@@ -157,7 +169,31 @@ async fn only_the_oversized_record_of_a_batch_is_skipped() {
     let mut payloads = numbers(6);
     payloads.insert(3, "x".repeat(20_000));
     let node = start_with_backlog(&kafka, &payloads).await;
+    assert_ends_in_order(&node, &kafka, &numbers(6)).await;
+}
+
+/// librdkafka sends a record of over 512 KiB alone.
+#[tokio::test]
+async fn record_that_is_refused_alone_causes_no_duplicates() {
+    let kafka = Fake::start(None).await;
+    kafka.state().max_batch_bytes = 400_000;
+    let mut payloads = numbers(6);
+    payloads.insert(3, "x".repeat(600_000));
+    let node = start_with_backlog(&kafka, &payloads).await;
     assert_written(&node, &kafka, &numbers(6)).await;
+}
+
+/// librdkafka ends a request at 512 KiB, or after a millisecond. It sends the next one although Kafka has refused the first.
+#[tokio::test]
+async fn records_behind_a_refused_request_end_in_order() {
+    let kafka = Fake::start(None).await;
+    kafka.state().max_batch_bytes = 400_000;
+    let mut accepted = numbers(6);
+    accepted[3] += &" ".repeat(100_000);
+    let mut payloads = accepted.clone();
+    payloads.insert(3, "x".repeat(450_000));
+    let node = start_with_backlog(&kafka, &payloads).await;
+    assert_ends_in_order(&node, &kafka, &accepted).await;
 }
 
 #[tokio::test]
