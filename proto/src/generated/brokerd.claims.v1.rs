@@ -316,6 +316,9 @@ pub struct Granted {
     /// Empty: no other live node owned it.
     #[prost(string, tag = "2")]
     pub previous: ::prost::alloc::string::String,
+    /// A hash of the nodes, except `previous`, whose sessions the registrar has considered. 0: the claimant need not compare.
+    #[prost(uint64, tag = "3")]
+    pub considered: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Redirect {

@@ -1,4 +1,4 @@
-//! Persistent sessions with replicas, when a network partition ends link by link.
+//! Persistent sessions, when a network partition ends link by link.
 
 use proto::admin::Nothing;
 use proto::admin::node_answer::Answer;
@@ -44,4 +44,47 @@ async fn isolated_node_refuses_messages_until_all_its_links_are_back() {
     .await;
     assert_eq!(office.try_publish("orders", b"accepted").await, 0);
     assert_eq!(device.receive().await.text(), "accepted");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn newer_session_wins_before_all_nodes_are_up_again() {
+    newer_session_wins(&[], "down").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn newer_session_wins_before_all_links_are_open_again() {
+    newer_session_wins(&["cluster.down_after=10m"], "up").await;
+}
+
+/// The isolated node is the registrar of about a third of the ids, and knows only its own, older sessions.
+async fn newer_session_wins(settings: &[&str], state_while_isolated: &str) {
+    let sandbox = &Sandbox::start_with(3, settings).await;
+    let ids: Vec<String> = (0..12).map(|number| format!("device-{number}")).collect();
+    let mut witness = Raw::connect(sandbox.nodes[1].mqtt, &Connect::v5("witness")).await.patient(SOON);
+    witness.subscribe("healed", 1).await;
+    for id in &ids {
+        sandbox.begin(0, id).await.abandon();
+    }
+    sandbox.isolate(0);
+    for (node, peer) in [(0, "s1"), (0, "s2"), (1, "s0"), (2, "s0")] {
+        until_seen(sandbox, node, peer, state_while_isolated).await;
+    }
+    let mut devices = Vec::new();
+    for id in &ids {
+        devices.push(sandbox.begin(2, id).await);
+    }
+    sandbox.heal_between(0, 1);
+    until_seen(sandbox, 1, "s0", "up").await;
+    let mut pump = Raw::connect(sandbox.nodes[0].mqtt, &Connect::v5("pump")).await.patient(SOON);
+    pump.publish("healed", b"", 1).await;
+    witness.receive().await;
+
+    for device in &mut devices {
+        device.subscribe("orders", 1).await;
+    }
+    devices.into_iter().for_each(Raw::abandon);
+    witness.publish("orders", b"for the newer session", 1).await;
+    for id in &ids {
+        assert_eq!(sandbox.take_up(1, id).await.receive().await.text(), "for the newer session", "{id}");
+    }
 }

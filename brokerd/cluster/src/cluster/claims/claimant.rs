@@ -50,7 +50,7 @@ impl Claims {
             if registrar == self.node {
                 match self.grant(&self.node, claim, patience).await {
                     Err(Refusal::Silent) => break,
-                    granted => return granted,
+                    granted => return granted.map(|granted| self.accept(claim, granted)),
                 }
             }
             let request = pb::Claim {
@@ -66,11 +66,10 @@ impl Claims {
             let answered_by = until - self.timeout / 10; // the rest is for the other nodes, if the registrar is silent
             match self.ask_soon(&registrar, &request::What::Claim(request), answered_by).await {
                 Some(reply::What::Redirect(redirect)) => registrar = redirect.registrar,
-                Some(reply::What::Granted(pb::Granted { epoch, previous }))
-                    if epoch > claim.known.0 && self.clock.merge(epoch).is_ok() =>
+                Some(reply::What::Granted(granted))
+                    if granted.epoch > claim.known.0 && self.clock.merge(granted.epoch).is_ok() =>
                 {
-                    let previous = Some(previous).filter(|previous| !previous.is_empty());
-                    return Ok(Grant { epoch: Epoch(epoch), previous });
+                    return Ok(self.accept(claim, granted));
                 }
                 Some(reply::What::Held(pb::Held {})) => return Err(Refusal::Held),
                 _ => break,
@@ -90,6 +89,18 @@ impl Claims {
         self.tell_all_others(others, claim.client_id.clone(), loss, until).await;
         self.send_wills_first(&claim.client_id, loss, true).await; // this node may hold the will
         Ok(grant)
+    }
+
+    /// When a network partition ends link by link, this node may reach a later session than the registrar knows. Its own
+    /// name starts a search. A node that has a session itself would keep that instead, so it follows the registrar.
+    fn accept(&self, claim: &Claim, pb::Granted { epoch, mut previous, considered }: pb::Granted) -> Grant {
+        if considered != 0 && claim.known == Epoch(0) {
+            let view = self.engine.lock().view();
+            if considered != view.hash_without(&previous, &self.unlinked(&view)) {
+                previous.clone_from(&self.node);
+            }
+        }
+        Grant { epoch: Epoch(epoch), previous: Some(previous).filter(|previous| !previous.is_empty()) }
     }
 
     pub(super) fn own_grant(&self, claim: &Claim) -> Result<Grant, Refusal> {

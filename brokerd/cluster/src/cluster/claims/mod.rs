@@ -39,6 +39,7 @@ use tokio::time::timeout;
 
 use self::announcer::ClaimEvent;
 use self::engine::{Engine, Found};
+use self::view::View;
 use self::wire::from_wire;
 use super::AskError;
 use super::quiet::Quiet;
@@ -379,9 +380,7 @@ impl Claims {
             known: Epoch(claim.known),
         };
         match self.grant(from, &claim, patience).await {
-            Ok(Grant { epoch, previous }) => {
-                reply::What::Granted(pb::Granted { epoch: epoch.0, previous: previous.unwrap_or_default() })
-            }
+            Ok(granted) => reply::What::Granted(granted),
             Err(Refusal::Held) => reply::What::Held(pb::Held {}),
             Err(Refusal::Silent) => reply::What::Refused(Refused { reason: "it arrived too late".to_owned() }),
         }
@@ -467,6 +466,11 @@ impl Claims {
     /// The time for an answer. A claim that times out is sent to every node, which would keep a busy cluster busy.
     fn timeout(&self) -> Duration {
         self.timeout + self.peers.strain()
+    }
+
+    /// The nodes of a view that this one cannot ask now.
+    fn unlinked(&self, view: &View) -> Vec<String> {
+        view.names().filter(|name| *name != self.node && !self.peers.is_linked(name)).map(str::to_owned).collect()
     }
 
     fn count(&self, metric: Metric) {

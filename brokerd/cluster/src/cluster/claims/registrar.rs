@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use proto::claims::{Done, Found as FoundWire, Lookup, Superseded, reply, request};
+use proto::claims::{Done, Found as FoundWire, Granted, Lookup, Superseded, reply, request};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -12,7 +12,7 @@ use super::Claims;
 use super::engine::{Decided, Found, Lost, Step};
 use super::send_wills::TIMEOUT;
 use crate::metrics::Metric;
-use crate::registry::{Claim, Epoch, Grant, Holder, Loss, Refusal};
+use crate::registry::{Claim, Epoch, Holder, Loss, Refusal};
 
 /// How often to inform a silent previous owner. The first attempts follow quickly, because a lost link reopens within
 /// moments. After the last one, the node must announce its sessions, and the answer lists its losses.
@@ -37,12 +37,15 @@ impl Claims {
         claimant: &str,
         claim: &Claim,
         patience: Duration,
-    ) -> Result<Grant, Refusal> {
+    ) -> Result<Granted, Refusal> {
         let start = Instant::now();
         // If views differ, the owner may be a node that only the claimant sees. Naming this node makes the claimant search.
         let fallback = (!claim.clean_start && claimant != self.node && self.engine.lock().may_miss_nodes_of(claimant))
             .then(|| self.node.clone());
-        let decided = self.decide(claimant, claim, start, patience).await.inspect_err(|refusal| {
+        // Before the decision, because a link that opens meanwhile has told nothing.
+        let view = (!claim.clean_start && !self.is_pinned()).then(|| self.engine.lock().view());
+        let unlinked = view.as_ref().map(|view| self.unlinked(view)).unwrap_or_default();
+        let (decided, silent) = self.decide(claimant, claim, start, patience).await.inspect_err(|refusal| {
             if *refusal == Refusal::Held {
                 self.count(Metric::ClaimsRefused);
             }
@@ -71,7 +74,9 @@ impl Claims {
         self.count_cancelled();
         let (client, previous) = (&*claim.client_id, decided.previous.as_deref());
         tracing::debug!(client, claimant, epoch = epoch.0, previous, "granted a client id");
-        Ok(Grant { epoch, previous: decided.previous.or(fallback) })
+        let considered = view.zip(previous).map(|(view, owner)| view.hash_without(owner, &[unlinked, silent].concat()));
+        let previous = decided.previous.or(fallback).unwrap_or_default();
+        Ok(Granted { epoch: epoch.0, previous, considered: considered.unwrap_or(0) })
     }
 
     /// Counts wills that were cancelled because their clients returned.
@@ -83,14 +88,15 @@ impl Claims {
         }
     }
 
-    /// Asks other nodes if necessary. The loop ends, because every owner that is asked has given up a known row.
+    /// Asks other nodes if necessary, and also returns those that have not answered. The loop ends, because every owner
+    /// that is asked has given up a known row.
     async fn decide(
         self: &Arc<Self>,
         claimant: &str,
         claim: &Claim,
         start: Instant,
         patience: Duration,
-    ) -> Result<Decided, Refusal> {
+    ) -> Result<(Decided, Vec<String>), Refusal> {
         let (mut asked, mut gone) = (Asked::default(), Vec::new());
         if claim.is_persistent() && claimant != self.node && self.has_lost_pin() {
             return Err(Refusal::Silent);
@@ -117,7 +123,7 @@ impl Claims {
                 // A busy node may still have the session. The claimant will ask it, with a longer deadline.
                 Step::Decided(Decided { epoch, previous, losers }) => {
                     let previous = previous.or_else(|| asked.silent.pop());
-                    return Ok(Decided { epoch, previous, losers });
+                    return Ok((Decided { epoch, previous, losers }, asked.silent));
                 }
                 Step::Ask(peers) => {
                     let until = start + patience * 2 / 5;

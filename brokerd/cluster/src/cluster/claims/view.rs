@@ -38,6 +38,12 @@ impl View {
         self.nodes.iter().map(|(name, _)| name.as_str())
     }
 
+    /// A hash of the names, except `previous` and those in `unheard`. It is never 0.
+    pub(super) fn hash_without(&self, previous: &str, unheard: &[String]) -> u64 {
+        let rest = self.nodes.iter().filter(|(name, _)| name != previous && !unheard.contains(name));
+        rest.fold(0, |all, (_, hash)| all ^ hash) | 1
+    }
+
     /// The node with the highest rendezvous hash. Of equal hashes, the last name wins.
     pub(super) fn registrar(&self, client_id: &str) -> &str {
         self.highest(client_id, None).unwrap_or_default()

@@ -362,6 +362,20 @@ async fn a_registrar_that_may_have_missed_a_claim_asks_who_has_the_id() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn claimant_searches_if_it_reaches_a_node_that_the_registrar_has_not_heard() {
+    for (unlinked, previous) in [(None, "b"), (Some("a"), "d")] {
+        let names = ["a", "b", "c", "d"];
+        let sim = Sim::of(&names).await;
+        let id = id_of(&names, "c", &names, "c");
+        sim.claim("d", &id).await;
+        sim.net.cut.lock().insert(("c".to_owned(), "a".to_owned()));
+        sim.nodes["c"].claims.note_silence_of("a");
+        *sim.net.unlinked.lock() = unlinked;
+        assert_eq!(sim.claim("b", &id).await.previous.as_deref(), Some(previous), "{unlinked:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn only_nodes_that_may_have_the_id_are_asked() {
     let names = ["a", "b", "c", "d"];
     let sim = Sim::of(&names).await;
