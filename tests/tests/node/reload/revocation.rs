@@ -12,7 +12,7 @@ use tests::cluster::metric;
 use tests::node::Node;
 use tests::packet::Connect;
 use tests::pki::Pki;
-use tests::wait::{SOON, eventually, soon};
+use tests::wait::{SOON, eventually, soon, within};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::process::Command;
@@ -101,7 +101,8 @@ async fn expect_open(stream: &mut Stream) {
 
 async fn expect_revoked(mut stream: Stream) {
     let mut rest = Vec::new();
-    let _ = soon("the end", stream.read_to_end(&mut rest)).await;
+    // An unoptimized node reads a list of 100,000 entries beside all other tests.
+    let _ = within(SOON * 6, "the end", stream.read_to_end(&mut rest)).await;
     assert!(rest.windows(3).any(|it| matches!(it, [0xe0, _, NOT_AUTHORIZED])), "{rest:x?}");
 }
 
