@@ -12,6 +12,7 @@ mod claimant;
 mod ends;
 mod engine;
 mod fetching;
+mod lookups;
 mod moving;
 mod outdated;
 mod pinned;

@@ -4,28 +4,21 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use proto::claims::{Done, Found as FoundWire, Granted, Lookup, Superseded, reply, request};
+use proto::claims::{Done, Granted, Lookup, Superseded, reply, request};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::Claims;
 use super::engine::{Decided, Found, Lost, Step};
+use super::lookups::Asked;
 use super::send_wills::TIMEOUT;
 use crate::metrics::Metric;
-use crate::registry::{Claim, Epoch, Holder, Loss, Refusal};
+use crate::registry::{Claim, Epoch, Loss, Refusal};
 
 /// How often to inform a silent previous owner. The first attempts follow quickly, because a lost link reopens within
 /// moments. After the last one, the node must announce its sessions, and the answer lists its losses.
 const RETRIES: u32 = 14;
 const RETRY_GAPS: std::ops::RangeInclusive<Duration> = Duration::from_millis(50)..=Duration::from_secs(1);
-
-#[derive(Default)]
-struct Asked {
-    found: Vec<Found>,
-    /// Whether a node other than the claimant is claiming the id now.
-    is_claimed: bool,
-    silent: Vec<String>,
-}
 
 impl Claims {
     /// Decides a claim as the registrar of its id.
@@ -127,8 +120,7 @@ impl Claims {
                 }
                 Step::Ask(peers) => {
                     let until = start + patience * 2 / 5;
-                    self.counters.lock().add(Metric::ClaimsSearched, peers.len() as u64);
-                    asked = self.look_up(claimant, &claim.client_id, peers, until).await;
+                    asked = self.look_up(claimant, claim, peers, until).await;
                     if claim.is_orphan && asked.is_claimed {
                         return Err(Refusal::Held);
                     }
@@ -160,43 +152,6 @@ impl Claims {
             Some(reply::What::Found(found)) => found.claiming || found.owner == *owner,
             _ => true,
         }
-    }
-
-    async fn look_up(
-        self: &Arc<Self>,
-        claimant: &str,
-        client_id: &Arc<str>,
-        peers: Vec<String>,
-        until: Instant,
-    ) -> Asked {
-        let mut asked = JoinSet::new();
-        for peer in peers {
-            let (claims, client_id, is_claimant) = (self.clone(), client_id.to_string(), *peer == *claimant);
-            let ask = async move {
-                let answer = claims.ask(&peer, request::What::Lookup(Lookup { client_id }), until).await;
-                (answer, peer, is_claimant)
-            };
-            asked.spawn_on(crate::boxed(ask), &self.runtime);
-        }
-        let mut all = Asked {
-            is_claimed: claimant != self.node && self.is_claiming(client_id).await,
-            found: timeout_at(until, self.found_here(client_id)).await.ok().flatten().into_iter().collect(),
-            silent: Vec::new(),
-        };
-        while let Some(answer) = asked.join_next().await {
-            let Ok((answer, peer, is_claimant)) = answer else { continue };
-            let Some(reply::What::Found(FoundWire { owner, epoch, holder, claiming })) = answer else {
-                if !is_claimant {
-                    all.silent.push(peer);
-                }
-                continue;
-            };
-            all.is_claimed |= claiming && !is_claimant;
-            if !owner.is_empty() && self.clock.merge(epoch).is_ok() {
-                all.found.push(Found { owner, epoch: Epoch(epoch), holder: Holder(holder) });
-            }
-        }
-        all
     }
 
     /// Informs nodes that they have lost an id. Returns the highest epoch at which one still holds it, and whether one

@@ -34,6 +34,10 @@ impl View {
         self.nodes.binary_search_by(|(node, _)| node.as_str().cmp(name)).ok()
     }
 
+    pub(super) const fn len(&self) -> usize {
+        self.nodes.len()
+    }
+
     pub(super) fn names(&self) -> impl Iterator<Item = &str> {
         self.nodes.iter().map(|(name, _)| name.as_str())
     }

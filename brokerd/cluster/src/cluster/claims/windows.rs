@@ -10,18 +10,22 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::cluster::links::asks::IN_FLIGHT;
 
-/// The two windows leave a quarter of a link to replicas, views, announcements and operators.
+/// The nested and the direct window leave a quarter of a link to replicas, views, announcements and operators.
 const SIZE: usize = IN_FLIGHT * 3 / 8;
+/// The lookups that all registrars together have open at one node. Each of them takes an equal share.
+pub(super) const LOOKUPS: usize = 128;
 
 #[derive(Clone, Copy)]
 enum Window {
     /// The peer may need further requests for its answer. If those shared this window, nodes could wait for each other.
     Nested,
     Direct,
+    /// A registrar's lookups pass this one before the direct one.
+    Lookups,
 }
 
 #[derive(Default)]
-pub(super) struct Windows(Mutex<HashMap<String, [Arc<Semaphore>; 2]>>);
+pub(super) struct Windows(Mutex<HashMap<String, [Arc<Semaphore>; 3]>>);
 
 impl Windows {
     /// Waits until the request may leave. Keep the result until it is answered.
@@ -31,9 +35,18 @@ impl Windows {
             What::Superseded(_) | What::Lookup(_) | What::Entrust(_) => Window::Direct,
             _ => return None,
         };
-        let new = || std::array::from_fn(|_| Arc::new(Semaphore::new(SIZE)));
-        let permits = self.0.lock().entry_ref(node).or_insert_with(new)[window as usize].clone();
-        permits.acquire_owned().await.ok()
+        self.window(node, window).acquire_owned().await.ok()
+    }
+
+    /// Waits until a lookup fits into this node's share at `node`, which has so many peers.
+    pub(super) async fn enter_lookup(&self, node: &str, peers: usize) -> Option<OwnedSemaphorePermit> {
+        let weight = peers.clamp(1, LOOKUPS) as u32;
+        self.window(node, Window::Lookups).acquire_many_owned(weight).await.ok()
+    }
+
+    fn window(&self, node: &str, window: Window) -> Arc<Semaphore> {
+        let new = || [SIZE, SIZE, LOOKUPS].map(|size| Arc::new(Semaphore::new(size)));
+        self.0.lock().entry_ref(node).or_insert_with(new)[window as usize].clone()
     }
 
     /// Forgets the peers without an open request, some of which may be gone.

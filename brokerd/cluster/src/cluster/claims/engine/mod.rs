@@ -232,18 +232,30 @@ impl Engine {
     }
 
     pub(super) fn begin(&mut self, claimant: &str, claim: &Claim) -> Step {
-        let is_known = self.rows.get(&claim.client_id).is_some();
-        let now = Instant::now();
-        let was_late = self.late.get(&claim.client_id).is_some_and(|until| now < *until);
-        // An orphan's node has failed. Its client may be connecting to a node that could not reach this one.
-        let asks_all = claim.is_orphan || was_late;
-        let has_announced = |peer: &Peer| is_known || peer.done == Some(self.view.hash);
-        let is_sure = |name: &str| match self.peers.get(name) {
-            Some(peer) => has_announced(peer) && !peer.is_doubtful(now),
-            None => is_known,
-        };
-        let asked: Vec<String> = self.others().filter(|name| asks_all || !is_sure(name)).map(str::to_owned).collect();
+        let (is_known, now) = (self.rows.get(&claim.client_id).is_some(), Instant::now());
+        let asks_all = self.asks_all(claim, now);
+        let asked = self.others().filter(|name| asks_all || !self.is_sure(name, is_known, now));
+        let asked: Vec<String> = asked.map(str::to_owned).collect();
         if asked.is_empty() && !asks_all { self.decide(claimant, claim, &[], &[]) } else { Step::Ask(asked) }
+    }
+
+    /// Whether a claim that begins now would ask this peer.
+    pub(super) fn must_ask(&self, peer: &str, claim: &Claim) -> bool {
+        let (is_known, now) = (self.rows.get(&claim.client_id).is_some(), Instant::now());
+        self.asks_all(claim, now) || !self.is_sure(peer, is_known, now)
+    }
+
+    /// An orphan's node has failed. Its client may be connecting to a node that could not reach this one.
+    fn asks_all(&self, claim: &Claim, now: Instant) -> bool {
+        claim.is_orphan || self.late.get(&claim.client_id).is_some_and(|until| now < *until)
+    }
+
+    /// Whether a peer can add nothing to the rows. `is_known` means that the id has a row.
+    fn is_sure(&self, name: &str, is_known: bool, now: Instant) -> bool {
+        match self.peers.get(name) {
+            Some(peer) => (is_known || peer.done == Some(self.view.hash)) && !peer.is_doubtful(now),
+            None => is_known,
+        }
     }
 
     /// Grants an epoch above all known ones, unless another holder has the id. `gone` has the owners that were asked

@@ -121,6 +121,8 @@ struct Net {
     /// Sizes of the announced pages, with their receivers.
     pages: Mutex<Vec<(String, usize)>>,
     too_long: AtomicUsize,
+    /// The number of lookups that were sent.
+    lookups: AtomicUsize,
     strain: Mutex<Duration>,
     /// A node whose links are known to be closed.
     unlinked: Mutex<Option<&'static str>>,
@@ -191,9 +193,10 @@ impl Peers for Links {
             if !self.net.takes(&body) {
                 return Err(AskError::TooLong(to));
             }
-            if let Ok(pb::Request { what: Some(request::What::Announce(page)), .. }) = pb::Request::decode(body.clone())
-            {
-                self.net.pages.lock().push((to.clone(), page.owned.len()));
+            match pb::Request::decode(body.clone()).ok().and_then(|request| request.what) {
+                Some(request::What::Announce(page)) => self.net.pages.lock().push((to.clone(), page.owned.len())),
+                Some(request::What::Lookup(_)) => drop(self.net.lookups.fetch_add(1, Ordering::Relaxed)),
+                _ => {}
             }
             let target = self.net.nodes.lock().get(&to).cloned();
             let is_cut = |a: &str, b: &str| self.net.cut.lock().contains(&(a.to_owned(), b.to_owned()));

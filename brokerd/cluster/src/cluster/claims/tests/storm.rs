@@ -75,6 +75,62 @@ async fn waiting_request_keeps_its_deadline() {
     assert_eq!((began.elapsed(), sim.nodes["a"].counters.get(Metric::ClaimsUnsent)), (TIMEOUT, 1));
 }
 
+/// New ids of one registrar.
+fn ids_of(sim: &Sim, registrar: &str, count: usize) -> Vec<String> {
+    let view = sim.nodes[registrar].claims.engine.lock().view();
+    (0..).map(|number| format!("id-{number}")).filter(|id| view.registrar(id) == registrar).take(count).collect()
+}
+
+/// Claims go on while the first lookups are overdue.
+#[tokio::test(start_paused = true)]
+async fn late_node_gets_lookups_no_faster_than_it_answers() {
+    let sim = Sim::of(&["a", "b", "c", "d", "late"]).await;
+    sim.cut_off("late");
+    let mut connects = JoinSet::new();
+    for registrar in ["a", "b", "c", "d"] {
+        sim.nodes[registrar].claims.note_silence_of("late");
+        for (number, id) in (0..).zip(ids_of(&sim, registrar, 400)) {
+            let claims = sim.nodes[registrar].claims.clone();
+            connects.spawn(async move {
+                sleep(Duration::from_millis(number)).await;
+                let began = Instant::now();
+                let grant = claims.claim(claim(&id)).await.unwrap();
+                assert_eq!(grant.previous.as_deref(), Some("late"), "it may have the session");
+                assert!(began.elapsed() < TIMEOUT);
+            });
+        }
+    }
+    connects.join_all().await;
+    let unsent: u64 = sim.nodes.values().map(|node| node.counters.get(Metric::ClaimsUnsent)).sum();
+    assert_eq!(sim.net.lookups.load(Ordering::Relaxed), windows::LOOKUPS);
+    assert_eq!(unsent as usize, 1_600 - windows::LOOKUPS);
+}
+
+/// Asking for each id would take longer than the claims wait.
+#[tokio::test(start_paused = true)]
+async fn announcement_answers_waiting_lookups() {
+    let mut sim = Sim::of(&NAMES).await;
+    sim.add("new", Duration::ZERO);
+    let all = ["a", "b", "c", "new"];
+    sim.nodes["a"].claims.on_view(all.map(str::to_owned).into());
+    let ids = ids_of(&sim, "a", 4_000);
+    let (unowned, owned) = ids.split_at(ids.len() - 10);
+    sim.nodes["new"].sessions.0.lock().extend(owned.iter().map(|id| (Arc::from(id.as_str()), Epoch(1))));
+    *sim.net.jitter.lock() = 1;
+    let mut connects = JoinSet::new();
+    for (ids, previous) in [(unowned, None), (owned, Some("new"))] {
+        for id in ids {
+            let (claims, claim) = (sim.nodes["a"].claims.clone(), claim(id));
+            connects.spawn(async move { assert_eq!(claims.claim(claim).await.unwrap().previous.as_deref(), previous) });
+        }
+    }
+    sleep(TIMEOUT / 20).await;
+    sim.all_see(&all);
+    connects.join_all().await;
+    let lookups = sim.net.lookups.load(Ordering::Relaxed);
+    assert!((windows::LOOKUPS..ids.len()).contains(&lookups), "{lookups} lookups");
+}
+
 #[tokio::test(start_paused = true)]
 async fn moves_share_barriers_that_begin_after_them() {
     let sim = pinned().await;
