@@ -70,7 +70,7 @@ impl Question {
     /// What a peer knows beyond the rows. `None` if it is silent.
     async fn ask(self: Arc<Self>, peer: String) -> Option<pb::Found> {
         let Self { claims, claim, view, until } = &*self;
-        let Ok(_place) = timeout_at(*until, claims.windows.enter_lookup(&peer, view.len() - 1)).await else {
+        let Ok(_place) = timeout_at(*until, claims.windows.enter_lookup(&peer, view.len())).await else {
             claims.count(Metric::ClaimsUnsent);
             return None;
         };

@@ -12,8 +12,8 @@ use crate::cluster::links::asks::IN_FLIGHT;
 
 /// The nested and the direct window leave a quarter of a link to replicas, views, announcements and operators.
 const SIZE: usize = IN_FLIGHT * 3 / 8;
-/// The lookups that all registrars together have open at one node. Each of them takes an equal share.
-pub(super) const LOOKUPS: usize = 128;
+/// The open lookups of the whole cluster. Every node may ask every other one, and each such pair has an equal share.
+const LOOKUPS: usize = 8_192;
 
 #[derive(Clone, Copy)]
 enum Window {
@@ -38,9 +38,10 @@ impl Windows {
         self.window(node, window).acquire_owned().await.ok()
     }
 
-    /// Waits until a lookup fits into this node's share at `node`, which has so many peers.
-    pub(super) async fn enter_lookup(&self, node: &str, peers: usize) -> Option<OwnedSemaphorePermit> {
-        let weight = peers.clamp(1, LOOKUPS) as u32;
+    /// Waits until a lookup fits into the share for `node`, in a cluster of so many nodes.
+    pub(super) async fn enter_lookup(&self, node: &str, nodes: usize) -> Option<OwnedSemaphorePermit> {
+        // A share fits into the direct window, and holds at least one lookup.
+        let weight = (nodes * (nodes - 1)).clamp(LOOKUPS.div_ceil(SIZE), LOOKUPS) as u32;
         self.window(node, Window::Lookups).acquire_many_owned(weight).await.ok()
     }
 

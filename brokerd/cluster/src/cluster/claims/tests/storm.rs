@@ -84,7 +84,7 @@ fn ids_of(sim: &Sim, registrar: &str, count: usize) -> Vec<String> {
 /// Claims go on while the first lookups are overdue.
 #[tokio::test(start_paused = true)]
 async fn late_node_gets_lookups_no_faster_than_it_answers() {
-    let sim = Sim::of(&["a", "b", "c", "d", "late"]).await;
+    let sim = Sim::of(&["a", "b", "c", "d", "e", "f", "g", "h", "i", "j", "k", "l", "m", "n", "o", "late"]).await;
     sim.cut_off("late");
     let mut connects = JoinSet::new();
     for registrar in ["a", "b", "c", "d"] {
@@ -102,8 +102,8 @@ async fn late_node_gets_lookups_no_faster_than_it_answers() {
     }
     connects.join_all().await;
     let unsent: u64 = sim.nodes.values().map(|node| node.counters.get(Metric::ClaimsUnsent)).sum();
-    assert_eq!(sim.net.lookups.load(Ordering::Relaxed), windows::LOOKUPS);
-    assert_eq!(unsent as usize, 1_600 - windows::LOOKUPS);
+    let shares = 4 * (8_192 / (16 * 15));
+    assert_eq!((sim.net.lookups.load(Ordering::Relaxed), unsent as usize), (shares, 1_600 - shares));
 }
 
 /// Asking for each id would take longer than the claims wait.
@@ -128,7 +128,7 @@ async fn announcement_answers_waiting_lookups() {
     sim.all_see(&all);
     connects.join_all().await;
     let lookups = sim.net.lookups.load(Ordering::Relaxed);
-    assert!((windows::LOOKUPS..ids.len()).contains(&lookups), "{lookups} lookups");
+    assert!((IN_FLIGHT / 2..ids.len()).contains(&lookups), "{lookups} lookups");
 }
 
 #[tokio::test(start_paused = true)]
