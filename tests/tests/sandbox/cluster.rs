@@ -2,11 +2,14 @@
 
 use std::time::Duration;
 
-use tests::packet::Connect;
+use tests::packet::{Connect, PublishOut, Version};
 use tests::raw::Raw;
+use tests::read::Packet;
 use tests::sandbox::Step::{Abandon, Connect as Connects, Expect, ExpectNothing, Publish, Subscribe, Unsubscribe};
 use tests::sandbox::{Sandbox, play};
 use tests::wait::{SOON, eventually};
+
+use crate::owners::{ON_DISK, wait_for_copies};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn three_nodes_are_one_broker_to_their_clients() {
@@ -110,4 +113,18 @@ async fn both_sides_of_a_long_cut_serve_and_are_one_broker_after_it() {
         if seen.is_empty() { Err(format!("round {round}: nothing yet")) } else { Ok(()) }
     })
     .await;
+}
+
+/// These messages wait in the outbox. When they leave it, no delivery and no other client gives the worker anything to do.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn quiet_node_with_replicas_acknowledges_messages_without_subscribers() {
+    let sandbox = Sandbox::start_with(3, &[ON_DISK, &["sys.interval=0s"]].concat()).await;
+    wait_for_copies(&sandbox).await;
+    let mut pump = Raw::connect(sandbox.nodes[0].mqtt, &Connect::v5("pump")).await;
+    for (first, second_qos) in [(1, 2), (3, 1), (5, 2), (7, 1)] {
+        let publish = |qos, id| PublishOut::new("nobody", b"listens", qos, id).encode(Version::V5);
+        pump.send(&[publish(2, first), publish(second_qos, first + 1)].concat()).await;
+        let second = if second_qos == 2 { Packet::Pubrec(first + 1, 0) } else { Packet::Puback(first + 1, 0) };
+        assert_eq!([pump.expect().await, pump.expect().await], [Packet::Pubrec(first, 0), second]);
+    }
 }

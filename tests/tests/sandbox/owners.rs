@@ -99,9 +99,9 @@ async fn trap_5_a_registrar_that_died_a_moment_ago_loses_no_session() {
     assert_eq!(present.iter().filter(|is_present| **is_present).count(), 20, "{present:?}");
 }
 
-const ON_DISK: &[&str] = &["persistence.backend=disk", "persistence.copies=1"];
+pub(crate) const ON_DISK: &[&str] = &["persistence.backend=disk", "persistence.copies=1"];
 
-async fn wait_for_copies(sandbox: &Sandbox) {
+pub(crate) async fn wait_for_copies(sandbox: &Sandbox) {
     eventually(SOON * 3, "each node has a copy of its sessions", async || {
         for (number, node) in sandbox.nodes.iter().enumerate() {
             let ctl = Ctl::at(&format!("unix:{}", node.admin().display()));

@@ -43,6 +43,16 @@ impl Shard {
         }
     }
 
+    /// Whether anything waits for [`Self::flush`]. Too slow for each turn, which is why [`Self::flush_soon`] exists.
+    pub(crate) fn needs_flush(&self) -> bool {
+        let (turn, journal) = (&self.turn, &self.journal);
+        let has_changes = !(journal.ops.is_empty() && journal.unsaved.is_empty() && journal.joined.is_empty());
+        (has_changes && self.shared.store.is_some())
+            || !(journal.receipts.is_empty() && turn.receipts.iter().all(Vec::is_empty))
+            || !(turn.peers_waiting.is_empty() && turn.to_workers.iter().all(Vec::is_empty))
+            || !(turn.dirty.is_empty() && turn.late.is_empty() && turn.promised.is_empty())
+    }
+
     /// Reports whether everything that this worker has changed so far is committed, with replicas on both nodes.
     pub(crate) fn when_committed(&mut self) -> oneshot::Receiver<bool> {
         let (tell, told) = oneshot::channel();

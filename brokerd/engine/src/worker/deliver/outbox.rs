@@ -207,8 +207,7 @@ impl Shard {
                 }
                 if routed.ticket.is_none() {
                     self.settle_row(id);
-                    self.turn.receipts[usize::from(self.worker)].extend(ticket); // all receivers are in this turn's batch
-                    self.flush_soon();
+                    self.confirm_with_batch(ticket); // all receivers are in it
                 }
             }
         }

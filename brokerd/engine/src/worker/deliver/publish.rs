@@ -109,8 +109,7 @@ impl Shard {
             return Ok((heard, None));
         }
         let ticket = wait(self, 1);
-        self.turn.receipts[usize::from(self.worker)].extend(ticket);
-        self.flush_soon(); // a message without subscribers has not asked for the end of the turn
+        self.confirm_with_batch(ticket);
         Ok((heard, Some(kept)))
     }
 

@@ -252,7 +252,7 @@ impl Shard {
         }
         self.wait_for(&held, ticket);
         if waits_for_itself {
-            self.turn.receipts[usize::from(self.worker)].extend(ticket);
+            self.confirm_with_batch(ticket);
         }
         self.turn.matches = matches;
         Routed { ticket, is_all_here, is_in_outbox: false }

@@ -216,8 +216,7 @@ impl Shard {
         self.turn.under_pressure = if self.is_congested() { from } else { under_pressure };
         let Some(ticket) = ticket else { return routed };
         if self.shared.store.is_some() {
-            self.turn.receipts[usize::from(self.worker)].push(ticket);
-            self.flush_soon();
+            self.confirm_with_batch(Some(ticket));
         } else if routed.ticket.is_some() {
             self.shared.boxes.settled(self.worker, vec![(ticket.token, crate::router::Outcome::Done)]);
         } else {

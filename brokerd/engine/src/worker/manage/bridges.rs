@@ -127,7 +127,7 @@ impl Shard {
         let (told, stored) = oneshot::channel();
         if self.shared.store.is_some() {
             let ticket = self.turn.wait(self.worker, Waiting::Published { told, remaining: 1, worst: Outcome::Done });
-            self.turn.receipts[usize::from(self.worker)].push(ticket);
+            self.confirm_with_batch(Some(ticket));
         } else {
             let _ = told.send(true); // the receiver is right here
         }

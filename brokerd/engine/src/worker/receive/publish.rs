@@ -95,7 +95,7 @@ impl Shard {
     fn wait_for_batch(&mut self, session: SessionHandle, token: u64) {
         let waiting = Waiting::Routed { session, token, remaining: 1, worst: Outcome::Done, since: Instant::now() };
         let ticket = self.turn.wait(self.worker, waiting);
-        self.turn.receipts[usize::from(self.worker)].push(ticket);
+        self.confirm_with_batch(Some(ticket));
     }
 
     /// The rest of [`Self::publish`] for a message that rules have rejected, or have made outputs of.

@@ -115,6 +115,8 @@ impl Shard {
     }
 
     fn has_more(&self) -> bool {
+        // Any traffic hides a missing request, so only a quiet worker would show it, by never answering.
+        debug_assert!(self.turn.steps > 0 || !self.needs_flush(), "output waits, but nobody has asked for a flush");
         self.turn.steps > 0 || self.indexing.is_behind() || !self.intake.again.is_empty()
     }
 

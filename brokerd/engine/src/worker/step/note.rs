@@ -9,7 +9,7 @@ use store::{Op, Stamp};
 
 use crate::metrics::Metric;
 use crate::retain::{self, What};
-use crate::router::OnDelivered;
+use crate::router::{OnDelivered, Ticket};
 use crate::worker::journal::{Journal, records};
 use crate::worker::shard::Shard;
 
@@ -107,6 +107,12 @@ impl Shard {
             self.journal.receipts.push(done);
             self.flush_soon();
         }
+    }
+
+    /// Confirms a ticket of this worker once the batch of this turn is committed, also if that batch is empty.
+    pub(crate) fn confirm_with_batch(&mut self, ticket: Option<Ticket>) {
+        self.turn.receipts[usize::from(self.worker)].extend(ticket);
+        self.flush_soon();
     }
 
     /// Drops the message bodies of an offline session that the store has.
