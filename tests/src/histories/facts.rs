@@ -66,12 +66,14 @@ pub(super) struct Facts {
     pub(super) greetings: Vec<(usize, bool, Option<bool>)>,
     pub(super) deaths: Vec<(At, usize)>,
     pub(super) has_replicas: bool,
+    pub(super) has_replicas_in_memory: bool,
     partitions: Vec<Partition>,
 }
 
 impl Facts {
     pub(super) fn of(record: &Inner, abilities: Abilities) -> Self {
         let mut facts = Self { record: record.clone(), has_replicas: abilities.copied.is_some(), ..Self::default() };
+        facts.has_replicas_in_memory = abilities.copied == Some("memory");
         facts.find_partitions();
         let mut current: HashMap<usize, usize> = HashMap::new();
         for (at, (_, event)) in record.events.iter().enumerate() {
@@ -127,6 +129,16 @@ impl Facts {
     pub(super) fn was_separated(&self, node: usize, from: At, until: At) -> bool {
         let is_of_node = |one: &&Partition| one.pair.0 == node || one.pair.1 == node;
         self.partitions.iter().filter(is_of_node).any(|one| one.from <= until && from <= one.until)
+    }
+
+    /// Whether a node was separated at that time by a fault that came before the cluster had recovered from an earlier one.
+    pub(super) fn was_separated_by_second_fault(&self, node: usize, from: At, until: At) -> bool {
+        let is_second = |one: &Partition| {
+            let mut together = self.partitions.iter().filter(|first| first.until == one.until);
+            together.any(|first| self.time(first.from) + SHORT < self.time(one.from))
+        };
+        let is_of_node = |one: &&Partition| one.pair.0 == node || one.pair.1 == node;
+        self.partitions.iter().filter(is_of_node).any(|one| one.from <= until && from <= one.until && is_second(one))
     }
 
     /// The subscriptions of a session. If it is unknown which of a client's sessions was resumed, those of all of them.

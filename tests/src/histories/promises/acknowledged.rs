@@ -3,7 +3,8 @@
 //!
 //! Excused: sessions that ended or unsubscribed before, and those without a connection at the end. Across a long
 //! partition, a message is due only to a session that stayed on its node, had subscribed before the partition, and has
-//! not unsubscribed, if no node died. With replicas, it is due to every persistent session instead.
+//! not unsubscribed, if no node died. With replicas, it is due to every persistent session instead. In memory, this
+//! excludes a node that may have been fenced while it had no replica.
 
 use std::collections::HashSet;
 
@@ -69,10 +70,18 @@ fn is_due(facts: &Facts, session: &Session, publication: &Publication) -> bool {
         // A session that unsubscribes after the acknowledgement already has the message.
         let stands = sub.begun.is_some_and(|begun| begun < publication.sent) && sub.left.is_none_or(|left| left > at);
         let is_reached = is_near(facts, session, publication, at)
-            || if facts.has_replicas { session.is_kept } else { is_kept_for(facts, session, sub, publication) };
+            || match facts.has_replicas {
+                true => session.is_kept && !may_lack_replica(facts, session, publication, at),
+                false => is_kept_for(facts, session, sub, publication),
+            };
         stands && is_reached && sub.qos > 0 && shared(&sub.filter).is_none() && matches(&sub.filter, &publication.topic)
     });
     code < 0x80 && publication.qos > 0 && subscribed
+}
+
+fn may_lack_replica(facts: &Facts, session: &Session, publication: &Publication, until: At) -> bool {
+    let mut nodes = session.conns.iter().map(|conn| facts.record.conns[*conn].node);
+    facts.has_replicas_in_memory && nodes.any(|node| facts.was_separated_by_second_fault(node, publication.sent, until))
 }
 
 /// Whether the publisher's node keeps the message until a partition ends.

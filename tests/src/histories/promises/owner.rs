@@ -68,7 +68,7 @@ pub(super) fn ousted(facts: &Facts) -> Vec<String> {
 }
 
 /// Clients whose session may remain on a node: every node that could report the takeover is dead, or the new owner died before it
-/// had the session.
+/// had the session. With replicas, a node may also have stored a session and been fenced before its CONNACK.
 pub(in super::super) fn untold(facts: &Facts, node: usize) -> BTreeSet<usize> {
     let here = facts.record.conns.iter().enumerate().filter(|(_, conn)| conn.node == node);
     let is_untold = |(number, conn): &(usize, &Conn)| {
@@ -85,8 +85,13 @@ pub(in super::super) fn untold(facts: &Facts, node: usize) -> BTreeSet<usize> {
         let is_apart = facts.was_struck(conn.node, at, at) || facts.was_separated(conn.node, at, at);
         facts.has_replicas && !conn.is_kept && is_apart
     };
-    let alone = facts.record.conns.iter().enumerate().filter(is_alone);
-    here.filter(is_untold).chain(alone).map(|(_, conn)| conn.client).collect()
+    let is_unanswered = |(number, conn): &(usize, &Conn)| {
+        let is_accepted = |later: &usize| later >= number && facts.record.conns[*later].client == conn.client;
+        let is_refused = facts.record.events.iter().any(|(_, event)| *event == Event::Refused(*number));
+        facts.has_replicas && conn.is_kept && !is_refused && !facts.session_of.keys().any(is_accepted)
+    };
+    let anywhere = facts.record.conns.iter().enumerate().filter(|one| is_alone(one) || is_unanswered(one));
+    here.filter(is_untold).chain(anywhere).map(|(_, conn)| conn.client).collect()
 }
 
 /// Whether the node of the later connection died before it could notify the previous node. Either both were separated

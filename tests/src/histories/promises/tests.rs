@@ -8,7 +8,7 @@ use super::super::Abilities;
 use super::super::facts::Facts;
 use super::super::record::{Conn, Event, Inner};
 use super::super::views::View;
-use super::{Expected, Promise, RetainedSet, disagreement, due, of_retained, wrong};
+use super::{Expected, Promise, RetainedSet, disagreement, due, of_retained, untold, wrong};
 
 /// A record in which each event happens a millisecond after the previous one.
 #[derive(Default)]
@@ -250,4 +250,32 @@ fn with_replicas_no_partition_excuses_a_lost_session() {
         assert_eq!(broken(roams(filter, &isolated, true).comes(3, 1, 1, false)), []);
         assert_eq!(broken(roams(filter, &isolated[..1], false)), [Promise::Owner]);
     }
+}
+
+#[test]
+fn only_a_second_fault_excuses_a_loss_with_replicas_in_memory() {
+    let is_missed = |backend, earlier: &[Event]| {
+        let mut tale = Tale::of(&[1, 0]).subscribes(0, "#");
+        tale.0.conns[0].is_kept = true;
+        let tale = earlier.iter().cloned().fold(tale, Tale::then).later(3000).then(Event::Struck(0, 1)).later(3000);
+        let tale = tale.publishes(1, 1, 1).acknowledged(1).then(Event::Healed).then(Event::Settled);
+        !due(&Facts::of(&tale.0, Abilities::with_copies(backend))).is_empty()
+    };
+    assert!(!is_missed("memory", &[Event::Struck(1, 2)]));
+    assert!(is_missed("disk", &[Event::Struck(1, 2)]));
+    assert!(is_missed("memory", &[]));
+    assert!(is_missed("memory", &[Event::Struck(1, 2), Event::Settled]));
+}
+
+#[test]
+fn unanswered_connect_may_leave_a_session_on_any_node() {
+    let stray = |answer: Event| {
+        let mut tale = Tale::default();
+        tale.0.conns.push(Conn { client: 7, node: 2, life: 0, is_kept: true });
+        let tale = tale.then(Event::Connecting(0)).then(answer);
+        untold(&Facts::of(&tale.0, Abilities::with_copies("disk")), 0).len()
+    };
+    assert_eq!(stray(Event::Closed { conn: 0, code: None }), 1);
+    assert_eq!(stray(Event::Refused(0)), 0);
+    assert_eq!(stray(Event::Connected { conn: 0, is_present: false }), 0);
 }
