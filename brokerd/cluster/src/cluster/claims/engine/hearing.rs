@@ -4,9 +4,10 @@
 use std::sync::Arc;
 
 use proto::claims as pb;
+use tokio::time::Instant;
 
 use super::super::wire::{from_wire, to_wire};
-use super::{Engine, Found, Lost, Ownership, View};
+use super::{Engine, Found, Lost, Ownership, UNSETTLED, View};
 use crate::registry::{Epoch, Loss, Owned};
 
 pub(in crate::cluster::claims) struct Announcement {
@@ -64,6 +65,7 @@ impl Engine {
                 if row.owner == from {
                     continue;
                 }
+                self.contested.note(client_id.clone(), Instant::now() + UNSETTLED);
                 if row.epoch >= epoch {
                     let epoch = self.settle_tie(&client_id, &row, epoch);
                     stale.push(Owned { client_id, epoch, holder: row.holder });

@@ -45,6 +45,8 @@ pub(super) struct Engine {
     pinning: Pinning,
     /// Ids whose claims reached this node too late, and until when their claimants may own them unreported.
     late: Recent<Arc<str>, Instant>,
+    /// Ids that two nodes have owned, and until when the loser may keep its session for a fetch.
+    contested: Recent<Arc<str>, Instant>,
 }
 
 #[derive(Clone, Copy)]
@@ -135,6 +137,7 @@ impl Engine {
             pending,
             ends,
             late,
+            contested: Recent::default(),
             live: Vec::new(),
             pinning: Pinning::Never,
         }
@@ -294,11 +297,11 @@ impl Engine {
         Step::Decided(Decided { epoch, previous, losers })
     }
 
-    /// Whether the last claimant may not have fetched the session. It is then on a node that no row names.
-    fn may_be_moving(&self, client_id: &str, now: Epoch) -> bool {
-        self.rows.get(client_id).is_some_and(|(_, row)| {
-            !row.clean_start && row.expiry > 0 && Duration::from_micros(now.0.saturating_sub(row.epoch.0)) < UNSETTLED
-        })
+    /// Whether the last owner may not have fetched the session before it. That one is then on a node that no row names.
+    fn may_be_moving(&self, client_id: &Arc<str>, now: Epoch) -> bool {
+        let is_recent = |epoch: Epoch| Duration::from_micros(now.0.saturating_sub(epoch.0)) < UNSETTLED;
+        self.rows.get(client_id).is_some_and(|(_, row)| !row.clean_start && row.expiry > 0 && is_recent(row.epoch))
+            || self.contested.get(client_id).is_some_and(|until| Instant::now() < *until)
     }
 
     /// An old owner has a higher epoch than the granted one. Raises the grant above it, unless a later claim has

@@ -334,6 +334,34 @@ async fn clean_start_ends_session_of_returning_node() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn clean_start_ends_session_that_has_just_lost_to_a_later_one() {
+    let names = ["a", "b", "c"];
+    for registrar in names {
+        let sim = Sim::of(&names).await;
+        let id = id_of(&names, registrar, &names, registrar);
+        let client_id: Arc<str> = Arc::from(&*id);
+        let old = sim.claim("a", &id).await;
+        sim.cut_off("a");
+        sim.claim("b", &id).await;
+        sim.net.cut.lock().clear();
+        sim.settled().await;
+        assert_eq!(sim.owners(&id).len(), 1);
+        sim.nodes["a"].sessions.0.lock().insert(client_id.clone(), old.epoch); // a worker keeps it for a fetch
+        let clean = Claim {
+            client_id,
+            holder: Holder::default(),
+            needs_registrar: false,
+            is_orphan: false,
+            clean_start: true,
+            session_expiry: 0,
+            known: Epoch(0),
+        };
+        let latest = sim.granted("c", clean).await.unwrap();
+        assert_eq!(sim.owners(&id), [("c", latest.epoch)], "the registrar is {registrar}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn late_report_of_older_session_is_told() {
     let names = ["a", "b", "c"];
     let sim = Sim::of(&names).await;
