@@ -91,6 +91,9 @@ impl Claims {
         patience: Duration,
     ) -> Result<(Decided, Vec<String>), Refusal> {
         let (mut asked, mut gone) = (Asked::default(), Vec::new());
+        // If this node was too slow, the claimant has started a session alone, and its client may have moved on. A row
+        // created now would end the later session, or nobody would remove it.
+        let check_time = || if start.elapsed() < patience { Ok(()) } else { Err(Refusal::Silent) };
         if claim.is_persistent() && claimant != self.node && self.has_lost_pin() {
             return Err(Refusal::Silent);
         }
@@ -104,11 +107,13 @@ impl Claims {
             if claim.is_persistent() && (self.lacks_proof() || self.is_owner_unlinked(claimant, &claim.client_id)) {
                 return Err(Refusal::Silent);
             }
+            check_time()?;
             self.engine.lock().decide(claimant, claim, &asked.found, &[])
         } else {
             if claimant != self.node {
                 self.note_one(&claim.client_id).await; // the session may have been on this node's disk
             }
+            check_time()?;
             self.engine.lock().begin(claimant, claim)
         };
         loop {
@@ -132,11 +137,7 @@ impl Claims {
                     gone.push(rival);
                 }
             }
-            if start.elapsed() >= patience {
-                // This node was too slow. The claimant has started a session alone, which may have ended already.
-                // Nobody would remove a row created now.
-                return Err(Refusal::Silent);
-            }
+            check_time()?;
             step = self.engine.lock().decide(claimant, claim, &asked.found, &gone);
         }
     }

@@ -5,6 +5,7 @@
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use proto::peer::forward_refused::Why;
@@ -28,6 +29,10 @@ use crate::metrics::Metric;
 use crate::router::OnDelivered;
 
 const OUTBOX: usize = IN_FLIGHT + 64;
+/// A request that is less late is younger than anything that its sender has decided alone.
+const DELAYED_MS: u32 = 100;
+/// How long a delayed request waits, so that the link is first read to its end.
+const READ_AHEAD: Duration = Duration::from_millis(5);
 /// Limit for the bytes in one write, so that a lease answer never waits behind many rows.
 const TURN_BYTES: usize = 256 << 10;
 
@@ -97,10 +102,9 @@ async fn read_control(
             }
             Some(Body::Pull(pull)) => start_feed(core, peer, &pull, outbox),
             Some(Body::RowsAck(ack)) => rows_acknowledged(core, peer, ack.version),
-            Some(Body::Request(mut request)) => {
-                let late = lateness.of(request.sent_ms, Instant::now());
-                request.deadline_ms = request.deadline_ms.saturating_sub(late);
-                answer_request(core, peer, request, outbox, &mut answering);
+            Some(Body::Request(request)) => {
+                let late_ms = lateness.of(request.sent_ms, Instant::now());
+                answer_request(core, peer, request, late_ms, outbox, &mut answering);
             }
             None => {} // from a later version
             Some(_) => {
@@ -151,10 +155,12 @@ fn start_feed(core: &Core, peer: &Peer, pull: &Pull, outbox: &ControlOutbox) {
 fn answer_request(
     core: &Arc<Core>,
     peer: &Arc<Peer>,
-    request: Request,
+    mut request: Request,
+    late_ms: u32,
     outbox: &ControlOutbox,
     answering: &mut JoinSet<()>,
 ) {
+    request.deadline_ms = request.deadline_ms.saturating_sub(late_ms);
     // Refuse a late claim. Its claimant has already decided alone, and the claim would evict the current owner of the
     // client id.
     if request.deadline_ms == 0 {
@@ -168,6 +174,10 @@ fn answer_request(
     let (handlers, core, peer) = (core.handlers.read().clone(), core.clone(), peer.clone());
     let outbox_tx = outbox.outbox_tx.clone();
     answering.spawn(crate::boxed(async move {
+        // A sender also gives up before the deadline, when it closes its link. The end of the link aborts this task.
+        if late_ms >= DELAYED_MS {
+            tokio::time::sleep(READ_AHEAD).await;
+        }
         let response = requests::answer(handlers, &core, &peer, request).await;
         outbox_tx.send(Body::Response(response)).await.ok();
     }));

@@ -434,7 +434,6 @@ async fn late_decision_leaves_no_row() {
     let sim = Sim::of(&names).await;
     let id = id_of(&names, "b", &names, "b");
     let registrar = &sim.nodes["b"].claims;
-    registrar.note_silence_of("c"); // it asks that node first, which takes all the time
     let claim = Claim {
         client_id: id.as_str().into(),
         holder: Holder::default(),
@@ -445,5 +444,9 @@ async fn late_decision_leaves_no_row() {
         known: Epoch(0),
     };
     let granted = registrar.grant("a", &claim, Duration::ZERO).await;
+    assert_eq!((granted, sim.row("b", &id)), (Err(Refusal::Silent), None), "it had nobody to ask");
+    sim.cut_off("c");
+    registrar.note_silence_of("c"); // it asks that node first, which takes all the time
+    let granted = registrar.grant("a", &claim, Duration::from_micros(1)).await;
     assert_eq!((granted, sim.row("b", &id)), (Err(Refusal::Silent), None));
 }
