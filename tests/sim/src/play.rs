@@ -118,7 +118,13 @@ impl Play {
             self.world.history.double_faults.push(began..clock::now());
         }
         self.world.clients[nomad].habit = Habit::Stays; // another move would repair what the fault has left
-        visitor.into_iter().for_each(|visitor| self.world.clients[visitor].vanish());
+        if let Some(visitor) = visitor {
+            // "The will is lost if both nodes die, or lose the majority, within a few seconds of each other."
+            if fault.kind == FaultKind::MovingIsolation {
+                self.world.clients[visitor].excuse_will_at(fault.peer);
+            }
+            self.world.clients[visitor].vanish();
+        }
         let busy = BUSY_TIME.min(fault.lasts);
         self.be_busy(busy);
         match self.theme {

@@ -153,6 +153,15 @@ impl Client {
         }
     }
 
+    /// Nobody needs to get its will if it is connected to this node now.
+    pub(crate) const fn excuse_will_at(&mut self, node: usize) {
+        if let State::Online(connection) = &mut self.state
+            && connection.node == node
+        {
+            connection.will = None;
+        }
+    }
+
     pub(crate) const fn may_have_session(&self) -> bool {
         self.role.is_persistent() || !matches!(self.state, State::Gone)
     }
