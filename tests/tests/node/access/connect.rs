@@ -241,7 +241,9 @@ async fn right_password_is_known_after_a_restart() {
     let place = data.path().join("data");
     let options = with_one_check(&files).set("node.data_dir", &place.display().to_string());
     let mut before = Node::start(options.clone()).await;
-    assert_eq!(code(&before, &Connect::v5("c1").login("slow", "slow")).await, 0);
+    let mut first = begin_slow_check(&before, "slow", 1).await.patient(SOON * 15);
+    assert!(matches!(first.expect().await, Packet::Connack(connack) if connack.code == 0));
+    first.disconnect().await;
     before.terminate().await;
     if !place.join("passwords").exists() {
         return; // a kernel or a container without key rings
