@@ -65,6 +65,8 @@ async function check(where) {
 
 await page.goto(link);
 await page.getByRole('link', { name: 'Topics' }).click();
+// The first live topics move the rows below them, and a click would then hit another topic.
+for (const name of ['good', 'temperature', 'firmware']) await level(name).waitFor();
 await level(MARKUP).click();
 await see('"id": 12345678901234567890,');
 await level('firmware').click();

@@ -14,7 +14,13 @@ pub async fn run(script: &str, arguments: &[&str]) {
     run_within(Duration::from_secs(60), script, arguments).await;
 }
 
-pub async fn run_within(patience: Duration, script: &str, arguments: &[&str]) {
+/// Like [`run`], for a script that drives Chromium. Each of its steps has a timeout that names the step, so the limit here only ends
+/// a script that hangs. `tests/run` runs the test by itself if its name ends with `in_browser`.
+pub async fn browse(script: &str, arguments: &[&str]) {
+    run_within(Duration::from_secs(600), script, arguments).await;
+}
+
+async fn run_within(patience: Duration, script: &str, arguments: &[&str]) {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("npm").join(script);
     // `tests/run` installs the packages there. That is not above the script, so Node.js needs `NODE_PATH`.
     let modules = binaries::directory().join("../tests-npm/node_modules");

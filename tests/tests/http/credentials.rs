@@ -50,7 +50,7 @@ async fn new_secret_replaces_old_one() {
 }
 
 #[tokio::test]
-async fn dashboard_finds_users_and_replaces_secrets() {
+async fn dashboard_finds_users_and_replaces_secrets_in_browser() {
     let node = start().await;
     let api = key(&node, "security");
     let rules = json!([{ "group": "pumps", "rules": [{ "topic": "#", "permission": "allow", "action": "all" }] }]);
@@ -63,7 +63,7 @@ async fn dashboard_finds_users_and_replaces_secrets() {
     assert_eq!((mistyped.status, &mistyped.json["message"]), (404, &json!("there is no group `pmups`")));
     node.ctl().run(&["admins", "add", "ann", "secret"]).await.ok();
     let link = node.ctl().run(&["dashboard"]).await.ok()["url"].as_str().unwrap().to_owned();
-    tests::npm::run("users.mjs", &[&link]).await;
+    tests::npm::browse("users.mjs", &[&link]).await;
     let user = api.get(&format!("{USERS}/pump-42")).await.json;
     assert_eq!(user["groups"], json!(["pumps"]));
     let listed = api.get(&format!("{USERS}/pump-42/credentials")).await.json;

@@ -84,7 +84,7 @@ async fn dashboard_is_accessible() {
     let options = NodeOptions::alone("n1").set("auth.identities", "true").set("auth.unrestricted_users", "true");
     let node = Node::start(doors.open(options)).await;
     let link = node.ctl().run(&["dashboard"]).await.ok()["url"].as_str().unwrap().to_owned();
-    tests::npm::run_within(Duration::from_secs(300), "views.mjs", &[&link]).await;
+    tests::npm::browse("views.mjs", &[&link]).await;
 }
 
 #[tokio::test]
@@ -93,30 +93,30 @@ async fn open_dashboard_does_not_leak() {
     let doors = Doors::new();
     let node = Node::start(doors.open(NodeOptions::alone("n1")).set("auth.identities", "true")).await;
     let link = node.ctl().run(&["dashboard"]).await.ok()["url"].as_str().unwrap().to_owned();
-    tests::npm::run_within(Duration::from_secs(600), "day.mjs", &[&link]).await;
+    tests::npm::browse("day.mjs", &[&link]).await;
 }
 
 #[tokio::test]
-async fn dashboard_shows_clients_of_dead_node() {
+async fn dashboard_shows_clients_of_dead_node_in_browser() {
     let doors = Doors::new();
     let node = Node::start(doors.open(NodeOptions::alone("n1"))).await;
     let link = node.ctl().run(&["dashboard"]).await.ok()["url"].as_str().unwrap().to_owned();
-    tests::npm::run("dead_node.mjs", &[&link]).await;
+    tests::npm::browse("dead_node.mjs", &[&link]).await;
 }
 
 #[tokio::test]
-async fn dashboard_writes_tests_and_watches_rules() {
+async fn dashboard_writes_tests_and_watches_rules_in_browser() {
     let options = NodeOptions::alone("n1")
         .set("bridges.shop.address", &format!("http://{}", tests::ports::free()))
         .set("rules.fixed.sql", r#"SELECT topic FROM "fixed/+""#);
     let doors = Doors::new();
     let node = Node::start(doors.open(options)).await;
     let link = node.ctl().run(&["dashboard"]).await.ok()["url"].as_str().unwrap().to_owned();
-    tests::npm::run_within(Duration::from_secs(600), "rules.mjs", &[&link, &node.mqtt().to_string()]).await;
+    tests::npm::browse("rules.mjs", &[&link, &node.mqtt().to_string()]).await;
 }
 
 #[tokio::test]
-async fn dashboard_serves_daily_work() {
+async fn dashboard_serves_daily_work_in_browser() {
     let (doors, webhook, file) = (Doors::new(), tests::ports::free(), tempfile::NamedTempFile::new().unwrap());
     let options = |options: NodeOptions| {
         let options = options.set("bridges.shop.address", &format!("http://{webhook}"));
@@ -130,7 +130,7 @@ async fn dashboard_serves_daily_work() {
     first.ctl().run(&["conf", "reload"]).await.ok();
     let link = first.ctl().run(&["dashboard"]).await.ok()["url"].as_str().unwrap().to_owned();
     let arguments = [&*link, &first.mqtt().to_string(), &webhook.to_string()];
-    tests::npm::run_within(Duration::from_secs(600), "daily.mjs", &arguments).await;
+    tests::npm::browse("daily.mjs", &arguments).await;
 }
 
 /// EMQX's exporter reads the figures of each listed bridge, and gives up without them.
