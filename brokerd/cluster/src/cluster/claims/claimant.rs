@@ -77,7 +77,6 @@ impl Claims {
         }
         self.count(Metric::ClaimsTimedOut);
         let mut grant = self.own_grant(claim)?;
-        self.announce_again(&registrar);
         if claim.clean_start && self.is_pinned() {
             self.engine.lock().ends.note_clean_alone(&claim.client_id, grant.epoch);
         }
@@ -88,6 +87,7 @@ impl Claims {
         let loss = Loss { epoch: grant.epoch, is_clean: claim.clean_start, is_awaited: true, is_alone: true };
         self.tell_all_others(others, claim.client_id.clone(), loss, until).await;
         self.send_wills_first(&claim.client_id, loss, true).await; // this node may hold the will
+        self.announce_again(&registrar); // last, because an announcement contains only grants that a worker has
         Ok(grant)
     }
 

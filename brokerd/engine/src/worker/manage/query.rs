@@ -212,12 +212,14 @@ impl Workers {
             let holder = holder_of(&entry.identity.principal);
             rows.push(Owned { client_id: entry.session.client_id().clone(), epoch: entry.epoch, holder });
         };
+        // A registrar must also know the CONNECTs in progress that it has not granted itself. They are read first, because each of
+        // them turns into a session.
+        let granted = match place {
+            0 => self.ask(worker, |shard| shard.claims.pending.granted()).await,
+            _ => None,
+        };
         let (mut rows, next) = self.page(Some(Cursor { worker, place }), limit, row).await;
-        if place == 0 {
-            // A new registrar must also know the sessions that are on their way here: only the former one granted them.
-            let coming = self.ask(worker, |shard| shard.claims.takeovers.coming()).await;
-            rows.extend(coming.unwrap_or_default()); // a worker that has ended has none
-        }
+        rows.extend(granted.unwrap_or_default());
         // Exclusive subscriptions follow after the sessions of the last worker.
         let next = next.map_or((workers as u64, 0), |next| (next.worker.into(), next.place.into()));
         (rows, Some(to_cursor(next.0, next.1)))

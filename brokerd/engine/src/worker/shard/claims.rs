@@ -11,7 +11,7 @@ use super::Shard;
 use super::sent_wills::SentWills;
 use super::takeovers::Takeovers;
 use crate::access::{Identity, Principal};
-use crate::registry::{Claim, Epoch, Holder};
+use crate::registry::{Claim, Epoch, Holder, Owned};
 
 #[derive(Debug, Default)]
 pub(crate) struct PendingClaims {
@@ -19,6 +19,8 @@ pub(crate) struct PendingClaims {
     /// The numbers of these claims, in order.
     open: VecDeque<u64>,
     last: u64,
+    /// Those that are granted, by their numbers.
+    granted: HashMap<u64, Owned>,
 }
 
 #[derive(Default)]
@@ -48,6 +50,15 @@ impl PendingClaims {
         self.last
     }
 
+    pub(crate) fn note_grant(&mut self, number: u64, owned: Owned) {
+        self.granted.insert(number, owned);
+    }
+
+    /// The ids that this node owns, although their sessions may not exist yet.
+    pub(crate) fn granted(&self) -> Vec<Owned> {
+        self.granted.values().cloned().collect()
+    }
+
     /// Ends a claim. Returns the epoch under which the id was lost meanwhile, or 0.
     ///
     /// A granted claim also supersedes earlier claims of this node that are still pending. Otherwise their session
@@ -56,6 +67,7 @@ impl PendingClaims {
         if let Ok(place) = self.open.binary_search(&number) {
             self.open.remove(place);
         }
+        self.granted.remove(&number);
         let Some(pending) = self.ids.get_mut(client_id) else { return Epoch::default() };
         let superseded = pending.superseded;
         pending.superseded = pending.superseded.max(granted.unwrap_or_default());

@@ -8,7 +8,7 @@ use mqtt::Time;
 use platform::hash::HashMap;
 use tokio::time::Instant;
 
-use crate::registry::{Epoch, Fetch, Holder, Owned};
+use crate::registry::{Epoch, Fetch};
 use crate::worker::sessions::table::SessionHandle;
 
 /// A session that changes owners faster than they can fetch it has few of them.
@@ -108,15 +108,6 @@ impl Takeovers {
         if epochs.is_empty() {
             self.coming.remove(client_id);
         }
-    }
-
-    /// The sessions that this node is fetching. Their owners are not known yet.
-    pub(crate) fn coming(&self) -> Vec<Owned> {
-        let latest = |(client_id, epochs): (&Arc<str>, &Vec<Epoch>)| {
-            let epoch = epochs.iter().copied().max().unwrap_or_default();
-            Owned { client_id: client_id.clone(), epoch, holder: Holder::default() }
-        };
-        self.coming.iter().map(latest).collect()
     }
 
     pub(crate) fn leaves(&mut self, client_id: &Arc<str>, now: Time) {

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use super::fetch::{MAX_DURATION, Taking};
 use super::locate::Transfer;
-use crate::registry::{Claim, Epoch, Grant, Loss, Refusal};
+use crate::registry::{Claim, Epoch, Grant, Loss, Owned, Refusal};
 use crate::worker::shard::handle::Handle;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,7 +29,7 @@ pub(crate) struct Claiming {
 
 impl Claiming {
     pub(crate) async fn ask(shard: &Handle, claim: Claim, by: By) -> (Self, Result<Grant, Refusal>) {
-        let (client_id, is_clean) = (claim.client_id.clone(), claim.clean_start);
+        let (client_id, holder, is_clean) = (claim.client_id.clone(), claim.holder, claim.clean_start);
         let (elsewhere, number, ticket) = {
             let shard = &mut *shard.borrow_mut();
             let (number, ticket) = match by {
@@ -44,7 +44,11 @@ impl Claiming {
         let this = Self { shard: shard.clone(), client_id, by, number, turn: None };
         let granted = elsewhere.claim(claim).await;
         if let Some(ticket) = ticket {
-            shard.borrow_mut().claims.takeovers.claimed(&this.client_id, ticket);
+            let claims = &mut shard.borrow_mut().claims;
+            claims.takeovers.claimed(&this.client_id, ticket);
+            if let Ok(Grant { epoch, .. }) = granted {
+                claims.pending.note_grant(number, Owned { client_id: this.client_id.clone(), epoch, holder });
+            }
         }
         if is_clean && let Ok(grant) = &granted {
             shard.borrow_mut().claims.pending.note_clean_start(&this.client_id, grant.epoch);

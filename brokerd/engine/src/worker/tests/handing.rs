@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::packets::*;
 use super::*;
-use crate::registry::{Boxed, Claim, Epoch, Fetch, Fetched, Grant, Owners, Refusal};
+use crate::registry::{Boxed, Claim, Epoch, Fetch, Fetched, Grant, LastWill, Owners, Refusal};
 
 /// The registry of a node whose peer has every session.
 struct Beside {
@@ -56,4 +56,37 @@ fn many_subscriptions_move_in_pages() {
     assert_eq!(here.look("panel", |entry| entry.session.subscriptions().count()), Some(21));
     let longest = beside.longest.load(Ordering::Relaxed);
     assert!(longest <= 256 << 10, "a page of {longest} bytes");
+}
+
+/// The registry of a node whose wills wait for another node.
+struct Entrusting(tokio::sync::Semaphore, AtomicUsize);
+
+impl Elsewhere for Entrusting {
+    fn claim(&self, _: Claim) -> Boxed<'_, Result<Grant, Refusal>> {
+        Box::pin(std::future::ready(Ok(Grant { epoch: Epoch(7), previous: None })))
+    }
+    fn release(&self, _: &Arc<str>, _: Epoch) {}
+    fn entrust(&self, _: LastWill) -> Boxed<'_, ()> {
+        self.1.fetch_add(1, Ordering::Relaxed);
+        Box::pin(async { drop(self.0.acquire().await) })
+    }
+}
+
+/// A registrar that has missed the grant would otherwise leave the client's previous connection open.
+#[test]
+fn connect_in_progress_is_announced() {
+    let elsewhere = Arc::new(Entrusting(tokio::sync::Semaphore::new(0), AtomicUsize::new(0)));
+    let node = Node::with(&["node.workers=1"], |_| Arc::new(Alone), elsewhere.clone(), None);
+    let announced = || {
+        let (rows, _) = node.runtime.block_on(node.workers.owned(0, 100));
+        rows.into_iter().map(|row| (row.client_id.to_string(), row.epoch, row.holder)).collect::<Vec<_>>()
+    };
+    let mut pump = node.unconnected_client(V5);
+    pump.send(Connect { client_id: "pump", clean: true, ..Connect::new(V5) }.will(0).bytes());
+    node.until("entrusting", || elsewhere.1.load(Ordering::Relaxed) == 1);
+    let before_connack = announced();
+    elsewhere.0.add_permits(1);
+    assert!(pump.line().starts_with("CONNACK"));
+    assert_eq!(announced().len(), 1);
+    assert_eq!(before_connack, announced());
 }
