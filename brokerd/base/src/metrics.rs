@@ -142,6 +142,8 @@ metrics! {
     SessionRestored = "session.restored": "Sessions loaded from the store at startup",
     SessionAdopted = "session.adopted": "Sessions taken over from a failed node",
     SessionMoved = "session.moved": "Sessions moved to another node with their clients",
+    MovedInPartition = "session.moved_in_partition":
+        "Sessions that left this node during a network partition, and may miss messages from the other side",
     SessionFollowed = "session.followed": "Sessions received from another node with their clients",
     TakeoverFailed = "session.takeover.failed": "Sessions that another node did not hand over completely or in time",
     DuplicateFilterFull = "session.duplicate_filter.full":

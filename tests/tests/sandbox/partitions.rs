@@ -1,4 +1,6 @@
-//! Persistent sessions, when a network partition ends link by link.
+//! Persistent sessions during a network partition, and when it ends link by link.
+
+use std::time::Duration;
 
 use proto::admin::Nothing;
 use proto::admin::node_answer::Answer;
@@ -87,4 +89,49 @@ async fn newer_session_wins(settings: &[&str], state_while_isolated: &str) {
     for id in &ids {
         assert_eq!(sandbox.take_up(1, id).await.receive().await.text(), "for the newer session", "{id}");
     }
+}
+
+async fn moved_in_partition(sandbox: &Sandbox, node: usize) -> u64 {
+    let mut admin = Admin::connect(&sandbox.nodes[node].admin()).await.unwrap();
+    let answers = admin.ask(Question::Metrics(Nothing {})).await.unwrap();
+    let Some(Answer::Numbers(list)) = answers.first() else { panic!("{answers:?}") };
+    list.numbers.iter().find(|number| number.name == "session.moved_in_partition").unwrap().value
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn move_waits_for_messages_behind_a_briefly_failed_link() {
+    /// Longer than one request for the last messages of a session.
+    const CUT: Duration = Duration::from_millis(1500);
+    let sandbox = Sandbox::start(3).await;
+    let mut device = sandbox.begin(1, "device").await;
+    device.subscribe("orders", 1).await;
+    device.abandon();
+    let mut witness = Raw::connect(sandbox.nodes[0].mqtt, &Connect::v5("witness")).await;
+    witness.subscribe("orders", 0).await;
+    let mut office = Raw::connect(sandbox.nodes[0].mqtt, &Connect::v5("office")).await;
+
+    sandbox.cut_between(0, 1);
+    let moving = async {
+        witness.receive().await; // the message waits for s1 alone
+        let heal = async {
+            tokio::time::sleep(CUT).await; // the length of the cut matters
+            sandbox.heal();
+        };
+        tokio::join!(sandbox.take_up(2, "device"), heal).0
+    };
+    let (mut device, ()) = tokio::join!(moving, office.publish("orders", b"behind the link", 1));
+    office.publish("orders", b"later", 1).await;
+    assert_eq!(device.receive().await.text(), "behind the link");
+    assert_eq!(device.receive().await.text(), "later");
+    assert_eq!(moved_in_partition(&sandbox, 1).await, 0);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn move_during_a_partition_is_counted() {
+    let sandbox = Sandbox::start(3).await;
+    sandbox.begin(1, "device").await.abandon();
+    sandbox.cut_between(0, 1);
+    until_seen(&sandbox, 1, "s0", "down").await;
+    sandbox.take_up(2, "device").await;
+    assert_eq!(moved_in_partition(&sandbox, 1).await, 1);
 }

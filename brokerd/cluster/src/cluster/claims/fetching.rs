@@ -10,6 +10,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use super::Claims;
 use super::moving::HAND_OVER;
+use crate::metrics::Metric;
 use crate::registry::{Epoch, Fetch, Fetched, Holder, MovingMessage, MovingPage, Owned, Unfetched};
 
 /// The deadline for another node to take over a session.
@@ -79,8 +80,13 @@ impl Claims {
             return write(Fetched::Busy); // messages for the session may still be on their way here
         }
         let Some(owners) = self.owners.get() else { return write(Fetched::NotHere) };
+        let may_miss_messages = fetch.drained && self.peers.is_partitioned();
         match owners.fetched(from_wire(fetch)).await {
             Fetched::NotHere if self.lacks_proof() => write(Fetched::Busy),
+            page @ Fetched::Page(_) if may_miss_messages => {
+                self.count(Metric::MovedInPartition);
+                write(page)
+            }
             fetched => write(fetched),
         }
     }

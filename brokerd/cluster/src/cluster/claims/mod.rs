@@ -67,6 +67,14 @@ pub trait Peers: Send + Sync {
     fn is_linked(&self, _node: &str) -> bool {
         true
     }
+    /// Whether a node has a link, or has lost it so recently that it is worth waiting for.
+    fn may_answer(&self, node: &str) -> bool {
+        self.is_linked(node)
+    }
+    /// Whether a node without a link may still run, and hold messages for this one.
+    fn is_partitioned(&self) -> bool {
+        false
+    }
     /// Whether this node moves its sessions to others.
     fn is_draining(&self) -> bool {
         false

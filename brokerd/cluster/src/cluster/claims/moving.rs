@@ -126,8 +126,8 @@ impl Claims {
         }
     }
 
-    /// Waits until messages on their way to this node have arrived, or time is up. Returns false if a peer with a link
-    /// was too slow.
+    /// Waits until messages on their way to this node have arrived, or time is up. Returns false if a peer that may
+    /// still answer has not done so.
     pub(super) async fn drain_peers(self: &Arc<Self>, until: Instant) -> bool {
         let others: Vec<String> = self.engine.lock().others().map(str::to_owned).collect();
         let mut drains = JoinSet::new();
@@ -138,7 +138,7 @@ impl Claims {
             let most = until.min(Instant::now() + self.timeout());
             let drain = request::What::Drain(Drain { node });
             let drain = async move {
-                claims.ask_once_open(&peer, &drain, most, most).await.is_some() || !claims.peers.is_linked(&peer)
+                claims.ask_once_open(&peer, &drain, most, most).await.is_some() || !claims.peers.may_answer(&peer)
             };
             drains.spawn_on(crate::boxed(drain), &self.runtime);
         }

@@ -131,6 +131,12 @@ impl PeerStatus {
         self.gone_since.is_some() && self.refused_since.is_some()
     }
 
+    /// Whether the member has lost its links, and nothing shows that its process has ended.
+    pub(crate) fn is_cut_off(&self, name: &str) -> bool {
+        let is_over = self.has_ended() || self.has_stopped(name) || self.is_leaving(name);
+        self.gone_since.is_some() && self.was_synced && !is_over
+    }
+
     /// Whether a node with this generation and address is a different node of the same name. A restarted member is not.
     /// It has the same address, or appears after the old process has stopped, refuses connections, or has had no links
     /// for `patience`.

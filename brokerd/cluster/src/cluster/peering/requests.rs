@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use prost::Message;
 use proto::peer::{CopyTaken, Request, Response};
+use tokio::time::Instant;
 
 use super::retained;
 use crate::cluster::AskError;
@@ -47,6 +48,9 @@ pub(crate) async fn answer(handlers: Handlers, core: &Core, peer: &Peer, request
     }
 }
 
+/// The longest time that a move waits for a failed link. It leaves the client half of the default `mqtt.connect_timeout`.
+const LINK_RETURNS: Duration = Duration::from_secs(5);
+
 pub(crate) struct ClaimLinks(pub(crate) Weak<Core>);
 
 impl claims::Peers for ClaimLinks {
@@ -67,6 +71,19 @@ impl claims::Peers for ClaimLinks {
     fn is_linked(&self, node: &str) -> bool {
         let peer = self.0.upgrade().and_then(|core| core.peer(node));
         peer.is_some_and(|peer| peer.status.lock().gone_since.is_none())
+    }
+
+    fn may_answer(&self, node: &str) -> bool {
+        self.0.upgrade().and_then(|core| core.peer(node)).is_some_and(|peer| {
+            let status = peer.status.lock();
+            let is_brief = |since: Instant| since.elapsed() < LINK_RETURNS && status.down_since.is_none();
+            status.gone_since.is_none_or(|since| is_brief(since) && status.is_cut_off(node))
+        })
+    }
+
+    fn is_partitioned(&self) -> bool {
+        let is_cut_off = |peer: &Arc<Peer>| peer.status.lock().is_cut_off(&peer.name);
+        self.0.upgrade().is_some_and(|core| core.all_peers().iter().any(is_cut_off))
     }
 
     fn is_draining(&self) -> bool {
