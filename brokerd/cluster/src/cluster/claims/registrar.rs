@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use proto::claims::{Done, Granted, Lookup, Superseded, reply, request};
-use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::Claims;
@@ -32,12 +31,13 @@ impl Claims {
         patience: Duration,
     ) -> Result<Granted, Refusal> {
         let start = Instant::now();
-        // If views differ, the owner may be a node that only the claimant sees. Naming this node makes the claimant search.
-        let fallback = (!claim.clean_start && claimant != self.node && self.engine.lock().may_miss_nodes_of(claimant))
-            .then(|| self.node.clone());
         // Before the decision, because a link that opens meanwhile has told nothing.
         let view = (!claim.clean_start && !self.is_pinned()).then(|| self.engine.lock().view());
         let unlinked = view.as_ref().map(|view| self.unlinked(view)).unwrap_or_default();
+        // The owner may be a node that only the claimant sees or reaches. Naming this node makes the claimant search.
+        let may_miss_owner =
+            || unlinked.iter().any(|node| node != claimant) || self.engine.lock().may_miss_nodes_of(claimant);
+        let fallback = (!claim.clean_start && claimant != self.node && may_miss_owner()).then(|| self.node.clone());
         let (decided, silent) = self.decide(claimant, claim, start, patience).await.inspect_err(|refusal| {
             if *refusal == Refusal::Held {
                 self.count(Metric::ClaimsRefused);
@@ -157,6 +157,9 @@ impl Claims {
 
     /// Informs nodes that they have lost an id. Returns the highest epoch at which one still holds it, and whether one
     /// did not answer. Nodes that did not answer are informed again later.
+    ///
+    /// The tasks outlive the caller, whose request may run out of time. The row has changed already, so nothing else would
+    /// ever close the losers' connections.
     async fn tell(
         self: &Arc<Self>,
         losers: &[String],
@@ -164,7 +167,7 @@ impl Claims {
         loss: Loss,
         until: Instant,
     ) -> (Epoch, bool) {
-        let mut told = JoinSet::new();
+        let mut told = Vec::new();
         for loser in losers {
             let lost = Lost { owner: loser.clone(), client_id: client_id.clone(), loss };
             let claims = self.clone();
@@ -175,11 +178,11 @@ impl Claims {
                 }
                 held
             };
-            told.spawn_on(crate::boxed(tell), &self.runtime);
+            told.push(self.runtime.spawn(crate::boxed(tell)));
         }
         let (mut highest, mut has_silent) = (Epoch(0), false);
-        while let Some(answer) = told.join_next().await {
-            let held = answer.ok().flatten();
+        for answer in told {
+            let held = answer.await.ok().flatten();
             has_silent |= held.is_none();
             highest = highest.max(held.unwrap_or_default());
         }
@@ -278,12 +281,20 @@ impl Claims {
         }
     }
 
+    /// Informs the losers of several ids in turn. Like [`Self::tell`], this outlives its caller.
     pub(super) async fn tell_all(self: &Arc<Self>, lost: Vec<Lost>) {
-        for lost in lost {
-            if self.tell_one(&lost, Instant::now() + self.timeout()).await.is_none() {
-                self.tell_later(lost);
-            }
+        if lost.is_empty() {
+            return;
         }
+        let claims = self.clone();
+        let tell = async move {
+            for lost in lost {
+                if claims.tell_one(&lost, Instant::now() + claims.timeout()).await.is_none() {
+                    claims.tell_later(lost);
+                }
+            }
+        };
+        let _ = self.runtime.spawn(crate::boxed(tell)).await; // it fails only if the node stops
     }
 
     /// Gives up an id that another node owns from `epoch` on. Returns the epoch if this node holds it with the same or

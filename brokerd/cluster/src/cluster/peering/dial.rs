@@ -95,6 +95,7 @@ async fn pair(core: &Core, peer: &Peer) -> HandshakeError {
         outbox_tx.try_send(peer.pull(false)).map_err(io::Error::other)?;
         peer.pending_requests.connect(outbox_tx);
         peer.takes_probes.store(false, Ordering::Relaxed);
+        core.note_missed_claims(peer); // its own link to this node may open later
         core.linked(peer);
         let ended: io::Result<()> = tokio::select! {
             biased; // the busiest branch comes late, so that it cannot use up the budget of the others

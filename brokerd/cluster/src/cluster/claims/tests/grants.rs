@@ -1,4 +1,7 @@
 //! Claims and their answers while the view does not change.
+
+use std::task::Poll;
+
 use super::*;
 
 #[tokio::test(start_paused = true)]
@@ -400,6 +403,39 @@ async fn claimant_searches_if_it_reaches_a_node_that_the_registrar_has_not_heard
         sim.nodes["c"].claims.note_silence_of("a");
         *sim.net.unlinked.lock() = unlinked;
         assert_eq!(sim.claim("b", &id).await.previous.as_deref(), Some(previous), "{unlinked:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn claimant_searches_if_a_node_without_a_link_may_have_decided_alone() {
+    for (unlinked, previous) in [(None, None), (Some("b"), None), (Some("a"), Some("c"))] {
+        let names = ["a", "b", "c"];
+        let sim = Sim::of(&names).await;
+        *sim.net.unlinked.lock() = unlinked;
+        let grant = sim.claim("b", &id_of(&names, "c", &names, "c")).await;
+        assert_eq!(grant.previous.as_deref(), previous, "{unlinked:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn loser_is_told_although_the_request_runs_out_of_time() {
+    let later = |id: &str, epoch: Epoch| {
+        let owned = vec![pb::Owned { client_id: id.to_owned(), epoch: epoch.0 + 1, ..pb::Owned::default() }];
+        let claim = pb::Claim { client_id: id.to_owned(), patience_ms: 1_000, ..pb::Claim::default() };
+        [request::What::Claim(claim), request::What::Announce(pb::Announce { owned })]
+    };
+    for kind in 0..2 {
+        let names = ["a", "b", "c"];
+        let sim = Sim::of(&names).await;
+        let id = id_of(&names, "c", &names, "c");
+        let what = later(&id, sim.claim("a", &id).await.epoch)[kind].clone();
+        let registrar = &sim.nodes["c"].claims;
+        let mut answer = Box::pin(registrar.carry_out("b", what));
+        let is_open = std::future::poll_fn(|context| Poll::Ready(answer.as_mut().poll(context).is_pending())).await;
+        assert!(is_open && registrar.engine.lock().found(&id).is_some_and(|row| row.owner == "b"), "{kind}");
+        drop(answer);
+        sim.settled().await;
+        assert_eq!(sim.owners(&id), [], "{kind}");
     }
 }
 
