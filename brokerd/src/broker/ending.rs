@@ -9,6 +9,7 @@ impl Broker {
     /// Drains clients and their sessions to other nodes, if there are any, within `limit`.
     pub async fn drain_before_stop(&self, limit: Duration) {
         let Some(cluster) = &self.cluster else { return };
+        cluster.set_stops_soon();
         let is_alone = Elsewhere::is_alone(&*cluster.claims());
         if limit.is_zero() || is_alone || self.drain.complete_within(limit).await || cluster.successors().is_empty() {
             return;

@@ -50,6 +50,8 @@ pub(crate) struct Own {
     pub(crate) has_stopped: bool,
     /// The node moves its sessions to other nodes, and takes none from them.
     pub(crate) is_draining: bool,
+    /// The time for that is limited, so a move does not wait for a failed link.
+    pub(crate) stops_soon: bool,
     /// The stopping node has no sessions and no delayed messages, so neither its peers nor a backup need it.
     pub(crate) is_empty: bool,
     pub(crate) trouble: String,
@@ -143,6 +145,7 @@ impl Core {
             has_left: false,
             has_stopped: false,
             is_draining: false,
+            stops_soon: false,
             is_empty: false,
             trouble: String::new(),
             shut_out: None,

@@ -131,10 +131,9 @@ impl PeerStatus {
         self.gone_since.is_some() && self.refused_since.is_some()
     }
 
-    /// Whether the member has lost its links, and nothing shows that its process has ended.
+    /// Whether the member has lost its links without having said that it stops or leaves.
     pub(crate) fn is_cut_off(&self, name: &str) -> bool {
-        let is_over = self.has_ended() || self.has_stopped(name) || self.is_leaving(name);
-        self.gone_since.is_some() && self.was_synced && !is_over
+        self.gone_since.is_some() && self.was_synced && !self.has_stopped(name) && !self.is_leaving(name)
     }
 
     /// Whether a node with this generation and address is a different node of the same name. A restarted member is not.

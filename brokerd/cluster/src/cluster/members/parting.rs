@@ -109,6 +109,15 @@ impl Core {
         is_silent && !self.is_reached_by_others(node, generation)
     }
 
+    /// Whether a peer without links may still run. A firewall refuses connections just as the kernel of a dead process does.
+    pub(crate) fn is_partitioned_from(&self, peer: &Peer) -> bool {
+        let (is_cut_off, has_ended, generation) = {
+            let status = peer.status.lock();
+            (status.is_cut_off(&peer.name), status.has_ended(), status.generation)
+        };
+        is_cut_off && (!has_ended || self.is_reached_by_others(&peer.name, generation))
+    }
+
     fn is_reached_by_others(&self, node: &str, generation: u64) -> bool {
         let reaches_it = |other: &Arc<Peer>| {
             let status = other.status.lock();

@@ -74,16 +74,17 @@ impl claims::Peers for ClaimLinks {
     }
 
     fn may_answer(&self, node: &str) -> bool {
-        self.0.upgrade().and_then(|core| core.peer(node)).is_some_and(|peer| {
+        let Some(core) = self.0.upgrade() else { return false };
+        let may_wait = !core.own.lock().stops_soon;
+        core.peer(node).is_some_and(|peer| {
             let status = peer.status.lock();
-            let is_brief = |since: Instant| since.elapsed() < LINK_RETURNS && status.down_since.is_none();
+            let is_brief = |since: Instant| may_wait && since.elapsed() < LINK_RETURNS && status.down_since.is_none();
             status.gone_since.is_none_or(|since| is_brief(since) && status.is_cut_off(node))
         })
     }
 
     fn is_partitioned(&self) -> bool {
-        let is_cut_off = |peer: &Arc<Peer>| peer.status.lock().is_cut_off(&peer.name);
-        self.0.upgrade().is_some_and(|core| core.all_peers().iter().any(is_cut_off))
+        self.0.upgrade().is_some_and(|core| core.all_peers().iter().any(|peer| core.is_partitioned_from(peer)))
     }
 
     fn is_draining(&self) -> bool {

@@ -29,6 +29,11 @@ impl Cluster {
         self.shared.core.changed.notify_one();
     }
 
+    /// Notes that this node stops after a limited time, even if it still has sessions.
+    pub fn set_stops_soon(&self) {
+        self.shared.core.own.lock().stops_soon = true;
+    }
+
     /// The live nodes that take the sessions of a draining one.
     #[must_use]
     pub fn successors(&self) -> Vec<String> {
