@@ -191,16 +191,18 @@ async fn members_of_killed_node_get_nothing() {
     let _ghost = member(&sandbox, 2, "ghost", "$share/workers/jobs/+", 1).await;
     let mut publisher = client(&sandbox, 0, "publisher").await;
     sandbox.kill(2);
-    for number in 0..100_u32 {
+    // The members read all along, because a group skips one that has not read for a while.
+    let (mut old, mut new) = (vec![], vec![]);
+    for number in 0..200_u32 {
+        if number == 100 {
+            sandbox.restart(2).await;
+        }
         publisher.publish("jobs/1", number.to_string().as_bytes(), 1).await;
+        if number % 10 == 9 {
+            old.extend(drain(&mut stays).await);
+        }
     }
-    sandbox.restart(2).await;
-    for number in 100..200_u32 {
-        publisher.publish("jobs/1", number.to_string().as_bytes(), 1).await;
-    }
-    let (mut old, mut new) = (drain(&mut stays).await, vec![]);
-    // A new member on that node is a member like any other. Both clients read, because a group skips members that do
-    // not.
+    // A new member on that node is a member like any other.
     let mut later = member(&sandbox, 2, "later", "$share/workers/jobs/+", 1).await;
     for number in 200..300_u32 {
         publisher.publish("jobs/1", number.to_string().as_bytes(), 1).await;
