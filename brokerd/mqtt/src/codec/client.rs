@@ -45,6 +45,24 @@ pub struct ConnectOut<'a> {
     pub will: Option<(&'a str, &'a [u8])>,
 }
 
+impl Default for ConnectOut<'_> {
+    /// A persistent session in 5.0, without a login, a will or a keep alive. The limits are those of the protocol.
+    fn default() -> Self {
+        Self {
+            version: Version::V5,
+            is_bridge: false,
+            client_id: "",
+            keep_alive: 0,
+            username: None,
+            password: None,
+            receive_maximum: u16::MAX,
+            maximum_packet_size: super::MAX_PACKET_LEN as u32,
+            is_clean: false,
+            will: None,
+        }
+    }
+}
+
 /// Appends CONNECT. Writes nothing and returns `false` if a text exceeds 65,535 bytes.
 pub fn connect(out: &mut Vec<u8>, connect: &ConnectOut<'_>) -> bool {
     let is_too_long = |text: &[u8]| text.len() > MAX_TEXT;

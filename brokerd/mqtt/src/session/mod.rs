@@ -79,6 +79,30 @@ pub struct SessionLimits {
     pub gets_publishers: bool,
 }
 
+impl Default for SessionLimits {
+    /// The sizes of brokerd's default configuration. Publishers never wait for a subscriber.
+    fn default() -> Self {
+        Self {
+            queue: QueueLimits {
+                depth: 1000,
+                bytes: 8 << 20,
+                flowing_bytes: 0,
+                when_full: WhenFull::DropOldest,
+                qos0: false,
+                slow_qos0: true,
+                priorities: Priorities::default(),
+            },
+            write_buffer: 64 << 10,
+            max_subscriptions: 0,
+            max_subscription_bytes: 16 << 20,
+            capabilities: Capabilities::default(),
+            auth_timeout: 10_000,
+            forward_control_characters: false,
+            gets_publishers: false,
+        }
+    }
+}
+
 /// The session of one client.
 #[derive(Debug)]
 pub struct Session {

@@ -150,3 +150,12 @@ fn any_error_code_of_a_server_refuses_the_message() {
     assert_eq!(reason(0xff), Some(ReasonCode::UnspecifiedError));
     assert_eq!(reason(0x02), None, "it must not count as accepted");
 }
+
+#[test]
+fn the_default_connect_has_a_persistent_session_and_no_will() {
+    let mut out = Vec::new();
+    assert!(connect(&mut out, &ConnectOut { client_id: "plant7", ..Default::default() }));
+    let read = codec::decode_connect(&out, &LIMITS).unwrap();
+    assert_eq!((read.client_id, read.clean_start, read.session_expiry), ("plant7", false, Some(u32::MAX)));
+    assert!(read.will.is_none() && read.username.is_none());
+}

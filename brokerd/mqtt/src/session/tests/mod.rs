@@ -61,8 +61,7 @@ fn limits() -> SessionLimits {
         max_subscription_bytes: usize::MAX,
         capabilities: Capabilities::default(),
         auth_timeout: 5000,
-        forward_control_characters: false,
-        gets_publishers: false,
+        ..Default::default()
     }
 }
 
