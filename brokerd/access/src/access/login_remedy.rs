@@ -13,11 +13,21 @@ impl Access {
     /// How to accept clients whose name, password, token or certificate was refused.
     #[must_use]
     pub fn login_remedy(&self, listener: &Listener, user: Option<&str>, client_id: &str) -> Remedy {
-        let (rules, tenant) = (self.rules(), &*listener.tenant);
-        let asks = |source| listener.sources.contains(&source);
+        self.remedy_for_sources(&listener.sources, &listener.tenant, user, client_id)
+    }
+
+    pub(super) fn remedy_for_sources(
+        &self,
+        sources: &[Authenticator],
+        tenant: &str,
+        user: Option<&str>,
+        client_id: &str,
+    ) -> Remedy {
+        let rules = self.rules();
+        let asks = |source| sources.contains(&source);
         let has_file = asks(Authenticator::File) && tenant.is_empty() && rules.logins.files.passwords().is_some();
         let has_external = (asks(Authenticator::Jwt) && rules.logins.jwt.is_some())
-            || listener.sources.iter().filter_map(|it| it.backend()).any(|kind| rules.logins.backend(kind).is_some());
+            || sources.iter().filter_map(|it| it.backend()).any(|kind| rules.logins.backend(kind).is_some());
         let table =
             rules.table.as_ref().filter(|_| asks(Authenticator::Identities) || asks(Authenticator::Certificate));
         let row = |name: &str| table?.rows.identity(&identities::known_as(tenant, name));

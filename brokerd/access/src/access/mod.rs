@@ -12,6 +12,7 @@ mod certificate;
 mod claimed;
 mod clients;
 mod credentials;
+mod deprecated;
 mod explain;
 mod external_auth;
 mod file;

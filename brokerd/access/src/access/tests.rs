@@ -259,3 +259,14 @@ fn a_file_that_cannot_serve_says_which_and_why() {
     write(&path, "ann:hunter2\n");
     assert!(told(&path).contains("line 1: ") && !told(&path).contains("hunter2"), "{}", told(&path));
 }
+
+#[tokio::test]
+#[expect(deprecated)]
+async fn deprecated_remedy_tells_known_users_from_unknown_ones() {
+    let fixture = Fixture::new(&hashed("ann", "right"), None);
+    let known = fixture.access.remedy("", Some("ann"), "c1");
+    assert!(known.what.starts_with("Give the client its password"), "{}", known.what);
+    assert_eq!(known.next, "brokerctl auth reload");
+    let unknown = fixture.access.remedy("", Some("bob"), "c1");
+    assert!(unknown.what.starts_with("Give the client an existing user name"), "{}", unknown.what);
+}

@@ -1,0 +1,14 @@
+//! Adapters for programs that were written for version 0.1.0.
+
+use super::{Access, Remedy};
+use crate::config::Authenticator::{Certificate, File, Http, Identities, Jwt, Mysql, Postgres, Redis};
+
+impl Access {
+    /// Like [`Self::login_remedy`], for a listener of `tenant` that asks every configured source.
+    #[deprecated(note = "use `login_remedy`, which knows the sources of the listener")]
+    #[must_use]
+    pub fn remedy(&self, tenant: &str, user: Option<&str>, client_id: &str) -> Remedy {
+        let sources = [File, Identities, Certificate, Jwt, Http, Postgres, Mysql, Redis];
+        self.remedy_for_sources(&sources, tenant, user, client_id)
+    }
+}
