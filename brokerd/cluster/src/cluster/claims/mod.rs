@@ -9,6 +9,7 @@
 mod announcer;
 mod barriers;
 mod claimant;
+mod deprecated;
 mod ends;
 mod engine;
 mod fetching;

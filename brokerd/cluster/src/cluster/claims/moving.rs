@@ -90,13 +90,17 @@ impl Claims {
             return false;
         }
         for other in others {
-            let asked = request::What::Adopted(pb::Adopted { node: node.to_owned() });
-            let answer = self.ask(&other, asked, Instant::now() + self.timeout()).await;
-            if !matches!(answer, Some(reply::What::Done(pb::Done { held: 1 }))) {
+            if !self.peer_has_adopted(&other, node).await {
                 return false;
             }
         }
         true
+    }
+
+    pub(super) async fn peer_has_adopted(&self, peer: &str, node: &str) -> bool {
+        let asked = request::What::Adopted(pb::Adopted { node: node.to_owned() });
+        let answer = self.ask(peer, asked, Instant::now() + self.timeout()).await;
+        matches!(answer, Some(reply::What::Done(pb::Done { held: 1 })))
     }
 
     pub(super) async fn on_relay(&self, relay: pb::Relay) -> reply::What {

@@ -268,3 +268,17 @@ async fn row_of_a_former_member_is_no_proof_that_there_is_no_session() {
     }
     assert_eq!(sim.claim_for("c", &id, "ann").await.unwrap().previous.as_deref(), Some("c"));
 }
+
+#[tokio::test(start_paused = true)]
+#[expect(deprecated)]
+async fn deprecated_is_any_adopted_asks_all_live_nodes() {
+    let mut sim = Sim::of(&["a", "b", "c", "d"]).await;
+    sim.kill("b");
+    sim.all_see(&["a", "c", "d"]);
+    sim.settled().await;
+    let (a, d) = (&sim.nodes["a"].claims, &sim.nodes["d"].claims);
+    assert!(!a.is_any_adopted("b").await);
+    d.set_adopted("b");
+    assert!(a.is_any_adopted("b").await && d.is_any_adopted("b").await);
+    assert!(!d.all_have_adopted("b").await);
+}
