@@ -235,6 +235,14 @@ pub trait Backend: std::fmt::Debug + Send + Sync + 'static {
         None
     }
 
+    /// Restores the rows of a replica into an empty store. The store can be used after the call with `is_last`.
+    #[deprecated(
+        note = "a node never calls it: a failover imports the replica with `Held::sessions` and `Held::fetch`"
+    )]
+    async fn refill(&self, _rows: &[u8], _is_last: bool) -> Result<(), StoreError> {
+        Err(StoreError::Down("this backend has no replicas".into()))
+    }
+
     /// All notes, in the order of their keys.
     async fn notes(&self) -> Result<Vec<Note>, StoreError> {
         Ok(Vec::new())

@@ -68,6 +68,10 @@ impl<E: Engine> Backend for Embedded<E> {
         self.engine.copies()
     }
 
+    async fn refill(&self, rows: &[u8], is_last: bool) -> Result<(), StoreError> {
+        self.refill_rows(rows, is_last)
+    }
+
     async fn notes(&self) -> Result<Vec<Note>, StoreError> {
         self.all_notes()
     }

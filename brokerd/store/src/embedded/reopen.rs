@@ -144,6 +144,10 @@ impl Backend for Reopening {
         self.write(Embedded::maintain_some)
     }
 
+    async fn refill(&self, rows: &[u8], is_last: bool) -> Result<(), StoreError> {
+        self.write(|store| store.refill_rows(rows, is_last))
+    }
+
     async fn notes(&self) -> Result<Vec<Note>, StoreError> {
         self.read(Embedded::all_notes)
     }

@@ -165,6 +165,14 @@ impl Committer {
                 self.note(result.as_ref().err());
                 let _ = answer.send(result);
             }
+            Work::Refill { rows, is_last, answer } => {
+                #[expect(deprecated)]
+                let result = match &self.dead {
+                    Some(dead) => Err(dead.clone()),
+                    None => contained(self.backend.refill(&rows, is_last)).await.flatten(),
+                };
+                let _ = answer.send(result);
+            }
             Work::Expire(now, limit, answer) => {
                 let result = match &self.dead {
                     Some(dead) => Err(dead.clone()),

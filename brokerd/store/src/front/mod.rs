@@ -282,6 +282,17 @@ impl Store {
         answered.await.unwrap_or_else(|_| Err(closed()))
     }
 
+    /// Restores the rows of a replica into an empty store. The store can be used after the call with `is_last`.
+    ///
+    /// # Errors
+    /// The store failed, its backend has no replicas, or the rows are unreadable.
+    #[deprecated(note = "read the replica with `Held::sessions` and `Held::fetch`, then use `claim` and `write`")]
+    pub async fn refill(&self, rows: bytes::Bytes, is_last: bool) -> Result<(), StoreError> {
+        let (answer, answered) = tokio::sync::oneshot::channel();
+        self.ask(Work::Refill { rows, is_last, answer })?;
+        answered.await.unwrap_or_else(|_| Err(closed()))
+    }
+
     /// Registers a session that is moving here from the store of another node. That node keeps the session until the
     /// result is dropped. So an export always finds it at one of the nodes.
     #[must_use]

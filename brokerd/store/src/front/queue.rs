@@ -30,6 +30,7 @@ pub(super) enum Work {
     Expire(UnixMillis, usize, Answer<Expired>),
     Fence(Box<str>, Answer<()>),
     Flush(Answer<()>),
+    Refill { rows: bytes::Bytes, is_last: bool, answer: Answer<()> },
 }
 
 impl Work {
@@ -44,7 +45,7 @@ impl Work {
             Self::Batch(batch) => (batch.done)(Err(error.clone())),
             Self::Claim(_, answer) => drop(answer.send(Err(error.clone()))),
             Self::Expire(_, _, answer) => drop(answer.send(Err(error.clone()))),
-            Self::Fence(_, answer) | Self::Flush(answer) => {
+            Self::Fence(_, answer) | Self::Flush(answer) | Self::Refill { answer, .. } => {
                 drop(answer.send(Err(error.clone())));
             }
         }

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use mqtt::MessageId;
 use parking_lot::Mutex;
 
-use super::outgoing::Piece;
+use super::outgoing::{Next, Piece};
 use super::rows;
 use crate::backend::{Delayed, Page, SessionHead, Stored};
 use crate::embedded::drive::Drive;
@@ -44,6 +44,11 @@ pub trait Held: std::fmt::Debug + Send + Sync {
     fn fetch(&self, sid: Sid, after: u64, limit: usize, max_bytes: usize) -> Result<Vec<Stored>, StoreError>;
     fn delayed(&self, after: Option<MessageId>, limit: usize) -> Result<Page<Delayed, MessageId>, StoreError>;
     fn notes(&self) -> Result<Vec<Note>, StoreError>;
+    /// The rows of a table after a key, for [`crate::Store::refill`], and where to read on. The first table is 0.
+    #[deprecated(note = "use `sessions`, `fetch`, `delayed` and `notes`")]
+    fn rows(&self, _table: usize, _after: Option<&[u8]>) -> Result<(Vec<u8>, Next), StoreError> {
+        Err(StoreError::Down("only the replicas of `DiskReplicas` have rows".into()))
+    }
 }
 
 /// The place of a node's replicas. All calls may block.
@@ -184,5 +189,9 @@ impl<E: Engine> Held for Tables<E> {
 
     fn notes(&self) -> Result<Vec<Note>, StoreError> {
         self.store.all_notes()
+    }
+
+    fn rows(&self, table: usize, after: Option<&[u8]>) -> Result<(Vec<u8>, Next), StoreError> {
+        rows::page(&self.store.engine, table, after)
     }
 }

@@ -1,6 +1,7 @@
 //! Copies of a node's sessions on another node. The owner sends every changed row, and the holder writes it into a store of its
 //! own. Knows neither the network nor the nodes.
 
+mod deprecated;
 #[cfg(test)]
 mod failures;
 mod held;

@@ -205,3 +205,96 @@ fn a_gap_and_nonsense_are_refused() {
     assert!(take(0, b"nonsense").is_err());
     assert!(held.sessions(None, 1).unwrap().items.is_empty());
 }
+
+#[expect(deprecated)]
+mod deprecated {
+    use std::time::Duration;
+
+    use tokio::time::timeout;
+
+    use super::*;
+    use crate::{SessionRecord, Settings, Store};
+
+    fn empty_replica() -> Box<dyn Held> {
+        Box::new(Tables::open(Memory::default(), "replica".into(), false).unwrap())
+    }
+
+    /// Replicates the sessions `c0` to `c99`, each with one message.
+    async fn fill(held: &dyn Held) {
+        let copies = Arc::<Outgoing>::default();
+        let store = store(&copies);
+        for client in 0..100 {
+            let sid = claim(&store, client);
+            let record = Box::new(SessionRecord {
+                client_id: format!("c{client}").into(),
+                version: mqtt::Version::V5,
+                expiry: 60,
+                detached_at: None,
+                principal: None,
+                ip: None,
+                subscriptions: Vec::new(),
+                will: None,
+                next_seq: 1,
+                first_serial: 1,
+                serials: 0,
+            });
+            store.apply_all(&[&[Op::SaveSession { sid, epoch: 1, record }, enqueue(sid, 1, 10)]], false).unwrap();
+        }
+        copies.start();
+        while store.maintain_some().unwrap() {}
+        while let Some(piece) = next(&copies).await {
+            held.take(&piece, 0).unwrap();
+        }
+    }
+
+    #[tokio::test]
+    async fn a_replica_finds_a_session_by_client_id() {
+        let held = empty_replica();
+        assert!(!held.is_whole());
+        fill(&*held).await;
+        assert!(held.is_whole());
+        for client_id in ["c0", "c99"] {
+            let head = held.find(client_id).unwrap().unwrap();
+            assert_eq!((&*head.client_id, head.queue.len()), (client_id, 1));
+        }
+        assert!(held.find("c100").unwrap().is_none());
+    }
+
+    #[tokio::test]
+    async fn refill_restores_a_store_from_its_replica() {
+        let (held, directory) = (empty_replica(), tempfile::tempdir().unwrap());
+        fill(&*held).await;
+        let sid = held.find("c7").unwrap().unwrap().sid;
+        let on_disk = DiskSettings { reserve: 0, ..DiskSettings::new(directory.path().join("store")) };
+        for backend in [crate::copied_memory(), crate::disk(&on_disk).unwrap()] {
+            let store = Store::embedded(backend.clone(), Settings::default()).unwrap();
+            let mut next = Some((0, None));
+            while let Some((table, after)) = next {
+                let rows;
+                (rows, next) = held.rows(table, after.as_deref()).unwrap();
+                store.refill(rows.into(), next.is_none()).await.unwrap();
+            }
+            store.write(vec![enqueue(sid, 2, 10)]).await.unwrap();
+            assert_eq!(backend.fetch(sid, 0, 10, 1 << 20).await.unwrap().len(), 2);
+            assert!(store.refill(vec![0xFF].into(), true).await.is_err());
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn copied_waits_for_the_replica_even_while_suspended() {
+        let (copies, limit) = (Arc::<Outgoing>::default(), Duration::from_secs(1));
+        let store = store(&copies);
+        assert!(now(copies.copied()).await.is_some(), "there is no replica");
+        copies.start();
+        while store.maintain_some().unwrap() {}
+        claim(&store, 1);
+        let mut copied = std::pin::pin!(copies.copied());
+        for is_suspended in [false, true, false] {
+            copies.suspend(is_suspended);
+            assert!(timeout(limit, &mut copied).await.is_err());
+        }
+        let piece = next(&copies).await.unwrap();
+        copies.acked(piece.at + piece.rows.len() as u64);
+        assert!(timeout(limit, copied).await.is_ok());
+    }
+}
