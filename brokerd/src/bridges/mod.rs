@@ -2,6 +2,7 @@
 //! I/O. In this broker, a bridge is an MQTT client with a persistent session, which is its queue. All bridges share one
 //! thread, and no worker waits for it.
 
+mod deprecated;
 mod driver;
 mod link;
 mod orders;
@@ -86,10 +87,9 @@ pub struct Bridges {
     of_events: Bridge,
 }
 
-#[derive(Default)]
 enum Configured {
-    #[default]
-    NotYet,
+    /// With the configuration of [`Bridges::new`], because [`Bridges::start`] takes none.
+    NotYet(Box<Config>),
     With(Vec<Bridge>),
     Stopped,
 }
@@ -108,7 +108,8 @@ impl Bridges {
             (workers.clone(), Listener::of_bridges(), Mutex::new(Limits::new(&config.mqtt)));
         let shared =
             Arc::new(Shared { node: config.node.name.clone(), workers, retained, time, listener, is_here, limits });
-        let (of_events, configured) = (Bridge::of_events(config.mqtt.presence), <_>::default());
+        let of_events = Bridge::of_events(config.mqtt.presence);
+        let configured = Configured::NotYet(Box::new(config.clone())).into();
         Arc::new(Self { shared, thread: OnceLock::new(), running: Mutex::default(), configured, of_events })
     }
 
@@ -165,7 +166,7 @@ impl Bridges {
             all.push(named(&same).unwrap_or_else(|| {
                 let (prepared, is_prepared) = oneshot::channel();
                 preparing.push(is_prepared);
-                self.start(bridge, marks, named(&ended).map(|old| old.status.clone()).unwrap_or_default(), prepared)
+                self.spawn(bridge, marks, named(&ended).map(|old| old.status.clone()).unwrap_or_default(), prepared)
             }));
         }
         *self.running.lock() = all;
@@ -177,7 +178,7 @@ impl Bridges {
         let _ = timeout(PREPARE_TIMEOUT, preparing).await; // the rest follows soon
     }
 
-    fn start(&self, bridge: &Bridge, marks: Marks, status: Arc<Status>, prepared: oneshot::Sender<()>) -> Arc<Running> {
+    fn spawn(&self, bridge: &Bridge, marks: Marks, status: Arc<Status>, prepared: oneshot::Sender<()>) -> Arc<Running> {
         let settings = Settings {
             lines: bridge.lines(),
             takes_batches: bridge.target != Target::Mqtt,

@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, missing_docs)]
 
 mod control;
+mod deprecated;
 mod mqtt;
 mod node;
 mod proxy;
