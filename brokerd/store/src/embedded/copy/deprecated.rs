@@ -7,7 +7,7 @@ use crate::backend::SessionHead;
 use crate::embedded::Embedded;
 use crate::embedded::engine::Engine;
 use crate::embedded::keys::{COMMITS, COMPLETE, Table};
-use crate::embedded::live::Live;
+use crate::embedded::live::{Counted, Live};
 use crate::error::StoreError;
 
 const SESSIONS_PER_PAGE: usize = 64;
@@ -60,6 +60,8 @@ impl Outgoing {
 
 impl<E: Engine> Embedded<E> {
     pub(in crate::embedded) fn refill_rows(&self, page: &[u8], is_last: bool) -> Result<(), StoreError> {
+        // Until the last page, the background count would take the new rows for orphans, and delete them.
+        self.live.lock().counted = Counted::All;
         rows::take(&self.engine, page, false)?;
         if is_last {
             // With this row, an incomplete replica of this store would count as complete.
