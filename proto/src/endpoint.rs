@@ -306,7 +306,6 @@ mod tests {
         assert_eq!(dirs(user, Some(""), None), [own, "/run/brokerd"]);
     }
 
-    /// Only root can change the owner of a directory. For other users, the test ends before that.
     #[test]
     fn foreign_runtime_directory_is_not_trusted() {
         let temp = tempfile::tempdir().unwrap();
@@ -323,6 +322,8 @@ mod tests {
             fs::set_permissions(temp.path(), fs::Permissions::from_mode(0o755)).unwrap();
             check_brokers_dir(&dir).unwrap();
             check_private_dir(&dir).unwrap_err();
+        } else {
+            println!("SKIPPED: only root can give files away");
         }
     }
 }

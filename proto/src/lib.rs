@@ -1,7 +1,8 @@
 //! The protocols between brokerd, its peers and brokerctl. This crate contains the generated types, the columns of
 //! lists, and the location of the management API.
-#![allow(missing_docs, unreachable_pub, clippy::all)]
+
 /// The management API.
+#[allow(clippy::large_enum_variant, reason = "prost generates these enums")]
 pub mod admin {
     include!("generated/brokerd.admin.v1.rs");
 }

@@ -2,8 +2,10 @@ use std::cmp::Ordering;
 
 use super::{Column, Kind, List, Value};
 
+type Operator = fn(Ordering) -> bool;
+
 /// Longer operators come first. Otherwise `>=` would be read as `>` and a value that begins with `=`.
-const OPERATORS: &[(&str, fn(Ordering) -> bool)] = &[
+const OPERATORS: &[(&str, Operator)] = &[
     ("==", Ordering::is_eq),
     ("!=", Ordering::is_ne),
     (">=", Ordering::is_ge),
@@ -16,7 +18,7 @@ const OPERATORS: &[(&str, fn(Ordering) -> bool)] = &[
 pub(super) struct Condition<R: 'static> {
     column: &'static Column<R>,
     /// Checks the result of comparing the row's value with `value`.
-    is_wanted: fn(Ordering) -> bool,
+    is_wanted: Operator,
     value: Wanted,
 }
 
