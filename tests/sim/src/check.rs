@@ -3,16 +3,17 @@
 use std::collections::BTreeMap;
 
 use crate::clock::{Millis, seconds};
-use crate::history::{Form, GROUP, History, Kind, Message, Subscription, Violation};
+use crate::history::{Arrival, Form, GROUP, History, Kind, Message, Subscription, Violation};
 
-/// "Messages published shortly before a failure, or between a failure and the recovery, may arrive out of order."
-const SHORTLY_BEFORE: Millis = 1000;
+/// A message is still in flight between nodes for this time after its acknowledgement.
+const FORWARDING_TIME: Millis = 1000;
 const LONGEST_DELAY: Millis = 5000;
 
 pub(crate) fn all(history: &History) -> Vec<Violation> {
     let mut found = missing(history);
     for (name, subscription) in &history.subscriptions {
         duplicates(history, name, subscription, &mut found);
+        // delivery.md: "Shared subscriptions have no order guarantee"
         if name != GROUP {
             order(history, name, subscription, &mut found);
         }
@@ -37,7 +38,7 @@ pub(crate) fn missing(history: &History) -> Vec<Violation> {
             let kind = match message.form {
                 Form::Delayed | Form::Will if name == GROUP => continue,
                 Form::Will if !history.due_wills.contains(&number) => continue,
-                Form::Will if is_replaced(history, subscription, message) => continue,
+                Form::Will if history.excused_wills.contains(&(number, name.clone())) => continue,
                 Form::Will => Kind::WillLost,
                 Form::Plain | Form::Retained | Form::Delayed => Kind::Lost,
             };
@@ -47,24 +48,13 @@ pub(crate) fn missing(history: &History) -> Vec<Violation> {
     found
 }
 
-/// A CONNECT that its client had given up may still take the session over. Its will then replaces the last one.
-fn is_replaced(history: &History, subscription: &Subscription, will: &Message) -> bool {
-    subscription.arrivals.iter().any(|arrival| {
-        let other = &history.messages[arrival.message];
-        other.publisher == will.publisher && other.acknowledged_at.is_none() && Some(arrival.at) > will.acknowledged_at
-    })
-}
-
 fn duplicates(history: &History, name: &str, subscription: &Subscription, found: &mut Vec<Violation>) {
     let mut first = BTreeMap::new();
     for arrival in &subscription.arrivals {
         let message = &history.messages[arrival.message];
         if let Some(earlier) = first.insert(arrival.message, arrival)
             && arrival.qos == 2
-            && message.is_publisher_persistent
-            && !meets_double_fault(history, message)
-            // "A client gets a delayed message or a will, and changes nodes before that message has reached its new node."
-            && !(history.lacks_replicas && message.form == Form::Delayed && earlier.moves != arrival.moves)
+            && !may_arrive_twice(history, message, earlier, arrival)
         {
             let (message, earlier, later) =
                 (describe(history, arrival.message), seconds(earlier.at), seconds(arrival.at));
@@ -76,14 +66,30 @@ fn duplicates(history: &History, name: &str, subscription: &Subscription, found:
     }
 }
 
-/// "If a second node fails before the failover has ended, a message in flight may arrive twice."
-fn meets_double_fault(history: &History, message: &Message) -> bool {
-    let in_flight = if message.form == Form::Delayed { LONGEST_DELAY } else { 0 } + SHORTLY_BEFORE;
-    let until = message.acknowledged_at.map_or(Millis::MAX, |at| at + in_flight);
+fn may_arrive_twice(history: &History, message: &Message, first: &Arrival, second: &Arrival) -> bool {
+    match message.form {
+        // delivery.md: "So may the will of a clean session."
+        Form::Will if !message.is_publisher_persistent => true,
+        // delivery.md: "A client gets a delayed message or a will, and changes nodes before that message has reached its
+        // new node."
+        Form::Delayed | Form::Will if history.lacks_replicas => first.moves != second.moves,
+        _ => meets_double_fault(history, message, first),
+    }
+}
+
+/// delivery.md: "If a second node fails before the failover has ended, as in a power cut, or while a store is offline, a
+/// message in flight may arrive twice."
+fn meets_double_fault(history: &History, message: &Message, first: &Arrival) -> bool {
+    let published_at = match message.form {
+        Form::Will => Some(first.at),
+        Form::Delayed => message.acknowledged_at.map(|at| at + LONGEST_DELAY),
+        Form::Plain | Form::Retained => message.acknowledged_at,
+    };
+    let until = published_at.map_or(Millis::MAX, |at| at + FORWARDING_TIME);
     history.double_faults.iter().any(|fault| until >= fault.start && message.sent_at <= fault.end)
 }
 
-/// Each publisher has one topic. A message with the DUP flag is a redelivery, which may be late.
+/// Each publisher has one topic. Only the first arrival of a message counts.
 fn order(history: &History, name: &str, subscription: &Subscription, found: &mut Vec<Violation>) {
     let (mut newest, mut has_arrived) = (BTreeMap::new(), vec![false; history.messages.len()]);
     for arrival in &subscription.arrivals {
@@ -94,18 +100,24 @@ fn order(history: &History, name: &str, subscription: &Subscription, found: &mut
             continue;
         }
         let newest = newest.entry((&message.publisher, arrival.qos)).or_insert(arrival.message);
-        if *newest > arrival.message && !arrival.has_dup_flag && !is_near_fault(history, message) {
-            let text = format!("{} reached {name} after message {newest}", describe(history, arrival.message));
+        // A new subscription may miss a message, and still get it when its publisher resends it. It is due only those after
+        // SUBACK, by delivery.md: "the subscriber gets every later message".
+        let is_due = subscription.confirmed_at.is_some_and(|at| at <= message.sent_at);
+        // delivery.md: "After a client moves to another node, redelivered messages may arrive after newer ones."
+        let is_redelivered = arrival.has_dup_flag && arrival.moves > 0;
+        if *newest > arrival.message && is_due && !is_redelivered && !may_overtake(&history.messages[*newest], message)
+        {
+            let text =
+                format!("{} reached {name} after {}", describe(history, arrival.message), describe(history, *newest));
             found.push(Violation { kind: Kind::Order, text });
         }
         *newest = arrival.message.max(*newest);
     }
 }
 
-/// Also true without an acknowledgement, because such a message may count as never published.
-fn is_near_fault(history: &History, message: &Message) -> bool {
-    let Some(acknowledged_at) = message.acknowledged_at else { return true };
-    history.faults.iter().any(|fault| acknowledged_at + SHORTLY_BEFORE >= fault.start && message.sent_at <= fault.end)
+/// delivery.md: "A publisher that changes nodes keeps this order for sure only if it waits for its acknowledgements first."
+fn may_overtake(later: &Message, earlier: &Message) -> bool {
+    later.publisher_moves != earlier.publisher_moves && earlier.acknowledged_at.is_none_or(|at| at > later.sent_at)
 }
 
 /// One client publishes all retained messages, to one topic.
@@ -127,13 +139,13 @@ fn describe(history: &History, number: usize) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::history::Arrival;
 
     /// Two acknowledged messages at QoS 2, and one subscriber.
     fn history(form: Form, arrivals: &[usize]) -> History {
         let message = Message {
             publisher: "p".into(),
             is_publisher_persistent: true,
+            publisher_moves: 0,
             form,
             qos: 2,
             sent_at: 10,
@@ -149,6 +161,22 @@ mod tests {
 
     fn kinds(history: &History) -> Vec<Kind> {
         all(history).into_iter().map(|violation| violation.kind).collect()
+    }
+
+    #[test]
+    fn publisher_that_moves_keeps_its_order_if_it_waits() {
+        let mut history = history(Form::Plain, &[1, 0]);
+        history.double_faults.push(0..100);
+        assert_eq!(kinds(&history), [Kind::Order]);
+        history.messages[1].publisher_moves = 1;
+        assert_eq!(kinds(&history), []);
+        history.messages[1].sent_at = 20;
+        assert_eq!(kinds(&history), [Kind::Order]);
+    }
+
+    #[test]
+    fn will_of_a_persistent_session_arrives_once() {
+        assert_eq!(kinds(&history(Form::Will, &[0, 0])), [Kind::Duplicate]);
     }
 
     #[test]

@@ -35,6 +35,8 @@ pub struct Violation {
 pub(crate) struct Message {
     pub(crate) publisher: String,
     pub(crate) is_publisher_persistent: bool,
+    /// How often its publisher had changed nodes.
+    pub(crate) publisher_moves: u32,
     pub(crate) form: Form,
     pub(crate) qos: u8,
     pub(crate) sent_at: Millis,
@@ -77,10 +79,10 @@ pub(crate) struct History {
     pub(crate) subscriptions: BTreeMap<String, Subscription>,
     /// The wills of the last connections of clients that never return.
     pub(crate) due_wills: Vec<usize>,
+    /// Due wills, each with a subscription that may miss it.
+    pub(crate) excused_wills: Vec<(usize, String)>,
     /// The retained message that each node had at the end.
     pub(crate) retained: BTreeMap<usize, Option<usize>>,
-    /// From each fault to the recovery.
-    pub(crate) faults: Vec<Range<Millis>>,
     /// From the failure of one node to that of a second one, if the first failover may not have ended by then.
     pub(crate) double_faults: Vec<Range<Millis>>,
     /// At least so many deliveries were acknowledged without a write.

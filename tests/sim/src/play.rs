@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use crate::check;
-use crate::client::{Habit, Pace, Role};
+use crate::client::{Client, Habit, Pace, Role};
 use crate::clock::{self, Millis};
 use crate::disk::{Crash, Image};
 use crate::history::{Form, History, Kind};
@@ -87,12 +87,9 @@ impl Play {
         let will_delay = self.random.pick(&[0, 0, 2, 8]);
         let mortal =
             self.world.add_client(&format!("mortal{number}"), Role::Mortal { will_delay, is_persistent: true });
-        // The will of a clean session may miss a session on a failing node, if the replica node gets it but not its commit.
-        let visitor = fault.kind.only_cuts_links().then(|| {
-            let role = Role::Mortal { will_delay: 0, is_persistent: false };
-            self.world.add_client(&format!("visitor{number}"), role)
-        });
-        visitor.into_iter().for_each(|visitor| self.world.clients[visitor].habit = Habit::Stays);
+        let role = Role::Mortal { will_delay: 0, is_persistent: false };
+        let visitor = self.world.add_client(&format!("visitor{number}"), role);
+        self.world.clients[visitor].habit = Habit::Stays;
         let role = self.random.pick(&[Role::Subscriber { is_often_offline: false }, Role::GroupMember]);
         let nomad = self.world.add_client(&format!("nomad{number}"), role);
         self.world.run_for(self.random.within(500..1500));
@@ -118,13 +115,8 @@ impl Play {
             self.world.history.double_faults.push(began..clock::now());
         }
         self.world.clients[nomad].habit = Habit::Stays; // another move would repair what the fault has left
-        if let Some(visitor) = visitor {
-            // "The will is lost if both nodes die, or lose the majority, within a few seconds of each other."
-            if fault.kind == FaultKind::MovingIsolation {
-                self.world.clients[visitor].excuse_will_at(fault.peer);
-            }
-            self.world.clients[visitor].vanish();
-        }
+        self.excuse_clean_will(visitor, fault);
+        self.world.clients[visitor].vanish();
         let busy = BUSY_TIME.min(fault.lasts);
         self.be_busy(busy);
         match self.theme {
@@ -139,9 +131,28 @@ impl Play {
         }
         self.set_lag(fault.lag, false);
         self.be_busy(BUSY_TIME);
-        let has_recovered = self.recover();
-        self.world.history.faults.push(began..clock::now());
-        has_recovered
+        self.recover()
+    }
+
+    /// Records the subscribers that may miss the will of this clean session.
+    fn excuse_clean_will(&mut self, visitor: usize, Fault { kind, node, peer, .. }: Fault) {
+        let World { clients, history, .. } = &mut self.world;
+        let (Some(will), Some(home)) = (clients[visitor].will(), clients[visitor].node()) else { return };
+        // delivery.md: "The will is lost if both nodes die, or lose the majority, within a few seconds of each other"
+        let may_be_lost = match kind {
+            FaultKind::PowerCut | FaultKind::StopAll => true,
+            FaultKind::DoubleKill | FaultKind::SpreadingIsolation => home == node || home == peer,
+            FaultKind::MovingIsolation => home == peer,
+            _ => false,
+        };
+        // delivery.md: "With replicas, the will of a clean session can arrive twice at a session whose node is failing, or
+        // miss it."
+        let is_failing = |at| at == node || (at == peer && kind.may_fail_peer());
+        let may_miss = |client: &Client| {
+            !history.lacks_replicas && !kind.only_cuts_links() && client.node().is_none_or(is_failing)
+        };
+        let excused = clients.iter().filter(|client| may_be_lost || may_miss(client));
+        history.excused_wills.extend(excused.map(|client| (will, client.name.clone())));
     }
 
     fn stutter(&mut self, Fault { node, lasts, .. }: Fault) {

@@ -103,6 +103,11 @@ pub(crate) enum FaultKind {
 }
 
 impl FaultKind {
+    pub(crate) const fn may_fail_peer(self) -> bool {
+        use FaultKind::*;
+        matches!(self, DoubleKill | SpreadingIsolation | MovingIsolation | BrokenLink | OneWayLoss | SlowLink)
+    }
+
     pub(crate) const fn only_cuts_links(self) -> bool {
         use FaultKind::*;
         matches!(self, Isolation | MovingIsolation | Blackout | BrokenLink)

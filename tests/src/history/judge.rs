@@ -3,10 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
-use super::{Delivery, History, Message, Moment, Publication, Receiver, Subscription};
-
-/// With copies, messages of this time before a failure may arrive after later ones.
-const SHORTLY: Moment = Moment::from_secs(1);
+use super::{Delivery, Fault, History, Message, Moment, Publication, Receiver, Subscription};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Promise {
@@ -29,40 +26,40 @@ pub struct Broken {
 
 #[derive(Clone, Copy, Debug)]
 pub struct Promises {
-    has_many_nodes: bool,
-    has_copies: bool,
+    storage: Storage,
     has_outages: bool,
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Storage {
+    OneNode,
+    SharedDatabase,
+    Replicas,
+}
+
 impl Promises {
-    /// For one node whose store outlives its process: no exceptions.
+    /// For one node whose store outlives its process.
     #[must_use]
     pub const fn of_one_node() -> Self {
-        Self { has_many_nodes: false, has_copies: false, has_outages: false }
+        Self { storage: Storage::OneNode, has_outages: false }
     }
 
-    /// For several nodes with a common store. A message is in flight from its first PUBLISH to its acknowledgement.
-    ///
-    /// At QoS 2, a message may arrive twice if it was in flight when a node was killed. The same applies if its
-    /// publisher repeated it because it got no answer between a kill and the recovery. A message in flight between a
-    /// kill and the recovery may arrive after messages that its publisher sent before the acknowledgement.
+    /// For several nodes with a shared database.
     #[must_use]
     pub const fn of_many_nodes() -> Self {
-        Self { has_many_nodes: true, has_copies: false, has_outages: false }
+        Self { storage: Storage::SharedDatabase, has_outages: false }
     }
 
-    /// For a database that fails. It may store a message without an answer, so a QoS 2 message that its publisher had to
-    /// repeat may arrive twice.
+    /// For a database that fails. It may store a message without an answer.
     #[must_use]
     pub const fn with_outages(self) -> Self {
         Self { has_outages: true, ..self }
     }
 
-    /// For nodes with copies on other nodes. A publisher gets its acknowledgement before other nodes have the sessions of a killed one.
-    /// So a message from between a kill and the recovery may arrive after any later one.
+    /// For nodes with replicas. The failure of one node excuses nothing.
     #[must_use]
     pub const fn with_copies(self) -> Self {
-        Self { has_copies: true, ..self }
+        Self { storage: Storage::Replicas, ..self }
     }
 
     #[must_use]
@@ -110,17 +107,32 @@ impl Promises {
         for delivery in receiver.deliveries.iter().filter(|delivery| delivery.qos == 2) {
             counts.entry((delivery.session, delivery.message)).or_default().push(delivery.at);
         }
-        let is_excused = |message: &Message| {
-            let published = history.publications.get(message);
-            published.is_some_and(|published| {
-                self.has_many_nodes && history.was_struck(published) || self.has_outages && published.is_resent
-            })
+        let is_excused = |message: &Message, times: &[Moment]| {
+            let has_moved = |pair: &[Moment]| history.has_moved_during_fault(&receiver.name, pair[0], pair[1]);
+            history.publications.get(message).is_some_and(|published| self.may_arrive_twice(history, published))
+                || self.storage == Storage::SharedDatabase && times.windows(2).all(has_moved)
         };
-        let twice = counts.into_iter().filter(|((_, message), times)| times.len() > 1 && !is_excused(message));
+        let twice = counts.into_iter().filter(|((_, message), times)| times.len() > 1 && !is_excused(message, times));
         let twice = twice.map(|((_, message), times)| {
             format!("{}: {message:?} {:?} came at {times:?}", receiver.name, history.publications.get(&message))
         });
         twice.collect::<Vec<_>>().into_iter()
+    }
+
+    fn may_arrive_twice(self, history: &History, published: &Publication) -> bool {
+        let mut faults = history.faults.iter().filter(|fault| fault.has_struck(published));
+        match self.storage {
+            // delivery.md: "The publisher resends the message while a subscriber's node is down, or after a database has
+            // failed."
+            _ if self.has_outages && published.is_resent => true,
+            Storage::OneNode => false,
+            // The same, and delivery.md: "The publisher's node stops or crashes before it sends PUBREC", and
+            // delivery.md: "A subscriber's node crashes while another node is forwarding the message to it."
+            Storage::SharedDatabase => faults.next().is_some(),
+            // delivery.md: "If a second node fails before the failover has ended, as in a power cut, or while a store is
+            // offline, a message in flight may arrive twice."
+            Storage::Replicas => faults.any(|fault| history.is_second_fault(fault)),
+        }
     }
 
     fn out_of_order(self, history: &History, receiver: &Receiver) -> Vec<String> {
@@ -134,7 +146,8 @@ impl Promises {
             let before = came.entry((publisher, &delivery.topic)).or_default();
             let overtaken_by = before.range(number..).find(|later| {
                 let later = Message { publisher, number: **later };
-                let is_late = self.has_many_nodes && history.may_be_overtaken(delivery.message, later, self.has_copies);
+                let is_late =
+                    self.storage == Storage::SharedDatabase && history.may_be_overtaken(delivery.message, later);
                 !is_late && !receiver.had_no_place_for(history, delivery.message)
             });
             if let Some(later) = overtaken_by {
@@ -189,7 +202,7 @@ impl History {
     }
 
     /// Whether the message was in flight during a partition, and the publisher's node could not know the subscription.
-    /// It keeps messages only for the subscriptions from before the partition.
+    /// delivery.md: "Subscriptions from during the partition may miss the latter."
     fn was_unknown(&self, publisher: usize, receiver: usize, published: &Publication) -> bool {
         let end = published.acknowledged.unwrap_or(Moment::MAX);
         self.homes > 0
@@ -200,27 +213,39 @@ impl History {
             })
     }
 
-    /// Whether the message was in flight when a node was killed.
-    fn was_struck(&self, published: &Publication) -> bool {
-        let end = published.acknowledged.unwrap_or(Moment::MAX);
-        let is_during = |until: Option<Moment>| until.is_none_or(|until| published.sent <= until);
-        self.faults.iter().any(|fault| {
-            let was_under_way = published.sent <= fault.struck.1 || (published.is_resent && is_during(fault.mended));
-            was_under_way && fault.struck.0 <= end
-        })
+    /// delivery.md: "With a shared database, a client changes nodes while a node is slow, down or restarting"
+    fn has_moved_during_fault(&self, client: &str, from: Moment, until: Moment) -> bool {
+        let connections: Vec<_> = self.connections.iter().filter(|one| one.client == client).collect();
+        let mut moves = connections.windows(2).filter(|pair| pair[0].node != pair[1].node).map(|pair| pair[1].at);
+        let is_during = |fault: &Fault, at| (fault.struck.0..fault.mended.unwrap_or(Moment::MAX)).contains(&at);
+        moves.any(|at| (from..until).contains(&at) && self.faults.iter().any(|fault| is_during(fault, at)))
     }
 
-    /// Whether both messages were in flight at the same time while a node was down. With `has_copies`, only the early one, or shortly
-    /// before the failure.
-    fn may_be_overtaken(&self, early: Message, late: Message, has_copies: bool) -> bool {
+    /// Whether this fault began before the cluster had recovered from an earlier one.
+    fn is_second_fault(&self, fault: &Fault) -> bool {
+        let mut earlier = self.faults.iter().filter(|first| first.struck.0 < fault.struck.0);
+        earlier.any(|first| first.mended.is_none_or(|mended| fault.struck.0 < mended))
+    }
+
+    /// Whether both messages were in flight at the same time while a node was down.
+    /// delivery.md: "With a shared database, so may messages that waited for a dead or stopped node."
+    fn may_be_overtaken(&self, early: Message, late: Message) -> bool {
         let (Some(early), Some(late)) = (self.publications.get(&early), self.publications.get(&late)) else {
             return false;
         };
         let end = early.acknowledged.unwrap_or(Moment::MAX);
         let is_during = |until: Option<Moment>| until.is_none_or(|until| early.sent <= until);
-        let end = if has_copies { end.saturating_add(SHORTLY) } else { end };
-        (has_copies || late.sent <= end)
-            && self.faults.iter().any(|fault| fault.struck.0 <= end && is_during(fault.mended))
+        late.sent <= end && self.faults.iter().any(|fault| fault.struck.0 <= end && is_during(fault.mended))
+    }
+}
+
+impl Fault {
+    /// Whether the message was in flight at this fault, or was resent before the recovery. A message is in flight from its
+    /// first PUBLISH to its acknowledgement.
+    fn has_struck(&self, published: &Publication) -> bool {
+        let is_resent_meanwhile = published.is_resent && self.mended.is_none_or(|mended| published.sent <= mended);
+        (published.sent <= self.struck.1 || is_resent_meanwhile)
+            && published.acknowledged.is_none_or(|acknowledged| self.struck.0 <= acknowledged)
     }
 }
 
@@ -238,7 +263,7 @@ impl Receiver {
     }
 
     /// Whether the message was repeated, so that a client that subscribed in between may have received only the
-    /// repetition.
+    /// repetition. It is due only later messages, by delivery.md: "the subscriber gets every later message".
     fn had_no_place_for(&self, history: &History, message: Message) -> bool {
         let published = history.publications.get(&message);
         published.is_some_and(|published| published.is_resent && !self.is_to_get(published))

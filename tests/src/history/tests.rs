@@ -200,3 +200,29 @@ fn a_payload_gives_its_message_back() {
     assert_eq!(Message::decode(&[&message.encode()[..], b"more"].concat()), Some(message));
     assert_eq!(Message::decode(b"short"), None);
 }
+
+#[test]
+fn one_kill_excuses_nothing_with_replicas() {
+    let (mut history, promises) = (history(2), Promises::of_many_nodes().with_copies());
+    history.publications.get_mut(&message(1)).unwrap().acknowledged = Some(at(30));
+    [2, 1, 1].into_iter().for_each(|number| comes(&mut history, 100, number));
+    killed(&mut history, 12, 14);
+    assert_eq!(broken(promises, &history), [Promise::OnceAtQos2, Promise::Order]);
+    killed(&mut history, 16, 200); // after the recovery
+    assert_eq!(broken(promises, &history), [Promise::OnceAtQos2, Promise::Order]);
+    killed(&mut history, 18, 200);
+    assert_eq!(broken(promises, &history), [Promise::Order]);
+}
+
+#[test]
+fn move_during_a_fault_excuses_a_duplicate_only_with_a_database() {
+    let mut history = history(1);
+    [20, 100].into_iter().for_each(|millis| comes(&mut history, millis, 1));
+    let connection =
+        |node, millis| Connection { client: "r".into(), node, at: at(millis), is_present: true, expected: None };
+    history.connections = vec![connection(1, 0), connection(2, 50)];
+    assert_eq!(of_both(&history).1, [Promise::OnceAtQos2]);
+    killed(&mut history, 5, 200);
+    assert_eq!(of_both(&history).1, []);
+    assert_eq!(broken(Promises::of_many_nodes().with_copies(), &history), [Promise::OnceAtQos2]);
+}

@@ -1,6 +1,7 @@
 //! What happens to stored sessions when their node is killed: with the node, they miss nothing that was published meanwhile.
 //! With copies, they go on without it.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use tests::cluster::Cluster;
@@ -57,12 +58,13 @@ pub(super) async fn assert_has(cluster: &Cluster, node: usize, client: &str, cou
     let (back, connack) = Raw::connect_with_answer(cluster.nodes[node].mqtt(), &connect).await;
     assert!(connack.session_present, "`{client}` has its session");
     let mut back = back.patient(PATIENCE);
-    let mut numbers: Vec<u32> = vec![];
-    while numbers.len() < count {
-        numbers.push(back.receive().await.text().parse().unwrap());
+    let mut streams: BTreeMap<(String, u8), Vec<usize>> = BTreeMap::new();
+    for _ in 0..count {
+        let message = back.receive().await;
+        streams.entry((message.topic.clone(), message.qos)).or_default().push(message.text().parse().unwrap());
     }
-    numbers.sort_unstable();
-    assert_eq!(numbers, (0..count as u32).collect::<Vec<_>>(), "`{client}`");
+    assert!(streams.values().all(|numbers| numbers.is_sorted()), "`{client}` got them out of order: {streams:?}");
+    assert_eq!(streams.into_values().flatten().collect::<BTreeSet<_>>(), (0..count).collect(), "`{client}`");
     back.expect_silence().await;
 }
 
@@ -113,7 +115,7 @@ async fn nodes_may_die_one_after_another() {
     let mut pump = Raw::connect(cluster.nodes[0].mqtt(), &Connect::v5("pump")).await.patient(PATIENCE);
     publish(&mut pump, 0..10).await;
     let mut patient = Raw::connect(cluster.nodes[1].mqtt(), &Connect::v5("patient")).await;
-    patient.publish("$delayed/3/t/x", b"20", 1).await;
+    patient.publish("$delayed/3/u", b"20", 1).await;
     cluster.nodes[1].kill9();
     publish(&mut pump, 10..20).await;
     drop(pump);
@@ -158,7 +160,7 @@ async fn jobs_of_a_dead_nodes_member_go_to_the_rest_of_the_group() {
     let mut other = Raw::connect(cluster.nodes[0].mqtt(), &Connect::v5("other").persistent()).await.patient(PATIENCE);
     other.subscribe("$share/g/jobs", 1).await;
     cluster.nodes[1].kill9();
-    let mut jobs = std::collections::BTreeSet::new();
+    let mut jobs = BTreeSet::new();
     while jobs.len() < 300 {
         jobs.insert(other.receive().await.text().to_owned());
     }

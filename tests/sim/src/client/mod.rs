@@ -69,8 +69,8 @@ pub(crate) struct Context<'a> {
 
 pub(crate) struct Client {
     pub(crate) habit: Habit,
+    pub(crate) name: String,
     number: usize,
-    name: String,
     role: Role,
     version: Version,
     random: Random,
@@ -153,13 +153,14 @@ impl Client {
         }
     }
 
-    /// Nobody needs to get its will if it is connected to this node now.
-    pub(crate) const fn excuse_will_at(&mut self, node: usize) {
-        if let State::Online(connection) = &mut self.state
-            && connection.node == node
-        {
-            connection.will = None;
-        }
+    /// The will of the current connection.
+    pub(crate) const fn will(&self) -> Option<usize> {
+        if let State::Online(connection) = &self.state { connection.will } else { None }
+    }
+
+    /// The node that has accepted the client. The session of any other client may be anywhere.
+    pub(crate) const fn node(&self) -> Option<usize> {
+        if let State::Online(Connection { is_accepted: true, node, .. }) = self.state { Some(node) } else { None }
     }
 
     pub(crate) const fn may_have_session(&self) -> bool {
@@ -240,6 +241,7 @@ impl Client {
         history.messages.push(Message {
             publisher,
             is_publisher_persistent,
+            publisher_moves: self.session.moves,
             form,
             qos,
             sent_at,
@@ -256,11 +258,14 @@ impl Client {
             connect = connect.persistent();
         }
         let mut will = None;
-        if let Role::Mortal { will_delay, .. } = self.role {
-            let number = *will.insert(self.note_message(Form::Will, 1, true, context.history));
+        if let Role::Mortal { will_delay, is_persistent } = self.role {
+            let number = *will.insert(self.note_message(Form::Will, 2, is_persistent, context.history));
             let properties = packet::property_four(WILL_DELAY_INTERVAL, will_delay);
-            connect =
-                connect.will(Will { properties, ..Will::new(&format!("m/will/{}", self.name), &number.to_string()) });
+            connect = connect.will(Will {
+                properties,
+                qos: 2,
+                ..Will::new(&format!("m/will/{}", self.name), &number.to_string())
+            });
         }
         let (socket, now) = (context.sockets.connect(self.number, node), clock::now());
         tracing::info!(client = self.name, will, "connects to n{}", node + 1);

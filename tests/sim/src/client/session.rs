@@ -65,7 +65,7 @@ impl Session {
     /// Sends again what is unacknowledged [MQTT-4.4.0-1], or discards it if the node has no session [MQTT-3.2.2-5].
     pub(super) fn resume(&mut self, is_present: bool, role: Role, version: Version) {
         if !is_present {
-            *self = Self::default();
+            *self = Self { moves: self.moves, ..Self::default() };
         }
         self.exists = role.is_persistent();
         for InFlight { id, publish, .. } in &mut self.in_flight {

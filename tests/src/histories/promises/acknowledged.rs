@@ -1,10 +1,16 @@
 //! An acknowledged message of QoS 1 or 2 reaches every session that was subscribed before it was sent. This includes
-//! sessions that unsubscribed after the acknowledgement.
+//! sessions that unsubscribed after the acknowledgement. Only a session that is connected at the end shows what it has.
 //!
-//! Excused: sessions that ended or unsubscribed before, and those without a connection at the end. Across a long
-//! partition, a message is due only to a session that stayed on its node, had subscribed before the partition, and has
-//! not unsubscribed, if no node died. With replicas, it is due to every persistent session instead. In memory, this
-//! excludes a node that may have been fenced while it had no replica.
+//! Excused across a long partition without replicas:
+//! - A session that changed nodes. delivery.md: "A session that moves loses the messages that wait for its old node".
+//! - A new subscription. delivery.md: "Subscriptions from during the partition may miss the latter."
+//! - A subscription that has ended. delivery.md: "the subscriber receives no further messages for that filter".
+//! - Any session, if a node died too. delivery.md: "The guarantees for failures apply to persistent sessions with
+//!   replicas, and to one failure at a time."
+//!
+//! Excused across a long partition with replicas:
+//! - A clean session. delivery.md: "Its clean sessions miss the messages of the majority."
+//! - A second fault. delivery.md: "With `memory`, a node is fenced while it has no replica".
 
 use std::collections::HashSet;
 

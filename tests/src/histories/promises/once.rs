@@ -1,7 +1,11 @@
-//! A session receives a message once, and once more for each of its shared subscriptions. At QoS 1, repetitions with
-//! DUP are allowed, because the receiver can recognize them. Excused: copies of retained messages, and one more copy if the
-//! receiver's node died before the publisher had its acknowledgement. With replicas, the same applies to a
-//! partition, and to a node that passed the message on in a group before it died. Nothing is excused at QoS 2 then.
+//! A session receives a message once, and once more for each of its shared subscriptions. The retained messages for a
+//! new subscription do not count. With replicas, QoS 2 has no exception.
+//!
+//! Excused at QoS 1: repetitions with DUP. With replicas, also one duplicate if a failure met the message in flight, or
+//! met a node that may have passed it on in a group. delivery.md: "brokerd delivers at least once at QoS 1".
+//!
+//! Excused without replicas: one duplicate, if the receiver's node died before the publisher had its acknowledgement.
+//! delivery.md: "A subscriber's node crashes while another node is forwarding the message to it."
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,7 +33,11 @@ pub(super) fn twice(facts: &Facts) -> Vec<String> {
         let acknowledged = publication.acknowledged.map_or(At::MAX, |(at, _)| at);
         let is_in_flight = |at: &At| (publication.sent..acknowledged).contains(at);
         let has_died = facts.deaths.iter().any(|(at, node)| nodes.contains(node) && is_in_flight(at));
-        let qos = facts.possible_subs(session).map(|sub| sub.qos).fold(publication.qos, u8::min);
+        let qos = facts
+            .possible_subs(session)
+            .filter(|sub| matches(&sub.filter, &publication.topic))
+            .map(|sub| sub.qos)
+            .fold(publication.qos, u8::min);
         let (count, allowed) = (nodes.len(), groups.len() + usize::from(is_plain));
         let excused = match facts.has_replicas {
             false => usize::from(has_died),
@@ -44,10 +52,11 @@ pub(super) fn twice(facts: &Facts) -> Vec<String> {
     found
 }
 
-/// Whether a node died after `since` on which a client had joined this group.
+/// Whether a node died or may have been fenced after `since` on which a client had joined this group.
 fn has_lost_member(facts: &Facts, group: &str, since: At) -> bool {
     let has_died = |node| facts.deaths.iter().any(|(at, dead)| *dead == node && *at > since);
+    let has_failed = |node| has_died(node) || facts.was_separated(node, since, At::MAX);
     facts.record.events.iter().any(|(_, event)| {
-        matches!(event, Event::Subscribing { conn, filter, .. } if filter == group && has_died(facts.record.conns[*conn].node))
+        matches!(event, Event::Subscribing { conn, filter, .. } if filter == group && has_failed(facts.record.conns[*conn].node))
     })
 }

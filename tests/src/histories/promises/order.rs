@@ -1,11 +1,12 @@
-//! The messages that one connection publishes to one topic at one QoS arrive in that order. Excused: messages that a
-//! session may receive through a shared subscription after another member had them, and copies of retained messages.
-//! With replicas, also messages that a failure caught before their acknowledgement.
+//! The messages that one connection publishes to one topic at one QoS arrive in that order, also during a failover. The
+//! retained messages for a new subscription do not count.
+//!
+//! Excused: messages of a group. delivery.md: "Shared subscriptions have no order guarantee".
 
 use std::collections::{HashMap, HashSet};
 
 use super::super::facts::{Facts, matches, shared};
-use super::super::record::{At, Event};
+use super::super::record::Event;
 
 pub(super) fn overtaken(facts: &Facts) -> Vec<String> {
     let published: HashMap<usize, _> = facts.publications.iter().map(|one| (one.number, one)).collect();
@@ -21,10 +22,7 @@ pub(super) fn overtaken(facts: &Facts) -> Vec<String> {
             continue;
         }
         let before = last.entry((*session, publication.conn, topic, *qos)).or_insert(*number);
-        let acknowledged = publication.acknowledged.map_or(At::MAX, |(at, _)| at);
-        let has_died = facts.deaths.iter().any(|(at, _)| (publication.sent..acknowledged).contains(at));
-        let may_be_late = facts.has_replicas && (has_died || !facts.was_whole(publication.sent, acknowledged));
-        if *before > *number && !may_be_late {
+        if *before > *number {
             let client = facts.sessions[*session].client;
             found.push(format!("message {number} to {topic} came to c{client} after {before} of the same publisher"));
         }

@@ -1,10 +1,17 @@
 //! A client id has one owner. A later connection takes the id over, the previous connection is closed, and the later
-//! one is not. A kept session is there when its client returns, and a clean start finds none.
+//! one is not. A persistent session is there when its client returns, and a clean start finds none.
 //!
-//! Excused: Session Present, if nodes could not reach each other since the session began. Also a connection whose
-//! successor's node died before it could notify the previous node. With replicas, Session Present is certain in a
-//! partition too. A node that is fenced or lacks a majority closes connections, and a clean start there ends no stored
-//! session.
+//! Excused without replicas: Session Present, if nodes could not reach each other since the session began.
+//! delivery.md: "each side considers the other side down, and serves all clients alone".
+//!
+//! Excused: an older connection or session, if the new node died before it could notify the old one.
+//! delivery.md: "The guarantees for failures apply to persistent sessions with replicas, and to one failure at a time."
+//!
+//! Excused with replicas:
+//! - A connection that a separated node closes. delivery.md: "A fenced node that is still running closes all connections".
+//! - A session that outlives a clean start. delivery.md: "a clean start there does not end the client's stored session".
+//! - A session that its client has never seen. delivery.md: "A CONNECT that ends without a CONNACK may have started or
+//!   moved its session all the same."
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 

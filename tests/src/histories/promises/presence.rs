@@ -1,5 +1,7 @@
-//! No event about a client follows a later one. Excused: another node may report the end of a connection whose node it
-//! cannot reach. Further events of that connection correct it.
+//! No event about a client follows a later one.
+//!
+//! Excused: another node reports the end of a connection whose node it cannot reach. presence.md: "each side assumes the
+//! other has failed, and can publish `disconnected` for clients still connected there".
 
 use std::collections::HashMap;
 

@@ -3,6 +3,7 @@
 //! node at a time is killed, or is separated from all others.
 //!
 //! Excused: a session that began during a partition, and a subscription that began during one.
+//! delivery.md: "the subscriber gets every later message from all nodes that confirm the subscription".
 
 use std::collections::{BTreeMap, HashSet};
 

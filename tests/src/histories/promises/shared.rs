@@ -3,7 +3,8 @@
 //! rejects duplicates for the same member in all other cases.
 //!
 //! Excused: a QoS 2 message that follows the end of a member's connection at once. The node may send it there before it
-//! notices that end, and must not give it to another member then (MQTT 5.0, section 4.8.2).
+//! notices that end, and must not give it to another member then (MQTT 5.0, section 4.8.2). topics.md: "QoS 2 messages
+//! that were already sent stay with the member, to avoid duplicates. They are lost if its session ends."
 
 use std::collections::{BTreeMap, HashSet};
 

@@ -279,3 +279,11 @@ fn unanswered_connect_may_leave_a_session_on_any_node() {
     assert_eq!(stray(Event::Refused(0)), 0);
     assert_eq!(stray(Event::Connected { conn: 0, is_present: false }), 0);
 }
+
+#[test]
+fn failover_does_not_excuse_reordering() {
+    let tale = Tale::of(&[0, 1]).subscribes(0, "#").publishes(1, 1, 1).publishes(1, 2, 1).then(Event::Killed(2));
+    let tale = tale.acknowledged(1).acknowledged(2).comes(0, 2, 1, false).comes(0, 1, 1, false);
+    let found = wrong(&Facts::of(&tale.0, Abilities::with_copies("disk")));
+    assert_eq!(found.iter().map(|broken| broken.promise).collect::<Vec<_>>(), [Promise::Order]);
+}

@@ -1,5 +1,7 @@
-//! Nothing arrives without a subscription, or after its UNSUBACK. Excused: repetitions with DUP, which were in flight
-//! before.
+//! Nothing arrives without a subscription, or after its UNSUBACK.
+//!
+//! Excused: repetitions with DUP, which were in flight before. delivery.md: "the client's subscriptions, queue and
+//! in-flight messages are restored".
 
 use super::super::facts::{Facts, matches};
 use super::super::record::{At, Event};
