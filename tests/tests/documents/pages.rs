@@ -18,7 +18,8 @@ fn follow(page: &str) {
     command.args(isolated).args(["sh", "-c", &script]).current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join(".."));
     let output = command.env("CARGO_TARGET_DIR", binaries::directory().parent().unwrap()).output().unwrap();
     let said = String::from_utf8_lossy(&output.stdout);
-    assert!(output.status.success(), "{said}{}", String::from_utf8_lossy(&output.stderr));
+    print!("{said}"); // it may say that it has skipped the page
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 }
 
 #[test]

@@ -7,19 +7,16 @@ mod v3_1_1;
 mod v5_0;
 
 use std::fs;
-use std::path::Path;
 
 use statements::Specification;
 use table::{counts, problems, unproven};
+
+use crate::root;
 
 const SPECIFICATIONS: &[Specification] = &[v3_1_1::V3_1_1, v5_0::V5_0];
 
 /// The index, with the number of statements in each table by kind of answer.
 const INDEX: &str = "docs/conformance.md";
-
-fn root() -> &'static Path {
-    Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/.."))
-}
 
 fn document(path: &str) -> String {
     fs::read_to_string(root().join(path)).unwrap_or_else(|error| panic!("{path}: {error}"))

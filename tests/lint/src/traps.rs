@@ -25,7 +25,7 @@ fn assert_exists(root: &Path, test: &str) {
 
 #[test]
 fn every_trap_of_the_cluster_has_a_test_that_exists() {
-    let root = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/.."));
+    let root = crate::root();
     let rows = rows(&fs::read_to_string(root.join("docs/contributing/cluster-traps.md")).unwrap());
     let numbers: BTreeSet<usize> = rows.iter().map(|(number, _)| *number).collect();
     assert_eq!(numbers, (1..=TRAPS).collect(), "a row for each trap");
@@ -37,7 +37,7 @@ fn every_trap_of_the_cluster_has_a_test_that_exists() {
 
 /// Each row of a section names a test that exists, or says that the problem is open.
 fn assert_rows_have_tests(section: &str, least: usize) {
-    let root = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/.."));
+    let root = crate::root();
     let text = fs::read_to_string(root.join("docs/contributing/cluster-traps.md")).unwrap();
     let (_, section) = text.split_once(&format!("\n## {section}\n")).expect("a section on them");
     let rows = section.split("\n## ").next().unwrap_or_default().lines().filter(|line| line.starts_with("| "));

@@ -1,18 +1,5 @@
 //! Links between the pages lead to files that exist and, if they name one, to an existing heading.
 
-use std::path::{Path, PathBuf};
-
-fn pages(directory: &Path, found: &mut Vec<PathBuf>) {
-    for entry in std::fs::read_dir(directory).unwrap() {
-        let path = entry.unwrap().path();
-        if path.is_dir() {
-            pages(&path, found);
-        } else if path.extension().is_some_and(|extension| extension == "md") {
-            found.push(path);
-        }
-    }
-}
-
 fn anchor(heading: &str) -> String {
     let kept =
         heading.trim().to_lowercase().chars().filter(|c| c.is_alphanumeric() || " -_".contains(*c)).collect::<String>();
@@ -29,9 +16,9 @@ fn headings(text: &str) -> impl Iterator<Item = String> {
 
 #[test]
 fn every_link_between_pages_leads_somewhere() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    let root = crate::root();
     let mut files = vec![root.join("README.md")];
-    pages(&root.join("docs"), &mut files);
+    files.extend(crate::files(&root.join("docs"), "md"));
     let (mut count, mut broken) = (0, vec![]);
     for file in &files {
         let text = std::fs::read_to_string(file).unwrap();
@@ -44,7 +31,7 @@ fn every_link_between_pages_leads_somewhere() {
             let target = if path.is_empty() { file.clone() } else { file.parent().unwrap().join(path) };
             let is_there = target.exists()
                 && (heading.is_empty() || headings(&std::fs::read_to_string(&target).unwrap()).any(|it| it == heading));
-            broken.extend((!is_there).then(|| format!("{}: {link}", file.strip_prefix(&root).unwrap().display())));
+            broken.extend((!is_there).then(|| format!("{}: {link}", file.strip_prefix(root).unwrap().display())));
         }
     }
     assert!(count > 50 && broken.is_empty(), "{count} links, of which these lead nowhere: {broken:#?}");

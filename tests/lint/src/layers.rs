@@ -60,7 +60,7 @@ fn rust_files(folder: &Path, found: &mut Vec<PathBuf>) {
 
 /// The source folders of brokerd's crates. In all of them, a module is called `crate::MODULE`.
 fn sources() -> Vec<PathBuf> {
-    let own = Path::new(env!("CARGO_MANIFEST_DIR")).join("../brokerd");
+    let own = crate::root().join("brokerd");
     ["src", "access/src", "base/src", "cluster/src", "config/src", "engine/src", "handoff/src"]
         .iter()
         .map(|folder| own.join(folder))
@@ -250,12 +250,12 @@ fn add_used(text: &str, module: &str, files: &BTreeMap<String, PathBuf>, used: &
 /// A parent knows its children, so they may import nothing from its file.
 #[test]
 fn files_of_brokerctl_do_not_import_each_other_in_a_circle() {
-    assert_no_circle("../brokerctl/src");
-    assert_no_circle("../brokerctl/bench/src");
+    assert_no_circle("brokerctl/src");
+    assert_no_circle("brokerctl/bench/src");
 }
 
 fn assert_no_circle(folder: &str) {
-    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join(folder);
+    let source = crate::root().join(folder);
     let mut files = Vec::new();
     rust_files(&source, &mut files);
     files.retain(|file| !file.ends_with("main.rs") && !file.ends_with("tests.rs"));

@@ -1,20 +1,6 @@
 //! The tests that `docs/contributing/bad-input.md` names exist.
 
-use std::path::{Path, PathBuf};
-
 const DOCUMENT: &str = include_str!("../../../docs/contributing/bad-input.md");
-
-fn sources(directory: &Path, found: &mut Vec<PathBuf>) {
-    for entry in std::fs::read_dir(directory).unwrap() {
-        let path = entry.unwrap().path();
-        let name = path.file_name().unwrap().to_string_lossy().into_owned();
-        if path.is_dir() && name != "target" && !name.starts_with('.') {
-            sources(&path, found);
-        } else if name.ends_with(".rs") {
-            found.push(path);
-        }
-    }
-}
 
 fn proofs(section: &str) -> impl Iterator<Item = &'static str> {
     let (_, text) = DOCUMENT.split_once(section).unwrap_or_else(|| panic!("no section `{section}`"));
@@ -29,8 +15,8 @@ fn named(section: &str) -> Vec<&'static str> {
 
 #[test]
 fn every_test_that_the_table_of_wire_and_sessions_names_exists() {
-    let mut files = vec![];
-    sources(&Path::new(env!("CARGO_MANIFEST_DIR")).join(".."), &mut files);
+    let files =
+        ["brokerctl", "brokerd", "proto", "tests"].map(|top| crate::files(&crate::root().join(top), "rs")).concat();
     let all: String = files.iter().map(|path| std::fs::read_to_string(path).unwrap()).collect();
     let named = named("\n## Wire and sessions\n");
     assert!(named.len() > 40, "{} names were found", named.len());
@@ -40,7 +26,7 @@ fn every_test_that_the_table_of_wire_and_sessions_names_exists() {
 
 #[test]
 fn tests_named_for_bad_input_exist() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    let root = crate::root();
     let (mut count, mut missing) = (0, vec![]);
     for part in proofs("\n## Configuration and files\n").flat_map(|cell| cell.split("; ")) {
         let Some((path, names)) = part.strip_prefix('`').and_then(|part| part.split_once("` ")) else { continue };
