@@ -4,6 +4,7 @@
 //! Every write blocks until the disk is synced, so async callers need a blocking thread.
 
 mod beside;
+mod entry;
 
 use std::fs::{DirBuilder, File, OpenOptions, Permissions};
 use std::io::{self, Read, Write};
@@ -15,22 +16,15 @@ use parking_lot::Mutex;
 use rustix::fs::{CWD, FlockOperation, RenameFlags, flock, renameat_with};
 
 pub use self::beside::left_beside;
+#[doc(hidden)] // only for the other crates of brokerd
+pub use self::entry::{Entry, delete_old_replicas, delete_replicas};
 
-/// The directories of `store` and of the table of identities.
-const STORES: [&str; 2] = ["store", "identities"];
 const GENERATION: &str = "generation";
 const HIGH_WATER: &str = "hlc";
-/// The node's calendar and the wall clock, read at the same time.
-const CALENDAR: &str = "calendar";
 /// See [`DataDir::retained`].
 const RETAINED: &str = "retained";
 const SEEDS: &str = "seeds";
 const PEERS: &str = "peers";
-/// See [`DataDir::members`].
-const MEMBERS: &str = "members";
-/// The view of a cluster with replicas, and this node's vote.
-const VIEW: &str = "view";
-const SPARE_VIEW: &str = "view.spare";
 /// The files of the view grow in steps of this size. One step holds the vote of a cluster with some twenty nodes.
 const VIEW_ROOM: usize = 16 << 10;
 /// The most seeds to remember, without the oldest ones; and the most peers.
@@ -72,8 +66,17 @@ pub enum Error {
 pub struct DataDir {
     path: PathBuf,
     lock: File,
+    names: Names,
     /// The content of the files. The lock is held during a write, so that writes stay in order.
     state: Mutex<State>,
+}
+
+/// The names that [`Entry`] has chosen.
+#[derive(Debug)]
+struct Names {
+    calendar: String,
+    members: String,
+    view: String,
 }
 
 #[derive(Debug, Default)]
@@ -94,16 +97,21 @@ impl DataDir {
         let failed = |what| move |error| Error::Io { dir: path.to_owned(), what, file: path.to_owned(), error };
         DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(failed("make"))?;
         let lock = lock(path)?;
-        STORES.iter().try_for_each(|store| close(&path.join(store))).map_err(failed("close to other users"))?;
-        let dir = Self { path: path.to_owned(), lock, state: Mutex::default() };
+        Entry::ALL.into_iter().for_each(|entry| entry.report(path));
+        let stores = [path.join("store"), Entry::Identities.path(path)];
+        stores.iter().try_for_each(|store| close(store)).map_err(failed("close to other users"))?;
+        let [calendar, members_name, view] =
+            [Entry::Calendar, Entry::Members, Entry::View].map(|entry| entry.name(path));
+        let names = Names { calendar, members: members_name, view };
+        let dir = Self { path: path.to_owned(), lock, names, state: Mutex::default() };
         let state = State {
             generation: dir.read(GENERATION, number)?.unwrap_or_default(),
             high_water: dir.read(HIGH_WATER, number)?.unwrap_or_default(),
-            calendar: dir.read(CALENDAR, pair)?,
+            calendar: dir.read(&dir.names.calendar, pair)?,
             retained: dir.read(RETAINED, pair)?,
             seeds: dir.read(SEEDS, seeds)?.unwrap_or_default(),
             peers: dir.read(PEERS, seeds)?.unwrap_or_default(),
-            members: dir.read(MEMBERS, members)?.unwrap_or_default(),
+            members: dir.read(&dir.names.members, members)?.unwrap_or_default(),
         };
         *dir.state.lock() = state;
         Ok(dir)
@@ -165,7 +173,7 @@ impl DataDir {
             gone_on < MINUTE && gone_on.abs_diff(wall_gone_on) < SECOND
         });
         if !is_known {
-            self.write(CALENDAR, &format!("{calendar} {wall}\n"))?;
+            self.write(&self.names.calendar, &format!("{calendar} {wall}\n"))?;
             state.calendar = Some((calendar, wall));
         }
         Ok(())
@@ -232,7 +240,7 @@ impl DataDir {
         let mut state = self.state.lock();
         if state.members != members {
             let lines: Vec<String> = members.iter().map(|(name, address)| format!("{name} {address}\n")).collect();
-            self.write(MEMBERS, &lines.concat())?;
+            self.write(&self.names.members, &lines.concat())?;
             state.members = members.to_vec();
         }
         Ok(())
@@ -250,7 +258,7 @@ impl DataDir {
 
     /// The text of the file `view`, which the crate `handoff` reads and writes.
     pub fn view(&self) -> io::Result<Option<String>> {
-        match std::fs::read(self.path.join(VIEW)) {
+        match std::fs::read(self.view_file("")) {
             Ok(bytes) => Ok(Some(String::from_utf8_lossy(bytes.trim_ascii_end()).into_owned())),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(error) => Err(error),
@@ -260,7 +268,7 @@ impl DataDir {
     /// A voter with a full disk must still vote, or it would stop other nodes. So two files with spare room swap their
     /// names, and no write needs a new block. Blanks fill the room.
     pub fn save_view(&self, text: &str) -> Result<(), Error> {
-        let (path, spare) = (self.path.join(VIEW), self.path.join(SPARE_VIEW));
+        let (path, spare) = (self.view_file(""), self.view_file(".spare"));
         let overwrite = || {
             let mut file = OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(&spare)?;
             let size = usize::try_from(file.metadata()?.len()).unwrap_or(0);
@@ -278,19 +286,23 @@ impl DataDir {
             }
             File::open(&self.path)?.sync_all()
         };
-        written().map_err(|error| self.failed("write", VIEW, error))
+        written().map_err(|error| self.failed("write", &self.names.view, error))
     }
 
     /// A node without replicas has no view.
     pub fn delete_view(&self) {
         // Usually neither exists.
-        let _ = std::fs::remove_file(self.path.join(VIEW));
-        let _ = std::fs::remove_file(self.path.join(SPARE_VIEW));
+        let _ = std::fs::remove_file(self.view_file(""));
+        let _ = std::fs::remove_file(self.view_file(".spare"));
     }
 
     /// Keeps an unreadable view for inspection.
     pub fn set_view_aside(&self) -> io::Result<()> {
-        std::fs::rename(self.path.join(VIEW), self.path.join("view.damaged"))
+        std::fs::rename(self.view_file(""), self.view_file(".damaged"))
+    }
+
+    fn view_file(&self, suffix: &str) -> PathBuf {
+        self.path.join(format!("{}{suffix}", self.names.view))
     }
 
     fn read<T>(&self, name: &str, parse: impl Fn(&str) -> Option<T>) -> Result<Option<T>, Error> {

@@ -79,7 +79,7 @@ fn read(file: &Path) -> io::Result<Vec<wire::Alarm>> {
 }
 
 fn write(file: &Path, bytes: &[u8]) -> io::Result<()> {
-    let new = file.with_extension("new");
+    let new = file.with_added_extension("new");
     std::fs::write(&new, bytes)?;
     std::fs::File::open(&new)?.sync_all()?;
     std::fs::rename(new, file)

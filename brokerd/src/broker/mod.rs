@@ -44,7 +44,7 @@ use crate::audit::Audit;
 use crate::bridges::Bridges;
 use crate::cluster::Cluster;
 use crate::config::{self, Config};
-use crate::datadir::{self, DataDir};
+use crate::datadir::{self, DataDir, Entry};
 use crate::drain::Drain;
 use crate::handoff::Handoff;
 use crate::health::{Health, Sign, Subject};
@@ -212,7 +212,7 @@ impl Broker {
         let this_node = this_node.bridging(Some(bridges.clone() as Arc<dyn Bridging>));
         let rules = ruling::Rules::new(&base, bridges.clone(), cluster.clone()).await;
         let this_node = this_node.identifying(base.identities.clone()).ruling(rules.clone());
-        let audit = Audit::new(config.node.data_dir.join("audit"), base.metrics.clone());
+        let audit = Audit::new(Entry::Audit.path(&config.node.data_dir), base.metrics.clone());
         let this_node = this_node.auditing(audit);
         let this_node = Arc::new(this_node.keeping(glue::stored_data(&base, cluster.as_ref())));
         let upkeep = CancellationToken::new();
@@ -447,7 +447,7 @@ impl Foundation {
         let identities = config.auth.identities.then(|| Identities::new(&config.node.name, clock.clone()));
         let alarms = Arc::<Board>::default();
         Ok(Self {
-            alarm_history: AlarmHistory::open(data.path().join("alarms"), alarms.clone()),
+            alarm_history: AlarmHistory::open(Entry::Alarms.path(data.path()), alarms.clone()),
             stored_rules: Identities::new(&config.node.name, clock.clone()),
             name: config.node.name.clone(),
             generation,

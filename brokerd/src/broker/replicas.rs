@@ -12,7 +12,7 @@ use store::{Delayed, DiskReplicas, DiskSettings, Op, Receipts, SessionHead};
 use super::Foundation;
 use crate::cluster::{self, Answer, Cluster, Process};
 use crate::config::{Backend, Commit, Config, Discovery};
-use crate::datadir::DataDir;
+use crate::datadir::{self, DataDir, Entry};
 use crate::handoff::{Contact, Departure, Former, Handoff, Host, Member, Network, Parts, Timeouts};
 use crate::limits;
 use crate::registry::{Boxed, Candidate, Owners, Replayed, Service};
@@ -37,7 +37,7 @@ pub(super) fn are_wanted(config: &Config, base: &Foundation) -> bool {
 /// must later join like a new one.
 pub(super) async fn tidy(config: &Config, base: &Foundation) -> anyhow::Result<()> {
     let directory = base.data.path();
-    let _ = std::fs::remove_dir_all(directory.join("copies")); // version 0.2 kept its replicas there
+    datadir::delete_old_replicas(directory);
     if are_wanted(config, base) {
         return Ok(());
     }
@@ -51,7 +51,7 @@ pub(super) async fn tidy(config: &Config, base: &Foundation) -> anyhow::Result<(
         }
     }
     base.data.delete_view();
-    let _ = std::fs::remove_dir_all(directory.join("replicas")); // usually there is none
+    datadir::delete_replicas(directory);
     Ok(())
 }
 
@@ -106,10 +106,10 @@ pub(super) async fn start(
 }
 
 fn on_disk(config: &Config) -> DiskReplicas {
-    let (persistence, directory) = (&config.persistence, config.node.data_dir.join("replicas"));
+    let (persistence, directory) = (&config.persistence, Entry::Replicas.path(&config.node.data_dir));
     let is_durable = persistence.backend == Backend::Disk && persistence.commit != Commit::None;
     if !is_durable {
-        let _ = std::fs::remove_dir_all(&directory); // they were not synced, and may be incomplete
+        datadir::delete_replicas(&config.node.data_dir); // they were not synced, and may be incomplete
     }
     let reserve = persistence.disk.reserve.unwrap_or_else(|| limits::room_to_leave(&config.node.data_dir));
     DiskReplicas {

@@ -13,6 +13,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::alarms::{Board, Description, Found, named};
 use crate::cluster::{Answer, Cluster, Member, MemberState};
+use crate::datadir::Entry;
 use crate::identities::{self, Identities, Peers, Review};
 use crate::registry::Boxed;
 use crate::worker::Workers;
@@ -21,7 +22,7 @@ const TELL: Duration = Duration::from_secs(5);
 
 pub(super) async fn open(identities: &Identities, data_dir: &Path) -> anyhow::Result<()> {
     let begun = Instant::now();
-    let directory = data_dir.join("identities");
+    let directory = Entry::Identities.path(data_dir);
     let wrong = |error: &dyn std::fmt::Display| anyhow::anyhow!("auth.identities: {}: {error}", directory.display());
     DirBuilder::new().recursive(true).mode(0o700).create(&directory).map_err(|error| wrong(&error))?;
     identities.start_thread().map_err(|error| wrong(&error))?;

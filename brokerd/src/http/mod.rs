@@ -45,6 +45,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::admin::{Asker, Dashboard, Take};
 use crate::config::{self, Listen};
+use crate::datadir::Entry;
 use crate::health::Subject;
 use crate::listener::Service;
 use crate::sockets::{self, Sockets};
@@ -86,7 +87,7 @@ impl Http {
         let (listeners, bound) = sockets::std_listeners("http.listen", listen).map_err(unavailable)?;
         let (stage, stop) = (Arc::new(Stage { node: OnceLock::new() }), CancellationToken::new());
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(unavailable)?;
-        let (handle, directory) = (runtime.handle().clone(), all.node.data_dir.join("history"));
+        let (handle, directory) = (runtime.handle().clone(), Entry::History.path(&all.node.data_dir));
         let serving = run(runtime, listeners, tls.clone(), stage.clone(), stop.clone());
         std::thread::Builder::new().name("http".into()).spawn(serving).map_err(unavailable)?;
         let has_identities = all.auth.identities;

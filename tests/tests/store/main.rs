@@ -13,6 +13,7 @@ mod kill_shared;
 mod kill_sink;
 mod late;
 mod lost_node;
+mod operators_files;
 mod outage;
 mod quorum;
 mod refused;

@@ -105,3 +105,19 @@ async fn the_queues_of_released_bridges_open_whole() {
         visit.acknowledge(&message).await;
     }
 }
+
+/// The directory has every entry whose name an operator could have too. It is from a node of a pair.
+#[tokio::test]
+async fn entries_of_a_released_directory_keep_their_names() {
+    let directory = tempfile::tempdir().unwrap();
+    let data = directory.path().display().to_string();
+    let archive = concat!(env!("CARGO_MANIFEST_DIR"), "/released/8eee570/directory.tar.gz");
+    assert!(Command::new("tar").args(["xzf", archive, "-C", &data]).status().unwrap().success());
+    std::fs::write(directory.path().join("members"), "the only file of the operator\n").unwrap();
+    let node = Node::start(options("disk", &[]).set("node.data_dir", &data).set("auth.identities", "true")).await;
+    node.ctl().run(&["rules", "show", "copy"]).await.ok();
+    node.ctl().run(&["users", "show", "pump"]).await.ok();
+    let log = node.log();
+    let warnings: Vec<_> = log.lines().filter(|line| line.contains("does not recognize")).collect();
+    assert!(matches!(warnings[..], [only] if only.contains("members.brokerd")), "{log}");
+}

@@ -18,7 +18,9 @@ use super::recent::Tag;
 /// How long the kernel keeps the key after the process has ended, in seconds.
 const AFTER: usize = 600;
 /// In `node.data_dir`.
-const FILE: &str = "passwords";
+const FILE: &str = "passwords.brokerd";
+/// The file of earlier releases, which still names the key. It is only read, because it may be the operator's.
+const OLD_FILE: &str = "passwords";
 
 pub(super) struct Kept {
     path: PathBuf,
@@ -34,12 +36,15 @@ impl Kept {
     /// Opens the file of the previous process, if the kernel still has its key. `None` if the system gives no random
     /// numbers.
     pub(super) fn open(directory: &Path, most: usize) -> Option<(Self, Vec<Tag>)> {
-        let path = directory.join(FILE);
-        let place = std::path::absolute(&path).unwrap_or_else(|_| path.clone());
+        let (path, old_path) = (directory.join(FILE), directory.join(OLD_FILE));
+        let place = std::path::absolute(&old_path).unwrap_or_else(|_| old_path.clone());
         let hashed = digest(&SHA256, place.as_os_str().as_encoded_bytes());
         let name =
             hashed.as_ref().iter().take(8).fold("brokerd:".to_owned(), |name, byte| name + &format!("{byte:02x}"));
         if let Some(key) = find(&name).and_then(|key| key.read_to_vec().ok()?.try_into().ok()) {
+            if !path.exists() && old_path.is_file() {
+                let _ = std::fs::copy(&old_path, &path); // without it, passwords are checked again
+            }
             let bytes = std::fs::read(&path).unwrap_or_default();
             let tags = bytes.chunks_exact(size_of::<Tag>()).filter_map(|tag| tag.try_into().ok()).collect();
             return Some((Self { path, name, key, most, is_known: true.into() }, tags));
@@ -113,15 +118,18 @@ mod tests {
         kept.add(&[[3; 32]]);
         if !kept.is_known.load(Ordering::Relaxed) {
             assert!(!kept.path.exists(), "this kernel keeps no keys");
-            return;
+            return println!("SKIPPED: the kernel has no key rings");
         }
         let written = std::fs::read(&kept.path).unwrap();
         assert!(!written.windows(32).any(|bytes| bytes == kept.key), "the key is in the file");
         let (next, found) = Kept::open(directory.path(), 10).unwrap();
         assert_eq!((next.key, found), (kept.key, vec![[1; 32], [2; 32], [3; 32]]));
+        let old_path = directory.path().join(OLD_FILE);
+        std::fs::rename(&kept.path, &old_path).unwrap();
+        assert_eq!(Kept::open(directory.path(), 10).unwrap().1.len(), 3, "an upgrade keeps the digests");
         find(&kept.name).unwrap().invalidate().unwrap(); // as after ten minutes
         let (later, found) = Kept::open(directory.path(), 10).unwrap();
-        assert!(later.key != kept.key && found.is_empty() && !kept.path.exists());
+        assert!(later.key != kept.key && found.is_empty() && !kept.path.exists() && old_path.exists());
     }
 
     #[test]

@@ -232,7 +232,7 @@ fn saving_the_view_needs_no_new_file_or_block() {
     let data = DataDir::open(parent.path()).unwrap();
     let files = || {
         let of = |name| std::fs::metadata(parent.path().join(name)).map(|file| (file.ino(), file.len())).unwrap();
-        std::collections::BTreeSet::from([of(VIEW), of(SPARE_VIEW)])
+        std::collections::BTreeSet::from([of("view"), of("view.spare")])
     };
     data.save_view("first").unwrap();
     let before = files();

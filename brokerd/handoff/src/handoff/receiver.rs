@@ -13,8 +13,9 @@ fn name(store: u64, replica: u64) -> String {
     format!("{store:016x}-{replica:016x}")
 }
 
+/// `None` for a directory of the operator, such as `2026-01`.
 fn ids(name: &str) -> Option<(u64, u64)> {
-    let (store, replica) = name.split_once('-')?;
+    let (store, replica) = name.split_once('-').filter(|(store, replica)| store.len() == 16 && replica.len() == 16)?;
     Some((u64::from_str_radix(store, 16).ok()?, u64::from_str_radix(replica, 16).ok()?))
 }
 

@@ -11,6 +11,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::Rules;
 use crate::cluster::{Cluster, Member, MemberState};
+use crate::datadir::Entry;
 use crate::identities::{self, Identities, Peers, Review};
 use crate::registry::Boxed;
 use crate::rulebook::Rulebook;
@@ -26,7 +27,7 @@ pub(super) fn is_older(member: &Member) -> bool {
 
 /// Reads the stored rules of this node, if it ever had one.
 pub(crate) async fn open(table: &Identities, data_dir: &Path) -> anyhow::Result<()> {
-    let directory = data_dir.join("rules");
+    let directory = Entry::Rules.path(data_dir);
     if directory.exists() {
         let wrong = |error| anyhow::anyhow!("cannot read the stored rules in {}: {error}", directory.display());
         table.open(&directory).await.map_err(wrong)?;

@@ -245,8 +245,8 @@ async fn right_password_is_known_after_a_restart() {
     assert!(matches!(first.expect().await, Packet::Connack(connack) if connack.code == 0));
     first.disconnect().await;
     before.terminate().await;
-    if !place.join("passwords").exists() {
-        return; // a kernel or a container without key rings
+    if !place.join("passwords.brokerd").exists() {
+        return println!("SKIPPED: the kernel has no key rings");
     }
     let node = Node::start(options).await;
     let _busy = begin_slow_check(&node, "wrong", 1).await;
