@@ -21,6 +21,7 @@ mod time;
 
 use std::ffi::OsString;
 use std::io::Write;
+use std::pin::Pin;
 
 use clap::{CommandFactory, Parser};
 
@@ -45,7 +46,15 @@ pub fn command_line() -> clap::Command {
 /// Runs one command line, which starts with the program's name. Returns the exit code: 0 ok, 1 failed, 2 usage, 3 a
 /// running member did not answer, 4 not found, 5 unauthorised, 6 unreachable or too slow.
 pub async fn run(args: impl IntoIterator<Item = OsString>, streams: &mut Streams<'_>) -> u8 {
-    let args: Vec<OsString> = args.into_iter().collect();
+    run_boxed(args.into_iter().collect(), streams).await
+}
+
+/// An async function is compiled where it is polled. The box keeps each caller from compiling all commands again.
+fn run_boxed<'a>(args: Vec<OsString>, streams: &'a mut Streams<'_>) -> Pin<Box<dyn Future<Output = u8> + 'a>> {
+    Box::pin(run_command(args, streams))
+}
+
+async fn run_command(args: Vec<OsString>, streams: &mut Streams<'_>) -> u8 {
     let Args { global, command } = match Args::try_parse_from(&args) {
         Ok(args) => args,
         Err(mut error) => {
