@@ -18,10 +18,10 @@ jobs:
     timeout-minutes: 360
     steps:
       - uses: actions/checkout@v4
-      - uses: actions/setup-node@v4
         with:
-          node-version: 20
-      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+          # tests/api/run reads the last release.
+          fetch-depth: 0
+      - uses: ./.github/actions/setup
       - run: tests/nightly
       - if: failure()
         uses: actions/upload-artifact@v4

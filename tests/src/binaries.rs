@@ -1,7 +1,7 @@
-//! The paths of the compiled binaries. Builds missing ones once, but never rebuilds existing ones.
+//! The paths of the compiled binaries. They are always current.
 
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, Output};
 use std::sync::OnceLock;
 
 #[must_use]
@@ -12,6 +12,14 @@ pub fn brokerd() -> PathBuf {
 #[must_use]
 pub fn brokerctl() -> PathBuf {
     directory().join("brokerctl")
+}
+
+/// Whether `brokerd --check-config` has found no problem, other than a Kafka bridge in a build without Kafka.
+#[must_use]
+pub fn has_accepted_config(output: &Output) -> bool {
+    let errors = String::from_utf8_lossy(&output.stderr);
+    let only_lacks_kafka = !errors.is_empty() && errors.lines().all(|line| line.contains("built without kafka"));
+    output.status.success() || (!cfg!(feature = "kafka") && only_lacks_kafka)
 }
 
 /// `target/<profile>`: two levels above a test executable (`target/<profile>/deps/name-hash`), one above other
@@ -25,20 +33,30 @@ pub fn directory() -> &'static Path {
         if directory.ends_with("deps") {
             directory.pop();
         }
-        let is_complete = ["brokerd", "brokerctl"].iter().all(|name| directory.join(name).exists());
-        if !is_complete {
-            build(directory.ends_with("release"));
+        // `tests/run` names the directory in which it has just built them. That saves a call of cargo for each test.
+        if std::env::var_os("BROKERD_TEST_BUILT").is_none_or(|built| directory != built) {
+            build(&directory);
         }
         directory
     })
 }
 
-fn build(is_release: bool) {
-    let mut cargo = Command::new(std::env::var("CARGO").unwrap_or_else(|_| "cargo".to_owned()));
-    cargo.args(["build", "--quiet", "-p", "brokerd", "-p", "brokerctl"]);
-    if is_release {
-        cargo.arg("--release");
+/// `cargo test -p tests` does not build the binaries of other crates.
+fn build(directory: &Path) {
+    let mut cargo = Command::new(env!("CARGO"));
+    cargo.args(["build", "--quiet", "--workspace", "--bin", "brokerd", "--bin", "brokerctl"]);
+    cargo.arg("--target-dir").arg(directory.parent().expect("the target directory"));
+    if !directory.ends_with("debug") {
+        cargo.arg("--profile").arg(directory.file_name().expect("a profile"));
+    }
+    if cfg!(feature = "kafka") {
+        cargo.args(["--features", "tests/kafka"]);
+    }
+    // Cargo has set these for the test. Some build scripts watch them, and would run again.
+    let names = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
+    for name in names.filter(|name| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_")) {
+        cargo.env_remove(name);
     }
     let status = cargo.current_dir(env!("CARGO_MANIFEST_DIR")).status().expect("cargo runs");
-    assert!(status.success(), "`cargo build -p brokerd -p brokerctl` failed: {status}");
+    assert!(status.success(), "cargo cannot build brokerd and brokerctl: {status}");
 }

@@ -15,8 +15,11 @@ pub async fn run(script: &str, arguments: &[&str]) {
 }
 
 /// Like [`run`], for a script that drives Chromium. Each of its steps has a timeout that names the step, so the limit here only ends
-/// a script that hangs. `tests/run` runs the test by itself if its name ends with `in_browser`.
+/// a script that hangs. `tests/nextest.toml` reserves a core for the test if its name ends with `in_browser`.
 pub async fn browse(script: &str, arguments: &[&str]) {
+    if !Path::new(&std::env::var("CHROMIUM").unwrap_or_else(|_| "/usr/bin/chromium".to_owned())).exists() {
+        return println!("SKIPPED: Chromium is missing");
+    }
     run_within(Duration::from_secs(600), script, arguments).await;
 }
 

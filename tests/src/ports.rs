@@ -1,6 +1,8 @@
 //! Ports for processes that cannot report which one the kernel chose, and for those that restart.
 
 use std::net::{SocketAddr, TcpListener, UdpSocket};
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::net::{self as unix, UnixDatagram};
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use tokio::net::TcpSocket;
@@ -9,7 +11,7 @@ use tokio::net::TcpSocket;
 const FIRST: u32 = 16_384;
 const COUNT: u32 = 16_384;
 
-/// A loopback address that was free on TCP and UDP a moment ago. No two tests of a program get the same.
+/// A loopback address that was free on TCP and UDP a moment ago. No two running tests get the same.
 ///
 /// # Panics
 /// If none is free.
@@ -21,11 +23,17 @@ pub fn free() -> SocketAddr {
     for _ in 0..1_000 {
         let port = FIRST + (begin + TAKEN.fetch_add(1, Ordering::Relaxed)) % COUNT;
         let address = SocketAddr::from(([127, 0, 0, 1], u16::try_from(port).expect("a port")));
-        if TcpListener::bind(address).is_ok() && UdpSocket::bind(address).is_ok() {
+        if claim(port) && TcpListener::bind(address).is_ok() && UdpSocket::bind(address).is_ok() {
             return address;
         }
     }
     panic!("no port is free on both TCP and UDP")
+}
+
+/// Each test is a process. The name of an abstract socket is a lock between them, which ends with its process.
+fn claim(port: u32) -> bool {
+    let name = unix::SocketAddr::from_abstract_name(format!("brokerd-test-port-{port}")).expect("a short name");
+    UnixDatagram::bind_addr(&name).map(std::mem::forget).is_ok()
 }
 
 /// Keeps the kernel from giving the TCP port of a stopped node to another socket. The reservation does not listen, so

@@ -6,7 +6,9 @@ use std::time::{Duration, Instant};
 /// Timeout for immediate events, on a busy machine.
 pub const SOON: Duration = Duration::from_secs(20);
 
-const INTERVAL: Duration = Duration::from_millis(20);
+/// Most questions start brokerctl. So a long wait asks less often, and leaves the CPU to the nodes.
+const MIN_INTERVAL: Duration = Duration::from_millis(20);
+const MAX_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Repeats the question until the answer is `Ok`, and returns it. Panics with the last `Err` after the deadline.
 pub async fn eventually<T>(deadline: Duration, what: &str, mut ask: impl AsyncFnMut() -> Result<T, String>) -> T {
@@ -18,7 +20,7 @@ pub async fn eventually<T>(deadline: Duration, what: &str, mut ask: impl AsyncFn
             Err(last) if started.elapsed() >= deadline => {
                 panic!("not within {deadline:?}: {what}\nlast answer: {last}")
             }
-            Err(_) => tokio::time::sleep(INTERVAL).await,
+            Err(_) => tokio::time::sleep((started.elapsed() / 3).clamp(MIN_INTERVAL, MAX_INTERVAL)).await,
         }
     }
 }

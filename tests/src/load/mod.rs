@@ -29,6 +29,12 @@ pub fn rounds(usual: usize) -> usize {
     std::env::var("BROKERD_TEST_ROUNDS").ok().and_then(|text| text.parse().ok()).unwrap_or(usual)
 }
 
+/// The size of a test that gains from a larger one in `tests/nightly`.
+#[must_use]
+pub fn size(each_change: usize, nightly: usize) -> usize {
+    if std::env::var_os("BROKERD_NIGHTLY").is_some() { nightly } else { each_change }
+}
+
 #[derive(Debug)]
 pub struct Load {
     publishers: Vec<JoinHandle<()>>,

@@ -50,7 +50,7 @@ fn again_as_root() {
     let thread = std::thread::current();
     let name = thread.name().filter(|name| *name != "main");
     let Some(name) = name.filter(|_| works(&how)) else {
-        println!("SKIPPED: no network namespaces for who is not root here, or no threads of tests");
+        println!("SKIPPED: this user cannot create network namespaces");
         return;
     };
     let mut command = Command::new("unshare");

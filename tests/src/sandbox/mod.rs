@@ -281,7 +281,6 @@ fn configuration(
         format!("cluster.advertise={advertise}"),
         format!("cluster.secret={SECRET}"),
         "cluster.gossip_interval=50ms".into(),
-        "cluster.peer_timeout=1s".into(),
     ];
     let replicas = has_unasked_replicas(settings.iter()).then(|| "persistence.replicas=0".to_owned());
     let sources = Sources {

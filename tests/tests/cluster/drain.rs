@@ -11,15 +11,10 @@ use tests::wait::{SOON, eventually};
 const USE_ANOTHER_SERVER: u8 = 0x9c;
 const SERVER_MOVED: u8 = 0x9d;
 
-/// A node that load balancers can check, and to which clients can be sent. Soon declares other nodes down.
+/// A node that load balancers can check, and to which clients can be sent.
 fn served(options: NodeOptions) -> NodeOptions {
     let reference = format!("{}.test:1883", options.name);
-    options
-        .set("health.listen", "127.0.0.1:0")
-        .set("node.server_reference", &reference)
-        .set("node.drain_wait", "0s")
-        .set("cluster.peer_timeout", "1s")
-        .set("cluster.down_after", "1s")
+    options.set("health.listen", "127.0.0.1:0").set("node.server_reference", &reference).set("node.drain_wait", "0s")
 }
 
 async fn clients(node: &Node, version: Version, prefix: &str, count: usize) -> Vec<Raw> {

@@ -14,13 +14,16 @@ fn config(name: &str) -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../config").join(name)
 }
 
-/// The complaints of promtool. `None` if there are none, or if promtool is missing, which `tests/needs` reports.
+/// The complaints of promtool. `None` if there are none, or if promtool is missing.
 fn promtool(arguments: &[&str], input: &str) -> Option<String> {
     use std::io::Write;
     let mut promtool = Command::new("promtool");
     promtool.args(arguments).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut promtool = match promtool.spawn() {
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return None,
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
+            println!("SKIPPED: promtool is missing");
+            return None;
+        }
         promtool => promtool.unwrap(),
     };
     promtool.stdin.take().unwrap().write_all(input.as_bytes()).unwrap();

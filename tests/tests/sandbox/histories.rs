@@ -36,7 +36,7 @@ async fn random_histories_keep_every_promise_with_presence() {
 }
 
 async fn random_histories(abilities: Abilities) {
-    let count = std::env::var("BROKERD_HISTORIES").map_or(30, |count| count.parse().expect("a number"));
+    let count = std::env::var("BROKERD_HISTORIES").map_or(6, |count| count.parse().expect("a number"));
     let first = Seeded::announce("histories").first();
     let playing = THEATRES.iter().enumerate().map(|(place, nodes)| {
         let seeds = (0..count).filter(move |number| number % THEATRES.len() as u64 == place as u64);

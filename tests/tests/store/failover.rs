@@ -70,33 +70,38 @@ async fn is_ready(health: SocketAddr) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long: `tests/run failover` runs it"]
 async fn redis_failover_loses_nothing() {
     rounds_on("Redis", || Replicated::start(Backend::Redis)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long: `tests/run failover` runs it"]
 async fn sentinel_failover_loses_nothing() {
     rounds_on("Redis by Sentinel", Replicated::watched).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long: `tests/run failover` runs it"]
 async fn postgres_failover_loses_nothing() {
     rounds_on("Postgres", || Replicated::start(Backend::Postgres)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long: `tests/run failover` runs it"]
 async fn mariadb_failover_loses_nothing() {
     rounds_on("Mariadb", || Replicated::start(Backend::Mariadb)).await;
 }
 
 /// A node must also read the data of other nodes from the new server.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long: `tests/run failover` runs it"]
 async fn all_nodes_of_a_cluster_follow_a_replica_that_took_over() {
     let mut chance = Seeded::announce("failover under a cluster");
     for round in 1..=rounds(ROUNDS) {
         let mut store = block_in_place(|| Replicated::start(Backend::Redis));
         let options = |node| {
-            let node = store.options(node).set("cluster.down_after", "1s");
+            let node = store.options(node);
             node.set("persistence.queue_depth", "1000000").set("persistence.queue_bytes", "1000000000")
         };
         let cluster = Cluster::start_with(3, options).await;
@@ -125,6 +130,7 @@ fn connections(server: &redis::Server) -> u64 {
 }
 
 #[tokio::test]
+#[ignore = "long: `tests/run failover` runs it"]
 async fn read_only_store_makes_node_unready() {
     let server = redis::Server::start();
     let health = tests::ports::free();
@@ -153,6 +159,7 @@ async fn read_only_store_makes_node_unready() {
 
 /// The node continues with the empty server, and logs the loss.
 #[tokio::test]
+#[ignore = "long: `tests/run failover` runs it"]
 async fn a_redis_that_comes_back_without_its_data_is_gone_on_with() {
     let mut server = redis::Server::with(&["--appendonly", "no"]);
     let options = NodeOptions::alone("n1").set("persistence.backend", "redis");
@@ -184,6 +191,7 @@ async fn a_redis_that_comes_back_without_its_data_is_gone_on_with() {
 }
 
 #[tokio::test]
+#[ignore = "long: `tests/run failover` runs it"]
 async fn what_a_server_does_not_promise_is_said_at_start() {
     for (kind, name, setting, lack) in [
         (Kind::Postgres, "postgres", "ALTER SYSTEM SET synchronous_commit = off", "synchronous_commit is off"),

@@ -15,7 +15,7 @@ use tests::read::Packet;
 use tests::seed::Seeded;
 use tests::wait::{all_of, eventually};
 
-const ROUNDS: usize = 4;
+const ROUNDS: usize = 2;
 pub(super) const DEVICES: usize = 4;
 /// After many rounds, a node reads a long journal before it is ready.
 pub(super) const CATCH_UP: Duration = Duration::from_secs(120);

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
-use tests::load::rounds;
+use tests::load::{rounds, size};
 use tests::mosquitto::Server;
 use tests::node::{Node, NodeOptions};
 use tests::packet::{Connect, PublishOut, Version};
@@ -19,7 +19,6 @@ use tokio::sync::{Notify, Semaphore};
 
 use super::kill_bridge::{CATCH_UP, DEVICES};
 
-const ROUNDS: usize = 4;
 /// Messages of each device that wait for their acknowledgement.
 const WINDOW: usize = 200;
 /// Messages of each device that may be on their way to mosquitto. Devices are faster than a bridge.
@@ -36,7 +35,7 @@ struct Arrived {
 
 impl Default for Arrived {
     fn default() -> Self {
-        Self { next: AtomicUsize::new(0), room: Semaphore::new(LEAD) }
+        Self { next: AtomicUsize::new(0), room: Semaphore::new(size(LEAD / 5, LEAD)) }
     }
 }
 
@@ -123,8 +122,8 @@ async fn bridge_outlives_cuts_and_restarts_of_mosquitto() {
     let node = Node::start(options).await;
     let publish = |name| tokio::spawn(device(name, node.mqtt(), is_over.clone(), seen.clone()));
     let devices: Vec<_> = (0..DEVICES).map(publish).collect();
-    for round in 0..rounds(ROUNDS) {
-        let enough = seen[0].next.load(Ordering::Relaxed) + 1000 + chance.below(10_000);
+    for round in 0..rounds(size(2, 4)) {
+        let enough = seen[0].next.load(Ordering::Relaxed) + 1000 + chance.below(size(1000, 10_000));
         eventually(CATCH_UP, "messages arrive between two faults", async || {
             match seen[0].next.load(Ordering::Relaxed) {
                 arrived if arrived >= enough => Ok(()),

@@ -11,8 +11,6 @@ use tests::seed::Seeded;
 use tests::stores::{Backend, StoreServer};
 use tests::wait::eventually;
 
-/// For each change, with each store.
-const ROUNDS: usize = 2;
 const NODES: usize = 3;
 
 fn node(server: &StoreServer, node: NodeOptions) -> NodeOptions {
@@ -47,7 +45,7 @@ async fn rounds_on(backend: Backend) {
         wait_for_copies(&cluster).await;
     }
     let (mut adopted, mut killed) = (0, vec![]);
-    for _ in 0..rounds(ROUNDS) {
+    for _ in 0..rounds(if server.is_shared() { 1 } else { 2 }) {
         world.acknowledgements(50 + chance.below(400) as u64).await;
         tokio::time::sleep(Duration::from_micros(chance.below(8000) as u64)).await;
         let victim = chance.below(NODES);

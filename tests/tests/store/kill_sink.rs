@@ -12,7 +12,7 @@ use tests::wait::{all_of, eventually};
 
 use super::kill_bridge::{CATCH_UP, DEVICES, device};
 
-const ROUNDS: usize = 4;
+const ROUNDS: usize = 2;
 const STATEMENT: &str = "INSERT INTO log (id, topic, payload) SELECT id, topic, payload::int FROM \
                          json_to_recordset($1) AS m(id uuid, topic text, payload text) ON CONFLICT DO NOTHING";
 /// Numbers that came before a smaller one that was still missing.

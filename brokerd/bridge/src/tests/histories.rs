@@ -6,8 +6,6 @@ use super::target::{Manner, Mood};
 use super::world::World;
 use crate::Kind;
 
-const HISTORIES: u64 = 10_000;
-
 fn publish_here(world: &mut World, has_bad: bool) {
     let topic = world.random.of(&["out/a", "out/a", "out/b", "out/c", "out/state", "both/a", "both/b"]);
     let topic = if world.settings.takes_batches && topic.starts_with("both/") { "out/d" } else { topic };
@@ -112,8 +110,9 @@ fn guarantees_hold_in_every_history() {
         return history(seed, true);
     }
     let first = number("BROKERD_TEST_SEED").unwrap_or(0) % (1 << 40);
+    let count = if std::env::var_os("BROKERD_NIGHTLY").is_some() { 10_000 } else { 2000 };
     let run = |half: u64| {
-        let seeds = (first..first + HISTORIES).filter(|seed| seed % 2 == half);
+        let seeds = (first..first + count).filter(|seed| seed % 2 == half);
         seeds.filter(|seed| std::panic::catch_unwind(|| history(*seed, false)).is_err()).take(5).collect::<Vec<_>>()
     };
     let failed = std::thread::scope(|scope| {

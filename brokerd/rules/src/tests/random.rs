@@ -85,7 +85,7 @@ impl Random {
 }
 
 fn cases() -> usize {
-    std::env::var("RULES_CASES").map_or(20_000, |cases| cases.parse().unwrap())
+    std::env::var("RULES_CASES").map_or(5000, |cases| cases.parse().unwrap())
 }
 
 #[test]

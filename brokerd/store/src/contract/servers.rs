@@ -78,7 +78,23 @@ impl Server {
         (server, free.to_string())
     }
 
+    /// A new data directory takes more than a second of CPU time. So the tests of one `tests/run` copy the first one.
     pub(super) fn make(kind: Kind) -> Self {
+        let Some(shared) = std::env::var_os("BROKERD_TEST_SHARED") else { return Self::initialize(kind) };
+        let template = PathBuf::from(shared).join(format!("{kind:?}"));
+        let lock = std::fs::File::create(template.with_extension("lock")).unwrap();
+        lock.lock().unwrap();
+        if !template.exists() {
+            let first = Self::initialize(kind);
+            std::fs::rename(first.dir.join("data"), &template).unwrap();
+        }
+        lock.unlock().unwrap();
+        let server = Self::empty(kind);
+        run(Command::new("cp").args(["--archive", "--sparse=always"]).arg(template).arg(server.dir.join("data")));
+        server
+    }
+
+    fn initialize(kind: Kind) -> Self {
         let server = Self::empty(kind);
         let data = server.dir.join("data");
         match kind {

@@ -66,21 +66,25 @@ async fn waits_for_the_replica<S: Replicated>(mut pair: Pair<S>, server: impl Fn
 }
 
 #[tokio::test]
+#[ignore = "long: `tests/run failover` runs it"]
 async fn retried_change_waits_for_postgres_replica() {
     waits_for_the_replica(Pair::start(), |primary: &Postgres| &primary.0).await;
 }
 
 #[tokio::test]
+#[ignore = "long: `tests/run failover` runs it"]
 async fn retried_change_waits_for_mariadb_replica() {
     waits_for_the_replica(Pair::start(), |primary: &Mariadb| &primary.0).await;
 }
 
 #[tokio::test]
+#[ignore = "long: `tests/run failover` runs it"]
 async fn what_only_the_postgres_of_before_does_not_have_is_found() {
     fails_over(Pair::start(), |primary: &Postgres| &primary.0).await;
 }
 
 #[tokio::test]
+#[ignore = "long: `tests/run failover` runs it"]
 async fn what_only_the_mariadb_of_before_does_not_have_is_found() {
     fails_over(Pair::start(), |primary: &Mariadb| &primary.0).await;
 }
@@ -114,6 +118,7 @@ async fn only_reads(kind: Kind, switch: impl Fn(&Server, bool)) {
 }
 
 #[tokio::test]
+#[ignore = "long: `tests/run failover` runs it"]
 async fn a_postgres_that_only_reads_is_waited_for() {
     let switch = |server: &Server, is_on| {
         assert!(server.ask(&format!("ALTER SYSTEM SET default_transaction_read_only = {is_on}")));
@@ -123,11 +128,13 @@ async fn a_postgres_that_only_reads_is_waited_for() {
 }
 
 #[tokio::test]
+#[ignore = "long: `tests/run failover` runs it"]
 async fn a_mariadb_that_only_reads_is_waited_for() {
     only_reads(Kind::Mariadb, |server, is_on| assert!(server.ask(&format!("SET GLOBAL read_only = {is_on}")))).await;
 }
 
 #[tokio::test]
+#[ignore = "long: `tests/run failover` runs it"]
 async fn idle_closed_connections_are_replaced() {
     let server = Server::start(Kind::Mariadb);
     let backend = sql::open(sql::settings(&server)).await.unwrap();
@@ -146,6 +153,7 @@ async fn idle_closed_connections_are_replaced() {
 }
 
 #[tokio::test]
+#[ignore = "long: `tests/run failover` runs it"]
 async fn a_server_gives_numbers_of_sessions_that_none_before_it_gave() {
     for kind in [Kind::Postgres, Kind::Mariadb] {
         let server = Server::start(kind);

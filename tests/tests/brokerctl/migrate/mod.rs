@@ -62,7 +62,7 @@ fn brokerd(dir: &Path) -> Command {
 async fn check(dir: &Path) {
     let output = wait::soon("the check ends", brokerd(dir).arg("--check-config").output()).await.unwrap();
     let config = std::fs::read_to_string(dir.join("new/brokerd.toml")).unwrap();
-    assert!(output.status.success(), "{}\n{config}", String::from_utf8_lossy(&output.stderr));
+    assert!(tests::binaries::has_accepted_config(&output), "{}\n{config}", String::from_utf8_lossy(&output.stderr));
 }
 
 async fn start(dir: &Path) -> (Child, Reported) {

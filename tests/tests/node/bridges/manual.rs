@@ -32,7 +32,7 @@ fn every_example_is_a_valid_configuration() {
     std::fs::write(&file, lines.join("\n")).unwrap();
     let mut command = std::process::Command::new(tests::binaries::brokerd());
     let output = command.args(["--check-config", "--config"]).arg(file.path()).output().unwrap();
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    assert!(tests::binaries::has_accepted_config(&output), "{}", String::from_utf8_lossy(&output.stderr));
 }
 
 #[tokio::test]

@@ -3,6 +3,7 @@
 mod features;
 mod full;
 mod http;
+#[cfg(feature = "kafka")]
 mod kafka;
 mod manual;
 mod nats;

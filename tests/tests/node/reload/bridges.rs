@@ -9,9 +9,9 @@ use tests::raw::Raw;
 use super::Configured;
 
 #[tokio::test]
-async fn two_hundred_reloads_of_bridges_lose_no_message() {
-    const RELOADS: usize = 200;
+async fn many_reloads_of_bridges_lose_no_message() {
     const EACH: usize = 5;
+    let reloads = tests::load::size(20, 200);
     let hub = Node::start(NodeOptions::alone("hub")).await;
     let mut office = Raw::connect(hub.mqtt(), &Connect::v5("office")).await;
     office.subscribe("a/#", 1).await;
@@ -25,7 +25,7 @@ async fn two_hundred_reloads_of_bridges_lose_no_message() {
     let site = Configured::start(&text(0)).await;
     let mut device = Raw::connect(site.node.mqtt(), &Connect::v5("device")).await;
     let publishing = async {
-        for round in 0..RELOADS {
+        for round in 0..reloads {
             let (next, messages) = (text(round + 1), async {
                 for number in round * EACH..(round + 1) * EACH {
                     device.publish("a/b", number.to_string().as_bytes(), 1).await;
@@ -36,7 +36,7 @@ async fn two_hundred_reloads_of_bridges_lose_no_message() {
     };
     let receiving = async {
         let mut seen = BTreeSet::new();
-        while seen.len() < RELOADS * EACH {
+        while seen.len() < reloads * EACH {
             let number: usize = office.receive().await.text().parse().unwrap();
             assert!(number <= seen.len(), "{number} came before {}", seen.len());
             seen.insert(number);

@@ -9,7 +9,6 @@ use tests::users::Files;
 
 use super::*;
 
-const RELOADS: usize = 200;
 /// Messages between two looks at whether the reloads are over.
 const BATCH: u32 = 50;
 
@@ -85,7 +84,7 @@ async fn reloads_under_load_lose_no_message_and_disconnect_no_other_client() {
         streams.push(tokio::spawn(stream(writer, reader, topic, is_over.clone())));
     }
     let mut passing: Option<Raw> = None;
-    for _ in 0..RELOADS {
+    for _ in 0..tests::load::size(20, 200) {
         let has_passing = seed.below(2) == 0;
         let text = configuration(&mut seed, &logins, has_passing);
         nodes[1].write(&text);

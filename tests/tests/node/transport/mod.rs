@@ -180,7 +180,7 @@ async fn clients_list_shows_the_address_behind_the_load_balancer() {
 #[tokio::test]
 async fn localhost_is_both_loopback_addresses() {
     if std::net::TcpListener::bind("[::1]:0").is_err() {
-        return; // a machine without IPv6
+        return println!("SKIPPED: the machine has no IPv6");
     }
     let options = NodeOptions::alone("n1").set("listeners.tcp.local.bind", "localhost:0");
     let options = options.set("health.listen", "localhost:0").set("http.listen", "localhost:0");

@@ -150,7 +150,8 @@ async fn compare<E: Engine>(seeds: std::ops::Range<u64>, empty: impl Fn() -> Tab
 
 #[tokio::test]
 async fn a_copy_that_is_made_under_changes_is_its_store_in_the_end() {
-    compare(0..200, || Tables::open(Memory::default(), "replica".into(), false).unwrap()).await;
+    let seeds = if std::env::var_os("BROKERD_NIGHTLY").is_some() { 200 } else { 40 };
+    compare(0..seeds, || Tables::open(Memory::default(), "replica".into(), false).unwrap()).await;
 }
 
 #[tokio::test]
