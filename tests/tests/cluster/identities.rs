@@ -68,7 +68,8 @@ async fn away_for(devices: usize) {
     first.ctl().run(&["groups", "set", "sensors"]).await.ok();
     let thief = text(&first.ctl().run(&["users", "add", "thief"]).await.ok(), "secret");
     let names: Vec<String> = (0..devices).map(|number| format!("s{number:03}")).collect();
-    for some in names.chunks(25) {
+    // The thread of the user database has a low priority. A crowd of brokerctl processes would starve it.
+    for some in names.chunks(3) {
         let add = |name: &String| {
             let (ctl, name) = (first.ctl(), name.clone());
             async move { text(&ctl.run(&["users", "add", &name, "--group", "sensors"]).await.ok(), "secret") }

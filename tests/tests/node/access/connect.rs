@@ -1,5 +1,6 @@
 //! Who may connect, and who owns a session.
 
+use linux_keyutils::{KeyRing, KeyRingIdentifier};
 use tests::cluster::{Cluster, MEMBERSHIP};
 use tests::node::{Node, NodeOptions};
 use tests::packet::{Connect, PINGREQ, Version, Will};
@@ -236,6 +237,9 @@ async fn session_belongs_to_its_user_everywhere() {
 
 #[tokio::test]
 async fn right_password_is_known_after_a_restart() {
+    if KeyRing::from_special_id(KeyRingIdentifier::User, true).is_err() {
+        return println!("SKIPPED: the kernel has no key rings");
+    }
     let (files, data) = (Files::new(&[], ALL), tempfile::tempdir().unwrap());
     files.add_slow_user("slow");
     let place = data.path().join("data");
@@ -244,10 +248,12 @@ async fn right_password_is_known_after_a_restart() {
     let mut first = begin_slow_check(&before, "slow", 1).await.patient(SOON * 15);
     assert!(matches!(first.expect().await, Packet::Connack(connack) if connack.code == 0));
     first.disconnect().await;
+    eventually(SOON, "the node saves the digest after its CONNACK", async || {
+        let saved = std::fs::read(place.join("passwords.brokerd")).unwrap_or_default();
+        if saved.is_empty() { Err("the file is missing or empty".to_owned()) } else { Ok(()) }
+    })
+    .await;
     before.terminate().await;
-    if !place.join("passwords.brokerd").exists() {
-        return println!("SKIPPED: the kernel has no key rings");
-    }
     let node = Node::start(options).await;
     let _busy = begin_slow_check(&node, "wrong", 1).await;
     assert_eq!(code(&node, &Connect::v5("c1").login("slow", "slow")).await, 0);
