@@ -1,7 +1,7 @@
 //! Mailboxes, through which other threads reach a worker. Posting never blocks. If a mailbox exceeds its limit in
 //! bytes, senders stop reading from their clients.
 
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
@@ -60,6 +60,10 @@ pub(crate) enum Mail {
 const SMALL: usize = 4;
 const SMALL_BYTES: usize = 16 << 10;
 
+/// After this many batches of mail in a row, a worker serves its sockets, timers and tasks. A steady sender would
+/// starve them otherwise. Short exchanges still fit into one round, and share its writes.
+const MAX_STREAK: u8 = 8;
+
 pub(crate) struct Mailbox {
     mail: Mutex<Vec<Mail>>,
     bytes: AtomicUsize,
@@ -106,8 +110,19 @@ impl Mailbox {
         None
     }
 
-    pub(crate) async fn arrival(&self) {
-        self.wake.notified().await;
+    /// Waits for mail. `streak` counts the batches since the worker last did anything else.
+    pub(crate) async fn arrival(&self, streak: &mut u8) {
+        if *streak == MAX_STREAK {
+            tokio::task::yield_now().await;
+            *streak = 0;
+        }
+        let mut notified = pin!(self.wake.notified());
+        std::future::poll_fn(|context| {
+            let poll = notified.as_mut().poll(context);
+            *streak = if poll.is_ready() { *streak + 1 } else { 0 };
+            poll
+        })
+        .await;
     }
 
     /// Takes all mail in the order of posting. Returns whether the mailbox had exceeded its limit.

@@ -330,9 +330,9 @@ async fn live(shard: Handle, shared: &Shared, mailbox: &Mailbox, former: after_c
         waiting.look().wakeup.has_begun = true;
         waiting.borrow().tell_failure_soon(former);
     });
-    let mut mail = Vec::new();
+    let (mut mail, mut streak) = (Vec::new(), 0);
     loop {
-        mailbox.arrival().await;
+        mailbox.arrival(&mut streak).await;
         let was_full = mailbox.take(&mut mail);
         let mut farewell = None;
         for one in mail.drain(..) {

@@ -9,6 +9,7 @@ mod commit_delay;
 mod connect_queue;
 mod crossing;
 mod delaying;
+mod fairness;
 mod flow;
 mod following;
 mod groups;

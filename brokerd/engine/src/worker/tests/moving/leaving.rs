@@ -164,6 +164,7 @@ fn messages_for_a_dead_node_wait_only_for_sessions_that_are_arriving() {
         let first = begin().await.unwrap();
         // Polled here and first, so that the worker gets this request before the later ones.
         let mut rematched = workers.rematched(Vec::new());
+        // Each answer takes a batch of mail, so the worker starts the request's task within `MAX_STREAK` answers.
         for _ in 0..50 {
             tokio::select! {
                 biased;
