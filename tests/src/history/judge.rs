@@ -148,14 +148,20 @@ impl Promises {
                 let later = Message { publisher, number: **later };
                 let is_late =
                     self.storage == Storage::SharedDatabase && history.may_be_overtaken(delivery.message, later);
-                !is_late && !receiver.had_no_place_for(history, delivery.message)
+                let is_replayed = self.storage == Storage::Replicas && receiver.is_replay(history, delivery, later);
+                !is_late && !is_replayed && !receiver.had_no_place_for(history, delivery.message)
             });
             if let Some(later) = overtaken_by {
                 let published = history.publications.get(&delivery.message);
                 let later = Message { publisher, number: *later };
                 let sent = history.publications.get(&later).map(|later| later.sent);
+                let arrivals =
+                    receiver.deliveries.iter().filter(|one| [delivery.message, later].contains(&one.message));
+                let arrivals: Vec<_> = arrivals.map(|one| (one.message.number, one.at)).collect();
+                let mut subscriptions = receiver.subscriptions.iter().filter(|one| one.asked <= arrivals[0].1);
+                let subscription = subscriptions.rfind(|one| matches(&one.filter, &delivery.topic));
                 broken.push(format!(
-                    "{}: {:?} {published:?} came at {:?}, after {later:?} sent at {sent:?}",
+                    "{}: {:?} {published:?} came at {:?}, after {later:?} sent at {sent:?}: {arrivals:?}, {subscription:?}",
                     receiver.name, delivery.message, delivery.at
                 ));
             }
@@ -267,6 +273,21 @@ impl Receiver {
     fn had_no_place_for(&self, history: &History, message: Message) -> bool {
         let published = history.publications.get(&message);
         published.is_some_and(|published| published.is_resent && !self.is_to_get(published))
+    }
+
+    /// Whether a failover has resent both messages in their order, to a client that had subscribed between the two.
+    /// delivery.md: "After a client moves to another node, redelivered messages may arrive after newer ones."
+    fn is_replay(&self, history: &History, early: &Delivery, later: Message) -> bool {
+        let Some(published) = history.publications.get(&early.message) else { return false };
+        let was_subscribed_until = |fault: &Fault| {
+            self.subscriptions.iter().filter(|one| matches(&one.filter, &published.topic)).any(|one| {
+                one.begun.is_some_and(|at| at < published.sent) && one.left.is_none_or(|at| fault.struck.1 < at)
+            })
+        };
+        let mut following = self.deliveries.iter().skip_while(|one| one.message != early.message);
+        published.qos == 1
+            && history.faults.iter().any(|fault| fault.has_struck(published) && !was_subscribed_until(fault))
+            && following.any(|one| one.message == later)
     }
 
     /// Messages queued before UNSUBACK may still arrive [MQTT-3.10.4-2]. Those published after it may not.

@@ -226,3 +226,22 @@ fn move_during_a_fault_excuses_a_duplicate_only_with_a_database() {
     assert_eq!(of_both(&history).1, []);
     assert_eq!(broken(Promises::of_many_nodes().with_copies(), &history), [Promise::OnceAtQos2]);
 }
+
+#[test]
+fn replay_may_begin_before_a_new_subscription() {
+    let verdict = |change: fn(&mut History)| {
+        let mut history = history(2);
+        history.publications.values_mut().for_each(|one| (one.qos, one.acknowledged) = (1, Some(at(90))));
+        history.receivers[0].subscriptions[0].begun = Some(at(15));
+        [(21, 2), (100, 1), (100, 2)].into_iter().for_each(|(millis, number)| comes(&mut history, millis, number));
+        history.receivers[0].deliveries.iter_mut().for_each(|delivery| delivery.qos = 1);
+        killed(&mut history, 22, 200);
+        change(&mut history);
+        broken(Promises::of_many_nodes().with_copies(), &history)
+    };
+    assert_eq!(verdict(|_| ()), []);
+    assert_eq!(verdict(|it| it.faults.clear()), [Promise::Order]);
+    assert_eq!(verdict(|it| it.receivers[0].deliveries.truncate(2)), [Promise::Order], "the older one is last");
+    assert_eq!(verdict(|it| it.receivers[0].subscriptions[0].begun = Some(at(5))), [Promise::Order]);
+    assert_eq!(verdict(|it| it.publications.values_mut().for_each(|one| one.qos = 2)), [Promise::Order]);
+}

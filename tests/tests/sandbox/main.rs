@@ -5,6 +5,7 @@ mod exclusive;
 mod histories;
 mod owners;
 mod partitions;
+mod replay;
 mod sessions;
 mod shared;
 mod takeover;
