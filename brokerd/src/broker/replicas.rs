@@ -149,6 +149,10 @@ impl Host for Node {
         Box::pin(self.workers.quiesce())
     }
 
+    fn outbox_rows(&self) -> Boxed<'_, Vec<mqtt::MessageId>> {
+        Box::pin(self.workers.outbox_rows())
+    }
+
     fn take_missed(&self) -> Boxed<'_, Vec<(Replayed, Vec<Arc<str>>)>> {
         Box::pin(self.workers.take_missed())
     }

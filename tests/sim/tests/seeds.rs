@@ -41,6 +41,16 @@ fn fenced_node_passes_no_late_message_to_a_group() {
 }
 
 #[test]
+fn two_failed_nodes_keep_the_order_of_messages() {
+    assert_guarantees(Theme::Offline, 365..366);
+}
+
+#[test]
+fn message_published_on_a_rejoining_node_arrives_once() {
+    assert_guarantees(Theme::Rejoin, 383..384);
+}
+
+#[test]
 fn stop_of_all_nodes_loses_nothing() {
     assert_guarantees(Theme::Shutdown, 0..10);
 }

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use platform::hash::HashSet;
 use store::{Body, Claim, Delayed, Held, Label, Missed, Note, Op, Receipts, SessionHead, Sid, StoreError, Unsettled};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -165,6 +166,9 @@ impl Handoff {
         let store = &self.parts.store;
         let is_whole = is_whole(view);
         let mut contents = Contents { notes: store.notes().await?, ..Contents::default() };
+        // Clean sessions may publish while this node joins. Their messages must be neither replayed nor deleted.
+        let waiting: HashSet<_> = self.parts.host.outbox_rows().await.into_iter().collect();
+        contents.notes.retain(|note| !matches!(note, Note::Outbox(row) if waiting.contains(&row.message.id)));
         let mut page = store.scan_sessions(None, PAGE, true).await?;
         loop {
             let (whole, left): (Vec<_>, Vec<_>) = page.items.into_iter().partition(&is_whole);

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use mqtt::MessageId;
 use mqtt::message::SharedMessage;
 use platform::watch;
 use store::{Delayed, Receipts, Replicas, SessionHead, Store};
@@ -25,6 +26,9 @@ pub trait Host: Send + Sync {
     fn is_stopping(&self) -> bool;
     fn quiesce(&self) -> Boxed<'_, ()>;
     fn take_missed(&self) -> Boxed<'_, Vec<(Replayed, Vec<Arc<str>>)>>;
+    fn outbox_rows(&self) -> Boxed<'_, Vec<MessageId>> {
+        Box::pin(std::future::ready(Vec::new()))
+    }
     fn commit(&self) -> Boxed<'_, bool>;
     fn begin_tenure(&self, tenure: u64) -> Boxed<'_, ()>;
     fn load_sessions(&self, heads: Vec<SessionHead>, receipts: Arc<Receipts>) -> Boxed<'_, ()>;

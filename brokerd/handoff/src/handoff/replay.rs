@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use mqtt::MessageId;
 use store::Groups;
 use tokio::task::JoinSet;
 
@@ -12,7 +13,7 @@ use super::node::Handoff;
 use super::timeouts;
 use super::view::View;
 use super::wire::{self, Message, Replay};
-use crate::registry::{Audience, Replayed, group_hash};
+use crate::registry::{Audience, Replayed, group_hash, is_sent_once};
 
 /// The limits of a request. A larger message has its own.
 const PAGE: usize = 1024;
@@ -22,8 +23,26 @@ const MAX_BYTES: usize = (8 << 20) - (64 << 10);
 
 const AUDIENCES: [Audience; 4] = [Audience::Nobody, Audience::Recovered, Audience::Everybody, Audience::Newcomers];
 
+/// Moves each message in front of the later ones from its worker, and keeps the order otherwise. The queues to two failed
+/// nodes begin at different messages, and the sessions of both nodes get both queues.
+fn restore_order<T>(messages: &mut Vec<T>, id: impl Fn(&T) -> MessageId) {
+    let mut placed: Vec<_> = messages.drain(..).enumerate().map(|(place, one)| (place, id(&one), one)).collect();
+    placed.sort_by_key(|(_, id, _)| (id.origin, id.worker, id.sequence));
+    for later in (1..placed.len()).rev() {
+        let (later_place, later_id, _) = placed[later];
+        let (place, id, _) = &mut placed[later - 1];
+        // The identities of wills, events and delayed messages have no order.
+        if (id.origin, id.worker) == (later_id.origin, later_id.worker) && !is_sent_once(*id) {
+            *place = later_place.min(*place);
+        }
+    }
+    placed.sort_by_key(|(place, ..)| *place);
+    messages.extend(placed.into_iter().map(|(.., one)| one));
+}
+
 impl Handoff {
     pub(super) async fn replay(self: &Arc<Self>, view: &View) -> Option<()> {
+        restore_order(&mut self.state.lock().round.in_doubt, |one| one.replayed.message.id);
         let mut first = 0;
         loop {
             let page: Vec<InDoubt> = {
@@ -138,5 +157,33 @@ impl Handoff {
         let (places, groups) = served.into_iter().map(|(place, group)| (place as u64, group)).unzip();
         let has_failed = !self.parts.host.commit().await;
         self.unless_stopping(Some(wire::Replayed { places, groups, has_failed }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::registry::delayed_id;
+
+    fn id(worker: u16, sequence: u64) -> MessageId {
+        MessageId { origin: 1, worker, sequence }
+    }
+
+    fn ordered(ids: &[MessageId]) -> Vec<MessageId> {
+        let mut ids = ids.to_vec();
+        restore_order(&mut ids, |id| *id);
+        ids
+    }
+
+    #[test]
+    fn one_queue_keeps_its_order() {
+        let queue = [id(1, 7), delayed_id("n1", 9), id(0, 2), id(1, 8), delayed_id("n1", 3), id(0, 3)];
+        assert_eq!(ordered(&queue), queue);
+    }
+
+    #[test]
+    fn earlier_messages_of_a_second_queue_come_first() {
+        let queues = [id(0, 3), id(1, 1), id(0, 1), id(0, 2), id(0, 3), id(1, 1)];
+        assert_eq!(ordered(&queues), [id(0, 1), id(0, 2), id(0, 3), id(1, 1), id(0, 3), id(1, 1)]);
     }
 }

@@ -10,7 +10,7 @@ use store::{NoteKey, Op, Receipts, SessionHead};
 use tokio::sync::oneshot;
 
 use crate::metrics::Metric;
-use crate::registry::{Audience, Candidate, Epoch, Replayed, Service, is_from_outbox, is_sent_once};
+use crate::registry::{Audience, Candidate, Epoch, Replayed, Service, is_from_outbox, is_sent_once, outbox_id};
 use crate::router::{ForGroup, Mailboxes, Matches, Outcome, Subscriber, Terms, Ticket};
 use crate::worker::sessions::entry::{Entry, Stay};
 use crate::worker::sessions::seen::Noted;
@@ -78,6 +78,14 @@ impl Workers {
             std::mem::take(&mut shard.outbox.missed)
         };
         self.on_each(take).await.into_iter().flatten().collect()
+    }
+
+    /// The stored messages that the workers still have in their outboxes, and will route themselves.
+    pub async fn outbox_rows(&self) -> Vec<MessageId> {
+        let list = |shard: &mut Shard| -> Vec<MessageId> {
+            shard.outbox.stored.keys().map(|number| outbox_id(shard.shared.origin, shard.worker, *number)).collect()
+        };
+        self.on_each(list).await.into_iter().flatten().collect()
     }
 
     /// Returns whether everything that the workers have changed is committed.
