@@ -1,5 +1,5 @@
 //! The network between nodes: connections that behave like TCP, and datagrams. Each direction between two nodes can be
-//! cut or delayed.
+//! cut or delayed. A cut drops packets, or rejects them like a firewall.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, ErrorKind};
@@ -46,6 +46,7 @@ struct State {
     hosts: Vec<Host>,
     connections: BTreeMap<u64, Connection>,
     last_connection: u64,
+    cuts_reject: bool,
 }
 
 #[derive(Default)]
@@ -89,7 +90,13 @@ impl Network {
     pub(crate) fn new(nodes: usize, agenda: Agenda, random: Random) -> Self {
         let hosts = (0..nodes).map(|_| Host { paths: vec![Path::default(); nodes], ..Host::default() }).collect();
         agenda.add(KEEP_ALIVE_INTERVAL, Event::KeepAlive);
-        Self(Arc::new(Mutex::new(State { agenda, random, hosts, connections: BTreeMap::new(), last_connection: 0 })))
+        let connections = BTreeMap::new();
+        Self(Arc::new(Mutex::new(State { agenda, random, hosts, connections, last_connection: 0, cuts_reject: false })))
+    }
+
+    /// Makes each cut path answer with a reset, as the kernel of a dead process does.
+    pub(crate) fn reject_at_cuts(&self) {
+        self.0.lock().cuts_reject = true;
     }
 
     pub(crate) fn set_path(&self, from: usize, to: usize, path: Path) {
@@ -163,9 +170,11 @@ impl Network {
         }
     }
 
-    /// The node that gets the segments of one end.
+    /// The node that gets the segments of one end, or their rejection.
     pub(crate) fn receiver(&self, id: u64, side: usize) -> Option<usize> {
-        Some(self.0.lock().end(id, 1 - side)?.node)
+        let mut state = self.0.lock();
+        let (from, to) = (state.end(id, side)?.node, state.end(id, 1 - side)?.node);
+        Some(if state.rejects(from, to) { from } else { to })
     }
 
     /// Delivers the due segments of one end, or sends them again later.
@@ -174,6 +183,10 @@ impl Network {
         let Some(connection) = state.connections.get(&id) else { return };
         let (from, to) = (connection.ends[side].node, connection.ends[1 - side].node);
         let Some((_, first)) = connection.ends[side].sent.front() else { return };
+        if state.rejects(from, to) {
+            state.end(id, side).expect("it was just found").sent.clear();
+            return state.receive(id, side, Segment::Reset);
+        }
         if !state.carries(from, to) || (matches!(first, Segment::Syn) && !state.carries(to, from)) {
             let retransmission = now + state.random.within(200..1200);
             return state.agenda.add(retransmission, Event::Segments { connection: id, side });
@@ -224,6 +237,10 @@ impl Network {
 impl State {
     fn carries(&self, from: usize, to: usize) -> bool {
         !self.hosts[to].is_off && !self.hosts[from].paths[to].is_cut
+    }
+
+    fn rejects(&self, from: usize, to: usize) -> bool {
+        self.cuts_reject && self.hosts[from].paths[to].is_cut
     }
 
     fn arrival(&mut self, from: usize, to: usize) -> Millis {

@@ -31,6 +31,9 @@ struct Play {
 
 pub(crate) fn play(story: &Story, root: &Path, mut random: Random) -> History {
     let mut play = Play { theme: story.theme, world: World::new(story, root, random.fork()), random };
+    if story.theme == Theme::Firewall {
+        play.world.network.reject_at_cuts();
+    }
     play.start_all(1000);
     if play.recover() {
         play.add_clients();
@@ -120,7 +123,7 @@ impl Play {
         let busy = BUSY_TIME.min(fault.lasts);
         self.be_busy(busy);
         match self.theme {
-            Theme::Faults | Theme::Rejoin | Theme::Shutdown => self.world.run_for(fault.lasts - busy),
+            Theme::Faults | Theme::Rejoin | Theme::Shutdown | Theme::Firewall => self.world.run_for(fault.lasts - busy),
             Theme::Offline => self.be_busy(fault.lasts - busy),
             Theme::Overlap => self.stutter(fault),
         }

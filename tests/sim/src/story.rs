@@ -21,15 +21,18 @@ pub enum Theme {
     Rejoin,
     /// All nodes are stopped at about the same time. Stores go offline while messages are on their way.
     Shutdown,
+    /// A firewall rejects the connections between nodes, so a running node looks like one whose process has ended.
+    Firewall,
 }
 
 impl Theme {
-    pub const ALL: [(&str, Self); 5] = [
+    pub const ALL: [(&str, Self); 6] = [
         ("faults", Self::Faults),
         ("overlap", Self::Overlap),
         ("offline", Self::Offline),
         ("rejoin", Self::Rejoin),
         ("shutdown", Self::Shutdown),
+        ("firewall", Self::Firewall),
     ];
 }
 
@@ -117,7 +120,7 @@ impl FaultKind {
 impl Story {
     pub(crate) fn new(theme: Theme, mut random: Random) -> Self {
         let nodes = match theme {
-            Theme::Faults | Theme::Overlap => random.pick(&[2, 3, 3, 5]),
+            Theme::Faults | Theme::Overlap | Theme::Firewall => random.pick(&[2, 3, 3, 5]),
             Theme::Offline => 5,
             Theme::Rejoin => 3,
             Theme::Shutdown => random.pick(&[3, 3, 5]),
@@ -139,6 +142,11 @@ impl Fault {
             Theme::Faults => any,
             Theme::Overlap => Self { kind: FaultKind::Stutter, lasts, ..any },
             Theme::Shutdown => Self { kind: FaultKind::StopAll, lasts: 100 + any.lasts % 4000, ..any },
+            Theme::Firewall => {
+                use FaultKind::*;
+                let kind = random.pick(&[Isolation, MovingIsolation, MovingIsolation, BrokenLink, Blackout]);
+                Self { kind: if nodes == 2 { BrokenLink } else { kind }, lasts: lasts + 5000, ..any }
+            }
             Theme::Offline => {
                 let peer = (node + 1) % nodes; // it has the replica at first
                 Self {

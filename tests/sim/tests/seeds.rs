@@ -56,6 +56,11 @@ fn stop_of_all_nodes_loses_nothing() {
 }
 
 #[test]
+fn rejecting_firewall_splits_no_cluster() {
+    assert_guarantees(Theme::Firewall, 0..8);
+}
+
+#[test]
 fn a_seed_gives_the_same_log_twice() {
     for seed in 0..2 {
         let [first, second] = [seed; 2].map(|seed| sim::run(Theme::Faults, seed, Some("trace")).log);

@@ -88,7 +88,7 @@ pub struct Contact {
     pub ip: std::net::IpAddr,
     pub is_linked: bool,
     pub is_down: bool,
-    /// Its process has stopped, or its address refuses connections.
+    /// Its process has announced its stop. A refused connection does not count, because a firewall can cause it.
     pub has_ended: bool,
     /// Whether it has replicas. `None` until it has said so.
     pub replicates: Option<bool>,

@@ -166,7 +166,7 @@ impl Handoff {
     /// The other one of two nodes, if both have restarted, and it has lost its directory and founded another cluster.
     fn lost_partner(&self, view: &View) -> Option<String> {
         let state = self.state.lock();
-        let is_pair = view.members.len() == 2 && view.witnesses.is_empty() && state.role == Role::Joining;
+        let is_pair = view.is_pair() && state.role == Role::Joining;
         let partner = view.members.iter().find(|member| is_pair && state.unrelated.contains(&member.name))?;
         Some(partner.name.clone())
     }
@@ -174,8 +174,9 @@ impl Handoff {
     /// Goes on without a majority of the voters, if they are gone for good.
     fn force(&self, view: &View, contacts: &[Contact], survey: &Survey<'_>) -> bool {
         let state = self.state.lock();
-        let is_pair = super::node::is_pair(view, contacts) && matches!(state.role, Role::Member);
-        let has_waited = !state.service.is_serving() && state.since.elapsed() >= self.parts.timeouts.pair;
+        let is_pair = view.is_pair() && matches!(state.role, Role::Member);
+        let alone_since = state.since.max(state.link_lost_at);
+        let has_waited = !state.service.is_serving() && alone_since.elapsed() >= self.parts.timeouts.pair;
         let is_gone = |member: &Member| {
             let has_ended =
                 contacts.iter().any(|contact| contact.name == member.name && contact.is_down && contact.has_ended);
@@ -184,8 +185,9 @@ impl Handoff {
             survey.statuses.iter().any(is_known) || is_pair && (has_ended || has_waited)
         };
         let cluster = new_id(self.name(), self.parts.network.generation(), format_args!("forced/{}", view.cluster));
-        let next =
-            view.members.iter().all(is_gone).then(|| controller::next(&controller::forced(view, cluster), survey));
+        // Silent witnesses can be a majority without any member.
+        let is_alone = view.members.iter().all(is_gone) && !view.is_majority(|voter| !is_gone(voter));
+        let next = is_alone.then(|| controller::next(&controller::forced(view, cluster), survey));
         drop(state);
         let Some(next) = next.flatten().filter(|_| self.has_view(Some(view))) else { return false };
         tracing::warn!("most voters are gone for good, or one of two nodes: going on with a forced view");

@@ -26,7 +26,7 @@ pub struct Handoff {
     /// Signals every change of the state that a task may wait for.
     pub(super) changed: watch::Sender<()>,
     /// The text of the file `view`, locked while it is written.
-    pub(super) written: tokio::sync::Mutex<String>,
+    pub(super) written: Arc<tokio::sync::Mutex<String>>,
     /// Held while the workers take a step, so that an eviction does not overlap it.
     pub(super) stepping: tokio::sync::Mutex<()>,
     /// Held while a replica is created.
@@ -69,6 +69,8 @@ pub(super) struct State {
     pub(super) is_nudged: bool,
     /// The peers with links, and when the last of these opened.
     pub(super) links: (Vec<(String, u64)>, Instant),
+    /// When the link to a member last closed.
+    pub(super) link_lost_at: Instant,
     /// Nodes whose stores had no current copy, and when this node learned that.
     pub(super) lost: Vec<(String, Instant)>,
     /// Why the last save of the view has failed.
@@ -173,16 +175,17 @@ impl Handoff {
 
     /// Writes the file `view` if it has changed. Returns false if that fails.
     pub(super) async fn save(self: &Arc<Self>) -> bool {
-        let mut written = self.written.lock().await;
+        let mut written = self.written.clone().lock_owned().await;
         let text = serde_json::to_string(&self.state.lock().saved).unwrap_or_default();
         if *written == text {
             self.state.lock().save_error = None;
             return true;
         }
         let this = self.clone();
-        match crate::blocking(move || this.parts.host.save(&text).map(|()| text)).await {
-            Ok(Ok(text)) => {
-                (*written, self.state.lock().save_error) = (text, None);
+        // The thread keeps the lock, because it goes on writing if the caller is cancelled.
+        match crate::blocking(move || this.parts.host.save(&text).map(|()| *written = text)).await {
+            Ok(Ok(())) => {
+                self.state.lock().save_error = None;
                 return true;
             }
             Ok(Err(error)) if self.state.lock().save_error.replace(error.clone()).is_none() => {
@@ -293,7 +296,7 @@ impl Handoff {
             view.members.contains(voter) && !down.contains(&voter)
                 || contacts.iter().any(|contact| contact.name == voter.name && contact.is_linked)
         };
-        if view.voters().count() > 1 && !view.is_majority(answers) && !is_pair(view, &contacts) {
+        if view.voters().count() > 1 && !view.is_majority(answers) {
             Service::Refusing
         } else if !down.is_empty() || !view.is_settled() || state.round.served != view.round {
             paused_for(limits.pause.max(limits.pair + limits.links))
@@ -402,13 +405,6 @@ impl Handoff {
             merged: state.saved.merged.clone(),
         })
     }
-}
-
-/// Whether the view has two members, and the other one cannot have a majority with a witness. That is so if the process of
-/// either has ended.
-pub(super) fn is_pair(view: &View, contacts: &[Contact]) -> bool {
-    let has_ended = |node: &Member| contacts.iter().any(|contact| contact.name == node.name && contact.has_ended);
-    view.members.len() == 2 && (view.witnesses.iter().all(has_ended) || view.members.iter().any(has_ended))
 }
 
 pub(super) fn linked(contacts: &[Contact]) -> Vec<(String, u64)> {

@@ -75,7 +75,7 @@ pub struct Contact {
     pub generation: u64,
     pub is_linked: bool,
     pub is_down: bool,
-    /// Its process has stopped, or its address refuses connections.
+    /// Its process has announced its stop. A refused connection does not count, because a firewall can cause it.
     pub has_ended: bool,
     pub ip: IpAddr,
     /// Whether it has replicas. `None` until it has said so.

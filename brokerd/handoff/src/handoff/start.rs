@@ -73,6 +73,7 @@ impl Handoff {
             unrelated: Vec::new(),
             is_nudged: false,
             links: (Vec::new(), Instant::now()),
+            link_lost_at: Instant::now(),
             lost: Vec::new(),
             last_saved: None,
             save_error: None,
@@ -84,7 +85,7 @@ impl Handoff {
             outgoing,
             state: state.into(),
             changed,
-            written: written.into(),
+            written: Arc::new(written.into()),
             stepping,
             opening: ().into(),
         });
@@ -207,6 +208,10 @@ impl Handoff {
         let has_changed = state.links.0 != now;
         if now.iter().any(|link| !state.links.0.contains(link)) {
             state.links.1 = Instant::now();
+        }
+        let is_member = |name: &str| state.saved.view.as_ref().is_some_and(|view| view.member(name).is_some());
+        if state.links.0.iter().any(|link| is_member(&link.0) && !now.contains(link)) {
+            state.link_lost_at = Instant::now();
         }
         // A copy of a directory must not vote in place of the original.
         let is_original = |member: &super::view::Member| {

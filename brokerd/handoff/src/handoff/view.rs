@@ -121,6 +121,11 @@ impl View {
         self.voters().filter(|voter| has_voted(voter)).count() * 2 > self.voters().count()
     }
 
+    /// Whether the view has only two nodes. With a witness, the other member could have a majority.
+    pub(super) const fn is_pair(&self) -> bool {
+        self.members.len() == 2 && self.witnesses.is_empty()
+    }
+
     /// Whether the view has a vote or a store of this node, so that an operator can remove it.
     pub(super) fn knows(&self, node: &str) -> bool {
         self.members.iter().chain(&self.witnesses).any(|member| member.name == node)
@@ -165,6 +170,15 @@ impl View {
             return self.number > other.number;
         }
         self.ancestors.iter().any(|(cluster, round)| *cluster == other.cluster && other.served_round <= *round)
+            || self.has_unserved_twin(other) && self.outranks(other)
+    }
+
+    /// Whether `other` was forced from the same view, and has not served since. Two coordinators can force at once, and each
+    /// view would then wait for the members of the other one.
+    fn has_unserved_twin(&self, other: &Self) -> bool {
+        let parent = other.ancestors.last().filter(|parent| self.ancestors.last() == Some(parent));
+        let is_twin = self.forced > 0 && (self.forced, self.founded) == (other.forced, other.founded);
+        is_twin && !other.is_settled() && parent.is_some_and(|(_, round)| other.served_round <= *round)
     }
 
     /// When two clusters meet, the one with more forced views stays, or else the older one.

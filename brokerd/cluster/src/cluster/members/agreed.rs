@@ -98,7 +98,7 @@ impl Core {
             Departure::Stopped { is_empty } => status.list = row(State::Stopped, is_empty),
             Departure::Left => status.list = row(State::Leaving, true),
         }
-        if status.has_ended() || departure != Departure::Fenced {
+        if departure != Departure::Fenced {
             self.forget_answers(peer); // it acknowledges nothing any more that could miss a route
         }
         if status.down_since.is_none() && departure != Departure::Left {

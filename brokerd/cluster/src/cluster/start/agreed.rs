@@ -54,7 +54,7 @@ impl Cluster {
                 ip: status.address.ip(),
                 is_linked: status.gone_since.is_none(),
                 is_down: status.down_since.is_some(),
-                has_ended: status.has_ended() || status.has_stopped(&peer.name),
+                has_ended: status.has_stopped(&peer.name),
                 replicates: status.own_row(&peer.name).map(|row| row.replicates),
             }
         };
