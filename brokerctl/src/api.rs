@@ -10,9 +10,10 @@ use proto::admin::admin_client::AdminClient;
 use proto::admin::ask_part::Part;
 use proto::admin::node_answer::Answer;
 use proto::admin::node_question::Question;
+use proto::admin::query_client::QueryClient;
 use proto::admin::{
-    AskPart, AskRequest, ImportReply, JoinRequest, LeaveRequest, Member, NodeAnswer, NodeQuestion, Piece, Silent,
-    Summary,
+    AskPart, AskRequest, ImportReply, JoinRequest, LeaveRequest, Member, NodeAnswer, NodeQuestion, Piece, QueryRequest,
+    Silent, Summary, query_reply, query_request,
 };
 use proto::endpoint::{self, Endpoint};
 use tokio::net::{TcpStream, UnixStream};
@@ -37,6 +38,7 @@ const IMPORT_TIMEOUT: Duration = Duration::from_secs(3600);
 #[derive(Clone)]
 pub(crate) struct Api {
     client: AdminClient<Channel>,
+    queries: QueryClient<Channel>,
     token: Option<MetadataValue<Ascii>>,
     endpoint: Endpoint,
     timeout: Duration,
@@ -73,6 +75,7 @@ impl Api {
         };
         let token = token(&endpoint, global)?;
         Ok(Self {
+            queries: QueryClient::new(channel.clone()),
             client: AdminClient::new(channel),
             token,
             endpoint,
@@ -100,6 +103,25 @@ impl Api {
                 let (stream, endpoint) = (response?.into_inner(), self.endpoint.clone());
                 Ok(Answers { stream, endpoint, timeout: self.timeout, summary: None })
             }
+            Err(_) => Err(slow(&self.endpoint, self.timeout)),
+        }
+    }
+
+    /// Asks this node, or else the one of `--node`, or else the connected one. `None` if its version lacks the question.
+    pub(crate) async fn query(
+        &mut self,
+        node: Option<String>,
+        question: query_request::Question,
+    ) -> Result<Option<query_reply::Answer>, Failure> {
+        let mut request = QueryRequest::default();
+        (request.node, request.question) = (node.or_else(|| self.node.clone()).unwrap_or_default(), Some(question));
+        let request = self.signed(request);
+        match timeout_at(Instant::now() + self.timeout, self.queries.ask(request)).await {
+            Ok(Err(status)) if status.code() == tonic::Code::Unimplemented => Ok(None),
+            Ok(reply) => match reply?.into_inner().answer {
+                Some(query_reply::Answer::Error(why)) => Err(Failure::Failed(why)),
+                answer => Ok(answer),
+            },
             Err(_) => Err(slow(&self.endpoint, self.timeout)),
         }
     }

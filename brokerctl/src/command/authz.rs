@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use clap::{Subcommand, ValueEnum};
 use proto::admin::node_answer::Answer;
 use proto::admin::node_question::Question;
-use proto::admin::{Authz as Explained, AuthzQuestion};
+use proto::admin::{Authz as Explained, AuthzQuestion, QueryAccess, QueryDecision, query_reply, query_request};
 use serde::Serialize;
 
 use super::auth::Auth;
@@ -27,19 +27,20 @@ use crate::text::printable;
 pub(crate) enum Authz {
     /// Show whether a user has access to a topic, and by which rule
     ///
-    /// The node selected by --endpoint or --node evaluates the request with the same rules that it
-    /// applies to its clients. It asks external sources without their cache, for QoS 0.
+    /// A node decides as it would for a packet, but asks external sources without their cache. If
+    /// --client-id names a session of this user, its node uses the token, tenant, certificate and
+    /// address of that client. Otherwise the node selected by --endpoint or --node answers.
     #[command(after_help = "Examples:
   brokerctl authz explain pump-7 publish cmd/7 --client-id p7 --ip 10.0.8.3
-  brokerctl authz explain ann subscribe 'plant/#'
+  brokerctl authz explain ann subscribe 'plant/#' --tenant acme --qos 1
   brokerctl authz explain '' publish plant/1")]
     Explain(Explain),
     #[command(subcommand)]
     Rules(rules::Rules),
     /// Clear the cached answers of external sources
     ///
-    /// Each node asks its HTTP service or database again, also about the subscriptions of connected
-    /// clients. It also reloads its files, as `auth reload` does.
+    /// Each node asks its HTTP service or database again, also about the subscriptions of all
+    /// sessions. It also reloads its files, as `auth reload` does.
     #[command(after_help = "Example:
   brokerctl authz cache-clean node n1")]
     CacheClean(Where),
@@ -57,9 +58,45 @@ pub(crate) struct Explain {
     /// Client id; without it, rules for client ids do not apply
     #[arg(long, value_name = "ID", default_value = "", hide_default_value = true)]
     client_id: String,
-    /// IP address of the client [default: an address of the node's machine]
+    /// IP address of the client [default: that of its session, or loopback]
     #[arg(long)]
     ip: Option<IpAddr>,
+    /// Tenant of the user [default: that of its session, or none]
+    #[arg(long, value_name = "NAME")]
+    tenant: Option<String>,
+    /// QoS of the message or subscription
+    #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u32).range(0..=2))]
+    qos: u32,
+    /// Ask about a retained message
+    #[arg(long)]
+    retain: bool,
+}
+
+impl Explain {
+    async fn ask(self, api: &mut Api) -> Result<QueryDecision, Failure> {
+        let Self { user, what, topic, client_id, ip, tenant, qos, retain } = self;
+        let owner = if client_id.is_empty() { None } else { super::clients::owner(api, &client_id).await?.0 };
+        let ip = ip.map(|ip| ip.to_string()).unwrap_or_default();
+        let question = AuthzQuestion { user, client_id, ip, publishes: what == What::Publish, topic };
+        let (is_plain, mut query) = (tenant.is_none() && qos == 0 && !retain, QueryAccess::default());
+        (query.request, query.tenant, query.qos, query.retain) = (Some(question.clone()), tenant, qos, retain);
+        match api.query(owner.map(|(node, _)| node), query_request::Question::Access(query)).await? {
+            Some(query_reply::Answer::Access(decision)) => Ok(decision),
+            Some(_) => Err(Failure::unexpected()),
+            None if is_plain => ask_older_node(api, question).await,
+            None => Err(Failure::Failed("the node is too old for --tenant, --qos and --retain: upgrade it".into())),
+        }
+    }
+}
+
+async fn ask_older_node(api: &mut Api, question: AuthzQuestion) -> Result<QueryDecision, Failure> {
+    let mut gathered = api.ask_again(Scope::Here, Question::Authz(question)).await?;
+    let Some((_, Answer::Authz(explained))) = gathered.answers.pop() else {
+        return gathered.complete().and(Err(Failure::unexpected()));
+    };
+    let mut decision = QueryDecision::default();
+    decision.explanation = Some(explained);
+    Ok(decision)
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -71,6 +108,10 @@ enum What {
 #[derive(Serialize)]
 struct Document<'a> {
     allowed: bool,
+    /// `allowed`, `denied`, or `unavailable` if a source has not decided.
+    result: &'a str,
+    /// The topic that was checked, if `[[rewrite]]` has changed it.
+    rewritten: Option<&'a str>,
     /// `null` if no rule matched.
     rule: Option<&'a str>,
     /// The line in `file`, or the position among the rules of `group` or `rules_of`. Without any of them, the position
@@ -99,18 +140,15 @@ impl Authz {
                 return Auth::Reload.run(session).await;
             }
         };
-        let Explain { user, what, topic, client_id, ip } = explain;
-        let ip = ip.map(|ip| ip.to_string()).unwrap_or_default();
-        let question = AuthzQuestion { user, client_id, ip, publishes: what == What::Publish, topic };
-        let mut api = Api::connect(&session.global).await?;
-        let mut gathered = api.ask_all(Scope::Here, Question::Authz(question)).await?;
-        let Some((_, Answer::Authz(explained))) = gathered.answers.pop() else {
-            return gathered.complete().and(Err(Failure::unexpected()));
-        };
+        let decision = explain.ask(&mut Api::connect(&session.global).await?).await?;
+        let explained = decision.explanation.as_ref().ok_or_else(Failure::unexpected)?;
         if session.global.output == Format::Json {
-            return json(session.out, &document(&explained));
+            return json(session.out, &document(explained, &decision));
         }
-        writeln!(session.out, "{}", printable(&text(&explained)))?;
+        writeln!(session.out, "{}", printable(&text(explained)))?;
+        if let Some(topic) = &decision.rewritten {
+            writeln!(session.out, "after [[rewrite]] to {}", printable(topic))?;
+        }
         for note in &explained.notes {
             writeln!(session.out, "but {}", printable(note))?;
         }
@@ -121,10 +159,16 @@ impl Authz {
     }
 }
 
-fn document(explained: &Explained) -> Document<'_> {
+fn document<'a>(explained: &'a Explained, decision: &'a QueryDecision) -> Document<'a> {
     let some = |text| Some(text).filter(|text: &&str| !text.is_empty());
     Document {
         allowed: explained.allowed,
+        result: match (explained.allowed, decision.is_unavailable) {
+            (true, _) => "allowed",
+            (false, false) => "denied",
+            (false, true) => "unavailable",
+        },
+        rewritten: decision.rewritten.as_deref(),
         rule: some(&explained.rule),
         number: Some(explained.number).filter(|number| *number > 0),
         file: some(&explained.file),

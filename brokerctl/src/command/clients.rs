@@ -1,3 +1,5 @@
+mod refusals;
+
 use std::collections::BTreeMap;
 use std::io::Write;
 
@@ -73,7 +75,7 @@ async fn show(session: &mut Session<'_>, client_id: String) -> Result<(), Failur
     let Some((node, client)) = owner else {
         return Err(gathered.not_found(no_client(&client_id)));
     };
-    lists::show(session, &CLIENTS, &node, &client)?;
+    refusals::show(session, &mut api, &node, &client).await?;
     gathered.complete()
 }
 

@@ -32,6 +32,7 @@ pub(crate) fn show<R>(session: &mut Session<'_>, list: &'static List<R>, node: &
     sink::whole(session, list, node, row)
 }
 
+pub(crate) use sink::Document;
 #[cfg(test)]
 pub(crate) use tests::{render, render_one};
 

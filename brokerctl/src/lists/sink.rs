@@ -105,10 +105,10 @@ pub(super) fn whole<R>(session: &mut Session<'_>, list: &'static List<R>, node: 
     pairs(session.out, there.map(|(name, value)| (name, value.text().into_owned())))
 }
 
-struct Document<'a, R: 'static> {
-    columns: &'a [&'static Column<R>],
-    node: &'a str,
-    row: &'a R,
+pub(crate) struct Document<'a, R: 'static> {
+    pub(crate) columns: &'a [&'static Column<R>],
+    pub(crate) node: &'a str,
+    pub(crate) row: &'a R,
 }
 
 impl<R> Serialize for Document<'_, R> {

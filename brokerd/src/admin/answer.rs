@@ -105,7 +105,7 @@ impl ThisNode {
         self.reloading.get()?.upgrade()
     }
 
-    fn settings(&self) -> Vec<Setting> {
+    pub(super) fn settings(&self) -> Vec<Setting> {
         self.reloading().map_or_else(|| self.settings.clone(), |reloading| reloading.settings())
     }
 
@@ -291,7 +291,7 @@ impl ThisNode {
                 let may_be_free = self.may_users_be_free();
                 self.at_the_table(move |table| async move { identities::order(&table, order, may_be_free).await }).await
             }
-            Question::Authz(ask) => authz::explain(&*self.local, &self.settings(), &ask).await,
+            Question::Authz(ask) => authz::explain(&*self.local, &self.settings(), ask).await,
             Question::Scram(ask) => identities::scram(self.identities.as_ref(), &ask).await,
             Question::Ban(order) | Question::BanOfTenant(order) => bans::order(self.identities.as_ref(), order).await,
             Question::Bans(list) => bans::list(self.identities.as_ref(), &list),
@@ -487,6 +487,9 @@ impl ThisNode {
 impl crate::cluster::Answer for ThisNode {
     fn answer(&self, question: Bytes) -> Boxed<'_, Bytes> {
         Box::pin(async move {
+            if let Some(query) = wire::QueryRequest::decode(question.clone()).ok().and_then(|query| query.question) {
+                return super::query::reply(self, &query).await.encode_to_vec().into();
+            }
             let answer = match NodeQuestion::decode(question) {
                 Ok(question) => self.reply(question).await,
                 Err(error) => refusal(&format!("invalid request: {error}")),

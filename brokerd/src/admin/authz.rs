@@ -1,32 +1,49 @@
 //! Tests the access rules for a client that an operator describes. `access` makes the decision.
 
-use std::net::{IpAddr, Ipv4Addr};
-
 use proto::admin as wire;
 use proto::admin::node_answer::Answer;
-use proto::admin::{AuthzQuestion, NodeAnswer};
+use proto::admin::{AuthzQuestion, NodeAnswer, QueryAccess, QueryDecision};
 
 use super::answer::{refusal, whole};
 use super::local::Local;
-use crate::access::Action;
+use crate::access::Verdict;
 use crate::config::{Setting, printable};
+use crate::worker::{AccessRequest, Explanation};
 
-/// Gives the same result as a worker.
-pub(super) async fn explain(local: &dyn Local, settings: &[Setting], ask: &AuthzQuestion) -> NodeAnswer {
+/// For the question of earlier versions, which has no tenant and no QoS.
+pub(super) async fn explain(local: &dyn Local, settings: &[Setting], ask: AuthzQuestion) -> NodeAnswer {
+    let mut query = QueryAccess::default();
+    query.request = Some(ask);
+    match decide(local, settings, &query).await {
+        Ok(decision) => whole(Answer::Authz(decision.explanation.unwrap_or_default())),
+        Err(why) => refusal(&why),
+    }
+}
+
+fn request(query: &QueryAccess) -> Result<AccessRequest, String> {
+    let (ask, mut request) = (query.request.clone().unwrap_or_default(), AccessRequest::default());
+    let ip = (!ask.ip.is_empty()).then(|| ask.ip.parse()).transpose();
+    request.ip = ip.map_err(|_| format!("`{}` is not an address, as in 203.0.113.7", printable(&ask.ip)))?;
     let topic = printable(&ask.topic);
-    let address = match ask.ip.parse() {
-        Ok(address) => address,
-        Err(_) if ask.ip.is_empty() => IpAddr::V4(Ipv4Addr::LOCALHOST),
-        Err(_) => return refusal(&format!("`{}` is not an address, as in 203.0.113.7", printable(&ask.ip))),
-    };
-    let action = match ask.publishes {
-        true if mqtt::topic::valid_name(&ask.topic) => Action::Publish(&ask.topic),
-        true => return refusal(&format!("`{topic}` is not a topic to publish to: it is empty or contains a wildcard")),
-        false if mqtt::topic::valid_filter(&ask.topic) => Action::Subscribe(&ask.topic),
-        false => return refusal(&format!("`{topic}` is not a topic filter")),
-    };
-    let Some(rules) = local.rules().await else { return refusal("this node is stopping and has no rules") };
-    let explained = rules.explain_all(&ask.client_id, &ask.user, address, action).await;
+    if ask.publishes && !mqtt::topic::valid_name(&ask.topic) {
+        return Err(format!("`{topic}` is not a topic to publish to: it is empty or contains a wildcard"));
+    }
+    if !ask.publishes && !mqtt::topic::valid_filter(&ask.topic) {
+        return Err(format!("`{topic}` is not a topic filter"));
+    }
+    request.qos = u8::try_from(query.qos).ok().filter(|qos| *qos <= 2).ok_or("the QoS must be 0, 1 or 2")?;
+    (request.client_id, request.user, request.tenant) = (ask.client_id, ask.user, query.tenant.clone());
+    (request.is_publish, request.topic, request.retain) = (ask.publishes, ask.topic, query.retain);
+    Ok(request)
+}
+
+pub(super) async fn decide(
+    local: &dyn Local,
+    settings: &[Setting],
+    query: &QueryAccess,
+) -> Result<QueryDecision, String> {
+    let Explanation { verdict, explained, rewritten, .. } =
+        local.explain(request(query)?).await.ok_or("this node is stopping and has no rules")?;
     let remedy = explained.remedy.unwrap_or_default();
     let mut answer = wire::Authz {
         allowed: explained.is_allowed,
@@ -45,5 +62,8 @@ pub(super) async fn explain(local: &dyn Local, settings: &[Setting], ask: &Authz
         let file = settings.iter().find(|setting| rule.is_in_file && setting.key == "auth.acl_file");
         answer.file = file.map(|file| file.value.trim_matches('"').to_owned()).unwrap_or_default();
     }
-    whole(Answer::Authz(answer))
+    let mut decision = QueryDecision::default();
+    (decision.explanation, decision.rewritten) = (Some(answer), rewritten);
+    decision.is_unavailable = verdict == Verdict::Failed;
+    Ok(decision)
 }

@@ -13,7 +13,7 @@ use crate::router::Index;
 use crate::tickets::{KeyView, Tickets};
 use crate::trace::Traces;
 use crate::worker::view::{ClientView, Count, SubscriptionView};
-use crate::worker::{Cursor, Page, Placed, Workers};
+use crate::worker::{AccessRequest, Cursor, Explanation, Page, Placed, RefusedRequest, Workers};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Listener {
@@ -135,6 +135,12 @@ pub trait Local: Send + Sync {
     fn rules(&self) -> Boxed<'_, Option<Arc<Rules>>> {
         Box::pin(std::future::ready(None))
     }
+    fn explain(&self, _request: AccessRequest) -> Boxed<'_, Option<Explanation>> {
+        Box::pin(std::future::ready(None))
+    }
+    fn refusals<'a>(&'a self, _client_id: &'a str) -> Boxed<'a, Vec<RefusedRequest>> {
+        Box::pin(std::future::ready(Vec::new()))
+    }
 }
 
 pub struct LocalParts {
@@ -238,5 +244,11 @@ impl Local for LocalParts {
     }
     fn rules(&self) -> Boxed<'_, Option<Arc<Rules>>> {
         Box::pin(self.workers.rules())
+    }
+    fn explain(&self, request: AccessRequest) -> Boxed<'_, Option<Explanation>> {
+        Box::pin(self.workers.explain(request))
+    }
+    fn refusals<'a>(&'a self, client_id: &'a str) -> Boxed<'a, Vec<RefusedRequest>> {
+        Box::pin(self.workers.refusals(client_id))
     }
 }

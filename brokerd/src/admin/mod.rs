@@ -22,6 +22,7 @@ mod local;
 mod nodes;
 mod outside;
 mod page;
+mod query;
 mod reload;
 mod rights;
 mod role;
@@ -44,11 +45,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use proto::admin::admin_server::AdminServer;
+use proto::admin::query_server::QueryServer;
 use proto::endpoint::Endpoint;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Server;
+use tower::Service as _;
 
 pub use self::alarm_history::AlarmHistory;
 pub use answer::{NodeInfo, ThisNode};
@@ -142,8 +145,14 @@ pub async fn serve_with(parts: AdminParts, tls: Option<Arc<Service>>) -> Result<
     }
     let admins = parts.this_node.identities().cloned();
     let (endpoint, files) = (bound.endpoint, bound.files);
+    let query = query::Service { this: parts.this_node.clone(), nodes: parts.nodes.clone() };
+    let mut query = QueryServer::new(query).max_decoding_message_size(MAX_REQUEST);
     let service = service::Service::new(parts.this_node, parts.nodes);
-    let service = AdminServer::new(service).max_decoding_message_size(MAX_REQUEST);
+    let mut admin = AdminServer::new(service).max_decoding_message_size(MAX_REQUEST);
+    // Both services are always ready. The router of tonic would add axum to the build.
+    let service = tower::service_fn(move |request: hyper::Request<tonic::body::Body>| {
+        if query::has_path(request.uri().path()) { query.call(request) } else { admin.call(request) }
+    });
     let service = InterceptedService::new(service, caller::Guard::new(bound.token, admins));
     let stop = CancellationToken::new();
     let serving = Server::builder()

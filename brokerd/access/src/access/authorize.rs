@@ -61,7 +61,7 @@ pub(super) enum Decided<'r> {
 impl Decided<'_> {
     pub(super) const fn verdict(&self) -> Verdict {
         let is_allowed = match self {
-            Self::External { answer: Answer::Failed(_), .. } => return Verdict::Failed,
+            Self::External { answer: Answer::Failed(_) | Answer::Unclear(_), .. } => return Verdict::Failed,
             Self::Unknown(..) => return Verdict::Unknown,
             Self::System => false,
             Self::Free | Self::Login => true,
@@ -98,21 +98,14 @@ impl Rules {
     /// answer of a source, or what the login of a client said before a restart or on another node.
     #[must_use]
     pub fn check_again(&self, check: &Check<'_>, known: Known<'_>) -> Verdict {
-        self.decide(check, known, |decided| {
-            let may_be_granted = match decided {
-                Decided::System => false,
-                Decided::Unmatched { .. } => true,
-                _ => self.permissions.config.trust_login,
-            };
-            match decided.verdict() {
-                Verdict::Deny if may_be_granted && self.lacks_login(check.identity) => Verdict::Unknown,
-                verdict => verdict,
-            }
+        self.decide(check, known, |decided| match decided.verdict() {
+            Verdict::Deny if self.login_may_overrule(&decided, check) => Verdict::Unknown,
+            verdict => verdict,
         })
     }
 
     /// Whether an external source may have accepted the client, and this node does not know how.
-    fn lacks_login(&self, identity: &Identity) -> bool {
+    pub(super) fn lacks_login(&self, identity: &Identity) -> bool {
         let is_external = match identity.principal.full_name() {
             Some(name) => self.has_outsiders && !self.is_here(name),
             None => self.has_login_backends(),

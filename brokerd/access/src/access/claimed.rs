@@ -27,8 +27,9 @@ impl PartialEq for Claimed {
 
 impl Eq for Claimed {}
 
-const FORM: &str = "its `acl` must be an object with lists of topics in `pub`, `sub` and `all`, or a list of rules";
-const RULE: &str =
+pub(super) const FORM: &str =
+    "its `acl` must be an object with lists of topics in `pub`, `sub` and `all`, or a list of rules";
+pub(super) const RULE: &str =
     "a rule of its `acl` needs `permission` (allow, deny), `action` (publish, subscribe, all) and `topic` or `topics`";
 const FIELD: &str = "a rule of its `acl` has an unknown field, which may restrict it";
 const SOME_MESSAGES: &str = "a rule of its `acl` is limited to a `qos` or to `retain`, which is not supported: rules \

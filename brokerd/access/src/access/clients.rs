@@ -32,12 +32,7 @@ impl Rules {
         let rights = if has_groups { proof.rights.clone() } else { table.rights_of("", &[]) };
         let rights = Rights::of_client(&table.rows, client_id, identity.principal.full_name(), rights);
         if rights != proof.rights {
-            identity.proof = Some(Arc::new(Proof {
-                by: proof.by,
-                rights,
-                statement: proof.statement.clone(),
-                tenant: proof.tenant.clone(),
-            }));
+            identity.proof = Some(Arc::new(Proof { rights, ..Proof::clone(proof) }));
         }
     }
 }

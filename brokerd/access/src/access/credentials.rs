@@ -27,6 +27,7 @@ pub struct Credentials {
 }
 
 /// The values of further placeholders.
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Connection {
     /// As in `tcp:default`.
     pub listener: String,
@@ -64,8 +65,10 @@ impl Rules {
     /// What external sources of permissions learn about a client. `claimed` is the user name in its CONNECT.
     #[must_use]
     pub fn credentials(&self, client_id: Arc<str>, identity: &Identity, claimed: Option<&str>) -> Credentials {
+        let claimed = claimed.or_else(|| identity.context()?.claimed.as_deref());
+        let connection = identity.context().map(|context| Box::new(context.connection.clone()));
         let username = identity.principal.name().or(claimed.filter(|_| self.permissions.config.trust_username));
         let (username, tenant) = (username.map(Into::into), identity.tenant().into());
-        Credentials { username, tenant, client_id, ip: Some(identity.ip()), ..Credentials::default() }
+        Credentials { username, tenant, client_id, ip: Some(identity.ip()), connection, ..Credentials::default() }
     }
 }

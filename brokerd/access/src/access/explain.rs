@@ -48,19 +48,71 @@ impl Rules {
     /// Like [`Self::explain`], but asks the external sources.
     pub async fn explain_all(&self, client_id: &str, user: &str, address: IpAddr, action: Action<'_>) -> Explained {
         let identity = identity(user, address);
-        let check = Check::new(client_id, &identity, action);
-        let decisions = self.ask_about(&check, self.credentials(client_id.into(), &identity, None)).await;
-        self.explain_check(&check, Known::any(&decisions))
+        self.explain_request(&Check::new(client_id, &identity, action)).await.1
+    }
+
+    /// Decides as for a packet of this identity, but without the cache of its connection.
+    pub async fn explain_request(&self, check: &Check<'_>) -> (Verdict, Explained) {
+        let decisions = self.ask_about(check, self.credentials(check.client_id.into(), check.identity, None)).await;
+        (self.check(check, Known::any(&decisions)), self.explain_check(check, Known::any(&decisions)))
+    }
+
+    /// The identity of a client that an operator describes. An empty `user` stands for an anonymous client.
+    #[must_use]
+    pub fn described(&self, client_id: &str, tenant: &str, user: &str, address: IpAddr) -> Identity {
+        if user.is_empty() && !tenant.is_empty() {
+            return self.renewed(client_id, &Identity::proven(super::Proven::anonymous(&tenant.into()), address));
+        }
+        identity(&identities::known_as(tenant, user), address)
+    }
+
+    /// Why a check fails, in one line.
+    #[must_use]
+    pub fn cause(&self, check: &Check<'_>, known: Known<'_>) -> String {
+        match self.explain_decision(check, known) {
+            Explained { source: Some((section, _)), why, .. } => format!("`{section}` {why}"),
+            Explained { rule: Some(Deciding { is_in_file: true, number, .. }), .. } => {
+                format!("line {number} of `auth.acl_file` denies it")
+            }
+            Explained { rule: Some(_), .. } => "a rule of the user database denies it".into(),
+            Explained { why, .. } => why.into(),
+        }
+    }
+
+    fn explain_decision(&self, check: &Check<'_>, known: Known<'_>) -> Explained {
+        self.decide(check, known, |decided| {
+            let explained = explain(&decided, self.permissions.config.no_match);
+            let why = match (decided, check.identity.claim(check.client_id, check.action)) {
+                (Decided::Unmatched { is_allowed: false }, Some(false)) => "the `acl` of its token or login denies it",
+                (Decided::Unmatched { is_allowed: false }, Some(true)) => {
+                    "no rule matches, and the `acl` of its token or login grants nothing without `authz.trust_login`"
+                }
+                _ => explained.why,
+            };
+            Explained { why, ..explained }
+        })
     }
 
     fn explain_check(&self, check: &Check<'_>, known: Known<'_>) -> Explained {
         let Check { client_id, identity, .. } = *check;
-        let mut explained = self.decide(check, known, |decided| explain(&decided, self.permissions.config.no_match));
+        let mut explained = self.explain_decision(check, known);
         explained.remedy = (!explained.is_allowed).then(|| self.remedy_for(check, known));
         if !self.knows(&identity.principal) {
             explained.notes.push("this user does not exist or is disabled, and cannot log in".into());
         }
-        let ban = self.ban_of(identity.ip(), client_id, identity.principal.full_name());
+        if self.lacks_login(identity) {
+            let note =
+                "the `acl` and groups of a token or login are left out: name a connected client with --client-id";
+            explained.notes.push(note.into());
+        }
+        if !self.can_describe(identity) && self.has_authorizers() {
+            let note =
+                "the source was asked without the values of a connection: name a connected client with --client-id";
+            explained.notes.push(note.into());
+        }
+        let user = identity.principal.name();
+        let ban = self.ban_of(identity.ip(), client_id, user);
+        let ban = ban.or_else(|| self.ban_of_tenant(identity.tenant(), client_id, user));
         explained.notes.extend(ban.map(|ban| format!("banned: {ban}")));
         explained
     }
@@ -76,7 +128,7 @@ fn explain(decided: &Decided<'_>, no_match: NoMatch) -> Explained {
         Decided::Free => "no rules exist: `auth.acl_file` and `auth.identities` are not set",
         Decided::Login => "the login of the client allows it",
         Decided::Unknown(..) => "was not asked",
-        Decided::External { answer: Answer::Failed(why), .. } => {
+        Decided::External { answer: Answer::Failed(why) | Answer::Unclear(why), .. } => {
             explained.notes.push(format!("that is because of an error: {why}"));
             "has not decided"
         }

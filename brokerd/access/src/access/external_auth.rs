@@ -91,8 +91,12 @@ impl Access {
             return Err(Denied::Busy);
         }
         let rights = rules.table.as_ref().and_then(|table| table.rights_of(&given.known_as(""), &statement.groups));
-        let proof =
-            Arc::new(Proof { by: By::OTHERS, rights, statement: Some(statement), tenant: given.tenant.clone() });
+        let proof = Arc::new(Proof {
+            rights,
+            statement: Some(statement),
+            tenant: given.tenant.clone(),
+            ..Proof::by(By::OTHERS)
+        });
         Ok(Some(Proven { principal: user.map_or(Principal::Anonymous, Principal::User), proof }))
     }
 

@@ -52,10 +52,14 @@ impl Rules {
         };
         let backends = config.logins().map(|it| Login::load(it, config.cache_size, former.backend(it.backend.kind)));
         let backends = backends.collect::<Result<Vec<_>, _>>()?;
-        let permissions = self.permissions.read(&config.authz)?;
+        let permissions = self.permissions.read(config)?;
         let (has_mechanisms, has_outsiders) = (former.has_mechanisms, jwt.is_some() || !backends.is_empty());
         let files = Sources::of(config, has_mechanisms);
-        let of_files = files.load()?;
+        let mut of_files = files.load()?;
+        // Beside other sources, an ACL file may well have been empty all along.
+        let is_only_source = self.table.is_none() && !files.has_other_permissions;
+        let is_missed = is_only_source || self.has_lost_acl || self.loaded().rules > 0;
+        of_files.has_lost_acl = is_missed && of_files.acl.as_ref().is_some_and(|acl| acl.is_blank);
         let logins = Logins { config: config.clone(), files, asked: config.asked(), jwt, backends, has_mechanisms };
         Ok(NewRules { rules: Self { table: self.table.clone(), has_outsiders, logins, permissions, ..of_files }, keys })
     }

@@ -11,6 +11,7 @@ mod bans;
 mod certificate;
 mod claimed;
 mod clients;
+mod context;
 mod credentials;
 mod deprecated;
 mod explain;
@@ -32,6 +33,7 @@ mod mechanism;
 mod permissions;
 mod pool;
 mod recent;
+mod recheck;
 mod remedy;
 mod rights;
 mod scram;
@@ -75,6 +77,7 @@ pub use file::AccessError;
 pub use logins::NewRules;
 pub use mechanism::{Conversation, Mechanism, Step};
 pub use permissions::{Answers, Decisions, Known, Question};
+pub use recheck::Recheck;
 pub use remedy::{Remedy, command};
 pub use scram::{scram_check, scram_salt};
 pub use table::{Proven, Standing};
@@ -155,7 +158,9 @@ impl Identity {
         Self { proof: Some(proven.proof), ..Self::new(proven.principal, ip) }
     }
 
-    fn tenant(&self) -> &str {
+    /// Empty for a client without a tenant.
+    #[must_use]
+    pub fn tenant(&self) -> &str {
         match &self.principal {
             Principal::User(name) => name.split_once('\0').map_or("", |(tenant, _)| tenant),
             Principal::Anonymous => self.proof.as_ref().map_or("", |proof| &proof.tenant),
@@ -218,6 +223,8 @@ pub struct Rules {
     users: Option<Users>,
     /// `None` without an ACL file.
     acl: Option<Acl>,
+    /// Whether the ACL file is empty, probably by accident.
+    has_lost_acl: bool,
     /// Users who are not in the password file; `None` without `auth.identities`.
     table: Option<Table>,
     /// Whether external sources can name users, so that a name unknown here may still exist.
@@ -255,8 +262,7 @@ impl Rules {
             None if proof.by.is_of_table() => table.rights(identity.principal.full_name().unwrap_or_default()),
             None => return,
         };
-        let (statement, tenant) = (proof.statement.clone(), proof.tenant.clone());
-        identity.proof = Some(Arc::new(Proof { by: proof.by, rights, statement, tenant }));
+        identity.proof = Some(Arc::new(Proof { rights, ..Proof::clone(proof) }));
     }
 
     #[must_use]
@@ -318,12 +324,22 @@ impl Rules {
             return if identity.proof.is_none() || is_of_mechanism { Standing::Stands } else { Standing::Closed };
         }
         match &self.table {
+            _ if self.is_of_empty_file(identity) => Standing::Closed,
             Some(table) if identity.by().is_of_table() || !self.is_in_file(name) => {
                 table.standing(client_id, name, identity.by())
             }
             _ if self.knows(&identity.principal) => Standing::Stands,
             _ => Standing::Gone,
         }
+    }
+
+    /// Whether a user may be unknown only because the password file is empty for a moment.
+    fn is_of_empty_file(&self, identity: &Identity) -> bool {
+        self.users.as_ref().is_some_and(|users| users.len() == 0)
+            && !self.has_outsiders
+            && !identity.by().is_of_table()
+            && !identity.principal.is_bridge()
+            && identity.principal.full_name().is_some_and(|name| !self.is_here(name))
     }
 
     /// Whether a session belongs to a deleted user of the table, even if a new user has the same name.
@@ -360,7 +376,7 @@ impl Access {
     pub fn problems(config: &config::Auth) -> Vec<AccessError> {
         let jwt = config.jwt.as_ref().and_then(|jwt| Jwt::load(jwt).err());
         let logins = config.logins().filter_map(|login| Login::load(login, 0, None).err());
-        let permissions = Permissions::default().read(&config.authz).err();
+        let permissions = Permissions::default().read(config).err();
         Sources::of(config, false).problems().into_iter().chain(jwt).chain(logins).chain(permissions).collect()
     }
 

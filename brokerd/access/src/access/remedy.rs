@@ -49,7 +49,7 @@ impl Rules {
     pub fn remedy_for(&self, check: &Check<'_>, known: Known<'_>) -> Remedy {
         let Check { client_id, identity, action, .. } = *check;
         self.decide(check, known, |decided| match decided {
-            Decided::External { source, answer: Answer::Failed(_), .. } => Remedy::new(
+            Decided::External { source, answer: Answer::Failed(_) | Answer::Unclear(_), .. } => Remedy::new(
                 format!("`{}` is failing: its alarm has the cause.", source.backend.section()),
                 "brokerctl alarms list",
             ),
@@ -61,6 +61,13 @@ impl Rules {
                 "The `acl` of its token or of `auth.http` denies it, whatever the rules here allow: change it there.",
                 named("brokerctl clients show", client_id, "brokerctl clients list"),
             ),
+            Decided::Unmatched { .. } if identity.claim(client_id, action) == Some(true) => {
+                let Remedy { what, next } = self.new_rule(client_id, identity);
+                Remedy::new(
+                    format!("{what} The `acl` of its login grants it only with `authz.trust_login = true`."),
+                    next,
+                )
+            }
             Decided::By(whose, rule) => self.other_rule(client_id, identity, whose, rule.line()),
             Decided::Unmatched { .. } => self.new_rule(client_id, identity),
             Decided::System | Decided::Free | Decided::Login => Remedy::new(

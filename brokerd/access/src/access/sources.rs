@@ -14,7 +14,7 @@ pub(super) struct Sources {
     acl: Option<PathBuf>,
     has_presence: bool,
     /// Whether anything else than a rule in a file or in the user database can allow access.
-    has_other_permissions: bool,
+    pub(super) has_other_permissions: bool,
     /// Whether clients can have user names without a password file: from a mechanism, the table or an external source.
     has_mechanisms: bool,
 }
@@ -76,6 +76,11 @@ impl Sources {
         let whose = [whose("auth.password_file", &self.passwords), whose("auth.acl_file", &self.acl)];
         let empty = [
             self.nobody(rules),
+            (rules.has_lost_acl && (self.has_other_permissions || rules.table.is_some())).then(|| {
+                "auth.acl_file is empty, so deliveries wait for the clients that needed it: restore its rules, or write a \
+                 comment into it to end their subscriptions"
+                    .to_owned()
+            }),
             rules.acl.as_ref().filter(|acl| acl.len() > 0 || !self.has_other_permissions).and_then(vain),
         ];
         whose.into_iter().chain([in_vain, self.unknown_users(rules)]).chain(empty).flatten().collect()

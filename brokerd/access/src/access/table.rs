@@ -42,7 +42,7 @@ pub struct Proven {
 }
 
 /// How a client authenticated, and its rights. Separate from the session, because most sessions have none of this.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Proof {
     pub(super) by: By,
     pub(super) rights: Option<Rights>,
@@ -50,11 +50,13 @@ pub(super) struct Proof {
     pub(super) statement: Option<Statement>,
     /// The tenant of an anonymous client. A user name contains its tenant.
     pub(super) tenant: Arc<str>,
+    /// `None` without external sources of permissions.
+    pub(super) context: Option<Arc<super::context::Context>>,
 }
 
 impl Proof {
     pub(super) fn by(by: By) -> Self {
-        Self { by, rights: None, statement: None, tenant: Arc::default() }
+        Self { by, rights: None, statement: None, tenant: Arc::default(), context: None }
     }
 }
 
@@ -173,6 +175,14 @@ impl Table {
         let is_taken = !is_known || row.credentials.iter().find(is_its).is_some_and(|one| stands(&row, one, now));
         let is_its_id = row.about.as_ref().is_none_or(|about| may_use(about, client_id));
         if is_taken && is_its_id && !is_disabled(&row) { Standing::Stands } else { Standing::Closed }
+    }
+
+    /// Whether an operator has revoked the credential of this login. An expired one does not count.
+    pub(super) fn is_revoked(&self, name: &str, by: By) -> bool {
+        let is_revoked = |one: &Credential| {
+            one.id.as_bytes() == by.credential && one.fate == identities::credential::Fate::Revoked as i32
+        };
+        by.is_of_table() && self.rows.identity(name).is_some_and(|row| row.credentials.iter().any(is_revoked))
     }
 }
 

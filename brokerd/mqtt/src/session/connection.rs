@@ -31,6 +31,8 @@ pub struct Connection {
     pub wants_reasons: bool,
     /// Whether publishers wait for this client if its queue is long. False once the client was found to be slow.
     pub(super) is_flowing: bool,
+    /// Whether all messages for the client stay in its queue.
+    pub(super) is_on_hold: bool,
     /// Whether topics and properties with control characters are sent.
     pub(super) accepts_control_characters: bool,
     /// The longest session expiry that a DISCONNECT may request.
@@ -57,6 +59,7 @@ impl Connection {
             maximum_packet_size: negotiated.maximum_packet_size.unwrap_or(u32::MAX),
             wants_reasons: negotiated.wants_reasons,
             is_flowing: true,
+            is_on_hold: false,
             accepts_control_characters: false,
             max_session_expiry: negotiated.max_session_expiry,
             authentication: negotiated

@@ -142,6 +142,13 @@ impl Session {
     /// Attaches a connection. Messages in flight are sent again, in order, before any newer ones [MQTT-4.4.0-1].
     /// `out.wire` must already contain the CONNACK.
     pub fn attach(&mut self, negotiated: &mut Negotiated, limits: &SessionLimits, now: Time, out: &mut Outputs) {
+        self.attach_on_hold(negotiated, limits, now);
+        self.set_on_hold(false);
+        self.pump(limits, now, out);
+    }
+
+    /// Attaches a connection that gets no messages yet.
+    pub fn attach_on_hold(&mut self, negotiated: &mut Negotiated, limits: &SessionLimits, now: Time) {
         self.version = negotiated.version;
         self.expiry = negotiated.session_expiry;
         self.will = negotiated.will.take().map(Box::new);
@@ -150,7 +157,20 @@ impl Session {
         self.allow_control_characters(limits.forward_control_characters);
         self.inbound.attach();
         self.outbound.restart(&limits.queue.priorities);
-        self.pump(limits, now, out);
+        self.set_on_hold(true);
+    }
+
+    /// Keeps all messages in the queue, or ends that. Call [`Self::pump`] afterwards.
+    pub fn set_on_hold(&mut self, is_on_hold: bool) {
+        if let Some(connection) = &mut self.connection {
+            connection.is_on_hold = is_on_hold;
+        }
+    }
+
+    /// See [`Self::set_on_hold`].
+    #[must_use]
+    pub fn is_on_hold(&self) -> bool {
+        self.connection.as_ref().is_some_and(|connection| connection.is_on_hold)
     }
 
     /// Ends the connection. Returns the will if it must be sent now. A delayed will waits for [`Self::due`].

@@ -126,13 +126,13 @@ impl Outbound {
             self.enqueue(delivery.clone(), &limits.queue, bound, self.holds_bodies, now, out);
             return;
         };
-        let is_free = !self.has_backlog() && out.has_room(limits.write_buffer);
+        let is_free = !self.has_backlog() && out.has_room(limits.write_buffer) && !connection.is_on_hold;
         if is_free && delivery.qos == Qos::AtMostOnce {
             send_living(delivery, None, connection, now, out);
         } else if is_free && self.in_flight.len() < usize::from(connection.window) {
             let place = self.place(delivery.clone());
             self.send_new(place, true, connection, now, out);
-        } else if delivery.qos == Qos::AtMostOnce && !limits.queue.slow_qos0 {
+        } else if delivery.qos == Qos::AtMostOnce && !limits.queue.slow_qos0 && !connection.is_on_hold {
             out.tally.qos0_away += 1;
         } else {
             let bound = limits.queue.bound(connection.is_flowing, delivery.published_qos());
@@ -206,7 +206,7 @@ impl Outbound {
     /// Sends messages in flight again, then queued ones, as far as window and write buffer allow.
     pub(super) fn pump(&mut self, connection: &mut Connection, limits: &SessionLimits, now: Time, out: &mut Outputs) {
         let window = usize::from(connection.window);
-        while out.has_room(limits.write_buffer) {
+        while out.has_room(limits.write_buffer) && !connection.is_on_hold {
             // The window has no holes while messages must be sent again.
             if usize::from(self.sent) < self.in_flight.len()
                 && let Some(again) = self.in_flight.get(usize::from(self.sent))

@@ -88,6 +88,19 @@ impl super::Session {
         requested
     }
 
+    /// The subscription with this filter.
+    #[must_use]
+    pub fn subscription_to(&self, filter: &str) -> Option<&Granted> {
+        self.subscription(self.subscriptions.standing.find(&topic::expand_queue(filter))?)
+    }
+
+    /// Gives a subscription its former options back, because the caller has refused the new ones.
+    pub fn restore_options(&mut self, former: &Granted) {
+        if let Some(granted) = self.subscriptions.standing.get_mut(former.serial) {
+            (granted.options, granted.id) = (former.options, former.id);
+        }
+    }
+
     /// Lets the connection receive control characters if the server forwards them, or the client has used one itself.
     pub(super) fn allow_control_characters(&mut self, is_forwarded: bool) {
         if let Some(connection) = &mut self.connection {

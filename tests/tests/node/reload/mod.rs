@@ -11,6 +11,7 @@ mod on_change;
 mod permissions;
 mod revocation;
 mod whole;
+mod withdrawal;
 
 use std::net::SocketAddr;
 

@@ -13,7 +13,7 @@ use tokio::sync::mpsc::Receiver;
 
 use super::*;
 
-fn source(service: &Service, keys: &str) -> String {
+pub(super) fn source(service: &Service, keys: &str) -> String {
     format!("[authz.http]\nurl = '{}'\ntimeout = '1m'\n{keys}\n", service.url())
 }
 
@@ -35,11 +35,11 @@ async fn by_status() -> (Service, Arc<AtomicU16>) {
     (Service::start(move |_| (said.load(Relaxed), String::new())).await, status)
 }
 
-async fn next(requests: &mut Receiver<Request>) -> Request {
+pub(super) async fn next(requests: &mut Receiver<Request>) -> Request {
     soon("a request", requests.recv()).await.unwrap()
 }
 
-async fn wait_for_metric(node: &Node, name: &str, wanted: u64) {
+pub(super) async fn wait_for_metric(node: &Node, name: &str, wanted: u64) {
     eventually(SOON, name, async || {
         let value = metric(node, name).await;
         if value == wanted { Ok(()) } else { Err(value.to_string()) }

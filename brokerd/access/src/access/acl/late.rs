@@ -14,9 +14,10 @@ impl Acl {
         let named = match &rule.who {
             Who::User(name) => self.by_user.get(name),
             Who::Client(id) => self.by_client.get(id),
-            Who::All | Who::ClientContaining(_) | Who::Ip(_) | Who::UserContaining(_) => None,
+            Who::Ip(network) => self.by_network.get(network),
+            Who::All | Who::ClientContaining(_) | Who::UserContaining(_) => None,
         };
-        let candidates = named.into_iter().flatten().take(LIMIT).chain(self.others.iter().take(LIMIT));
+        let candidates = named.into_iter().chain([&self.others]).flat_map(|list| list.rules.iter().take(LIMIT));
         let mut places = candidates.filter_map(|place| usize::try_from(*place).ok());
         places.find(|place| self.rules.get(*place).is_some_and(|earlier| earlier.leaves_nothing_of(rule)))
     }

@@ -1,7 +1,8 @@
 //! The rules of the ACL file. The first matching rule decides. If none matches, access is denied.
 
-mod beginnings;
+mod index;
 mod late;
+mod list;
 mod parse;
 mod pattern;
 #[cfg(test)]
@@ -16,7 +17,8 @@ use hashbrown::HashMap;
 
 use super::Action;
 use crate::config::Network;
-use beginnings::Beginnings;
+pub(super) use index::Index;
+use list::List;
 pub(super) use pattern::Pattern;
 use what::What;
 
@@ -70,19 +72,19 @@ impl Who {
     }
 }
 
-/// Up to this many rules for everybody are checked in order, because that is faster than the index.
-const FEW: usize = 16;
-
-/// The whole file. Rules for a user or client are indexed by its name, and many rules for everybody by their topic. So
+/// The whole file. Rules are indexed by their user, client or network, and many rules for one of these by their topic. So
 /// a file with a million users or topics costs a message no more than a file with ten lines.
 #[derive(Debug, Default)]
 pub(super) struct Acl {
     rules: Vec<Rule>,
-    by_user: HashMap<Box<str>, Vec<u32>>,
-    by_client: HashMap<Box<str>, Vec<u32>>,
-    /// Rules without a name.
-    others: Vec<u32>,
-    by_topic: Beginnings,
+    by_user: HashMap<Box<str>, List>,
+    by_client: HashMap<Box<str>, List>,
+    by_network: HashMap<Network, List>,
+    /// The prefix lengths of these networks.
+    prefixes: Vec<u8>,
+    others: List,
+    /// Whether the text has not even a comment.
+    pub(super) is_blank: bool,
     denies_user: Option<usize>,
     /// The first line that denies what an earlier line allows, and that earlier line.
     too_late: Option<(usize, usize)>,
@@ -91,15 +93,19 @@ pub(super) struct Acl {
 impl Acl {
     fn push(&mut self, rule: Rule) {
         let place = u32::try_from(self.rules.len()).unwrap_or(u32::MAX);
-        match &rule.who {
-            Who::User(name) => self.by_user.entry(name.clone()).or_default().push(place),
-            Who::Client(id) => self.by_client.entry(id.clone()).or_default().push(place),
-            Who::All | Who::ClientContaining(_) | Who::Ip(_) | Who::UserContaining(_) => {
-                self.others.push(place);
-                rule.patterns.iter().for_each(|pattern| self.by_topic.add(place, pattern));
+        let list = match &rule.who {
+            Who::User(name) => self.by_user.entry(name.clone()).or_default(),
+            Who::Client(id) => self.by_client.entry(id.clone()).or_default(),
+            Who::Ip(network) => {
+                if !self.prefixes.contains(&network.length().1) {
+                    self.prefixes.push(network.length().1);
+                }
+                self.by_network.entry(*network).or_default()
             }
-        }
+            Who::All | Who::ClientContaining(_) | Who::UserContaining(_) => &mut self.others,
+        };
         self.rules.push(rule);
+        list.push(place, &self.rules);
     }
 
     pub(super) fn len(&self) -> usize {
@@ -133,35 +139,12 @@ impl Acl {
 
     /// The first matching rule. [`What`] defines when a rule matches.
     pub(super) fn deciding(&self, subject: &Subject<'_>, action: Action<'_>) -> Option<&Rule> {
-        let found;
-        let others = if self.others.len() <= FEW {
-            self.others.as_slice()
-        } else {
-            found = self.by_topic.of(about(action));
-            &found
-        };
-        self.concerning(subject, others).find(|rule| rule.who.admits(subject) && rule.decides(subject, action))
-    }
-
-    /// The rules with the names of this subject, and `others`, in file order.
-    fn concerning<'a, 'o>(
-        &'a self,
-        subject: &Subject<'_>,
-        others: &'o [u32],
-    ) -> impl Iterator<Item = &'a Rule> + use<'a, 'o>
-    where
-        'a: 'o,
-    {
-        let of_user = subject.user.and_then(|user| self.by_user.get(user));
-        let of_client = self.by_client.get(subject.client_id);
-        let named = |list: Option<&'o Vec<u32>>| list.map_or(&[][..], Vec::as_slice);
-        let mut lists = [named(of_user), named(of_client), others];
-        std::iter::from_fn(move || {
-            let next = lists.iter_mut().filter(|list| !list.is_empty()).min_by_key(|list| list[0])?;
-            let (first, rest) = next.split_first()?;
-            *next = rest;
-            self.rules.get(*first as usize)
-        })
+        let named = [subject.user.and_then(|user| self.by_user.get(user)), self.by_client.get(subject.client_id)];
+        let networks = self.prefixes.iter().map(|bits| self.by_network.get(&Network::around(subject.ip, *bits)));
+        let mut best = None;
+        named.into_iter().chain(networks).flatten().for_each(|list| list.find(&self.rules, subject, action, &mut best));
+        self.others.find(&self.rules, subject, action, &mut best);
+        self.rules.get(best?.0 as usize)
     }
 }
 
@@ -189,8 +172,12 @@ impl Rule {
     }
 
     fn decides(&self, subject: &Subject<'_>, action: Action<'_>) -> bool {
+        self.decides_by(&self.patterns, subject, action)
+    }
+
+    fn decides_by(&self, patterns: &[Pattern], subject: &Subject<'_>, action: Action<'_>) -> bool {
         let Some(fits) = self.what.fitting(self.allows, action) else { return false };
         let asked = about(action);
-        self.patterns.iter().any(|pattern| fits(pattern, subject, asked))
+        self.who.admits(subject) && patterns.iter().any(|pattern| fits(pattern, subject, asked))
     }
 }

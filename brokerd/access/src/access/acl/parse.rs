@@ -21,7 +21,7 @@ const FORM: &str = "expected `allow|deny  user NAME|client ID|ip CIDR|all  publi
 
 impl Acl {
     pub(in crate::access) fn parse(text: &str) -> Result<Self, BadLine> {
-        let (mut acl, mut lines) = (Self::default(), Vec::new());
+        let (mut acl, mut lines) = (Self { is_blank: text.trim().is_empty(), ..Self::default() }, Vec::new());
         for (number, line) in files::lines(text) {
             let mut rule = rule(line).map_err(|why| BadLine { line: number, why })?;
             rule.line = u32::try_from(number).unwrap_or(u32::MAX);

@@ -122,14 +122,13 @@ impl Pattern {
         asked.next().is_none_or(|level| level == "#")
     }
 
-    /// The levels before the first wildcard or placeholder; `None` if the first level is one.
-    pub(super) fn beginning(&self) -> Option<String> {
-        let literals = self.levels.iter().map_while(|level| match level {
+    /// The levels without a last `#`, and with `+` for each placeholder.
+    pub(super) fn path(&self) -> impl Iterator<Item = &str> {
+        self.levels.iter().map_while(|level| match level {
             Level::Literal(text) => Some(&**text),
-            Level::Any | Level::ClientId | Level::Rest | Level::User => None,
-        });
-        let literals: Vec<&str> = literals.collect();
-        (!literals.is_empty()).then(|| literals.join("/"))
+            Level::Any | Level::ClientId | Level::User => Some("+"),
+            Level::Rest => None,
+        })
     }
 
     /// Whether the pattern matches nothing for a client without a user name.

@@ -303,28 +303,42 @@ proptest! {
     }
 
     #[test]
-    fn rules_found_by_topic_are_all_that_concern_it(
-        rules in prop::collection::vec((any::<bool>(), filter(), any::<bool>()), FEW + 1..2 * FEW),
+    fn index_finds_the_first_rule_of_the_file(
+        rules in prop::collection::vec((any::<bool>(), 0..3_usize, 0..8_usize, filter(), filter(), any::<bool>()), 1..4 * list::FEW),
         asked in filter(),
-        publishes: bool,
     ) {
-        let line = |(allows, pattern, by_value): &(bool, String, bool)| {
-            format!("{} all all {}\n", if *allows { "allow" } else { "deny" }, templated(pattern, *by_value))
-        };
-        let acl = acl(&rules.iter().map(line).collect::<String>());
-        let topic = asked.replace('+', "a").replace('#', "b");
-        let action = if publishes { Action::Publish(&topic) } else { Action::Subscribe(&asked) };
-        let found = acl.by_topic.of(about(action));
-        for (place, rule) in (0..).zip(&acl.rules) {
-            prop_assert!(found.contains(&place) || !rule.decides(&AB, action), "{:?} lacks {}", action, place);
+        const WHO: [&str; 3] = ["all", "user b", "ip 127.0.0.0/8"];
+        let whats: Vec<_> = "publish subscribe all receive subscribe-within subscribe-exactly subscribe-wildcards subscribe-shared".split(' ').collect();
+        let lines = rules.iter().map(|(allows, who, what, first, second, by_value)| {
+            format!("{} {} {} {first} {}\n", if *allows { "allow" } else { "deny" }, WHO[*who], whats[*what], templated(second, *by_value))
+        });
+        let acl = acl(&lines.collect::<String>());
+        let (topic, shared) = (asked.replace('+', "a").replace('#', "b"), format!("$share/g/{asked}"));
+        for action in [Action::Publish(&topic), Action::Subscribe(&asked), Action::Subscribe(&shared), Action::Receive(&asked)] {
+            let walked = acl.rules.iter().find(|rule| rule.decides(&AB, action));
+            prop_assert_eq!(acl.deciding(&AB, action).map(Rule::line), walked.map(Rule::line), "{:?}", action);
         }
-        let walked = acl.rules.iter().find(|rule| rule.decides(&AB, action));
-        prop_assert_eq!(acl.allows(&AB, action), walked.is_some_and(|rule| rule.allows));
     }
 
     #[test]
     fn no_text_makes_the_parser_panic(text in "(\\PC|\n|[\" \\\\/+#%c]){0,60}", start in "(allow|deny|) ?(all|user|ip|client|) ?") {
         let _ = Acl::parse(&text);
         let _ = Acl::parse(&format!("{start}{text}"));
+    }
+}
+
+#[test]
+fn index_tries_few_of_many_patterns() {
+    for form in ["d/N", "+/N", "%c/N/#"] {
+        let mut index = Index::new(false);
+        (0..10_000).for_each(|at| index.add((at, 0), &Pattern::parse(&form.replace('N', &at.to_string())).unwrap()));
+        let tried = std::cell::RefCell::new(Vec::new());
+        for asked in ["d/9999", "d/none", "#", "d/+"] {
+            index.find(asked, &mut None, &|place| {
+                tried.borrow_mut().push(place.0);
+                false
+            });
+        }
+        assert_eq!(tried.into_inner(), [9999], "{form}");
     }
 }

@@ -1,4 +1,4 @@
-//! Interprets the reply of a backend to a login. An unclear reply is an error.
+//! Interprets the reply of a backend to a login. An error means that the backend has not answered it.
 
 use hyper::StatusCode;
 use store::lookup::Rows;
@@ -6,23 +6,33 @@ use store::lookup::Rows;
 use super::stored::Stored;
 use crate::access::Denied;
 use crate::access::backend::{Reply, column, result_of};
-use crate::access::claimed::Claimed;
+use crate::access::claimed::{self, Claimed};
 use crate::access::external_auth::Statement;
 use crate::access::identify::Answer;
 use crate::access::jwt::token::groups_of;
+use crate::access::permissions::has_result;
 use crate::config::{AuthLogin, PasswordHash};
+
+/// The year 5138. A later `expire_at` is in milliseconds, and would never take effect.
+const MAX_EXPIRY: u64 = 100_000_000_000;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
     Allow(Statement),
     Deny,
+    /// The backend accepts the client with a restriction that the node cannot enforce.
+    Unenforceable(&'static str),
     /// The backend does not know the client.
     Ignore,
 }
 
 impl Verdict {
     pub(super) const fn refusal(&self) -> Answer {
-        if matches!(self, Self::Ignore) { Ok(None) } else { Err(Denied::BadUserNameOrPassword) }
+        match self {
+            Self::Ignore => Ok(None),
+            Self::Unenforceable(why) => Err(Denied::BadWord(why)),
+            Self::Allow(_) | Self::Deny => Err(Denied::BadUserNameOrPassword),
+        }
     }
 }
 
@@ -30,15 +40,20 @@ pub(super) enum Said {
     Verdict(Verdict),
     /// The statement holds if the password fits.
     Password(Stored, Statement),
+    /// The answer is unreadable. It may deny access, so no earlier one replaces it.
+    Unclear(String),
 }
 
 pub(super) fn read(reply: &Reply, settings: &AuthLogin, username: Option<&str>) -> Result<Said, String> {
     let is_about_client = |status: &StatusCode| status.is_client_error() && !matches!(status.as_u16(), 408 | 429);
     match reply {
         Reply::Http(status, _) if settings.ignore_4xx && is_about_client(status) => Ok(Said::Verdict(Verdict::Ignore)),
-        Reply::Http(status, body) => of_service(*status, body).map(Said::Verdict),
+        Reply::Http(status, body) => match of_service(*status, body) {
+            Err(why) if *status == StatusCode::OK && has_result(body) => Ok(Said::Unclear(why)),
+            verdict => verdict.map(Said::Verdict),
+        },
         Reply::WrongType => Ok(Said::Verdict(Verdict::Ignore)),
-        Reply::Rows(rows) => of_rows(rows, settings.password_hash, username),
+        Reply::Rows(rows) => Ok(of_rows(rows, settings.password_hash, username).unwrap_or_else(Said::Unclear)),
     }
 }
 
@@ -60,7 +75,16 @@ fn of_service(status: StatusCode, body: &[u8]) -> Result<Verdict, String> {
     let until = given("expire_at")
         .map(|at| at.as_u64().ok_or("`expire_at` in its answer must be a time in seconds"))
         .transpose()?;
-    let rules = given("acl").map(Claimed::read).transpose()?;
+    if until.is_some_and(|until| until > MAX_EXPIRY) {
+        return Ok(Verdict::Unenforceable(
+            "`expire_at` of its login must be in seconds since 1970, not in milliseconds",
+        ));
+    }
+    let rules = match given("acl").map(Claimed::read).transpose() {
+        Ok(rules) => rules,
+        Err(why @ (claimed::FORM | claimed::RULE)) => return Err(why.into()), // a fault of the service, which needs an alarm
+        Err(why) => return Ok(Verdict::Unenforceable(why)),
+    };
     let is_superuser = given("is_superuser").is_some_and(|it| is_true(it.to_string().trim_matches('"').as_bytes()));
     Ok(Verdict::Allow(Statement { groups, until, rules, is_superuser, ..Statement::default() }))
 }

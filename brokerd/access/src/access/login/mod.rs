@@ -1,4 +1,4 @@
-//! Asks a backend whether a client may connect. A late or unclear answer counts as no answer, never as yes or no.
+//! Asks a backend whether a client may connect. A late or unclear answer counts neither as yes nor as no.
 
 mod answer;
 mod stored;
@@ -99,7 +99,7 @@ impl Access {
         // An old `ignore` counts only if no source follows. Otherwise the next source could accept a client that this
         // backend denies by now.
         let is_last = given.sources.as_ref().unwrap_or(&rules.logins.asked).last() == Some(&source);
-        let is_refused = |said: &Verdict| is_last || *said == Verdict::Deny;
+        let is_refused = |said: &Verdict| is_last || *said != Verdict::Ignore;
         let holds = |(at, said): &(Instant, Verdict)| at.elapsed() < login.settings.refused_for && is_refused(said);
         if let Some((_, said)) = login.refused.get(&refusal).filter(holds) {
             return said.refusal();
@@ -110,11 +110,21 @@ impl Access {
         let said = ask(rules, login, request, given).await;
         login.backend.note(said.as_ref().err());
         let (verdict, is_counted) = match said {
-            Ok(Said::Verdict(verdict)) => (verdict, false),
+            Ok(Said::Verdict(verdict)) => {
+                let is_no_guess = matches!(verdict, Verdict::Unenforceable(_));
+                (verdict, is_no_guess)
+            }
             Ok(Said::Password(stored, statement)) => {
                 let is_counted = matches!(stored, Stored::Slow(_));
                 let fits = self.fits_stored(given, stored).await?;
                 (if fits { Verdict::Allow(statement) } else { Verdict::Deny }, is_counted)
+            }
+            Ok(Said::Unclear(why)) => {
+                login.backend.note(Some(&Failure::Down(why)));
+                if accepted().is_some() {
+                    login.accepted.forget(&client);
+                }
+                return Err(Denied::Unavailable);
             }
             Err(failure) => {
                 return match (failure, accepted().filter(|it| it.at.elapsed() < login.settings.cache_for)) {
@@ -155,7 +165,7 @@ async fn ask(rules: &Rules, login: &Login, request: Request, given: &Credentials
     let reply = login.backend.ask(request).await?;
     match answer::read(&reply, &login.settings, given.username.as_deref()).map_err(Failure::Down)? {
         Said::Verdict(Verdict::Allow(statement)) if !statement.groups.is_empty() && rules.table.is_none() => {
-            Err(Failure::Down(
+            Ok(Said::Unclear(
                 "its answer contains groups, which need the user database: set auth.identities = true".into(),
             ))
         }

@@ -1,4 +1,6 @@
-//! Interprets the reply of a backend to a question about a topic. An unclear reply is an error.
+//! Interprets the reply of a backend to a question about a topic. An error means that the backend has not answered it.
+
+use std::sync::Arc;
 
 use hyper::StatusCode;
 
@@ -6,18 +8,20 @@ use super::listed::Listed;
 use crate::access::backend::{Reply, Topic, Values, result_of};
 use crate::config::BackendKind;
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(in crate::access) enum Answer {
     Allow,
     Deny,
     /// The next source decides.
     Ignore,
     /// The rules of the client. If none matches, the next source decides.
-    Rules(Listed),
+    Rules(Arc<Listed>),
     /// The source was not asked, because a value has no safe form in its request.
     Unsendable,
     /// The source has not answered, for this reason.
     Failed(Box<str>),
+    /// The source has answered, but the node cannot enforce that. Earlier answers may allow more, so they do not replace it.
+    Unclear(Box<str>),
 }
 
 impl Answer {
@@ -26,7 +30,7 @@ impl Answer {
     pub(in crate::access) fn allows(&self, topic: Topic<'_>) -> Option<bool> {
         match self {
             Self::Allow => Some(true),
-            Self::Deny | Self::Unsendable | Self::Failed(_) => Some(false),
+            Self::Deny | Self::Unsendable | Self::Failed(_) | Self::Unclear(_) => Some(false),
             Self::Ignore => None,
             Self::Rules(rules) => rules.allows(topic),
         }
@@ -34,18 +38,28 @@ impl Answer {
 }
 
 pub(super) fn read(reply: &Reply, kind: BackendKind, values: &Values<'_>) -> Result<Answer, String> {
+    let named = |why| format!("{why} (client `{}`)", crate::http_client::shown(&values.client.client_id));
+    let unclear = |why| Answer::Unclear(named(why).into());
+    let rules = |rules: Result<Listed, _>| Ok(rules.map(Arc::new).map_or_else(unclear, Answer::Rules));
     match reply {
-        Reply::Http(StatusCode::OK, body) => Ok(match result_of(body)?.0 {
-            Some(true) => Answer::Allow,
-            Some(false) => Answer::Deny,
-            None => Answer::Ignore,
-        }),
+        Reply::Http(StatusCode::OK, body) => match result_of(body) {
+            Ok((Some(true), _)) => Ok(Answer::Allow),
+            Ok((Some(false), _)) => Ok(Answer::Deny),
+            Ok((None, _)) => Ok(Answer::Ignore),
+            Err(why) if has_result(body) => Ok(unclear(why)),
+            Err(why) => Err(named(why)),
+        },
         Reply::Http(StatusCode::NO_CONTENT, _) => Ok(Answer::Allow),
         Reply::Http(StatusCode::FORBIDDEN, _) => Ok(Answer::Deny),
         // Unlike in EMQX, a wrong URL or token does not pass the decision to a source that may allow everything.
-        Reply::Http(status, _) => Err(format!("it answered {status}")),
+        Reply::Http(status, _) => Err(named(format!("it answered {status}"))),
         Reply::WrongType => Ok(Answer::Unsendable),
-        Reply::Rows(rows) if kind == BackendKind::Redis => Listed::of_hash(rows, values).map(Answer::Rules),
-        Reply::Rows(rows) => Listed::of_rows(rows, values).map(Answer::Rules),
+        Reply::Rows(rows) if kind == BackendKind::Redis => rules(Listed::of_hash(rows, values)),
+        Reply::Rows(rows) => rules(Listed::of_rows(rows, values)),
     }
+}
+
+/// Whether a body is meant as a decision. The error page of a proxy is not.
+pub(in crate::access) fn has_result(body: &[u8]) -> bool {
+    body.starts_with(b"result=") || body.windows(8).any(|word| word.eq_ignore_ascii_case(br#""result""#))
 }

@@ -14,7 +14,7 @@ use crate::config::{Authz, BackendKind};
 /// How long a failure counts as the answer. Otherwise each waiting packet of a client would wait for its own timeout.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Key<'a> {
     /// The source, and those of action, QoS and RETAIN that its request contains.
     tag: u8,
@@ -33,7 +33,7 @@ pub struct Question {
     name: Box<str>,
     /// Without its name.
     topic: Topic<'static>,
-    generation: u64,
+    pub(super) generation: u64,
 }
 
 impl Question {
@@ -48,7 +48,7 @@ impl Question {
         Topic { name: &self.name, ..self.topic }
     }
 
-    fn key(&self) -> Key<'_> {
+    pub(super) fn key(&self) -> Key<'_> {
         self.source.key(self.topic())
     }
 }
@@ -70,6 +70,8 @@ impl Hash for Question {
 pub(super) struct Reply {
     pub(super) question: Question,
     pub(super) answer: Result<Answer, Failure>,
+    /// After a failure: the node's last answer, with its age.
+    pub(super) last: Option<(Answer, Duration)>,
 }
 
 pub struct Answers(pub(super) Vec<Reply>);
@@ -83,7 +85,7 @@ impl Answers {
 
     #[must_use]
     pub fn errors(&self) -> usize {
-        self.0.iter().filter(|reply| reply.answer.is_err()).count()
+        self.0.iter().filter(|reply| matches!(reply.answer, Err(_) | Ok(Answer::Unclear(_)))).count()
     }
 }
 
@@ -139,16 +141,17 @@ impl Decisions {
 
     pub(super) fn learn(&mut self, answers: Answers, config: &Authz, now: Time) {
         let after = |time: Duration| Time(now.0.saturating_add(u64::try_from(time.as_millis()).unwrap_or(u64::MAX)));
-        for Reply { question, answer } in answers.0 {
+        for Reply { question, answer, last } in answers.0 {
             let (key, generation) = (question.key(), question.generation);
             let hash = self.hasher.hash_one(key);
             let former = self.entries.find_entry(hash, |entry| entry.key() == key).ok().map(|it| it.remove().0);
             let current = question.source.backend.generation();
-            let (answer, valid_until, stale_until) = match (answer, former.filter(|it| it.is_fallback(current, now))) {
+            let former = former.filter(|it| it.is_fallback(current, now)).map(|it| (it.answer, it.stale_until));
+            let last = last.and_then(|(answer, age)| Some((answer, after(config.stale_for.checked_sub(age)?))));
+            let (answer, valid_until, stale_until) = match (answer, last.or(former)) {
+                (Ok(answer @ Answer::Unclear(_)), _) => (answer, after(RETRY_DELAY), now),
                 (Ok(answer), _) => (answer, after(config.cache_for), after(config.stale_for)),
-                (Err(_), Some(former)) => {
-                    (former.answer, after(RETRY_DELAY).min(former.stale_until), former.stale_until)
-                }
+                (Err(_), Some((answer, until))) => (answer, after(RETRY_DELAY).min(until), until),
                 (Err(failure), None) => (Answer::Failed(failure.to_string().into()), after(RETRY_DELAY), now),
             };
             let (tag, topic, serial) = (key.tag, key.topic.into(), self.next_serial);
@@ -194,6 +197,12 @@ impl<'a> Known<'a> {
     #[must_use]
     pub const fn any(decisions: &'a Decisions) -> Self {
         Self { decisions: Some(decisions), now: None }
+    }
+
+    /// Whether the rules of a database depend on the client's certificate.
+    pub(in crate::access) fn names_certificate(self) -> bool {
+        let mut entries = self.decisions.into_iter().flat_map(|decisions| &decisions.entries);
+        entries.any(|entry| matches!(&entry.answer, Answer::Rules(rules) if rules.names_certificate))
     }
 
     #[inline]

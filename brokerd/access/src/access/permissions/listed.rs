@@ -6,7 +6,7 @@ use std::net::Ipv4Addr;
 use serde_json::Value;
 use store::lookup::Rows;
 
-use crate::access::acl::{Pattern, Subject};
+use crate::access::acl::{Index, Pattern, Subject};
 use crate::access::backend::{Topic, Values, column};
 use crate::http_client::shown;
 
@@ -14,8 +14,18 @@ const PLACEHOLDERS: [&str; 5] = ["clientid", "username", "cert_common_name", "pe
 /// The patterns contain no placeholders any more.
 const NOBODY: Subject<'static> = Subject { client_id: "", user: None, ip: std::net::IpAddr::V4(Ipv4Addr::UNSPECIFIED) };
 
+/// Up to this many rules are checked in order, which saves the memory of an index for each connection.
+const FEW: usize = 64;
+
 #[derive(Debug)]
-pub(in crate::access) struct Listed(Box<[Rule]>);
+pub(in crate::access) struct Listed {
+    rules: Box<[Rule]>,
+    /// Of the rules that must cover a filter, and of those that only have to overlap it.
+    indexes: Option<Box<[Index; 2]>>,
+    /// Whether the rules hold only for the client's present address, or need its certificate.
+    pub(super) names_address: bool,
+    pub(super) names_certificate: bool,
+}
 
 #[derive(Debug)]
 struct Rule {
@@ -40,6 +50,22 @@ struct Written<'a> {
 }
 
 impl Listed {
+    fn new(rules: Vec<Rule>, rows: &Rows) -> Self {
+        let indexes = (rules.len() > FEW).then(|| {
+            let mut indexes = Box::new([false, true].map(Index::new));
+            for (number, rule) in (0..).zip(&rules) {
+                let overlaps = !rule.allows && !rule.is_exact && rule.is_publish != Some(true);
+                indexes[usize::from(overlaps)].add((number, 0), &rule.pattern);
+            }
+            indexes
+        });
+        let cells = rows.rows.iter().flat_map(|row| ["topic", "field"].map(|name| column(rows, row, name)));
+        let topics = cells.filter_map(|cell| std::str::from_utf8(cell.ok()??).ok());
+        let [names_address, names_certificate] =
+            ["${peerhost}", "${cert_common_name}"].map(|name| topics.clone().any(|topic| topic.contains(name)));
+        Self { rules: rules.into(), indexes, names_address, names_certificate }
+    }
+
     pub(super) fn of_rows(rows: &Rows, values: &Values<'_>) -> Result<Self, String> {
         let mut rules = Vec::new();
         for row in &rows.rows {
@@ -47,7 +73,7 @@ impl Listed {
             let (permission, action, topic) = (get("permission")?, get("action")?, get("topic")?);
             rules.extend(Written { permission, action, topic, qos: get("qos")?, retain: get("retain")? }.read(values)?);
         }
-        Ok(Self(rules.into()))
+        Ok(Self::new(rules, rows))
     }
 
     /// A field is a topic that is allowed. Its value is the action, or a JSON object with `action`, `qos` and `retain`.
@@ -69,12 +95,19 @@ impl Listed {
                 ["action", "qos", "retain"].map(|key| object.get(key).map_or_else(String::new, plain));
             rules.extend(Written { action: &action, qos: &qos, retain: &retain, ..allowed }.read(values)?);
         }
-        Ok(Self(rules.into()))
+        Ok(Self::new(rules, rows))
     }
 
     /// The first matching rule decides.
     pub(super) fn allows(&self, topic: Topic<'_>) -> Option<bool> {
-        self.0.iter().find(|rule| rule.matches(topic)).map(|rule| rule.allows)
+        let Some(indexes) = &self.indexes else {
+            return self.rules.iter().find(|rule| rule.matches(topic)).map(|rule| rule.allows);
+        };
+        let mut best = None;
+        for index in indexes.iter() {
+            index.find(topic.name, &mut best, &|(number, _)| self.rules[number as usize].matches(topic));
+        }
+        best.map(|(number, _)| self.rules[number as usize].allows)
     }
 }
 

@@ -3,6 +3,7 @@
 
 mod answer;
 mod cache;
+mod fallback;
 mod listed;
 #[cfg(test)]
 mod tests;
@@ -14,14 +15,15 @@ use mqtt::Time;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
-pub(super) use self::answer::Answer;
+pub(super) use self::answer::{Answer, has_result};
 pub use self::cache::{Answers, Decisions, Known, Question};
 use self::cache::{Key, Reply};
+use self::fallback::Fallback;
 use super::authorize::Check;
 use super::backend::{Backend, Failure, Topic, Values};
 use super::file::AccessError;
 use super::{Action, Credentials, Rules};
-use crate::config::{Authorizer, Authz, NoMatch};
+use crate::config::{Auth, Authorizer, Authz, NoMatch};
 
 /// The most concurrent requests for one packet, so that a long SUBSCRIBE leaves connections to other clients.
 const MAX_CONCURRENT: usize = 8;
@@ -34,6 +36,8 @@ pub(super) struct Permissions {
     pub(super) has_backends: bool,
     /// Whether a client can be denied something although there is no ACL file and no user database.
     pub(super) restricts: bool,
+    /// `None` unless `authz.on_down` is `cached`.
+    fallback: Option<Arc<Fallback>>,
 }
 
 pub(super) enum Source {
@@ -55,7 +59,7 @@ pub(super) struct External {
 impl Default for Permissions {
     fn default() -> Self {
         let order = [Source::File, Source::Identities].into();
-        Self { config: Authz::default(), order, has_backends: false, restricts: false }
+        Self { config: Authz::default(), order, has_backends: false, restricts: false, fallback: None }
     }
 }
 
@@ -66,9 +70,9 @@ impl std::fmt::Debug for Permissions {
 }
 
 impl Permissions {
-    /// Reads the files of `config`. An unchanged backend keeps its connections, and its answers stay valid.
-    pub(super) fn read(&self, config: &Authz) -> Result<Self, AccessError> {
-        let mut order = Vec::new();
+    /// Reads the files of the sources. An unchanged backend keeps its connections, and its answers stay valid.
+    pub(super) fn read(&self, auth: &Auth) -> Result<Self, AccessError> {
+        let (config, mut order) = (&auth.authz, Vec::new());
         for source in config.order() {
             order.push(match source {
                 Authorizer::File => Source::File,
@@ -87,7 +91,17 @@ impl Permissions {
         }
         let has_backends = !config.backends.is_empty();
         let restricts = has_backends || matches!(config.no_match, NoMatch::Deny | NoMatch::DenyExternal);
-        Ok(Self { config: config.clone(), order: order.into(), has_backends, restricts })
+        let fallback = self.fallback.clone().or_else(|| Fallback::new(auth.cache_size).map(Arc::new));
+        let fallback = fallback.filter(|_| !config.stale_for.is_zero());
+        Ok(Self { config: config.clone(), order: order.into(), has_backends, restricts, fallback })
+    }
+
+    fn reply(&self, question: Question, client: &Credentials, answer: Result<Answer, Failure>) -> Reply {
+        if let (Some(fallback), Ok(answer)) = (&self.fallback, &answer) {
+            fallback.keep(&question, client, answer);
+        }
+        let last = self.fallback.as_ref().filter(|_| answer.is_err()).and_then(|it| it.get(&question, client));
+        Reply { question, answer, last }
     }
 
     pub(super) fn backends(&self) -> impl Iterator<Item = &Arc<Backend>> {
@@ -134,20 +148,23 @@ impl Rules {
             {
                 // The other filters of a SUBSCRIBE do not wait for a source that has just failed.
                 if let Some(failure) = &failure {
-                    replies.push(Reply { question, answer: Err(failure.clone()) });
+                    replies.push(self.permissions.reply(question, &client, Err(failure.clone())));
                     continue;
                 }
                 let client = client.clone();
                 running.spawn(crate::boxed(async move {
                     let answer = timeout_at(deadline, ask(&question, &client)).await.unwrap_or(Err(Failure::Busy));
-                    question.source.backend.note(answer.as_ref().err());
-                    Reply { question, answer }
+                    match &answer {
+                        Ok(Answer::Unclear(why)) => question.source.backend.note(Some(&Failure::Down(why.to_string()))),
+                        answer => question.source.backend.note(answer.as_ref().err()),
+                    }
+                    (question, answer)
                 }));
             }
             let Some(reply) = running.join_next().await else { break };
-            let Ok(reply) = reply else { continue }; // a panic there is already in the log
-            failure = failure.or_else(|| reply.answer.as_ref().err().cloned());
-            replies.push(reply);
+            let Ok((question, answer)) = reply else { continue }; // a panic there is already in the log
+            failure = failure.or_else(|| answer.as_ref().err().cloned());
+            replies.push(self.permissions.reply(question, &client, answer));
         }
         Answers(replies)
     }
@@ -177,6 +194,5 @@ async fn ask(question: &Question, client: &Credentials) -> Result<Answer, Failur
     let (backend, values) = (&question.source.backend, Values { client, topic: Some(question.topic()) });
     let Some(request) = backend.request(&values) else { return Ok(Answer::Unsendable) };
     let reply = backend.ask(request).await?;
-    let unclear = |why| Failure::Down(format!("{why} (client `{}`)", crate::http_client::shown(&client.client_id)));
-    answer::read(&reply, backend.settings.kind, &values).map_err(unclear)
+    answer::read(&reply, backend.settings.kind, &values).map_err(Failure::Down)
 }

@@ -35,7 +35,7 @@ impl Client {
         let check = Check::new("c", &identity, Action::Publish(topic));
         if let Some(question) = self.rules.question(&check, Known::at(Some(&self.decisions), now)) {
             let answer = answer.map(|allows| if allows { Answer::Allow } else { Answer::Deny }).ok_or(Failure::Busy);
-            self.rules.learn(&mut self.decisions, Answers(vec![Reply { question, answer }]), now);
+            self.rules.learn(&mut self.decisions, Answers(vec![Reply { question, answer, last: None }]), now);
             self.asked += 1;
         }
         let verdict = self.rules.check(&check, Known::at(Some(&self.decisions), now));

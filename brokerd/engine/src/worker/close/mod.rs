@@ -1,6 +1,7 @@
 //! Closes connections and ends sessions. Never waits for a client.
 
 pub(super) mod due;
+mod last_messages;
 pub(super) mod parting;
 pub(super) mod refusal;
 
@@ -16,6 +17,7 @@ impl Shard {
     /// Closes a connection. MQTT 5 clients get a DISCONNECT with the reason. Flushes the buffer once without waiting,
     /// because a client that does not read could otherwise keep its connection forever.
     pub(super) fn close(&mut self, slot: u32, closing: Closing) {
+        last_messages::rescue(self, slot, closing);
         let Some(entry) = self.sessions.at_mut(slot) else {
             return;
         };

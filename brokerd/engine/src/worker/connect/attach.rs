@@ -17,6 +17,7 @@ use crate::metrics::Metric;
 use crate::registry::{Claim, Epoch, Grant, Loss, Refusal, Service};
 use crate::time::wall_millis;
 use crate::transport::Transport;
+use crate::worker::deliver::undecided;
 use crate::worker::sessions::connection::Conn;
 use crate::worker::sessions::history::History;
 use crate::worker::sessions::table::SessionHandle;
@@ -24,6 +25,7 @@ use crate::worker::shard::handle::Handle;
 use crate::worker::shard::new_connections::{Client, Handover};
 use crate::worker::shard::refusals::{ANOTHERS, Caller, REVOKED};
 use crate::worker::shard::{Shard, Shared};
+use crate::worker::subscribe::review;
 use crate::worker::takeover::claiming::{By, Claiming};
 use crate::worker::takeover::queue::{self, InProgress, NotAdmitted};
 use crate::worker::takeover::{locate, resume, shared_store, transfer};
@@ -259,6 +261,7 @@ impl Shard {
         // have it.
         let is_new = negotiated.clean_start || place.is_some();
         let resumed = existing.and_then(|slot| self.prepare_existing(slot, is_new));
+        undecided::client_has_returned(self, &negotiated.client_id);
         let now = wall_millis();
         let slot = match resumed {
             Some(slot) => {
@@ -283,16 +286,22 @@ impl Shard {
         entry.identity = identity;
         self.set_quota(slot);
         let version = negotiated.version;
-        if resumed.is_some() {
-            self.revoke(slot);
+        let needs_review = resumed.is_some() && self.rules.restricts_subscribers();
+        if resumed.is_some() && !needs_review {
             self.members_return(slot);
         }
         self.keep(slot, place, negotiated.session_expiry > 0);
         self.step(slot, |session, limits, now, out| {
             out.promises = true; // CONNACK promises that the session exists, or that the old one is gone
             codec::connack(&mut out.wire, version, &connack, limit);
-            session.attach(&mut negotiated, limits, now, out);
+            match needs_review {
+                true => session.attach_on_hold(&mut negotiated, limits, now),
+                false => session.attach(&mut negotiated, limits, now, out),
+            }
         });
+        if needs_review {
+            review::begin(self, slot);
+        }
         self.keep_will(slot);
         for metric in [Metric::ConnackSent, Metric::PacketsSent, Metric::ClientConnected] {
             self.counters.inc(metric);

@@ -295,18 +295,19 @@ fn admit(
 async fn check_will(
     shard: &Handle,
     (connected, transport): (&Connected, &Transport),
-    identity: Identity,
+    mut identity: Identity,
     negotiated: &mut Negotiated,
     deadline: Instant,
 ) -> Result<Identity, Option<Refusal>> {
+    let connection = || describe(connected, transport, negotiated.version);
+    shard.borrow().rules.note_connection(&mut identity, negotiated.username.as_deref(), connection);
+    shard.borrow().rules.confirm(&mut identity); // before the question, because the cache may be cleared meanwhile
     let Some(will) = negotiated.will.as_ref().map(|will| &will.message) else { return Ok(identity) };
     let check = Check::new(&negotiated.client_id, &identity, Action::Publish(will.topic()));
     let (check, rules) = (Check { qos: will.qos as u8, retain: will.retain, ..check }, shard.borrow().rules.clone());
     let mut verdict = rules.check(&check, Known::default());
     if verdict == Verdict::Unknown {
-        let connection = describe(connected, transport, negotiated.version);
         let client = rules.credentials(negotiated.client_id.clone(), &identity, negotiated.username.as_deref());
-        let client = Credentials { connection: Some(connection), ..client };
         shard.borrow().counters.inc(Metric::AuthorizationAsked);
         // Boxed, because every connection has this task, and few need this part.
         let asked = Box::pin(timeout_at(deadline, rules.ask_about(&check, client))).await;

@@ -6,6 +6,8 @@ use std::sync::Arc;
 use mqtt::{Message, MessageId, Qos, ReasonCode, Time, topic};
 use store::Op;
 
+use super::undecided;
+use super::with_rules::RULE;
 use crate::access::Identity;
 use crate::metrics::Metric;
 use crate::registry::{Service, delayed_id, is_delayed, is_sent_once, is_will};
@@ -15,6 +17,7 @@ use crate::worker::journal::records;
 use crate::worker::shard::Shard;
 use crate::worker::shard::delayed::Held;
 use crate::worker::shard::turn::Waiting;
+use crate::worker::shard::undecided::{Kind, Publication};
 
 /// The longest delay, 497 days as in EMQX. A larger number is a time in seconds since 1970.
 const MAX_VALUE: u64 = 42_949_670;
@@ -63,7 +66,7 @@ impl Shard {
         let number = self.delayed.last_number;
         later.id = delayed_id(&self.shared.node, self.shared.hybrid.now());
         self.note_delayed(&later, at, &client_id, &identity);
-        self.delayed.heap.push(Held { at, number, message: later, client_id, identity });
+        self.delayed.heap.push(Held { at, number, message: later, client_id, identity, is_allowed: false });
         ReasonCode::Success
     }
 
@@ -123,7 +126,12 @@ impl Shard {
     }
 
     fn release(&mut self, held: Held) {
-        let Held { message, client_id, identity, .. } = held;
+        let Held { at, number, message, client_id, identity, is_allowed } = held;
+        let needs_check = !is_allowed && !matches!(&*client_id, OPERATOR | RULE);
+        if needs_check && undecided::must_wait(self, &client_id, &identity, &message, true) {
+            let publication = Publication { kind: Kind::Delayed { number }, message, identity, since: at };
+            return undecided::postpone(self, &client_id, publication);
+        }
         self.shared.delayed.give_back(message.heap_size());
         self.publish_once(message.id, &client_id, &identity, message);
     }

@@ -15,5 +15,6 @@ pub(super) mod publish;
 pub(super) mod retained;
 pub(super) mod route;
 pub(super) mod traced;
+pub(super) mod undecided;
 pub(super) mod wills;
 pub(super) mod with_rules;

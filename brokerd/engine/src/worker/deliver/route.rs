@@ -10,7 +10,7 @@ use mqtt::{Message, Qos, topic};
 use super::delayed::OPERATOR;
 use super::groups::share;
 use super::with_rules::{RULE, Sender};
-use crate::access::{Action, Check, Identity, Known, Verdict};
+use crate::access::{Identity, Known, Recheck};
 use crate::metrics::Metric;
 use crate::registry::{Service, is_will};
 use crate::retain::Full;
@@ -54,8 +54,9 @@ impl Shard {
         ticket: impl FnOnce(&mut Self, u32) -> Option<Ticket>,
     ) -> Routed {
         let is_allowed = |shard: &Self| {
-            let check = Check::new(client_id, identity, Action::Publish(message.topic()));
-            shard.rules.knows(&identity.principal) && shard.rules.check_again(&check, Known::default()) != Verdict::Deny
+            // The caller has asked the external sources.
+            let result = super::undecided::recheck(shard, client_id, identity, &message, Known::default());
+            matches!(result, Recheck::Allow | Recheck::Ask(_))
         };
         let sender = match client_id {
             OPERATOR => Some(Sender::Operator),

@@ -9,12 +9,14 @@ use mqtt::{Message, MessageId};
 use store::{Op, State, Store};
 use tokio::sync::oneshot;
 
+use super::undecided;
 use super::with_rules::Sender;
 use crate::access::{Identity, Principal};
 use crate::registry::{Epoch, LastWill, WillPage, delayed_id, is_will, kept_will_id, will_id};
 use crate::worker::journal::records;
 use crate::worker::shard::mailbox::Mail;
 use crate::worker::shard::turn::Waiting;
+use crate::worker::shard::undecided::{Kind, Publication};
 use crate::worker::shard::workers::Workers;
 use crate::worker::shard::{Entry, Shard};
 
@@ -59,7 +61,7 @@ impl Shard {
         self.note(Op::PutDelayed(Box::new(kept)));
     }
 
-    const fn wills_move_with_sessions(&self) -> bool {
+    pub(super) const fn wills_move_with_sessions(&self) -> bool {
         self.journal.moves.is_store_shared || self.turn.service.is_replicated()
     }
 
@@ -150,6 +152,21 @@ impl Shard {
 
     /// Publishes a client's will, unless another node has done so or the client has lost the right to.
     pub(crate) fn send_will(
+        &mut self,
+        client_id: &Arc<str>,
+        identity: &Identity,
+        epoch: Epoch,
+        will: Message,
+        is_stored: bool,
+    ) {
+        if !undecided::must_wait(self, client_id, identity, &will, false) {
+            return self.publish_will(client_id, identity, epoch, will, is_stored);
+        }
+        let (kind, identity) = (Kind::Will { epoch, is_stored, is_outdated: false }, identity.clone());
+        undecided::postpone(self, client_id, Publication { kind, message: will, identity, since: self.turn.now });
+    }
+
+    pub(super) fn publish_will(
         &mut self,
         client_id: &Arc<str>,
         identity: &Identity,

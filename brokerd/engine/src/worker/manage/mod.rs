@@ -1,6 +1,7 @@
 //! Queries and commands of operators. They process a limited number of sessions per turn.
 
 pub(super) mod bridges;
+pub(super) mod explain;
 pub(super) mod held;
 pub(super) mod named;
 pub(super) mod query;

@@ -11,6 +11,7 @@ use crate::metrics::Metric;
 use crate::worker::journal::records;
 use crate::worker::shard::Shard;
 use crate::worker::shard::workers::Workers;
+use crate::worker::subscribe::review;
 
 /// Sessions, subscriptions and queued messages checked per turn.
 const PAGE: usize = 1000;
@@ -176,7 +177,7 @@ impl Shard {
             }
             Standing::Stands if is_from_somewhere => {
                 self.set_quota(slot);
-                (reviewed.subscriptions, reviewed.messages) = self.revoke(slot);
+                (reviewed.subscriptions, reviewed.messages) = review::begin(self, slot);
             }
             Standing::Stands | Standing::Closed => {}
         }

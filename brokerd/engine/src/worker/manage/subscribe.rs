@@ -5,7 +5,7 @@ use mqtt::packet::{Subscription, SubscriptionOptions};
 use mqtt::session::Granted;
 use mqtt::{Qos, topic};
 
-use crate::access::{Action, Check};
+use crate::access::{Action, Check, Known, Verdict};
 use crate::worker::shard::Shard;
 use crate::worker::shard::workers::Workers;
 
@@ -29,6 +29,9 @@ impl Workers {
         let action = Action::Subscribe(topic::parse_exclusive(&filter).unwrap_or(&filter));
         let check = Check { qos: qos.min(max_qos) as u8, ..Check::new(client_id, &identity, action) };
         let decisions = rules.ask_about(&check, client).await;
+        if rules.check(&check, Known::any(&decisions)) == Verdict::Failed {
+            return Some(Err("a source of permissions has not answered: see `brokerctl alarms list`"));
+        }
         let subscribe = move |shard: &mut Shard, slot: u32| {
             shard.begin_turn();
             let shared = shard.shared.clone();
@@ -68,8 +71,6 @@ impl Workers {
 
 impl Shard {
     fn subscribed(&self, slot: u32, filter: &str) -> Option<Granted> {
-        let entry = self.sessions.at(slot)?;
-        let filter = topic::expand_queue(filter);
-        entry.session.subscriptions().find(|granted| *granted.filter == *filter).cloned()
+        self.sessions.at(slot)?.session.subscription_to(filter).cloned()
     }
 }

@@ -70,7 +70,7 @@ impl Shard {
                 if self.rules.standing(entry.session.client_id(), &identity) == Standing::Stands {
                     entry.identity = identity; // the previous token or certificate may expire now
                     self.set_quota(session.slot);
-                    self.revoke(session.slot);
+                    crate::worker::subscribe::review::begin(self, session.slot);
                     Verdict::Success(data)
                 } else {
                     Verdict::Failure

@@ -13,6 +13,10 @@ impl Shard {
         let Some(entry) = self.sessions.at(slot) else { return true };
         match packet {
             _ if entry.conn.as_ref().is_some_and(|conn| conn.is_asking) => false,
+            Packet::Publish(_) if self.permissions.undecided.has(entry.session.client_id(), false) => {
+                wait_for_predecessor(self, slot);
+                false
+            }
             Packet::Publish(publish) => self.is_publish_decided(slot, publish),
             Packet::Subscribe(subscribe) => {
                 let (shared, client_id) = (self.shared.clone(), entry.session.client_id().clone());
@@ -52,4 +56,19 @@ impl Shard {
         self.unpin(slot);
         true
     }
+}
+
+/// The last messages and the will of the client's former connection come first.
+fn wait_for_predecessor(shard: &mut Shard, slot: u32) {
+    let Some(entry) = shard.sessions.at_mut(slot) else { return };
+    let (session, epoch) = (entry.handle(slot), entry.will_epoch);
+    entry.conn.iter_mut().for_each(|conn| conn.is_asking = true);
+    let resume = move |shard: &mut Shard| {
+        if shard.sessions.get(session).is_some_and(|entry| entry.will_epoch == epoch) {
+            shard.resume_after_answers(session, Shard::read_on);
+        }
+    };
+    let client_id = entry.session.client_id().clone();
+    shard.permissions.behind.insert(client_id.clone(), Box::new(resume));
+    crate::worker::deliver::undecided::client_has_returned(shard, &client_id); // another node may have sent a will since
 }

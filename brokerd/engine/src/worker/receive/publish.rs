@@ -13,8 +13,8 @@ use crate::router::Outcome;
 use crate::worker::deliver::route::{Routed, is_notice};
 use crate::worker::deliver::with_rules::{Ruled, Sender};
 use crate::worker::sessions::table::SessionHandle;
-use crate::worker::shard::Shard;
 use crate::worker::shard::turn::Waiting;
+use crate::worker::shard::{Shard, denials};
 
 impl Shard {
     /// Routes a client's publication. `token` identifies the acknowledgement in the session.
@@ -162,7 +162,8 @@ impl Shard {
         let (topic, is_notice) = (message.topic(), is_notice(message.topic()));
         if !is_notice {
             self.report_denied(session.slot, Action::Publish(topic), message.qos, message.retain);
-            self.log_denied(session.slot, "publish", topic);
+            let verdict = if self.rules.has_authorizers() { self.permissions.publication } else { Verdict::Deny };
+            denials::note(self, session.slot, Action::Publish(topic), (message.qos, message.retain), verdict);
         }
         self.counters.inc(Metric::PublishAuthError);
         self.counters.inc(Metric::MessagesDropped);

@@ -1,6 +1,8 @@
 //! What a connection keeps for re-authentication and for external sources of permissions. Most connections have none of it.
 
 use mqtt::Version;
+use mqtt::packet::SubscriptionOptions;
+use mqtt::session::Granted;
 
 use crate::access::{Connection, Conversation, Decisions};
 use crate::listener::Connected;
@@ -15,6 +17,10 @@ pub(crate) struct AccessState {
     pub(crate) id: Option<u64>,
     /// Whether sources are being asked about its existing subscriptions.
     pub(crate) is_in_review: bool,
+    /// The subscriptions that the last SUBSCRIBE repeats during an outage, as they were before. Ordered by serial.
+    pub(crate) unchanged: Box<[Granted]>,
+    /// The automatic subscriptions about which no source has answered yet.
+    pub(crate) postponed: Box<[(String, SubscriptionOptions)]>,
 }
 
 pub(crate) fn describe(connected: &Connected, transport: &Transport, version: Version) -> Box<Connection> {

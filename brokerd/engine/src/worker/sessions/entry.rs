@@ -1,10 +1,11 @@
 //! A session with its connection and the data around it.
 
+use mqtt::packet::SubscriptionOptions;
 use mqtt::session::Session;
 use mqtt::{Qos, Time};
 use store::Sid;
 
-use super::access::describe;
+use super::access::{AccessState, describe};
 use super::connection::Conn;
 use super::history::History;
 use super::replays::Replays;
@@ -82,15 +83,34 @@ impl Entry {
 
     /// What external sources of permissions learn about the client.
     pub(crate) fn credentials(&self, rules: &Rules) -> Credentials {
-        let connection = self.conn.as_ref().map(|it| describe(&it.connected, &it.transport, self.session.version()));
-        Credentials {
-            connection,
-            ..rules.credentials(self.session.client_id().clone(), &self.identity, self.username())
+        let mut client = rules.credentials(self.session.client_id().clone(), &self.identity, self.username());
+        if let (None, Some(conn)) = (&client.connection, &self.conn) {
+            client.connection = Some(describe(&conn.connected, &conn.transport, self.session.version()));
         }
+        client
     }
 
     pub(crate) fn decisions(&self) -> Option<&Decisions> {
         Some(&self.conn.as_ref()?.access.as_ref()?.decisions)
+    }
+
+    pub(crate) fn access_mut(&mut self) -> Option<&mut AccessState> {
+        self.conn.as_mut()?.access.as_deref_mut()
+    }
+
+    /// The automatic subscriptions that wait for the end of an outage.
+    pub(crate) fn postponed(&self) -> &[(String, SubscriptionOptions)] {
+        self.conn.as_ref().and_then(|conn| conn.access.as_ref()).map_or(&[], |access| &access.postponed)
+    }
+
+    /// A reload may have added external sources after the login, and a re-authentication replaces the identity.
+    pub(crate) fn note_connection(&mut self, rules: &Rules) {
+        if let Some(conn) = self.conn.as_ref().filter(|_| rules.has_authorizers()) {
+            let (claimed, version) = (self.username().map(str::to_owned), self.session.version());
+            rules.note_connection(&mut self.identity, claimed.as_deref(), || {
+                describe(&conn.connected, &conn.transport, version)
+            });
+        }
     }
 
     pub(crate) fn username(&self) -> Option<&str> {

@@ -42,6 +42,28 @@ struct RareFields {
     last: Option<Last>,
     /// Publications that its queue has dropped.
     dropped: u64,
+    /// The oldest comes first.
+    refusals: Box<[RefusedRequest]>,
+}
+
+/// The refusals that a session remembers, and the bytes of each topic.
+const MAX_REFUSALS: usize = 5;
+const MAX_TOPIC: usize = 200;
+
+/// A recent refusal of a client, with its repetitions.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RefusedRequest {
+    /// The last time, in milliseconds since 1970.
+    pub at: u64,
+    pub count: u64,
+    /// `publish`, `subscribe` or `receive`.
+    pub action: &'static str,
+    /// Its beginning, if it is long.
+    pub topic: Box<str>,
+    /// `denied`, `unavailable`, `revoked`, `rejected` or `limit`.
+    pub result: &'static str,
+    pub cause: Box<str>,
 }
 
 #[derive(Debug)]
@@ -89,14 +111,30 @@ impl History {
         }
     }
 
+    pub(crate) fn refusals(&self) -> &[RefusedRequest] {
+        self.rare.as_ref().map_or(&[], |rare| &rare.refusals)
+    }
+
+    pub(crate) fn refused(&mut self, action: &'static str, topic: &str, result: &'static str, cause: &str) {
+        let (rare, topic) = (self.rare.get_or_insert_default(), &topic[..topic.floor_char_boundary(MAX_TOPIC)]);
+        let mut all = std::mem::take(&mut rare.refusals).into_vec();
+        let same = all.iter().position(|it| (it.action, &*it.topic, it.result) == (action, topic, result));
+        let count = 1 + same.map_or(0, |place| all.remove(place).count);
+        all.drain(..all.len().saturating_sub(MAX_REFUSALS - 1));
+        let at = crate::time::wall_millis();
+        all.push(RefusedRequest { at, count, action, topic: topic.into(), result, cause: cause.into() });
+        rare.refusals = all.into();
+    }
+
     pub(crate) fn connected(&mut self, now: u64, username: Option<Box<str>>, principal: &Principal) {
         let known_by = match principal {
             Principal::User(name) => Some(&**name),
             Principal::Anonymous => None,
         };
         let is_another = username.as_deref() != known_by;
-        let rare = RareFields { username: is_another.then_some(username), last: None, dropped: self.dropped() };
-        self.rare = (is_another || rare.dropped > 0).then(|| Box::new(rare));
+        let former = self.rare.take().map(|rare| *rare).unwrap_or_default();
+        let rare = RareFields { username: is_another.then_some(username), last: None, ..former };
+        self.rare = (is_another || rare.dropped > 0 || !rare.refusals.is_empty()).then(|| Box::new(rare));
         self.since = Moment::at(now);
     }
 

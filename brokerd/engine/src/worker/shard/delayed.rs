@@ -74,6 +74,8 @@ pub(crate) struct Held {
     pub(crate) message: Message,
     pub(crate) client_id: Arc<str>,
     pub(crate) identity: Identity,
+    /// Whether external sources have allowed it since it is due.
+    pub(crate) is_allowed: bool,
 }
 
 impl PartialEq for Held {

@@ -80,6 +80,8 @@ pub(crate) struct Answer {
     pub(crate) filters: Vec<(Arc<str>, mqtt::Qos)>,
     /// The serials of subscriptions that were allowed with external sources. A later change reaches them by a review.
     pub(crate) allowed: platform::hash::HashSet<u32>,
+    /// The existing subscriptions that the request has ended, because they are denied now.
+    pub(crate) revoked: Vec<Granted>,
 }
 
 pub(crate) struct Making {

@@ -99,18 +99,32 @@ impl Shard {
     }
 
     #[cold]
-    pub(crate) fn log_denied(&self, slot: u32, action: &str, topic: &str) {
+    pub(crate) fn log_denied(&self, slot: u32, action: &str, topic: &str, result: &str, cause: &str) {
         let reason = mqtt::ReasonCode::NotAuthorized.text();
         if self.watching.traces.are_on() {
             self.trace(slot, "denied", Some(topic), |fields| {
                 fields.text("action", action);
                 fields.text("reason", reason);
+                fields.text("result", result);
+                fields.text("cause", cause);
             });
         }
         let Some(unsaid) = self.shared.refusals.denied.allows(self.shared.now()) else { return };
         let Some(Caller { client, user, peer, listener, .. }) = self.caller(slot) else { return };
         let (peer, listener) = (listener.peername(peer), listener.id());
-        tracing::info!(client, user, peer, listener, action, topic, reason, unsaid, "a client is denied a topic");
+        tracing::info!(
+            client,
+            user,
+            peer,
+            listener,
+            action,
+            topic,
+            reason,
+            result,
+            cause,
+            unsaid,
+            "a client is denied a topic"
+        );
     }
 
     /// A request of a connected client exceeded a limit. `limit_texts` supplies the text.

@@ -443,6 +443,7 @@ impl Shard {
             self.say_and_drop(slot, mqtt::ReasonCode::ServerShuttingDown);
             self.send_last_will(slot);
         }
+        super::deliver::undecided::stop(self);
         self.forget_wills_under_way();
         self.flush_all();
     }

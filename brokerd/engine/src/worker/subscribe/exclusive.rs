@@ -9,6 +9,7 @@ use mqtt::{PacketId, ReasonCode};
 use platform::hash::HashSet;
 use tokio::time::Instant;
 
+use crate::access::Verdict;
 use crate::metrics::Metric;
 use crate::registry::{Claim, Epoch, Holder, Service, exclusive_key};
 use crate::worker::sessions::table::SessionHandle;
@@ -41,8 +42,9 @@ impl Shard {
         let (epoch, session) = (entry.epoch, entry.handle(slot));
         // The cache may lose the answers while the subscriptions wait for a claim or for their turn.
         let granted = requested.iter().filter_map(|one| one.outcome.as_ref().ok());
-        let allowed =
-            granted.filter(|it| self.rules.has_authorizers() && self.may_subscribe(slot, it.plain(), it.options.qos));
+        let allowed = granted.filter(|it| {
+            self.rules.has_authorizers() && self.check_subscription(slot, it.plain(), it.options.qos) == Verdict::Allow
+        });
         let allowed = allowed.map(|granted| granted.serial).collect();
         let keys = self.reserve(slot, &mut requested);
         if keys.is_empty() {
@@ -122,7 +124,9 @@ impl Shard {
         let client_id = self.sessions.client_id(slot);
         for one in requested {
             let Ok(granted) = &one.outcome else { continue };
-            let filter = granted.exclusive().filter(|filter| self.may_subscribe(slot, filter, granted.options.qos));
+            let filter = granted
+                .exclusive()
+                .filter(|filter| self.check_subscription(slot, filter, granted.options.qos) == Verdict::Allow);
             let (Some(filter), Some(entry)) = (filter, self.sessions.at_mut(slot)) else { continue };
             let key = exclusive_key(filter);
             match self.shared.exclusives.reserve(&key, &client_id) {

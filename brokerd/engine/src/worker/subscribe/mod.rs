@@ -4,6 +4,7 @@ pub(super) mod automatic;
 pub(super) mod exclusive;
 pub(super) mod index;
 pub(super) mod permissions;
+pub(super) mod review;
 pub(super) mod revoke;
 
 use std::sync::Arc;
@@ -15,8 +16,8 @@ use mqtt::{PacketId, ReasonCode, RetainHandling};
 
 use platform::hash::HashSet;
 
-use super::shard::{Entry, Shard};
-use crate::access::Action;
+use super::shard::{Entry, Shard, denials};
+use crate::access::{Action, Verdict};
 use crate::metrics::Metric;
 use crate::overload::Step;
 use crate::registry::Epoch;
@@ -47,6 +48,7 @@ impl Shard {
             codes: Vec::with_capacity(requested.len()),
             replays: Vec::new(),
             filters: Vec::new(),
+            revoked: Vec::new(),
             allowed,
         };
         let most = self.indexing.begin(requested.len());
@@ -66,6 +68,7 @@ impl Shard {
             codes: Vec::new(),
             replays: Vec::new(),
             filters: Vec::new(),
+            revoked: Vec::new(),
             allowed: HashSet::default(),
         };
         let (session, requested) = (entry.handle(slot), Vec::new().into_iter());
@@ -101,6 +104,9 @@ impl Shard {
             self.flush_soon();
             return count;
         }
+        if !making.answer.revoked.is_empty() {
+            revoke::clean_up(self, slot, &making.answer.revoked);
+        }
         self.save(slot);
         let Making { answer, version, .. } = making;
         let waiting = Waiting::Live { session, answer: Box::new(answer) };
@@ -121,14 +127,19 @@ impl Shard {
                 && let Some(limit) = self.subscription_limit(slot, *reason)
             {
                 self.log_limit_exceeded(slot, "refused a subscription", &limit);
+                if let Some(entry) = self.sessions.at_mut(slot) {
+                    entry.history.refused("subscribe", "", "limit", &limit);
+                }
             }
         })?;
         // An UNSUBSCRIBE or another SUBSCRIBE may have removed it meanwhile.
         let present = self.sessions.at(slot).and_then(|entry| entry.session.subscription(asked.serial));
         let granted = present.cloned().ok_or(ReasonCode::UnspecifiedError)?;
-        let is_allowed =
-            answer.allowed.contains(&asked.serial) || self.may_subscribe(slot, granted.plain(), granted.options.qos);
-        let refusal = if !self.count_decision(is_allowed) {
+        let verdict = match answer.allowed.contains(&asked.serial) {
+            true => Verdict::Allow,
+            false => self.check_subscription(slot, granted.plain(), granted.options.qos),
+        };
+        let refusal = if !self.count_decision(verdict == Verdict::Allow) {
             self.report_denied(slot, Action::Subscribe(abbreviate_queue(granted.plain())), granted.options.qos, false);
             Some((ReasonCode::NotAuthorized, Metric::SubscribeAuthError))
         } else if one.is_new && self.shared.overload.sheds(Step::Publishers) {
@@ -139,7 +150,12 @@ impl Shard {
         if let Some((reason, metric)) = refusal {
             self.counters.inc(metric);
             if reason == ReasonCode::NotAuthorized {
-                self.log_denied(slot, "subscribe", abbreviate_queue(&granted.filter));
+                let action = Action::Subscribe(abbreviate_queue(&granted.filter));
+                denials::note(self, slot, action, (granted.options.qos, false), verdict);
+                if !one.is_new && revoke::outlasts_refusal(self, slot, &granted) {
+                    return Err(reason);
+                }
+                answer.revoked.extend((!one.is_new).then(|| granted.clone()));
             }
             if let Some(entry) = self.sessions.at_mut(slot) {
                 entry.session.forget_subscription(&granted.filter);

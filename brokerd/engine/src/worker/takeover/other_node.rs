@@ -41,6 +41,7 @@ impl Shard {
             self.delete_will(slot);
         }
         self.let_go_to(client_id, loss, &done);
+        crate::worker::deliver::undecided::client_has_returned(self, client_id);
         self.claims.wills.hold(client_id, &done);
     }
 

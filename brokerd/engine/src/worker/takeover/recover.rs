@@ -415,6 +415,7 @@ impl Shard {
         self.refuse_rows(|_| true);
         self.outbox = Outbox { last: self.outbox.last, ..Outbox::default() };
         self.recovered = Recovered::default();
+        crate::worker::deliver::undecided::evict(self);
         self.delayed.taken_up.clear();
         self.delayed.heap.drain().for_each(|held| self.shared.delayed.give_back(held.message.heap_size()));
     }

@@ -102,7 +102,14 @@ impl Shard {
         let (at, number) = (clock.to_time(kept.due), self.delayed.last_number);
         let identity = records::identity(kept.principal, kept.ip);
         message.id = kept.id;
-        self.delayed.heap.push(Held { at, number, message, client_id: (*kept.client_id).into(), identity });
+        self.delayed.heap.push(Held {
+            at,
+            number,
+            message,
+            client_id: (*kept.client_id).into(),
+            identity,
+            is_allowed: false,
+        });
     }
 
     /// Restores a stored will as a session that has already ended, so that its timer publishes the will.

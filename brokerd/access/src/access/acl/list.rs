@@ -1,0 +1,65 @@
+//! The rules for one user, client or network, or for everybody.
+
+use super::index::{Index, Place};
+use super::what::What;
+use super::{Action, Rule, Subject, about};
+
+/// Up to this many patterns are checked in order, because that is faster than the index.
+pub(super) const FEW: usize = 16;
+
+#[derive(Debug, Default)]
+pub(super) struct List {
+    /// In file order.
+    pub(super) rules: Vec<u32>,
+    indexes: Option<Box<Indexes>>,
+}
+
+/// A filter with wildcards overlaps many patterns. Only the rules that this concerns are searched that way.
+#[derive(Debug)]
+struct Indexes {
+    covering: Index,
+    deny_subscribe: Index,
+    deny_receive: Index,
+}
+
+impl Indexes {
+    fn add(&mut self, number: u32, rule: &Rule) {
+        let index = match (rule.allows, rule.what) {
+            (false, What::Receive) => &mut self.deny_receive,
+            (false, What::Subscribe | What::All | What::Wildcards | What::Shared) => &mut self.deny_subscribe,
+            (true, _) | (false, What::Publish | What::Within | What::Exactly) => &mut self.covering,
+        };
+        (0..).zip(&rule.patterns).for_each(|(at, pattern)| index.add((number, at), pattern));
+    }
+}
+
+impl List {
+    pub(super) fn push(&mut self, number: u32, all: &[Rule]) {
+        self.rules.push(number);
+        if let Some(indexes) = &mut self.indexes {
+            indexes.add(number, &all[number as usize]);
+        } else if self.rules.iter().map(|number| all[*number as usize].patterns.len()).sum::<usize>() > FEW {
+            let [covering, deny_subscribe, deny_receive] = [false, true, true].map(Index::new);
+            let indexes = self.indexes.insert(Box::new(Indexes { covering, deny_subscribe, deny_receive }));
+            self.rules.iter().for_each(|number| indexes.add(*number, &all[*number as usize]));
+        }
+    }
+
+    /// Sets `best` to the first rule before it that decides.
+    pub(super) fn find(&self, all: &[Rule], subject: &Subject<'_>, action: Action<'_>, best: &mut Option<Place>) {
+        let Some(indexes) = &self.indexes else {
+            let mut earlier = self.rules.iter().take_while(|number| best.is_none_or(|best| **number < best.0));
+            let found = earlier.find(|number| all[**number as usize].decides(subject, action));
+            *best = found.map(|number| (*number, 0)).or(*best);
+            return;
+        };
+        let fits = |(number, at): Place| {
+            let rule = &all[number as usize];
+            rule.decides_by(std::slice::from_ref(&rule.patterns[at as usize]), subject, action)
+        };
+        indexes.covering.find(about(action), best, &fits);
+        let denying =
+            if matches!(action, Action::Receive(_)) { &indexes.deny_receive } else { &indexes.deny_subscribe };
+        denying.find(about(action), best, &fits);
+    }
+}

@@ -1,0 +1,72 @@
+//! What an identity remembers of its connection, so that external sources can be asked about an offline client.
+
+use std::sync::Arc;
+
+use tokio::time::Instant;
+
+use super::table::Proof;
+use super::{Connection, Identity, Principal, Rules};
+
+/// The placeholders whose values no store has.
+const OF_CONNECTION: [&str; 6] = ["listener", "peerport", "peername", "cert_subject", "cert_common_name", "proto_name"];
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Context {
+    pub(super) connection: Connection,
+    /// The user name in the CONNECT of an anonymous client.
+    pub(super) claimed: Option<Box<str>>,
+    pub(super) since: Instant,
+    /// The generation of the caches when the sources last agreed to the client's will, or would have been asked about one.
+    generation: Option<u64>,
+}
+
+impl Identity {
+    pub(super) fn context(&self) -> Option<&Context> {
+        self.proof.as_ref()?.context.as_deref()
+    }
+
+    fn set_context(&mut self, context: Context) {
+        if let Some(proof) = &mut self.proof {
+            Arc::<Proof>::make_mut(proof).context = Some(Arc::new(context));
+        }
+    }
+}
+
+impl Rules {
+    /// Lets an identity remember its connection, if external sources need that. `claimed` is the user name in the CONNECT.
+    pub fn note_connection(
+        &self,
+        identity: &mut Identity,
+        claimed: Option<&str>,
+        describe: impl FnOnce() -> Box<Connection>,
+    ) {
+        if self.has_authorizers() && identity.context().is_none() {
+            let claimed = claimed.filter(|_| identity.principal == Principal::Anonymous).map(Into::into);
+            identity.set_context(Context { connection: *describe(), claimed, since: Instant::now(), generation: None });
+        }
+    }
+
+    /// Notes that the client has no will from before the caches were last cleared, or that the sources still allow it.
+    pub fn confirm(&self, identity: &mut Identity) {
+        if let Some(context) = identity.context() {
+            identity.set_context(Context { generation: self.generation(), ..context.clone() });
+        }
+    }
+
+    /// Whether nobody has cleared the caches or changed a source since [`Self::confirm`].
+    #[must_use]
+    pub fn is_confirmed(&self, identity: &Identity) -> bool {
+        identity.context().and_then(|context| context.generation) == self.generation()
+    }
+
+    fn generation(&self) -> Option<u64> {
+        self.permissions.backends().map(|backend| backend.generation()).max()
+    }
+
+    /// Whether a request about this client would have all its values. After a restart or a failover, it may not.
+    pub(super) fn can_describe(&self, identity: &Identity) -> bool {
+        let uses = |name: &str| self.permissions.backends().any(|backend| backend.settings.uses(name));
+        let lacks_name = identity.principal == Principal::Anonymous && self.permissions.config.trust_username;
+        identity.context().is_some() || !lacks_name && !OF_CONNECTION.into_iter().any(uses)
+    }
+}

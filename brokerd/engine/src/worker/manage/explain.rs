@@ -1,0 +1,81 @@
+//! Tells operators what a worker would decide about a request, and what it has refused.
+
+use std::net::{IpAddr, Ipv4Addr};
+
+use crate::access::{Action, Check, Explained, Identity, Verdict};
+use crate::worker::sessions::history::RefusedRequest;
+use crate::worker::shard::rewrite::Who;
+use crate::worker::shard::workers::Workers;
+use crate::worker::shard::{Entry, Shard};
+
+/// A PUBLISH or SUBSCRIBE that an operator describes. A session that fits the description supplies its login.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct AccessRequest {
+    pub client_id: String,
+    /// Empty for an anonymous client.
+    pub user: String,
+    pub tenant: Option<String>,
+    pub ip: Option<IpAddr>,
+    pub is_publish: bool,
+    pub topic: String,
+    pub qos: u8,
+    pub retain: bool,
+}
+
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Explanation {
+    pub verdict: Verdict,
+    pub explained: Explained,
+    /// The topic that was checked, if `[[rewrite]]` has changed it.
+    pub rewritten: Option<String>,
+}
+
+impl AccessRequest {
+    fn describes(&self, entry: &Entry) -> bool {
+        entry.username().unwrap_or_default() == self.user
+            && self.tenant.as_ref().is_none_or(|tenant| tenant == entry.identity.tenant())
+            && self.ip.is_none_or(|ip| ip.to_canonical() == entry.identity.ip())
+    }
+
+    fn identity(&self, shard: &Shard) -> Identity {
+        let entry = shard.sessions.find(&self.client_id).and_then(|slot| shard.sessions.at(slot));
+        if let Some(entry) = entry.filter(|entry| self.describes(entry)) {
+            return entry.identity.clone();
+        }
+        let (tenant, ip) = (self.tenant.as_deref().unwrap_or_default(), self.ip.unwrap_or(Ipv4Addr::LOCALHOST.into()));
+        shard.rules.described(&self.client_id, tenant, &self.user, ip)
+    }
+}
+
+impl Workers {
+    /// `None` if the node is stopping.
+    pub async fn explain(&self, request: AccessRequest) -> Option<Explanation> {
+        let asked = request.clone();
+        let prepare = move |shard: &mut Shard| {
+            let who = Who { client_id: &asked.client_id, username: Some(&*asked.user).filter(|user| !user.is_empty()) };
+            let rewritten = match asked.is_publish {
+                true => shard.shared.rewrite.name(&asked.topic, who),
+                false => shard.shared.rewrite.filter(&asked.topic, who),
+            };
+            (shard.rules.clone(), asked.identity(shard), rewritten, shard.limits.capabilities.max_qos as u8)
+        };
+        let (rules, identity, rewritten, max_qos) = self.ask(self.boxes.worker_of(&request.client_id), prepare).await?;
+        let topic = rewritten.as_deref().unwrap_or(&request.topic);
+        let action = match request.is_publish {
+            true => Action::Publish(topic),
+            false => Action::Subscribe(mqtt::topic::parse_exclusive(topic).unwrap_or(topic)),
+        };
+        let (qos, retain) = (request.qos.min(max_qos), request.retain && request.is_publish);
+        let check = Check { qos, retain, ..Check::new(&request.client_id, &identity, action) };
+        let (verdict, explained) = rules.explain_request(&check).await;
+        Some(Explanation { verdict, explained, rewritten })
+    }
+
+    /// The recent refusals of a client, the oldest first.
+    pub async fn refusals(&self, client_id: &str) -> Vec<RefusedRequest> {
+        let read = |shard: &mut Shard, slot| shard.sessions.at(slot).map(|entry| entry.history.refusals().to_vec());
+        self.on_session(client_id, read).await.flatten().unwrap_or_default()
+    }
+}

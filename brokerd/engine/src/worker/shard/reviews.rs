@@ -1,0 +1,102 @@
+//! The order in which a worker asks external sources about the subscriptions of its sessions. Each set has a slot at most
+//! once for each priority. Pure.
+
+use std::collections::BTreeSet;
+
+/// Concurrent reviews for which no client waits. They are few, so that waiting packets get their turn.
+const MAX_BACKGROUND: usize = 8;
+const MAX_RUNNING: usize = 256;
+/// Failed reviews that are repeated after each pause. Each success repeats two more, so a source that is down gets few
+/// requests, and one that is back gets all of them soon.
+const RETRIES: usize = 64;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Priority {
+    /// The client lacks messages until the review has ended.
+    Waiting,
+    Connected,
+    Offline,
+}
+
+#[derive(Default)]
+pub(crate) struct Reviews {
+    due: BTreeSet<(Priority, u32)>,
+    running: BTreeSet<u32>,
+    failed: BTreeSet<(u32, Priority)>,
+    /// The slot from which failed reviews are repeated, so that all get their turn.
+    next_retry: u32,
+    pub(crate) has_timer: bool,
+}
+
+impl Reviews {
+    pub(crate) fn add(&mut self, slot: u32, priority: Priority) {
+        self.due.insert((priority, slot));
+    }
+
+    /// A running review may have asked before a change, so the next one of its session follows it.
+    pub(crate) fn start(&mut self) -> Option<u32> {
+        let (priority, slot) = *self.due.iter().find(|(_, slot)| !self.running.contains(slot))?;
+        let limit = if priority == Priority::Waiting { MAX_RUNNING } else { MAX_BACKGROUND };
+        (self.running.len() < limit).then(|| {
+            self.due.remove(&(priority, slot));
+            self.running.insert(slot);
+            slot
+        })
+    }
+
+    pub(crate) fn succeed(&mut self, slot: u32) {
+        self.running.remove(&slot);
+        self.retry_some(2);
+    }
+
+    pub(crate) fn fail(&mut self, slot: u32, priority: Priority) {
+        self.running.remove(&slot);
+        self.failed.insert((slot, priority));
+    }
+
+    pub(crate) fn has_failed(&self) -> bool {
+        !self.failed.is_empty()
+    }
+
+    pub(crate) fn retry(&mut self) {
+        self.retry_some(RETRIES);
+    }
+
+    fn retry_some(&mut self, count: usize) {
+        for _ in 0..count {
+            let next = self.failed.range((self.next_retry, Priority::Waiting)..).next().or_else(|| self.failed.first());
+            let Some(&(slot, priority)) = next else { return };
+            self.failed.remove(&(slot, priority));
+            self.next_retry = slot + 1;
+            self.add(slot, priority);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn waiting_client_overtakes_the_background() {
+        let mut reviews = Reviews::default();
+        (0..100).for_each(|slot| reviews.add(slot, Priority::Offline));
+        assert_eq!(std::iter::from_fn(|| reviews.start()).count(), MAX_BACKGROUND);
+        reviews.add(0, Priority::Waiting);
+        reviews.add(500, Priority::Waiting);
+        assert_eq!([reviews.start(), reviews.start()], [Some(500), None]);
+        reviews.succeed(0);
+        assert_eq!(reviews.start(), Some(0));
+    }
+
+    #[test]
+    fn outage_gets_few_retries_and_its_end_gets_all() {
+        let mut reviews = Reviews::default();
+        (0..10_000).for_each(|slot| reviews.fail(slot, Priority::Waiting));
+        reviews.retry();
+        let failing = std::iter::from_fn(|| reviews.start().inspect(|slot| reviews.fail(*slot, Priority::Waiting)));
+        assert_eq!(failing.count(), RETRIES);
+        reviews.retry();
+        assert_eq!(std::iter::from_fn(|| reviews.start().inspect(|slot| reviews.succeed(*slot))).count(), 10_000);
+    }
+}

@@ -1,0 +1,303 @@
+//! A permission that is withdrawn ends everywhere. A source that does not answer withdraws nothing.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU16, Ordering::Relaxed};
+
+use serde_json::json;
+use tests::packet::{self, Will};
+use tests::service::Service;
+use tests::users::Files;
+
+use super::permissions::{next, source, wait_for_metric};
+use super::*;
+
+const ALLOW: u16 = 204;
+const DENY: u16 = 403;
+const DOWN: u16 = 503;
+const UNCLEAR: u16 = 200;
+
+/// A node whose service allows everything, except to the client `guest`.
+struct Site {
+    it: Configured,
+    answer: Arc<AtomicU16>,
+    _service: Service,
+}
+
+impl Site {
+    async fn start(keys: &str) -> Self {
+        let answer = Arc::new(AtomicU16::new(ALLOW));
+        let said = answer.clone();
+        let service = Service::start(move |body| match said.load(Relaxed) {
+            _ if !body.contains("guest") || body.contains("lobby") => (ALLOW, String::new()),
+            UNCLEAR => (200, r#"{"result":"maybe"}"#.into()),
+            status => (status, String::new()),
+        })
+        .await;
+        let it = Configured::start(&format!("persistence.backend = 'disk'\n{keys}\n{}", source(&service, ""))).await;
+        Self { it, answer, _service: service }
+    }
+
+    fn answer(&self, status: u16) {
+        self.answer.store(status, Relaxed);
+    }
+
+    async fn clear_cache(&self) {
+        self.it.node.ctl().run(&["authz", "cache-clean"]).await.ok();
+    }
+
+    async fn guest(&self) -> Raw {
+        Raw::connect(self.it.node.mqtt(), &Connect::v5("guest").persistent()).await
+    }
+
+    async fn guest_with_will(&self) -> Raw {
+        let will = Will { qos: 1, ..Will::new("door", "will") };
+        Raw::connect(self.it.node.mqtt(), &Connect::v5("guest").persistent().will(will)).await
+    }
+
+    async fn reader(&self) -> Raw {
+        let (mut reader, connack) = Raw::try_connect(self.it.node.mqtt(), &Connect::v5("reader").persistent()).await;
+        if !connack.session_present {
+            reader.subscribe("door", 1).await;
+        }
+        reader
+    }
+
+    async fn publish(&self, topic: &str) {
+        self.it.client("writer").await.publish(topic, b"", 1).await;
+    }
+}
+
+#[tokio::test]
+async fn returning_client_gets_nothing_that_is_denied_now() {
+    for is_cleared in [false, true] {
+        let site = Site::start("").await;
+        let mut guest = site.guest().await;
+        assert_eq!([guest.subscribe("door/#", 1).await, guest.subscribe("lobby", 1).await], [1, 1]);
+        guest.disconnect().await;
+        site.publish("door/open").await;
+        site.answer(DENY);
+        if is_cleared {
+            site.clear_cache().await;
+            wait_for_metric(&site.it.node, "authorization.subscriptions_revoked", 1).await;
+        }
+        site.publish("lobby").await;
+        assert_eq!(site.guest().await.receive().await.topic, "lobby");
+    }
+}
+
+#[tokio::test]
+async fn denied_member_leaves_its_jobs_to_the_group() {
+    let site = Site::start("").await;
+    let one_at_a_time = Connect::v5("guest").property(packet::property_two(0x21, 1));
+    let (mut guest, mut other) = (Raw::connect(site.it.node.mqtt(), &one_at_a_time).await, site.reader().await);
+    other.subscribe("$share/g/jobs/+", 1).await;
+    other.disconnect().await;
+    guest.subscribe("$share/g/jobs/+", 1).await;
+    site.publish("jobs/1").await;
+    site.publish("jobs/2").await;
+    site.answer(DENY);
+    site.clear_cache().await;
+    wait_for_metric(&site.it.node, "authorization.subscriptions_revoked", 1).await;
+    assert_eq!(site.reader().await.receive().await.topic, "jobs/2");
+}
+
+#[tokio::test]
+async fn outage_delays_a_returning_client_and_keeps_its_subscription() {
+    let site = Site::start("").await;
+    site.guest().await.subscribe("door", 1).await;
+    site.answer(DOWN);
+    let mut guest = site.guest().await;
+    assert_eq!(guest.subscribe("door", 2).await, NOT_AUTHORIZED);
+    site.publish("door").await;
+    guest.expect_silence().await;
+    let shown = site.it.node.ctl().run(&["clients", "show", "guest"]).await.ok();
+    let refusal = shown["refusals"].as_array().unwrap().iter().find(|it| it["action"] == "subscribe").unwrap();
+    assert_eq!([&refusal["topic"], &refusal["result"]], ["door", "unavailable"]);
+    site.answer(ALLOW);
+    assert_eq!(guest.receive().await.topic, "door");
+    assert_eq!(site.it.node.ctl().run(&["subscriptions", "list"]).await.ok()[0]["qos"], 1);
+}
+
+#[tokio::test]
+async fn automatic_subscription_follows_after_an_outage() {
+    let site = Site::start("[[auto_subscribe]]\ntopic = 'commands/%c'").await;
+    site.it.client("writer").await.publish_retained("commands/guest", b"1", 1).await;
+    site.answer(DOWN);
+    let mut guest = site.guest().await;
+    guest.expect_silence().await;
+    site.answer(ALLOW);
+    assert_eq!(guest.receive().await.topic, "commands/guest");
+}
+
+#[tokio::test]
+async fn cached_answers_outlive_a_connection_but_not_an_unclear_answer() {
+    let site = Site::start("authz.on_down = 'cached'").await;
+    assert_eq!(site.guest_with_will().await.try_publish("a", b"").await, 0);
+    site.answer(DOWN);
+    let mut guest = site.guest_with_will().await;
+    assert_eq!([guest.try_publish("a", b"").await, guest.try_publish("b", b"").await], [0, NOT_AUTHORIZED]);
+    for answer in [UNCLEAR, DOWN] {
+        site.answer(answer);
+        assert_eq!(site.guest().await.try_publish("a", b"").await, NOT_AUTHORIZED, "{answer}");
+    }
+}
+
+#[tokio::test]
+async fn will_and_delayed_message_need_their_permission_when_due() {
+    let (service, mut requests) = Service::holding().await;
+    let it = Configured::start(&format!(
+        "authz.cache_for = '0s'\n{}",
+        source(&service, "body = '\"${listener} ${topic}\"'")
+    ))
+    .await;
+    let mut answer = async |status| {
+        let request = next(&mut requests).await;
+        assert_eq!(request.body, r#""tcp:default door""#);
+        request.answer(status, "");
+    };
+    let mut reader = it.client("reader").await;
+    tokio::join!(reader.subscribe("door", 0), answer(ALLOW));
+    for (status, text) in [(DENY, "denied"), (ALLOW, "allowed"), (DOWN, "allowed before")] {
+        let connect = Connect::v5(text).will(Will::new("door", text));
+        let mut guest = tokio::join!(Raw::connect(it.node.mqtt(), &connect), answer(ALLOW)).0;
+        tokio::join!(guest.publish("$delayed/0/door", text.as_bytes(), 1), answer(ALLOW));
+        let mut guest = Some(guest);
+        for denials in [1, 2] {
+            answer(status).await;
+            match status {
+                DENY => wait_for_metric(&it.node, "authorization.deny", denials).await,
+                _ => assert_eq!(reader.receive().await.text(), text),
+            }
+            guest.take().into_iter().for_each(Raw::abandon);
+        }
+    }
+}
+
+#[tokio::test]
+async fn will_in_doubt_waits_for_an_answer_even_across_a_restart() {
+    let mut site = Site::start("").await;
+    let (mut reader, _guest) = (site.reader().await, site.guest_with_will().await);
+    site.answer(DOWN);
+    site.clear_cache().await;
+    site.it.node.ctl().run(&["clients", "kick", "guest"]).await.ok();
+    reader.expect_silence().await;
+    site.it.node.restart().await;
+    let mut reader = site.reader().await;
+    site.publish("door").await;
+    assert_eq!(reader.receive().await.text(), "");
+    site.answer(ALLOW);
+    assert_eq!(reader.receive().await.text(), "will");
+}
+
+#[tokio::test]
+async fn banned_client_has_no_will() {
+    let site = Site::start("auth.identities = true\nlisteners.tcp.default.allow_anonymous = true").await;
+    let (mut reader, mut guest) = (site.reader().await, site.guest_with_will().await);
+    site.it.node.ctl().run(&["banned", "add", "client", "guest"]).await.ok();
+    guest.expect_close().await;
+    site.publish("door").await;
+    assert_eq!(reader.receive().await.text(), "");
+}
+
+#[tokio::test]
+async fn waiting_messages_outlast_a_takeover_in_order() {
+    let (service, mut requests) = Service::holding().await;
+    let files = Files::new(&[], "allow all all free\nallow all subscribe #\n");
+    let it =
+        Configured::start(&format!("auth.acl_file = '{}'\n{}", files.rules().display(), source(&service, ""))).await;
+    let mut reader = it.client("reader").await;
+    reader.subscribe("#", 0).await;
+    let message = |topic| PublishOut::new(topic, b"", 0, 0).encode(Version::V5);
+    let mut first = Raw::connect(it.node.mqtt(), &Connect::v5("d").will(Will::new("free", "will"))).await;
+    first.send(&message("a")).await;
+    let waiting = next(&mut requests).await;
+    first.send(&[message("secret"), message("b"), packet::frame(0xE0, &[])].concat()).await;
+    let mut second = it.client("d").await;
+    second.send(&message("free")).await;
+    waiting.result("allow");
+    tokio::spawn(async move {
+        while let Some(request) = requests.recv().await {
+            let status = if request.body.contains("secret") { DENY } else { ALLOW };
+            request.answer(status, "");
+        }
+    });
+    for topic in ["a", "b", "free"] {
+        let message = reader.receive().await;
+        assert_eq!((&*message.topic, message.payload.len()), (topic, 0));
+    }
+}
+
+#[tokio::test]
+async fn files_that_are_empty_for_a_moment_delete_nothing() {
+    const RULES: &str = "allow all all a\n";
+    let files = Files::new(&["ann"], RULES);
+    let (node, connect) = (Node::start(files.node()).await, Connect::v5("meter").login("ann", "ann").persistent());
+    let reload = async |users: &[&str], rules| {
+        files.write_users(users);
+        files.write_rules(rules);
+        node.ctl().run(&["auth", "reload"]).await.ok();
+    };
+    let mut meter = Raw::connect(node.mqtt(), &connect).await;
+    meter.subscribe("a", 1).await;
+    meter.disconnect().await;
+    let mut writer = Raw::connect(node.mqtt(), &Connect::v5("writer").login("ann", "ann")).await;
+    writer.publish("a", b"kept", 1).await;
+    reload(&[], RULES).await;
+    assert_eq!(writer.expect_close().await, Some(NOT_AUTHORIZED));
+    reload(&["ann"], "").await;
+    let mut meter = Raw::connect(node.mqtt(), &connect).await;
+    assert_eq!(meter.subscribe("a", 1).await, NOT_AUTHORIZED);
+    meter.expect_silence().await;
+    reload(&["ann"], RULES).await;
+    assert_eq!(meter.receive().await.text(), "kept");
+    assert_eq!(meter.unsubscribe("a").await, [0]);
+}
+
+#[tokio::test]
+async fn login_that_cannot_be_enforced_never_falls_back() {
+    let (service, mut requests) = Service::holding().await;
+    let keys = "timeout = '1m'\non_down = 'cached'\nrefused_for = '0s'";
+    let it = Configured::start(&format!("[auth.http]\nurl = '{}'\n{keys}", service.url())).await;
+    let mut login = async |status, answer: Value| {
+        let (connect, answer) = (Connect::v5("c").login("ann", "x"), async {
+            next(&mut requests).await.answer(status, &answer.to_string())
+        });
+        tokio::join!(Raw::try_connect(it.node.mqtt(), &connect), answer).0.1.code
+    };
+    for (answer, code) in [
+        (
+            json!({ "result": "allow", "acl": [{ "permission": "deny", "action": "all", "topic": "#", "qos": 2 }] }),
+            0x86,
+        ),
+        (json!({ "result": "allow", "expire_at": 1_700_000_000_000_u64 }), 0x86),
+        (json!({ "result": "DENY" }), 0x88),
+    ] {
+        assert_eq!([login(200, json!({ "result": "allow" })).await, login(DOWN, Value::Null).await], [0, 0]);
+        assert_eq!([login(200, answer).await, login(DOWN, Value::Null).await], [code, 0x88]);
+    }
+}
+
+#[tokio::test]
+async fn explain_agrees_with_the_node_of_the_client() {
+    let logins = Service::start(|_| (200, r#"{"result":"allow","acl":{"sub":["new"]}}"#.into())).await;
+    let is_allowed = |body: &str| body.contains(r#""qos":1"#) && body.contains("acme");
+    let service = Service::start(move |body| (if is_allowed(body) { ALLOW } else { DENY }, String::new())).await;
+    let keys = "auth.identities = true\nlisteners.tcp.default.tenant = 'acme'\n\
+                [[rewrite]]\naction = 'all'\nsource = 'old'\nregex = '^old$'\ndestination = 'new'";
+    let text = format!("{keys}\n[auth.http]\nurl = '{}'\ntimeout = '1m'\n{}", logins.url(), source(&service, ""));
+    let [first, second] = Configured::pair(&text).await;
+    let mut client = Raw::connect(second.node.mqtt(), &Connect::v5("c").login("ann", "x")).await;
+    let explain = async |words: &[&str]| {
+        first.node.ctl().run(&[&["authz", "explain", "ann", "subscribe"], words].concat()).await.ok()
+    };
+    for (filter, qos, is_allowed) in [("old", 0, false), ("old", 1, true), ("other", 1, false)] {
+        assert_eq!(client.subscribe(filter, qos).await == qos, is_allowed, "{filter} {qos}");
+        let said = explain(&[filter, "--client-id", "c", "--qos", &qos.to_string()]).await;
+        assert_eq!((&said["allowed"], &said["notes"]), (&json!(is_allowed), &json!([])), "{filter} {qos}: {said}");
+    }
+    let said = explain(&["other", "--tenant", "acme", "--qos", "1"]).await;
+    assert!(said["allowed"] == true && said["notes"].to_string().contains("token"), "{said}");
+    let shown = first.node.ctl().run(&["clients", "show", "c"]).await.ok();
+    let causes = [0, 1].map(|at| &shown["refusals"][at]["cause"]);
+    assert_eq!(causes, ["`authz.http` denies it", "the `acl` of its token or login denies it"]);
+}
