@@ -9,6 +9,11 @@ default_ca = own
 database = index.txt
 default_md = sha256
 default_crl_days = 30
+[numbered]
+database = index.txt
+default_md = sha256
+default_crl_days = 30
+crlnumber = number.txt
 [version2]
 authorityKeyIdentifier = keyid
 issuingDistributionPoint = critical, @point
@@ -80,7 +85,14 @@ impl Pki {
         self.openssl(&format!("ca -config ca.cnf -gencrl -cert {ca}.pem -keyfile {ca}.key {options}"))
     }
 
-    fn openssl(&self, arguments: &str) -> String {
+    /// A list with a number, issued on this day of January 2020.
+    #[must_use]
+    pub fn numbered_crl(&self, ca: &str, serials: &[u32], number: u8, day: u8) -> String {
+        self.write("number.txt", format!("{number:02X}\n"));
+        self.crl(ca, serials.iter().copied(), &format!("-name numbered -crl_lastupdate 202001{day:02}000000Z"))
+    }
+
+    pub fn openssl(&self, arguments: &str) -> String {
         let output = Command::new("openssl").args(arguments.split_whitespace()).current_dir(&self.0).output().unwrap();
         assert!(output.status.success(), "openssl {arguments}: {}", String::from_utf8_lossy(&output.stderr));
         String::from_utf8(output.stdout).unwrap()

@@ -5,11 +5,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use files::pem;
 use mqtt::Version;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
-use rustls::sign::SingleCertAndKey;
 use socket2::{Domain, Socket, Type};
 
 use super::client::Client;
@@ -113,25 +111,7 @@ fn one_of(addresses: &[SocketAddr]) -> Option<SocketAddr> {
 
 /// Trusts the certificates in `ca` and presents `own`, if given. Resumes sessions only if `resumes`.
 pub(crate) fn secure(ca: &Path, own: Option<(&Path, &Path)>, name: &str, resumes: bool) -> Result<Secure, Failure> {
-    let named = |path: &Path| {
-        let path = path.display().to_string();
-        move |why: String| Failure::Usage(format!("{path} {why}"))
-    };
-    let mut roots = rustls::RootCertStore::empty();
-    for certificate in pem::certificates(ca).map_err(named(ca))? {
-        roots.add(certificate).map_err(|error| Failure::Usage(format!("{}: {error}", ca.display())))?;
-    }
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
-    let builder = builder.map_err(|error| Failure::Failed(error.to_string()))?.with_root_certificates(roots);
-    let mut config = match own {
-        None => builder.with_no_client_auth(),
-        Some((chain, key)) => {
-            let certificates = pem::certificates(chain).map_err(named(chain))?;
-            let own = pem::certified(certificates, key).map_err(named(key))?;
-            builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own)))
-        }
-    };
+    let mut config = files::tls::client(ca, own).map_err(Failure::Usage)?;
     if !resumes {
         config.resumption = rustls::client::Resumption::disabled();
     }

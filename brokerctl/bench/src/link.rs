@@ -72,7 +72,8 @@ impl Tls {
             if self.session.read_tls(&mut self.stream)? == 0 {
                 return Ok(0);
             }
-            self.session.process_new_packets().map_err(std::io::Error::other)?;
+            let processed = self.session.process_new_packets().map_err(std::io::Error::other);
+            processed.map_err(|error| std::io::Error::other(files::tls::Keys::new("--tls-ca").describe(&error)))?;
             match self.push() {
                 Err(error) if error.kind() != ErrorKind::WouldBlock => return Err(error),
                 _ => {}

@@ -25,7 +25,8 @@ const APART: u64 = 1_000;
 /// Check every node in depth, and show how to fix each problem
 ///
 /// Checks the kernel, memory, clocks, certificates, secrets, versions, routes and the store,
-/// including the settings of Redis, PostgreSQL or MySQL. The last lines say what was checked.
+/// including the settings of Redis, PostgreSQL or MySQL. Sends a test request to each backend for
+/// logins or permissions, and fetches the keys of tokens. The last lines say what was checked.
 ///
 /// The exit code is 0 if all nodes responded, even if they found problems. With --check, it is 8
 /// for warnings and 9 for critical problems.

@@ -23,10 +23,10 @@ pub(crate) enum Tls {
   brokerctl tls list --sort expires
   brokerctl tls list --filter 'expires<2027-03'"))]
     List(Selection),
-    /// Reload certificates, keys and CA certificates from their files
+    /// Reload certificates, keys, CA certificates and revocation lists from their files
     ///
-    /// Clients stay connected. If a file has an error, all listeners on that node keep their
-    /// current certificates.
+    /// Clients stay connected, unless they are revoked. If a file has an error, its former content
+    /// stays in force, the other files are applied, and the command fails.
     #[command(after_help = "Examples:
   brokerctl tls reload
   brokerctl tls reload --node n1")]

@@ -10,15 +10,13 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use files::pem;
-
+use files::tls::{self, Keys};
 use http_body_util::Full;
 use hyper::body::Bytes;
 use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
 use hyper::{Method, Request, StatusCode, Uri};
+use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
-use rustls::sign::SingleCertAndKey;
-use rustls::{ClientConfig, RootCertStore};
 use serde_json::Value;
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
@@ -69,6 +67,7 @@ pub struct Question<'a> {
     /// Whether the name may only resolve to addresses that `is_service` accepts.
     pub is_guarded: bool,
     /// Connections to reuse. If one has broken, the request is repeated on a new one, so the service may see it twice.
+    /// Failed connections back off.
     pub kept: Option<&'a Kept>,
 }
 
@@ -137,23 +136,19 @@ async fn exchange(question: Question<'_>) -> Result<Answer, String> {
     let authority = uri.authority().ok_or_else(|| "is no URL".to_owned())?.clone();
     let request = request(&question, authority.as_str())?;
     let largest = if question.largest == 0 { LARGEST_ANSWER } else { question.largest };
-    let kept = question.kept;
-    if let Some(kept) = kept
-        && let Some(mut known) = kept.take().await
-        && let Ok(answer) = known.exchange(request.clone(), largest).await
-    {
-        kept.put(known);
-        return Ok(answer);
+    let open = || Box::pin(open(&question, &uri, authority.host().trim_matches(['[', ']'])));
+    match question.kept {
+        Some(kept) => kept.exchange(request, largest, open).await,
+        None => open().await?.exchange(request, largest).await,
     }
-    let mut open = open(question, &uri, authority.host().trim_matches(['[', ']'])).await?;
-    let answer = open.exchange(request, largest).await?;
-    if let Some(kept) = kept {
-        kept.put(open);
-    }
-    Ok(answer)
 }
 
-async fn open(question: Question<'_>, uri: &Uri, host: &str) -> Result<Open, String> {
+async fn open(question: &Question<'_>, uri: &Uri, host: &str) -> Result<Open, String> {
+    let keys = match (question.ca_file, question.kept) {
+        (Some(_), _) => Keys::new("ca_file"),
+        (None, Some(_)) => Keys::TLS_CA.with_certificate(), // a backend
+        (None, None) => Keys::TLS_CA,
+    };
     let is_secure = uri.scheme_str() == Some("https");
     let port = uri.port_u16().unwrap_or(if is_secure { 443 } else { 80 });
     let stream = async {
@@ -167,9 +162,9 @@ async fn open(question: Question<'_>, uri: &Uri, host: &str) -> Result<Open, Str
     };
     let stream = stream.await.map_err(|error: std::io::Error| format!("cannot connect: {error}"))?;
     if !is_secure {
-        return Open::over(stream).await;
+        return Open::over(stream, keys).await;
     }
-    let config = match question.trust {
+    let config = match question.trust.clone() {
         Some(config) => config,
         None => {
             let ca_file = question.ca_file.ok_or_else(|| "https needs the CA certificate".to_owned())?;
@@ -179,8 +174,9 @@ async fn open(question: Question<'_>, uri: &Uri, host: &str) -> Result<Open, Str
         }
     };
     let name = ServerName::try_from(host.to_owned()).map_err(|error| error.to_string())?;
-    let stream = TlsConnector::from(config).connect(name, stream).await.map_err(|error| format!("TLS: {error}"))?;
-    Open::over(stream).await
+    let stream = TlsConnector::from(config).connect(name, stream).await;
+    let stream = stream.map_err(|error| format!("TLS: {}", keys.describe(&error)))?;
+    Open::over(stream, keys).await
 }
 
 /// Connects to the first address that answers.
@@ -237,22 +233,7 @@ pub fn shown(text: &str) -> String {
 
 /// Reads the files again at each call, because rotation replaces them.
 pub fn trust(ca_file: &Path, own: Option<&(PathBuf, PathBuf)>) -> Result<Arc<ClientConfig>, String> {
-    let named = |path: &Path| {
-        let path = path.display().to_string();
-        move |why| format!("{path} {why}")
-    };
-    let mut roots = RootCertStore::empty();
-    for certificate in pem::certificates(ca_file).map_err(named(ca_file))? {
-        roots.add(certificate).map_err(|error| format!("{}: {error}", ca_file.display()))?;
-    }
-    let config = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
-        .with_safe_default_protocol_versions()
-        .map_err(|error| error.to_string())?
-        .with_root_certificates(roots);
-    let Some((certificate, key)) = own else { return Ok(Arc::new(config.with_no_client_auth())) };
-    let certificates = pem::certificates(certificate).map_err(named(certificate))?;
-    let own = pem::certified(certificates, key).map_err(named(key))?;
-    Ok(Arc::new(config.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own)))))
+    tls::client(ca_file, own.map(|(certificate, key)| (&**certificate, &**key))).map(Arc::new)
 }
 
 /// Reads a small file, without its line end. Call this for each use, because rotation replaces the file.

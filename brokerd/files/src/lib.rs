@@ -1,11 +1,12 @@
 //! Reads files that people write. The reader limits their size, refuses files that others could change, and accepts the
-//! encodings of all common editors. It never interprets a line. Also parses durations.
+//! encodings of all common editors. It never interprets a line. Also parses durations, and configures TLS clients.
 
 pub mod durations;
 pub mod pem;
 mod read;
 mod secrets;
 mod text;
+pub mod tls;
 
 pub use read::{Others, read, read_from, read_text, stranger};
 pub use secrets::{is_unfilled, read_secret, read_secrets, secrets};

@@ -67,6 +67,14 @@ impl Checkup {
 
     /// All current and expected problems. May block briefly.
     pub(super) async fn look(self: Arc<Self>) -> Report {
+        let (mut report, probes) = tokio::join!(self.look_at_node(), self.access.probe(SERVER_TIMEOUT));
+        report.checked.extend((!probes.is_empty()).then_some("backends for logins and permissions"));
+        let failed = probes.into_iter().filter_map(Result::err);
+        report.findings.extend(failed.map(|it| doctor::backend(it.key, &it.place, &it.why)));
+        report
+    }
+
+    async fn look_at_node(&self) -> Report {
         let alarm = |Alarm { name, severity, what, next, .. }: Alarm| Finding {
             check: name,
             severity,

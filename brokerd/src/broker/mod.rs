@@ -174,8 +174,8 @@ impl Broker {
         let taken = given.memory.take().unwrap_or_else(|| Box::new(limits::resident));
         let (settings, origin) = (std::mem::take(&mut given.settings), given.origin.take());
         let mut base = Foundation::build(config, given, health.as_ref().map(Health::sign).unwrap_or_default())?;
-        let listeners =
-            Arc::new(Listeners::bind(&config.listeners, Arc::new(base.workers.clone()), base.tickets.clone())?);
+        let listeners = Listeners::bind(&config.listeners, Arc::new(base.workers.clone()), base.tickets.clone())?;
+        let listeners = Arc::new(listeners.with_data_dir(base.data.path()));
         let admin_tls = config.admin.tls.as_ref().map(Service::of_admin).transpose().map_err(anyhow::Error::msg)?;
         listeners.look_after(http.as_ref().and_then(Http::certificate).into_iter().chain(&admin_tls).cloned());
         try_addresses(config).await?;

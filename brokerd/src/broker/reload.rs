@@ -116,7 +116,8 @@ impl Reloader {
         let plan = &prepared.plan;
         let listeners = self.reached.listeners.prepare(&plan.next.config().listeners).await;
         let listeners = listeners.map_err(ReloadError::Unusable)?;
-        let warnings = plan.after_restart.warnings.iter().map(ToString::to_string).collect();
+        let warnings =
+            plan.after_restart.warnings.iter().map(ToString::to_string).chain(listeners.warnings()).collect();
         let reloaded = Reloaded { changes: plan.changes.clone(), warnings };
         if mode == ReloadMode::Apply {
             Box::pin(self.commit(prepared, listeners)).await?;

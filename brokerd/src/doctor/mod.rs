@@ -73,6 +73,13 @@ pub fn unrestricted() -> Finding {
     Finding::warning("unrestricted_clients", what.to_owned(), why, "brokerctl conf show authz")
 }
 
+/// Reports a source of logins or permissions that gives no clear answer. `key` is its part of the configuration.
+pub(crate) fn backend(key: &str, place: &str, cause: &str) -> Finding {
+    let what = format!("a test request to {key} ({place}) failed: {cause}");
+    let why = "clients that depend on it are refused. Start the server, or correct the configuration and reload";
+    Finding::critical("auth_backend", what, why, format!("brokerctl conf show {key}"))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

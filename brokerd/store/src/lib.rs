@@ -8,11 +8,14 @@
 
 pub mod archive;
 mod backend;
+pub mod backoff;
 mod embedded;
 mod error;
 mod format;
 mod front;
 pub mod lookup;
+#[cfg(any(feature = "postgres", feature = "redis"))]
+mod metered;
 #[cfg(feature = "mysql")]
 mod mysql;
 mod note;
@@ -25,6 +28,8 @@ mod redis;
 #[cfg(feature = "sql")]
 mod sql;
 mod stats;
+#[cfg(any(feature = "mysql", feature = "postgres", feature = "redis"))]
+mod stream;
 
 #[cfg(feature = "contract")]
 pub mod contract;

@@ -8,8 +8,13 @@ use async_trait::async_trait;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use crate::backoff::Backoff;
+
 const MAX_ROWS: usize = 10_000;
 const MAX_BYTES: usize = 1 << 20;
+/// Where a driver stops reading. It leaves space for the framing of an answer within the limits above.
+#[cfg(any(feature = "mysql", feature = "postgres", feature = "redis"))]
+pub(crate) const MAX_WIRE_BYTES: usize = 2 * MAX_BYTES;
 /// How long a connection is reused. Then the name is resolved again, because the server may have moved.
 const MAX_AGE: Duration = Duration::from_secs(300);
 
@@ -56,7 +61,8 @@ impl Rows {
     /// # Errors
     /// The answer has become too large.
     pub fn push(&mut self, row: Vec<Cell>) -> Result<(), LookupError> {
-        self.bytes += row.iter().map(|cell| if let Cell::Text(text) = cell { text.len() } else { 0 }).sum::<usize>();
+        self.bytes +=
+            row.iter().map(|cell| if let Cell::Text(text) = cell { text.len().max(1) } else { 1 }).sum::<usize>();
         self.rows.push(row);
         if self.rows.len() > MAX_ROWS || self.bytes > MAX_BYTES { Err(LookupError::TooLarge) } else { Ok(()) }
     }
@@ -77,9 +83,21 @@ pub enum LookupError {
     TooLarge,
 }
 
+pub(crate) struct ConnectError {
+    pub(crate) error: LookupError,
+    /// See [`crate::backoff::Attempt::fail`].
+    pub(crate) max_pause: Option<Duration>,
+}
+
+impl<E: Into<LookupError>> From<E> for ConnectError {
+    fn from(error: E) -> Self {
+        Self { error: error.into(), max_pause: None }
+    }
+}
+
 #[async_trait]
 pub(crate) trait Connect: Send + Sync {
-    async fn connect(&self) -> Result<Box<dyn Connection>, LookupError>;
+    async fn connect(&self) -> Result<Box<dyn Connection>, ConnectError>;
 }
 
 #[async_trait]
@@ -90,6 +108,7 @@ pub(crate) trait Connection: Send {
 /// One query, with the idle connections to its server.
 pub struct Lookup {
     server: Box<dyn Connect>,
+    backoff: Backoff,
     idle: Mutex<Vec<(Instant, Box<dyn Connection>)>>,
 }
 
@@ -110,7 +129,7 @@ impl Lookup {
             #[allow(unreachable_patterns)]
             _ => return Err("this brokerd was built without the driver for this database".into()),
         };
-        Ok(Self { server, idle: Mutex::default() })
+        Ok(Self { server, backoff: Backoff::new(), idle: Mutex::default() })
     }
 
     /// Dropping the future closes its connection, and the server ends the query.
@@ -125,7 +144,22 @@ impl Lookup {
                 other => return other,
             }
         }
-        self.run_on((Instant::now(), self.server.connect().await?), values).await
+        let attempt = self.backoff.attempt().await.map_err(LookupError::Connection)?;
+        match self.server.connect().await {
+            Ok(new) => {
+                attempt.succeed();
+                self.run_on((Instant::now(), new), values).await
+            }
+            Err(ConnectError { error, max_pause }) => {
+                attempt.fail(&error.to_string(), max_pause);
+                Err(error)
+            }
+        }
+    }
+
+    /// Allows a new connection at once, although the last one has failed.
+    pub fn end_pause(&self) {
+        self.backoff.end_pause();
     }
 
     /// Closes the idle connections. Call this if the server does not answer, because it may have moved.

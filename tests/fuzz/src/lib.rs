@@ -6,6 +6,7 @@ mod access;
 mod config;
 mod decode;
 mod network;
+mod rule_sql;
 mod session;
 mod topics;
 
@@ -19,9 +20,12 @@ pub const TARGETS: &[(&str, Target)] = &[
     ("decode", decode::target),
     ("gossip", brokerd::cluster::fuzz::gossip),
     ("handshake", brokerd::cluster::fuzz::peer_handshake),
+    ("jwt", brokerd::access::fuzz::jwt),
     ("passwords", access::passwords),
     ("peer", brokerd::cluster::fuzz::peer_link),
     ("proxy", network::proxy),
+    ("rule_sql", rule_sql::target),
+    ("scram", brokerd::access::fuzz::scram),
     ("session", session::target),
     ("topics", topics::target),
     ("upgrade", network::upgrade),

@@ -4,6 +4,8 @@ use std::net::IpAddr;
 
 use super::Action;
 use super::acl::{Acl, Subject};
+pub use super::jwt::fuzz::jwt;
+pub use super::scram::fuzz::scram;
 use super::users::Users;
 
 #[derive(Debug)]

@@ -31,6 +31,7 @@ mod logins;
 mod mechanism;
 mod permissions;
 mod pool;
+mod probe;
 mod recent;
 mod remedy;
 mod rights;

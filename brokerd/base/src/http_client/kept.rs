@@ -1,11 +1,14 @@
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::time::Duration;
 
+use files::tls::Keys;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Bytes;
 use hyper::client::conn::http1::{self, SendRequest};
-use hyper::{Request, StatusCode};
+use hyper::{Method, Request, StatusCode, header};
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
+use store::backoff::Backoff;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
@@ -16,29 +19,35 @@ const YOUNG: Duration = Duration::from_secs(60);
 const LIFE: Duration = Duration::from_secs(150);
 /// How long to wait until a reused connection is ready for the next request. That takes a turn of its thread.
 const MOMENT: Duration = Duration::from_millis(100);
+/// After this many new connections in a row have ended without an answer, the service itself is suspected.
+const MAX_UNANSWERED: u32 = 3;
 
 pub(super) struct Open {
     sender: SendRequest<Full<Bytes>>,
     /// Reads and writes for the connection. It ends when this value is dropped.
     _driver: JoinSet<()>,
     begun: Instant,
+    keys: Keys,
+    has_answered: bool,
 }
 
-fn broken(error: &hyper::Error) -> String {
-    let cause = std::error::Error::source(error).map(ToString::to_string); // such as a TLS alert
-    format!("the connection broke: {}", cause.unwrap_or_else(|| error.to_string()))
+fn broken(error: &hyper::Error, keys: Keys) -> String {
+    let cause = std::error::Error::source(error);
+    let alert = cause.and_then(|cause| keys.explain_alert(cause.downcast_ref()?));
+    format!("the connection broke: {}", alert.unwrap_or_else(|| cause.unwrap_or(error).to_string()))
 }
 
 impl Open {
-    pub(super) async fn over<S>(stream: S) -> Result<Self, String>
+    pub(super) async fn over<S>(stream: S, keys: Keys) -> Result<Self, String>
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
-        let (sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(|error| broken(&error))?;
+        let (sender, connection) =
+            http1::handshake(TokioIo::new(stream)).await.map_err(|error| broken(&error, keys))?;
         let mut driver = JoinSet::new();
         // The request reports how it ended
         driver.spawn(crate::boxed(async move { drop(timeout(LIFE, connection).await) }));
-        Ok(Self { sender, _driver: driver, begun: Instant::now() })
+        Ok(Self { sender, _driver: driver, begun: Instant::now(), keys, has_answered: false })
     }
 
     /// Sends one request. `largest` limits the answer, in bytes.
@@ -47,7 +56,8 @@ impl Open {
         request: Request<Full<Bytes>>,
         largest: usize,
     ) -> Result<(StatusCode, Bytes), String> {
-        let response = self.sender.send_request(request).await.map_err(|error| broken(&error))?;
+        let response = self.sender.send_request(request).await.map_err(|error| broken(&error, self.keys))?;
+        self.has_answered = true;
         let status = response.status();
         let body = Limited::new(response.into_body(), largest).collect().await;
         match body {
@@ -66,16 +76,60 @@ impl Open {
 pub struct Kept {
     idle: Mutex<Vec<Open>>,
     most: usize,
+    backoff: Backoff,
+    unanswered: AtomicU32,
 }
 
 impl Kept {
     #[must_use]
     pub const fn new(most: usize) -> Self {
-        Self { idle: Mutex::new(Vec::new()), most }
+        Self { idle: Mutex::new(Vec::new()), most, backoff: Backoff::new(), unanswered: AtomicU32::new(0) }
+    }
+
+    /// Sends a request on an idle connection, or else on one from `open`.
+    pub(super) async fn exchange<F: Future<Output = Result<Open, String>>>(
+        &self,
+        request: Request<Full<Bytes>>,
+        largest: usize,
+        open: impl Fn() -> F,
+    ) -> Result<(StatusCode, Bytes), String> {
+        if let Some(mut known) = self.take().await
+            && let Ok(answer) = known.exchange(request.clone(), largest).await
+        {
+            self.put(known);
+            return Ok(answer);
+        }
+        let (attempt, opened) = (self.backoff.attempt().await?, open().await);
+        match &opened {
+            Ok(_) => attempt.succeed(),
+            Err(why) => attempt.fail(why, None),
+        }
+        let (mut new, host) = (opened?, request.headers().get(header::HOST).cloned());
+        let answer = new.exchange(request, largest).await;
+        match &answer {
+            Ok(_) => self.put(new),
+            Err(why) if !new.has_answered && self.unanswered.fetch_add(1, Relaxed) >= MAX_UNANSWERED => {
+                // The values of one client may break connections, and must not lock out the others. So a request
+                // without such values decides.
+                let mut neutral = Request::new(Full::default());
+                *neutral.method_mut() = Method::OPTIONS;
+                neutral.headers_mut().extend(host.map(|host| (header::HOST, host)));
+                let mut other = open().await?;
+                let _ = other.exchange(neutral, largest).await; // any answer will do
+                if other.has_answered { self.unanswered.store(0, Relaxed) } else { self.backoff.fail(why) }
+            }
+            Err(_) => {}
+        }
+        answer
+    }
+
+    /// Allows a new connection at once, although the last one has failed.
+    pub fn end_pause(&self) {
+        self.backoff.end_pause();
     }
 
     /// Takes the connection that was used last, so that connections that are not needed expire.
-    pub(super) async fn take(&self) -> Option<Open> {
+    async fn take(&self) -> Option<Open> {
         loop {
             let mut last = self.idle.lock().pop()?;
             if last.is_usable() && timeout(MOMENT, last.sender.ready()).await.is_ok_and(|ready| ready.is_ok()) {
@@ -84,7 +138,8 @@ impl Kept {
         }
     }
 
-    pub(super) fn put(&self, one: Open) {
+    fn put(&self, one: Open) {
+        self.unanswered.store(0, Relaxed);
         let mut idle = self.idle.lock();
         idle.retain(Open::is_usable);
         if idle.len() < self.most {

@@ -2,6 +2,7 @@
 //! restart of the node resets all changes.
 
 use std::io;
+use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -14,6 +15,8 @@ use tokio_util::task::TaskTracker;
 
 use super::bind::{BindError, Bound, Listening, bind};
 use super::certificate::{self, Certificate, Loaded};
+use super::contents::{Contents, Problem};
+use super::saved_lists::SavedLists;
 use super::{Clients, Listener, Service, State, accept};
 use crate::config;
 use crate::tickets::Tickets;
@@ -47,8 +50,9 @@ pub struct Listeners {
     pub(super) tickets: Tickets,
     tasks: TaskTracker,
     ending: CancellationToken,
-    /// Why changed files cannot be used. It has an alarm, and the log shows it once.
-    complaint: Lock<Option<String>>,
+    /// The errors of the last reload, besides those in the [`Contents`] of listeners.
+    pub(super) failures: Lock<Vec<String>>,
+    saved: Option<Arc<Lock<SavedLists>>>,
 }
 
 pub(super) struct Managed {
@@ -75,7 +79,7 @@ impl Listeners {
     #[must_use]
     pub fn problems(config: &config::Listeners) -> Vec<BindError> {
         let tickets = Tickets::default();
-        config.0.values().filter_map(|listener| loaded(listener, &tickets).err()).collect()
+        config.0.values().filter_map(|listener| loaded(listener, &tickets, None).err()).collect()
     }
 
     /// Binds all addresses and reads all certificates. Nothing listens before [`Self::open`].
@@ -94,7 +98,8 @@ impl Listeners {
             tickets,
             tasks: TaskTracker::new(),
             ending: CancellationToken::new(),
-            complaint: Lock::default(),
+            failures: Lock::default(),
+            saved: None,
         })
     }
 
@@ -225,29 +230,66 @@ impl Listeners {
         }
     }
 
-    /// Reloads all certificates and revocation lists. Existing connections stay, unless they are revoked. If one file
-    /// is unusable, all old ones stay in use.
+    /// Keeps the revocation lists of the last run in force unless the files replace them, and saves later lists in this
+    /// directory. Blocks on the disk.
+    #[must_use]
+    pub fn with_data_dir(self, data_dir: &Path) -> Self {
+        let saved = SavedLists::new(data_dir);
+        for listener in self.iter() {
+            let Some(former) = saved.read(&listener) else { continue };
+            listener.take_certificate(loaded(&listener.config, &self.tickets, Some(&former)).ok().flatten());
+        }
+        saved.write(self.iter());
+        Self { saved: Some(Arc::new(Lock::new(saved))), ..self }
+    }
+
+    /// Reloads all certificates and revocation lists. Existing connections stay, unless they are revoked. An unusable
+    /// or outdated file keeps its former content, and all others are applied.
     ///
     /// # Errors
-    /// Names the listener, the key, the file, and the problem.
+    /// Names the listener, the key and the problem of each such file.
     pub async fn reload_certificates(&self) -> Result<Vec<Certificate>, String> {
-        let all = self.managed.lock().await;
+        let _one_at_a_time = self.managed.lock().await;
+        let mut failures = Vec::new();
         // This may block the thread for a disk access, which is rare and short.
-        let new = all.iter().map(|managed| loaded(&managed.listener.config, &self.tickets));
-        let new = new.collect::<Result<Vec<_>, _>>().map_err(|error| error.to_string())?;
-        let services = self.services();
-        let of_services = services.iter().map(|service| service.reread()).collect::<Result<Vec<_>, _>>()?;
-        services.iter().zip(of_services).for_each(|(service, new)| service.take(new));
-        all.iter().zip(new).for_each(|(managed, new)| managed.listener.take_certificate(new));
-        *self.complaint.lock() = None;
-        self.close_revoked().await;
+        for listener in self.iter() {
+            let new = loaded(&listener.config, &self.tickets, listener.contents().as_ref());
+            failures.extend(new.map(|new| listener.take_certificate(new)).err().map(|error| error.to_string()));
+        }
+        for service in self.services() {
+            failures.extend(service.reread().map(|new| service.take(new)).err());
+        }
+        *self.failures.lock() = failures;
+        self.apply_revocations().await;
+        if let Some(why) = self.complaint() {
+            return Err(why);
+        }
         self.warn();
         Ok(self.certificates())
     }
 
-    /// Applies the current revocation lists to open connections.
-    pub(super) async fn close_revoked(&self) {
-        if !self.iter().any(|listener| listener.config.tls.as_ref().is_some_and(|tls| tls.crl.is_some())) {
+    /// Why files are not in force.
+    fn complaint(&self) -> Option<String> {
+        let mut all = self.failures.lock().clone();
+        for listener in self.iter() {
+            let Some(loaded) = &listener.tls else { continue };
+            all.extend(loaded.read().contents.problems().map(|it| wrong(&listener.config, it.clone()).to_string()));
+        }
+        (!all.is_empty()).then(|| all.join("; "))
+    }
+
+    /// Applies the current revocation lists to open connections, and saves them.
+    pub(super) async fn apply_revocations(&self) {
+        let (saved, listeners) = (self.saved.clone(), self.iter());
+        let saving = saved.map(|saved| crate::blocking(move || saved.lock().write(listeners)));
+        self.close_revoked().await;
+        if let Some(saving) = saving {
+            let _ = saving.await; // fails only if the node is stopping
+        }
+    }
+
+    async fn close_revoked(&self) {
+        if !self.iter().any(|listener| listener.crl().is_some()) {
             return;
         }
         let clients = self.clients.clone();
@@ -269,10 +311,8 @@ impl Listeners {
             Some(of_certificate.into_iter().chain(of_crl))
         };
         let of_services = self.services().into_iter().filter_map(|service| service.trouble());
-        let unusable = self.complaint.lock().clone().map(|why| {
-            let what = format!("new certificates and revocation lists are not in force: {why}: correct that file");
-            ("files".to_owned(), what)
-        });
+        let unusable =
+            self.complaint().map(|why| ("files".to_owned(), format!("a changed file is not in force: {why}")));
         self.iter().filter_map(trouble).flatten().chain(of_services).chain(unusable).collect()
     }
 
@@ -281,7 +321,7 @@ impl Listeners {
     pub fn doubts(config: &config::Listeners) -> Vec<String> {
         let tickets = Tickets::default();
         let doubts = |listener| {
-            let loaded = loaded(listener, &tickets).ok()??;
+            let loaded = loaded(listener, &tickets, None).ok()??;
             Some(doubtful(listener, &loaded).into_iter().chain(doubtful_crl(listener, &loaded)))
         };
         config.0.values().filter_map(doubts).flatten().collect()
@@ -305,18 +345,14 @@ impl Listeners {
     async fn reload_changed(&self) {
         let of_services = self.services().iter().any(|service| service.is_stale());
         if !of_services && !self.iter().any(|listener| listener.tls.as_ref().is_some_and(|tls| tls.read().is_stale())) {
-            *self.complaint.lock() = None; // a reload of the configuration may have replaced the file
+            self.failures.lock().clear(); // the former file is back
             return;
         }
+        let known = self.complaint();
         match self.reload_certificates().await {
             Ok(_) => tracing::info!("certificates have changed: using the new ones for new connections"),
-            Err(why) => {
-                let mut complaint = self.complaint.lock();
-                if complaint.as_ref() != Some(&why) {
-                    tracing::error!("certificates have changed, but cannot be used; keeping the old ones: {why}");
-                    *complaint = Some(why);
-                }
-            }
+            Err(why) if known.as_ref() == Some(&why) => {}
+            Err(why) => tracing::error!(%why, "a changed TLS file cannot be used: keeping its former content"),
         }
     }
 }
@@ -325,13 +361,17 @@ fn find<'a>(all: &'a mut [Managed], id: &str) -> Result<&'a mut Managed, Control
     all.iter_mut().find(|managed| managed.listener.id() == id).ok_or(ControlError::NotFound)
 }
 
-pub(super) fn loaded(config: &config::Listener, tickets: &Tickets) -> Result<Option<Loaded>, BindError> {
-    let load = |tls| certificate::load(config.kind, tls, tickets).map_err(|error| wrong(config, error));
+pub(super) fn loaded(
+    config: &config::Listener,
+    tickets: &Tickets,
+    former: Option<&Contents>,
+) -> Result<Option<Loaded>, BindError> {
+    let load = |tls| certificate::load(config.kind, tls, tickets, former).map_err(|error| wrong(config, error));
     config.tls.as_ref().map(load).transpose()
 }
 
 fn managed(config: &config::Listener, tickets: &Tickets) -> Result<Managed, BindError> {
-    let tls = loaded(config, tickets)?;
+    let tls = loaded(config, tickets, None)?;
     let (bound, bind) = bind(&key(config), &config.bind).map_err(|error| refused(config, &error))?;
     let listener = Arc::new(Listener::new(config::Listener { bind, ..config.clone() }, tls));
     Ok(Managed { listener, configured: config.clone(), socket: Socket::Bound(bound) })
@@ -352,7 +392,7 @@ pub(super) fn refused(config: &config::Listener, error: &io::Error) -> BindError
     BindError { kind, name, key, value: config.bind.to_string(), why }
 }
 
-fn wrong(config: &config::Listener, (key, path, why): (&'static str, std::path::PathBuf, String)) -> BindError {
+pub(super) fn wrong(config: &config::Listener, (key, path, why): Problem) -> BindError {
     BindError { kind: config.kind, name: config.name.clone(), key, value: path.display().to_string(), why }
 }
 
@@ -381,8 +421,6 @@ pub(super) async fn hang_up(socket: &mut Socket) -> bool {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used, clippy::expect_used)]
-    use std::path::Path;
-
     use super::*;
     use crate::config::{Machine, Sources};
 
@@ -453,10 +491,12 @@ mod tests {
         assert!(!Arc::ptr_eq(&first, &second), "the new certificate is not served");
         let ticket = first.ticketer.encrypt(b"session").unwrap();
         assert!(second.ticketer.decrypt(&ticket).is_some(), "clients cannot go on with their tickets");
+        let certified = || listeners.iter().find_map(|listener| listener.contents()).unwrap().certified;
+        let good = certified();
         std::fs::write(directory.path().join("c.pem"), "nothing").unwrap();
         listeners.reload_changed().await;
-        assert!(Arc::ptr_eq(&second, &served()), "a broken file took the certificate away");
+        assert!(Arc::ptr_eq(&good, &certified()), "a broken file took the certificate away");
         assert!(matches!(&listeners.troubles()[..], [(_, what)] if what.contains("c.pem")), "it needs an alarm");
-        assert!(listeners.complaint.lock().as_ref().is_some_and(|why| why.contains("listeners.tls.a.certificate")));
+        assert!(listeners.complaint().is_some_and(|why| why.contains("listeners.tls.a.certificate")));
     }
 }

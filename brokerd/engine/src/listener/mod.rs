@@ -4,6 +4,7 @@
 mod accept;
 mod bind;
 mod certificate;
+mod contents;
 mod control;
 mod expiry;
 mod full;
@@ -11,6 +12,7 @@ mod inside;
 mod rate;
 mod reload;
 mod resumption;
+mod saved_lists;
 mod service;
 mod verifier;
 
@@ -153,6 +155,12 @@ impl Listener {
     fn opened(&self) -> u64 {
         self.accepted() + self.refused() + self.undescribed()
     }
+    fn contents(&self) -> Option<contents::Contents> {
+        self.tls.as_ref().map(|loaded| loaded.read().contents.clone())
+    }
+    fn crl(&self) -> Option<&std::path::Path> {
+        self.config.tls.as_ref()?.crl.as_deref()
+    }
     fn take_certificate(&self, new: Option<certificate::Loaded>) {
         if let Some((tls, new)) = self.tls.as_ref().zip(new) {
             *tls.write() = new;
@@ -291,7 +299,8 @@ impl Connected {
     #[must_use]
     pub fn is_revoked(&self, transport: &Transport) -> bool {
         transport.has_chain(|chain| {
-            let revocations = self.listener.latest().tls.as_ref().map(|loaded| loaded.read().revocations.clone());
+            let revocations =
+                self.listener.latest().tls.as_ref().map(|loaded| loaded.read().contents.revocations.clone());
             revocations.is_some_and(|it| it.revokes(chain.iter().map(AsRef::as_ref)))
         })
     }

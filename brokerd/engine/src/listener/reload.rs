@@ -9,7 +9,7 @@ use tokio::sync::OwnedMutexGuard;
 
 use super::bind::{BindError, Listening, bind};
 use super::certificate::Loaded;
-use super::control::{Managed, Socket, hang_up, key, loaded, refused};
+use super::control::{Managed, Socket, hang_up, key, loaded, refused, wrong};
 use super::{Listener, Listeners, Service, State};
 use crate::config::{self, Bind};
 
@@ -52,12 +52,24 @@ impl Listeners {
         let old = self.managed.clone().lock_owned().await;
         let plan = |listener: &config::Listener| {
             let address = address(listener, &old, config).map_err(|error| refused(listener, &error))?;
-            Ok(Planned { config: listener.clone(), tls: loaded(listener, &self.tickets)?, address })
+            Ok(Planned { config: listener.clone(), tls: self.reread(listener)?, address })
         };
         let new = config.0.values().map(plan).collect::<Result<_, BindError>>().map_err(|error| error.to_string())?;
         let reread = |service: Arc<Service>| service.reread().map(|loaded| (service, loaded));
         let services = self.services().into_iter().map(reread).collect::<Result<_, _>>()?;
         Ok(NewListeners { listeners: self.clone(), old, new, services })
+    }
+
+    /// An unusable file is an error, because the node would not start with it.
+    fn reread(&self, new: &config::Listener) -> Result<Option<Loaded>, BindError> {
+        // A renamed or added listener continues the revocation lists of one with the same file.
+        let crl = new.tls.as_ref().and_then(|tls| tls.crl.as_deref());
+        let with_lists = || self.iter().filter(|old| old.crl().is_some());
+        let former = with_lists().find(|old| is_same_listener(&old.config, new));
+        let former = former.or_else(|| with_lists().find(|old| old.crl() == crl)).and_then(|old| old.contents());
+        let tls = loaded(new, &self.tickets, former.as_ref())?;
+        let unusable = tls.as_ref().and_then(|tls| tls.contents.unusable.first().cloned());
+        unusable.map_or(Ok(tls), |problem| Err(wrong(new, problem)))
     }
 }
 
@@ -105,6 +117,12 @@ fn may_collide(a: &Bind, b: &Bind) -> bool {
 }
 
 impl NewListeners {
+    /// Names the files of revocation lists that are behind the lists in force.
+    pub fn warnings(&self) -> impl Iterator<Item = String> {
+        let warning = |it: &Planned| Some(wrong(&it.config, it.tls.as_ref()?.contents.outdated.clone()?).to_string());
+        self.new.iter().filter_map(warning)
+    }
+
     /// Closes the sockets that are no longer configured, and binds the addresses that they have occupied. Clients stay
     /// connected.
     ///
@@ -184,7 +202,8 @@ impl Rebound {
         if !former.is_empty() {
             listeners.clients.send_cut_off_away().await;
         }
-        listeners.close_revoked().await;
+        listeners.failures.lock().clear();
+        listeners.apply_revocations().await;
         listeners.warn();
         has_added
     }

@@ -12,6 +12,7 @@ use crate::time;
 pub(super) struct WhileInForce {
     pub(super) tickets: Arc<dyn ProducesTickets>,
     pub(super) revocations: Arc<Revocations>,
+    pub(super) needs_certificate: bool,
 }
 
 impl ProducesTickets for WhileInForce {
@@ -27,9 +28,11 @@ impl ProducesTickets for WhileInForce {
     fn decrypt(&self, cipher: &[u8]) -> Option<Vec<u8>> {
         let now = i64::try_from(time::wall().as_secs()).unwrap_or(i64::MAX);
         let session = self.tickets.decrypt(cipher)?;
-        let has_expired = certificates(&session).any(|(_, it)| *it.in_force.end() <= now);
-        let is_revoked = self.revocations.revokes(certificates(&session).map(|(der, _)| der));
-        (!has_expired && !is_revoked).then_some(session)
+        let chain: Vec<_> = certificates(&session).collect();
+        let is_missing = self.needs_certificate && chain.is_empty();
+        let has_expired = chain.iter().any(|(_, it)| *it.in_force.end() <= now);
+        let is_revoked = self.revocations.revokes(chain.iter().map(|(der, _)| *der));
+        (!is_missing && !has_expired && !is_revoked).then_some(session)
     }
 }
 
@@ -118,7 +121,7 @@ mod tests {
                 require_client_certificate: true,
                 max_handshakes: 1,
             };
-            let mut server = (*certificate::load(Kind::Tls, &tls, &Tickets::default()).unwrap().config).clone();
+            let mut server = (*certificate::load(Kind::Tls, &tls, &Tickets::default(), None).unwrap().config).clone();
             server.time_provider = Arc::new(LongAgo); // it accepts certificates that have expired by today
             let server = Arc::new(server);
             for version in [&rustls::version::TLS12, &rustls::version::TLS13] {

@@ -66,7 +66,7 @@ fn badly_signed(path: &[Facts<'_>]) -> String {
         }
         // Authorities in `client_ca` are trusted regardless of their signature.
         if let Some(how) = it.unfit_signature().filter(|_| it.issuer != it.subject) {
-            return format!("{whose}is signed with {how}, which is not secure: have it signed again with SHA-256");
+            return format!("{whose}is signed with {how}, which is not supported: have it signed again with SHA-256");
         }
     }
     let authority = path.get(1).map(Facts::name).unwrap_or_default();
@@ -100,7 +100,12 @@ impl ClientCertVerifier for Explaining {
         }
         let verified = self.inner.verify_client_cert(own, others, now);
         let verified = verified.map_err(|error| self.explain(error, own, others, now))?;
-        if self.revocations.revokes(std::iter::once(own).chain(others).map(AsRef::as_ref)) {
+        let chain = || std::iter::once(own).chain(others).map(AsRef::as_ref);
+        // Identities, tickets and revocation all depend on our reading of the chain.
+        if chain().any(|der| Facts::of(der).is_none()) {
+            return Err(Unfit("or one in its chain cannot be read: issue a new one".into()).into());
+        }
+        if self.revocations.revokes(chain()) {
             return Err(CertificateError::Revoked.into());
         }
         Ok(verified)
@@ -197,7 +202,7 @@ mod tests {
             require_client_certificate: true,
             max_handshakes: 1,
         };
-        (*certificate::load(Kind::Tls, &tls, &Tickets::default()).unwrap().config).clone()
+        (*certificate::load(Kind::Tls, &tls, &Tickets::default(), None).unwrap().config).clone()
     }
 
     /// The server's result for an OpenSSL client with these arguments, and the number of the alert that the client

@@ -4,8 +4,9 @@
 use base64::Engine;
 use base64::alphabet::STANDARD;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
+use x509_parser::asn1_rs::Tag;
 
-use super::der::{self, BIT_STRING, INTEGER, OBJECT_IDENTIFIER, OCTET_STRING, SEQUENCE};
+use super::der;
 use super::facts::Facts;
 
 const BEGIN: &str = "-----BEGIN ";
@@ -65,7 +66,8 @@ pub(super) fn blocks(bytes: Vec<u8>) -> Result<Vec<Block>, String> {
         return Ok(vec![Block { kind: Kind::KeyStore, der: Vec::new() }]);
     }
     // Replace the message of `decode`, because it names a byte of the file.
-    let text = crate::decode(bytes).map_err(|_| "is neither text nor complete DER: copy the original file again")?;
+    let text = crate::decode(without_terminators(bytes))
+        .map_err(|_| "is neither text nor complete DER: copy the original file again")?;
     let text = if text.contains(NO_BREAK) { text.replace(NO_BREAK, " ") } else { text };
     if !text.contains(BEGIN)
         && let Some(inner) = without_its_lines(&text)
@@ -75,10 +77,17 @@ pub(super) fn blocks(bytes: Vec<u8>) -> Result<Vec<Block>, String> {
     in_text(&text)
 }
 
+/// MySQL ends the files that it generates with a zero byte. Other zero bytes stay, because they indicate damage.
+fn without_terminators(bytes: Vec<u8>) -> Vec<u8> {
+    match std::str::from_utf8(&bytes) {
+        Ok(text) if text.contains('\0') => text.replace("-----\n\0", "-----\n").into_bytes(),
+        _ => bytes,
+    }
+}
+
 /// In text, no byte of 0x80 or more follows a `0`, which has the same code as SEQUENCE.
 fn is_der(bytes: &[u8]) -> bool {
-    matches!(bytes, [SEQUENCE, 0x80..=0xff, ..])
-        || der::element(bytes).is_some_and(|(first, behind)| first.tag == SEQUENCE && behind.is_empty())
+    matches!(bytes, [b'0', 0x80..=0xff, ..]) || matches!(der::split(bytes), Some(([b'0', ..], [])))
 }
 
 /// Decodes a text that is only base64. It is a block without its BEGIN and END lines, or a whole file as Kubernetes
@@ -170,22 +179,23 @@ fn kind(der: &[u8]) -> Kind {
     if Facts::of(der).is_some() {
         return Kind::Certificate;
     }
-    if let [SEQUENCE, 0x80, rest @ ..] = der {
-        return if rest.first() == Some(&INTEGER) { Kind::Pkcs12 } else { Kind::Pkcs7 }; // BER, which some exports use
+    if let [b'0', 0x80, rest @ ..] = der {
+        let has_version = der::elements(rest).next().is_some_and(|first| first.tag() == Tag::Integer);
+        return if has_version { Kind::Pkcs12 } else { Kind::Pkcs7 }; // BER, which some exports use
     }
-    let Some((whole, _)) = der::element(der).filter(|(whole, _)| whole.tag == SEQUENCE) else { return Kind::Other };
-    let parts: Vec<_> = der::elements(whole.content).take(4).collect();
-    let tags: Vec<u8> = parts.iter().map(|part| part.tag).collect();
+    let parts = der::fields(der);
+    let tags: Vec<Tag> = parts.iter().take(4).map(|part| part.tag()).collect();
     match tags[..] {
-        [INTEGER, SEQUENCE, ..] if parts[0].content == [3] => Kind::Pkcs12,
+        [Tag::Integer, Tag::Sequence, ..] if parts[0].data == [3] => Kind::Pkcs12,
         // PKCS#8, SEC 1, or PKCS#1 with its nine integers. Parameters have fewer than four.
-        [INTEGER, SEQUENCE | OCTET_STRING, ..] | [INTEGER, INTEGER, INTEGER, INTEGER] => Kind::Key,
-        [SEQUENCE, OCTET_STRING] => Kind::EncryptedKey,
-        [SEQUENCE, BIT_STRING] => Kind::PublicKey,
-        [OBJECT_IDENTIFIER, 0xa0] => Kind::Pkcs7,
-        [SEQUENCE, SEQUENCE, BIT_STRING] => {
-            let inner: Vec<u8> = der::elements(parts[0].content).map(|part| part.tag).collect();
-            if inner == [INTEGER, SEQUENCE, SEQUENCE, 0xa0] { Kind::Request } else { Kind::Other }
+        [Tag::Integer, Tag::Sequence | Tag::OctetString, ..]
+        | [Tag::Integer, Tag::Integer, Tag::Integer, Tag::Integer] => Kind::Key,
+        [Tag::Sequence, Tag::OctetString] => Kind::EncryptedKey,
+        [Tag::Sequence, Tag::BitString] => Kind::PublicKey,
+        [Tag::Oid, Tag(0)] => Kind::Pkcs7,
+        [Tag::Sequence, Tag::Sequence, Tag::BitString] => {
+            let inner: Vec<Tag> = der::elements(parts[0].data).take(5).map(|part| part.tag()).collect();
+            if inner == [Tag::Integer, Tag::Sequence, Tag::Sequence, Tag(0)] { Kind::Request } else { Kind::Other }
         }
         _ => Kind::Other,
     }

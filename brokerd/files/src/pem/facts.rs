@@ -2,10 +2,10 @@
 
 use std::ops::RangeInclusive;
 
-use super::der::{self, Element, INTEGER, OCTET_STRING, SEQUENCE};
-use super::key;
+use x509_parser::certificate::X509CertificateParser;
+use x509_parser::nom::Parser;
 
-const EXTENDED_KEY_USAGE: &[u8] = &[0x55, 0x1d, 0x25];
+use super::key;
 
 /// Signature algorithms that rustls does not verify, although tools still use them.
 const SIGNATURES: [(&[u8], &str); 11] = [
@@ -40,32 +40,28 @@ pub struct Facts<'a> {
     /// The SubjectPublicKeyInfo.
     pub public_key: &'a [u8],
     pub(super) serial: &'a [u8],
-    signature: &'a [u8],
-    /// Consecutive DER elements.
-    extensions: &'a [u8],
+    /// The whole certificate.
+    pub(super) der: &'a [u8],
+    unfit_signature: Option<&'static str>,
 }
 
 impl<'a> Facts<'a> {
     /// `None` if the bytes do not begin with a certificate.
     #[must_use]
     pub fn of(der: &'a [u8]) -> Option<Self> {
-        let sequence = |element: Element<'a>| (element.tag == SEQUENCE).then_some(element);
-        let certificate = sequence(der::element(der)?.0)?;
-        let mut fields = der::elements(sequence(der::element(certificate.content)?.0)?.content).peekable();
-        let version = match fields.next_if(|field| field.tag == 0xa0) {
-            None => 1,
-            Some(field) => der::element(field.content)?.0.content.first()?.checked_add(1)?,
-        };
-        let serial = fields.next().filter(|field| field.tag == INTEGER)?.content;
-        let signature = der::element(sequence(fields.next()?)?.content)?.0.content;
-        let issuer = sequence(fields.next()?)?.whole;
-        let mut validity = der::elements(sequence(fields.next()?)?.content);
-        let in_force = seconds(validity.next()?)?..=seconds(validity.next()?)?;
-        let subject = sequence(fields.next()?)?.whole;
-        let public_key = sequence(fields.next()?)?.whole;
-        let extensions = fields.find(|field| field.tag == 0xa3).and_then(|field| der::element(field.content));
-        let extensions = extensions.map_or(&[][..], |(list, _)| list.content);
-        Some(Self { version, in_force, issuer, subject, public_key, serial, signature, extensions })
+        let (rest, it) = X509CertificateParser::new().with_deep_parse_extensions(false).parse(der).ok()?;
+        let it = it.tbs_certificate;
+        let unfit = SIGNATURES.iter().find(|(known, _)| *known == it.signature.algorithm.as_bytes());
+        Some(Self {
+            version: u8::try_from(it.version.0).ok()?.checked_add(1)?,
+            in_force: it.validity.not_before.timestamp()..=it.validity.not_after.timestamp(),
+            issuer: it.issuer.as_raw(),
+            subject: it.subject.as_raw(),
+            public_key: it.subject_pki.raw,
+            serial: it.raw_serial(),
+            der: &der[..der.len() - rest.len()],
+            unfit_signature: unfit.map(|(_, name)| *name),
+        })
     }
 
     /// Describes the key if TLS does not accept it, for example `RSA with 1024 bits`.
@@ -77,25 +73,19 @@ impl<'a> Facts<'a> {
     /// Names the signature algorithm if rustls does not verify it, for example `SHA-1`.
     #[must_use]
     pub fn unfit_signature(&self) -> Option<&'static str> {
-        SIGNATURES.iter().find(|(known, _)| *known == self.signature).map(|(_, name)| *name)
+        self.unfit_signature
     }
 
     /// Whether the certificate allows this purpose. A certificate that states no purposes allows all.
     #[must_use]
     pub fn is_for(&self, purpose: Purpose) -> bool {
-        const OF_ALL: &[u8] = &[0x55, 0x1d, 0x25, 0x00];
-        let wanted: &[u8] = match purpose {
-            Purpose::Server => &[0x2b, 0x06, 0x01, 0x05, 0x05, 0x07, 0x03, 0x01],
-            Purpose::Client => &[0x2b, 0x06, 0x01, 0x05, 0x05, 0x07, 0x03, 0x02],
-        };
-        let usage = der::elements(self.extensions).find_map(|extension| {
-            let mut parts = der::elements(extension.content);
-            parts.next().filter(|name| name.content == EXTENDED_KEY_USAGE)?;
-            der::element(parts.find(|part| part.tag == OCTET_STRING)?.content)
-        });
-        usage.is_none_or(|(usage, _)| {
-            der::elements(usage.content).any(|it| it.content == wanted || it.content == OF_ALL)
-        })
+        let Ok((_, it)) = x509_parser::parse_x509_certificate(self.der) else { return false };
+        match (it.extended_key_usage(), purpose) {
+            (Ok(None), _) => true,
+            (Ok(Some(usage)), Purpose::Server) => usage.value.any || usage.value.server_auth,
+            (Ok(Some(usage)), Purpose::Client) => usage.value.any || usage.value.client_auth,
+            (Err(_), _) => false,
+        }
     }
 
     /// The common name of the subject, safe to print. Empty if there is none.
@@ -107,36 +97,6 @@ impl<'a> Facts<'a> {
 
 pub(super) fn common_name(name: &[u8]) -> String {
     super::subject::common_name(name).unwrap_or_default().chars().take(64).flat_map(char::escape_debug).collect()
-}
-
-pub(super) fn seconds(time: Element<'_>) -> Option<i64> {
-    let text = std::str::from_utf8(time.content).ok()?.strip_suffix('Z')?;
-    let (year, rest) = match time.tag {
-        0x17 => {
-            let (year, rest) = text.split_at_checked(2)?;
-            let year: i64 = year.parse().ok()?;
-            (if year < 50 { 2000 + year } else { 1900 + year }, rest)
-        }
-        0x18 => {
-            let (year, rest) = text.split_at_checked(4)?;
-            (year.parse().ok()?, rest)
-        }
-        _ => return None,
-    };
-    let mut fields = [0_i64; 5];
-    for (at, field) in fields.iter_mut().enumerate() {
-        *field = rest.get(at * 2..at * 2 + 2)?.parse().ok()?;
-    }
-    let [month, day, hour, minute, second] = fields;
-    Some(days(year, month, day) * 86_400 + hour * 3_600 + minute * 60 + second)
-}
-
-/// Days since 1970-01-01. The year begins in March, so that the leap day is its last day.
-const fn days(year: i64, month: i64, day: i64) -> i64 {
-    let year = if month <= 2 { year - 1 } else { year };
-    let (era, of_era) = (year.div_euclid(400), year.rem_euclid(400));
-    let of_year = (153 * ((month + 9) % 12) + 2) / 5 + day - 1;
-    era * 146_097 + of_era * 365 + of_era / 4 - of_era / 100 + of_year - 719_468
 }
 
 #[cfg(test)]

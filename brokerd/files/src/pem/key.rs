@@ -5,8 +5,11 @@ use std::sync::Arc;
 use rustls::crypto::ring::sign::any_supported_type;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::SigningKey;
+use x509_parser::asn1_rs::{Any, Class, Tag, ToDer};
+use x509_parser::public_key::PublicKey;
+use x509_parser::x509::SubjectPublicKeyInfo;
 
-use super::der::{self, BIT_STRING, Element, INTEGER, OBJECT_IDENTIFIER, OCTET_STRING, SEQUENCE};
+use super::der;
 use super::facts::Facts;
 
 const RSA: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 0x01, 0x01, 0x01];
@@ -62,26 +65,25 @@ pub(super) fn signing(der: &[u8], certificates: &[CertificateDer<'_>]) -> Result
 /// Adds the curve name and the public key from the certificate to an elliptic curve key (RFC 5915). rustls needs both,
 /// and Java omits the public key.
 fn completed(der: &[u8], public_key: &[u8]) -> Option<Vec<u8>> {
-    let key = der::element(der)?.0;
-    let inner = match der::elements(key.content).collect::<Vec<_>>()[..] {
-        [_, algorithm, inner, ..] if algorithm.tag == SEQUENCE => der::element(inner.content)?.0, // PKCS#8
-        _ => key,
+    let key = match &der::fields(der)[..] {
+        [_, algorithm, inner, ..] if algorithm.tag() == Tag::Sequence => inner.data, // PKCS#8
+        _ => der,
     };
-    let private = der::elements(inner.content).nth(1).filter(|it| it.tag == OCTET_STRING)?;
-    let mut of_certificate = der::elements(der::element(public_key)?.0.content);
-    let curve = identifier(of_certificate.next()?.content)?;
-    let public = of_certificate.next().filter(|it| it.tag == BIT_STRING)?;
-    let (curve, public) = (der::written(0xa0, curve.whole), der::written(0xa1, public.whole));
-    Some(der::written(SEQUENCE, &[&[INTEGER, 1, 1], private.whole, &curve, &public].concat()))
+    let private = der::fields(key).get(1).filter(|it| it.tag() == Tag::OctetString)?.to_der_vec().ok()?;
+    let [algorithm, public] = &der::fields(public_key)[..] else { return None };
+    let tagged = |tag, inner: &Any<'_>| der::constructed(Class::ContextSpecific, Tag(tag), &inner.to_der_vec().ok()?);
+    let fields = [1_u8.to_der_vec().ok()?, private, tagged(0, &identifier(algorithm.data)?)?, tagged(1, public)?];
+    der::constructed(Class::Universal, Tag::Sequence, &fields.concat())
 }
 
 /// Describes the public key of a certificate (SubjectPublicKeyInfo) if TLS does not accept its type or size.
-pub(super) fn unfit(public_key: &[u8]) -> Option<String> {
-    let mut parts = der::elements(der::element(public_key)?.0.content);
-    match identifier(parts.next()?.content)?.content {
+pub(super) fn unfit(mut public_key: &[u8]) -> Option<String> {
+    let info: SubjectPublicKeyInfo<'_> = der::take(&mut public_key)?;
+    let curve = info.algorithm.parameters.as_ref().filter(|it| it.tag() == Tag::Oid);
+    match curve.map_or(info.algorithm.algorithm.as_bytes(), |curve| curve.data) {
         RSA => {
-            let key = parts.next()?.content.get(1..)?; // skips the number of unused bits
-            let bits = bits(der::element(der::element(key)?.0.content)?.0);
+            let Ok(PublicKey::RSA(key)) = info.parsed() else { return None };
+            let bits = bits(key.modulus);
             (!(2048..=8192).contains(&bits)).then(|| format!("RSA with {bits} bits"))
         }
         ED25519 => None,
@@ -95,10 +97,10 @@ fn name(kind: &[u8]) -> &'static str {
     OTHERS.iter().find(|(known, _)| *known == kind).map_or("an unknown kind", |(_, name)| name)
 }
 
-fn bits(number: Element<'_>) -> usize {
-    let zeroes = number.content.iter().take_while(|byte| **byte == 0).count();
-    let first = number.content.get(zeroes).copied().unwrap_or_default();
-    ((number.content.len() - zeroes) * 8).saturating_sub(first.leading_zeros() as usize)
+fn bits(number: &[u8]) -> usize {
+    let zeroes = number.iter().take_while(|byte| **byte == 0).count();
+    let first = number.get(zeroes).copied().unwrap_or_default();
+    ((number.len() - zeroes) * 8).saturating_sub(first.leading_zeros() as usize)
 }
 
 enum Named<'a> {
@@ -108,23 +110,22 @@ enum Named<'a> {
 
 fn named(der: &[u8]) -> Option<Named<'_>> {
     const DSA: &[u8] = OTHERS[5].0;
-    let parts: Vec<Element<'_>> = der::elements(der::element(der)?.0.content).collect();
-    match parts[..] {
+    match &der::fields(der)[..] {
         // PKCS#8. An RSA key contains PKCS#1.
-        [_, algorithm, key, ..] if algorithm.tag == SEQUENCE => match identifier(algorithm.content)?.content {
-            RSA => named(key.content),
+        [_, algorithm, key, ..] if algorithm.tag() == Tag::Sequence => match identifier(algorithm.data)?.data {
+            RSA => named(key.data),
             kind => Some(Named::Kind(kind)),
         },
         // PKCS#1. With fewer integers, it is a DSA key as openssl writes it.
-        [_, modulus, _, _, _, _, _, ..] if modulus.tag == INTEGER => Some(Named::Rsa(bits(modulus))),
-        [_, number, ..] if number.tag == INTEGER => Some(Named::Kind(DSA)),
+        [_, modulus, _, _, _, _, _, ..] if modulus.tag() == Tag::Integer => Some(Named::Rsa(bits(modulus.data))),
+        [_, number, ..] if number.tag() == Tag::Integer => Some(Named::Kind(DSA)),
         // SEC 1
-        [_, _, curve, ..] => Some(Named::Kind(identifier(curve.content)?.content)),
+        [_, _, curve, ..] => Some(Named::Kind(identifier(curve.data)?.data)),
         _ => None,
     }
 }
 
 /// Returns the last object identifier, because the curve follows the key type.
-fn identifier(inside: &[u8]) -> Option<Element<'_>> {
-    der::elements(inside).filter(|element| element.tag == OBJECT_IDENTIFIER).last()
+fn identifier(inside: &[u8]) -> Option<Any<'_>> {
+    der::elements(inside).filter(|element| element.tag() == Tag::Oid).last()
 }

@@ -48,7 +48,7 @@ pub fn certificates_in(bytes: Vec<u8>) -> Result<Vec<CertificateDer<'static>>, S
     let blocks = blocks(bytes)?;
     let certificates = blocks.iter().filter(|block| block.kind == Kind::Certificate);
     // openssl appends trust settings to a trusted certificate. Remove them.
-    let alone = |block: &Block| der::element(&block.der).map_or_else(|| block.der.clone(), |(it, _)| it.whole.to_vec());
+    let alone = |block: &Block| der::split(&block.der).map_or(&block.der[..], |(it, _)| it).to_vec();
     let certificates: Vec<_> = certificates.map(|block| CertificateDer::from(alone(block))).collect();
     if certificates.is_empty() { Err(format!("contains no certificate{}", instead(&blocks))) } else { Ok(certificates) }
 }
@@ -92,17 +92,16 @@ pub fn path<'c>(own: &'c [u8], known: &[&'c [u8]]) -> Vec<Facts<'c>> {
 /// Writes certificates as plain PEM, which every reader accepts.
 #[must_use]
 pub fn write(certificates: &[CertificateDer<'_>]) -> String {
-    let mut text = String::new();
-    for certificate in certificates {
-        let base64 = BASE64_STANDARD.encode(certificate);
-        text.push_str("-----BEGIN CERTIFICATE-----\n");
-        for line in base64.as_bytes().chunks(64) {
-            text.extend(line.iter().map(|byte| char::from(*byte)));
-            text.push('\n');
-        }
-        text.push_str("-----END CERTIFICATE-----\n");
+    certificates.iter().map(|certificate| write_block("CERTIFICATE", certificate)).collect()
+}
+
+fn write_block(label: &str, der: &[u8]) -> String {
+    let mut text = format!("-----BEGIN {label}-----\n");
+    for line in der.chunks(48) {
+        BASE64_STANDARD.encode_string(line, &mut text);
+        text.push('\n');
     }
-    text
+    text + "-----END " + label + "-----\n"
 }
 
 /// Orders the chain as RFC 5246, 7.4.2 requires, because clients of TLS 1.2 may insist on that order.

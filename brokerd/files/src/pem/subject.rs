@@ -1,10 +1,12 @@
 //! The subject of a certificate as text, for services that identify a client by it.
 
-use super::der::{self, Element, OBJECT_IDENTIFIER};
+use x509_parser::asn1_rs::{Any, Tag, ToDer};
+use x509_parser::x509::{AttributeTypeAndValue, RelativeDistinguishedName, X509Name};
 
-const COMMON_NAME: &[u8] = &[0x55, 4, 3];
+use super::der;
+
 const NAMES: [(&[u8], &str); 14] = [
-    (COMMON_NAME, "CN"),
+    (&[0x55, 4, 3], "CN"),
     (&[0x55, 4, 4], "SN"),
     (&[0x55, 4, 5], "SERIALNUMBER"),
     (&[0x55, 4, 6], "C"),
@@ -19,49 +21,62 @@ const NAMES: [(&[u8], &str); 14] = [
     (&[0x09, 0x92, 0x26, 0x89, 0x93, 0xf2, 0x2c, 0x64, 1, 1], "UID"),
     (&[0x09, 0x92, 0x26, 0x89, 0x93, 0xf2, 0x2c, 0x64, 1, 25], "DC"),
 ];
-const BMP_STRING: u8 = 0x1e;
 
 /// The last common name in a subject or issuer, unchanged.
 #[must_use]
 pub fn common_name(subject: &[u8]) -> Option<String> {
-    text(names(subject).flat_map(attributes).filter(|(kind, _)| *kind == COMMON_NAME).last()?.1)
+    text(parse(subject)?.iter_common_name().last()?.attr_value())
 }
 
 /// A subject in the form of RFC 4514, as in `CN=pump-7,O=Acme,C=DE`.
 #[must_use]
 pub fn distinguished_name(subject: &[u8]) -> String {
-    let name = |set| attributes(set).map(|(kind, value)| attribute(kind, value)).collect::<Vec<_>>().join("+");
-    let mut names: Vec<String> = names(subject).map(name).collect();
+    let name = |set: &RelativeDistinguishedName<'_>| set.iter().map(attribute).collect::<Vec<_>>().join("+");
+    let mut names: Vec<String> = parse(subject).iter().flat_map(X509Name::iter).map(name).collect();
     names.reverse();
     names.join(",")
 }
 
-fn names(subject: &[u8]) -> impl Iterator<Item = Element<'_>> {
-    der::elements(subject).flat_map(|subject| der::elements(subject.content))
+fn parse(mut name: &[u8]) -> Option<X509Name<'_>> {
+    der::take(&mut name)
 }
 
-fn attributes(set: Element<'_>) -> impl Iterator<Item = (&[u8], Element<'_>)> {
-    der::elements(set.content).filter_map(|attribute| {
-        let mut parts = der::elements(attribute.content);
-        Some((parts.next().filter(|kind| kind.tag == OBJECT_IDENTIFIER)?.content, parts.next()?))
-    })
+/// A name in a form that ignores string types, case and extra spaces (RFC 5280, 7.1). Holds the type and the value of
+/// each attribute.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct CanonicalName(Vec<Vec<[Vec<u8>; 2]>>);
+
+impl CanonicalName {
+    pub(super) fn of(name: &[u8]) -> Option<Self> {
+        let attribute = |it: &AttributeTypeAndValue<'_>| {
+            let value = it.attr_value();
+            // OpenSSL writes Latin-1 into a T61String.
+            let text = text(value).unwrap_or_else(|| value.data.iter().copied().map(char::from).collect());
+            let folded = text.split_whitespace().collect::<Vec<_>>().join(" ").to_lowercase();
+            [it.attr_type().as_bytes().to_vec(), folded.into_bytes()]
+        };
+        let mut sets: Vec<Vec<_>> = parse(name)?.iter().map(|set| set.iter().map(attribute).collect()).collect();
+        sets.iter_mut().for_each(|set| set.sort_unstable());
+        Some(Self(sets))
+    }
 }
 
 /// `None` for invalid text: with replacement characters, two names could become equal.
-fn text(value: Element<'_>) -> Option<String> {
-    if value.tag != BMP_STRING {
-        return String::from_utf8(value.content.to_vec()).ok();
+fn text(value: &Any<'_>) -> Option<String> {
+    if value.tag() != Tag::BmpString {
+        return String::from_utf8(value.data.to_vec()).ok();
     }
-    let (pairs, []) = value.content.as_chunks::<2>() else { return None };
+    let (pairs, []) = value.data.as_chunks::<2>() else { return None };
     char::decode_utf16(pairs.iter().copied().map(u16::from_be_bytes)).collect::<Result<_, _>>().ok()
 }
 
-fn attribute(kind: &[u8], value: Element<'_>) -> String {
+fn attribute(it: &AttributeTypeAndValue<'_>) -> String {
+    let (kind, value) = (it.attr_type().as_bytes(), it.attr_value());
     let known = NAMES.iter().find(|(known, _)| *known == kind);
     let mut out = known.map_or_else(|| dotted(kind), |(_, name)| (*name).to_owned()) + "=";
     let Some(text) = text(value) else {
         out.push('#');
-        out.extend(value.whole.iter().map(|byte| format!("{byte:02x}")));
+        out.extend(value.to_der_vec().unwrap_or_default().iter().map(|byte| format!("{byte:02x}")));
         return out;
     };
     for (at, c) in text.char_indices() {
@@ -75,6 +90,7 @@ fn attribute(kind: &[u8], value: Element<'_>) -> String {
     out
 }
 
+/// asn1-rs misprints the numbers of UUIDs, and those from 2.40 on.
 fn dotted(identifier: &[u8]) -> String {
     let number = |bytes: &[u8]| bytes.iter().fold(0_u128, |number, byte| number << 7 | u128::from(byte & 0x7f));
     let mut numbers = identifier.split_inclusive(|byte| *byte < 0x80).map(number);

@@ -257,3 +257,28 @@ fn what_is_written_is_read_again() {
     assert_eq!(write(&both), std::fs::read_to_string(directory.path().join("both.pem")).unwrap());
     assert_eq!(certificates_in(write(&both).into_bytes()).unwrap(), both);
 }
+
+#[test]
+fn unreadable_certificate_counts_as_revoked() {
+    let (params, key) = (rcgen::CertificateParams::default(), rcgen::KeyPair::generate().unwrap());
+    let list = rcgen::CertificateRevocationListParams {
+        this_update: rcgen::date_time_ymd(2020, 1, 1),
+        next_update: rcgen::date_time_ymd(2090, 1, 1),
+        crl_number: 1.into(),
+        issuing_distribution_point: None,
+        revoked_certs: Vec::new(),
+        key_identifier_method: rcgen::KeyIdMethod::Sha256,
+    };
+    let (ca, file) = (params.self_signed(&key).unwrap().der().clone(), tempfile::NamedTempFile::new().unwrap());
+    std::fs::write(&file, list.signed_by(&rcgen::Issuer::from_params(&params, &key)).unwrap().der()).unwrap();
+    let lists = Revocations::read(file.path(), std::slice::from_ref(&ca)).unwrap();
+    assert!(!lists.revokes([&ca[..]]));
+    assert!(lists.revokes([&ca[..100]]) && lists.revokes([&ca[..], &ca[..100]]));
+    for (at, byte) in (0..ca.len()).flat_map(|at| [0, 0x39, 0x80, 0xff].map(|byte| (at, byte))) {
+        let mut damaged = ca.to_vec();
+        damaged[at] = byte;
+        let facts =
+            Facts::of(&damaged).map(|it| (it.unfit_key(), it.is_for(Purpose::Client), distinguished_name(it.subject)));
+        assert!(lists.revokes([&damaged[..]]) || facts.is_some(), "byte {at}");
+    }
+}

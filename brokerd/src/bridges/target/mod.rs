@@ -15,7 +15,6 @@ mod stream;
 #[cfg(test)]
 mod tests;
 mod tls;
-mod verifier;
 mod webhook;
 mod websocket;
 

@@ -1,16 +1,15 @@
 //! TLS towards the other side, with errors that name a remedy.
 
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bridge::Failure;
-use files::pem;
+use files::tls::{self, Keys};
+use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
-use rustls::sign::SingleCertAndKey;
-use rustls::{AlertDescription, ClientConfig, Error};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
@@ -18,11 +17,11 @@ use tokio_rustls::client::TlsStream;
 
 use super::Stream;
 use super::credentials::load;
-use super::verifier::{Verifier, explain_certificate};
 use crate::config::{Bridge, BridgeAddress, Target};
 
 /// One record. A larger buffer would hide the progress of a slow line.
 const MAX_BUFFERED: usize = 16 << 10;
+const KEYS: Keys = Keys::TLS_CA.with_certificate();
 
 pub(super) struct Settings {
     /// Without it, any certificate is accepted.
@@ -43,22 +42,8 @@ impl Settings {
 
     /// Blocks on the disk.
     pub(super) fn load(self) -> Result<Arc<ClientConfig>, String> {
-        let named = |path: &Path, why: String| format!("{} {why}", path.display());
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let verifier = Verifier::new(self.ca.as_deref(), provider.signature_verification_algorithms)?;
-        let builder = ClientConfig::builder_with_provider(provider)
-            .with_safe_default_protocol_versions()
-            .map_err(|error| error.to_string())?
-            .dangerous()
-            .with_custom_certificate_verifier(Arc::new(verifier));
-        let mut config = match &self.own {
-            None => builder.with_no_client_auth(),
-            Some((certificate, key)) => {
-                let chain = pem::certificates(certificate).map_err(|why| named(certificate, why))?;
-                let own = pem::certified(chain, key).map_err(|why| named(key, why))?;
-                builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own)))
-            }
-        };
+        let own = self.own.as_ref().map(|(certificate, key)| (&**certificate, &**key));
+        let mut config = self.ca.as_ref().map_or_else(|| tls::unverified_client(own), |ca| tls::client(ca, own))?;
         config.alpn_protocols = self.alpn;
         Ok(Arc::new(config))
     }
@@ -89,37 +74,10 @@ pub(super) async fn handshake(
         Err(error) => error,
     };
     let can_rename = matches!(address.target, Target::Mqtt | Target::Http { .. });
-    let why = match tls_error(&error) {
-        Some(Error::InvalidCertificate(error)) => Some(explain_certificate(error, can_rename)),
-        Some(Error::InvalidMessage(_)) => Some("the answer is not TLS: check the scheme and the port".to_owned()),
-        other => other.and_then(explain_alert).map(str::to_owned),
-    };
-    Err(match why {
+    let keys = if can_rename { KEYS.with_server_name() } else { KEYS };
+    Err(match keys.explain(&error) {
         Some(why) => Failure::misconfigured(format!("{place}: {why}")),
         None => Failure::later(format!("{place}: {error}")),
-    })
-}
-
-fn tls_error(error: &io::Error) -> Option<&Error> {
-    error.get_ref()?.downcast_ref()
-}
-
-fn explain_alert(error: &Error) -> Option<&'static str> {
-    use AlertDescription as Alert;
-    let Error::AlertReceived(alert) = error else { return None };
-    Some(match alert {
-        Alert::CertificateRequired => "the server requires a client certificate: set tls_certificate and tls_key",
-        Alert::CertificateExpired => "the server says that the client certificate has expired: renew tls_certificate",
-        Alert::BadCertificate
-        | Alert::CertificateRevoked
-        | Alert::CertificateUnknown
-        | Alert::UnknownCA
-        | Alert::UnsupportedCertificate => {
-            "the server refuses the client certificate: set tls_certificate and tls_key to one that it trusts"
-        }
-        Alert::NoApplicationProtocol => "the server accepts none of the offered ALPN protocols: check tls_alpn",
-        Alert::UnrecognisedName => "the server has no certificate for this name: check the host and tls_server_name",
-        _ => return None,
     })
 }
 
@@ -129,7 +87,7 @@ struct Encrypted(TlsStream<TcpStream>);
 
 impl AsyncRead for Encrypted {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_read(cx, buf).map_err(|error| match tls_error(&error).and_then(explain_alert) {
+        Pin::new(&mut self.0).poll_read(cx, buf).map_err(|error| match KEYS.explain_alert(&error) {
             Some(why) => io::Error::other(Failure::misconfigured(why)),
             // The text of rustls has a link to its manual.
             None if error.kind() == io::ErrorKind::UnexpectedEof => {

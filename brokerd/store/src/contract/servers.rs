@@ -24,6 +24,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     Postgres,
+    /// MySQL itself if `BROKERD_TEST_MYSQL` names the directory of its programs.
     Mariadb,
 }
 
@@ -102,6 +103,9 @@ impl Server {
                 let mut make = unprivileged(postgres_program("initdb"));
                 run(make.args(["-A", "trust", "-U", "brokerd", "-E", "UTF8", "--no-sync", "-D"]).arg(data));
             }
+            Kind::Mariadb if let Some(mut make) = mysqld() => {
+                run(make.arg("--initialize-insecure").arg(format!("--datadir={}", data.display())));
+            }
             Kind::Mariadb => {
                 let mut make = unprivileged(program("mariadb-install-db", "mariadb-server"));
                 make.args(["--no-defaults", "--auth-root-authentication-method=normal", "--skip-test-db"]);
@@ -158,8 +162,8 @@ impl Server {
                 server
             }
             Kind::Mariadb => {
-                let mut server = unprivileged(program("mariadbd", "mariadb-server"));
-                server.arg("--no-defaults").arg("--skip-networking");
+                let mut server = mysqld().unwrap_or_else(mariadbd);
+                server.arg("--skip-networking");
                 server.args([format!("--datadir={dir}/data"), format!("--socket={dir}/socket")]);
                 server.args([format!("--pid-file={dir}/pid"), format!("--tmpdir={dir}")]);
                 server
@@ -225,7 +229,7 @@ impl Server {
     pub fn tell(&self, text: &str) -> Option<String> {
         let mut client = match self.kind {
             Kind::Postgres => postgres_program("psql"),
-            Kind::Mariadb => program("mariadb", "mariadb-server"),
+            Kind::Mariadb => mysql_program("mysql").unwrap_or_else(|| program("mariadb", "mariadb-server")),
         };
         match self.kind {
             Kind::Postgres => client.args([
@@ -283,6 +287,23 @@ pub(super) fn unprivileged(program: Command) -> Command {
     let mut command = Command::new("setpriv");
     command.args(["--reuid=nobody", "--regid=nogroup", "--clear-groups"]).arg(program.get_program());
     command
+}
+
+fn mariadbd() -> Command {
+    let mut server = unprivileged(program("mariadbd", "mariadb-server"));
+    server.arg("--no-defaults");
+    server
+}
+
+/// Runs as the current user, because others may have no access to its directory.
+fn mysqld() -> Option<Command> {
+    let mut server = mysql_program("mysqld")?;
+    server.args(["--no-defaults", "--loose-mysqlx=OFF"]).args(is_root().then_some("--user=root"));
+    Some(server)
+}
+
+fn mysql_program(name: &str) -> Option<Command> {
+    std::env::var_os("BROKERD_TEST_MYSQL").map(|directory| Command::new(Path::new(&directory).join(name)))
 }
 
 fn is_root() -> bool {

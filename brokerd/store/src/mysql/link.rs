@@ -81,12 +81,20 @@ fn row(row: mysql_async::Row) -> Row {
 pub(super) fn fault(error: &Error) -> Fault {
     match error {
         Error::Server(said) => judge(said.code, &said.state, said.to_string()),
-        // The client refuses the packet before sending it, and has no error code for this.
-        other if other.to_string().contains("max_allowed_packet") => {
+        other if is_too_large(other) => {
             Fault::Refused("the change is larger than the server's max_allowed_packet: raise it".into())
         }
-        other => Fault::Lost(other.to_string()),
+        other => Fault::Lost(cause(other)),
     }
+}
+
+/// Whether the driver has refused a packet. It has no code for this, but its own texts are never translated.
+pub(super) fn is_too_large(error: &Error) -> bool {
+    matches!(error, Error::Io(_) | Error::Driver(_)) && error.to_string().contains("max_allowed_packet")
+}
+
+pub(super) fn cause(error: &Error) -> String {
+    error.to_string().replace("Input/output error: ", "")
 }
 
 const DEADLOCK: u16 = 1213;

@@ -1,15 +1,22 @@
 //! An operator's query in MySQL or MariaDB, as a prepared statement.
 
+use std::io::ErrorKind;
+use std::task::{Context, Waker};
+use std::time::Duration;
+
 use async_trait::async_trait;
 use mysql_async::prelude::Queryable;
-use mysql_async::{Conn, Error, OptsBuilder, Params, Value};
+use mysql_async::{Conn, Error, IoError, OptsBuilder, Params, Statement, Value};
 
 use super::Mysql;
+use super::link::{cause, is_too_large};
 use crate::ServerSettings;
-use crate::lookup::{Cell, Connect, Connection, LookupError, Rows};
+use crate::lookup::{Cell, Connect, ConnectError, Connection, LookupError, MAX_WIRE_BYTES, Rows};
 
 /// The server is stopping, or has closed the connection.
 const CLOSED: [u16; 3] = [1053, 1927, 4031];
+/// MySQL blocks an address after `max_connect_errors` broken handshakes in a row, by default 100.
+const MAX_TLS_PAUSE: Duration = Duration::from_secs(60);
 
 pub(crate) struct Server {
     mysql: Mysql,
@@ -37,11 +44,18 @@ impl Server {
 
 #[async_trait]
 impl Connect for Server {
-    async fn connect(&self) -> Result<Box<dyn Connection>, LookupError> {
+    async fn connect(&self) -> Result<Box<dyn Connection>, ConnectError> {
         // The store's `sql_mode` could change the meaning of the query.
-        let options = OptsBuilder::from_opts(self.mysql.options().map_err(LookupError::Connection)?);
-        let opened = Conn::new(options.init(vec![&self.init])).await;
-        let connection = opened.map_err(|error| LookupError::Connection(cause(&error)))?;
+        let options = OptsBuilder::from_opts(self.mysql.options.clone()).init(vec![&self.init]);
+        // A row is one packet, and the driver checks its length before it reads it.
+        let opened = self.mysql.open(options.max_allowed_packet(Some(MAX_WIRE_BYTES)).into()).await;
+        let connection = opened.map_err(|error| {
+            let is_of_tls = matches!(&error, Error::Io(IoError::Io(it)) if it.kind() == ErrorKind::InvalidData);
+            ConnectError {
+                error: LookupError::Connection(cause(&error)),
+                max_pause: is_of_tls.then_some(MAX_TLS_PAUSE),
+            }
+        })?;
         Ok(Box::new(Open { connection, query: self.query.clone() }))
     }
 }
@@ -49,8 +63,26 @@ impl Connect for Server {
 #[async_trait]
 impl Connection for Open {
     async fn run(&mut self, values: &[Option<String>]) -> Result<Rows, LookupError> {
+        // Prepared on its own, so that a mistake in the query is never blamed on a value.
+        let statement = self.connection.prep(&*self.query).await?;
+        match self.execute(statement, values).await {
+            Err(LookupError::Query { code, message }) if is_wrong_type(&code, &message, values) => {
+                Err(LookupError::WrongType)
+            }
+            Err(LookupError::TooLarge) => {
+                // The driver reads the rest of an answer before it closes, unless a command was interrupted.
+                let _ = self.connection.ping().as_mut().poll(&mut Context::from_waker(Waker::noop()));
+                Err(LookupError::TooLarge)
+            }
+            other => other,
+        }
+    }
+}
+
+impl Open {
+    async fn execute(&mut self, statement: Statement, values: &[Option<String>]) -> Result<Rows, LookupError> {
         let values = Params::from(values.iter().map(|value| Value::from(value.as_deref())).collect::<Vec<_>>());
-        let mut answer = self.connection.exec_iter(&*self.query, values).await?;
+        let mut answer = self.connection.exec_iter(statement, values).await?;
         let mut rows = Rows::default();
         rows.columns = answer.columns_ref().iter().map(|column| column.name_str().into_owned()).collect();
         while let Some(row) = answer.next().await? {
@@ -61,8 +93,16 @@ impl Connection for Open {
     }
 }
 
-fn cause(error: &Error) -> String {
-    error.to_string().replace("Input/output error: ", "")
+/// Whether the error means that no row can have one of the values.
+fn is_wrong_type(code: &str, message: &str, values: &[Option<String>]) -> bool {
+    let mut values = values.iter().flatten();
+    match code {
+        // The character set of a column lacks a character. MariaDB reports this as a mix of collations.
+        "3988" | "3854" | "1267" | "1270" | "1271" => values.any(|value| !value.is_ascii()),
+        // A function such as UUID_TO_BIN refuses its argument, and quotes up to 128 characters of it.
+        "1411" => values.any(|value| message.contains(&format!("'{value:.128}'"))),
+        _ => false,
+    }
 }
 
 fn cell(value: Option<Value>) -> Cell {
@@ -81,6 +121,7 @@ impl From<Error> for LookupError {
             Error::Server(said) if !CLOSED.contains(&said.code) => {
                 Self::Query { code: said.code.to_string(), message: said.message }
             }
+            other if is_too_large(&other) => Self::TooLarge,
             other => Self::Connection(cause(&other)),
         }
     }

@@ -2,17 +2,19 @@
 
 mod link;
 pub(crate) mod lookup;
+mod tunnel;
 mod words;
 
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use mysql_async::{Conn, Opts, OptsBuilder, SslOpts};
+use mysql_async::{Conn, Opts, OptsBuilder};
 
 use crate::backend::{Backend, Opening};
 use crate::error::StoreError;
 use crate::sql::server::{Fault, Server};
 use crate::sql::{ServerSettings, Sql, Tls};
+use crate::stream;
 use link::MysqlLink;
 
 const PORT: u16 = 3306;
@@ -65,19 +67,21 @@ impl Mysql {
             .pass(Some(&settings.password).filter(|password| !password.is_empty()))
             .db_name(Some(&settings.database))
             .init(init);
-        let server = Self { options: options.into(), tls: settings.tls.clone() };
-        server.options()?; // a wrong file prevents the start, but later only delays connections
-        Ok(server)
+        if let Tls::Verified(authorities) = &settings.tls {
+            stream::trust(authorities)?; // a wrong file prevents the start, but later only delays connections
+        }
+        Ok(Self { options: options.into(), tls: settings.tls.clone() })
     }
 
     /// Reads the certificate authorities again for every connection, so that replacing them needs no restart.
-    fn options(&self) -> Result<Opts, String> {
-        let Tls::Verified(authorities) = &self.tls else { return Ok(self.options.clone()) };
-        let certificates = files::pem::certificates(authorities);
-        let certificates = certificates.map_err(|why| format!("tls_ca = `{}`: {why}", authorities.display()))?;
-        let roots = vec![files::pem::write(&certificates).into_bytes().into()];
-        let ssl = SslOpts::default().with_disable_built_in_roots(true).with_root_certs(roots);
-        Ok(OptsBuilder::from_opts(self.options.clone()).ssl_opts(ssl).into())
+    async fn open(&self, options: Opts) -> Result<Conn, mysql_async::Error> {
+        match &self.tls {
+            Tls::Verified(authorities) if options.socket().is_none() => {
+                let trust = stream::trust(authorities).map_err(std::io::Error::other)?;
+                Box::pin(tunnel::connect(options, trust)).await
+            }
+            _ => Conn::new(options).await,
+        }
     }
 }
 
@@ -123,7 +127,6 @@ impl Server for Mysql {
     ];
 
     async fn connect(&self) -> Result<MysqlLink, Fault> {
-        let options = self.options().map_err(Fault::Lost)?;
-        Conn::new(options).await.map(MysqlLink).map_err(|error| link::fault(&error))
+        self.open(self.options.clone()).await.map(MysqlLink).map_err(|error| link::fault(&error))
     }
 }

@@ -2,11 +2,13 @@
 //! connections between queries.
 
 use std::error::Error as StdError;
+use std::io;
 use std::pin::pin;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::BytesMut;
+use tokio::net::UnixStream;
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 use tokio_postgres::error::{Severity, SqlState};
@@ -15,14 +17,17 @@ use tokio_postgres::{Client, Error, NoTls};
 use tokio_stream::StreamExt;
 
 use super::Postgres;
-use super::tls::Connector;
+use super::tls::Handshake;
 use crate::ServerSettings;
-use crate::lookup::{Cell, Connect, Connection, LookupError, Rows};
+use crate::lookup::{Cell, Connect, ConnectError, Connection, LookupError, Rows};
+use crate::metered::Meter;
+use crate::stream::{self, Stream};
 
 const CANCEL_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) struct Server {
     postgres: Postgres,
+    address: Address,
     query: String,
 }
 
@@ -31,34 +36,61 @@ struct Open {
     query: String,
     /// The type of each parameter, where the server cannot infer it.
     types: Vec<Type>,
-    tls: Option<Connector>,
+    tls: Option<Handshake>,
+    /// Where to cancel a query.
+    peer: Address,
+    meter: Meter,
     is_waiting: bool,
     /// Reads and writes for the connection. It ends with this value, even if the server is silent.
     _driver: JoinSet<()>,
 }
 
+#[derive(Clone)]
+struct Address {
+    /// For a Unix socket, its directory.
+    host: String,
+    port: u16,
+}
+
+impl Address {
+    /// Also returns the address that has answered, because a name can have several servers.
+    async fn connect(&self) -> io::Result<(Box<dyn Stream>, Self)> {
+        let Self { host, port } = self;
+        if host.starts_with('/') {
+            return Ok((Box::new(UnixStream::connect(format!("{host}/.s.PGSQL.{port}")).await?), self.clone()));
+        }
+        let stream = stream::tcp((&**host, *port)).await?;
+        let peer = Self { host: stream.peer_addr()?.ip().to_string(), port: *port };
+        Ok((Box::new(stream), peer))
+    }
+}
+
 impl Server {
     pub(crate) fn new(settings: &ServerSettings, query: String) -> Result<Self, String> {
-        Ok(Self { postgres: Postgres::new(settings)?, query })
+        let (host, port) = super::target(settings);
+        Ok(Self { postgres: Postgres::new(settings)?, address: Address { host: host.to_owned(), port }, query })
     }
 }
 
 #[async_trait]
 impl Connect for Server {
-    async fn connect(&self) -> Result<Box<dyn Connection>, LookupError> {
+    async fn connect(&self) -> Result<Box<dyn Connection>, ConnectError> {
         let (config, mut driver) = (&self.postgres.config, JoinSet::new());
+        let unreachable = |error| LookupError::Connection(format!("error connecting to server: {error}"));
+        let (stream, peer) = self.address.connect().await.map_err(unreachable)?;
+        let (meter, tls) = (Meter::default(), self.postgres.tls.as_ref().map(|tls| tls.handshake(&self.address.host)));
         // A query reports the end of its connection.
-        let client = if let Some(tls) = &self.postgres.tls {
-            let (client, connection) = config.connect(tls.clone()).await?;
+        let client = if let Some(tls) = &tls {
+            let (client, connection) = config.connect_raw(meter.wrap(stream), tls.clone()).await?;
             driver.spawn(async move { drop(connection.await) });
             client
         } else {
-            let (client, connection) = config.connect(NoTls).await?;
+            let (client, connection) = config.connect_raw(meter.wrap(stream), NoTls).await?;
             driver.spawn(async move { drop(connection.await) });
             client
         };
-        let (query, tls) = (self.query.clone(), self.postgres.tls.clone());
-        let mut open = Open { client, query, types: Vec::new(), tls, is_waiting: true, _driver: driver };
+        let query = self.query.clone();
+        let mut open = Open { client, query, types: Vec::new(), tls, peer, meter, is_waiting: true, _driver: driver };
         let prepared = open.prepare().await;
         open.is_waiting = false;
         prepared?;
@@ -70,7 +102,7 @@ impl Connect for Server {
 impl Connection for Open {
     async fn run(&mut self, values: &[Option<String>]) -> Result<Rows, LookupError> {
         self.is_waiting = true;
-        let rows = self.query(values).await;
+        let rows = self.meter.limit(self.query(values)).await;
         self.is_waiting = rows == Err(LookupError::TooLarge);
         rows
     }
@@ -81,11 +113,12 @@ impl Connection for Open {
 impl Drop for Open {
     fn drop(&mut self) {
         let Some(runtime) = Handle::try_current().ok().filter(|_| self.is_waiting) else { return };
-        let (token, tls) = (self.client.cancel_token(), self.tls.take());
+        let (token, tls, peer) = (self.client.cancel_token(), self.tls.take(), self.peer.clone());
         runtime.spawn(tokio::time::timeout(CANCEL_TIMEOUT, async move {
+            let stream = Meter::default().wrap(peer.connect().await.ok()?.0);
             match tls {
-                Some(tls) => token.cancel_query(tls).await,
-                None => token.cancel_query(NoTls).await,
+                Some(tls) => token.cancel_query_raw(stream, tls).await.ok(),
+                None => token.cancel_query_raw(stream, NoTls).await.ok(),
             }
         }));
     }
@@ -113,7 +146,9 @@ impl Open {
         let texts: Vec<Text<'_>> = values.iter().map(|value| Text(value.as_deref())).collect();
         let types = self.types.iter().cloned().chain(std::iter::repeat(Type::UNKNOWN));
         let parameters: Vec<_> = texts.iter().map(|text| text as &(dyn ToSql + Sync)).zip(types).collect();
-        let mut stream = pin!(self.client.query_typed_raw(&self.query, parameters).await?);
+        let bound = self.client.query_typed_raw(&self.query, parameters).await;
+        let mut stream =
+            pin!(bound.map_err(|it| if is_wrong_type(&it) { LookupError::WrongType } else { it.into() })?);
         let mut rows = Rows::default();
         while let Some(row) = stream.next().await.transpose()? {
             if rows.columns.is_empty() {
@@ -123,6 +158,15 @@ impl Open {
         }
         Ok(rows)
     }
+}
+
+/// Whether an error before the execution means that a value does not fit the type or the domain of its parameter. The
+/// context of such an error names the parameter, in the server's language. A wrong constant in the query has no context.
+fn is_wrong_type(error: &Error) -> bool {
+    error.as_db_error().is_some_and(|said| {
+        let is_about_data = ["22", "23"].iter().any(|class| said.code().code().starts_with(class));
+        is_about_data && said.where_().is_some_and(|context| context.contains('$'))
+    })
 }
 
 /// The index of the parameter whose type the server cannot infer. Only the message names it.
@@ -135,13 +179,6 @@ fn untyped_parameter(error: &Error) -> Option<usize> {
 impl From<Error> for LookupError {
     fn from(error: Error) -> Self {
         match error.as_db_error() {
-            // The context names the parameter if its conversion has failed, and not something in the query.
-            Some(said)
-                if said.code().code().starts_with("22")
-                    && said.where_().is_some_and(|it| it.contains("portal parameter $")) =>
-            {
-                Self::WrongType
-            }
             Some(said) if said.parsed_severity() == Some(Severity::Error) => {
                 Self::Query { code: said.code().code().to_owned(), message: said.message().to_owned() }
             }

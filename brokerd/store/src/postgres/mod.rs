@@ -53,12 +53,15 @@ impl std::fmt::Debug for Postgres {
     }
 }
 
+/// The host and the port. The driver wants the directory of a socket, and the port in its name.
+fn target(settings: &ServerSettings) -> (&str, u16) {
+    let socket = settings.address.rsplit_once("/.s.PGSQL.").and_then(|(path, port)| Some((path, port.parse().ok()?)));
+    socket.unwrap_or_else(|| settings.target(PORT))
+}
+
 impl Postgres {
     fn new(settings: &ServerSettings) -> Result<Self, String> {
-        // The driver wants the directory of a socket, and the port in its name.
-        let socket =
-            settings.address.rsplit_once("/.s.PGSQL.").and_then(|(path, port)| Some((path, port.parse().ok()?)));
-        let (host, port) = socket.unwrap_or_else(|| settings.target(PORT));
+        let (host, port) = target(settings);
         let millis = settings.timeout.as_millis().max(1);
         let mut config = Config::new();
         config.host(host).port(port).dbname(&settings.database).user(&settings.user);

@@ -1,4 +1,4 @@
-//! TLS for PostgreSQL. The server's certificate must contain its name and come from a configured authority.
+//! Adapts our TLS client to the PostgreSQL driver.
 
 use std::io;
 use std::path::Path;
@@ -6,29 +6,23 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use rustls::pki_types::ServerName;
-use rustls::{ClientConfig, RootCertStore};
+use rustls::ClientConfig;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_postgres::Socket;
 use tokio_postgres::tls::{ChannelBinding, MakeTlsConnect, TlsConnect, TlsStream};
+
+use crate::stream::{self, Stream};
 
 #[derive(Clone)]
 pub(super) struct Connector(Arc<ClientConfig>);
 
 impl Connector {
     pub(super) fn new(authorities: &Path) -> Result<Self, String> {
-        let failed = |error: &dyn std::fmt::Display| format!("tls_ca = `{}`: {error}", authorities.display());
-        let mut roots = RootCertStore::empty();
-        // Ignore certificates that rustls cannot parse.
-        let (taken, _) =
-            roots.add_parsable_certificates(files::pem::certificates(authorities).map_err(|why| failed(&why))?);
-        if taken == 0 {
-            return Err(failed(&"contains no CA certificate"));
-        }
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
-        let config = builder.map_err(|error| failed(&error))?.with_root_certificates(roots).with_no_client_auth();
-        Ok(Self(Arc::new(config)))
+        stream::trust(authorities).map(Self)
+    }
+
+    pub(super) fn handshake(&self, host: &str) -> Handshake {
+        Handshake { trust: self.0.clone(), host: host.to_owned() }
     }
 }
 
@@ -38,27 +32,28 @@ impl MakeTlsConnect<Socket> for Connector {
     type Error = io::Error;
 
     fn make_tls_connect(&mut self, host: &str) -> io::Result<Handshake> {
-        let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
-        Ok(Handshake { connector: self.0.clone().into(), name })
+        Ok(self.handshake(host))
     }
 }
 
+#[derive(Clone)]
 pub(super) struct Handshake {
-    connector: tokio_rustls::TlsConnector,
-    name: ServerName<'static>,
+    trust: Arc<ClientConfig>,
+    host: String,
 }
 
-impl TlsConnect<Socket> for Handshake {
+impl<S: Stream> TlsConnect<S> for Handshake {
     type Stream = Encrypted;
     type Error = io::Error;
     type Future = Pin<Box<dyn Future<Output = io::Result<Encrypted>> + Send>>;
 
-    fn connect(self, socket: Socket) -> Self::Future {
-        Box::pin(async move { self.connector.connect(self.name, socket).await.map(Encrypted) })
+    fn connect(self, socket: S) -> Self::Future {
+        let socket: Box<dyn Stream> = Box::new(socket);
+        Box::pin(async move { stream::encrypt(socket, self.trust, &self.host).await.map(Encrypted) })
     }
 }
 
-pub(super) struct Encrypted(tokio_rustls::client::TlsStream<Socket>);
+pub(super) struct Encrypted(tokio_rustls::client::TlsStream<Box<dyn Stream>>);
 
 impl TlsStream for Encrypted {
     fn channel_binding(&self) -> ChannelBinding {

@@ -1,27 +1,38 @@
 //! A connection to the server. It opens when needed, and closes after any doubtful answer. Callers repeat failed
 //! requests.
 
+use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
+use files::{pem, tls};
 use redis::aio::MultiplexedConnection;
 use redis::{
-    AsyncConnectionConfig, Client, Cmd, ErrorKind, FromRedisValue, IntoConnectionInfo, Pipeline, RedisError,
-    RedisResult, TlsCertificates, Value,
+    AsyncConnectionConfig, Cmd, ConnectionAddr, ConnectionInfo, ErrorKind, FromRedisValue, IntoConnectionInfo,
+    Pipeline, RedisError, RedisResult, Value,
 };
+use rustls::ClientConfig;
+use tokio::net::UnixStream;
 use tokio::sync::Mutex;
+use tokio::task::JoinSet;
 
 use super::scripts::Script;
 use super::{RedisSettings, promises};
 use crate::error::StoreError;
+use crate::metered::Meter;
+use crate::stream::{self, Stream};
 
 const WRITE_BUFFER: usize = 64 << 10;
+
+/// Reads and writes for a connection. It ends with this value, even if the server is silent.
+pub(super) type Driver = Arc<JoinSet<()>>;
 
 pub(super) struct Link {
     address: String,
     prefix: String,
-    client: Client,
+    info: ConnectionInfo,
+    trust: Option<Arc<ClientConfig>>,
     /// The first commands of a connection: login and database. The client library would hide the server's reason for
     /// refusing them.
     greeting: Vec<Cmd>,
@@ -40,6 +51,7 @@ impl std::fmt::Debug for Link {
 #[derive(Clone, Debug)]
 pub(super) struct Open {
     connection: MultiplexedConnection,
+    _driver: Driver,
     /// The digests of the scripts, in the order of [`Script::ALL`].
     digests: Arc<[String]>,
     /// Starts at 1.
@@ -87,22 +99,24 @@ impl Link {
             choice.arg(settings.database);
             greeting.push(choice);
         }
-        // The client library panics without a default crypto provider. An existing one stays.
-        let _ = rustls::crypto::ring::default_provider().install_default();
-        let client = match &settings.authorities {
-            Some(given) => {
-                let read = files::pem::certificates_in(given.clone());
-                let read = read.map_err(|why| StoreError::Open(settings.address.clone(), format!("tls_ca {why}")))?;
-                let root_cert = Some(files::pem::write(&read).into_bytes());
-                let certificates = TlsCertificates { client_tls: None, root_cert };
-                Client::build_with_tls(info, certificates)
+        let trust = match &settings.authorities {
+            _ if !matches!(info.addr(), ConnectionAddr::TcpTls { .. }) => {
+                settings.authorities.as_ref().map(|_| Err("tls_ca needs an address with rediss://".to_owned()))
             }
-            None => Client::open(info),
+            Some(given) => {
+                Some(pem::certificates_in(given.clone()).and_then(tls::trusting).map_err(|why| format!("tls_ca {why}")))
+            }
+            None => {
+                let trust = tls::trusting(rustls_native_certs::load_native_certs().certs);
+                Some(trust.map_err(|_| "this machine has no trusted CA certificates: set tls_ca".to_owned()))
+            }
         };
+        let trust = trust.transpose().map_err(|why| StoreError::Open(settings.address.clone(), why))?;
         Ok(Self {
             address: settings.address.clone(),
             prefix: settings.prefix.clone(),
-            client: client.map_err(failed)?,
+            info,
+            trust: trust.map(Arc::new),
             greeting,
             timeout: settings.timeout,
             open: Mutex::new(None),
@@ -131,16 +145,34 @@ impl Link {
     }
 
     /// Opens a connection that knows nothing of the store.
-    pub(super) async fn log_in(&self) -> RedisResult<MultiplexedConnection> {
+    pub(super) async fn log_in(&self, meter: Option<&Meter>) -> RedisResult<(MultiplexedConnection, Driver)> {
         let config = AsyncConnectionConfig::new()
-            .set_connection_timeout(Some(self.timeout))
             .set_response_timeout(Some(self.timeout))
             .set_write_backpressure_boundary(WRITE_BUFFER);
-        let mut connection = self.client.get_multiplexed_async_connection_with_config(&config).await?;
+        let opening = Box::pin(async {
+            let stream = self.stream().await?;
+            let stream = if let Some(meter) = meter { Box::new(meter.wrap(stream)) } else { stream };
+            MultiplexedConnection::new_with_config(self.info.redis_settings(), stream, config).await
+        });
+        let (mut connection, driving) =
+            tokio::time::timeout(self.timeout, opening).await.map_err(io::Error::from)??;
+        let mut driver = JoinSet::new();
+        driver.spawn(driving);
         for command in &self.greeting {
             command.exec_async(&mut connection).await?;
         }
-        Ok(connection)
+        Ok((connection, Arc::new(driver)))
+    }
+
+    async fn stream(&self) -> io::Result<Box<dyn Stream>> {
+        Ok(match (self.info.addr(), &self.trust) {
+            (ConnectionAddr::Unix(path), _) => Box::new(UnixStream::connect(path).await?),
+            (ConnectionAddr::Tcp(host, port), _) => Box::new(stream::tcp((&**host, *port)).await?),
+            (ConnectionAddr::TcpTls { host, port, .. }, Some(trust)) => {
+                Box::new(stream::encrypt(stream::tcp((&**host, *port)).await?, trust.clone(), host).await?)
+            }
+            _ => return Err(io::ErrorKind::Unsupported.into()),
+        })
     }
 
     async fn connect(&self) -> Result<Open, StoreError> {
@@ -149,7 +181,7 @@ impl Link {
             true => refused(error.to_string()),
             false => self.unavailable(&error),
         };
-        let mut connection = self.log_in().await.map_err(failed)?;
+        let (mut connection, driver) = self.log_in(None).await.map_err(failed)?;
         let info: String = redis::cmd("INFO").query_async(&mut connection).await.map_err(failed)?;
         if let Some(why) = promises::useless(&info) {
             return Err(refused(why.into()));
@@ -165,7 +197,7 @@ impl Link {
         let digests: Vec<String> = load.query_async(&mut connection).await.map_err(failed)?;
         let (number, server) =
             (self.opened.fetch_add(1, Relaxed) + 1, promises::text(&info, "run_id").unwrap_or_default());
-        let open = Open { connection, digests: digests.into(), number, server: server.into() };
+        let open = Open { connection, _driver: driver, digests: digests.into(), number, server: server.into() };
         let mut ask = open.call(Script::Rights, &self.prefix);
         ask.arg(Script::called());
         let lacks: Vec<String> = ask.query_async(&mut open.connection.clone()).await.map_err(failed)?;

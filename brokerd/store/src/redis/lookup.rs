@@ -6,10 +6,17 @@ use redis::aio::MultiplexedConnection;
 use redis::{RedisError, Value};
 
 use super::RedisSettings;
-use super::link::Link;
-use crate::lookup::{Cell, Connect, Connection, Database, LookupError, Rows};
+use super::link::{Driver, Link};
+use crate::lookup::{Cell, Connect, ConnectError, Connection, Database, LookupError, Rows};
+use crate::metered::Meter;
 
 pub(crate) struct Server(Link);
+
+struct Open {
+    connection: MultiplexedConnection,
+    meter: Meter,
+    _driver: Driver,
+}
 
 impl Server {
     pub(crate) fn new(database: &Database) -> Result<Self, String> {
@@ -32,16 +39,24 @@ impl Server {
 
 #[async_trait]
 impl Connect for Server {
-    async fn connect(&self) -> Result<Box<dyn Connection>, LookupError> {
-        Ok(Box::new(self.0.log_in().await.map_err(|error| LookupError::Connection(error.to_string()))?))
+    async fn connect(&self) -> Result<Box<dyn Connection>, ConnectError> {
+        let (meter, failed) = (Meter::default(), |error: RedisError| LookupError::Connection(error.to_string()));
+        let (connection, driver) = self.0.log_in(Some(&meter)).await.map_err(failed)?;
+        Ok(Box::new(Open { connection, meter, _driver: driver }))
     }
 }
 
 #[async_trait]
-impl Connection for MultiplexedConnection {
+impl Connection for Open {
     async fn run(&mut self, values: &[Option<String>]) -> Result<Rows, LookupError> {
+        self.meter.clone().limit(self.query(values)).await
+    }
+}
+
+impl Open {
+    async fn query(&mut self, values: &[Option<String>]) -> Result<Rows, LookupError> {
         let words: Vec<&str> = values.iter().map(|word| word.as_deref().unwrap_or_default()).collect();
-        let answer: Value = redis::Cmd::new().arg(&words).query_async(self).await?;
+        let answer: Value = redis::Cmd::new().arg(&words).query_async(&mut self.connection).await?;
         let cells: Vec<Cell> = match answer {
             Value::Array(all) => all.into_iter().map(cell).collect(),
             one => vec![cell(one)],

@@ -3,6 +3,7 @@
 
 mod between;
 mod failover;
+mod lookup;
 mod mysql;
 mod postgres;
 mod redis;

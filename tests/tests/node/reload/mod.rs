@@ -10,6 +10,7 @@ mod logins;
 mod on_change;
 mod permissions;
 mod revocation;
+mod unreachable;
 mod whole;
 
 use std::net::SocketAddr;

@@ -281,6 +281,7 @@ async fn unusable_file_is_refused_and_old_list_stays() {
         (pki.crl("other", [], "").into(), "`other`, which is not among the client CAs"),
         (pki.crl("ca+forged", [], "").into(), "was not signed with the key of that CA"),
         (pki.crl("ca", [], "-md sha224").into(), "unsupported signature algorithm"),
+        (pki.crl("ca", [], "-md sha512").into(), "SHA-512 works with RSA, but not with ECDSA"),
         (pki.crl("ca", [], "-crlexts delta").into(), "use the CA's full list"),
     ] {
         pki.write("lists.crl", content);
@@ -294,6 +295,131 @@ async fn unusable_file_is_refused_and_old_list_stays() {
     assert!(connect(&one.node, &client(&pki, &["stolen"], &TLS13), "stolen").await.is_err());
     let (is_valid, output) = check_config(&pki, &config.replace("client_ca", "# client_ca")).await;
     assert!(!is_valid && output.contains("has no effect without listeners.tls.a.client_ca"), "{output}");
+}
+
+/// The clients among `names` that get in.
+async fn accepted(node: &Node, pki: &Pki, names: &str) -> String {
+    let mut accepted = Vec::new();
+    for name in names.split(' ') {
+        accepted.extend(connect(node, &client(pki, &[name], &TLS13), "").await.ok().map(|_| name));
+    }
+    accepted.join(" ")
+}
+
+/// An empty `error` means that the reload succeeds.
+async fn reload_tls(node: &Node, error: &str) {
+    let answer = node.ctl().run(&["tls", "reload"]).await;
+    assert!((answer.code == 0) == error.is_empty() && answer.stderr.contains(error), "{error}: {answer:?}");
+}
+
+#[tokio::test]
+async fn only_a_newer_list_takes_a_revocation_back() {
+    let pki = pki();
+    pki.write("lists.crl", pki.numbered_crl("ca", &[3], 5, 5));
+    let (one, older) = (Configured::start(&listener(&pki, "tls", true)).await, "has an older list of `ca`");
+    for (list, error, wanted) in [
+        (pki.numbered_crl("ca", &[2], 4, 4), older, "good"),
+        (pki.numbered_crl("ca", &[], 4, 5), older, "good"),
+        (pki.numbered_crl("ca", &[], 5, 5), older, "good"),
+        (pki.crl("ca", [], "-crl_lastupdate 20200104000000Z"), older, "good"),
+        (pki.crl("ca", [], "-crlexts version2"), "has lost a list of `ca`", "good"),
+        // A CA that was restored from a backup, and then repeats the revocation that it had lost.
+        (pki.crl("ca", [], "-crlexts version2") + &pki.numbered_crl("ca", &[2], 1, 6), older, ""),
+        (pki.crl("ca", [], "-crlexts version2") + &pki.numbered_crl("ca", &[3], 2, 7), "", "good"),
+        (pki.crl("ca", [], "-crlexts version2") + &pki.numbered_crl("ca", &[], 3, 7), "", "good stolen"),
+    ] {
+        pki.write("lists.crl", list);
+        reload_tls(&one.node, error).await;
+        assert_eq!(accepted(&one.node, &pki, "good stolen").await, wanted);
+    }
+}
+
+#[tokio::test]
+async fn newer_list_survives_reloads_and_a_restart() {
+    let pki = pki();
+    let (config, old) = (listener(&pki, "tls", true), pki.numbered_crl("ca", &[], 1, 1));
+    pki.write("lists.crl", &old);
+    let mut one = Configured::start(&config).await;
+    pki.write("lists.crl", pki.numbered_crl("ca", &[3], 2, 2));
+    reload_tls(&one.node, "").await;
+    pki.write("lists.crl", &old);
+    one.reload(&config.replace("tls.a]", "tls.renamed]")).await;
+    let answer = one.try_reload(&config).await;
+    assert!(format!("{answer:?}").contains("has an older list"), "{answer:?}");
+    assert_eq!(accepted(&one.node, &pki, "good stolen").await, "good");
+    one.node.kill9();
+    one.node.restart().await;
+    assert_eq!(accepted(&one.node, &pki, "good stolen").await, "good");
+    one.wait_for_alarm("has an older list", true).await;
+    one.reload(&listener(&pki, "tls", false)).await;
+    one.reload(&config).await;
+    assert_eq!(accepted(&one.node, &pki, "good stolen").await, "good stolen");
+    one.wait_for_alarm("has an older list", false).await;
+}
+
+#[tokio::test]
+async fn each_ca_keeps_its_own_list() {
+    let (pki, names) = (pki(), "good stolen two three");
+    pki.ca("ca+new", None, 1);
+    pki.client("two", "ca+new", 2);
+    pki.client("three", "ca+new", 3);
+    let (old, new) = (pki.crl("ca", [3], ""), pki.crl("ca+new", [2], ""));
+    pki.write("lists.crl", &old);
+    let one = Configured::start(&listener(&pki, "tls", true)).await;
+    let both = pki.read("ca.pem") + &pki.read("ca+new.pem");
+    let (later, damaged) = (pki.crl("ca", [2, 3], ""), new.replacen('\n', "\n!", 1));
+    for (trusted, lists, error, wanted) in [
+        (&both, old.clone() + &damaged, "damaged", "good"),
+        (&both, old.clone() + &new, "", "good three"),
+        (&both, old, "has lost a list", "good three"),
+        (&both, damaged + &later, "damaged", "three"),
+        (&pki.read("ca.pem"), later.clone(), "", ""),
+        (&both, later, "has lost a list", "three"),
+    ] {
+        pki.write("trusted.pem", trusted);
+        pki.write("lists.crl", lists);
+        reload_tls(&one.node, error).await;
+        assert_eq!(accepted(&one.node, &pki, names).await, wanted, "{error}");
+    }
+}
+
+#[tokio::test]
+async fn issuer_may_have_another_encoding() {
+    let pki = pki();
+    pki.write("twin.cnf", "[req]\nstring_mask = nombstr\ndistinguished_name = req\n");
+    pki.write("twin.key", pki.read("ca.key"));
+    pki.openssl("req -x509 -config twin.cnf -subj /CN=CA -key twin.key -out twin.pem");
+    pki.write("lists.crl", pki.crl("twin", [3], ""));
+    let one = Configured::start(&listener(&pki, "tls", true)).await;
+    assert_eq!(accepted(&one.node, &pki, "good stolen").await, "good");
+}
+
+#[tokio::test]
+async fn bad_file_blocks_no_other() {
+    let pki = pki();
+    let one = Configured::start(&listener(&pki, "tls", true)).await;
+    for (serial, file) in (10..).zip(["server.pem", "server.key", "trusted.pem"]) {
+        pki.client("next", "ca", serial);
+        let (good, next, content) = (client(&pki, &["good"], &TLS13), client(&pki, &["next"], &TLS13), pki.read(file));
+        let stream = connect(&one.node, &next, "next").await.unwrap();
+        pki.write(file, "");
+        pki.write("lists.crl", pki.crl("ca", 10..=serial, ""));
+        if file == "server.key" {
+            one.node.hang_up()
+        } else {
+            reload_tls(&one.node, file).await
+        }
+        expect_revoked(stream).await;
+        assert!(connect(&one.node, &next, "next").await.is_err(), "{file}: it resumes its TLS session");
+        connect(&one.node, &good, "good").await.unwrap();
+        pki.write(file, content);
+    }
+    let renewed = Pki::new();
+    pki.write("server.pem", renewed.read("server.pem"));
+    pki.write("server.key", renewed.read("server.key"));
+    pki.write("lists.crl", "");
+    reload_tls(&one.node, "lists.crl").await;
+    assert_eq!(accepted(&one.node, &pki, "good next").await, "good");
 }
 
 #[tokio::test]

@@ -207,6 +207,13 @@ impl Driver {
         Ok(all)
     }
 
+    pub(super) fn end_pause(&self) {
+        match &self.connections {
+            Connections::Http { idle, .. } => idle.end_pause(),
+            Connections::Database(lookup) => lookup.end_pause(),
+        }
+    }
+
     pub(super) fn close(&self) {
         match &self.connections {
             Connections::Http { idle, .. } => idle.close(),

@@ -65,6 +65,7 @@ impl Backend {
         let secrets = Secrets::read(settings)?;
         let former = former.filter(|it| it.settings.target == settings.target && it.driver.secrets == secrets);
         if let Some(former) = former.filter(|it| it.settings == *settings) {
+            former.driver.end_pause();
             return Ok(former.clone());
         }
         let generation = former.map_or_else(|| GENERATIONS.fetch_add(1, Ordering::Relaxed), |it| it.generation());
@@ -108,6 +109,13 @@ impl Backend {
         };
         let outcome = pending.wait_for(Option::is_some).await.ok().and_then(|outcome| outcome.clone());
         outcome.unwrap_or_else(|| Err(Failure::Down("the node is stopping".into())))
+    }
+
+    /// Asks on behalf of an operator, who must see the current state and not the last failure.
+    pub(super) async fn probe(self: &Arc<Self>, values: &Values<'_>) -> Result<Arc<Reply>, String> {
+        let request = self.request(values).ok_or("no valid request results from its templates")?;
+        self.driver.end_pause();
+        self.ask(request).await.map_err(|failure| failure.to_string())
     }
 
     /// The request has its own task, because the first caller may give up before the others.

@@ -2,6 +2,7 @@
 //! periodically, and when a token needs an unknown key, but at most once in 10 s. If that fails, the known keys stay in
 //! use.
 
+pub(super) mod fuzz;
 mod keys;
 #[cfg(test)]
 mod tests;
@@ -119,6 +120,11 @@ impl Jwt {
     pub(super) async fn look(&self) {
         let known = self.keys.read().clone();
         let _ = self.renew(&known).await; // `renew` keeps the error
+    }
+
+    /// Fetches the keys for `doctor`, without using them.
+    pub(super) async fn probe(self: Arc<Self>, url: config::Url) -> Result<(), String> {
+        self.fetch(&url).await.map(drop)
     }
 
     async fn fetch(&self, url: &config::Url) -> Result<Keys, String> {

@@ -1,6 +1,7 @@
 //! Asks a backend whether a client may connect. A late or unclear answer counts as no answer, never as yes or no.
 
 mod answer;
+pub(super) mod probe;
 mod stored;
 
 use std::sync::Arc;

@@ -4,6 +4,7 @@
 mod answer;
 mod cache;
 mod listed;
+pub(super) mod probe;
 #[cfg(test)]
 mod tests;
 

@@ -2,6 +2,7 @@
 //! and the node proves that it knows it, without sending it. Unknown users go through the same steps, and are refused
 //! at the same point.
 
+pub(super) mod fuzz;
 mod keys;
 mod messages;
 #[cfg(test)]

@@ -1,10 +1,8 @@
-//! Verifies the certificate of the other side. Unlike rustls, it accepts a server certificate that is itself in
+//! Verifies the certificate of a server. Unlike rustls, it accepts a server certificate that is itself in
 //! `tls_ca`, because `openssl req -x509` marks self-signed certificates as CAs.
 
-use std::path::Path;
 use std::time::Duration;
 
-use files::pem::{self, Facts};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::crypto::{self, WebPkiSupportedAlgorithms};
@@ -12,7 +10,7 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
 
-use crate::http_client::shown;
+use crate::pem::Facts;
 
 #[derive(Debug)]
 pub(super) struct Verifier {
@@ -28,19 +26,21 @@ struct Trusted {
 }
 
 impl Trusted {
-    fn read(path: &Path) -> Result<Self, String> {
-        let certificates = pem::certificates(path).map_err(|why| format!("{} {why}", path.display()))?;
+    fn new(certificates: Vec<CertificateDer<'static>>) -> Result<Self, String> {
         let mut roots = RootCertStore::empty();
-        for certificate in &certificates {
-            roots.add(certificate.clone()).map_err(|error| format!("{}: {error}", path.display()))?;
+        // A system's list may contain certificates of obsolete kinds. Nothing is trusted because of them.
+        roots.add_parsable_certificates(certificates.iter().cloned());
+        if roots.is_empty() {
+            return Err("contains no readable certificate: copy the original file again".into());
         }
         Ok(Self { roots, certificates })
     }
 }
 
 impl Verifier {
-    pub(super) fn new(ca: Option<&Path>, algorithms: WebPkiSupportedAlgorithms) -> Result<Self, String> {
-        Ok(Self { trusted: ca.map(Trusted::read).transpose()?, algorithms })
+    pub(super) fn new(trusted: Option<Vec<CertificateDer<'static>>>) -> Result<Self, String> {
+        let algorithms = crypto::ring::default_provider().signature_verification_algorithms;
+        Ok(Self { trusted: trusted.map(Trusted::new).transpose()?, algorithms })
     }
 }
 
@@ -119,42 +119,6 @@ impl ServerCertVerifier for Verifier {
     }
 }
 
-/// `can_rename` says whether this kind of bridge has `tls_server_name`.
-pub(super) fn explain_certificate(error: &CertificateError, can_rename: bool) -> String {
-    const TRUST: &str = "set tls_ca to a file with the certificate of its CA, or with the certificate itself";
-    let why = match error {
-        CertificateError::UnknownIssuer | CertificateError::BadSignature => format!("is from an unknown CA: {TRUST}"),
-        CertificateError::Expired | CertificateError::ExpiredContext { .. } => {
-            "has expired: renew it, or correct the clock of this machine".to_owned()
-        }
-        CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => {
-            "is not valid yet: check the clock of this machine".to_owned()
-        }
-        CertificateError::NotValidForNameContext { presented, .. } if presented.is_empty() => {
-            "has no subjectAltName: issue it with one, or put the certificate itself into tls_ca".to_owned()
-        }
-        CertificateError::NotValidForNameContext { expected, presented } => {
-            let names: Vec<_> = presented.iter().map(|name| bare_name(name)).collect();
-            let remedy = if can_rename { "set tls_server_name to" } else { "let the address have" };
-            format!("is for {}, not for {}: {remedy} a name in it", shown(&names.join(", ")), expected.to_str())
-        }
-        CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. } => {
-            "is not meant for servers: issue it with the extended key usage serverAuth".to_owned()
-        }
-        // rustls has no variant for this error of webpki.
-        CertificateError::Other(other) if format!("{other:?}").contains("CaUsedAsEndEntity") => {
-            "is self-signed or belongs to a CA: put the certificate itself into tls_ca".to_owned()
-        }
-        other => format!("cannot be verified ({}): issue a new one, or put it into tls_ca", shown(&other.to_string())),
-    };
-    format!("the server's certificate {why}")
-}
-
-/// rustls gives names such as `DnsName("hub")`.
-fn bare_name(name: &str) -> &str {
-    name.split_once('(').map_or(name, |(_, rest)| rest.trim_matches(['"', ')']))
-}
-
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
@@ -170,15 +134,11 @@ mod tests {
     }
 
     fn verdict(trusted: &rcgen::Certificate, presented: &rcgen::Certificate, name: &str, year: u64) -> String {
-        let file = tempfile::NamedTempFile::new().unwrap();
-        std::fs::write(file.path(), trusted.pem()).unwrap();
-        let algorithms = crypto::ring::default_provider().signature_verification_algorithms;
-        let verifier = Verifier::new(Some(file.path()), algorithms).unwrap();
+        let verifier = Verifier::new(Some(vec![trusted.der().clone()])).unwrap();
         let now = UnixTime::since_unix_epoch(Duration::from_secs((year - 1970) * 365 * 86_400));
         match verifier.verify_server_cert(presented.der(), &[], &name.try_into().unwrap(), &[], now) {
             Ok(_) => "accepted".to_owned(),
-            Err(Error::InvalidCertificate(error)) => explain_certificate(&error, true),
-            Err(other) => panic!("{other}"),
+            Err(error) => crate::tls::Keys::TLS_CA.with_server_name().describe(&std::io::Error::other(error)),
         }
     }
 

@@ -1,0 +1,12 @@
+//! Tries a login backend for `doctor`, without its caches.
+
+use std::sync::Arc;
+
+use super::{Login, answer};
+use crate::access::Credentials;
+use crate::access::backend::Values;
+
+pub(in crate::access) async fn run(login: Arc<Login>, client: Credentials) -> Result<(), String> {
+    let reply = login.backend.probe(&Values { client: &client, topic: None }).await?;
+    answer::read(&reply, &login.settings, client.username.as_deref()).map(drop)
+}

@@ -1,0 +1,14 @@
+//! Tries a backend of permissions for `doctor`.
+
+use std::sync::Arc;
+
+use super::answer;
+use crate::access::Credentials;
+use crate::access::backend::{Backend, Topic, Values};
+
+pub(in crate::access) async fn run(backend: Arc<Backend>, client: Credentials) -> Result<(), String> {
+    let topic = Topic { name: &client.client_id, is_publish: true, qos: 0, retain: false };
+    let values = Values { client: &client, topic: Some(topic) };
+    let reply = backend.probe(&values).await?;
+    answer::read(&reply, backend.settings.kind, &values).map(drop)
+}

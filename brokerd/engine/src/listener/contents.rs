@@ -1,0 +1,88 @@
+//! Reads the TLS files of a listener, each on its own. An unusable file keeps its former content, and blocks no other.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use files::pem::{self, Facts, Revocations};
+use rustls::RootCertStore;
+use rustls::pki_types::CertificateDer;
+use rustls::sign::CertifiedKey;
+
+use crate::config;
+
+/// The configuration key, the file, and what is wrong with it.
+pub(super) type Problem = (&'static str, PathBuf, String);
+
+#[derive(Clone, Debug)]
+pub(super) struct Contents {
+    pub(super) certified: Arc<CertifiedKey>,
+    /// Sorted, because nodes may list them in different orders.
+    pub(super) authorities: Vec<CertificateDer<'static>>,
+    pub(super) revocations: Arc<Revocations>,
+    /// Files with which the node would not start.
+    pub(super) unusable: Vec<Problem>,
+    /// A usable file of revocation lists that is behind those in force.
+    pub(super) outdated: Option<Problem>,
+}
+
+impl Contents {
+    /// Fails only without `former`.
+    pub(super) fn read(tls: &config::Tls, former: Option<&Self>) -> Result<Self, Problem> {
+        let mut unusable = Vec::new();
+        let mut fall_back = |problem: Problem| {
+            unusable.push(problem.clone());
+            former.ok_or(problem)
+        };
+        let certified =
+            certified(&tls.certificate, &tls.key).or_else(|it| Ok::<_, Problem>(fall_back(it)?.certified.clone()))?;
+        let mut authorities = match tls.client_ca.as_deref().map(authorities).transpose() {
+            Ok(read) => read.unwrap_or_default(),
+            Err(problem) => fall_back(problem)?.authorities.clone(),
+        };
+        let Some(path) = &tls.crl else { return Ok(Self { authorities, unusable, ..Self::of_certificate(certified) }) };
+        let (file, error) = Revocations::read_usable(path, &authorities);
+        if let Some(error) = &error {
+            // A new CA waits for its list, or its revoked clients would get in.
+            let known = &fall_back(named("crl", path)(error.to_string()))?.authorities;
+            authorities.retain(|ca| known.contains(ca));
+            if authorities.is_empty() {
+                authorities.clone_from(known);
+            }
+        }
+        let (revocations, outdated) = match former {
+            Some(former) => former.revocations.updated(&file, &authorities),
+            None => (file, None),
+        };
+        let outdated = outdated.filter(|_| error.is_none()).map(named("crl", path));
+        Ok(Self { certified, authorities, revocations: Arc::new(revocations), unusable, outdated })
+    }
+
+    pub(super) fn of_certificate(certified: Arc<CertifiedKey>) -> Self {
+        Self { certified, authorities: Vec::new(), revocations: Arc::default(), unusable: Vec::new(), outdated: None }
+    }
+
+    pub(super) fn problems(&self) -> impl Iterator<Item = &Problem> {
+        self.unusable.iter().chain(&self.outdated)
+    }
+}
+
+pub(super) fn named(key: &'static str, path: &Path) -> impl Fn(String) -> Problem {
+    move |why| (key, path.to_owned(), why)
+}
+
+pub(super) fn certified(certificate: &Path, key: &Path) -> Result<Arc<CertifiedKey>, Problem> {
+    let chain = pem::certificates(certificate).map_err(named("certificate", certificate))?;
+    pem::certified(chain, key).map(Arc::new).map_err(named("key", key))
+}
+
+fn authorities(path: &Path) -> Result<Vec<CertificateDer<'static>>, Problem> {
+    let mut all = pem::certificates(path).map_err(named("client_ca", path))?;
+    let is_unreadable =
+        |ca: &CertificateDer<'_>| Facts::of(ca).is_none() || RootCertStore::empty().add(ca.clone()).is_err();
+    if let Some(at) = all.iter().position(is_unreadable) {
+        let why = format!("certificate {} cannot be read: copy the original file again", at + 1);
+        return Err(named("client_ca", path)(why));
+    }
+    all.sort_unstable_by(|a, b| a.as_ref().cmp(b.as_ref()));
+    Ok(all)
+}

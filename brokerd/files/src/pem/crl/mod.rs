@@ -1,0 +1,196 @@
+//! Reads certificate revocation lists (RFC 5280, 5), and looks up certificates in them.
+//!
+//! The lists of webpki do not fit: it verifies the signature of the whole list in every handshake, refuses lists of
+//! version 1, and uses only the first list of each CA.
+
+mod list;
+mod signed;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::path::Path;
+use std::sync::Arc;
+
+use rustls::pki_types::CertificateDer;
+
+use self::list::List;
+use self::signed::Signed;
+use super::blocks::{Kind, blocks};
+use super::facts::Facts;
+use super::subject::CanonicalName;
+use crate::{Others, read};
+
+/// Enough for about a million entries.
+const MAX_FILE_SIZE: u64 = 64 << 20;
+
+/// Why a file of revocation lists is unusable. The message follows the file name in a sentence.
+#[derive(Debug, thiserror::Error)]
+pub enum CrlError {
+    #[error("{0}")]
+    Unreadable(String),
+    #[error("contains no revocation list{0}: create one with `openssl ca -gencrl`, even if nothing is revoked yet")]
+    NoList(&'static str),
+    #[error("has an incomplete or damaged revocation list: copy the original file again. Several lists must be PEM")]
+    Damaged,
+    #[error("has a list of `{0}` with a critical extension, as in delta and indirect lists: use the CA's full list")]
+    CriticalExtension(String),
+    #[error(
+        "has a list of `{0}`, which is not among the client CAs: add the certificate of that CA, or remove its list"
+    )]
+    UnknownIssuer(String),
+    #[error(
+        "has a list of `{0}` with an unsupported signature algorithm: have it signed with SHA-256 or SHA-384, as \
+         with `openssl ca -gencrl -md sha256`. SHA-512 works with RSA, but not with ECDSA"
+    )]
+    UnsupportedAlgorithm(String),
+    #[error("has a list of `{0}` that was not signed with the key of that CA: get a new list from the CA")]
+    BadSignature(String),
+}
+
+/// The successor of a CA often has the same name, so only the key tells them apart.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct Ca {
+    name: CanonicalName,
+    key: Vec<u8>,
+}
+
+impl Ca {
+    fn of(it: &Facts<'_>) -> Option<Self> {
+        Some(Self { name: CanonicalName::of(it.subject)?, key: it.public_key.to_vec() })
+    }
+
+    fn all(trusted: &[CertificateDer<'_>]) -> impl Iterator<Item = Self> {
+        trusted.iter().filter_map(|ca| Self::of(&Facts::of(ca)?))
+    }
+}
+
+/// The lists in force. The default revokes nothing.
+#[derive(Default)]
+pub struct Revocations {
+    /// By the name of their CA. The list of a CA that is no longer trusted stays: the CA may return, or its clients may
+    /// send it as an intermediate CA.
+    lists: BTreeMap<CanonicalName, Vec<Arc<List>>>,
+    trusted: BTreeSet<Ca>,
+    /// The public keys of the trusted root CAs.
+    roots: BTreeSet<Vec<u8>>,
+    /// The trusted CAs that are revoked. Their clients need not send their certificates.
+    revoked_cas: Vec<Ca>,
+}
+
+impl fmt::Debug for Revocations {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Revocations").field("next_update", &self.next_update()).finish_non_exhaustive()
+    }
+}
+
+impl Revocations {
+    /// Reads a file with one or more lists. One of the `trusted` CAs must have signed each of them.
+    ///
+    /// # Errors
+    /// The file has no list, or one of its lists is unusable.
+    pub fn read(path: &Path, trusted: &[CertificateDer<'_>]) -> Result<Self, CrlError> {
+        let (usable, error) = Self::read_usable(path, trusted);
+        error.map_or(Ok(usable), Err)
+    }
+
+    /// Like [`Self::read`], but returns the usable lists beside the first error.
+    #[must_use]
+    pub fn read_usable(path: &Path, trusted: &[CertificateDer<'_>]) -> (Self, Option<CrlError>) {
+        let (blocks, mut error) = match read(path, MAX_FILE_SIZE, Others::ReadAndWrite).and_then(blocks) {
+            Ok(blocks) if blocks.iter().any(|block| block.kind == Kind::Other) => (blocks, None),
+            Ok(blocks) => (Vec::new(), Some(CrlError::NoList(super::instead(&blocks)))),
+            Err(why) => (Vec::new(), Some(CrlError::Unreadable(why))),
+        };
+        let (cas, mut lists) = (Ca::all(trusted).collect::<Vec<_>>(), Vec::new());
+        // Some tools write the certificate of the CA beside its list. Any other block may be a damaged list.
+        for block in blocks.into_iter().filter(|block| block.kind != Kind::Certificate) {
+            match List::parse(block.der, &cas) {
+                Ok(list) => lists.push(Arc::new(list)),
+                Err(why) => error = error.or(Some(why)),
+            }
+        }
+        (Self::new(lists, trusted), error)
+    }
+
+    /// Takes the lists of `file`, and keeps each list that `file` does not replace. If one is kept, also returns the
+    /// reason, which follows the file name in a sentence.
+    #[must_use]
+    pub fn updated(&self, file: &Self, trusted: &[CertificateDer<'_>]) -> (Self, Option<String>) {
+        let is_kept = |old: &&Arc<List>| !file.named(&old.ca.name).any(|new| new.replaces(old));
+        let kept: Vec<_> = self.all().filter(is_kept).collect();
+        let taken = file.all().filter(|new| !kept.iter().any(|old| new.is_outdated_by(old)));
+        let next = Self::new(taken.chain(kept.iter().copied()).cloned().collect(), trusted);
+        let why = kept.iter().find(|old| next.trusted.contains(&old.ca)).map(|old| {
+            let (name, version) = (&old.name, old.version());
+            let fault = match file.named(&old.ca.name).find(|new| new.covers(old)) {
+                Some(new) => format!("has an older list of `{name}` ({})", new.version()),
+                None => format!("has lost a list of `{name}`"),
+            };
+            format!("{fault}, so the former one ({version}) stays in force: put the CA's latest list into the file")
+        });
+        (next, why)
+    }
+
+    fn new(lists: Vec<Arc<List>>, trusted: &[CertificateDer<'_>]) -> Self {
+        let mut valid: Vec<_> = trusted.iter().filter_map(|ca| Facts::of(ca)).collect();
+        let roots = valid.iter().filter(|ca| ca.issuer == ca.subject).map(|ca| ca.public_key.to_vec()).collect();
+        let mut all = Self { roots, trusted: Ca::all(trusted).collect(), ..Self::default() };
+        for list in lists {
+            all.lists.entry(list.ca.name.clone()).or_default().push(list);
+        }
+        // Each round finds the CAs below those of the round before.
+        loop {
+            let revoked: Vec<_> = valid.extract_if(.., |ca| !all.is_root(ca) && all.has(ca)).collect();
+            if revoked.is_empty() {
+                return all;
+            }
+            all.revoked_cas.extend(revoked.iter().filter_map(Ca::of));
+        }
+    }
+
+    /// Whether a client's certificate, or a CA above it, is revoked. The chain begins with the client's certificate. If
+    /// there are lists, an unreadable certificate counts as revoked.
+    #[must_use]
+    pub fn revokes<'c>(&self, chain: impl IntoIterator<Item = &'c [u8]>) -> bool {
+        let is_revoked = |(at, der)| Facts::of(der).is_none_or(|it| (at == 0 || !self.is_root(&it)) && self.has(&it));
+        !self.lists.is_empty() && chain.into_iter().enumerate().any(is_revoked)
+    }
+
+    /// The earliest `nextUpdate` in seconds since 1970, and the name of the CA of that list.
+    #[must_use]
+    pub fn next_update(&self) -> Option<(i64, &str)> {
+        self.of_trusted().filter_map(|list| Some((list.next_update?, list.name.as_str()))).min()
+    }
+
+    /// The lists of the trusted CAs, as a file for [`Self::read`].
+    #[must_use]
+    pub fn to_pem(&self) -> String {
+        self.of_trusted().map(|list| super::write_block("X509 CRL", &list.der)).collect()
+    }
+
+    fn all(&self) -> impl Iterator<Item = &Arc<List>> {
+        self.lists.values().flatten()
+    }
+
+    fn of_trusted(&self) -> impl Iterator<Item = &Arc<List>> {
+        self.all().filter(|list| self.trusted.contains(&list.ca))
+    }
+
+    fn named(&self, name: &CanonicalName) -> std::slice::Iter<'_, Arc<List>> {
+        self.lists.get(name).map(|lists| lists.iter()).unwrap_or_default()
+    }
+
+    /// A root is never revoked. Its serial number is often 1, like that of the first certificate that it has issued.
+    fn is_root(&self, it: &Facts<'_>) -> bool {
+        it.issuer == it.subject && self.roots.contains(it.public_key)
+    }
+
+    fn has(&self, it: &Facts<'_>) -> bool {
+        let Some((issuer, signed)) = CanonicalName::of(it.issuer).zip(Signed::parse(it.der)) else { return true };
+        let is_own = |list: &Arc<List>| signed.is_by(&list.ca.key);
+        // A CA that has changed its key may list the certificates of both keys in one list.
+        let applies = |list| is_own(list) || self.trusted.contains(&list.ca) && !self.named(&issuer).any(is_own);
+        self.named(&issuer).filter(|list| list.has(it.serial)).any(applies)
+            || self.revoked_cas.iter().any(|ca| ca.name == issuer && signed.is_by(&ca.key))
+    }
+}

@@ -1,0 +1,58 @@
+//! The configuration of outgoing TLS connections. All of them use one verifier and its error messages.
+
+mod errors;
+mod verifier;
+
+use std::path::Path;
+use std::sync::Arc;
+
+use rustls::ClientConfig;
+use rustls::pki_types::CertificateDer;
+use rustls::sign::SingleCertAndKey;
+
+pub use self::errors::Keys;
+use self::verifier::Verifier;
+use crate::pem;
+
+/// Trusts the certificates in the file `ca`. `own` are the files of a client certificate and its key.
+///
+/// # Errors
+/// Names the unusable file and the reason.
+pub fn client(ca: &Path, own: Option<(&Path, &Path)>) -> Result<ClientConfig, String> {
+    presenting(pem::certificates(ca).and_then(trusting).map_err(named(ca))?, own)
+}
+
+/// Like [`client`], but accepts any server, as PostgreSQL's `sslmode=require` does.
+///
+/// # Errors
+/// Names the unusable file and the reason.
+pub fn unverified_client(own: Option<(&Path, &Path)>) -> Result<ClientConfig, String> {
+    presenting(config(Verifier::new(None)?)?, own)
+}
+
+/// Trusts servers that have one of these certificates, or one issued by them.
+///
+/// # Errors
+/// The message follows the file name in a sentence.
+pub fn trusting(certificates: Vec<CertificateDer<'static>>) -> Result<ClientConfig, String> {
+    config(Verifier::new(Some(certificates))?)
+}
+
+fn config(verifier: Verifier) -> Result<ClientConfig, String> {
+    let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+    let builder = builder.with_safe_default_protocol_versions().map_err(|error| error.to_string())?;
+    Ok(builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier)).with_no_client_auth())
+}
+
+fn presenting(mut config: ClientConfig, own: Option<(&Path, &Path)>) -> Result<ClientConfig, String> {
+    if let Some((certificate, key)) = own {
+        let chain = pem::certificates(certificate).map_err(named(certificate))?;
+        let own = pem::certified(chain, key).map_err(named(key))?;
+        config.client_auth_cert_resolver = Arc::new(SingleCertAndKey::from(own));
+    }
+    Ok(config)
+}
+
+fn named(path: &Path) -> impl Fn(String) -> String {
+    move |why| format!("{} {why}", path.display())
+}
