@@ -32,6 +32,7 @@ mod logins;
 mod mechanism;
 mod permissions;
 mod pool;
+mod probe;
 mod recent;
 mod recheck;
 mod remedy;

@@ -1,6 +1,7 @@
 //! Asks a backend whether a client may connect. A late or unclear answer counts neither as yes nor as no.
 
 mod answer;
+pub(super) mod probe;
 mod stored;
 
 use std::sync::Arc;

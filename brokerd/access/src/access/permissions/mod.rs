@@ -5,6 +5,7 @@ mod answer;
 mod cache;
 mod fallback;
 mod listed;
+pub(super) mod probe;
 #[cfg(test)]
 mod tests;
 
