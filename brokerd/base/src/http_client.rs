@@ -25,6 +25,9 @@ use tokio_rustls::TlsConnector;
 pub use kept::Kept;
 use kept::Open;
 
+/// The error for an answer beyond [`Question::largest`].
+pub const TOO_LARGE: &str = "its answer: length limit exceeded";
+
 /// Kubernetes needs about 1 MiB to describe a thousand endpoints.
 const LARGEST_ANSWER: usize = 4 << 20;
 /// For files with a password or a token.

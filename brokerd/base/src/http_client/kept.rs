@@ -63,6 +63,7 @@ impl Open {
         match body {
             Ok(body) => Ok((status, body.to_bytes())),
             Err(_) if !status.is_success() => Ok((status, Bytes::new())), // a long error page is still a refusal
+            Err(error) if error.is::<http_body_util::LengthLimitError>() => Err(super::TOO_LARGE.into()),
             Err(error) => Err(format!("its answer: {error}")),
         }
     }

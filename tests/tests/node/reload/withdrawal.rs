@@ -271,6 +271,7 @@ async fn login_that_cannot_be_enforced_never_falls_back() {
         ),
         (json!({ "result": "allow", "expire_at": 1_700_000_000_000_u64 }), 0x86),
         (json!({ "result": "DENY" }), 0x88),
+        (json!({ "result": "allow", "acl": { "pub": vec!["a"; 20_000] } }), 0x88),
     ] {
         assert_eq!([login(200, json!({ "result": "allow" })).await, login(DOWN, Value::Null).await], [0, 0]);
         assert_eq!([login(200, answer).await, login(DOWN, Value::Null).await], [code, 0x88]);

@@ -30,6 +30,8 @@ pub(in crate::access) enum Reply {
     Rows(Rows),
     /// A value of the client cannot occur in the database.
     WrongType,
+    /// The backend has answered, but beyond the limit that this text names.
+    TooLarge(String),
 }
 
 /// The contents of the files that a backend names.
@@ -176,11 +178,17 @@ impl Driver {
                     kept: Some(idle),
                     ..Question::default()
                 };
-                http_client::send(question).await.map(|(status, body)| Reply::Http(status, body))
+                match http_client::send(question).await {
+                    Err(why) if why == http_client::TOO_LARGE => {
+                        Ok(Reply::TooLarge(format!("{why} ({MAX_ANSWER} bytes)")))
+                    }
+                    reply => reply.map(|(status, body)| Reply::Http(status, body)),
+                }
             }
             (Connections::Database(lookup), _, Request::Query(values)) => match lookup.run(values).await {
                 Ok(rows) => Ok(Reply::Rows(rows)),
                 Err(LookupError::WrongType) => Ok(Reply::WrongType),
+                Err(error @ LookupError::TooLarge) => Ok(Reply::TooLarge(error.to_string())),
                 // PostgreSQL reports class 42 before it looks at any value.
                 Err(LookupError::Query { code, .. })
                     if settings.uses("password") && !(code.len() == 5 && code.starts_with("42")) =>

@@ -52,6 +52,7 @@ pub(super) fn read(reply: &Reply, settings: &AuthLogin, username: Option<&str>) 
             Err(why) if *status == StatusCode::OK && has_result(body) => Ok(Said::Unclear(why)),
             verdict => verdict.map(Said::Verdict),
         },
+        Reply::TooLarge(why) => Ok(Said::Unclear(why.clone())),
         Reply::WrongType => Ok(Said::Verdict(Verdict::Ignore)),
         Reply::Rows(rows) => Ok(of_rows(rows, settings.password_hash, username).unwrap_or_else(Said::Unclear)),
     }

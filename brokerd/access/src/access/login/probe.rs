@@ -8,5 +8,8 @@ use crate::access::backend::Values;
 
 pub(in crate::access) async fn run(login: Arc<Login>, client: Credentials) -> Result<(), String> {
     let reply = login.backend.probe(&Values { client: &client, topic: None }).await?;
-    answer::read(&reply, &login.settings, client.username.as_deref()).map(drop)
+    match answer::read(&reply, &login.settings, client.username.as_deref())? {
+        answer::Said::Unclear(why) => Err(why),
+        _ => Ok(()),
+    }
 }

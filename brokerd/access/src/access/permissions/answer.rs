@@ -53,6 +53,7 @@ pub(super) fn read(reply: &Reply, kind: BackendKind, values: &Values<'_>) -> Res
         Reply::Http(StatusCode::FORBIDDEN, _) => Ok(Answer::Deny),
         // Unlike in EMQX, a wrong URL or token does not pass the decision to a source that may allow everything.
         Reply::Http(status, _) => Err(named(format!("it answered {status}"))),
+        Reply::TooLarge(why) => Ok(unclear(why.clone())),
         Reply::WrongType => Ok(Answer::Unsendable),
         Reply::Rows(rows) if kind == BackendKind::Redis => rules(Listed::of_hash(rows, values)),
         Reply::Rows(rows) => rules(Listed::of_rows(rows, values)),

@@ -10,5 +10,8 @@ pub(in crate::access) async fn run(backend: Arc<Backend>, client: Credentials) -
     let topic = Topic { name: &client.client_id, is_publish: true, qos: 0, retain: false };
     let values = Values { client: &client, topic: Some(topic) };
     let reply = backend.probe(&values).await?;
-    answer::read(&reply, backend.settings.kind, &values).map(drop)
+    match answer::read(&reply, backend.settings.kind, &values)? {
+        answer::Answer::Unclear(why) => Err(why.into()),
+        _ => Ok(()),
+    }
 }
