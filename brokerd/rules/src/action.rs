@@ -181,7 +181,7 @@ impl Republish {
             (None, original) => json::write_plain(&original, &mut payload, budget)?,
         }
         let (mut properties, expires_in) = self.properties(scope, budget)?;
-        input.message().into_iter().for_each(|original| bridge::inherit_marks(original, &payload, &mut properties));
+        scope.fields.inherit_marks(&payload, &mut properties, budget)?;
         let mut message = Message::new(topic, &properties, &payload);
         let mut word = |template: &Option<Template>| text_of(template.as_ref(), scope, budget);
         message.qos = match word(&self.qos)?.as_deref() {
@@ -214,6 +214,7 @@ impl Republish {
         for (name, value) in crate::value::entries_of(&user, budget)? {
             let mut text = Vec::new();
             json::write_plain(&value, &mut text, budget)?;
+            budget.step(1)?;
             budget.build(name.len())?;
             if name.len().max(text.len()) > u16::MAX.into() {
                 return Err(wrong());

@@ -1,10 +1,17 @@
-//! The work that all rules together may do for one message.
+//! The work that a rule may do for one message, and how the rules of a message share theirs.
 
 use crate::error::{Failure, Result};
 
+/// Of one rule.
 pub const MAX_STEPS: usize = 100_000;
-const MAX_OUTPUTS: usize = 1000;
-const BYTES_OF_STEP: usize = 64;
+/// Of all rules of a message. The other clients of the worker wait for them.
+const STEPS_OF_MESSAGE: usize = 250_000;
+/// For reading the payload as JSON, which is done once for all rules.
+const STEPS_OF_PAYLOAD: usize = 200_000;
+/// Includes the routing, which the worker does later.
+pub(crate) const STEPS_OF_OUTPUT: usize = 16;
+pub(crate) const STEPS_OF_FAILURE: usize = 16;
+pub(crate) const BYTES_OF_STEP: usize = 64;
 
 /// The limits that the configuration of a node sets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,67 +28,142 @@ impl Default for Limits {
     }
 }
 
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Amount {
+    /// In bytes of reading, so that parts of a step add up.
+    work: usize,
+    /// The bytes that are built.
+    bytes: usize,
+}
+
+impl Amount {
+    pub(crate) const fn new(steps: usize, packets: usize, limits: Limits) -> Self {
+        Self { work: steps * BYTES_OF_STEP, bytes: limits.max_packet_size.saturating_mul(packets) }
+    }
+
+    pub(crate) const fn of_message(limits: Limits) -> Self {
+        Self::new(STEPS_OF_MESSAGE, 10, limits)
+    }
+
+    pub(crate) const fn steps(self) -> usize {
+        self.work / BYTES_OF_STEP
+    }
+
+    fn with(self, other: Self, join: impl Fn(usize, usize) -> usize) -> Self {
+        Self { work: join(self.work, other.work), bytes: join(self.bytes, other.bytes) }
+    }
+
+    pub(crate) fn plus(self, other: Self) -> Self {
+        self.with(other, usize::saturating_add)
+    }
+
+    pub(crate) fn minus(self, other: Self) -> Self {
+        self.with(other, usize::saturating_sub)
+    }
+
+    /// Three fifths are reserved in equal parts, so that expensive rules cannot starve later ones. Returns the parts of
+    /// so many `later` rules among `all`.
+    pub(crate) fn reserved(self, later: usize, all: usize) -> Self {
+        self.with(self, |whole, _| if later == 0 { 0 } else { whole / 5 * 3 / all * later })
+    }
+}
+
 pub(crate) struct Budget {
     pub(crate) limits: Limits,
-    steps: usize,
-    bytes: usize,
-    outputs: usize,
-    /// How many random values were made.
-    draws: u64,
+    allowed: Amount,
+    used: Amount,
+    /// How many random values were made for the message.
+    pub(crate) draws: u64,
 }
 
 impl Budget {
+    /// That of a rule that runs alone.
     pub(crate) const fn new(limits: Limits) -> Self {
-        Self { limits, steps: 0, bytes: 0, outputs: 0, draws: 0 }
+        Self { limits, allowed: Amount::new(MAX_STEPS, 4, limits), used: Amount { work: 0, bytes: 0 }, draws: 0 }
     }
 
-    pub(crate) fn used_steps(&self) -> usize {
-        self.steps.min(MAX_STEPS)
+    pub(crate) fn within(share: Amount, limits: Limits, draws: u64) -> Self {
+        let alone = Self::new(limits);
+        Self { allowed: alone.allowed.with(share, usize::min), draws, ..alone }
     }
 
-    pub(crate) const fn steps_left(&self) -> usize {
-        MAX_STEPS.saturating_sub(self.steps)
+    pub(crate) const fn of_payload(limits: Limits) -> Self {
+        Self { allowed: Amount::new(STEPS_OF_PAYLOAD, 0, limits), ..Self::new(limits) }
+    }
+
+    /// For work that the rule can do without. It may build so many bytes, and use an eighth of what is left.
+    pub(crate) fn optional<T>(&mut self, bytes: usize, work: impl FnOnce(&mut Self) -> Result<T>) -> Option<T> {
+        let wanted = Amount { work: bytes.saturating_mul(8), bytes };
+        let share = self.allowed.minus(self.used).with(wanted, |left, wanted| wanted.min(left / 8));
+        let mut part = Self::within(share, self.limits, self.draws);
+        let result = work(&mut part);
+        self.used = self.used.plus(part.used());
+        result.ok()
+    }
+
+    pub(crate) fn used(&self) -> Amount {
+        self.used.with(self.allowed, usize::min)
+    }
+
+    pub(crate) fn steps_left(&self) -> usize {
+        self.allowed.minus(self.used).steps()
+    }
+
+    pub(crate) const fn is_exceeded(&self) -> bool {
+        self.used.work > self.allowed.work
     }
 
     #[inline]
     pub(crate) fn step(&mut self, steps: usize) -> Result<()> {
-        self.steps = self.steps.saturating_add(steps);
-        if self.steps <= MAX_STEPS { Ok(()) } else { Err(exceeded(MAX_STEPS, "steps")) }
+        self.read(steps.saturating_mul(BYTES_OF_STEP))
     }
 
     /// Call this before reading so many bytes.
     #[inline]
     pub(crate) fn read(&mut self, bytes: usize) -> Result<()> {
-        self.step(Self::steps_for(bytes))
+        self.used.work = self.used.work.saturating_add(bytes);
+        if self.is_exceeded() { Err(exceeded(self.allowed.steps(), "steps")) } else { Ok(()) }
     }
 
-    pub(crate) const fn steps_for(bytes: usize) -> usize {
-        bytes / BYTES_OF_STEP
+    /// Call this too if the bytes are handled one by one.
+    pub(crate) fn scan(&mut self, bytes: usize) -> Result<()> {
+        self.read(bytes.saturating_mul(2))
     }
 
-    /// Call this before building so many bytes.
+    /// Call this before building so many bytes. An absurd size leaves steps for the other rows.
     #[inline]
     pub(crate) fn build(&mut self, bytes: usize) -> Result<()> {
-        self.keep(bytes).and_then(|()| self.read(bytes))
+        let kept = self.keep(bytes);
+        let read = self.read(if kept.is_ok() { bytes } else { bytes.min(self.limits.max_packet_size) });
+        kept.and(read)
     }
 
     /// The same without steps.
     #[inline]
     pub(crate) fn keep(&mut self, bytes: usize) -> Result<()> {
-        let most = self.limits.max_packet_size.saturating_mul(4);
-        self.bytes = self.bytes.saturating_add(bytes);
-        if self.bytes <= most { Ok(()) } else { Err(exceeded(most, "bytes (4 times mqtt.max_packet_size)")) }
+        if bytes > self.allowed.bytes - self.used.bytes {
+            return Err(exceeded(self.allowed.bytes, "bytes (a multiple of mqtt.max_packet_size)"));
+        }
+        self.used.bytes += bytes;
+        Ok(())
     }
 
     /// Call this before copying or comparing so many elements of an array or object.
     #[inline]
     pub(crate) fn visit(&mut self, elements: usize) -> Result<()> {
-        self.step(elements / 8)
+        self.read(elements.saturating_mul(8))
     }
 
-    pub(crate) fn output(&mut self) -> Result<()> {
-        self.outputs += 1;
-        if self.outputs <= MAX_OUTPUTS { Ok(()) } else { Err(exceeded(MAX_OUTPUTS, "outputs")) }
+    /// Call this before looking for a key among so many.
+    #[inline]
+    pub(crate) fn look_up(&mut self, key: &[u8], entries: usize) -> Result<()> {
+        self.visit(entries.saturating_mul(1 + key.len() / BYTES_OF_STEP))
+    }
+
+    /// For a caller that counts the bytes only if they are text.
+    #[inline]
+    pub(crate) fn utf8<'t>(&mut self, bytes: &'t [u8]) -> Result<&'t str> {
+        crate::value::utf8(bytes).or_else(|failure| self.read(bytes.len()).and(Err(failure)))
     }
 
     pub(crate) const fn draw(&mut self) -> u64 {
@@ -92,5 +174,5 @@ impl Budget {
 
 #[cold]
 fn exceeded(most: usize, what: &str) -> Failure {
-    Failure::new(format!("the rules need more than {most} {what} for this message"))
+    Failure::new(format!("the rule needs more than its {most} {what} for this message"))
 }

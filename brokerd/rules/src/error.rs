@@ -28,23 +28,47 @@ impl std::error::Error for Mistake {}
 
 /// Why a rule has failed for a message. It names types, but no values: logs and alarms must not show payloads.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Failure(Box<str>);
+pub struct Failure(Box<Details>);
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Details {
+    why: Box<str>,
+    actions: usize,
+    failed_actions: usize,
+}
 
 impl Failure {
     #[cold]
     pub(crate) fn new(why: impl Into<Box<str>>) -> Self {
-        Self(why.into())
+        Self(Box::new(Details { why: why.into(), actions: 0, failed_actions: 0 }))
+    }
+
+    pub(crate) fn with_actions(mut self, done: usize, failed: usize) -> Self {
+        (self.0.actions, self.0.failed_actions) = (done + failed, failed);
+        self
+    }
+
+    /// The actions that the rule has run for this message all the same.
+    #[must_use]
+    pub fn actions(&self) -> usize {
+        self.0.actions
+    }
+
+    /// Those of them that have no output.
+    #[must_use]
+    pub fn failed_actions(&self) -> usize {
+        self.0.failed_actions
     }
 
     #[cold]
     pub(crate) fn within(self, place: impl fmt::Display) -> Self {
-        Self::new(format!("{place}: {}", self.0))
+        Self::new(format!("{place}: {self}"))
     }
 }
 
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
+        f.write_str(&self.0.why)
     }
 }
 

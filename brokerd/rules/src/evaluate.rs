@@ -31,30 +31,34 @@ impl<'e, 'a> Evaluation<'e, 'a> {
         Self { query, fields, budget, slots: vec![None; query.slots.len()], reasons }
     }
 
-    /// Hands each row to `take`, and returns their number.
-    pub(crate) fn rows(mut self, mut take: impl FnMut(&[Entry<'a>], &mut Budget) -> Result<()>) -> Result<usize> {
+    /// Hands each row to `take`, or the failure of an element of FOREACH. A failure of `take` ends the loop.
+    pub(crate) fn rows(
+        mut self,
+        mut take: impl FnMut(Result<Vec<Entry<'a>>>, &mut Budget) -> Result<()>,
+    ) -> Result<()> {
         let query = self.query;
         self.budget.visit(8 + query.slots.len())?;
         if !self.passes(query.condition.as_ref(), "WHERE")? {
-            return Ok(0);
+            return Ok(());
         }
-        let Some(each) = &query.each else { return take(&self.row()?, self.budget).map(|()| 1) };
+        let Some(each) = &query.each else { return take(Ok(self.row()?), self.budget) };
         let array = self.slot(each.array)?;
         let array = self.fields.decoded(array, self.budget)?;
-        let (items, mut rows) = (array.as_array().unwrap_or_default(), 0);
+        let items = array.as_array().unwrap_or_default();
         if items.is_empty() {
             self.explain(|_| format!("FOREACH has no element, because its value is {}", shown(&array)));
         }
-        for item in items {
+        for (item, number) in items.iter().zip(1_usize..) {
             self.budget.visit(8 + self.slots.len() - each.element)?;
             self.slots[each.element..].fill(None);
             self.slots[each.element] = Some(item.clone());
-            if self.passes(each.condition.as_ref(), "INCASE")? {
-                take(&self.row()?, self.budget)?;
-                rows += 1;
-            }
+            let row = match self.passes(each.condition.as_ref(), "INCASE") {
+                Ok(false) => continue,
+                passes => passes.and_then(|_| self.row()),
+            };
+            take(row.map_err(|failure| failure.within(format_args!("element {number}"))), self.budget)?;
         }
-        Ok(rows)
+        Ok(())
     }
 
     fn passes(&mut self, condition: Option<&'a Expr>, clause: &str) -> Result<bool> {
@@ -110,6 +114,7 @@ impl<'e, 'a> Evaluation<'e, 'a> {
             Expr::Null => Ok(Value::Null),
             Expr::Bool(value) => Ok(Value::Bool(*value)),
             Expr::Int(number) => Ok(Value::Int(*number)),
+            Expr::Wide(number) => Ok(Value::wide(*number)),
             Expr::Float(number) => Ok(Value::Float(*number)),
             Expr::Text(text) => Ok(Value::from(&**text)),
             Expr::Field(name) => self.fields.get(name, self.budget),
@@ -240,7 +245,7 @@ impl<'e, 'a> Evaluation<'e, 'a> {
         &mut self,
         body: &Body,
         arguments: &'a [Expr],
-        regex: Option<&regex::bytes::Regex>,
+        regex: Option<&crate::pattern::Pattern>,
         span: &Span,
     ) -> Result<Value<'a>> {
         let arguments = self.values(arguments)?;

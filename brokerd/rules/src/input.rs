@@ -1,6 +1,6 @@
 //! What a rule sees: the fields of a message or an event.
 
-use std::cell::OnceCell;
+use std::cell::{Cell, OnceCell};
 use std::net::IpAddr;
 
 use mqtt::codec::{Property, properties};
@@ -204,11 +204,15 @@ pub(crate) struct Fields<'a> {
     /// The rule that has republished the message. As in EMQX, it stands for the client.
     pub(crate) republisher: Option<&'a str>,
     parsed: OnceCell<Result<Value<'a>, NotRead>>,
+    /// An empty message with the marks that bridges have given to the input.
+    marks: OnceCell<Message>,
+    /// What reading the payload has taken outside the budgets of the rules.
+    pub(crate) steps: Cell<usize>,
 }
 
 impl<'a> Fields<'a> {
     pub(crate) const fn new(input: Input<'a>, republisher: Option<&'a str>) -> Self {
-        Self { input, republisher, parsed: OnceCell::new() }
+        Self { input, republisher, parsed: OnceCell::new(), marks: OnceCell::new(), steps: Cell::new(0) }
     }
 
     pub(crate) fn get(&self, name: &str, budget: &mut Budget) -> Result<Value<'a>> {
@@ -219,6 +223,23 @@ impl<'a> Fields<'a> {
             (Input::Message(_), "username") if self.republisher.is_some() => Ok(Value::Missing),
             (Input::Message(publication), _) => of_message(publication, name, budget),
         }
+    }
+
+    /// Each mark needs a digest of the payload. That of the original is not computed again for each row.
+    pub(crate) fn inherit_marks(&self, payload: &[u8], out: &mut Vec<u8>, budget: &mut Budget) -> Result<()> {
+        let Some(original) = self.input.message().filter(|it| !it.properties().is_empty()) else { return Ok(()) };
+        let mut inherit = |from: &Message, payload: &[u8], out: &mut Vec<u8>| {
+            let count =
+                properties(from.properties()).filter(|it| matches!(it, Property::User("brokerd-bridge", _))).count();
+            budget.read(from.properties().len() + count * (256 + (from.payload().len() + payload.len()) / 8))?;
+            bridge::inherit_marks(from, payload, out);
+            Ok(())
+        };
+        let mut marks = Vec::new();
+        if self.marks.get().is_none() {
+            inherit(original, &[], &mut marks)?;
+        }
+        inherit(self.marks.get_or_init(|| Message::new("", &marks, &[])), payload, out)
     }
 
     /// The fields of `*`.
@@ -237,25 +258,34 @@ impl<'a> Fields<'a> {
     /// Reads a text as JSON. The payload is read only once.
     pub(crate) fn parse(&self, text: &Text<'a>, budget: &mut Budget) -> Result<Value<'a>, NotRead> {
         match self.input.payload() {
-            Some(payload) if std::ptr::eq(payload, &**text) => {
-                self.parsed.get_or_init(|| json::parse(text, budget)).clone()
-            }
+            Some(payload) if std::ptr::eq(payload, &**text) => self.parse_payload(payload, budget),
             _ => json::parse(text, budget),
         }
+    }
+
+    /// The original has its own budget, so the result does not depend on which rule asks first. Republished messages can
+    /// be many, so their rules pay for them.
+    fn parse_payload(&self, payload: &'a [u8], budget: &mut Budget) -> Result<Value<'a>, NotRead> {
+        if let Some(parsed) = self.parsed.get() {
+            return parsed.clone();
+        }
+        let mut own = Budget::of_payload(budget.limits);
+        let parsed = json::parse(&Text::Borrowed(payload), if self.republisher.is_some() { budget } else { &mut own });
+        self.steps.set(own.used().steps());
+        if budget.is_exceeded() { parsed } else { self.parsed.get_or_init(|| parsed).clone() }
     }
 
     /// Fails if the payload is not JSON. An event has none.
     pub(crate) fn payload_json(&self, budget: &mut Budget) -> Result<Value<'a>> {
         let Some(payload) = self.input.payload() else { return Ok(Value::Missing) };
-        let parsed = self.parsed.get_or_init(|| json::parse(&Text::Borrowed(payload), budget));
-        parsed.clone().map_err(|why| why.failure().within("cannot read the payload"))
+        self.parse_payload(payload, budget).map_err(|why| why.failure().within("cannot read the payload"))
     }
 
     /// One step into an object, or into JSON text with one. All other values have no keys.
     pub(crate) fn key(&self, value: &Value<'a>, key: &[u8], budget: &mut Budget) -> Result<Value<'a>> {
         match value {
             Value::Object(entries) => {
-                budget.visit(entries.len())?;
+                budget.look_up(key, entries.len())?;
                 Ok(find(entries, key).cloned().unwrap_or_default())
             }
             Value::Text(text) => match json::or_missing(self.parse(text, budget))? {
@@ -309,6 +339,7 @@ fn publish_properties<'a>(publication: &Publication<'a>, budget: &mut Budget) ->
     for property in properties(encoded) {
         let (name, value) = match property {
             Property::User(key, value) => {
+                budget.step(2)?;
                 user.push((key.into(), value.into()));
                 pairs.push(Value::object(vec![("key".into(), key.into()), ("value".into(), value.into())])?);
                 continue;
@@ -336,7 +367,7 @@ fn from_json(json: &serde_json::Value) -> Result<Value<'_>, Failure> {
         Json::Null => Ok(Value::Null),
         Json::Bool(value) => Ok(Value::Bool(*value)),
         Json::Number(it) => {
-            it.as_i64().map_or_else(|| Value::float(it.as_f64().unwrap_or(0.0)), |it| Ok(Value::Int(it)))
+            it.as_i128().map_or_else(|| Value::float(it.as_f64().unwrap_or(0.0)), |it| Ok(Value::wide(it)))
         }
         Json::String(text) => Ok(text.as_str().into()),
         Json::Array(items) => Value::array(items.iter().map(from_json).collect::<Result<_>>()?),

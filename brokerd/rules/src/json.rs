@@ -6,11 +6,11 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::de::{self, DeserializeSeed, IgnoredAny, MapAccess, SeqAccess, Visitor};
 
-use crate::budget::Budget;
+use crate::budget::{Budget, STEPS_OF_FAILURE};
 use crate::error::{Failure, Result};
-use crate::value::{Entry, MAX_DEPTH, Text, Value, utf8};
+use crate::number::{Digits, survives_as_float};
+use crate::value::{Entry, MAX_DEPTH, Text, Value};
 
-const VALUES_OF_STEP: usize = 4;
 /// Up to this size, comparing all keys of an object is faster than sorting them.
 const SMALL_OBJECT: usize = 32;
 
@@ -18,7 +18,7 @@ const SMALL_OBJECT: usize = 32;
 #[derive(Clone)]
 pub(crate) enum NotRead {
     Malformed(Failure),
-    /// It may be JSON. The steps of other rules are not used up for it.
+    /// It may be JSON.
     BeyondLimit(Failure),
 }
 
@@ -30,18 +30,17 @@ impl NotRead {
 }
 
 pub(crate) fn parse<'a>(text: &Text<'a>, budget: &mut Budget) -> Result<Value<'a>, NotRead> {
-    let too_large = || NotRead::BeyondLimit(Failure::new("the JSON is too large for the steps of a message"));
-    let steps = Budget::steps_for(text.len());
-    let most = budget.steps_left().checked_sub(steps).ok_or_else(too_large)? * VALUES_OF_STEP;
-    let mut progress = Progress { values_left: most, is_too_deep: false };
+    let too_large = || NotRead::BeyondLimit(Failure::new("the JSON is too large for the limit of steps"));
+    budget.step(1).and_then(|()| budget.read(text.len())).map_err(|_| too_large())?;
+    let mut progress = Progress { budget, is_too_deep: false };
     let read = match text {
         Text::Borrowed(bytes) => read(bytes, &mut progress, Text::Borrowed),
         Text::Shared(bytes) => read(bytes, &mut progress, |bytes| Text::Shared(bytes.into())),
     };
-    let values = if progress.values_left == 0 { 0 } else { most - progress.values_left };
-    budget.step(1 + steps + values / VALUES_OF_STEP).map_err(NotRead::BeyondLimit)?;
+    if read.is_err() {
+        progress.budget.step(STEPS_OF_FAILURE / 2).map_err(|_| too_large())?;
+    }
     read.map_err(|error| match progress {
-        Progress { values_left: 0, .. } => too_large(),
         Progress { is_too_deep: true, .. } => {
             NotRead::BeyondLimit(Failure::new(format!("the JSON is nested more than {MAX_DEPTH} levels deep")))
         }
@@ -65,51 +64,63 @@ pub(crate) fn is_valid(text: &str) -> bool {
     serde_json::from_str::<IgnoredAny>(text).is_ok()
 }
 
-struct Progress {
-    values_left: usize,
+/// Windows writes a byte order mark before JSON, and firmware in C often sends the NUL behind it.
+pub(crate) fn without_padding(text: &str) -> &str {
+    text.strip_prefix('\u{feff}').unwrap_or(text).trim_end_matches('\0')
+}
+
+struct Progress<'b> {
+    budget: &'b mut Budget,
     is_too_deep: bool,
 }
 
 fn read<'de, 'a>(
     bytes: &'de [u8],
-    progress: &mut Progress,
+    progress: &mut Progress<'_>,
     keep: fn(&'de [u8]) -> Text<'a>,
 ) -> serde_json::Result<Value<'a>> {
     // One check of all bytes is faster than one for each string.
     let text = std::str::from_utf8(bytes).map_err(|_| <serde_json::Error as de::Error>::custom("invalid UTF-8"))?;
+    let text = without_padding(text);
+    let digits = &mut Digits::new(text.as_bytes());
     let mut reader = serde_json::Deserializer::from_str(text);
-    let value = Reading { progress, keep, depth: 0 }.deserialize(&mut reader)?;
+    let value = Reading { progress, digits, keep, depth: 0 }.deserialize(&mut reader)?;
     reader.end().map(|()| value)
 }
 
-struct Reading<'p, 'de, 'a> {
-    progress: &'p mut Progress,
+struct Reading<'p, 'b, 'de, 'a> {
+    progress: &'p mut Progress<'b>,
+    digits: &'p mut Digits<'de>,
     keep: fn(&'de [u8]) -> Text<'a>,
     depth: u8,
 }
 
-impl<'de, 'a> Reading<'_, 'de, 'a> {
-    fn inner(&mut self) -> Reading<'_, 'de, 'a> {
-        Reading { progress: self.progress, keep: self.keep, depth: self.depth + 1 }
+impl<'b, 'de, 'a> Reading<'_, 'b, 'de, 'a> {
+    fn inner(&mut self) -> Reading<'_, 'b, 'de, 'a> {
+        Reading { progress: self.progress, digits: self.digits, keep: self.keep, depth: self.depth + 1 }
     }
 
     fn enter<E: de::Error>(&mut self) -> Result<(), E> {
         self.progress.is_too_deep = self.depth >= MAX_DEPTH;
-        if self.progress.is_too_deep { Err(E::custom("too deep")) } else { Ok(()) }
+        if self.progress.is_too_deep { Err(E::custom("too deep")) } else { self.count(8) }
+    }
+
+    /// Eight elements are a step, which is the price of an allocation.
+    fn count<E: de::Error>(&mut self, elements: usize) -> Result<(), E> {
+        self.progress.budget.visit(elements).map_err(E::custom)
     }
 }
 
-impl<'de, 'a> DeserializeSeed<'de> for Reading<'_, 'de, 'a> {
+impl<'de, 'a> DeserializeSeed<'de> for Reading<'_, '_, 'de, 'a> {
     type Value = Value<'a>;
 
-    fn deserialize<D: de::Deserializer<'de>>(self, reader: D) -> Result<Value<'a>, D::Error> {
-        let left = self.progress.values_left.checked_sub(1);
-        self.progress.values_left = left.ok_or_else(|| de::Error::custom("too large"))?;
+    fn deserialize<D: de::Deserializer<'de>>(mut self, reader: D) -> Result<Value<'a>, D::Error> {
+        self.count(2)?;
         reader.deserialize_any(self)
     }
 }
 
-impl<'de, 'a> Visitor<'de> for Reading<'_, 'de, 'a> {
+impl<'de, 'a> Visitor<'de> for Reading<'_, '_, 'de, 'a> {
     type Value = Value<'a>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -125,23 +136,31 @@ impl<'de, 'a> Visitor<'de> for Reading<'_, 'de, 'a> {
     }
 
     fn visit_i64<E>(self, number: i64) -> Result<Value<'a>, E> {
+        self.digits.skip();
         Ok(Value::Int(number))
     }
 
-    fn visit_u64<E>(self, number: u64) -> Result<Value<'a>, E> {
-        Ok(i64::try_from(number).map_or(Value::Float(number as f64), Value::Int))
+    fn visit_u64<E: de::Error>(self, number: u64) -> Result<Value<'a>, E> {
+        match i64::try_from(number) {
+            Ok(number) => self.visit_i64(number),
+            Err(_) => self.visit_f64(number as f64),
+        }
     }
 
-    fn visit_f64<E>(self, number: f64) -> Result<Value<'a>, E> {
-        Ok(Value::Float(number))
+    fn visit_f64<E: de::Error>(mut self, number: f64) -> Result<Value<'a>, E> {
+        let digits = self.digits.take();
+        if survives_as_float(digits) {
+            return self.count(2).map(|()| Value::Float(number));
+        }
+        self.count(6 + digits.len() / 8).map(|()| Value::exact((self.keep)(digits), number))
     }
 
     fn visit_borrowed_str<E>(self, text: &'de str) -> Result<Value<'a>, E> {
         Ok(Value::Text((self.keep)(text.as_bytes())))
     }
 
-    fn visit_str<E>(self, text: &str) -> Result<Value<'a>, E> {
-        Ok(Value::copied(text))
+    fn visit_str<E: de::Error>(mut self, text: &str) -> Result<Value<'a>, E> {
+        self.count(4 + text.len() / 4).map(|()| Value::copied(text))
     }
 
     fn visit_seq<A: SeqAccess<'de>>(mut self, mut access: A) -> Result<Value<'a>, A::Error> {
@@ -159,6 +178,7 @@ impl<'de, 'a> Visitor<'de> for Reading<'_, 'de, 'a> {
         while let Some(Value::Text(key)) = access.next_key_seed(self.inner())? {
             entries.push((key, access.next_value_seed(self.inner())?));
         }
+        self.count(entries.len() * (entries.len() / 2).min(10))?;
         Value::object(without_repeated_keys(entries)).map_err(de::Error::custom)
     }
 }
@@ -177,7 +197,10 @@ pub(crate) fn without_repeated_keys(mut entries: Vec<Entry<'_>>) -> Vec<Entry<'_
 /// A missing value is null. Binary data in an object gets the key `KEY_base64`.
 pub(crate) fn write(value: &Value<'_>, out: &mut Vec<u8>, budget: &mut Budget) -> Result<()> {
     match value {
-        Value::Text(text) => return write_string(utf8(text)?, out, budget),
+        Value::Text(text) => return write_string(budget.utf8(text)?, out, budget),
+        Value::Exact(number) => {
+            return budget.build(number.digits.len()).map(|()| out.extend_from_slice(&number.digits));
+        }
         Value::Object(entries) => return write_object(entries, out, budget),
         Value::Array(items) => {
             budget.build(2 + items.len())?;
@@ -209,7 +232,7 @@ pub(crate) fn write_object(entries: &[Entry<'_>], out: &mut Vec<u8>, budget: &mu
     out.push(b'{');
     for (at, (key, value)) in entries.iter().enumerate() {
         out.extend((at > 0).then_some(b','));
-        let key = utf8(key)?;
+        let key = budget.utf8(key)?;
         let Value::Text(bytes) = value else {
             write_string(key, out, budget)?;
             out.push(b':');
@@ -236,6 +259,7 @@ pub(crate) fn write_string(text: &str, out: &mut Vec<u8>, budget: &mut Budget) -
     budget.build(text.len())?;
     let least = out.len() + text.len();
     let _ = serde_json::to_writer(&mut *out, text); // a vector takes all bytes
+    budget.scan(out.len() - least)?;
     budget.build(out.len() - least)
 }
 

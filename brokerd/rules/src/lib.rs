@@ -11,6 +11,7 @@ mod evaluate;
 mod functions;
 mod input;
 mod json;
+mod number;
 mod operators;
 mod parser;
 mod pattern;

@@ -5,7 +5,7 @@ use std::cmp::Ordering;
 use crate::budget::Budget;
 use crate::error::{Failure, Result};
 use crate::functions::concat;
-use crate::value::{Value, find};
+use crate::value::{Value, find, utf8};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Comparison {
@@ -30,9 +30,9 @@ pub(crate) enum Arithmetic {
 }
 
 pub(crate) fn compare(how: Comparison, left: &Value<'_>, right: &Value<'_>, budget: &mut Budget) -> Result<bool> {
-    use Value::{Bool, Float, Int, Missing, Null, Text};
+    use Value::{Bool, Missing, Null, Text};
     let number = |text: &[u8], budget: &mut Budget| {
-        budget.read(text.len())?;
+        budget.scan(text.len())?;
         Value::parse_number(text).ok_or_else(|| Failure::new("a number is compared with text that is no number"))
     };
     let is_equality = matches!(how, Comparison::Equal | Comparison::NotEqual);
@@ -40,13 +40,14 @@ pub(crate) fn compare(how: Comparison, left: &Value<'_>, right: &Value<'_>, budg
         (Missing, Missing) if how != Comparison::Matches => Ordering::Equal,
         (Missing, _) | (_, Missing) => return Ok(false),
         _ if how == Comparison::Matches => {
-            let (topic, filter) = (left.as_str()?, right.as_str()?);
-            return budget.read(topic.len() + filter.len()).map(|()| mqtt::topic::matches(filter, topic));
+            let (topic, filter) = (left.as_text()?, right.as_text()?);
+            budget.visit(topic.len() + filter.len())?;
+            return Ok(mqtt::topic::matches(utf8(filter)?, utf8(topic)?));
         }
         (Text(left), Text(right)) => budget.read(left.len().min(right.len())).map(|()| left.cmp(right))?,
-        (Text(text), Int(_) | Float(_)) => return compare(how, &number(text, budget)?, right, budget),
-        (Int(_) | Float(_), Text(text)) => return compare(how, left, &number(text, budget)?, budget),
-        (Int(_) | Float(_), Int(_) | Float(_)) => order_of_numbers(left, right),
+        (Text(text), _) if right.is_number() => return compare(how, &number(text, budget)?, right, budget),
+        (_, Text(text)) if left.is_number() => return compare(how, left, &number(text, budget)?, budget),
+        _ if left.is_number() && right.is_number() => crate::number::order(left, right),
         _ if !is_equality => return Ok(false),
         (Text(text), word @ (Bool(_) | Null)) | (word @ (Bool(_) | Null), Text(text)) => {
             let word = if let Bool(value) = word { if *value { "true" } else { "false" } } else { "null" };
@@ -64,27 +65,20 @@ pub(crate) fn compare(how: Comparison, left: &Value<'_>, right: &Value<'_>, budg
     })
 }
 
-fn order_of_numbers(left: &Value<'_>, right: &Value<'_>) -> Ordering {
-    match (left, right) {
-        (Value::Int(left), Value::Int(right)) => left.cmp(right),
-        _ => left.as_float().ok().partial_cmp(&right.as_float().ok()).unwrap_or(Ordering::Equal),
-    }
-}
-
 /// For IN and CASE: 5 equals 5.0, but text is not read as a number.
 pub(crate) fn are_equal(left: &Value<'_>, right: &Value<'_>, budget: &mut Budget) -> Result<bool> {
-    use Value::{Array, Bool, Float, Int, Missing, Null, Object, Text};
+    use Value::{Array, Bool, Missing, Null, Object, Text};
     match (left, right) {
         (Missing, Missing) | (Null, Null) => Ok(true),
         (Bool(left), Bool(right)) => Ok(left == right),
-        (Int(_) | Float(_), Int(_) | Float(_)) => Ok(order_of_numbers(left, right).is_eq()),
+        _ if left.is_number() && right.is_number() => Ok(crate::number::order(left, right).is_eq()),
         (Text(left), Text(right)) if left.len() == right.len() => budget.read(left.len()).map(|()| **left == **right),
         (Array(left), Array(right)) if left.len() == right.len() => {
             budget.step(1 + left.len() / 4)?;
             left.iter().zip(right.iter()).try_fold(true, |all, (one, other)| Ok(all && are_equal(one, other, budget)?))
         }
         (Object(left), Object(right)) if left.len() == right.len() => left.iter().try_fold(true, |all, (key, one)| {
-            budget.visit(8 + right.len())?;
+            budget.look_up(key, 8 + right.len())?;
             Ok(all && find(right, key).map_or(Ok(false), |other| are_equal(one, other, budget))?)
         }),
         _ => Ok(false),
@@ -92,7 +86,7 @@ pub(crate) fn are_equal(left: &Value<'_>, right: &Value<'_>, budget: &mut Budget
 }
 
 pub(crate) fn overflow() -> Failure {
-    Failure::new("the result does not fit into 64 bits")
+    Failure::new("the result does not fit into 128 bits")
 }
 
 pub(crate) fn calculate<'a>(
@@ -102,18 +96,19 @@ pub(crate) fn calculate<'a>(
     budget: &mut Budget,
 ) -> Result<Value<'a>> {
     use Arithmetic::{Add, Div, Divide, Mod, Multiply, Subtract};
+    let are_integers = left.is_integer() && right.is_integer();
     let whole = match (how, left, right) {
         (Add, Value::Text(_), _) | (Add, _, Value::Text(_)) => return concat([left, right], budget),
         (Divide | Div | Mod, _, _) if right.as_float()? == 0.0 => return Err(Failure::new("division by zero")),
-        (Div, ..) => left.as_int()?.checked_div(right.as_int()?),
-        (Mod, ..) => left.as_int()?.checked_rem(right.as_int()?),
-        (Add, Value::Int(left), Value::Int(right)) => left.checked_add(*right),
-        (Subtract, Value::Int(left), Value::Int(right)) => left.checked_sub(*right),
-        (Multiply, Value::Int(left), Value::Int(right)) => left.checked_mul(*right),
+        (Div, ..) => left.as_wide()?.checked_div(right.as_wide()?),
+        (Mod, ..) => left.as_wide()?.checked_rem(right.as_wide()?),
+        (Add, ..) if are_integers => left.as_wide()?.checked_add(right.as_wide()?),
+        (Subtract, ..) if are_integers => left.as_wide()?.checked_sub(right.as_wide()?),
+        (Multiply, ..) if are_integers => left.as_wide()?.checked_mul(right.as_wide()?),
         (Add, ..) => return Value::float(left.as_float()? + right.as_float()?),
         (Subtract, ..) => return Value::float(left.as_float()? - right.as_float()?),
         (Multiply, ..) => return Value::float(left.as_float()? * right.as_float()?),
         (Divide, ..) => return Value::float(left.as_float()? / right.as_float()?),
     };
-    whole.map(Value::Int).ok_or_else(overflow)
+    whole.map(Value::wide).ok_or_else(overflow)
 }

@@ -1,10 +1,9 @@
 //! A parsed SELECT or FOREACH. Its names are resolved, so it cannot refer to anything unknown.
 
-use regex::bytes::Regex;
-
 use crate::error::Span;
 use crate::functions::Function;
 use crate::operators::{Arithmetic, Comparison};
+use crate::pattern::Pattern;
 use crate::source::Source;
 
 #[derive(Debug, Default)]
@@ -49,6 +48,7 @@ pub(crate) enum Expr {
     Null,
     Bool(bool),
     Int(i64),
+    Wide(i128),
     Float(f64),
     Text(Box<str>),
     Field(&'static str),
@@ -80,7 +80,7 @@ pub(crate) enum Expr {
     Call {
         function: &'static Function,
         arguments: Vec<Self>,
-        regex: Option<Box<Regex>>,
+        regex: Option<Box<Pattern>>,
         span: Span,
     },
 }

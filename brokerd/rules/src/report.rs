@@ -9,7 +9,7 @@ use serde_json::Value as Json;
 use crate::budget::{Budget, Limits};
 use crate::error::{Mistake, excerpt};
 use crate::input::{Context, Fields, Input};
-use crate::rule::{Destination, Made, Output, Rule};
+use crate::rule::{Destination, Output, Rule};
 use crate::sink::Request;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -20,7 +20,7 @@ pub struct Report {
     pub rejected: bool,
     /// Why there is no row. They show values of the message.
     pub reasons: Vec<String>,
-    /// Why the rule has failed. It has no rows then, and only the output of `on_error`.
+    /// Why the rule has failed. The other rows and actions have their outputs, and that of `on_error` is the last.
     pub error: Option<String>,
     pub steps: usize,
 }
@@ -86,23 +86,31 @@ impl Rule {
             let what = input.event().map_or_else(|| input.topic().to_owned(), crate::Event::topic);
             return Report { reasons: vec![format!("FROM does not match `{}`", excerpt(&what))], ..Report::default() };
         }
-        let (mut budget, mut made) = (Budget::new(limits), Made { details: Some(<_>::default()), ..Made::default() });
-        let result = self.run(0, &Fields::new(input, None), &mut budget, &mut made);
-        let ((rows, reasons), report) =
-            (made.details.unwrap_or_default(), Report { steps: budget.used_steps(), ..Report::default() });
-        match result {
-            Ok(0) => Report { reasons, ..report },
-            Ok(_) => Report {
-                rows: rows.iter().filter_map(|row| serde_json::from_slice(row).ok()).collect(),
-                outputs: made.outputs.iter().map(ShownOutput::of).collect(),
-                rejected: self.rejects(),
-                ..report
-            },
-            Err(failure) => Report {
-                outputs: self.failed(0, input, &failure, limits).iter().map(ShownOutput::of).collect(),
-                error: Some(failure.to_string()),
-                ..report
-            },
+        let (fields, mut budget, mut reasons) = (Fields::new(input, None), Budget::new(limits), Vec::new());
+        // A node does not write the rows, so they have their own budget.
+        let (mut rows, mut of_rows) = (Vec::new(), Budget::new(limits));
+        let mut made = self.run(0, &fields, &mut budget, Some(&mut reasons), &mut |row| {
+            let mut text = Vec::new();
+            match crate::json::write_object(row, &mut text, &mut of_rows) {
+                Ok(()) => rows.extend(serde_json::from_slice(&text).ok()),
+                Err(failure) if rows.is_empty() => return Err(failure),
+                Err(_) => {}
+            }
+            Ok(())
+        });
+        if made.rows > 0 || made.failure.is_some() {
+            let hidden = made.rows - rows.len();
+            reasons =
+                Vec::from_iter((hidden > 0).then(|| format!("{hidden} more rows are binary or too large to show")));
+        }
+        made.outputs.extend(made.failure.as_ref().and_then(|failure| self.failed(0, input, failure, limits)));
+        Report {
+            rows,
+            outputs: made.outputs.iter().map(ShownOutput::of).collect(),
+            rejected: self.refuses(&made),
+            reasons,
+            error: made.failure.map(|failure| failure.to_string()),
+            steps: budget.used().steps() + fields.steps.get(),
         }
     }
 

@@ -7,7 +7,7 @@ use mqtt::publisher::Publisher;
 use mqtt::{Message, Qos};
 
 use crate::action::{Action, Republished, check_topic, unknown_bridge};
-use crate::budget::{Budget, Limits};
+use crate::budget::{Budget, Limits, STEPS_OF_FAILURE, STEPS_OF_OUTPUT};
 use crate::definition::Definition;
 use crate::error::{Failure, Mistake, Result, excerpt};
 use crate::evaluate::Evaluation;
@@ -16,6 +16,7 @@ use crate::query::Query;
 use crate::sink::{SinkKind, Sinks, TOPIC_PREFIX};
 use crate::source::Source;
 use crate::template::Scope;
+use crate::value::Entry;
 use crate::{json, parser};
 
 const MAX_ID: usize = 64;
@@ -57,8 +58,21 @@ pub struct Output {
 #[derive(Default)]
 pub(crate) struct Made {
     pub(crate) outputs: Vec<Output>,
-    /// Only for a report: the rows as JSON, and why there is none.
-    pub(crate) details: Option<(Vec<Vec<u8>>, Vec<String>)>,
+    pub(crate) rows: usize,
+    /// The first one. Other rows and actions have their outputs all the same.
+    pub(crate) failure: Option<Failure>,
+    pub(crate) failed_actions: usize,
+}
+
+impl Made {
+    /// Fails if no steps are left to go on.
+    fn note(&mut self, failure: Failure, budget: &mut Budget) -> Result<()> {
+        if budget.is_exceeded() {
+            return Err(failure);
+        }
+        self.failure.get_or_insert(failure);
+        budget.step(STEPS_OF_FAILURE)
+    }
 }
 
 impl Rule {
@@ -98,7 +112,9 @@ impl Rule {
     #[must_use]
     pub fn without_actions(definition: Definition) -> Option<Self> {
         let query = parser::parse(&definition.sql).ok()?;
-        Some(Self { definition, query, actions: vec![Action::Impossible] })
+        let mut parsed = definition.actions.iter().filter_map(|it| Action::parse(it, &query, &Sinks::new()).ok());
+        let actions = [Action::Impossible].into_iter().chain(parsed.find(|it| matches!(it, Action::Reject))).collect();
+        Some(Self { definition, query, actions })
     }
 
     #[must_use]
@@ -121,7 +137,7 @@ impl Rule {
         self.sources().iter().any(|source| matches!(source, Source::Event(_)))
     }
 
-    /// Whether a message is refused if this rule has a row for it.
+    /// Whether a message is refused if this rule has a row for it, or fails.
     #[must_use]
     pub fn rejects(&self) -> bool {
         self.actions.iter().any(|action| matches!(action, Action::Reject))
@@ -137,32 +153,45 @@ impl Rule {
         })
     }
 
-    /// Returns the number of rows. After a failure, `made` may have some of their outputs.
+    /// A rule that cannot decide refuses too. Otherwise, a client could pass it with a payload that makes it fail.
+    pub(crate) fn refuses(&self, made: &Made) -> bool {
+        (made.rows > 0 || made.failure.is_some()) && self.rejects()
+    }
+
+    /// `show` gets each row, and `reasons` the tests that were false.
     pub(crate) fn run<'a>(
         &'a self,
         place: usize,
         fields: &Fields<'a>,
         budget: &mut Budget,
-        made: &mut Made,
-    ) -> Result<usize> {
-        let (mut rows, reasons) = made.details.as_mut().map(|(rows, reasons)| (rows, reasons)).unzip();
-        Evaluation::new(&self.query, fields, budget, reasons).rows(|row, budget| {
-            if let Some(rows) = &mut rows {
-                let mut text = Vec::new();
-                json::write_object(row, &mut text, &mut Budget::new(budget.limits))?;
-                rows.push(text);
-            }
-            let scope = Scope { row, aliases: &self.query.aliases, fields };
+        reasons: Option<&mut Vec<String>>,
+        show: &mut dyn FnMut(&[Entry<'a>]) -> Result<()>,
+    ) -> Made {
+        let mut made = Made::default();
+        let ended = Evaluation::new(&self.query, fields, budget, reasons).rows(|row, budget| {
+            let row = match row.and_then(|row| show(&row).map(|()| row)) {
+                Ok(row) => row,
+                Err(failure) => return made.note(failure, budget),
+            };
+            made.rows += 1;
+            let scope = Scope { row: &row, aliases: &self.query.aliases, fields };
             for action in self.actions.iter().filter(|action| !matches!(action, Action::Reject)) {
-                budget.output()?;
-                let output = perform(action, place, &scope, budget)?;
-                if output.destination != Destination::Console && !fits(&output.message, budget.limits) {
-                    return Err(Failure::new("an output is larger than mqtt.max_packet_size"));
+                match perform(action, place, self.has_loop(), &scope, budget).and_then(|it| checked(it, budget)) {
+                    Ok(output) => made.outputs.push(output),
+                    Err(failure) => {
+                        made.failed_actions += 1;
+                        made.note(failure, budget)?;
+                    }
                 }
-                made.outputs.push(output);
             }
             Ok(())
-        })
+        });
+        let failure = match ended {
+            Ok(()) => made.failure.take(),
+            Err(failure) if made.rows > 1 => Some(failure.within(format_args!("stopped at row {}", made.rows))),
+            Err(failure) => Some(failure),
+        };
+        Made { failure: failure.map(|it| it.with_actions(made.outputs.len(), made.failed_actions)), ..made }
     }
 
     /// The original for `on_error`, with the reason if that fits. An event becomes JSON.
@@ -195,7 +224,22 @@ fn fits(message: &Message, limits: Limits) -> bool {
     message.properties().len() + message.payload().len() <= limits.max_packet_size
 }
 
-fn perform(action: &Action, rule: usize, scope: &Scope<'_, '_>, budget: &mut Budget) -> Result<Output> {
+fn checked(output: Output, budget: &mut Budget) -> Result<Output> {
+    budget.step(STEPS_OF_OUTPUT)?;
+    budget.scan(output.message.topic_bytes().len())?;
+    if output.destination != Destination::Console && !fits(&output.message, budget.limits) {
+        return Err(Failure::new("an output is larger than mqtt.max_packet_size"));
+    }
+    Ok(output)
+}
+
+fn perform(
+    action: &Action,
+    rule: usize,
+    is_in_loop: bool,
+    scope: &Scope<'_, '_>,
+    budget: &mut Budget,
+) -> Result<Output> {
     match action {
         Action::Republish(republish) => {
             let Republished { message, expires_in, is_direct } =
@@ -205,12 +249,13 @@ fn perform(action: &Action, rule: usize, scope: &Scope<'_, '_>, budget: &mut Bud
         Action::Bridge(name, shape) => {
             let input = scope.fields.input;
             let (properties, payload) =
-                shape.encode(scope, budget).map_err(|it| it.within(format_args!("bridge {name}")))?;
+                shape.encode(scope, is_in_loop, budget).map_err(|it| it.within(format_args!("bridge {name}")))?;
             // A bridge keeps the order of each topic, so all events of a client have the same one.
             let topic = match input.event().and(input.publisher()) {
                 Some(client) => [TOPIC_PREFIX, name, "/", &client.client_id.replace(['+', '#'], "_")].concat(),
                 None => [TOPIC_PREFIX, name, "/", input.topic()].concat(),
             };
+            budget.build(topic.len())?;
             if !mqtt::topic::valid_name(&topic) {
                 return Err(Failure::new("the topic is too long for the queue of a bridge"));
             }

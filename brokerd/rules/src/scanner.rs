@@ -14,11 +14,20 @@ pub(crate) struct Scanner<'t> {
 
 pub(crate) enum Number {
     Int(i64),
+    /// An integer beyond 64 bits.
+    Wide(i128),
     Float(f64),
 }
 
 fn is_of_name(c: char) -> bool {
     c.is_alphanumeric() || c == '_'
+}
+
+fn after_comment(text: &str) -> Option<&str> {
+    match text.strip_prefix("--") {
+        Some(comment) => Some(comment.split_once('\n').map_or("", |(_, rest)| rest)),
+        None => Some(text.strip_prefix("/*")?.split_once("*/")?.1),
+    }
 }
 
 impl<'t> Scanner<'t> {
@@ -30,8 +39,8 @@ impl<'t> Scanner<'t> {
     pub(crate) fn rest(&self) -> &'t str {
         let is_blank = |c: char| c.is_whitespace() || c == '\u{feff}';
         let mut rest = self.text[self.end..].trim_start_matches(is_blank);
-        while let Some(comment) = rest.strip_prefix("--") {
-            rest = comment.split_once('\n').map_or("", |(_, rest)| rest).trim_start_matches(is_blank);
+        while let Some(after) = after_comment(rest) {
+            rest = after.trim_start_matches(is_blank);
         }
         rest
     }
@@ -47,6 +56,10 @@ impl<'t> Scanner<'t> {
 
     pub(crate) fn expected(&self, what: &str) -> String {
         let found = match self.rest().split_whitespace().next() {
+            Some(token) if token.starts_with("/*") => "a comment without an end: add */".to_owned(),
+            Some(token) if token.starts_with("//") => {
+                "`//`: comments of SQL begin with --, and JSON has none".to_owned()
+            }
             Some(token) => format!("`{}`", excerpt(token)),
             None => "the end".to_owned(),
         };
@@ -54,7 +67,8 @@ impl<'t> Scanner<'t> {
     }
 
     pub(crate) fn sign(&mut self, sign: &str) -> bool {
-        let is_next = self.rest().starts_with(sign);
+        let rest = self.rest();
+        let is_next = rest.starts_with(sign) && !rest.starts_with("/*") && !rest.starts_with("//");
         if is_next {
             self.end = self.at() + sign.len();
         }
@@ -125,14 +139,14 @@ impl<'t> Scanner<'t> {
         let (text, is_float) = (&rest[..end], end > whole);
         let number = match is_float {
             true => text.parse().ok().filter(|number: &f64| number.is_finite()).map(Number::Float),
-            false => text.parse().ok().map(Number::Int),
+            false => text.parse().ok().map(Number::Int).or_else(|| text.parse().ok().map(Number::Wide)),
         };
         self.end = begin + end;
         match number {
             _ if rest[end..].starts_with(is_of_name) => {
                 Err(self.wrong(begin, "this is no number: write it in decimal"))
             }
-            None => Err(self.wrong(begin, "this number does not fit into 64 bits: write a smaller one")),
+            None => Err(self.wrong(begin, "this number is too large: write a smaller one")),
             number => Ok(number),
         }
     }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use mqtt::trie::Trie;
 
-use crate::budget::{Budget, Limits};
+use crate::budget::{Amount, Budget, Limits, STEPS_OF_FAILURE, STEPS_OF_OUTPUT};
 use crate::error::Failure;
 use crate::input::{Fields, Input, Publication};
 use crate::rule::{Destination, Made, Output, Rule};
@@ -60,6 +60,7 @@ pub enum Verdict<'v> {
         actions: usize,
     },
     NoResult,
+    /// It has failed as a whole, or for a row or an action.
     Failed(&'v Failure),
 }
 
@@ -74,7 +75,12 @@ pub struct Outcome {
 
 struct Run<'r> {
     set: &'r RuleSet,
-    budget: Budget,
+    limits: Limits,
+    /// Of the budget of the message.
+    left: Amount,
+    /// Those for reading the payload.
+    steps: usize,
+    draws: u64,
     /// For the outputs of `on_error`, because the rules may have used up their budget.
     reserve: Budget,
     /// The rules that have led to the present input.
@@ -84,7 +90,7 @@ struct Run<'r> {
 }
 
 impl RuleSet {
-    /// Rules that reject come first, so that the others cannot use up their steps. Otherwise, rules run by their ids.
+    /// Rules that reject come first, because a refused message needs no others. Otherwise, rules run by their ids.
     #[must_use]
     pub fn new(mut rules: Vec<Arc<Rule>>) -> Self {
         rules.sort_by(|one, other| (!one.rejects(), one.id()).cmp(&(!other.rejects(), other.id())));
@@ -128,16 +134,20 @@ impl RuleSet {
         is_found
     }
 
-    fn matching(&self, input: Input<'_>) -> Vec<usize> {
+    /// The first `most` rules for an input, without those in `chain`.
+    fn matching(&self, input: Input<'_>, chain: &[usize], most: usize) -> Vec<usize> {
         let mut places = Vec::new();
         if input.event().is_none() {
-            self.by_topic.matches(input.topic(), |found| places.extend(found));
+            self.by_topic.matches(input.topic(), |found| {
+                places.extend(found.iter().filter(|it| !chain.contains(it)).take(most))
+            });
         }
         if input.event().is_some() || input.bridge().is_some() {
             places.extend(self.others.iter().filter(|place| self.rules[**place].matches(input)));
         }
         places.sort_unstable();
         places.dedup();
+        places.truncate(most);
         places
     }
 
@@ -151,76 +161,90 @@ impl RuleSet {
     ) -> Outcome {
         let mut run = Run {
             set: self,
-            budget: Budget::new(limits),
+            limits,
+            left: Amount::of_message(limits),
+            steps: 0,
+            draws: 0,
             reserve: Budget::new(limits),
             chain: Vec::new(),
             node,
             observe,
         };
-        let (outputs, rejected_by) = run.all(input);
-        Outcome { outputs, rejected_by, steps: run.budget.used_steps() }
+        let (outputs, rejected_by) = run.all(input, Amount::default());
+        Outcome { outputs, rejected_by, steps: run.steps + Amount::of_message(limits).minus(run.left).steps() }
     }
 }
 
-impl Run<'_> {
-    /// Returns the outputs, and the rule that rejects the input.
-    fn all(&mut self, input: Input<'_>) -> (Vec<Output>, Option<usize>) {
-        let (set, mut outputs) = (self.set, Vec::new());
+impl<'r> Run<'r> {
+    /// Returns the outputs, and the rule that rejects the input. `spared` is the budget that must stay for others.
+    fn all(&mut self, input: Input<'_>, spared: Amount) -> (Vec<Output>, Option<usize>) {
+        let (set, whole) = (self.set, self.left.minus(spared));
         let fields = Fields::new(input, self.chain.last().map(|place| set.rules[*place].id()));
-        for place in set.matching(input) {
-            let (rule, mut made) = (&set.rules[place], Made::default());
-            if self.chain.contains(&place) {
-                continue;
+        // Failures take time too. Without steps, the first rule fails for all. It is one that rejects, if any does.
+        let places = set.matching(input, &self.chain, if whole.steps() == 0 { 1 } else { usize::MAX });
+        let (mut outputs, mut rejected_by) = (Vec::new(), None);
+        for (&place, later) in places.iter().zip((0..places.len()).rev()) {
+            let made = self.one(place, &fields, self.left.minus(spared).minus(whole.reserved(later, places.len())));
+            if set.rules[place].refuses(&made) {
+                (outputs, rejected_by) = (made.outputs, Some(place));
+                break;
             }
-            let rows = match self.chain.len() {
-                MAX_CHAIN.. => Err(Failure::new(format!("{MAX_CHAIN} rules have already republished this message"))),
-                _ => rule.run(place, &fields, &mut self.budget, &mut made),
-            };
-            match rows {
-                Ok(0) => (self.observe)(place, Verdict::NoResult),
-                Ok(_) if rule.rejects() => {
-                    (self.observe)(place, Verdict::Passed { actions: made.outputs.len() + 1 });
-                    return (self.with_followers(place, input, made.outputs), Some(place));
-                }
-                Ok(_) => {
-                    (self.observe)(place, Verdict::Passed { actions: made.outputs.len() });
-                    let own = self.with_followers(place, input, made.outputs);
-                    if outputs.is_empty() { outputs = own } else { outputs.extend(own) }
-                }
-                Err(failure) => {
-                    (self.observe)(place, Verdict::Failed(&failure));
-                    let size = input.payload().map_or(0, <[u8]>::len);
-                    if rule.definition().on_error.is_some()
-                        && self.reserve.output().and_then(|()| self.reserve.keep(size)).is_ok()
-                    {
-                        outputs.extend(rule.failed(place, input, &failure, self.budget.limits));
-                    }
-                }
-            }
+            if outputs.is_empty() { outputs = made.outputs } else { outputs.extend(made.outputs) }
         }
-        (outputs, None)
+        self.steps += fields.steps.get();
+        (self.with_followers(input, outputs, spared), rejected_by)
+    }
+
+    fn one<'a>(&mut self, place: usize, fields: &Fields<'a>, share: Amount) -> Made
+    where
+        'r: 'a,
+    {
+        let (rule, input) = (&self.set.rules[place], fields.input);
+        let mut budget = Budget::within(share, self.limits, self.draws);
+        let too_long = || Failure::new(format!("{MAX_CHAIN} rules have already republished this message"));
+        let mut made = match self.chain.len() {
+            MAX_CHAIN.. => Made { failure: Some(too_long()), ..Made::default() },
+            _ => rule.run(place, fields, &mut budget, None, &mut |_| Ok(())),
+        };
+        (self.left, self.draws) = (self.left.minus(budget.used()), budget.draws);
+        let Some(failure) = &made.failure else {
+            let actions = made.outputs.len() + usize::from(rule.rejects());
+            (self.observe)(place, if made.rows == 0 { Verdict::NoResult } else { Verdict::Passed { actions } });
+            return made;
+        };
+        (self.observe)(place, Verdict::Failed(failure));
+        self.left = self.left.minus(Amount::new(STEPS_OF_FAILURE, 0, self.limits));
+        let size = input.message().map_or(0, |it| it.topic_bytes().len() + it.properties().len() + it.payload().len());
+        if rule.definition().on_error.is_some()
+            && self.reserve.step(STEPS_OF_OUTPUT).and_then(|()| self.reserve.keep(size)).is_ok()
+        {
+            made.outputs.extend(rule.failed(place, input, failure, self.limits));
+        }
+        made
     }
 
     /// Adds the outputs of the rules that a republished message meets. One that they reject is left out.
-    fn with_followers(&mut self, place: usize, input: Input<'_>, outputs: Vec<Output>) -> Vec<Output> {
-        let set = self.set;
+    fn with_followers(&mut self, input: Input<'_>, outputs: Vec<Output>, spared: Amount) -> Vec<Output> {
+        let (set, whole) = (self.set, self.left.minus(spared));
         let has_followers = |output: &Output| {
             output.destination == Destination::Subscribers { is_direct: false }
                 && set.may_match(output.message.topic(), || false)
         };
-        if !outputs.iter().any(has_followers) {
+        let mut leaders: Vec<usize> = outputs.iter().filter(|it| has_followers(it)).map(|it| it.rule).collect();
+        leaders.dedup();
+        if leaders.is_empty() {
             return outputs;
         }
         let mut all = Vec::new();
-        self.chain.push(place);
         for output in outputs {
             let (mut followers, mut rejected_by) = (Vec::new(), None);
             if has_followers(&output) {
                 let Output { message, expires_in, .. } = &output;
+                self.draws += 1;
                 let publication = Publication {
                     message,
                     topic: message.topic(),
-                    id: input.seed().wrapping_add(u128::from(self.budget.draw()) << 48),
+                    id: input.seed().wrapping_add(u128::from(self.draws) << 48),
                     publisher: input.publisher(),
                     ip: None,
                     port: None,
@@ -229,11 +253,14 @@ impl Run<'_> {
                     expires_in: *expires_in,
                     node: self.node,
                 };
-                (followers, rejected_by) = self.all(Input::Message(&publication));
+                let later = leaders.len() - leaders.partition_point(|leader| *leader <= output.rule);
+                self.chain.push(output.rule);
+                (followers, rejected_by) =
+                    self.all(Input::Message(&publication), spared.plus(whole.reserved(later, leaders.len())));
+                self.chain.pop();
             }
             all.extend(rejected_by.is_none().then_some(output).into_iter().chain(followers));
         }
-        self.chain.pop();
         all
     }
 }

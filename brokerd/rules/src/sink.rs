@@ -11,11 +11,15 @@ use crate::error::{Failure, Mistake, Result};
 use crate::input::{Fields, Input, Publication};
 use crate::json;
 use crate::query::Query;
+use crate::template::saved::{Saved, save};
 use crate::template::{Purpose, Scope, Template};
 
 /// An output for the bridge NAME has the topic `$rule/NAME/TOPIC`, where TOPIC is that of the original.
 pub const TOPIC_PREFIX: &str = "$rule/";
 const PATH: &str = "path";
+/// The digests of the templates that have made an output, and the values for other templates.
+const TEMPLATES: &str = "templates";
+const VALUES: &str = "values";
 const CORRELATION_DATA: u8 = 0x09;
 /// Of a path or a key. Most HTTP servers refuse longer paths.
 const MAX_LENGTH: usize = 8 << 10;
@@ -164,6 +168,12 @@ impl Shape {
         self.body.as_ref().is_none_or(|body| body.is_json)
     }
 
+    /// Whether the path depends on the message.
+    #[must_use]
+    pub fn has_variable_path(&self) -> bool {
+        self.path.as_ref().is_some_and(|path| !path.is_constant())
+    }
+
     /// Refuses a placeholder that no message has, for a bridge that also sends messages without a rule.
     ///
     /// # Errors
@@ -178,18 +188,66 @@ impl Shape {
         })
     }
 
-    /// Shapes a message that no rule has sent, as `SELECT *` would.
+    /// Shapes a message from the queue. One that no rule has sent is the row of `SELECT *`.
     ///
     /// # Errors
     /// A value does not fit its place.
     pub fn request(&self, publication: &Publication<'_>) -> Result<Request> {
-        if self.body.is_none() && self.path.is_none() && self.key.is_none() {
+        if let Some(made) = Request::of_output(publication.message) {
+            return Ok(self.corrected(made, publication));
+        }
+        if self.templates().iter().all(Option::is_none) {
             return Ok(Request::default());
         }
-        let max_packet_size = publication.message.heap_size().max(Limits::default().max_packet_size);
-        let mut budget = Budget::new(Limits { max_packet_size, ..Limits::default() });
+        let mut budget = budget_for(publication.message);
         let fields = Fields::new(Input::Message(publication), None);
         self.render(&Scope { row: &fields.all(&mut budget)?, aliases: &[], fields: &fields }, &mut budget)
+    }
+
+    const fn templates(&self) -> [Option<&Template>; 3] {
+        [self.body.as_ref(), self.path.as_ref(), self.key.as_ref()]
+    }
+
+    fn digests(&self) -> [&str; 3] {
+        self.templates().map(|template| template.map_or("", |it| &it.digest))
+    }
+
+    /// Applies the templates that have changed since a rule made this request. A part stays as it is if its new template
+    /// cannot be filled in, because the rule may have changed with it.
+    fn corrected(&self, mut request: Request, publication: &Publication<'_>) -> Request {
+        let message = publication.message;
+        let made_with = user_properties(message, TEMPLATES).next();
+        let [body, path, key] = match (made_with, &self.path, &request.path) {
+            (Some(digests), ..) => std::array::from_fn(|at| digests.split(',').nth(at) != Some(self.digests()[at])),
+            // An earlier release has queued it.
+            (None, Some(template), Some(path)) => [false, !template.could_have_made(path), false],
+            (None, template, path) => [false, template.is_some() != path.is_some(), false],
+        };
+        if !(body || path || key) {
+            return request;
+        }
+        let (values, budget) = (user_properties(message, VALUES).collect::<String>(), &mut budget_for(message));
+        let fields = Fields::new(Input::Message(publication), None);
+        let row = made_with.is_some_and(|digests| digests.starts_with(',')).then(|| message.payload());
+        let saved = Saved::read(values.as_bytes(), message.payload(), budget)
+            .unwrap_or_else(|| Saved::of_queue(&fields, row, budget));
+        let mut short = |template| saved.render(template, &fields, budget).filter(|text| text.len() <= MAX_LENGTH);
+        if path {
+            request.path =
+                self.path.as_ref().and_then(|it| short(it).and_then(|it| checked_path(&it).ok()).or(request.path));
+        }
+        if key {
+            request.key = self.key.as_ref().and_then(|it| short(it).or(request.key));
+        }
+        if body {
+            let mut text = Vec::new();
+            let new = match &self.body {
+                Some(template) => saved.render(template, &fields, budget),
+                None => saved.row().and_then(|row| json::write(&row, &mut text, budget).ok()).map(|()| text),
+            };
+            request.body = new.or(request.body);
+        }
+        request
     }
 
     fn render(&self, scope: &Scope<'_, '_>, budget: &mut Budget) -> Result<Request> {
@@ -201,16 +259,17 @@ impl Shape {
             }
         };
         let (body, key) = (render("body", &self.body, usize::MAX)?, render("key", &self.key, MAX_LENGTH)?);
-        let path = render("path", &self.path, MAX_LENGTH)?.map(|path| String::from_utf8_lossy(&path).into_owned());
-        let segments = path.iter().flat_map(|path| path.split('?').take(1)).flat_map(|path| path.split('/'));
-        if segments.into_iter().any(|segment| matches!(segment, "." | "..")) {
-            return Err(Failure::new("path: a segment is `.` or `..`, which would lead to another path"));
-        }
+        let path = render("path", &self.path, MAX_LENGTH)?.map(|path| checked_path(&path)).transpose()?;
         Ok(Request { body, path, key })
     }
 
     /// The properties and the payload under which a row waits in the queue.
-    pub(crate) fn encode(&self, scope: &Scope<'_, '_>, budget: &mut Budget) -> Result<(Vec<u8>, Vec<u8>)> {
+    pub(crate) fn encode(
+        &self,
+        scope: &Scope<'_, '_>,
+        is_in_loop: bool,
+        budget: &mut Budget,
+    ) -> Result<(Vec<u8>, Vec<u8>)> {
         let (Request { body, path, key }, mut properties) = (self.render(scope, budget)?, Vec::new());
         scope.fields.input.publisher().into_iter().for_each(|publisher| publisher.encode(&mut properties));
         path.iter().for_each(|path| put_user_property(&mut properties, PATH, path));
@@ -221,8 +280,46 @@ impl Shape {
             let mut row = Vec::with_capacity(256);
             json::write_object(scope.row, &mut row, budget).map(|()| row)
         };
-        Ok((properties, body.map_or_else(row, Ok)?))
+        let body = body.map_or_else(row, Ok)?;
+        budget.build(properties.len())?;
+        // What follows must not make the output too large.
+        let (needed, most) = (properties.len(), budget.limits.max_packet_size.saturating_sub(body.len()));
+        put_user_property(&mut properties, TEMPLATES, &self.digests().join(","));
+        if self.templates().iter().any(Option::is_some) {
+            let room = most.saturating_sub(properties.len());
+            let values = save(scope, self.templates().into_iter().flatten(), &body, is_in_loop, room, budget)?;
+            let mut rest = crate::value::utf8(&values)?;
+            while !rest.is_empty() {
+                let (part, after) = rest.split_at(rest.floor_char_boundary(u16::MAX.into()));
+                put_user_property(&mut properties, VALUES, part);
+                rest = after;
+            }
+        }
+        if properties.len() > most {
+            properties.truncate(needed);
+        }
+        Ok((properties, body))
     }
+}
+
+fn budget_for(message: &Message) -> Budget {
+    let max_packet_size = message.heap_size().max(Limits::default().max_packet_size);
+    Budget::new(Limits { max_packet_size, ..Limits::default() })
+}
+
+fn user_properties<'m>(message: &'m Message, wanted: &str) -> impl Iterator<Item = &'m str> {
+    properties(message.properties()).filter_map(move |property| match property {
+        Property::User(name, value) if name == wanted => Some(value),
+        _ => None,
+    })
+}
+
+fn checked_path(path: &[u8]) -> Result<String> {
+    let path = String::from_utf8_lossy(path).into_owned();
+    if path.split('?').take(1).flat_map(|path| path.split('/')).any(|segment| matches!(segment, "." | "..")) {
+        return Err(Failure::new("path: a segment is `.` or `..`, which would lead to another path"));
+    }
+    Ok(path)
 }
 
 impl Request {

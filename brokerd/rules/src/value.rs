@@ -5,6 +5,7 @@ use std::rc::Rc;
 
 use crate::budget::Budget;
 use crate::error::{Failure, Result};
+use crate::number::Exact;
 
 /// Of arrays and objects. Comparing, writing and dropping a value recurse this deep.
 pub(crate) const MAX_DEPTH: u8 = 64;
@@ -18,6 +19,7 @@ pub(crate) enum Value<'a> {
     Int(i64),
     /// Always finite.
     Float(f64),
+    Exact(Rc<Exact<'a>>),
     Text(Text<'a>),
     Array(Rc<Node<Self>>),
     Object(Rc<Node<Entry<'a>>>),
@@ -125,13 +127,14 @@ impl<'a> Value<'a> {
         matches!(self, Self::Missing)
     }
 
-    pub(crate) const fn kind(&self) -> &'static str {
+    pub(crate) fn kind(&self) -> &'static str {
         match self {
             Self::Missing => "a missing value",
             Self::Null => "null",
             Self::Bool(_) => "a boolean",
             Self::Int(_) => "an integer",
-            Self::Float(_) => "a float",
+            Self::Exact(number) if number.is_integer => "an integer beyond 64 bits",
+            Self::Float(_) | Self::Exact(_) => "a float",
             Self::Text(_) => "text",
             Self::Array(_) => "an array",
             Self::Object(_) => "an object",
@@ -147,10 +150,6 @@ impl<'a> Value<'a> {
         if let Self::Text(text) = self { Ok(text) } else { Err(self.is_not("text")) }
     }
 
-    pub(crate) fn as_str(&self) -> Result<&str> {
-        utf8(self.as_text()?)
-    }
-
     pub(crate) fn as_int(&self) -> Result<i64> {
         if let Self::Int(number) = self { Ok(*number) } else { Err(self.is_not("an integer")) }
     }
@@ -163,6 +162,7 @@ impl<'a> Value<'a> {
         match self {
             Self::Int(number) => Ok(*number as f64),
             Self::Float(number) => Ok(*number),
+            Self::Exact(number) => Ok(number.nearest),
             _ => Err(self.is_not("a number")),
         }
     }
@@ -173,13 +173,6 @@ impl<'a> Value<'a> {
 
     pub(crate) fn as_object(&self) -> Result<&[Entry<'a>]> {
         if let Self::Object(entries) = self { Ok(entries) } else { Err(self.is_not("an object")) }
-    }
-
-    /// Reads a text such as `-5` or `21.5`.
-    pub(crate) fn parse_number(text: &[u8]) -> Option<Self> {
-        let text = std::str::from_utf8(text).ok()?;
-        let is_float = |number: &f64| number.is_finite();
-        text.parse().ok().map(Self::Int).or_else(|| text.parse().ok().filter(is_float).map(Self::Float))
     }
 }
 
@@ -203,7 +196,7 @@ pub(crate) fn put<'a>(
         return Err(Failure::new(format!("a path has more than {MAX_DEPTH} keys")));
     }
     let Some(key) = path.next() else { return Ok(()) };
-    budget.visit(entries.len())?;
+    budget.look_up(&key, entries.len())?;
     let place = entries.iter().position(|(name, _)| **name == *key);
     let value = if path.len() == 0 {
         value

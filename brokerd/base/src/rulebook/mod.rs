@@ -190,9 +190,14 @@ impl Rulebook {
                     let remedy = "The node refuses the messages that it selects. Give all nodes the same bridges, or change the rule.";
                     Some(Found::critical("rule_invalid", id, Description::new(what, remedy), next))
                 }
-                Ok(_) => listed.stats.lasting_failure(now).map(|why| {
-                    let what = format!("the rule {id} keeps failing: {why}");
-                    let remedy = "It has no outputs for these messages. Correct the rule, or what the devices send.";
+                Ok(rule) => listed.stats.recent_failure(now).map(|why| {
+                    let what = format!("the rule {id} has failed: {why}");
+                    let remedy = match rule.rejects() {
+                        true => "It refuses such messages. Correct the rule, or what the devices send.",
+                        false => {
+                            "Outputs are missing. Correct the rule or the devices. `on_error` keeps such messages."
+                        }
+                    };
                     Found::warning("rule_failing", id, Description::new(what, remedy), next)
                 }),
             }

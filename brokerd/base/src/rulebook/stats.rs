@@ -7,8 +7,7 @@ use parking_lot::Mutex;
 use rules::Verdict;
 
 const MAX_ERRORS: usize = 10;
-/// In milliseconds: failures are an alarm when they go on for this long, and until there was none for `CALM`.
-const LASTING: u64 = 5000;
+/// In milliseconds: how long a failure is an alarm. One is enough, because its message may be acknowledged.
 const CALM: u64 = 60_000;
 /// The most lines of `console` in a second.
 const MAX_LINES: u64 = 20;
@@ -22,7 +21,7 @@ pub struct Counts {
     pub failed: u64,
     /// The actions of all rows.
     pub actions: u64,
-    /// Those of them that were dropped or refused, or left out of the log.
+    /// Those of them that failed, were dropped or refused, or left out of the log.
     pub actions_failed: u64,
 }
 
@@ -49,18 +48,11 @@ pub struct LastError {
 #[repr(align(64))]
 struct Share([AtomicU64; 5]);
 
-#[derive(Debug, Default)]
-struct Errors {
-    /// The oldest comes first.
-    last: VecDeque<LastError>,
-    /// When the present series of failures began.
-    since: u64,
-}
-
 #[derive(Debug)]
 pub struct Stats {
     shares: Box<[Share]>,
-    errors: Mutex<Errors>,
+    /// The oldest comes first.
+    errors: Mutex<VecDeque<LastError>>,
     /// The present second, and the lines of `console` in it.
     lines: Mutex<(u64, u64)>,
 }
@@ -91,17 +83,21 @@ impl Stats {
             Verdict::Failed(failure) => failure,
         };
         self.add(worker, 2, 1);
+        self.add(worker, 3, failure.actions());
+        self.add(worker, 4, failure.failed_actions());
+        self.note_error(failure, topic, now)
+    }
+
+    /// Keeps an error, and raises the alarm. Returns whether a series of failures begins with it.
+    pub fn note_error(&self, why: &dyn std::fmt::Display, topic: &str, now: u64) -> bool {
         // Another worker is noting a failure of this rule, which is as good an example.
         let Some(mut errors) = self.errors.try_lock() else { return false };
-        let is_first = errors.last.back().is_none_or(|last| now.saturating_sub(last.at) > CALM);
-        if is_first {
-            errors.since = now;
-        }
-        if errors.last.len() == MAX_ERRORS {
-            errors.last.pop_front();
+        let is_first = errors.back().is_none_or(|last| now.saturating_sub(last.at) > CALM);
+        if errors.len() == MAX_ERRORS {
+            errors.pop_front();
         }
         let topic = topic.chars().take(MAX_TOPIC_CHARS).collect();
-        errors.last.push_back(LastError { at: now, topic, why: failure.to_string() });
+        errors.push_back(LastError { at: now, topic, why: why.to_string() });
         is_first
     }
 
@@ -124,17 +120,15 @@ impl Stats {
 
     #[must_use]
     pub fn last_errors(&self) -> Vec<LastError> {
-        self.errors.lock().last.iter().cloned().collect()
+        self.errors.lock().iter().cloned().collect()
     }
 
     pub fn reset(&self) {
         self.shares.iter().flat_map(|share| &share.0).for_each(|field| field.store(0, Ordering::Relaxed));
-        *self.errors.lock() = Errors::default();
+        self.errors.lock().clear();
     }
 
-    pub(super) fn lasting_failure(&self, now: u64) -> Option<String> {
-        let errors = self.errors.lock();
-        let is_lasting = |last: &&LastError| last.at >= errors.since + LASTING && now.saturating_sub(last.at) <= CALM;
-        errors.last.back().filter(is_lasting).map(|last| last.why.clone())
+    pub(super) fn recent_failure(&self, now: u64) -> Option<String> {
+        self.errors.lock().back().filter(|last| now.saturating_sub(last.at) <= CALM).map(|last| last.why.clone())
     }
 }

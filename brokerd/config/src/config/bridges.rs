@@ -341,6 +341,9 @@ pub fn read_headers(path: &std::path::Path) -> Result<Vec<(String, String)>, Str
         )
     };
     let text = files::read_text(path, MAX_SIZE, files::Others::Nothing)?;
+    if files::lines(&text).next().is_none() {
+        return Err("is empty: write a line such as `Authorization: Bearer TOKEN`, or remove `headers_file`".into());
+    }
     files::lines(&text).map(|(number, line)| header(line).ok_or_else(|| wrong(number))).collect()
 }
 

@@ -75,6 +75,7 @@ fn map<'a>(call: &mut Call<'_, 'a>) -> Result<Value<'a>> {
 fn listed<'a>(call: &mut Call<'_, 'a>, item: fn(Entry<'a>) -> Result<Value<'a>>) -> Result<Value<'a>> {
     let mut entries = entries_of(&map(call)?, call.budget)?;
     call.budget.step(entries.len())?;
+    call.budget.read(entries.iter().map(|(key, _)| key.len()).sum())?;
     entries.sort_by(|(one, _), (other, _)| one.cmp(other));
     Value::array(entries.into_iter().map(item).collect::<Result<_>>()?)
 }
@@ -82,7 +83,7 @@ fn listed<'a>(call: &mut Call<'_, 'a>, item: fn(Entry<'a>) -> Result<Value<'a>>)
 /// The keys in `a.b.c`. One more than any value has is enough.
 fn dotted<'a>(call: &mut Call<'_, 'a>) -> Result<Vec<Text<'a>>> {
     let keys = call.text(0)?.splitn(usize::from(MAX_DEPTH) + 1, |byte| *byte == b'.');
-    Ok(keys.map(|key| Text::Shared(key.into())).collect())
+    keys.map(|key| call.budget.visit(4).map(|()| Text::Shared(key.into()))).collect()
 }
 
 /// One key, or an array of them.

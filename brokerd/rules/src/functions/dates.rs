@@ -4,7 +4,6 @@ use time::{Date, Month, OffsetDateTime, UtcOffset};
 
 use super::{Call, Function, plain};
 use crate::error::{Failure, Result};
-use crate::operators::overflow;
 use crate::value::Value;
 
 const BILLION: i128 = 1_000_000_000;
@@ -33,23 +32,26 @@ pub(super) const ALL: &[Function] = &[
         rfc3339(call, i128::from(call.value(0).as_int()?) * unit, unit)
     }),
     plain("rfc3339_to_unix_ts", 1..=2, |call| {
+        call.budget.step(6)?;
         in_unit(
             from_rfc3339(call.str(0)?).ok_or_else(|| Failure::new("the text is no time of RFC 3339"))?,
             unit(call, 1)?,
         )
     }),
     plain("format_date", 3..=4, |call| {
-        let (unit, offset, format) = (unit(call, 0)?, offset(call.value(1))?, call.str(2)?);
+        let (unit, offset, format) = (unit(call, 0)?, offset(call, 1)?, call.str(2)?);
         let nanos = if call.has(3) { i128::from(call.value(3).as_int()?) * unit } else { now(call) / unit * unit };
         formatted(call, nanos, offset, format)
     }),
     plain("date_to_unix_ts", 3..=4, |call| {
-        let (offset, at) = if call.has(3) { (offset(call.value(1))?, 2) } else { (0, 1) };
-        let nanos = parsed(call.str(at)?, call.str(at + 1)?, offset);
+        let (offset, at) = if call.has(3) { (offset(call, 1)?, 2) } else { (0, 1) };
+        let (format, text) = (call.str(at)?, call.str(at + 1)?);
+        call.budget.visit(format.len() * 2)?;
+        let nanos = parsed(format, text, offset).map(|(nanos, _)| nanos);
         in_unit(nanos.ok_or_else(|| Failure::new("the text is no date in this format"))?, unit(call, 0)?)
     }),
-    plain("timezone_to_offset_seconds", 1..=1, |call| Ok(Value::Int(offset(call.value(0))?.into()))),
-    plain("timezone_to_second", 1..=1, |call| Ok(Value::Int(offset(call.value(0))?.into()))),
+    plain("timezone_to_offset_seconds", 1..=1, |call| Ok(Value::Int(offset(call, 0)?.into()))),
+    plain("timezone_to_second", 1..=1, |call| Ok(Value::Int(offset(call, 0)?.into()))),
 ];
 
 /// In nanoseconds, as all times here.
@@ -63,14 +65,14 @@ fn unit(call: &Call<'_, '_>, at: usize) -> Result<i128> {
 }
 
 fn in_unit<'a>(nanos: i128, unit: i128) -> Result<Value<'a>> {
-    i64::try_from(nanos.div_euclid(unit)).map(Value::Int).map_err(|_| overflow())
+    Ok(Value::wide(nanos.div_euclid(unit)))
 }
 
 /// In seconds.
-fn offset(value: &Value<'_>) -> Result<i32> {
-    let seconds = match value {
+fn offset(call: &mut Call<'_, '_>, at: usize) -> Result<i32> {
+    let seconds = match call.value(at) {
         Value::Int(seconds) => i32::try_from(*seconds).ok(),
-        text => match text.as_str()? {
+        _ => match call.str(at)? {
             "local" => Some(0),
             mut text => take_offset(&mut text).filter(|_| text.is_empty()),
         },
@@ -89,7 +91,7 @@ fn take_offset(text: &mut &str) -> Option<i32> {
     let (sign, mut rest) = text.split_at_checked(1)?;
     let mut seconds = 0;
     if !matches!(sign, "Z" | "z") {
-        seconds = take_digits(&mut rest, 2)? * 3600;
+        seconds = take_digits(&mut rest, 2).or_else(|| take_digits(&mut rest, 1))? * 3600;
         for size in [60, 1] {
             let mut next = rest.strip_prefix(':').unwrap_or(rest);
             let Some(count) = take_digits(&mut next, 2) else { break };
@@ -142,24 +144,25 @@ fn formatted<'a>(call: &mut Call<'_, 'a>, nanos: i128, offset: i32, mut format: 
     call.built(out)
 }
 
-/// An offset in the text wins over the given one. As in EMQX, it may be missing, and separators may differ.
-fn parsed(mut format: &str, mut text: &str, mut offset: i32) -> Option<i128> {
-    let is_sign = |c: char| c.is_ascii_punctuation();
+/// Returns the time, and the text behind the format. An offset in the text wins over the given one. As in EMQX, a separator
+/// stands for any character, and the text may end before the fraction or the offset.
+fn parsed<'t>(mut format: &str, mut text: &'t str, mut offset: i32) -> Option<(i128, &'t str)> {
     let (mut numbers, mut nanos) = ([1970, 1, 1, 0, 0, 0], 0);
     while let Some((part, digits)) = take_part(&mut format) {
         match PLACEHOLDERS.iter().position(|(name, _)| *name == part) {
             Some(place @ 0..6) => numbers[place] = take_digits(&mut text, digits)?,
+            _ if text.is_empty() => {}
             Some(6..9) => nanos = take_digits(&mut text, digits)? * 10_i32.pow(9 - digits as u32),
-            Some(_) if text.is_empty() => {}
             Some(_) => offset = take_offset(&mut text)?,
-            None if part.starts_with(is_sign) => text = text.strip_prefix(is_sign)?,
-            None => text = text.strip_prefix(part)?,
+            None => text = text.strip_prefix(|_: char| true)?,
         }
     }
-    let [month, day, hour, minute, second] = [1, 2, 3, 4, 5].map(|place| numbers[place] as u8);
-    let date = Date::from_calendar_date(numbers[0], Month::try_from(month).ok()?, day).ok()?;
-    let seconds = date.with_hms(hour, minute, second).ok()?.assume_utc().unix_timestamp() - i64::from(offset);
-    text.is_empty().then_some(i128::from(seconds) * BILLION + i128::from(nanos))
+    // 24:00:00 and leap seconds run over into what follows.
+    let [year, month, day, hour @ ..=24, minute @ ..60, second @ ..=60] = numbers else { return None };
+    let date = Date::from_calendar_date(year, Month::try_from(month as u8).ok()?, day as u8).ok()?;
+    let seconds = date.midnight().assume_utc().unix_timestamp() + i64::from(hour * 3600 + minute * 60 + second)
+        - i64::from(offset);
+    Some((i128::from(seconds) * BILLION + i128::from(nanos), text))
 }
 
 fn from_rfc3339(text: &str) -> Option<i128> {
@@ -167,5 +170,6 @@ fn from_rfc3339(text: &str) -> Option<i128> {
     let fraction = rest.strip_prefix('.').unwrap_or_default();
     let (digits, after) = fraction.split_at(fraction.bytes().take_while(u8::is_ascii_digit).count());
     let zone = Some(if digits.is_empty() { rest } else { after }).filter(|zone| !zone.is_empty())?;
-    parsed("%Y-%m-%dT%H:%M:%S%N%z", &format!("{}{digits:0<9.9}{zone}", whole.replace(['t', ' '], "T")), 0)
+    let text = format!("{whole}{digits:0<9.9}{zone}");
+    parsed("%Y-%m-%dT%H:%M:%S%N%z", &text, 0).filter(|(_, rest)| rest.is_empty()).map(|(nanos, _)| nanos)
 }

@@ -24,19 +24,19 @@ pub(super) const ALL: &[Function] = &[
         call.built(text)
     }),
     plain("base64_decode", 1..=3, |call| {
-        let text: Vec<u8> = call.text(0)?.iter().copied().filter(|byte| !byte.is_ascii_whitespace()).collect();
+        let text: Vec<u8> = call.scanned(0)?.iter().copied().filter(|byte| !byte.is_ascii_whitespace()).collect();
         call.built(base64(call)?.decode(text).map_err(|_| Failure::new("the text is not base64"))?)
     }),
     plain("bin2hexstr", 1..=2, |call| {
-        let text = [prefix(call)?, &hex(call.text(0)?).to_ascii_uppercase()].concat();
+        let text = [prefix(call)?, &hex(call.scanned(0)?).to_ascii_uppercase()].concat();
         call.built(text)
     }),
     plain("hexstr2bin", 1..=2, from_hex),
     plain("md5", 1..=1, |call| digested(call).map(|data| Value::copied(hex(&Md5::digest(data))))),
     plain("sha", 1..=1, |call| sha(call, &SHA1_FOR_LEGACY_USE_ONLY)),
     plain("sha256", 1..=1, |call| sha(call, &SHA256)),
-    plain("uuid_v4", 0..=0, |call| Ok(Value::copied(uuid(call)))),
-    plain("uuid_v4_no_hyphen", 0..=0, |call| Ok(Value::copied(uuid(call).replace('-', "")))),
+    plain("uuid_v4", 0..=0, |call| Ok(Value::copied(uuid(call)?))),
+    plain("uuid_v4_no_hyphen", 0..=0, |call| Ok(Value::copied(uuid(call)?.replace('-', "")))),
 ];
 
 fn base64(call: &Call<'_, '_>) -> Result<GeneralPurpose> {
@@ -58,7 +58,7 @@ fn prefix<'c>(call: &mut Call<'c, '_>) -> Result<&'c [u8]> {
 
 /// An odd number of digits gets a leading zero.
 fn from_hex<'a>(call: &mut Call<'_, 'a>) -> Result<Value<'a>> {
-    let digits = call.text(0)?.strip_prefix(prefix(call)?);
+    let digits = call.scanned(0)?.strip_prefix(prefix(call)?);
     let byte =
         |pair: &[u8]| pair.iter().try_fold(0, |all, digit| Some(all << 4 | char::from(*digit).to_digit(16)? as u8));
     let bytes: Option<Vec<u8>> = digits.and_then(|digits| digits.rchunks(2).rev().map(byte).collect());
@@ -67,14 +67,14 @@ fn from_hex<'a>(call: &mut Call<'_, 'a>) -> Result<Value<'a>> {
 
 fn digested<'c>(call: &mut Call<'c, '_>) -> Result<&'c [u8]> {
     call.budget.step(4)?;
-    call.text(0).map(|text| &**text)
+    call.scanned(0).map(|text| &**text)
 }
 
 fn sha<'a>(call: &mut Call<'_, 'a>, algorithm: &'static Algorithm) -> Result<Value<'a>> {
     digested(call).map(|data| Value::copied(hex(ring::digest::digest(algorithm, data).as_ref())))
 }
 
-fn uuid(call: &mut Call<'_, '_>) -> String {
+fn uuid(call: &mut Call<'_, '_>) -> Result<String> {
     const VERSION_AND_VARIANT: (u128, u128) = (0xf << 76 | 0x3 << 62, 0x4 << 76 | 0x2 << 62);
-    bridge::uuid(call.random() & !VERSION_AND_VARIANT.0 | VERSION_AND_VARIANT.1)
+    Ok(bridge::uuid(call.random()? & !VERSION_AND_VARIANT.0 | VERSION_AND_VARIANT.1))
 }

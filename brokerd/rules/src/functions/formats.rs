@@ -1,6 +1,6 @@
 //! Functions that read a small language of their own from a text.
 
-use super::types::append_text;
+use super::types::{append_text, fixed};
 use super::{Call, Function, plain};
 use crate::error::{Failure, Result};
 use crate::value::Value;
@@ -39,11 +39,14 @@ fn sprintf<'a>(call: &mut Call<'_, 'a>) -> Result<Value<'a>> {
             b'~' => call.append(&mut out, b"~")?,
             b'n' => call.append(&mut out, b"\n")?,
             _ => match (kind, values.next().ok_or_else(wrong)?) {
-                (b'f', value) => call.append(&mut out, format!("{:.places$}", value.as_float()?).as_bytes())?,
-                (b's', value)
-                | (b'b' | b'B', value @ Value::Int(_))
-                | (b'p' | b'w', value @ (Value::Int(_) | Value::Float(_) | Value::Bool(_) | Value::Null)) => {
-                    append_text(value, &mut out, call.budget)?;
+                (b'f', value) => {
+                    let text = fixed(value.as_float()?, places, call.budget)?;
+                    call.append(&mut out, text.as_bytes())?;
+                }
+                (b'b' | b'B', value) if value.is_integer() => append_text(value, &mut out, call.budget)?,
+                (b'p' | b'w', value) if value.is_number() => crate::json::write(value, &mut out, call.budget)?,
+                (b's', value) | (b'p' | b'w', value @ (Value::Bool(_) | Value::Null)) => {
+                    append_text(value, &mut out, call.budget)?
                 }
                 _ => return Err(wrong()),
             },
@@ -58,6 +61,7 @@ fn unescape<'a>(call: &mut Call<'_, 'a>) -> Result<Value<'a>> {
     let wrong = || Failure::new("a backslash must begin an escape such as \\n, \\t, \\\\ or \\x41");
     let (mut text, mut out) = (call.str(0)?, String::new());
     while let Some((before, escape)) = text.split_once('\\') {
+        call.budget.visit(2)?;
         let mut rest = escape.chars();
         let character = match rest.next().ok_or_else(wrong)? {
             'x' => {

@@ -5,22 +5,22 @@ mod dates;
 mod encodings;
 mod formats;
 mod numbers;
+mod patterns;
 mod texts;
 mod types;
 
 use std::ops::RangeInclusive;
 
-use regex::bytes::Regex;
-
 use crate::budget::Budget;
 use crate::error::{Failure, Result, excerpt, suggestion};
 use crate::input::Fields;
+use crate::pattern::Pattern;
 use crate::query::Expr;
 use crate::value::{Text, Value};
 pub(crate) use types::concat;
 
 type Plain = for<'c, 'a> fn(&mut Call<'c, 'a>) -> Result<Value<'a>>;
-type WithRegex = for<'c, 'a> fn(&mut Call<'c, 'a>, &Regex) -> Result<Value<'a>>;
+type WithRegex = for<'c, 'a> fn(&mut Call<'c, 'a>, &Pattern) -> Result<Value<'a>>;
 
 #[derive(Debug)]
 pub(crate) enum Body {
@@ -42,7 +42,7 @@ const fn plain(name: &'static str, arguments: RangeInclusive<usize>, body: Plain
 }
 
 pub(crate) fn all() -> impl Iterator<Item = &'static Function> {
-    [types::ALL, numbers::ALL, texts::ALL, formats::ALL, collections::ALL, encodings::ALL, dates::ALL]
+    [types::ALL, numbers::ALL, texts::ALL, patterns::ALL, formats::ALL, collections::ALL, encodings::ALL, dates::ALL]
         .into_iter()
         .flatten()
 }
@@ -89,10 +89,25 @@ impl<'c, 'a> Call<'c, 'a> {
         at < self.arguments.len()
     }
 
+    /// As in EMQX, a boolean stands for its word. The caller counts the steps.
+    fn unread(&self, at: usize) -> Result<&'c Text<'a>> {
+        match self.value(at) {
+            Value::Bool(true) => Ok(const { &Text::Borrowed(b"true") }),
+            Value::Bool(false) => Ok(const { &Text::Borrowed(b"false") }),
+            other => other.as_text(),
+        }
+    }
+
     /// Counts the steps for reading the text once.
     fn text(&mut self, at: usize) -> Result<&'c Text<'a>> {
-        let text = self.value(at).as_text()?;
+        let text = self.unread(at)?;
         self.budget.read(text.len()).map(|()| text)
+    }
+
+    /// The same for a function that handles the bytes one by one.
+    fn scanned(&mut self, at: usize) -> Result<&'c Text<'a>> {
+        let text = self.text(at)?;
+        self.budget.scan(text.len()).map(|()| text)
     }
 
     fn str(&mut self, at: usize) -> Result<&'c str> {
@@ -101,9 +116,9 @@ impl<'c, 'a> Call<'c, 'a> {
 
     /// An optional argument that is one of these words. The first is the default.
     fn choice(&self, at: usize, words: &[&'static str]) -> Result<&'static str> {
-        let given = if self.has(at) { self.value(at).as_str()? } else { words[0] };
+        let given = if self.has(at) { self.value(at).as_text()? } else { words[0].as_bytes() };
         let wrong = || Failure::new(format!("argument {} must be one of '{}'", at + 1, words.join("', '")));
-        words.iter().copied().find(|word| *word == given).ok_or_else(wrong)
+        words.iter().copied().find(|word| word.as_bytes() == given).ok_or_else(wrong)
     }
 
     /// A result that is at most a few times as long as an argument.
@@ -117,10 +132,11 @@ impl<'c, 'a> Call<'c, 'a> {
     }
 
     /// 16 bytes that differ for each message and call. They are no secret.
-    fn random(&mut self) -> u128 {
+    fn random(&mut self) -> Result<u128> {
+        self.budget.step(4)?;
         let input = self.fields.input;
         let seed = [input.seed(), input.now().into(), self.budget.draw().into()].map(u128::to_be_bytes);
         let digest = ring::digest::digest(&ring::digest::SHA256, seed.as_flattened());
-        u128::from_be_bytes(digest.as_ref().first_chunk().copied().unwrap_or_default())
+        Ok(u128::from_be_bytes(digest.as_ref().first_chunk().copied().unwrap_or_default()))
     }
 }

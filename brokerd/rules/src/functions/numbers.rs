@@ -7,7 +7,7 @@ use crate::value::Value;
 
 pub(super) const ALL: &[Function] = &[
     plain("abs", 1..=1, |call| match call.value(0) {
-        Value::Int(number) => number.checked_abs().map(Value::Int).ok_or_else(overflow),
+        number if number.is_integer() => number.as_wide()?.checked_abs().map(Value::wide).ok_or_else(overflow),
         _ => real(call, f64::abs),
     }),
     plain("ceil", 1..=1, |call| rounded(call, f64::ceil)),
@@ -34,8 +34,8 @@ pub(super) const ALL: &[Function] = &[
     plain("fmod", 2..=2, |call| Value::float(call.value(0).as_float()? % call.value(1).as_float()?)),
     plain("div", 2..=2, |call| calculate(Arithmetic::Div, call.value(0), call.value(1), call.budget)),
     plain("mod", 2..=2, |call| calculate(Arithmetic::Mod, call.value(0), call.value(1), call.budget)),
-    plain("random", 0..=0, |call| Value::float((call.random() >> 75) as f64 / (1_u64 << 53) as f64)),
-    plain("bitnot", 1..=1, |call| Ok(Value::Int(!call.value(0).as_int()?))),
+    plain("random", 0..=0, |call| Value::float((call.random()? >> 75) as f64 / (1_u64 << 53) as f64)),
+    plain("bitnot", 1..=1, |call| Ok(Value::wide(!call.value(0).as_wide()?))),
     plain("bitand", 2..=2, |call| bits(call, |one, other| Some(one & other))),
     plain("bitor", 2..=2, |call| bits(call, |one, other| Some(one | other))),
     plain("bitxor", 2..=2, |call| bits(call, |one, other| Some(one ^ other))),
@@ -51,23 +51,27 @@ fn real<'a>(call: &Call<'_, 'a>, function: fn(f64) -> f64) -> Result<Value<'a>> 
 }
 
 pub(super) fn whole<'a>(number: f64) -> Result<Value<'a>> {
-    i64::try_from(number as i128).map(Value::Int).map_err(|_| overflow())
+    (number.abs() < i128::MAX as f64).then(|| Value::wide(number as i128)).ok_or_else(overflow)
 }
 
 fn rounded<'a>(call: &Call<'_, 'a>, round: fn(f64) -> f64) -> Result<Value<'a>> {
     match call.value(0) {
-        integer @ Value::Int(_) => Ok(integer.clone()),
+        integer if integer.is_integer() => Ok(integer.clone()),
         other => whole(round(other.as_float()?)),
     }
 }
 
-fn bits<'a>(call: &Call<'_, 'a>, function: fn(i64, i64) -> Option<i64>) -> Result<Value<'a>> {
-    function(call.value(0).as_int()?, call.value(1).as_int()?).map(Value::Int).ok_or_else(overflow)
+fn bits<'a>(call: &Call<'_, 'a>, function: fn(i128, i128) -> Option<i128>) -> Result<Value<'a>> {
+    function(call.value(0).as_wide()?, call.value(1).as_wide()?).map(Value::wide).ok_or_else(overflow)
 }
 
-fn shifted(number: i64, left: i64) -> Option<i64> {
-    let (number, by) = (i128::from(number), left.unsigned_abs().min(64));
-    i64::try_from(if left < 0 { number >> by } else { number << by }).ok()
+fn shifted(number: i128, left: i128) -> Option<i128> {
+    let by = left.unsigned_abs().min(127);
+    if left < 0 {
+        Some(number >> by)
+    } else {
+        Some(number << by).filter(|it| it >> by == number && (left < 128 || number == 0))
+    }
 }
 
 /// `subbits(data, [start,] length [, type [, sign [, order]]])`. Bits count from 1, and the part ends with the data.
@@ -89,7 +93,7 @@ fn subbits<'a>(call: &mut Call<'_, 'a>) -> Result<Value<'a>> {
         return call.built((0..length / 8).map(|byte| number(start + byte * 8, 8) as u8).collect::<Vec<_>>());
     }
     if length > 64 {
-        return Err(overflow());
+        return Err(Failure::new("a number has at most 64 bits here: use the type 'bits'"));
     }
     let value = match call.choice(5, &["big", "little"])? {
         "big" => number(start, length),
@@ -98,7 +102,7 @@ fn subbits<'a>(call: &mut Call<'_, 'a>) -> Result<Value<'a>> {
     let is_negative = call.choice(4, &["unsigned", "signed"])? == "signed" && length > 0 && value >> (length - 1) == 1;
     match (kind, length) {
         ("integer", _) if is_negative => Ok(Value::Int((i128::from(value) - (1 << length)) as i64)),
-        ("integer", _) => i64::try_from(value).map(Value::Int).map_err(|_| overflow()),
+        ("integer", _) => Ok(Value::wide(value.into())),
         (_, 64) => Value::float(f64::from_bits(value)),
         (_, 32) => Value::float(f32::from_bits(value as u32).into()),
         (_, 16) => Value::float(half(value)),

@@ -2,11 +2,9 @@
 
 use std::ops::Range;
 
-use regex::bytes::{Captures, Regex};
-
-use super::{Body, Call, Function, plain};
+use super::{Call, Function, plain};
 use crate::error::{Failure, Result};
-use crate::value::{Text, Value};
+use crate::value::{Text, Value, utf8};
 
 pub(super) const ALL: &[Function] = &[
     plain("lower", 1..=1, |call| changed(call, str::to_lowercase)),
@@ -31,31 +29,41 @@ pub(super) const ALL: &[Function] = &[
     plain("split", 2..=3, split),
     plain("tokens", 2..=3, tokens),
     plain("join_to_string", 1..=2, join),
-    Function {
-        name: "regex_match",
-        arguments: 2..=2,
-        body: Body::Regex(|call, regex| Ok(Value::Bool(regex.is_match(searched(call, regex)?)))),
-    },
-    Function { name: "regex_replace", arguments: 3..=3, body: Body::Regex(regex_replace) },
-    Function { name: "regex_extract", arguments: 2..=2, body: Body::Regex(regex_extract) },
 ];
 
 fn changed<'a>(call: &mut Call<'_, 'a>, change: fn(&str) -> String) -> Result<Value<'a>> {
-    let text = change(call.str(0)?);
-    call.built(text)
+    let text = call.str(0)?;
+    if !text.is_ascii() {
+        call.budget.scan(text.len())?;
+        call.budget.visit(text.bytes().filter(|byte| !byte.is_ascii()).count())?;
+    }
+    call.built(change(text))
 }
 
 fn part<'a>(call: &mut Call<'_, 'a>, text: &Text<'a>, range: Range<usize>) -> Result<Value<'a>> {
     call.budget.step(1).map(|()| Value::Text(text.slice(range)))
 }
 
+/// Returns a test for these characters, and counts the steps for applying it to the whole text.
+fn among<'t>(
+    call: &mut Call<'_, '_>,
+    characters: &'t str,
+    text: &str,
+) -> Result<impl Fn(char) -> bool + Copy + use<'t>> {
+    let has_others = !characters.is_ascii() && !text.is_ascii();
+    call.budget.read(text.len().saturating_mul(if has_others { 4 + characters.len() } else { 1 }))?;
+    let ascii = characters.bytes().filter(u8::is_ascii).fold(0_u128, |all, byte| all | 1 << byte);
+    Ok(move |c: char| if c.is_ascii() { ascii >> u32::from(c) & 1 == 1 } else { has_others && characters.contains(c) })
+}
+
 fn trim<'a>(call: &mut Call<'_, 'a>, trims_start: bool, trims_end: bool) -> Result<Value<'a>> {
     let (text, given) = (call.str(0)?, call.has(1).then(|| call.str(1)).transpose()?);
-    call.budget.read(text.len().saturating_mul(given.map_or(0, str::len) / 16))?;
-    let is_trimmed = |c: char| given.map_or(c.is_whitespace(), |given| given.contains(c));
+    let given = given.map(|given| among(call, given, text)).transpose()?;
+    let is_trimmed = |c: char| given.map_or_else(|| c.is_whitespace(), |is_given| is_given(c));
     let start = if trims_start { text.len() - text.trim_start_matches(is_trimmed).len() } else { 0 };
     let end = if trims_end { text.trim_end_matches(is_trimmed).len() } else { text.len() };
-    part(call, call.value(0).as_text()?, start..end)
+    call.budget.read(start + text.len() - end)?;
+    part(call, call.unread(0)?, start..end)
 }
 
 /// Counts from 0. Binary data counts bytes.
@@ -71,7 +79,7 @@ fn substr<'a>(call: &mut Call<'_, 'a>) -> Result<Value<'a>> {
 
 /// Where argument 1 is in argument 0: everywhere, or only the `leading` or `trailing` place.
 fn places(call: &mut Call<'_, '_>, which: &str) -> Result<Vec<Range<usize>>> {
-    let (text, pattern) = (call.str(0)?, call.str(1)?);
+    let (text, pattern) = (call.str(0)?, utf8(call.scanned(1)?)?);
     let most = if pattern.is_empty() { 0 } else { call.budget.steps_left() + 1 };
     let found: Vec<usize> = match which {
         "leading" => text.find(pattern).into_iter().take(most).collect(),
@@ -91,7 +99,8 @@ fn between(places: &[Range<usize>], length: usize) -> impl Iterator<Item = Range
 /// The text from the place on, or an empty one.
 fn find<'a>(call: &mut Call<'_, 'a>) -> Result<Value<'a>> {
     let (text, which) = (call.text(0)?, call.choice(2, &["leading", "trailing"])?);
-    let start = places(call, which)?.first().map_or(text.len(), |place| place.start);
+    let otherwise = if call.unread(1)?.is_empty() { 0 } else { text.len() };
+    let start = places(call, which)?.first().map_or(otherwise, |place| place.start);
     part(call, text, start..text.len())
 }
 
@@ -116,11 +125,11 @@ fn split<'a>(call: &mut Call<'_, 'a>) -> Result<Value<'a>> {
 fn tokens<'a>(call: &mut Call<'_, 'a>) -> Result<Value<'a>> {
     let (text, separators) = (call.str(0)?, call.str(1)?);
     let has_lines = call.has(2) && call.choice(2, &["nocrlf"]).is_ok();
-    call.budget.read(text.len().saturating_mul(separators.len() / 16))?;
-    let found = text.match_indices(|c| separators.contains(c) || has_lines && matches!(c, '\r' | '\n'));
+    let is_separator = among(call, separators, text)?;
+    let found = text.match_indices(|c| is_separator(c) || has_lines && matches!(c, '\r' | '\n'));
     let places: Vec<_> = found.map(|(at, it)| at..at + it.len()).take(call.budget.steps_left() + 1).collect();
     call.budget.step(places.len())?;
-    let (whole, parts) = (call.value(0).as_text()?, between(&places, text.len()).filter(|part| !part.is_empty()));
+    let (whole, parts) = (call.unread(0)?, between(&places, text.len()).filter(|part| !part.is_empty()));
     Value::array(parts.map(|part| Value::Text(whole.slice(part))).collect())
 }
 
@@ -145,49 +154,4 @@ fn join<'a>(call: &mut Call<'_, 'a>) -> Result<Value<'a>> {
         super::types::append_text(item, &mut out, call.budget)?;
     }
     Ok(Value::copied(out))
-}
-
-/// The time of a search grows with both the text and the pattern.
-fn searched<'c, 'a>(call: &mut Call<'c, 'a>, regex: &Regex) -> Result<&'c Text<'a>> {
-    let text = call.text(0)?;
-    call.budget.read(text.len().saturating_mul(1 + regex.as_str().len() / 16)).map(|()| text)
-}
-
-fn regex_extract<'a>(call: &mut Call<'_, 'a>, regex: &Regex) -> Result<Value<'a>> {
-    let text = searched(call, regex)?;
-    let Some(groups) = regex.captures(text) else { return Value::array(Vec::new()) };
-    let groups = groups.iter().skip(1).map(|group| part(call, text, group.map_or(0..0, |group| group.range())));
-    Value::array(groups.collect::<Result<_>>()?)
-}
-
-fn regex_replace<'a>(call: &mut Call<'_, 'a>, regex: &Regex) -> Result<Value<'a>> {
-    let (text, new) = (searched(call, regex)?, call.text(2)?);
-    let (mut out, mut kept) = (Vec::new(), 0);
-    for groups in regex.captures_iter(text) {
-        let found = groups.get_match().range();
-        // Each further search may read the rest of the text again, but rarely does.
-        call.budget.step(2 + new.len() / 16 + (text.len() - found.end) / 4096)?;
-        call.append(&mut out, &text[kept..found.start])?;
-        expand(call, new, &groups, &mut out)?;
-        kept = found.end;
-    }
-    call.append(&mut out, &text[kept..])?;
-    Ok(Value::copied(out))
-}
-
-/// As in EMQX, `&` stands for the match and `\1` or `\g{1}` for a group. A backslash keeps any other character.
-fn expand(call: &mut Call<'_, '_>, mut new: &[u8], groups: &Captures<'_>, out: &mut Vec<u8>) -> Result<()> {
-    let group = |number: u8| groups.get(number.into()).map_or(&[][..], |group| group.as_bytes());
-    loop {
-        let (bytes, rest) = match new {
-            [] => return Ok(()),
-            [b'&', rest @ ..] => (group(0), rest),
-            [b'\\', b'g', b'{', digit @ b'0'..=b'9', b'}', rest @ ..]
-            | [b'\\', b'g', digit @ b'0'..=b'9', rest @ ..]
-            | [b'\\', digit @ b'1'..=b'9', rest @ ..] => (group(digit - b'0'), rest),
-            [b'\\', byte, rest @ ..] | [byte, rest @ ..] => (std::slice::from_ref(byte), rest),
-        };
-        call.append(out, bytes)?;
-        new = rest;
-    }
 }

@@ -13,9 +13,9 @@ pub(super) const ALL: &[Function] = &[
     plain("is_not_null_var", 1..=1, |call| is(call, |it| !matches!(it, Value::Missing | Value::Null))),
     plain("is_str", 1..=1, |call| is(call, |it| matches!(it, Value::Text(_)))),
     plain("is_bool", 1..=1, |call| is(call, |it| matches!(it, Value::Bool(_)))),
-    plain("is_int", 1..=1, |call| is(call, |it| matches!(it, Value::Int(_)))),
-    plain("is_float", 1..=1, |call| is(call, |it| matches!(it, Value::Float(_)))),
-    plain("is_num", 1..=1, |call| is(call, |it| matches!(it, Value::Int(_) | Value::Float(_)))),
+    plain("is_int", 1..=1, |call| is(call, Value::is_integer)),
+    plain("is_float", 1..=1, |call| is(call, Value::is_float)),
+    plain("is_num", 1..=1, |call| is(call, Value::is_number)),
     plain("is_map", 1..=1, |call| is(call, |it| matches!(it, Value::Object(_)))),
     plain("is_array", 1..=1, |call| is(call, |it| matches!(it, Value::Array(_)))),
     plain("is_json", 1..=1, is_json),
@@ -27,11 +27,13 @@ pub(super) const ALL: &[Function] = &[
     }),
     plain("bool", 1..=1, boolean),
     plain("int", 1..=1, |call| match number(call)? {
-        Value::Float(number) => super::numbers::whole(number.floor()),
+        number if number.is_float() => super::numbers::whole(number.as_float()?.floor()),
         whole => Ok(whole),
     }),
     plain("float", 1..=2, float),
-    plain("float2str", 2..=2, |call| call.built(decimals(call.value(0).as_float()?, places(call)?))),
+    plain("float2str", 2..=2, |call| {
+        decimals(call.value(0).as_float()?, places(call)?, call.budget).and_then(|text| call.built(text))
+    }),
     plain("coalesce", 1..=32, |call| first(call, |it| !it.is_missing())),
     plain("coalesce_ne", 1..=32, |call| {
         first(call, |it| !it.is_missing() && !matches!(it, Value::Text(it) if it.is_empty()))
@@ -42,9 +44,10 @@ fn is<'a>(call: &Call<'_, 'a>, test: fn(&Value<'a>) -> bool) -> Result<Value<'a>
     Ok(Value::Bool(test(call.value(0))))
 }
 
-/// Also false beyond the limits, so that a rule which validates payloads does not fail for those.
+/// Fails beyond the limits, where neither answer is certain.
 fn is_json<'a>(call: &mut Call<'_, 'a>) -> Result<Value<'a>> {
-    Ok(Value::Bool(matches!(call.value(0), Value::Text(text) if call.fields.parse(text, call.budget).is_ok())))
+    let text @ Value::Text(_) = call.value(0) else { return Ok(Value::Bool(false)) };
+    Ok(Value::Bool(!call.fields.decoded(text.clone(), call.budget)?.is_missing()))
 }
 
 /// Joins values as text, in the forms of EMQX.
@@ -63,18 +66,26 @@ pub(super) fn append_text(value: &Value<'_>, out: &mut Vec<u8>, budget: &mut Bud
     budget.step(1)?;
     match value {
         Value::Missing => json::write_plain(&"undefined".into(), out, budget),
-        Value::Float(number) => json::write_plain(&decimals(*number, 10).as_str().into(), out, budget),
+        _ if value.is_float() => {
+            json::write_plain(&decimals(value.as_float()?, 10, budget)?.as_str().into(), out, budget)
+        }
         _ => json::write_plain(value, out, budget),
     }
 }
 
-/// At most so many decimals, and at least one.
-fn decimals(number: f64, places: usize) -> String {
+/// With so many decimals. Many digits need slow arithmetic.
+pub(super) fn fixed(number: f64, places: usize, budget: &mut Budget) -> Result<String> {
     let text = format!("{number:.places$}");
-    match text.split_once('.') {
+    budget.step(if text.len() > 20 { text.len() } else { 3 }).map(|()| text)
+}
+
+/// At most so many decimals, and at least one.
+fn decimals(number: f64, places: usize, budget: &mut Budget) -> Result<String> {
+    let text = fixed(number, places, budget)?;
+    Ok(match text.split_once('.') {
         Some((whole, part)) => format!("{whole}.{:0<1}", part.trim_end_matches('0')),
         None => text,
-    }
+    })
 }
 
 fn places(call: &Call<'_, '_>) -> Result<usize> {
@@ -83,16 +94,20 @@ fn places(call: &Call<'_, '_>) -> Result<usize> {
 
 fn number<'a>(call: &mut Call<'_, 'a>) -> Result<Value<'a>> {
     match call.value(0) {
-        number @ (Value::Int(_) | Value::Float(_)) => Ok(number.clone()),
+        number if number.is_number() => Ok(number.clone()),
         Value::Bool(value) => Ok(Value::Int((*value).into())),
-        Value::Text(_) => Value::parse_number(call.text(0)?).ok_or_else(|| Failure::new("the text is no number")),
+        Value::Text(_) => Value::parse_number(call.scanned(0)?).ok_or_else(|| Failure::new("the text is no number")),
         other => Err(other.is_not("a number or text")),
     }
 }
 
 fn float<'a>(call: &mut Call<'_, 'a>) -> Result<Value<'a>> {
     let number = number(call)?.as_float()?;
-    Value::float(if call.has(1) { decimals(number, places(call)?).parse().unwrap_or(number) } else { number })
+    Value::float(if call.has(1) {
+        decimals(number, places(call)?, call.budget)?.parse().unwrap_or(number)
+    } else {
+        number
+    })
 }
 
 fn boolean<'a>(call: &mut Call<'_, 'a>) -> Result<Value<'a>> {
@@ -106,9 +121,9 @@ fn boolean<'a>(call: &mut Call<'_, 'a>) -> Result<Value<'a>> {
     }
 }
 
-/// Of the arguments, or of the one array. Null if none fits.
+/// Of the arguments, or of the one array. Missing if none fits.
 fn first<'a>(call: &mut Call<'_, 'a>, fits: fn(&Value<'a>) -> bool) -> Result<Value<'a>> {
     let choices = if call.has(1) { call.arguments } else { call.value(0).as_array()? };
     call.budget.visit(choices.len())?;
-    Ok(choices.iter().find(|choice| fits(choice)).cloned().unwrap_or(Value::Null))
+    Ok(choices.iter().find(|choice| fits(choice)).cloned().unwrap_or_default())
 }

@@ -93,6 +93,7 @@ impl<'t> Parser<'t> {
         let begin = self.scanner.at();
         match self.scanner.number()? {
             Some(Number::Int(number)) => Ok(Expr::Int(number)),
+            Some(Number::Wide(number)) => Ok(Expr::Wide(number)),
             Some(Number::Float(number)) => Ok(Expr::Float(number)),
             None if self.scanner.sign("-") => {
                 let negated = vec![(Arithmetic::Multiply, self.nested(Self::signed)?)];
@@ -215,7 +216,7 @@ impl<'t> Parser<'t> {
         let arguments = self.list(")")?;
         function.check(&arguments).map_err(|why| self.scanner.wrong(at, why))?;
         let regex = match (&function.body, arguments.get(1)) {
-            (Body::Regex(_), Some(Expr::Text(pattern))) => Some(crate::pattern::compile(pattern)),
+            (Body::Regex(_), Some(Expr::Text(pattern))) => Some(crate::pattern::Pattern::compile(pattern)),
             (Body::Regex(_), _) => Some(Err("the pattern is computed: write it as a text in quotes".to_owned())),
             (Body::Plain(_), _) => None,
         };

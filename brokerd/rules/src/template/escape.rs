@@ -20,7 +20,7 @@ pub(super) fn write(
     budget: &mut Budget,
 ) -> Result<()> {
     match (place, value) {
-        (Place::Json, Value::Text(text)) => return write_json_text(utf8(text)?, out, budget),
+        (Place::Json, Value::Text(text)) => return write_json_text(budget.utf8(text)?, out, budget),
         (Place::Json, _) | (Place::JsonString, Value::Missing | Value::Null | Value::Text(_)) => {
             return json::write(value, out, budget);
         }
@@ -33,6 +33,9 @@ pub(super) fn write(
     let begin = out.len();
     json::write_plain(value, out, budget)?;
     let plain = out.split_off(begin);
+    if !matches!(place, Place::JsonString | Place::InJsonString | Place::Line) {
+        budget.scan(plain.len())?;
+    }
     match place {
         Place::JsonString | Place::InJsonString => {
             json::write_string(utf8(&plain)?, out, budget)?;
@@ -58,13 +61,14 @@ pub(super) fn write(
 /// Valid JSON goes in as it is, and other text becomes a string.
 fn write_json_text(text: &str, out: &mut Vec<u8>, budget: &mut Budget) -> Result<()> {
     budget.read(text.len())?;
-    if !json::is_valid(text) {
+    let bare = json::without_padding(text);
+    if !json::is_valid(bare) {
         return json::write_string(text, out, budget);
     }
     // Its line breaks are outside of strings, and would split a line.
     budget
         .build(text.len())
-        .map(|()| out.extend(text.bytes().map(|it| if matches!(it, b'\r' | b'\n') { b' ' } else { it })))
+        .map(|()| out.extend(bare.bytes().map(|it| if matches!(it, b'\r' | b'\n') { b' ' } else { it })))
 }
 
 fn is_name_of_client(text: &[u8], scope: &Scope<'_, '_>) -> bool {

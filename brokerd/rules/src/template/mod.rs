@@ -4,6 +4,11 @@
 mod escape;
 pub(crate) mod named;
 mod places;
+pub(crate) mod saved;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use md5::{Digest, Md5};
 
 use self::places::Place;
 use crate::budget::Budget;
@@ -34,6 +39,8 @@ pub(crate) struct Template {
     /// The text after the last placeholder.
     end: String,
     pub(crate) is_json: bool,
+    /// Tells whether a queued output was made with this template.
+    pub(crate) digest: String,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -66,7 +73,8 @@ impl Template {
             return Err(format!("has {} bytes, but at most {MAX_TEXT} are allowed: shorten it", text.len()));
         }
         let text = if purpose == Purpose::Line { text.trim() } else { text };
-        let (mut template, mut at) = (Self { parts: Vec::new(), end: String::new(), is_json: false }, 0);
+        let digest = STANDARD.encode(&Md5::new().chain_update([purpose as u8]).chain_update(text).finalize()[..6]);
+        let (mut template, mut at) = (Self { parts: Vec::new(), end: String::new(), is_json: false, digest }, 0);
         while let Some(begin) = text[at..].find("${").map(|found| at + found) {
             template.end += &text[at..begin];
             let mut scanner = Scanner::new(text, begin + 2);
@@ -119,19 +127,35 @@ impl Template {
     }
 
     pub(crate) fn render(&self, scope: &Scope<'_, '_>, budget: &mut Budget) -> Result<Vec<u8>> {
+        self.fill(budget, |part, out, budget| match part.place {
+            Place::Text | Place::Line | Place::Json if part.path.is_empty() => {
+                crate::json::write_object(scope.row, out, budget)
+            }
+            place => escape::write(place, &scope.get(&part.path, budget)?, scope, out, budget),
+        })
+    }
+
+    /// Whether a text has the fixed parts of this template, in their order.
+    pub(crate) fn could_have_made(&self, text: &str) -> bool {
+        if self.is_constant() {
+            return text == self.end;
+        }
+        let inner = text.strip_prefix(self.prefix()).and_then(|rest| rest.strip_suffix(&self.end));
+        inner
+            .and_then(|it| self.parts[1..].iter().try_fold(it, |rest, part| Some(rest.split_once(&part.before)?.1)))
+            .is_some()
+    }
+
+    fn fill(
+        &self,
+        budget: &mut Budget,
+        write: impl Fn(&Part, &mut Vec<u8>, &mut Budget) -> Result<()>,
+    ) -> Result<Vec<u8>> {
         let mut out = Vec::with_capacity(self.end.len() + 128);
         for part in &self.parts {
             budget.build(part.before.len())?;
             out.extend_from_slice(part.before.as_bytes());
-            let written = match part.place {
-                Place::Text | Place::Line | Place::Json if part.path.is_empty() => {
-                    crate::json::write_object(scope.row, &mut out, budget)
-                }
-                place => {
-                    scope.get(&part.path, budget).and_then(|it| escape::write(place, &it, scope, &mut out, budget))
-                }
-            };
-            written.map_err(|failure| failure.within(format_args!("`{}`", part.shown)))?;
+            write(part, &mut out, budget).map_err(|failure| failure.within(format_args!("`{}`", part.shown)))?;
         }
         budget.build(self.end.len())?;
         out.extend_from_slice(self.end.as_bytes());

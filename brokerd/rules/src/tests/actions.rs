@@ -2,12 +2,12 @@ use mqtt::Qos;
 
 use super::*;
 
-fn republish(arguments: Value) -> Value {
+pub(super) fn republish(arguments: Value) -> Value {
     json!([{"function": "republish", "args": arguments}])
 }
 
 /// Returns the outcome, and the verdicts as text.
-fn run(definitions: Vec<Definition>, message: &Message) -> (Outcome, Vec<String>) {
+pub(super) fn run(definitions: Vec<Definition>, message: &Message) -> (Outcome, Vec<String>) {
     let set = RuleSet::new(definitions.into_iter().map(|it| Arc::new(Rule::compile(it, &sinks()).unwrap())).collect());
     let mut verdicts = Vec::new();
     let outcome =
@@ -17,11 +17,11 @@ fn run(definitions: Vec<Definition>, message: &Message) -> (Outcome, Vec<String>
     (outcome, verdicts)
 }
 
-fn topics(outcome: &Outcome) -> Vec<&str> {
+pub(super) fn topics(outcome: &Outcome) -> Vec<&str> {
     outcome.outputs.iter().map(|output| output.message.topic()).collect()
 }
 
-fn forward(id: &str, from: &str, to: &str) -> Definition {
+pub(super) fn forward(id: &str, from: &str, to: &str) -> Definition {
     definition(id, &format!("SELECT * FROM \"{from}\""), republish(json!({"topic": to})))
 }
 
@@ -91,12 +91,12 @@ fn action_with_a_mistake_is_refused() {
 }
 
 #[test]
-fn failed_rule_has_no_outputs_and_stops_no_other() {
+fn failed_row_sends_the_original_to_on_error() {
     let mut each = definition("a", "FOREACH payload DO 1 div item AS n FROM \"t\"", json!(["http:shop"]));
     each.on_error = Some("errors".into());
     let (outcome, verdicts) = run(vec![each, forward("b", "t", "copy")], &Message::new("t", &[], b"[1, 0]"));
-    assert_eq!(topics(&outcome), ["errors", "copy"]);
-    assert_eq!(outcome.outputs[0].message.payload(), b"[1, 0]");
+    assert_eq!(topics(&outcome), ["$rule/shop/t", "errors", "copy"]);
+    assert_eq!(outcome.outputs[1].message.payload(), b"[1, 0]");
     assert!(verdicts[0].contains("division by zero") && verdicts[1] == "b Passed { actions: 1 }", "{verdicts:?}");
 }
 
@@ -110,7 +110,8 @@ fn each_rule_runs_once_in_a_chain_of_at_most_eight() {
     let direct = definition("a", "SELECT * FROM \"0\"", republish(json!({"topic": "1", "direct_dispatch": true})));
     assert_eq!(topics(&run(vec![direct, forward("b", "1", "2")], &message).0), ["1"]);
     let storm = (0..50).map(|at| forward(&format!("r{at}"), "#", "0"));
-    assert!(run(storm.collect(), &message).0.outputs.len() <= 1000);
+    let (outcome, verdicts) = run(storm.collect(), &message);
+    assert!(outcome.outputs.len() < 10_000 && verdicts.len() < 30_000, "{}", verdicts.len());
 }
 
 #[test]

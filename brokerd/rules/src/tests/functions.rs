@@ -6,10 +6,12 @@ fn conversions() {
         r#"[is_null(payload.z), is_null_var(payload.z), is_null(payload.no), is_num(payload.d)] => [false, true, true, false]
         [int('12'), int(-3.7), int('1.9'), int(true)] => [12, -4, 1, 1]
         int('x') => !no number
-        int(1e30) => !64 bits
+        int(1e40) => !128 bits
         [float('3'), float(3.14159, 2), float2str(20.2, 10), float2str(2, 3)] => [3.0, 3.14, "20.2", "2.0"]
         [str(0.1 + 0.2), str(payload.o), concat('a', 1), concat(['a', 'b'])] => ["0.3", "{\"k\":1}", "a1", "ab"]
         [bool('true'), bool(0)] => [true, false]
+        [is_null(coalesce(payload.no, payload.none)), coalesce(coalesce_ne('', payload.no), 3)] => [true, 3]
+        [upper(true), find('ab', '')] => ["TRUE", "ab"]
         bool(2) => !expected true
         [coalesce(payload.no, 1), coalesce(payload.z, 1), coalesce_ne('', 'x'), coalesce([payload.no])] => [1, null, "x", null]"#,
     );
@@ -22,7 +24,7 @@ fn numbers_and_bits() {
         [power(2, 10), fmod(-32, 5), sqrt(9), mod(7, 4)] => [1024.0, -2.0, 3.0, 3]
         sqrt(-1) => !finite
         [bitand(6, 3), bitor(6, 3), bitxor(6, 3), bitnot(0), bitsl(1, 4), bitsr(-8, 1)] => [2, 7, 5, -1, 16, -4]
-        bitsl(1, 63) => !64 bits
+        bitsl(1, 127) => !128 bits
         [subbits('abc', 8), subbits('abc', 9, 4), subbits('abc', 17, 99), subbits('abc', 25, 1)] => [97, 6, 99, null]
         subbits(hexstr2bin('FEFF'), 1, 16, 'integer', 'signed', 'little') => -2
         subbits(hexstr2bin('0000C03F'), 1, 32, 'float', 'signed', 'little') => 1.5
@@ -42,6 +44,11 @@ fn patterns_and_dates_are_read_as_in_emqx() {
         regex_replace('ab12', '(\d+)', '\g{1}0') => "ab120"
         date_to_unix_ts('second', '+08:00', '%Y-%m-%d %H:%M:%S%:z', '2024-02-23 15:00:00') => 1708671600
         date_to_unix_ts('second', '%Y-%m-%d %H-%M-%S', '2022-05-26 10:40:12') => 1653561612
+        date_to_unix_ts('second', '%Y-%m-%d %H:%M:%S', '1970/01/02T00:00:01.5 UTC') => 86401
+        date_to_unix_ts('millisecond', '%Y-%m-%d %H:%M:%S.%6N%z', '1970-01-01 24:00:00') => 86400000
+        date_to_unix_ts('second', '%Y-%m-%d %H:%M:%S', '1970-01-02') => !no date
+        timezone_to_second('+8:00') => 28800
+        rfc3339_to_unix_ts('2024-02-23T15:00:00Zx') => !no time
         rfc3339_to_unix_ts('2024-02-23T15:00:00') => !"#,
     );
     assert!(mistake("SELECT sockname FROM \"$events/#\"", json!([])).contains("lacks the field `sockname`"));

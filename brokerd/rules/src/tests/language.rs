@@ -57,8 +57,8 @@ fn arithmetic_is_checked() {
         payload.d * 2 => !expected a number, but got text
         payload.no + 1 => !`payload.no + 1`: expected a number, but got a missing value
         1 / 0 => !division by zero
-        9223372036854775807 + 1 => !64 bits
-        -9223372036854775808 div -1 => !64 bits
+        170141183460469231731687303715884105727 + 1 => !128 bits
+        -170141183460469231731687303715884105728 div -1 => !128 bits
         1e308 * 10 => !not a finite number
         CASE payload.n WHEN 4 THEN 'a' WHEN 5 THEN 'b' END => "b"
         case when payload.no > 1 then 1 else 2 end => 2"#,
@@ -69,7 +69,10 @@ fn arithmetic_is_checked() {
 fn fields_build_a_row() {
     let row =
         |fields: &str| rows(fields, "", r#"{"a": {"b": 1, "c": 2}, "x": 0.30000000000000004}"#).unwrap()[0].clone();
-    assert_eq!(row("SELECT payload.a.b, qos -- comment\n"), json!({"payload": {"a": {"b": 1}}, "qos": 0}));
+    assert_eq!(
+        row("SELECT payload.a.b/* one,\n -- two */, /**/qos -- comment\n"),
+        json!({"payload": {"a": {"b": 1}}, "qos": 0})
+    );
     assert_eq!(row("SELECT 1 AS p.x, 2 AS p.y, p.x + p.y AS sum"), json!({"p": {"x": 1, "y": 2}, "sum": 3}));
     assert_eq!(row("SELECT 'new' AS topic, topic AS again"), json!({"topic": "new", "again": "new"}));
     assert_eq!(row("SELECT payload.x AS x")["x"], 0.1 + 0.2);
@@ -101,10 +104,11 @@ fn foreach_has_a_row_for_each_element() {
 #[test]
 fn unreadable_payload_fails_only_a_rule_that_reads_it() {
     let deep = "[".repeat(100_000);
-    let wide = format!("[{}1]", "1,".repeat(450_000));
+    let wide = format!("[{}1]", "[],".repeat(200_000));
     for (payload, why) in [("on", "not JSON"), (&deep, "nested more than 64"), (&wide, "too large")] {
         assert!(rows("SELECT payload.a", "", payload).unwrap_err().contains(why), "{why}");
-        assert_eq!(rows("SELECT is_json(payload) AS ok", "", payload), Ok(json!([{"ok": false}])));
+        let answer = rows("SELECT is_json(payload) AS ok", "", payload).ok();
+        assert_eq!(answer, (payload == "on").then(|| json!([{"ok": false}])));
     }
     assert_eq!(rows("SELECT payload.a AS a", "", r#"{"a": 1, "a": 2}"#), Ok(json!([{"a": 2}])));
     let binary = report(&rule("SELECT payload FROM \"#\"", json!([])), [0xff]);
@@ -120,8 +124,8 @@ fn work_is_bounded() {
         pad('a', 9223372036854775807) => !bytes
         replace(pad('', 3000), ' ', pad('', 3000)) => !bytes",
     );
-    let many = report(&rule("FOREACH [1..1001] DO item FROM \"#\"", json!(["console"])), "");
-    assert!(many.error.unwrap().contains("1000 outputs") && many.outputs.is_empty());
+    let many = report(&rule("FOREACH [1..20000] DO item FROM \"#\"", json!(["console"])), "");
+    assert!(many.error.unwrap().contains("stopped at row") && (3000..6000).contains(&many.outputs.len()));
 }
 
 #[test]
@@ -145,6 +149,8 @@ fn mistake_has_position_reason_and_remedy() {
         ("SELECT regex_match(topic, payload) AS t FROM \"t\"", "write it as a text"),
         ("SELECT regex_match(topic, '(a{999}){999}') AS t FROM \"t\"", "size limit"),
         ("SELECT 'a FROM \"t\"", "has no end"),
+        ("SELECT qos /* FROM \"t\"", "add */"),
+        ("// note\n{}", "JSON has none"),
         ("SELECT qos, FROM \"t\"", "expected a field"),
         ("SELECT * FROM \"t\" WHERE qos IS NULL", "use is_null(x)"),
         ("SELECT * FROM \"a/#/b\"", "is not a topic filter"),
@@ -181,4 +187,18 @@ fn rule_with_a_wrong_example_is_refused() {
     assert_eq!(compile("[{\"n\": 2}]"), Ok(()));
     assert!(compile("[{\"n\": 3}]").unwrap_err().why.contains("the rows are [{\"n\":2,"));
     assert!(compile("[]").is_err());
+}
+
+#[test]
+fn json_may_have_a_byte_order_mark_or_a_trailing_nul() {
+    for payload in ["\u{feff}{\"a\": 1.5}", "{\"a\": 1.5}\r\n\0\0"] {
+        assert_eq!(rows("SELECT payload.a AS a", "WHERE is_json(payload)", payload), Ok(json!([{"a": 1.5}])));
+    }
+    assert!(rows("SELECT payload.a", "", "{}\0{}").is_err());
+}
+
+#[test]
+fn description_may_be_null() {
+    let read: Definition = serde_json::from_value(json!({"name": null, "description": null})).unwrap();
+    assert_eq!(read, Definition::default());
 }

@@ -1,8 +1,12 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod actions;
+mod corrections;
+mod failures;
 mod functions;
 mod language;
+mod numbers;
+mod patterns;
 mod random;
 mod templates;
 

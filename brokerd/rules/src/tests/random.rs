@@ -18,6 +18,8 @@ const ATOMS: &[&str] = &[
     "64",
     "9223372036854775807",
     "-9223372036854775808",
+    "-170141183460469231731687303715884105728",
+    "json_decode('1.10')",
     "2.5",
     "1e308",
     "''",
@@ -42,19 +44,19 @@ const PIECES: &[&str] = &[
     "$", "-", "1e",
 ];
 
-struct Random(u64);
+pub(super) struct Random(u64);
 
 impl Random {
-    fn new() -> Self {
+    pub(super) fn new() -> Self {
         Self(std::env::var("BROKERD_TEST_SEED").map_or(1, |seed| seed.parse().unwrap()))
     }
 
-    fn below(&mut self, limit: usize) -> usize {
+    pub(super) fn below(&mut self, limit: usize) -> usize {
         self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         (self.0 >> 33) as usize % limit
     }
 
-    fn pick(&mut self, choices: &[&'static str]) -> &'static str {
+    pub(super) fn pick(&mut self, choices: &[&'static str]) -> &'static str {
         choices[self.below(choices.len())]
     }
 
@@ -84,7 +86,7 @@ impl Random {
     }
 }
 
-fn cases() -> usize {
+pub(super) fn cases() -> usize {
     std::env::var("RULES_CASES").map_or(5000, |cases| cases.parse().unwrap())
 }
 

@@ -35,6 +35,8 @@ pub(super) struct Http {
     path: Uri,
     connection: Option<Connection>,
     is_broken: bool,
+    /// Of the last request, if it has an answer.
+    status: Option<StatusCode>,
 }
 
 struct Connection {
@@ -51,21 +53,38 @@ impl Http {
         let wrong = |_| Failure::misconfigured("the path contains characters that HTTP does not allow: encode them");
         let path = path.parse().map_err(wrong)?;
         let connection = Some(Connection::open(bridge, address).await?);
-        Ok(Self { bridge: bridge.clone(), address: address.clone(), path, connection, is_broken: false })
+        Ok(Self { bridge: bridge.clone(), address: address.clone(), path, connection, is_broken: false, status: None })
     }
 
     /// Connects when it gets a request.
     pub(super) fn another(&self) -> Self {
         let (bridge, address, path) = (self.bridge.clone(), self.address.clone(), self.path.clone());
-        Self { bridge, address, path, connection: None, is_broken: false }
+        Self { bridge, address, path, connection: None, is_broken: false, status: None }
     }
 
     pub(super) const fn is_broken(&self) -> bool {
         self.is_broken
     }
 
+    /// Whether the last answer, which looks like a wrong configuration, may only mean that the server does not know a device.
+    pub(super) fn may_blame_device(&self) -> bool {
+        let Bridge { sink, password_file, headers_file, .. } = &self.bridge;
+        match self.status.map(|status| status.as_u16()) {
+            Some(404 | 410) => true,
+            Some(300..=399 | 403 | 405) => sink.shape.has_variable_path(),
+            // The path may have the token of a device. Many attempts with a wrong password could lock an account.
+            Some(401) => sink.shape.has_variable_path() && password_file.is_none() && headers_file.is_none(),
+            _ => false,
+        }
+    }
+
+    pub(super) const fn has_answer(&self) -> bool {
+        self.status.is_some()
+    }
+
     /// `path` follows that of the address.
     pub(super) async fn post(&mut self, body: Vec<u8>, path: Option<&str>, progress: &Progress) -> Result<(), Failure> {
+        self.status = None;
         let method = Method::from_bytes(self.bridge.method.as_bytes()).unwrap_or(Method::POST);
         let body = if method == Method::GET { Bytes::new() } else { Bytes::from(body) };
         let path = path.map_or_else(|| Ok(self.path.clone()), |path| joined(&self.path, path).parse());
@@ -92,6 +111,7 @@ impl Http {
 
     fn finish(&mut self, mut connection: Connection, response: Response<Incoming>) -> Result<(), Failure> {
         let (head, body) = response.into_parts();
+        self.status = Some(head.status);
         // The next connection reads the files again, which may have a new password.
         if !matches!(head.status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) {
             connection.discard(body);

@@ -67,23 +67,20 @@ impl Record {
     pub(in crate::bridges) fn new(outgoing: Outgoing, shape: &Shape, node: &str) -> Result<Self, Failure> {
         let Outgoing { envelope, topic, number, .. } = outgoing;
         let Envelope { id, at, ref message } = *envelope;
-        let shaped = || {
-            let publisher = Publisher::split(message.properties()).0;
-            let (ip, port, bridge, expires_in) = (None, None, None, None);
-            shape.request(&Publication {
-                message,
-                topic: &topic,
-                id,
-                publisher,
-                ip,
-                port,
-                bridge,
-                at,
-                expires_in,
-                node,
-            })
-        };
-        let request = Request::of_output(message).map_or_else(shaped, Ok);
+        let publisher = Publisher::split(message.properties()).0;
+        let (ip, port, bridge, expires_in) = (None, None, None, None);
+        let request = shape.request(&Publication {
+            message,
+            topic: &topic,
+            id,
+            publisher,
+            ip,
+            port,
+            bridge,
+            at,
+            expires_in,
+            node,
+        });
         let request =
             request.map_err(|why| Failure::new(Kind::Refused, format!("it does not fit the template: {why}")))?;
         Ok(Self { envelope, topic, number, request })

@@ -54,8 +54,7 @@ async fn failing_rule_is_counted_and_affects_nothing_else() {
     }
     subscriber.disconnect().await;
     assert_eq!(metric(&broker.node, "rules.failed").await, 1);
-    eventually(SOON * 3, "the alarm is raised", async || {
-        device.publish("in", b"secret", 1).await;
+    eventually(SOON * 3, "one failure raises the alarm", async || {
         let alarms = broker.node.ctl().run(&["alarms"]).await.stdout;
         if alarms.contains("rule_failing") && alarms.contains("not JSON") { Ok(()) } else { Err(alarms) }
     })

@@ -1,6 +1,7 @@
 //! Rules from the configuration of one node, and the templates of bridges.
 
 mod examples;
+mod failures;
 mod guarantees;
 mod webhooks;
 

@@ -82,11 +82,17 @@ impl Shard {
         };
         let outcome = self.evaluate(&active, Input::Message(&publication), publication.at);
         if let Some(session) = entry.zip(sender.slot()).map(|(entry, slot)| entry.handle(slot))
-            && self.ruling.charge((session, self.turn.now), outcome.steps)
+            && self.ruling.charge((Some(session), self.turn.now), outcome.steps)
         {
             self.counters.inc(Metric::RulesDeferred);
             self.indexing.defer(session);
             self.flush_soon();
+        }
+        if matches!(sender, Sender::Absent(..) | Sender::Operator)
+            && self.ruling.charge((None, self.turn.now), outcome.steps)
+        {
+            // One client can make many delayed messages due at once.
+            self.delayed.not_before = self.delayed.not_before.max(self.turn.now.after_millis(1));
         }
         self.take_outcome(active, outcome)
     }
@@ -167,7 +173,21 @@ impl Shard {
     /// For an original at QoS 0, whose publisher cannot be refused.
     pub(crate) fn drop_refused_outputs(&mut self, ruled: &mut Ruled) {
         let Ruled { active, outputs, .. } = ruled;
-        outputs.retain(|output| self.refusal_of(output).inspect(|_| self.count_failed(active, output.rule)).is_none());
+        outputs.retain(|output| {
+            self.refusal_of(output)
+                .inspect(|reason| self.note_lost(active, output.rule, &output.message, *reason))
+                .is_none()
+        });
+    }
+
+    /// No publisher learns of this output, so it raises the rule's alarm.
+    fn note_lost(&self, active: &Active, rule: usize, output: &Message, reason: ReasonCode) {
+        self.count_failed(active, rule);
+        active.stats[rule].note_error(
+            &format_args!("an output was dropped: {}", reason.text()),
+            output.topic(),
+            wall_millis(),
+        );
     }
 
     fn count_failed(&self, active: &Active, rule: usize) {
@@ -255,8 +275,9 @@ impl Shard {
         message.expires_at = expires_in.map(|seconds| self.turn.now.after_secs(seconds.into()));
         if topic::is_delayed(message.topic()) {
             let nobody = Identity::new(Principal::Anonymous, std::net::Ipv4Addr::UNSPECIFIED.into());
-            if self.delay(RULE.into(), nobody, &message).is_error() {
-                self.count_failed(active, rule);
+            let reason = self.delay(RULE.into(), nobody, &message);
+            if reason.is_error() {
+                self.note_lost(active, rule, &message, reason);
             }
             return None;
         }

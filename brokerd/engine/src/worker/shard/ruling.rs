@@ -16,7 +16,7 @@ pub(crate) struct Ruling {
     /// Whether a clean start is closing the earlier connection of its client.
     pub(crate) is_discarding: bool,
     /// The last client with its turn, and its steps. A worker handles the packets of one read in a row.
-    spent: Option<((SessionHandle, Time), usize)>,
+    spent: Option<((Option<SessionHandle>, Time), usize)>,
 }
 
 impl Ruling {
@@ -25,8 +25,9 @@ impl Ruling {
         self.active = active;
     }
 
-    /// Returns whether the other packets of this client must wait for the next turn.
-    pub(crate) fn charge(&mut self, client: (SessionHandle, Time), steps: usize) -> bool {
+    /// Returns whether the other packets of this client must wait for the next turn. `None` stands for all senders
+    /// without a connection.
+    pub(crate) fn charge(&mut self, client: (Option<SessionHandle>, Time), steps: usize) -> bool {
         let steps = steps + self.spent.filter(|(last, _)| *last == client).map_or(0, |(_, steps)| steps);
         self.spent = (steps < rules::MAX_STEPS).then_some((client, steps));
         self.spent.is_none()

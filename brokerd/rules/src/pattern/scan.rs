@@ -1,0 +1,67 @@
+//! Passes quickly over a long text, with a DFA that is built on the way. Each search builds its own, so that its steps do
+//! not depend on earlier messages.
+
+use regex_automata::Input;
+use regex_automata::hybrid::dfa::{Cache, DFA};
+
+use crate::budget::{BYTES_OF_STEP, Budget};
+use crate::error::Result;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Scanned {
+    NoMatch,
+    /// Where the first match ends that is complete.
+    FirstEnd(usize),
+    /// The DFA grows too large, or cannot tell a word boundary of Unicode.
+    Unknown,
+}
+
+pub(super) struct Scan<'s> {
+    dfa: &'s DFA,
+    cache: Box<Cache>,
+    steps_of_transition: usize,
+    transitions_left: usize,
+}
+
+impl<'s> Scan<'s> {
+    pub(super) fn new(dfa: &'s DFA, budget: &mut Budget) -> Result<Self> {
+        let steps_of_transition = 8 + dfa.get_nfa().states().len() / 4;
+        budget.step(4 * steps_of_transition)?;
+        // The other half is for backtracking, which suits some patterns better.
+        let transitions_left = budget.steps_left() / 2 / steps_of_transition;
+        Ok(Self { dfa, cache: Box::new(dfa.create_cache()), steps_of_transition, transitions_left })
+    }
+
+    pub(super) fn run(&mut self, text: &[u8], mut at: usize, budget: &mut Budget) -> Result<Scanned> {
+        let (dfa, cache) = (self.dfa, &mut *self.cache);
+        let Ok(mut state) = dfa.start_state_forward(cache, &Input::new(text).range(at..)) else {
+            return Ok(Scanned::Unknown);
+        };
+        while !state.is_tagged() && at < text.len() {
+            let (start, mut previous) = (at, state);
+            for byte in &text[at..text.len().min(at + 1 + budget.steps_left() * BYTES_OF_STEP)] {
+                (previous, state, at) = (state, dfa.next_state_untagged(cache, state, *byte), at + 1);
+                if state.is_tagged() {
+                    break;
+                }
+            }
+            budget.read(at - start)?;
+            if state.is_unknown() && self.transitions_left > 0 {
+                self.transitions_left -= 1;
+                budget.step(self.steps_of_transition)?;
+                state = dfa.next_state(cache, previous, text[at - 1]).unwrap_or(state);
+            }
+        }
+        Ok(match state {
+            // The DFA reports a match one byte late.
+            _ if state.is_match() => Scanned::FirstEnd(at - 1),
+            _ if state.is_dead() => Scanned::NoMatch,
+            _ if state.is_tagged() => Scanned::Unknown,
+            _ => match dfa.next_eoi_state(cache, state) {
+                Ok(state) if state.is_match() => Scanned::FirstEnd(at),
+                Ok(_) => Scanned::NoMatch,
+                Err(_) => Scanned::Unknown,
+            },
+        })
+    }
+}
