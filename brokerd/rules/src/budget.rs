@@ -5,9 +5,7 @@ use crate::error::{Failure, Result};
 /// Of one rule.
 pub const MAX_STEPS: usize = 100_000;
 /// Of all rules of a message. The other clients of the worker wait for them.
-const STEPS_OF_MESSAGE: usize = 250_000;
-/// For reading the payload as JSON, which is done once for all rules.
-const STEPS_OF_PAYLOAD: usize = 200_000;
+const STEPS_OF_MESSAGE: usize = 180_000;
 /// Includes the routing, which the worker does later.
 pub(crate) const STEPS_OF_OUTPUT: usize = 16;
 pub(crate) const STEPS_OF_FAILURE: usize = 16;
@@ -42,7 +40,7 @@ impl Amount {
     }
 
     pub(crate) const fn of_message(limits: Limits) -> Self {
-        Self::new(STEPS_OF_MESSAGE, 10, limits)
+        Self::new(STEPS_OF_MESSAGE, 8, limits)
     }
 
     pub(crate) const fn steps(self) -> usize {
@@ -61,10 +59,10 @@ impl Amount {
         self.with(other, usize::saturating_sub)
     }
 
-    /// Three fifths are reserved in equal parts, so that expensive rules cannot starve later ones. Returns the parts of
+    /// Half is reserved in equal parts, so that expensive rules cannot starve later ones. Returns the parts of
     /// so many `later` rules among `all`.
     pub(crate) fn reserved(self, later: usize, all: usize) -> Self {
-        self.with(self, |whole, _| if later == 0 { 0 } else { whole / 5 * 3 / all * later })
+        self.with(self, |whole, _| if later == 0 { 0 } else { whole / 2 / all * later })
     }
 }
 
@@ -85,10 +83,6 @@ impl Budget {
     pub(crate) fn within(share: Amount, limits: Limits, draws: u64) -> Self {
         let alone = Self::new(limits);
         Self { allowed: alone.allowed.with(share, usize::min), draws, ..alone }
-    }
-
-    pub(crate) const fn of_payload(limits: Limits) -> Self {
-        Self { allowed: Amount::new(STEPS_OF_PAYLOAD, 0, limits), ..Self::new(limits) }
     }
 
     /// For work that the rule can do without. It may build so many bytes, and use an eighth of what is left.

@@ -1,6 +1,6 @@
 //! What a rule sees: the fields of a message or an event.
 
-use std::cell::{Cell, OnceCell};
+use std::cell::OnceCell;
 use std::net::IpAddr;
 
 use mqtt::codec::{Property, properties};
@@ -10,6 +10,7 @@ use mqtt::{Message, Qos};
 use crate::budget::Budget;
 use crate::error::{Failure, Result};
 use crate::json::{self, NotRead};
+use crate::payload::{Outline, Payload};
 use crate::source::Event;
 use crate::value::{Entry, Text, Value, find};
 
@@ -203,16 +204,14 @@ pub(crate) struct Fields<'a> {
     pub(crate) input: Input<'a>,
     /// The rule that has republished the message. As in EMQX, it stands for the client.
     pub(crate) republisher: Option<&'a str>,
-    parsed: OnceCell<Result<Value<'a>, NotRead>>,
+    payload: Option<Payload<'a>>,
     /// An empty message with the marks that bridges have given to the input.
     marks: OnceCell<Message>,
-    /// What reading the payload has taken outside the budgets of the rules.
-    pub(crate) steps: Cell<usize>,
 }
 
 impl<'a> Fields<'a> {
-    pub(crate) const fn new(input: Input<'a>, republisher: Option<&'a str>) -> Self {
-        Self { input, republisher, parsed: OnceCell::new(), marks: OnceCell::new(), steps: Cell::new(0) }
+    pub(crate) fn new(input: Input<'a>, republisher: Option<&'a str>) -> Self {
+        Self { input, republisher, payload: input.payload().map(Payload::new), marks: OnceCell::new() }
     }
 
     pub(crate) fn get(&self, name: &str, budget: &mut Budget) -> Result<Value<'a>> {
@@ -257,28 +256,35 @@ impl<'a> Fields<'a> {
 
     /// Reads a text as JSON. The payload is read only once.
     pub(crate) fn parse(&self, text: &Text<'a>, budget: &mut Budget) -> Result<Value<'a>, NotRead> {
-        match self.input.payload() {
-            Some(payload) if std::ptr::eq(payload, &**text) => self.parse_payload(payload, budget),
-            _ => json::parse(text, budget),
+        match self.as_payload(text) {
+            Some(payload) => payload.whole.value(budget),
+            None => json::parse(text, budget),
         }
     }
 
-    /// The original has its own budget, so the result does not depend on which rule asks first. Republished messages can
-    /// be many, so their rules pay for them.
-    fn parse_payload(&self, payload: &'a [u8], budget: &mut Budget) -> Result<Value<'a>, NotRead> {
-        if let Some(parsed) = self.parsed.get() {
-            return parsed.clone();
-        }
-        let mut own = Budget::of_payload(budget.limits);
-        let parsed = json::parse(&Text::Borrowed(payload), if self.republisher.is_some() { budget } else { &mut own });
-        self.steps.set(own.used().steps());
-        if budget.is_exceeded() { parsed } else { self.parsed.get_or_init(|| parsed).clone() }
+    fn as_payload(&self, text: &[u8]) -> Option<&Payload<'a>> {
+        self.payload.as_ref().filter(|payload| std::ptr::eq(payload.whole.text, text))
     }
 
-    /// Fails if the payload is not JSON. An event has none.
+    fn outline(&self, text: &[u8], budget: &mut Budget) -> Result<Option<&Outline<'a>>> {
+        self.as_payload(text).map_or(Ok(None), |payload| payload.outline(budget))
+    }
+
+    /// Fails beyond the limits, where neither answer is certain.
+    pub(crate) fn is_json(&self, text: &Text<'a>, budget: &mut Budget) -> Result<bool> {
+        match self.outline(text, budget)? {
+            Some(outline) => Ok(!matches!(outline, Outline::Malformed)),
+            None => Ok(!json::or_missing(self.parse(text, budget))?.is_missing()),
+        }
+    }
+
+    /// The start of a path. Fails if the payload is not JSON. An event has none, and a large object stays text.
     pub(crate) fn payload_json(&self, budget: &mut Budget) -> Result<Value<'a>> {
-        let Some(payload) = self.input.payload() else { return Ok(Value::Missing) };
-        self.parse_payload(payload, budget).map_err(|why| why.failure().within("cannot read the payload"))
+        let Some(payload) = &self.payload else { return Ok(Value::Missing) };
+        match payload.outline(budget)? {
+            Some(Outline::Object(_)) => Ok(Value::Text(Text::Borrowed(payload.whole.text))),
+            _ => payload.whole.value(budget).map_err(|why| why.failure().within("cannot read the payload")),
+        }
     }
 
     /// One step into an object, or into JSON text with one. All other values have no keys.
@@ -287,6 +293,11 @@ impl<'a> Fields<'a> {
             Value::Object(entries) => {
                 budget.look_up(key, entries.len())?;
                 Ok(find(entries, key).cloned().unwrap_or_default())
+            }
+            Value::Text(text) if let Some(Outline::Object(members)) = self.outline(text, budget)? => {
+                budget.look_up(key, members.len())?;
+                let member = members.iter().rfind(|(name, _)| name.as_bytes() == key);
+                member.map_or(Ok(Value::Missing), |(_, member)| member.value(budget).map_err(NotRead::failure))
             }
             Value::Text(text) => match json::or_missing(self.parse(text, budget))? {
                 object @ Value::Object(_) => self.key(&object, key, budget),
@@ -306,6 +317,7 @@ fn of_message<'a>(publication: &Publication<'a>, name: &str, budget: &mut Budget
     let Publication { message, publisher, ip, port, bridge, .. } = *publication;
     let text = |text: Option<&'a str>| text.map_or(Value::Missing, Value::from);
     let time = || Value::Int(publication.at.cast_signed());
+    budget.step(if matches!(name, "id" | "peerhost" | "peername") { 2 } else { 0 })?;
     Ok(match (name, ip) {
         ("topic", _) => publication.topic.into(),
         ("clientid", _) => text(publisher.map(|it| it.client_id)),

@@ -152,7 +152,9 @@ impl<'de, 'a> Visitor<'de> for Reading<'_, '_, 'de, 'a> {
         if survives_as_float(digits) {
             return self.count(2).map(|()| Value::Float(number));
         }
-        self.count(6 + digits.len() / 8).map(|()| Value::exact((self.keep)(digits), number))
+        // More digits than 64 bits hold can need slow arithmetic.
+        self.count(if digits.len() > 21 { 2 * digits.len() } else { 8 })
+            .map(|()| Value::exact((self.keep)(digits), number))
     }
 
     fn visit_borrowed_str<E>(self, text: &'de str) -> Result<Value<'a>, E> {
@@ -178,7 +180,7 @@ impl<'de, 'a> Visitor<'de> for Reading<'_, '_, 'de, 'a> {
         while let Some(Value::Text(key)) = access.next_key_seed(self.inner())? {
             entries.push((key, access.next_value_seed(self.inner())?));
         }
-        self.count(entries.len() * (entries.len() / 2).min(10))?;
+        self.count(entries.len() * (entries.len() / 2).min(20))?;
         Value::object(without_repeated_keys(entries)).map_err(de::Error::custom)
     }
 }
@@ -215,6 +217,7 @@ pub(crate) fn write(value: &Value<'_>, out: &mut Vec<u8>, budget: &mut Budget) -
         }
         _ => {}
     }
+    budget.visit(if value.is_float() { 3 } else { 0 })?;
     let before = out.len();
     // A vector takes all bytes.
     let _ = match value {

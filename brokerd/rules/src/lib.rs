@@ -15,6 +15,7 @@ mod number;
 mod operators;
 mod parser;
 mod pattern;
+mod payload;
 mod query;
 mod report;
 mod rule;

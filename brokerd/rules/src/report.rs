@@ -110,7 +110,7 @@ impl Rule {
             rejected: self.refuses(&made),
             reasons,
             error: made.failure.map(|failure| failure.to_string()),
-            steps: budget.used().steps() + fields.steps.get(),
+            steps: budget.used().steps(),
         }
     }
 

@@ -78,8 +78,6 @@ struct Run<'r> {
     limits: Limits,
     /// Of the budget of the message.
     left: Amount,
-    /// Those for reading the payload.
-    steps: usize,
     draws: u64,
     /// For the outputs of `on_error`, because the rules may have used up their budget.
     reserve: Budget,
@@ -163,7 +161,7 @@ impl RuleSet {
             set: self,
             limits,
             left: Amount::of_message(limits),
-            steps: 0,
+
             draws: 0,
             reserve: Budget::new(limits),
             chain: Vec::new(),
@@ -171,7 +169,7 @@ impl RuleSet {
             observe,
         };
         let (outputs, rejected_by) = run.all(input, Amount::default());
-        Outcome { outputs, rejected_by, steps: run.steps + Amount::of_message(limits).minus(run.left).steps() }
+        Outcome { outputs, rejected_by, steps: Amount::of_message(limits).minus(run.left).steps() }
     }
 }
 
@@ -191,7 +189,6 @@ impl<'r> Run<'r> {
             }
             if outputs.is_empty() { outputs = made.outputs } else { outputs.extend(made.outputs) }
         }
-        self.steps += fields.steps.get();
         (self.with_followers(input, outputs, spared), rejected_by)
     }
 

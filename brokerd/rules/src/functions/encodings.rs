@@ -32,7 +32,10 @@ pub(super) const ALL: &[Function] = &[
         call.built(text)
     }),
     plain("hexstr2bin", 1..=2, from_hex),
-    plain("md5", 1..=1, |call| digested(call).map(|data| Value::copied(hex(&Md5::digest(data))))),
+    plain("md5", 1..=1, |call| {
+        let data = digested(call)?;
+        call.budget.scan(data.len()).map(|()| Value::copied(hex(&Md5::digest(data))))
+    }),
     plain("sha", 1..=1, |call| sha(call, &SHA1_FOR_LEGACY_USE_ONLY)),
     plain("sha256", 1..=1, |call| sha(call, &SHA256)),
     plain("uuid_v4", 0..=0, |call| Ok(Value::copied(uuid(call)?))),

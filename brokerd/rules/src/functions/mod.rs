@@ -133,7 +133,7 @@ impl<'c, 'a> Call<'c, 'a> {
 
     /// 16 bytes that differ for each message and call. They are no secret.
     fn random(&mut self) -> Result<u128> {
-        self.budget.step(4)?;
+        self.budget.step(8)?;
         let input = self.fields.input;
         let seed = [input.seed(), input.now().into(), self.budget.draw().into()].map(u128::to_be_bytes);
         let digest = ring::digest::digest(&ring::digest::SHA256, seed.as_flattened());

@@ -61,8 +61,8 @@ fn trim<'a>(call: &mut Call<'_, 'a>, trims_start: bool, trims_end: bool) -> Resu
     let given = given.map(|given| among(call, given, text)).transpose()?;
     let is_trimmed = |c: char| given.map_or_else(|| c.is_whitespace(), |is_given| is_given(c));
     let start = if trims_start { text.len() - text.trim_start_matches(is_trimmed).len() } else { 0 };
-    let end = if trims_end { text.trim_end_matches(is_trimmed).len() } else { text.len() };
-    call.budget.read(start + text.len() - end)?;
+    let end = if trims_end { start + text[start..].trim_end_matches(is_trimmed).len() } else { text.len() };
+    call.budget.scan(2 * (start + text.len() - end))?;
     part(call, call.unread(0)?, start..end)
 }
 
@@ -70,9 +70,11 @@ fn trim<'a>(call: &mut Call<'_, 'a>, trims_start: bool, trims_end: bool) -> Resu
 fn substr<'a>(call: &mut Call<'_, 'a>) -> Result<Value<'a>> {
     let (text, start) = (call.text(0)?, call.value(1).as_count()?);
     let end = if call.has(2) { start.saturating_add(call.value(2).as_count()?) } else { usize::MAX };
-    let byte = |position: usize| match std::str::from_utf8(text) {
-        Ok(text) => text.char_indices().nth(position).map_or(text.len(), |(at, _)| at),
-        Err(_) => position.min(text.len()),
+    let characters = std::str::from_utf8(text).ok().filter(|text| !text.is_ascii());
+    call.budget.scan(characters.map_or(0, str::len))?;
+    let byte = |position: usize| match characters {
+        Some(text) if position < text.len() => text.char_indices().nth(position).map_or(text.len(), |(at, _)| at),
+        _ => position.min(text.len()),
     };
     part(call, text, byte(start)..byte(end))
 }

@@ -44,10 +44,8 @@ fn is<'a>(call: &Call<'_, 'a>, test: fn(&Value<'a>) -> bool) -> Result<Value<'a>
     Ok(Value::Bool(test(call.value(0))))
 }
 
-/// Fails beyond the limits, where neither answer is certain.
 fn is_json<'a>(call: &mut Call<'_, 'a>) -> Result<Value<'a>> {
-    let text @ Value::Text(_) = call.value(0) else { return Ok(Value::Bool(false)) };
-    Ok(Value::Bool(!call.fields.decoded(text.clone(), call.budget)?.is_missing()))
+    Ok(Value::Bool(matches!(call.value(0), Value::Text(text) if call.fields.is_json(text, call.budget)?)))
 }
 
 /// Joins values as text, in the forms of EMQX.

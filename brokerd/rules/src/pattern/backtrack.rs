@@ -11,7 +11,7 @@ use crate::error::Result;
 
 const UNSET: usize = usize::MAX;
 /// Visiting a state takes as long as reading so many bytes.
-const BYTES_OF_STATE: usize = 4;
+const BYTES_OF_STATE: usize = 5;
 
 enum Task {
     Try(StateID, usize),
@@ -90,7 +90,7 @@ impl<'s> Backtracker<'s> {
                 }
                 State::Dense(dense) => (dense.matches(text, at), 1),
                 State::Look { look, next } => {
-                    budget.visit(2)?;
+                    budget.visit(if nfa.look_set_any().contains_word_unicode() { 12 } else { 2 })?;
                     (nfa.look_matcher().matches(*look, text, at).then_some(*next), 0)
                 }
                 State::Union { alternates } => (self.fork(id, at, alternates, budget)?, 0),

@@ -45,9 +45,9 @@ fn waiting_output_equals_a_new_one() {
 
 #[test]
 fn large_messages_keep_the_values_of_their_placeholders() {
-    let payload = json!({"site": "north", "rows": vec![1; 1440], "text": "x".repeat(1_000_000)}).to_string();
+    let payload = json!({"site": "north", "rows": vec![1; 1200], "text": "x".repeat(1_000_000)}).to_string();
     let [wrong, right] = ["/x/${payload.site}", "/y/${payload.site}"].map(|path| webhook(Some(path), None));
-    for (fields, rows) in [("SELECT *", 1), ("FOREACH payload.rows DO item", 1440)] {
+    for (fields, rows) in [("SELECT *", 1), ("FOREACH payload.rows DO item", 1200)] {
         let outputs = queued(fields, &wrong, payload.as_bytes());
         assert_eq!(sent(&outputs[rows - 1].message, &right).path.unwrap(), "/y/north");
     }

@@ -28,7 +28,7 @@ fn expensive_rules_leave_steps_for_the_others() {
         rules.extend([forward("a", "t", "a"), forward("y", "t", "y"), forward("z", "y", "z")]);
         let (outcome, _) = run(rules, &message(&"x".repeat(100_000)));
         assert_eq!(topics(&outcome), ["a", "y", "z"]);
-        assert!((100_000..=250_000).contains(&outcome.steps), "{}", outcome.steps);
+        assert!((100_000..=180_000).contains(&outcome.steps), "{}", outcome.steps);
     }
 }
 

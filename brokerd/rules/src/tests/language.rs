@@ -103,12 +103,12 @@ fn foreach_has_a_row_for_each_element() {
 
 #[test]
 fn unreadable_payload_fails_only_a_rule_that_reads_it() {
-    let deep = "[".repeat(100_000);
+    let deep = "[".repeat(10_000);
     let wide = format!("[{}1]", "[],".repeat(200_000));
     for (payload, why) in [("on", "not JSON"), (&deep, "nested more than 64"), (&wide, "too large")] {
         assert!(rows("SELECT payload.a", "", payload).unwrap_err().contains(why), "{why}");
         let answer = rows("SELECT is_json(payload) AS ok", "", payload).ok();
-        assert_eq!(answer, (payload == "on").then(|| json!([{"ok": false}])));
+        assert_eq!(answer, (payload != deep).then(|| json!([{"ok": payload == wide}])));
     }
     assert_eq!(rows("SELECT payload.a AS a", "", r#"{"a": 1, "a": 2}"#), Ok(json!([{"a": 2}])));
     let binary = report(&rule("SELECT payload FROM \"#\"", json!([])), [0xff]);
@@ -201,4 +201,15 @@ fn json_may_have_a_byte_order_mark_or_a_trailing_nul() {
 fn description_may_be_null() {
     let read: Definition = serde_json::from_value(json!({"name": null, "description": null})).unwrap();
     assert_eq!(read, Definition::default());
+}
+
+#[test]
+fn large_payload_is_read_like_a_small_one() {
+    let query = "SELECT CASE WHEN is_json(payload) THEN [payload.a, payload.b.c] END AS r";
+    let valid = [r#"{_}"#, r#" {"a":1,_"\u0061" : 2.5 , "b":{"c":"}"}} "#, r#"{"a":true,_"b":null}"#, "[_]"];
+    let invalid = [r#"{"a":1,_}"#, r#"{,_"a":1}"#, r#"{"a":1_"b":2}"#, r#"{"a":_1}}"#, r#"{1:_1}"#, r#"{"a":[_"#, "_"];
+    for payload in valid.into_iter().chain(invalid) {
+        let [small, large] = [1, 70_000].map(|size| rows(query, "", &payload.replace('_', &" ".repeat(size))).unwrap());
+        assert!(small == large && large[0]["r"].is_array() == valid.contains(&payload), "{payload}: {large}");
+    }
 }

@@ -1,0 +1,95 @@
+//! The payload as JSON. The first rule that needs it pays for reading it, and the others share the result.
+//!
+//! Checking JSON is much faster than building its values. So a large payload is only checked at first, and a member of its
+//! object is built when a rule asks for it.
+
+use std::cell::OnceCell;
+use std::ops::RangeInclusive;
+
+use serde::de::{DeserializeOwned, IgnoredAny};
+
+use crate::budget::{Budget, MAX_STEPS};
+use crate::error::Result;
+use crate::json::{self, NotRead};
+use crate::value::{Text, Value};
+
+/// Beyond this, a second pass would take too many of a rule's steps.
+const LARGE: RangeInclusive<usize> = 64 << 10..=3 << 19;
+const BLANKS: [char; 4] = [' ', '\t', '\r', '\n'];
+
+pub(crate) struct Payload<'a> {
+    pub(crate) whole: Lazy<'a>,
+    outline: OnceCell<Outline<'a>>,
+}
+
+pub(crate) enum Outline<'a> {
+    Object(Vec<(String, Lazy<'a>)>),
+    OtherJson,
+    Malformed,
+}
+
+/// JSON that is read when it is first needed.
+pub(crate) struct Lazy<'a> {
+    pub(crate) text: &'a [u8],
+    parsed: OnceCell<Result<Value<'a>, NotRead>>,
+}
+
+impl<'a> Lazy<'a> {
+    const fn new(text: &'a [u8]) -> Self {
+        Self { text, parsed: OnceCell::new() }
+    }
+
+    pub(crate) fn value(&self, budget: &mut Budget) -> Result<Value<'a>, NotRead> {
+        if let Some(parsed) = self.parsed.get() {
+            return parsed.clone();
+        }
+        // A rule that has few steps left must not decide for the others.
+        let had_few_steps = budget.steps_left() < MAX_STEPS / 2;
+        let parsed = json::parse(&Text::Borrowed(self.text), budget);
+        if had_few_steps && budget.is_exceeded() { parsed } else { self.parsed.get_or_init(|| parsed).clone() }
+    }
+}
+
+impl<'a> Payload<'a> {
+    pub(crate) const fn new(text: &'a [u8]) -> Self {
+        Self { whole: Lazy::new(text), outline: OnceCell::new() }
+    }
+
+    /// `None` if the payload is to be read as a whole.
+    pub(crate) fn outline(&self, budget: &mut Budget) -> Result<Option<&Outline<'a>>> {
+        let text = self.whole.text;
+        if !LARGE.contains(&text.len()) || self.outline.get().is_some() {
+            return Ok(self.outline.get());
+        }
+        budget.scan(text.len())?;
+        let text = json::without_padding(std::str::from_utf8(text).unwrap_or_default()).trim_matches(BLANKS);
+        let outline = match text.strip_prefix('{') {
+            Some(inner) => members(inner, budget).map(Outline::Object),
+            None => json::is_valid(text).then_some(Outline::OtherJson),
+        };
+        budget.step(1)?; // `members` may have ended for lack of steps
+        Ok(Some(self.outline.get_or_init(|| outline.unwrap_or(Outline::Malformed))))
+    }
+}
+
+/// `rest` follows the opening brace.
+fn members<'a>(mut rest: &'a str, budget: &mut Budget) -> Option<Vec<(String, Lazy<'a>)>> {
+    let mut members = Vec::new();
+    while rest.trim_start_matches(BLANKS) != "}" {
+        budget.step(1).ok()?;
+        let (key, _) = take(&mut rest, if members.is_empty() { "" } else { "," })?;
+        let (IgnoredAny, text) = take(&mut rest, ":")?;
+        members.push((key, Lazy::new(text.as_bytes())));
+    }
+    Some(members)
+}
+
+/// Takes a sign and the value behind it. Returns the value with its text.
+fn take<'a, T: DeserializeOwned>(rest: &mut &'a str, sign: &str) -> Option<(T, &'a str)> {
+    let text = rest.trim_start_matches(BLANKS).strip_prefix(sign)?;
+    let mut values = serde_json::Deserializer::from_str(text).into_iter();
+    let value = values.next()?.ok()?;
+    let (text, after) = text.split_at_checked(values.byte_offset())?;
+    *rest = after;
+    Some((value, text))
+}
