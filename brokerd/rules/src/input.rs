@@ -10,6 +10,7 @@ use mqtt::{Message, Qos};
 use crate::budget::Budget;
 use crate::error::{Failure, Result};
 use crate::json::{self, NotRead};
+use crate::payload::{Outline, Payload};
 use crate::source::Event;
 use crate::value::{Entry, Text, Value, find};
 
@@ -203,12 +204,14 @@ pub(crate) struct Fields<'a> {
     pub(crate) input: Input<'a>,
     /// The rule that has republished the message. As in EMQX, it stands for the client.
     pub(crate) republisher: Option<&'a str>,
-    parsed: OnceCell<Result<Value<'a>, NotRead>>,
+    payload: Option<Payload<'a>>,
+    /// An empty message with the marks that bridges have given to the input.
+    marks: OnceCell<Message>,
 }
 
 impl<'a> Fields<'a> {
-    pub(crate) const fn new(input: Input<'a>, republisher: Option<&'a str>) -> Self {
-        Self { input, republisher, parsed: OnceCell::new() }
+    pub(crate) fn new(input: Input<'a>, republisher: Option<&'a str>) -> Self {
+        Self { input, republisher, payload: input.payload().map(Payload::new), marks: OnceCell::new() }
     }
 
     pub(crate) fn get(&self, name: &str, budget: &mut Budget) -> Result<Value<'a>> {
@@ -219,6 +222,23 @@ impl<'a> Fields<'a> {
             (Input::Message(_), "username") if self.republisher.is_some() => Ok(Value::Missing),
             (Input::Message(publication), _) => of_message(publication, name, budget),
         }
+    }
+
+    /// Each mark needs a digest of the payload. That of the original is not computed again for each row.
+    pub(crate) fn inherit_marks(&self, payload: &[u8], out: &mut Vec<u8>, budget: &mut Budget) -> Result<()> {
+        let Some(original) = self.input.message().filter(|it| !it.properties().is_empty()) else { return Ok(()) };
+        let mut inherit = |from: &Message, payload: &[u8], out: &mut Vec<u8>| {
+            let count =
+                properties(from.properties()).filter(|it| matches!(it, Property::User("brokerd-bridge", _))).count();
+            budget.read(from.properties().len() + count * (256 + (from.payload().len() + payload.len()) / 8))?;
+            bridge::inherit_marks(from, payload, out);
+            Ok(())
+        };
+        let mut marks = Vec::new();
+        if self.marks.get().is_none() {
+            inherit(original, &[], &mut marks)?;
+        }
+        inherit(self.marks.get_or_init(|| Message::new("", &marks, &[])), payload, out)
     }
 
     /// The fields of `*`.
@@ -236,27 +256,48 @@ impl<'a> Fields<'a> {
 
     /// Reads a text as JSON. The payload is read only once.
     pub(crate) fn parse(&self, text: &Text<'a>, budget: &mut Budget) -> Result<Value<'a>, NotRead> {
-        match self.input.payload() {
-            Some(payload) if std::ptr::eq(payload, &**text) => {
-                self.parsed.get_or_init(|| json::parse(text, budget)).clone()
-            }
-            _ => json::parse(text, budget),
+        match self.as_payload(text) {
+            Some(payload) => payload.whole.value(budget),
+            None => json::parse(text, budget),
         }
     }
 
-    /// Fails if the payload is not JSON. An event has none.
+    fn as_payload(&self, text: &[u8]) -> Option<&Payload<'a>> {
+        self.payload.as_ref().filter(|payload| std::ptr::eq(payload.whole.text, text))
+    }
+
+    fn outline(&self, text: &[u8], budget: &mut Budget) -> Result<Option<&Outline<'a>>> {
+        self.as_payload(text).map_or(Ok(None), |payload| payload.outline(budget))
+    }
+
+    /// Fails beyond the limits, where neither answer is certain.
+    pub(crate) fn is_json(&self, text: &Text<'a>, budget: &mut Budget) -> Result<bool> {
+        match self.outline(text, budget)? {
+            Some(outline) => Ok(!matches!(outline, Outline::Malformed)),
+            None => Ok(!json::or_missing(self.parse(text, budget))?.is_missing()),
+        }
+    }
+
+    /// The start of a path. Fails if the payload is not JSON. An event has none, and a large object stays text.
     pub(crate) fn payload_json(&self, budget: &mut Budget) -> Result<Value<'a>> {
-        let Some(payload) = self.input.payload() else { return Ok(Value::Missing) };
-        let parsed = self.parsed.get_or_init(|| json::parse(&Text::Borrowed(payload), budget));
-        parsed.clone().map_err(|why| why.failure().within("cannot read the payload"))
+        let Some(payload) = &self.payload else { return Ok(Value::Missing) };
+        match payload.outline(budget)? {
+            Some(Outline::Object(_)) => Ok(Value::Text(Text::Borrowed(payload.whole.text))),
+            _ => payload.whole.value(budget).map_err(|why| why.failure().within("cannot read the payload")),
+        }
     }
 
     /// One step into an object, or into JSON text with one. All other values have no keys.
     pub(crate) fn key(&self, value: &Value<'a>, key: &[u8], budget: &mut Budget) -> Result<Value<'a>> {
         match value {
             Value::Object(entries) => {
-                budget.visit(entries.len())?;
+                budget.look_up(key, entries.len())?;
                 Ok(find(entries, key).cloned().unwrap_or_default())
+            }
+            Value::Text(text) if let Some(Outline::Object(members)) = self.outline(text, budget)? => {
+                budget.look_up(key, members.len())?;
+                let member = members.iter().rfind(|(name, _)| name.as_bytes() == key);
+                member.map_or(Ok(Value::Missing), |(_, member)| member.value(budget).map_err(NotRead::failure))
             }
             Value::Text(text) => match json::or_missing(self.parse(text, budget))? {
                 object @ Value::Object(_) => self.key(&object, key, budget),
@@ -276,6 +317,7 @@ fn of_message<'a>(publication: &Publication<'a>, name: &str, budget: &mut Budget
     let Publication { message, publisher, ip, port, bridge, .. } = *publication;
     let text = |text: Option<&'a str>| text.map_or(Value::Missing, Value::from);
     let time = || Value::Int(publication.at.cast_signed());
+    budget.step(if matches!(name, "id" | "peerhost" | "peername") { 2 } else { 0 })?;
     Ok(match (name, ip) {
         ("topic", _) => publication.topic.into(),
         ("clientid", _) => text(publisher.map(|it| it.client_id)),
@@ -309,6 +351,7 @@ fn publish_properties<'a>(publication: &Publication<'a>, budget: &mut Budget) ->
     for property in properties(encoded) {
         let (name, value) = match property {
             Property::User(key, value) => {
+                budget.step(2)?;
                 user.push((key.into(), value.into()));
                 pairs.push(Value::object(vec![("key".into(), key.into()), ("value".into(), value.into())])?);
                 continue;
@@ -336,7 +379,7 @@ fn from_json(json: &serde_json::Value) -> Result<Value<'_>, Failure> {
         Json::Null => Ok(Value::Null),
         Json::Bool(value) => Ok(Value::Bool(*value)),
         Json::Number(it) => {
-            it.as_i64().map_or_else(|| Value::float(it.as_f64().unwrap_or(0.0)), |it| Ok(Value::Int(it)))
+            it.as_i128().map_or_else(|| Value::float(it.as_f64().unwrap_or(0.0)), |it| Ok(Value::wide(it)))
         }
         Json::String(text) => Ok(text.as_str().into()),
         Json::Array(items) => Value::array(items.iter().map(from_json).collect::<Result<_>>()?),
