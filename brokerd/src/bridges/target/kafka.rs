@@ -314,6 +314,9 @@ fn settings(bridge: &Bridge, mode: Mode) -> ClientConfig {
         .set("message.max.bytes", MAX_RECORD_BYTES.to_string())
         .set("queue.buffering.max.kbytes", (MAX_RECORD_BYTES >> 10).to_string())
         .set("receive.message.max.bytes", MAX_RESPONSE_BYTES.to_string())
+        // Only these lines tell why librdkafka repeats a request. A working connection causes none.
+        .set("debug", "broker")
+        .set_log_level(RDKafkaLogLevel::Debug)
         .set("enable.metrics.push", "false");
     config
 }
@@ -355,9 +358,24 @@ struct Connections {
     are_all_down: bool,
 }
 
+/// Reads the server's error from a line such as `ProduceRequest failed: Broker: ERROR: explicit actions Retry`.
+fn refusal_in(line: &str) -> Option<String> {
+    let error = line.split_once("ProduceRequest failed: Broker: ")?.1.split(": ").next()?;
+    let remedy = if error.contains("in-sync replicas") {
+        ": check the replicas and `min.insync.replicas` of the topic"
+    } else {
+        ""
+    };
+    Some(format!("{error}{remedy}"))
+}
+
 impl ClientContext for Events {
-    fn log(&self, _: RDKafkaLogLevel, facility: &str, text: &str) {
-        tracing::info!(target: "rdkafka", facility, text, "the Kafka client reports");
+    fn log(&self, level: RDKafkaLogLevel, facility: &str, text: &str) {
+        if !matches!(level, RDKafkaLogLevel::Debug) {
+            tracing::info!(target: "rdkafka", facility, text, "the Kafka client reports");
+        } else if let Some(why) = refusal_in(text) {
+            self.0.lock().last_error = Some((Code::Retry, why));
+        }
     }
 
     fn error(&self, error: KafkaError, reason: &str) {

@@ -213,7 +213,7 @@ async fn only_the_messages_of_a_failed_partition_come_again() {
     says(&node, "denies access").await;
     kafka.state().failing_partition = Some(0);
     kafka.state().denies_writes = false;
-    says(&node, "has not answered").await;
+    says(&node, "Not enough in-sync replicas: check the replicas and `min.insync.replicas` of the topic").await;
     assert!(kafka.records(1).await.iter().all(|record| record.key == TOPICS[1]));
     kafka.state().failing_partition = None;
     has(&node, "waiting", 0).await;
