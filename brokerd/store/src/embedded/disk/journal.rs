@@ -2,9 +2,9 @@
 //! unreadable batch, and refuse to open with a wrong checksum. This module removes only the broken parts, saves them,
 //! and logs them. It never changes a batch.
 //!
-//! Each commit waits until the previous one is durable, so a power cut breaks only the last batch. An intact batch
-//! after a broken one was durable, and stays. But a message may contain bytes that look like a batch. So after a broken
-//! part, only data with this directory's mark counts as a batch.
+//! A power cut can tear any batch since the last sync. None of these was confirmed, so the journal ends at the first torn
+//! one. After any other damage, the intact batches stay. But a message may contain bytes that look like a batch. So after a
+//! broken part, only data with this directory's mark counts as a batch.
 
 use std::fs::File;
 use std::io::{Read, Result, Seek, SeekFrom, Write};
@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::mark::Mark;
+use super::mark::{Mark, Position};
 use crate::format::Reader;
 
 const START: u8 = 1;
@@ -28,23 +28,31 @@ const HEAD: usize = 13;
 const ITEM_HEAD: usize = 21;
 /// The position of the mark. It is the value of the first item, whose key has one byte.
 const MARK_AT: usize = HEAD + ITEM_HEAD + 1;
+/// A disk writes so many bytes completely or not at all.
+const SECTOR: usize = 512;
 const ASIDE: &str = "broken";
 
 /// Returns whether a durable batch is lost.
 pub(super) fn mend(directory: &Path, mark: &Mark) -> Result<bool> {
-    let mut has_gap = false;
+    let mut journals = Vec::new();
     for file in std::fs::read_dir(directory)? {
         let path = file?.path();
         if path.extension().is_some_and(|extension| extension == "jnl") {
-            has_gap |= mend_one(directory, &path, mark)?;
+            journals.push(path);
         }
+    }
+    // The engine numbers its journals, and syncs one before it begins the next.
+    let newest = journals.iter().max_by_key(|path| (path.as_os_str().len(), *path));
+    let mut has_gap = false;
+    for path in &journals {
+        has_gap |= mend_one(directory, path, mark, Some(path) == newest)?;
     }
     Ok(has_gap)
 }
 
-fn mend_one(directory: &Path, path: &Path, mark: &Mark) -> Result<bool> {
+fn mend_one(directory: &Path, path: &Path, mark: &Mark, is_newest: bool) -> Result<bool> {
     let bytes = read(path)?;
-    let (broken, end) = broken(&bytes, mark);
+    let (broken, end) = broken(&bytes, mark, is_newest);
     if broken.is_empty() {
         return Ok(false);
     }
@@ -109,11 +117,21 @@ pub(super) fn replace(directory: &Path, path: &Path, bytes: &[u8], mode: u32) ->
 }
 
 /// Returns the broken parts, and the end of the written data.
-fn broken(bytes: &[u8], mark: &Mark) -> (Vec<Range<usize>>, usize) {
+fn broken(bytes: &[u8], mark: &Mark, is_newest: bool) -> (Vec<Range<usize>>, usize) {
     let end = bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
     let (mut parts, mut at): (Vec<Range<usize>>, usize) = (Vec::new(), 0);
+    // The last batch before the first broken part, and whether a later one may have been confirmed.
+    let (mut last_intact, mut is_synced) = (None, !is_newest);
     while at < end {
         if let Some(len) = batch(&bytes[at..]) {
+            let position = position(&bytes[at..], mark);
+            if parts.is_empty() {
+                last_intact = position;
+            } else {
+                let is_unsynced =
+                    |(last, this): (Position, Position)| (this.synced..this.number).contains(&last.number);
+                is_synced |= !last_intact.zip(position).is_some_and(is_unsynced);
+            }
             at += len;
             continue;
         }
@@ -122,7 +140,24 @@ fn broken(bytes: &[u8], mark: &Mark) -> (Vec<Range<usize>>, usize) {
         parts.push(at..next);
         at = next;
     }
-    (parts, end.max(at))
+    let end = end.max(at);
+    if !is_synced && parts.first().is_some_and(|first| has_unwritten_sector(bytes, first)) {
+        parts.truncate(1);
+        parts[0].end = end;
+    }
+    (parts, end)
+}
+
+/// A sector that missed its last write has zeros from the end of an earlier write on. Other damage may have hit a confirmed
+/// batch, even if no later batch proves that.
+fn has_unwritten_sector(bytes: &[u8], part: &Range<usize>) -> bool {
+    let mut ends = ((part.start / SECTOR + 1) * SECTOR..=part.end).step_by(SECTOR);
+    ends.any(|end| bytes[(end - SECTOR).max(part.start)..end].iter().all(|byte| *byte == 0))
+}
+
+fn position(batch: &[u8], mark: &Mark) -> Option<Position> {
+    let len = little(batch.get(HEAD + ITEM_HEAD - 4..HEAD + ITEM_HEAD)?);
+    Position::of(batch.get(MARK_AT..MARK_AT + len).filter(|_| is_marked(batch, mark))?)
 }
 
 /// Whether a batch of this directory begins here, complete or not.
@@ -160,4 +195,55 @@ fn batch(bytes: &[u8]) -> Option<usize> {
 
 fn little(bytes: &[u8]) -> usize {
     bytes.iter().rev().fold(0, |value, byte| value << 8 | usize::from(*byte))
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+
+    use std::os::unix::fs::FileExt;
+
+    use super::super::{Disk, DiskSettings};
+    use super::*;
+    use crate::embedded::engine::Engine;
+    use crate::embedded::keys::{COMMITS, Table};
+
+    /// Writes a batch for each letter: `d` is durable, and `b` only buffered. Then fills a sector of the second batch. Returns
+    /// the batches that are left, and whether the copy is stale.
+    fn after_damage(batches: &str, filling: u8) -> (Vec<u8>, bool) {
+        let directory = tempfile::tempdir().unwrap();
+        let settings = DiskSettings { reserve: 0, ..DiskSettings::new(directory.path().to_owned()) };
+        let disk = Disk::open(&settings).unwrap();
+        for (number, kind) in (1..).zip(batches.chars()) {
+            let mut batch = disk.batch();
+            disk.put(&mut batch, Table::Sessions, &[COMMITS], &[number]);
+            disk.put(&mut batch, Table::Bodies, &[number], &[number; 3 * SECTOR]);
+            disk.commit(batch, kind == 'd').unwrap();
+        }
+        drop(disk);
+        let path = directory.path().join("0.jnl");
+        let sector = read(&path).unwrap().chunks(SECTOR).position(|sector| sector == [2; SECTOR]).unwrap();
+        File::options()
+            .write(true)
+            .open(path)
+            .unwrap()
+            .write_all_at(&[filling; SECTOR], (sector * SECTOR) as u64)
+            .unwrap();
+        let disk = Disk::open(&settings).unwrap();
+        let left = (1..9).filter(|number| disk.get(Table::Bodies, &[*number]).unwrap().is_some()).collect();
+        (left, disk.get(Table::Sessions, &[COMMITS]).unwrap().is_none())
+    }
+
+    #[test]
+    fn gap_after_the_last_sync_only_ends_the_journal() {
+        assert_eq!(after_damage("dbb", 0), (vec![1], false));
+        assert_eq!(after_damage("dbbd", 0), (vec![1], false), "the power failed during the last sync");
+    }
+
+    #[test]
+    fn gap_in_synced_batches_makes_the_copy_stale() {
+        assert_eq!(after_damage("ddb", 0), (vec![1, 3], true));
+        assert_eq!(after_damage("dbdb", 0), (vec![1, 3, 4], true));
+        assert_eq!(after_damage("dbd", 0x55), (vec![1, 3], true), "no power cut writes such bytes");
+    }
 }

@@ -13,7 +13,7 @@ pub(super) mod size;
 use std::ops::{Bound, ControlFlow};
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
 
 use fjall::{Database, Keyspace, OwnedWriteBatch as WriteBatch, PersistMode};
 
@@ -22,7 +22,7 @@ use super::keys::{BATCH, TABLES, Table};
 use super::memory::is_empty;
 use crate::error::StoreError;
 use compact::Compaction;
-use mark::Mark;
+use mark::{Mark, Position};
 use room::Room;
 
 #[derive(Clone, Debug)]
@@ -52,6 +52,9 @@ pub(super) struct Disk {
     database: Database,
     tables: [Keyspace; TABLES.len()],
     mark: Mark,
+    /// The numbers of the last batch, and of the last durable one.
+    written: AtomicU64,
+    synced: AtomicU64,
     room: Arc<Room>,
     is_dead: AtomicBool,
     /// The number of journals at the last check.
@@ -107,7 +110,8 @@ impl Engine for Disk {
 
     fn batch(&self) -> WriteBatch {
         let mut batch = self.database.batch();
-        batch.insert(self.table(Table::Sessions), [BATCH], self.mark);
+        let position = Position { number: self.written.load(Relaxed) + 1, synced: self.synced.load(Relaxed) };
+        batch.insert(self.table(Table::Sessions), [BATCH], position.row(&self.mark));
         batch
     }
 
@@ -129,6 +133,10 @@ impl Engine for Disk {
             return Ok(()); // only the mark
         }
         batch.durability(Some(mode)).commit().map_err(|error| self.died(&error))?;
+        let number = self.written.fetch_add(1, Relaxed) + 1;
+        if is_durable {
+            self.synced.store(number, Relaxed);
+        }
         self.room.look();
         Ok(())
     }

@@ -9,10 +9,11 @@ use rustix::process::{Resource, getrlimit};
 
 use super::compact::Compaction;
 use super::lock::DirectoryLock;
+use super::mark::Position;
 use super::room::Room;
 use super::{Disk, DiskSettings};
 use crate::embedded::engine::Engine;
-use crate::embedded::keys::{COMMITS, TABLES, Table};
+use crate::embedded::keys::{BATCH, COMMITS, TABLES, Table};
 use crate::error::StoreError;
 
 impl Disk {
@@ -49,6 +50,9 @@ impl Disk {
         let table = |(_, name)| database.keyspace(name, || options(settings));
         let tables: Result<Vec<Keyspace>, _> = TABLES.into_iter().map(table).collect();
         let tables = tables.map_err(|error| explain(directory, &error))?;
+        // Counting from 0 only makes a later repair more cautious.
+        let last = tables[Table::Sessions as usize].get([BATCH]).ok().flatten();
+        let last = last.and_then(|row| Position::of(&row)).unwrap_or_default().number;
         let Ok(tables) = tables.try_into() else {
             return Err(StoreError::Open(directory.display().to_string(), "tables are missing".into()));
         };
@@ -56,6 +60,8 @@ impl Disk {
             database,
             tables,
             mark,
+            written: last.into(),
+            synced: last.into(),
             room,
             compaction: Compaction::default(),
             is_dead: false.into(),
