@@ -6,7 +6,7 @@ use std::ops::ControlFlow;
 use std::path::PathBuf;
 
 use clap::error::{ContextKind, ContextValue};
-use clap::{ArgAction, Parser};
+use clap::{Arg, ArgAction, CommandFactory, FromArgMatches, Parser};
 
 use crate::access::Access;
 use crate::bridges::Bridges;
@@ -22,12 +22,14 @@ Examples:
       Report all errors of a configuration, and exit
   brokerd -c /etc/brokerd/brokerd.toml --node-name b2 --seed 10.0.0.1
       Join the cluster of 10.0.0.1; the file has cluster.bind and the secret
+  brokerd --config /etc/brokerd/brokerd.toml --restore backup.brokerd
+      Give a new node a backup, which it imports at its next start
 
 Exit codes: 0 normal stop, 1 failure or invalid configuration, 2 wrong usage.";
 
 /// Run brokerd, a clustered MQTT broker
 #[derive(Clone, Debug, Default, Parser)]
-#[command(name = "brokerd", version, about, after_help = EXAMPLES)]
+#[command(name = "brokerd", version, about, after_help = EXAMPLES, arg = restore_flag())]
 pub struct Cli {
     /// Read the configuration from this file
     #[arg(short, long, value_name = "FILE")]
@@ -49,11 +51,26 @@ pub struct Cli {
     pub verbose: u8,
 }
 
+/// Not a field of [`Cli`], because programs build that type with a struct literal.
+fn restore_flag() -> Arg {
+    let flag = Arg::new("restore").long("restore").value_name("ARCHIVE").value_parser(clap::value_parser!(PathBuf));
+    flag.conflicts_with("check_config")
+        .help("Check a backup, copy it into the data directory for the next start, and exit")
+}
+
 impl Cli {
     /// Parses the command line, or ends the process.
     #[must_use]
     pub fn from_command_line() -> Self {
-        Self::try_parse().unwrap_or_else(|error| without_wild_guess(error).exit())
+        Self::with_archive().0
+    }
+
+    /// The same with the value of `--restore`.
+    pub(crate) fn with_archive() -> (Self, Option<PathBuf>) {
+        let matches = Self::command().try_get_matches();
+        let parsed =
+            matches.and_then(|matches| Ok((Self::from_arg_matches(&matches)?, matches.get_one("restore").cloned())));
+        parsed.unwrap_or_else(|error| without_wild_guess(error).exit())
     }
 
     /// Combines flags, environment and file into the configuration.

@@ -4,6 +4,7 @@ mod triggers;
 
 use std::io::{stderr, stdout};
 use std::ops::ControlFlow;
+use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
 
@@ -26,7 +27,7 @@ const NOT_RELOADED: &str = "serving clients, but the last reload failed in part:
 
 #[must_use]
 pub fn run() -> ExitCode {
-    let cli = Cli::from_command_line();
+    let (cli, archive) = Cli::with_archive();
     // Only this user may read files that the node creates, even in a directory open to others.
     rustix::process::umask(Mode::RWXG | Mode::RWXO);
     let environment = std::env::vars_os().collect();
@@ -35,12 +36,23 @@ pub fn run() -> ExitCode {
         ControlFlow::Continue(running) => running,
         ControlFlow::Break(code) => return ExitCode::from(code),
     };
-    let ended = run_node(&cli, &running, file.filter(|_| running.config().node.reload_on_change));
+    let ended = match archive {
+        Some(archive) => restore(&cli, running.config(), &archive),
+        None => run_node(&cli, &running, file.filter(|_| running.config().node.reload_on_change)),
+    };
     if let Err(error) = &ended {
         telemetry::say_why(error);
     }
     telemetry::finish();
     if ended.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
+
+fn restore(cli: &Cli, config: &Config, archive: &Path) -> anyhow::Result<()> {
+    telemetry::open(&config.log.filter, cli.verbose, config.log.format)?;
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    runtime.block_on(broker::prepare_restore(config, archive))?;
+    say(format_args!("{} imports the archive at its next start: start it before the other nodes", config.node.name));
+    Ok(())
 }
 
 fn run_node(cli: &Cli, running: &Running, file: Option<WatchedFile>) -> anyhow::Result<()> {

@@ -194,6 +194,12 @@ impl Node {
         node
     }
 
+    /// Runs `brokerd` with this node's configuration and further flags, until it exits.
+    #[must_use]
+    pub fn run_with(&self, flags: &[&str]) -> std::process::Output {
+        self.options.command(self.directory.path()).args(flags).output().expect("brokerd runs")
+    }
+
     fn spawn(&mut self) {
         let log = File::options().create(true).append(true).open(self.log_path()).expect("a log file");
         let mut command = self.options.command(self.directory.path());

@@ -39,9 +39,14 @@ pub(crate) enum Data {
     },
     /// Restore an archive into an empty node
     ///
-    /// The node at --endpoint must be empty, keep its sessions in a store and be the only member of
-    /// its cluster. It imports the whole archive, or nothing if there is an error. Other nodes can
-    /// join it afterwards.
+    /// Start one node with its usual configuration and an empty data directory. It must keep its
+    /// sessions in a store. It imports the whole archive, or nothing if there is an error. Other
+    /// nodes can join it afterwards.
+    ///
+    /// Clients, wills and delayed messages wait during the import. Bridges, and clients that have
+    /// already reconnected, get their archived messages too. The result counts the messages of
+    /// bridges, but only the sessions of clients. `brokerd --restore` imports before any client
+    /// can connect.
     #[command(after_help = "Examples:
   brokerctl data import backup.brokerd
   gunzip <backup.brokerd.gz | brokerctl data import -")]

@@ -76,6 +76,13 @@ impl Marks {
         })
     }
 
+    /// Whether this bridge has sent this very message. `remote_topic` is called only for a message with its mark.
+    pub(crate) fn went_out(&self, message: &Message, remote_topic: impl Fn() -> Option<String>) -> bool {
+        let crossing = |topic: String| (word(Direction::Out), digest(message.payload()), digest(topic.as_bytes()));
+        let mut own = marks(message).filter(|mark| mark.bridge == self.own).filter_map(|mark| mark.crossing).peekable();
+        own.peek().is_some() && remote_topic().map(crossing).is_some_and(|sent| own.any(|mark| mark == sent))
+    }
+
     /// Whether this bridge has fetched this very message.
     pub(crate) fn came_in(&self, message: &Message, remote_topic: &str) -> bool {
         let crossing = Some((word(Direction::In), digest(message.payload()), digest(remote_topic.as_bytes())));

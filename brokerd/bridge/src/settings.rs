@@ -1,8 +1,8 @@
 //! What the machine knows about its bridge and the two sides.
 
-use mqtt::Qos;
 use mqtt::bridge_topic::BridgeTopic;
 use mqtt::codec::Limits;
+use mqtt::{Message, Qos};
 
 use crate::Marks;
 
@@ -56,6 +56,12 @@ pub struct LocalTerms {
 }
 
 impl Settings {
+    /// Whether this bridge has sent a message that now arrives at this broker again, with the same topic and payload.
+    #[must_use]
+    pub fn is_echo(&self, message: &Message) -> bool {
+        self.marks.went_out(message, || Some(self.translate(Direction::Out, message.topic())?.0))
+    }
+
     /// The name of a topic on the other side, and the QoS of its line. `None` if no line is about the topic.
     pub(crate) fn translate(&self, direction: Direction, topic: &str) -> Option<(String, Qos)> {
         let mut name = String::new();

@@ -5,12 +5,16 @@ use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use proto::admin::{ImportReply, Piece};
 use tonic::{Status, Streaming};
 
 use super::export::contents;
 use crate::registry::Boxed;
+
+/// A stalled upload blocks all other imports.
+const MAX_STALL: Duration = Duration::from_secs(300);
 
 pub trait Import: Send + Sync {
     /// Returns the place for the archive, or `None` if another import is running. Dropping the result ends the import.
@@ -46,11 +50,21 @@ pub(super) async fn import(to: &Arc<dyn Import>, mut pieces: Streaming<Piece>) -
     }
     let failed = |error: io::Error| Status::aborted(format!("cannot write `{}`: {error}", spool.path.display()));
     let mut file = create(&spool.path).map_err(failed)?;
-    while let Some(Piece { bytes, .. }) = pieces.message().await? {
+    let stalled =
+        |_| Status::aborted(format!("the upload has stalled for {} s: run the import again", MAX_STALL.as_secs()));
+    while let Some(Piece { bytes, .. }) = tokio::time::timeout(MAX_STALL, pieces.message()).await.map_err(stalled)?? {
         file = blocking(move || file.write_all(&bytes).map(|()| file)).await.map_err(failed)?;
     }
     blocking(move || file.sync_all()).await.map_err(failed)?;
-    let imported = to.take(spool.path.clone()).await.map_err(Status::invalid_argument)?;
+    // In a task of its own, so that a caller who hangs up does not leave half an import.
+    let to = to.clone();
+    let importing = tokio::spawn(crate::boxed(async move {
+        let imported = to.take(spool.path.clone()).await;
+        drop(spool);
+        imported
+    }));
+    let imported =
+        importing.await.map_err(|error| Status::aborted(error.to_string()))?.map_err(Status::invalid_argument)?;
     Ok(ImportReply { contents: Some(contents(imported.contents)), skipped: imported.skipped })
 }
 

@@ -4,6 +4,7 @@
 
 mod deprecated;
 mod driver;
+mod echo;
 mod link;
 mod orders;
 mod queue;
@@ -68,7 +69,7 @@ impl Shared {
 
 struct Running {
     bridge: Arc<Bridge>,
-    marks: Marks,
+    settings: Settings,
     status: Arc<Status>,
     orders: mpsc::Sender<Order>,
     stop: CancellationToken,
@@ -157,8 +158,10 @@ impl Bridges {
 
     async fn run_only(&self, wanted: impl Iterator<Item = &Bridge>, configured: &[Bridge]) {
         let wanted: Vec<_> = wanted.map(|bridge| (bridge, marks(bridge, configured))).collect();
-        let (same, ended): (Vec<_>, Vec<_>) =
-            self.all().into_iter().partition(|running| wanted.contains(&(&running.bridge, running.marks.clone())));
+        let (same, ended): (Vec<_>, Vec<_>) = self
+            .all()
+            .into_iter()
+            .partition(|running| wanted.contains(&(&running.bridge, running.settings.marks.clone())));
         end(&ended).await;
         let (mut all, mut preparing) = (Vec::new(), Vec::new());
         for (bridge, marks) in wanted {
@@ -170,6 +173,7 @@ impl Bridges {
             }));
         }
         *self.running.lock() = all;
+        self.shared.workers.drop_echoes(echo::check(&self.shared, self.all())).await;
         let preparing = async {
             for is_prepared in preparing {
                 let _ = is_prepared.await; // the runner drops the sender
@@ -188,20 +192,26 @@ impl Bridges {
             rejected_bytes: bridge.rejected_bytes,
             refuses: bridge.refuses,
             has_clean_session: bridge.clean_session,
-            marks: marks.clone(),
+            marks,
             target: target_of(bridge),
         };
         let (bridge, stop, task) = (Arc::new(bridge.clone()), CancellationToken::new(), TaskTracker::new());
         let (sender, orders) = mpsc::channel(MAX_ORDERS);
         let shared = self.shared.clone();
-        let runner =
-            Runner { bridge: bridge.clone(), settings, shared, status: status.clone(), orders, stop: stop.clone() };
+        let runner = Runner {
+            bridge: bridge.clone(),
+            settings: settings.clone(),
+            shared,
+            status: status.clone(),
+            orders,
+            stop: stop.clone(),
+        };
         match self.thread() {
             Ok(thread) => drop(task.spawn_on(crate::boxed(runner.run(prepared)), thread.runtime())),
             Err(error) => status.cannot_start(&bridge.name, &format!("the system refuses another thread: {error}")),
         }
         task.close();
-        Arc::new(Running { bridge, marks, status, orders: sender, stop, task })
+        Arc::new(Running { bridge, settings, status, orders: sender, stop, task })
     }
 
     fn thread(&self) -> std::io::Result<&BackgroundThread> {

@@ -114,6 +114,11 @@ impl Status {
         (state.is_dead_letter_queue_full, *present) = (health.is_dead_letter_queue_full, health.counters);
     }
 
+    /// Raises no alarm, because two brokers with bridges to each other are no mistake.
+    pub(super) fn count_echo(&self) {
+        self.0.lock().earlier.refused += 1;
+    }
+
     /// Keeps the counters of a machine that has ended.
     pub(super) fn restart_counting(&self) {
         let Inner { earlier, present, .. } = &mut *self.0.lock();

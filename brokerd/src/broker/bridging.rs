@@ -1,5 +1,6 @@
 //! The node that runs a bridge, and the state of the bridges for brokerctl and Prometheus.
 
+mod orphans;
 mod rejected;
 
 use std::sync::Arc;
@@ -7,6 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use proto::admin as wire;
 
+pub(super) use self::orphans::Orphans;
 use crate::admin::Bridging;
 use crate::bridges::{Bridges, IsHere, Phase, State};
 use crate::cluster::Cluster;
@@ -17,21 +19,22 @@ use crate::time::wall_millis;
 use crate::worker::Workers;
 
 /// The node with the session runs the bridge. If no node has it, the registrar begins it. A session that leaves a
-/// draining node must not be fetched back.
-pub(super) fn is_here(workers: &Workers, cluster: Option<&Cluster>, drain: &Drain) -> IsHere {
+/// draining node must not be fetched back. If that node lacks the section of the bridge, [`Orphans`] chooses another.
+pub(super) fn is_here(workers: &Workers, cluster: Option<&Cluster>, drain: &Drain, orphans: Arc<Orphans>) -> IsHere {
     let Some(cluster) = cluster.cloned() else { return Arc::new(|_| Box::pin(std::future::ready(true))) };
     let (workers, drain) = (workers.clone(), drain.clone());
     let survived_pause = AtomicU64::new(0);
     Arc::new(move |session| {
         let (workers, cluster, drain) = (workers.clone(), cluster.clone(), drain.clone());
         let may_be_fenced = may_be_fenced(&cluster, &survived_pause);
+        let must_adopt = orphans.must_adopt(&session);
         Box::pin(async move {
             let is_leaving = matches!(drain.progress().phase, drain::Phase::Moving | drain::Phase::Drained);
             !is_leaving
                 && !may_be_fenced
                 && cluster.service() != Service::Refusing
                 && (workers.has_session(&session).await
-                    || cluster.service().is_serving() && cluster.claims().must_begin(&session).await)
+                    || cluster.service().is_serving() && (must_adopt || cluster.claims().must_begin(&session).await))
         })
     })
 }

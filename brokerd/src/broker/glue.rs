@@ -182,7 +182,7 @@ pub(super) fn local(base: &Foundation, listeners: &Arc<Listeners>) -> LocalParts
     }
 }
 
-pub(super) fn stored_data(base: &Foundation, cluster: Option<&Cluster>) -> StoredData {
+pub(super) fn stored_data(base: &Foundation, import: Arc<Importer>) -> StoredData {
     StoredData {
         workers: base.workers.clone(),
         retained: base.retained.clone(),
@@ -190,7 +190,7 @@ pub(super) fn stored_data(base: &Foundation, cluster: Option<&Cluster>) -> Store
         time: base.time,
         node: base.name.clone(),
         rest: admin::Rest::default(),
-        import: Arc::new(Importer::new(base, cluster)),
+        import,
     }
 }
 

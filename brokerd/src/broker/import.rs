@@ -1,23 +1,32 @@
-//! Imports an archive into this node, which must be empty and alone. A checked archive is kept until all its data is in
+//! Imports an archive into this node, which must be new and alone. A checked archive is kept until all its data is in
 //! the stores. After a crash, the next start finishes the import.
-//!
-//! Users are activated last, after their sessions are restored. A user who logged in earlier would get a new session.
+//! docs/contributing/decisions/0050-an-import-pauses-the-node.md
+
+pub(super) mod at_start;
+mod merge;
 
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
-use hashbrown::HashSet;
-use store::archive::{Applied, ArchiveError, Checked, Contents, apply, check};
-use store::{Sid, State, Store, StoreError};
+use parking_lot::Mutex;
+use platform::hash::HashSet;
+use store::archive::{Applied, ArchiveError, Checked, Contents, Skipped, apply_except, check};
+use store::{SessionRecord, Sid, State, Store, StoreError};
 use tokio::sync::Semaphore;
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
 
 use super::restore::{Restore, Tables, count_rules};
 use super::{Foundation, keep};
+use crate::access::Principal;
 use crate::admin::{Import, Imported, Spool};
 use crate::cluster::{Cluster, MemberState};
-use crate::registry::Boxed;
+use crate::config::{Bridge, Config};
+use crate::registry::{Boxed, Clock, Owners};
 use crate::retain::Retained;
 use crate::time::NodeClock;
 use crate::worker::{Restored, Workers};
@@ -26,10 +35,12 @@ use crate::worker::{Restored, Workers};
 const PARTIAL: &str = "import.partial";
 /// A checked archive that is being imported.
 const CHECKED: &str = "import.archive";
-/// An archive that could not be finished at a start.
-const FAILED: &str = "import.failed";
 const NO_STORE: &str = "`persistence.backend = memory` stores nothing: configure a persistent store on this node";
 const PAGE: usize = 1000;
+/// How long an import waits for the end of the node's start.
+const START_TIMEOUT: Duration = Duration::from_secs(60);
+/// Clients and timers go on after this time, even if the store has still not taken the archive.
+const MAX_PAUSE: Duration = Duration::from_secs(3600);
 
 pub(super) struct Importer {
     store: Option<Arc<Store>>,
@@ -41,24 +52,73 @@ pub(super) struct Importer {
     directory: PathBuf,
     time: NodeClock,
     one: Arc<Semaphore>,
+    clock: Arc<Clock>,
+    has_presence: bool,
+    has_started: CancellationToken,
+    /// The stamp of the node's start, if it had no data of clients then, and has imported none since.
+    new_since: Mutex<Option<u64>>,
+    is_pausing: AtomicBool,
+}
+
+/// An archive that is in the stores, but not yet in effect.
+struct Written {
+    applied: Applied,
+    skipped: Option<Skipped>,
+    tables: Restore,
 }
 
 impl Importer {
-    pub(super) fn new(base: &Foundation, cluster: Option<&Cluster>) -> Self {
+    pub(super) fn new(config: &Config, base: &Foundation, cluster: Option<&Cluster>) -> Self {
         Self {
             store: base.store.clone(),
             workers: base.workers.clone(),
             retained: base.retained.clone(),
             cluster: cluster.cloned(),
-            tables: tables(base),
+            tables: Tables { users: base.identities.clone(), rules: base.stored_rules.clone() },
             node: base.name.clone(),
             directory: base.data.path().to_owned(),
             time: base.time,
             one: Arc::new(Semaphore::new(1)),
+            clock: base.clock.clone(),
+            has_presence: config.mqtt.presence,
+            has_started: CancellationToken::new(),
+            new_since: Mutex::default(),
+            is_pausing: AtomicBool::new(false),
         }
     }
 
-    async fn obstacle(&self) -> Result<Option<String>, StoreError> {
+    /// Call this when the node has loaded its store, and before bridges or clients can add to it.
+    pub(super) async fn note_contents(&self) {
+        let is_empty = self.loaded().await == [0; 3];
+        *self.new_since.lock() = is_empty.then(|| self.clock.now());
+    }
+
+    /// Lets imports begin. The bridges and rules must be in force.
+    pub(super) fn open(&self) {
+        self.has_started.cancel();
+    }
+
+    pub(super) fn is_pausing(&self) -> bool {
+        self.is_pausing.load(Ordering::Relaxed)
+    }
+
+    /// The sessions of clients, and the retained and delayed messages.
+    async fn loaded(&self) -> [u64; 3] {
+        [
+            self.workers.count_clients().await.total,
+            self.retained.counts().messages as u64,
+            self.workers.delayed() as u64,
+        ]
+    }
+
+    /// `latest_stamp` is that of the archive, or 0 before its upload.
+    async fn obstacle(&self, latest_stamp: u64) -> Result<Option<String>, StoreError> {
+        if timeout(START_TIMEOUT, self.has_started.cancelled()).await.is_err() {
+            return Ok(Some("the node is still starting: see `brokerctl status`".into()));
+        }
+        if self.directory.join(CHECKED).exists() {
+            return Ok(Some("an earlier import is not complete: restart the node to finish it".into()));
+        }
         if self.store.as_ref().is_some_and(|store| store.state() != State::Ok) {
             return Ok(Some("the store accepts no changes now: see `brokerctl status`".into()));
         }
@@ -68,19 +128,26 @@ impl Importer {
             // Other nodes would not know the sessions, and would create new ones for the same clients.
             return Ok(Some(format!("`{}` is up: import into a single node, then let the others join", other.name)));
         }
-        let sessions = self.workers.count().await.total;
-        let kept = match &self.store {
-            Some(store) => !store.scan_sessions(None, 1, false).await?.items.is_empty(),
-            None => false,
-        };
-        let (retained, delayed) = (self.retained.counts().messages, self.workers.delayed());
-        if sessions > 0 || kept || retained > 0 || delayed > 0 {
-            return Ok(Some(format!(
-                "this node is not empty: {sessions} sessions, {retained} retained and {delayed} delayed messages. \
-                 Start it with an empty `node.data_dir`, and without the sections of bridges and rules, whose queues are sessions"
-            )));
+        // Devices reconnect to a new node before anybody can import. But a node that is older than the backup is in use.
+        let new_since = self.new_since.lock().filter(|since| *since > latest_stamp);
+        let [sessions, retained, delayed] = if new_since.is_some() { [0; 3] } else { self.loaded().await };
+        let sessions = if sessions > 0 { sessions } else { self.stored_before(new_since.unwrap_or(u64::MAX)).await? };
+        Ok(not_empty([sessions, retained, delayed]))
+    }
+
+    /// Counts the stored sessions of clients with an earlier epoch. In a shared store, these may belong to other nodes.
+    async fn stored_before(&self, stamp: u64) -> Result<u64, StoreError> {
+        let (mut count, mut after) = (0, None);
+        while let Some(store) = &self.store {
+            let page = store.scan_sessions(after, PAGE, false).await?;
+            let records = page.items.iter().filter(|head| head.epoch < stamp).filter_map(|head| head.record.as_ref());
+            count += records.filter(|record| !is_of_bridge(record)).count() as u64;
+            after = page.next;
+            if after.is_none() {
+                break;
+            }
         }
-        Ok(None)
+        Ok(count)
     }
 
     /// `rules` counts the rows of `contents.identities` that are stored rules.
@@ -109,50 +176,115 @@ impl Importer {
         }
     }
 
-    async fn import(&self, archive: PathBuf) -> Result<Imported, String> {
-        let path = archive.clone();
+    /// Reads the whole archive, and checks that this node has a place for each of its parts.
+    async fn check(&self, archive: &Path) -> Result<Checked, String> {
+        let path = archive.to_owned();
         let checked = blocking(move || check(&path)).await.map_err(|error| error.to_string())?;
         let rules = match checked.contents.identities {
             0 => 0,
-            _ => count_rules(&archive).await.map_err(|error| error.to_string())?,
+            _ => count_rules(archive).await.map_err(|error| error.to_string())?,
         };
-        if let Some(why) = self.lacks(&checked.contents, rules) {
-            return Err(why);
-        }
-        self.import_checked(archive, checked).await.map_err(|error| error.to_string())
+        self.lacks(&checked.contents, rules).map_or(Ok(checked), Err)
     }
 
-    async fn import_checked(&self, archive: PathBuf, checked: Checked) -> Result<Imported, ArchiveError> {
+    /// From now on, a start finishes the import of this archive.
+    fn accept(&self, archive: &Path) -> io::Result<()> {
+        fs::rename(archive, self.directory.join(CHECKED))?;
+        File::open(&self.directory)?.sync_all()
+    }
+
+    async fn import(&self, archive: PathBuf) -> Result<Imported, String> {
+        let checked = self.check(&archive).await?;
+        if let Some(why) = self.obstacle(checked.latest_stamp()).await.map_err(|error| error.to_string())? {
+            return Err(why);
+        }
+        self.accept(&archive).map_err(|error| error.to_string())?;
+        tracing::info!("importing an archive: clients, wills and delayed messages wait");
+        self.is_pausing.store(true, Ordering::Relaxed);
+        let (pause, present) = self.workers.pause_for_import().await;
+        let mut importing = Box::pin(self.import_paused(checked, present.into_iter().collect()));
+        let in_time = timeout(MAX_PAUSE, &mut importing).await;
+        drop(pause);
+        self.is_pausing.store(false, Ordering::Relaxed);
+        let result = match in_time {
+            Ok(result) => result,
+            Err(_) => {
+                tracing::error!(limit = ?MAX_PAUSE, "the import takes too long: serving clients without the rest of it");
+                importing.await
+            }
+        };
+        result.inspect_err(|why| tracing::error!(why, "cannot import an archive"))
+    }
+
+    async fn import_paused(&self, checked: Checked, present: HashSet<Arc<str>>) -> Result<Imported, String> {
         let identities = checked.contents.identities;
-        let path = self.directory.join(CHECKED);
-        fs::rename(&archive, &path)?;
-        File::open(&self.directory)?.sync_all()?;
-        let put = put(self.store.clone(), self.tables.clone(), self.node.clone(), path.clone(), checked).await;
-        fs::remove_file(&path)?;
-        let (applied, restore) = put?;
-        let contents = Contents { identities, ..applied.contents };
-        let imported = Imported { contents, skipped: applied.skipped };
-        self.take_up(applied, restore).await?;
+        self.workers.commit().await; // a session that has just ended would keep its archived one out of the store
+        let written = self.write(checked, present).await.map_err(|error| {
+            if !self.workers.is_stopping() {
+                let _ = fs::remove_file(self.directory.join(CHECKED)); // or else the next start tries again
+            }
+            error.to_string()
+        })?;
+        *self.new_since.lock() = None;
+        let mut imported =
+            self.load(written).await.map_err(|error| format!("{error}: restart the node to finish the import"))?;
+        imported.contents.identities = identities;
         tracing::info!(?imported, "imported an archive");
         Ok(imported)
     }
 
-    async fn take_up(&self, applied: Applied, restore: Restore) -> Result<(), ArchiveError> {
+    /// Writes everything into the stores, or nothing. Uses a separate thread, because it reads the archive meanwhile.
+    async fn write(&self, checked: Checked, present: HashSet<Arc<str>>) -> Result<Written, ArchiveError> {
+        let path = self.directory.join(CHECKED);
+        let tables = match checked.contents.identities {
+            0 => Restore::default(),
+            _ => Restore::begin(self.tables.clone(), &path).await?,
+        };
+        let Some(store) = self.store.clone() else {
+            return Ok(Written { applied: Applied::default(), skipped: None, tables });
+        };
+        let (runtime, node) = (tokio::runtime::Handle::current(), self.node.clone());
+        let apply = move || runtime.block_on(apply_except(&store, &node, &path, &checked, &|id| present.contains(id)));
+        match blocking(apply).await {
+            Ok((applied, skipped)) => Ok(Written { applied, skipped: Some(skipped), tables }),
+            Err(error) => {
+                tables.give_up().await;
+                Err(error)
+            }
+        }
+    }
+
+    async fn load(&self, Written { applied, skipped, tables }: Written) -> Result<Imported, ArchiveError> {
+        let has_clients = self.workers.count_clients().await.total > 0;
         // Until their users are loaded, a review would end the sessions.
-        let _reviews_wait = match &self.tables.users {
+        let reviews_wait = match &self.tables.users {
             Some(identities) => Some(identities.pause_reviews().await),
             None => None,
         };
         for kept in applied.retained {
             keep::retain(&self.retained, &self.time.read(), kept);
         }
-        let none = || (0..self.workers.workers()).map(|_| Restored::default()).collect::<Vec<_>>();
-        let sids: HashSet<Sid, foldhash::fast::RandomState> = applied.sids.into_iter().collect();
-        let mut after = None;
+        let sessions = self.load_sessions(applied.sids.into_iter().collect()).await?;
+        tables.take_up().await?;
+        drop(reviews_wait);
+        self.load_delayed(applied.delayed).await;
+        if let Some(identities) = self.tables.users.as_ref().filter(|_| has_clients) {
+            identities.review_everybody().await; // they have connected without the bans and access rules of the archive
+        }
+        self.cluster.iter().for_each(|cluster| cluster.claims().announce_all_again()); // a node may have joined meanwhile
+        let mut imported = Imported { contents: Contents { sessions, ..applied.contents }, skipped: 0 };
+        self.complete(skipped, &mut imported).await?;
+        Ok(imported)
+    }
+
+    /// Returns the number of those that belong to clients.
+    async fn load_sessions(&self, sids: HashSet<Sid>) -> Result<u64, StoreError> {
+        let (mut count, mut after) = (0, None);
         while let Some(store) = &self.store {
-            let mut restored = none();
+            let mut restored = self.empty_parts();
             let page = store.scan_sessions(after, PAGE, true).await?;
             for head in page.items.into_iter().filter(|head| sids.contains(&head.sid)) {
+                count += u64::from(!head.record.as_ref().is_some_and(is_of_bridge));
                 restored[usize::from(self.workers.worker_of(&head.client_id))].sessions.push(head);
             }
             self.workers.take_up(restored).await;
@@ -161,16 +293,33 @@ impl Importer {
                 break;
             }
         }
-        restore.take_up().await?;
-        // Delayed messages come last, because due ones are published at once. By then, their publishers and all
-        // subscriptions must be there.
-        let mut restored = none();
-        for kept in applied.delayed {
-            let worker = usize::from(self.workers.worker_of(&kept.client_id));
-            restored[worker].delayed.push(kept);
+        Ok(count)
+    }
+
+    async fn load_delayed(&self, delayed: Vec<store::Delayed>) {
+        let mut restored = self.empty_parts();
+        for kept in delayed {
+            restored[usize::from(self.workers.worker_of(&kept.client_id))].delayed.push(kept);
         }
         self.workers.take_up(restored).await;
-        Ok(())
+    }
+
+    fn empty_parts(&self) -> Vec<Restored> {
+        (0..self.workers.workers()).map(|_| Restored::default()).collect()
+    }
+
+    /// The last steps, which need all sessions in the workers. No timer may have run yet.
+    async fn complete(&self, skipped: Option<Skipped>, imported: &mut Imported) -> Result<(), ArchiveError> {
+        if let Some(skipped) = skipped {
+            merge::merge(&self.workers, skipped, imported).await?;
+        }
+        // The queue of the event rules keeps the events, even if this configuration lacks the rules.
+        if self.has_presence || self.workers.has_session(&Bridge::of_events(false).session()).await {
+            self.workers.publish_interrupted().await;
+        }
+        commit(&self.workers).await?;
+        fs::remove_file(self.directory.join(CHECKED))?;
+        Ok(File::open(&self.directory)?.sync_all()?)
     }
 }
 
@@ -181,77 +330,30 @@ impl Import for Importer {
     }
 
     fn refusal(&self) -> Boxed<'_, Option<String>> {
-        Box::pin(async { self.obstacle().await.unwrap_or_else(|error| Some(error.to_string())) })
+        Box::pin(async { self.obstacle(0).await.unwrap_or_else(|error| Some(error.to_string())) })
     }
 
     fn take(&self, archive: PathBuf) -> Boxed<'_, Result<Imported, String>> {
-        Box::pin(async move {
-            if let Some(why) = self.refusal().await {
-                return Err(why); // a client has connected during the upload
-            }
-            self.import(archive).await
-        })
+        Box::pin(self.import(archive))
     }
 }
 
-/// Finishes an import that a crash has interrupted, before the store is read.
-pub(super) async fn finish(base: &Foundation) -> anyhow::Result<()> {
-    let directory = base.data.path();
-    let _ = fs::remove_file(directory.join(PARTIAL)); // the upload was never completed
-    let path = directory.join(CHECKED);
-    if !path.exists() {
-        return Ok(());
-    }
-    match finish_one(base, path.clone()).await {
-        Ok(applied) => {
-            tracing::warn!(contents = ?applied.contents, "finished an interrupted import");
-            fs::remove_file(&path)?;
-        }
-        Err(error @ (ArchiveError::Store(_) | ArchiveError::Refused(_))) => {
-            return Err(anyhow::anyhow!("`{}`, an interrupted import: {error}", path.display()));
-        }
-        Err(error) => {
-            let aside = directory.join(FAILED);
-            fs::rename(&path, &aside)?;
-            tracing::error!(%error, aside = %aside.display(), "cannot finish an interrupted import");
-        }
-    }
-    Ok(())
+fn not_empty([sessions, retained, delayed]: [u64; 3]) -> Option<String> {
+    (sessions + retained + delayed > 0).then(|| {
+        format!(
+            "this node is not empty: {sessions} sessions, {retained} retained and {delayed} delayed messages. \
+             Use an empty `node.data_dir`, and an empty database if the sessions are in one"
+        )
+    })
 }
 
-fn tables(base: &Foundation) -> Tables {
-    Tables { users: base.identities.clone(), rules: base.stored_rules.clone() }
+fn is_of_bridge(record: &SessionRecord) -> bool {
+    record.principal.as_deref().is_some_and(|name| Principal::User(name.into()).is_bridge())
 }
 
-async fn finish_one(base: &Foundation, path: PathBuf) -> Result<Applied, ArchiveError> {
-    let archive = path.clone();
-    let checked = blocking(move || check(&archive)).await?;
-    let (applied, restore) = put(base.store.clone(), tables(base), base.name.clone(), path, checked).await?;
-    restore.take_up().await?;
-    Ok(applied)
-}
-
-/// Writes everything into the stores, or nothing. Uses a separate thread, because it reads the archive meanwhile.
-async fn put(
-    store: Option<Arc<Store>>,
-    tables: Tables,
-    node: String,
-    path: PathBuf,
-    checked: Checked,
-) -> Result<(Applied, Restore), ArchiveError> {
-    let restore = match checked.contents.identities {
-        0 => Restore::default(),
-        _ => Restore::begin(tables, &path).await?,
-    };
-    let Some(store) = store else { return Ok((Applied::default(), restore)) };
-    let runtime = tokio::runtime::Handle::current();
-    match blocking(move || runtime.block_on(apply(&store, &node, Path::new(&path), &checked))).await {
-        Ok(applied) => Ok((applied, restore)),
-        Err(error) => {
-            restore.give_up().await;
-            Err(error)
-        }
-    }
+async fn commit(workers: &Workers) -> Result<(), ArchiveError> {
+    let is_committed = workers.commit().await && !workers.is_stopping();
+    if is_committed { Ok(()) } else { Err(ArchiveError::Refused("a change was not stored")) }
 }
 
 pub(super) async fn blocking<T: Send + 'static>(

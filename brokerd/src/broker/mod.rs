@@ -62,6 +62,7 @@ use crate::tickets::Tickets;
 use crate::time::{self, Gap, NodeClock, wall_nanos};
 use crate::worker::{Parts, Restored, Workers};
 pub use bridging::bridge_metrics;
+pub(crate) use import::at_start::prepare_restore;
 pub use reload::Origin;
 pub use ruling::rule_metrics;
 use tokio_util::sync::DropGuard;
@@ -180,6 +181,7 @@ impl Broker {
         listeners.look_after(http.as_ref().and_then(Http::certificate).into_iter().chain(&admin_tls).cloned());
         try_addresses(config).await?;
         base.open_store(config).await?;
+        let unfinished_import = import::at_start::Unfinished::begin(config, &base).await?;
         let retained = keep::retained(&base).await?;
         let serial = base.retained.serial();
         replicas::tidy(config, &base).await?;
@@ -196,7 +198,6 @@ impl Broker {
         };
         let peers =
             cluster.as_ref().and_then(|cluster| table::share(base.identities.as_ref(), &base.stored_rules, cluster));
-        import::finish(&base).await?;
         ruling::load(&base.stored_rules, base.workers.rulebook()).await;
         let restored = keep::restore(&base, handoff.is_some()).await?;
         let late_clock = base.gap.clone().map(|gap| LateClock::new(&base, gap, &restored, serial));
@@ -207,14 +208,16 @@ impl Broker {
         let this_node = ThisNode::new(glue::info(&base), Arc::new(glue::local(&base, &listeners))).configured(settings);
         let drain = glue::drain(config, &base, cluster.as_ref(), &listeners);
         let this_node = this_node.outside(glue::outside(config, &base, cluster.as_ref(), handoff.clone(), &drain));
-        let is_here = bridging::is_here(&base.workers, cluster.as_ref(), &drain);
+        let orphans = Arc::<bridging::Orphans>::default();
+        let is_here = bridging::is_here(&base.workers, cluster.as_ref(), &drain, orphans.clone());
         let bridges = Bridges::new(config, &base.workers, base.retained.clone(), base.time, is_here);
         let this_node = this_node.bridging(Some(bridges.clone() as Arc<dyn Bridging>));
         let rules = ruling::Rules::new(&base, bridges.clone(), cluster.clone()).await;
         let this_node = this_node.identifying(base.identities.clone()).ruling(rules.clone());
         let audit = Audit::new(Entry::Audit.path(&config.node.data_dir), base.metrics.clone());
         let this_node = this_node.auditing(audit);
-        let this_node = Arc::new(this_node.keeping(glue::stored_data(&base, cluster.as_ref())));
+        let importer = Arc::new(import::Importer::new(config, &base, cluster.as_ref()));
+        let this_node = Arc::new(this_node.keeping(glue::stored_data(&base, importer.clone())));
         let upkeep = CancellationToken::new();
         let reached = Reached {
             bridges: bridges.clone(),
@@ -232,7 +235,14 @@ impl Broker {
             .map(|cluster| Arc::new(glue::Membership { cluster, handoff: handoff.clone() }) as Arc<dyn Nodes>);
         let admin = base.serve_admin(config, admin_tls, nodes.clone(), &this_node).await?;
         let asker = Asker::new(this_node.clone(), nodes);
-        let watched = ready::Watched::new(&base, this_node.clone(), drain.clone(), cluster.clone(), handoff.clone());
+        let watched = ready::Watched::new(
+            &base,
+            this_node.clone(),
+            drain.clone(),
+            cluster.clone(),
+            handoff.clone(),
+            importer.clone(),
+        );
         let watched = Arc::new(watched.bridging(Some(bridges.clone())));
         let sys = glue::sys(&base, this_node, &listeners);
         let tasks = TaskTracker::new();
@@ -243,6 +253,7 @@ impl Broker {
         }
         if cluster.is_some() {
             tasks.spawn(crate::boxed(rules.clone().keep_in_step(upkeep.clone())));
+            tasks.spawn(crate::boxed(orphans.watch(bridges.clone(), asker.clone(), upkeep.clone())));
             let rulebook = base.workers.rulebook().clone();
             tasks.spawn(crate::boxed(ruling::watch(rulebook, asker.clone(), base.alarms.clone(), upkeep.clone())));
         }
@@ -283,6 +294,13 @@ impl Broker {
                 return Err(why);
             }
         }
+        if let Some(import) = unfinished_import
+            && let Err(why) = import.finish(&importer).await
+        {
+            broker.stop().await;
+            return Err(why);
+        }
+        importer.note_contents().await;
         begins.cancel();
         if let Some(identities) = identities {
             identities.wait_until_whole(config.cluster.join_timeout).await;
@@ -293,6 +311,7 @@ impl Broker {
         broker.bridges.reconfigure(config).await;
         broker.bridges.watch(&broker.tasks, alarms, broker.upkeep.clone());
         broker.listeners.open().await?;
+        importer.open();
         if let Some(http) = &broker.http {
             http.serves(asker, watched.clone(), broker.workers.clone());
         }

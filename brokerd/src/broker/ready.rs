@@ -8,6 +8,7 @@ use store::{State, Store};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use super::import::Importer;
 use super::watch::POLL_INTERVAL;
 use super::{Foundation, bridging, ruling};
 use crate::admin::ThisNode;
@@ -41,6 +42,7 @@ pub(super) struct Watched {
     since: Instant,
     bridges: Option<Arc<Bridges>>,
     rulebook: Arc<Rulebook>,
+    importer: Arc<Importer>,
 }
 
 impl Watched {
@@ -50,6 +52,7 @@ impl Watched {
         drain: Drain,
         cluster: Option<Cluster>,
         handoff: Option<Arc<Handoff>>,
+        importer: Arc<Importer>,
     ) -> Self {
         let (store, overload) = (base.store.clone(), base.overload.clone());
         let (awaits_copy, since) = (AtomicBool::new(handoff.is_some()), Instant::now());
@@ -64,6 +67,7 @@ impl Watched {
             handoff,
             since,
             bridges: None,
+            importer,
             rulebook: base.workers.rulebook().clone(),
         }
     }
@@ -105,6 +109,9 @@ impl Subject for Watched {
     fn why_not_ready(&self) -> Option<String> {
         if let Some(why) = self.drain.why_not_ready() {
             return Some(why.to_owned());
+        }
+        if self.importer.is_pausing() {
+            return Some("importing an archive".to_owned());
         }
         match self.this_node.own_state() {
             MemberState::Joining => return Some("joining".to_owned()),

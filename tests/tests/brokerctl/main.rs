@@ -9,6 +9,7 @@ mod lists;
 mod migrate;
 mod names;
 mod one_node;
+mod restore;
 mod retainer;
 mod rules;
 mod sessions;

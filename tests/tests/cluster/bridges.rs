@@ -219,3 +219,21 @@ async fn full_queue_refuses_publishers_of_all_nodes() {
     .await;
     assert_eq!(visit.message().await.expect("a message").text(), "last");
 }
+
+/// The only other node lacks the section, and so gets the session. The node with the section returns without it.
+#[tokio::test]
+async fn bridge_leaves_a_node_without_its_section() {
+    let cloud = OtherBroker::start().await;
+    let options = |options: NodeOptions| match &*options.name {
+        "n1" => options.set("persistence.backend", "disk"),
+        _ => bridged(options, &format!("mqtt://{}", cloud.address())).set("bridges.cloud.remote_clientid", "plant7"),
+    };
+    let mut cluster = Cluster::start_with(2, options).await;
+    assert_eq!(runner(&cluster, 0).await, 1);
+    let _silent = cloud.accept(&[]).await;
+    cluster.nodes[1].terminate().await;
+    publish_all(&cluster.nodes[0], 0).await;
+    cluster.nodes[1].restart().await;
+    assert_eq!(runner(&cluster, 0).await, 1);
+    all_arrive(&cloud, cloud.accept(&[]).await, 0).await;
+}

@@ -14,6 +14,7 @@ mod kill_one_node;
 mod kill_wills;
 mod large;
 mod late_clock;
+mod offline_members;
 mod old_wills;
 mod otel;
 mod presence;

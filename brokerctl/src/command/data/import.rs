@@ -52,7 +52,10 @@ pub(super) async fn import(session: &mut Session<'_>, path: &Path) -> Result<(),
          {identities} entries of users, groups, rules, bans and administrators"
     )?;
     if skipped > 0 {
-        writeln!(session.err, "{skipped} sessions were skipped, because their clients have newer ones")?;
+        writeln!(
+            session.err,
+            "{skipped} sessions were skipped, because their clients have newer ones, with a clean start or as another user"
+        )?;
     }
     Ok(())
 }

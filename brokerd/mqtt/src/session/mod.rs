@@ -245,7 +245,14 @@ impl Session {
     #[must_use]
     pub fn reclaim(&mut self, serial: u32, in_flight: bool, out: &mut Outputs) -> Vec<SharedMessage> {
         let serial = NonZeroU32::new(serial);
-        serial.map_or_else(Vec::new, |serial| self.outbound.reclaim(serial, in_flight, out))
+        serial.map_or_else(Vec::new, |serial| self.outbound.reclaim(serial, in_flight, (usize::MAX, usize::MAX), out))
+    }
+
+    /// Like [`Self::reclaim`] with `in_flight`, but stops at `most` messages, or once it has `bytes` bytes.
+    #[must_use]
+    pub fn reclaim_some(&mut self, serial: u32, most: usize, bytes: usize, out: &mut Outputs) -> Vec<SharedMessage> {
+        let serial = NonZeroU32::new(serial);
+        serial.map_or_else(Vec::new, |serial| self.outbound.reclaim(serial, true, (most, bytes), out))
     }
 
     /// Whether nothing is queued, in flight, or waiting for an acknowledgement. [`Self::rest`] then has no effect.

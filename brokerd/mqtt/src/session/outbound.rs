@@ -178,13 +178,28 @@ impl Outbound {
     /// Takes back queued messages of a shared subscription, in order. With `in_flight`, unacknowledged QoS 1 messages
     /// precede them. QoS 2 messages stay once they were sent, because another member could receive a duplicate (5.0
     /// section 4.8.2).
-    pub(super) fn reclaim(&mut self, serial: NonZeroU32, in_flight: bool, out: &mut Outputs) -> Vec<SharedMessage> {
-        let body = |place: &Place| place.body.as_ref().filter(|body| body.shared == Some(serial)).cloned();
+    pub(super) fn reclaim(
+        &mut self,
+        serial: NonZeroU32,
+        in_flight: bool,
+        (most, bytes): (usize, usize),
+        out: &mut Outputs,
+    ) -> Vec<SharedMessage> {
+        let is_its = |place: &Place| place.body.as_ref().is_some_and(|body| body.shared == Some(serial));
+        let (mut count, mut size) = (0, 0);
+        let mut takes = |place: &Place| {
+            let is_taken = count < most && size < bytes && is_its(place);
+            if is_taken {
+                (count, size) = (count + 1, size + place.size);
+            }
+            is_taken
+        };
         let mut reclaimed = Vec::new();
         if in_flight {
             let (mut at, sent) = (0, usize::from(self.sent));
             self.in_flight.retain(|one| {
-                let mine = body(&one.place).filter(|_| one.place.qos == Qos::AtLeastOnce && !one.is_released);
+                let is_taken = one.place.qos == Qos::AtLeastOnce && !one.is_released && takes(&one.place);
+                let mine = one.place.body.as_ref().filter(|_| is_taken).cloned();
                 self.sent -= u16::from(mine.is_some() && at < sent);
                 at += 1;
                 if mine.is_some() {
@@ -195,8 +210,10 @@ impl Outbound {
                 stays
             });
         }
-        let is_its = |place: &Place| place.body.as_ref().is_some_and(|body| body.shared == Some(serial));
-        for place in self.queue.extract(is_its) {
+        if !self.queue.iter().any(is_its) {
+            return reclaimed;
+        }
+        for place in self.queue.extract_in_order(takes) {
             gone(&place, &mut out.changes);
             reclaimed.extend(place.body.map(|delivery| delivery.message));
         }

@@ -141,10 +141,12 @@ impl Queue {
 
     /// Removes all selected messages, and returns them in sending order.
     pub(super) fn extract(&mut self, is_taken: impl Fn(&Place) -> bool) -> Vec<Place> {
+        if self.iter().any(&is_taken) { self.extract_in_order(is_taken) } else { Vec::new() }
+    }
+
+    /// The same, but asks about each message once, in sending order.
+    pub(super) fn extract_in_order(&mut self, mut is_taken: impl FnMut(&Place) -> bool) -> Vec<Place> {
         let mut taken = Vec::new();
-        if !self.iter().any(&is_taken) {
-            return taken;
-        }
         for list in self.lists() {
             for place in std::mem::take(list) {
                 if is_taken(&place) {

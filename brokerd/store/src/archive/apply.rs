@@ -11,7 +11,7 @@ use mqtt::message::SharedMessage;
 use super::check::Checked;
 use super::frame::{Frame, Stage};
 use super::read::Records;
-use super::{ArchiveError, Contents};
+use super::{ArchiveError, Contents, Skipped};
 use crate::backend::{Claim, Delayed, Retained};
 use crate::error::{State, StoreError};
 use crate::front::{Batch, Store};
@@ -45,7 +45,9 @@ struct Open {
 struct Apply<'a> {
     store: &'a Store,
     node: &'a str,
+    is_present: &'a (dyn Fn(&str) -> bool + Sync),
     applied: Applied,
+    skipped: Skipped,
     open: Option<Open>,
     ops: Vec<Op>,
     bytes: usize,
@@ -57,9 +59,23 @@ struct Apply<'a> {
 /// # Errors
 /// The store refused a part. Everything written was removed again, as far as possible.
 pub async fn apply(store: &Store, node: &str, path: &Path, checked: &Checked) -> Result<Applied, ArchiveError> {
+    Ok(apply_except(store, node, path, checked, &|_| false).await?.0)
+}
+
+/// Like [`apply`], but also skips the client ids for which `is_present` is true.
+///
+/// # Errors
+/// As for [`apply`].
+pub async fn apply_except(
+    store: &Store,
+    node: &str,
+    path: &Path,
+    checked: &Checked,
+    is_present: &(dyn Fn(&str) -> bool + Sync),
+) -> Result<(Applied, Skipped), ArchiveError> {
     let before = losses(&store.stats());
     let (applied, open, ops, bytes) = (Applied::default(), None, Vec::new(), 0);
-    let mut apply = Apply { store, node, applied, open, ops, bytes };
+    let mut apply = Apply { store, node, is_present, applied, skipped: Skipped::open(path)?, open, ops, bytes };
     let done = apply.all(path, checked).await;
     let done = done.and_then(|()| match store.state() {
         _ if losses(&store.stats()) != before => Err(ArchiveError::Refused("a change was not stored")),
@@ -68,7 +84,7 @@ pub async fn apply(store: &Store, node: &str, path: &Path, checked: &Checked) ->
         State::Down(reason) => Err(StoreError::Down(reason).into()),
     });
     match done {
-        Ok(()) => Ok(apply.applied),
+        Ok(()) => Ok((apply.applied, apply.skipped)),
         Err(error) => {
             apply.remove_again().await;
             Err(error)
@@ -90,7 +106,13 @@ impl Apply<'_> {
                 Frame::Session { epoch, received, record } => {
                     self.save_open();
                     if !checked.lost_sessions.contains(&session) {
-                        self.begin(epoch, record).await?;
+                        if !(self.is_present)(&record.client_id) {
+                            self.begin(epoch, record).await?;
+                        }
+                        if self.open.is_none() {
+                            self.applied.skipped += 1;
+                            self.skipped.numbers.push(session);
+                        }
                         self.receive(received);
                     }
                     session += 1;
@@ -132,10 +154,7 @@ impl Apply<'_> {
                 self.open = Some(Open { sid: claimed.sid, epoch, record });
                 Ok(())
             }
-            Err(StoreError::Fenced { .. }) => {
-                self.applied.skipped += 1;
-                Ok(())
-            }
+            Err(StoreError::Fenced { .. }) => Ok(()),
             Err(error) => Err(error),
         }
     }
@@ -187,6 +206,9 @@ impl Apply<'_> {
         let outcome = commit(self.store, std::mem::take(&mut self.ops)).await?;
         if outcome.is_full {
             return Err(ArchiveError::Refused("there is no space left"));
+        }
+        if outcome.fenced.is_empty() {
+            return Ok(());
         }
         // Clients that connected meanwhile have their own sessions.
         let before = self.applied.sids.len();

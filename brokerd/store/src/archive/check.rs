@@ -23,6 +23,15 @@ pub struct Checked {
     pub(super) lost_retained: HashSet<u64, RandomState>,
     /// Numbers of duplicate delayed messages. Nodes with a shared store export the same ones.
     pub(super) lost_delayed: HashSet<u64, RandomState>,
+    latest_stamp: u64,
+}
+
+impl Checked {
+    /// The highest stamp of a session, retained or delayed message. The export was later than that.
+    #[must_use]
+    pub const fn latest_stamp(&self) -> u64 {
+        self.latest_stamp
+    }
 }
 
 struct Best<K, R>(HashMap<K, (R, u64), RandomState>);
@@ -55,6 +64,12 @@ pub fn check(path: &Path) -> Result<Checked, ArchiveError> {
     let mut found = Contents::default();
     let mut taken: HashSet<u16, RandomState> = HashSet::default();
     while let Some(frame) = records.next()? {
+        checked.latest_stamp = checked.latest_stamp.max(match &frame {
+            Frame::Session { epoch, .. } => *epoch,
+            Frame::Retained(retained) => retained.stamp.hlc,
+            Frame::Delayed(delayed) => delayed.id.sequence,
+            _ => 0,
+        });
         let of = match frame {
             Frame::Session { epoch, record, .. } => {
                 let number = found.sessions;

@@ -10,13 +10,15 @@ mod export;
 mod frame;
 mod identities;
 mod read;
+mod skipped;
 #[cfg(test)]
 mod tests;
 
-pub use apply::{Applied, apply};
+pub use apply::{Applied, apply, apply_except};
 pub use check::{Checked, check};
 pub use export::{Piece, Wanted, export};
 pub use identities::{Identity, export_identities, identities};
+pub use skipped::{Skipped, SkippedPart};
 
 use crate::error::StoreError;
 use crate::format::DecodeError;

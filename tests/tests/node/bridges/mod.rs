@@ -1,5 +1,6 @@
 //! Bridges to other brokers: what they carry, and what they promise while something fails.
 
+mod echo;
 mod features;
 mod full;
 mod http;

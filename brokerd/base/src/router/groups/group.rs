@@ -35,6 +35,8 @@ pub(super) struct Group {
     /// be chosen.
     node_turn: AtomicU64,
     member_turn: AtomicU64,
+    /// See [`super::Groups::begin_redistribution`].
+    pub(super) next_redistribution: AtomicU64,
 }
 
 impl Group {
@@ -49,6 +51,7 @@ impl Group {
             announced: Weight::default(),
             node_turn: AtomicU64::new(0),
             member_turn: AtomicU64::new(0),
+            next_redistribution: AtomicU64::new(0),
         }
     }
 

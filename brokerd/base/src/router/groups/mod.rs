@@ -250,6 +250,15 @@ impl Groups {
         self.with(text, |group| group.has(presence, peers, here)).unwrap_or(false)
     }
 
+    /// Whether the caller may pass on messages of offline members now. One worker of a node may do so in `interval`
+    /// milliseconds, because all together would overfill the queues of the connected members.
+    pub fn begin_redistribution(&self, text: &str, now: mqtt::Time, interval: u64) -> bool {
+        let advance = |next| (next <= now.0).then(|| now.after_millis(interval).0);
+        let begin =
+            |group: &Group| group.next_redistribution.fetch_update(Ordering::Relaxed, Ordering::Relaxed, advance);
+        self.with(text, begin).is_some_and(|begun| begun.is_ok())
+    }
+
     /// The number of members here, and the peers with members.
     pub fn holders(&self, text: &str) -> (usize, PeerSet) {
         self.with(text, |group| (group.weight().total as usize, group.peers())).unwrap_or_default()

@@ -189,6 +189,13 @@ impl Claims {
         self.announce_changes(changes);
     }
 
+    /// Announces all sessions again, because this node has loaded some without a claim.
+    pub fn announce_all_again(&self) {
+        let mut peers = self.others();
+        peers.retain(|peer| self.engine.lock().distrust(peer));
+        self.announce_changes((peers, Vec::new()));
+    }
+
     fn announce_changes(&self, (unannounced, ended): (Vec<String>, Vec<Owned>)) {
         let Some(claims) = self.this.upgrade() else { return };
         for Owned { client_id, epoch, .. } in ended {

@@ -31,7 +31,7 @@ impl Shard {
         if connected.through().state() == State::Drained {
             return Some("its listener was drained before its CONNECT arrived"); // the node may be about to leave
         }
-        None
+        self.wakeup.is_importing.then_some("the node imports an archive")
     }
 
     /// Why a client may not use this client id: another user's session has it, or the client's identity is no longer

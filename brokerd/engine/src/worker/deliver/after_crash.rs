@@ -10,7 +10,7 @@ use crate::worker::deliver::presence::{NODE_FAILED, RETURN};
 use crate::worker::shard::Shard;
 
 /// Events in one turn, so that other clients do not wait long.
-const AT_ONCE: usize = 500;
+pub(crate) const AT_ONCE: usize = 500;
 
 /// The client ids, and the connections that have ended.
 pub(crate) type Former = Vec<(Arc<str>, Epoch)>;
@@ -43,7 +43,7 @@ impl Shard {
         }
     }
 
-    fn tell_failure_of(&mut self, client_id: &Arc<str>, epoch: Epoch) {
+    pub(crate) fn tell_failure_of(&mut self, client_id: &Arc<str>, epoch: Epoch) {
         let entry = self.sessions.find(client_id).and_then(|slot| self.sessions.at(slot));
         let Some(entry) = entry.filter(|entry| entry.epoch == epoch && entry.conn.is_none() && !entry.is_bridge())
         else {

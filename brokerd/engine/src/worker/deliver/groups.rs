@@ -100,9 +100,11 @@ impl Shard {
         for_group: &ForGroup,
         done: Option<&Arc<OnDelivered>>,
     ) {
+        let mut is_offline = false;
         let is_here = |member: &&Subscriber| {
             let entry = self.sessions.at(member.session);
             entry.is_some_and(|entry| {
+                is_offline = entry.conn.is_none();
                 let better = match entry.conn {
                     None => Some(Presence::Behind),
                     Some(_) => self.is_passed_over(member.session).then_some(Presence::Ready),
@@ -122,6 +124,9 @@ impl Shard {
             }
             self.note_receipt(message, for_group);
             self.receipt(done.cloned());
+        }
+        if is_offline {
+            super::redistribute::note_message(self, &for_group.group, member.session);
         }
         let retain = message.retain && member.flags & Subscriber::RETAIN_AS_PUBLISHED != 0;
         let subscription_ids =

@@ -11,11 +11,15 @@ use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;
 
 /// Milliseconds between checks of a member with waiting messages, if `persistence.queue_wait` is 0.
-const CHECK_INTERVAL: u64 = 1_000;
+pub(super) const CHECK_INTERVAL: u64 = 1_000;
 
 impl Shard {
-    pub(crate) fn members_return(&self, slot: u32) {
+    pub(crate) fn members_return(&mut self, slot: u32) {
         self.set_presence(slot, Presence::Ready);
+        let (_, _, messages, bytes) = self.sessions.at(slot).map(|entry| entry.session.depths()).unwrap_or_default();
+        if messages * 2 >= self.limits.queue.depth || bytes * 2 >= self.limits.queue.bytes {
+            self.watch_member(slot, true); // it has no room for the messages of offline members
+        }
     }
 
     /// A session has lost its connection but stays. Its groups give its messages to connected members, if there are
@@ -23,6 +27,7 @@ impl Shard {
     pub(crate) fn members_away(&mut self, slot: u32) {
         self.set_presence(slot, Presence::Away);
         self.leave_to_others(slot, Presence::Behind, true);
+        super::redistribute::note_member(self, slot, false);
     }
 
     pub(crate) fn watch_members(&mut self) {

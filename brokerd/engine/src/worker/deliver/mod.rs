@@ -12,6 +12,7 @@ mod outbox;
 pub(super) mod passing;
 pub(super) mod presence;
 pub(super) mod publish;
+pub(super) mod redistribute;
 pub(super) mod retained;
 pub(super) mod route;
 pub(super) mod traced;

@@ -13,9 +13,9 @@ use crate::worker::shard::{Entry, Shard};
 
 /// Messages that a member has not delivered.
 pub(crate) struct Left {
-    of_groups: Vec<(Arc<str>, Vec<SharedMessage>)>,
+    pub(super) of_groups: Vec<(Arc<str>, Vec<SharedMessage>)>,
     /// Their entries in the member's stored queue.
-    gone: Vec<Change>,
+    pub(super) gone: Vec<Change>,
 }
 
 impl Shard {

@@ -52,6 +52,9 @@ type Routed = (Option<MessageId>, Option<oneshot::Receiver<bool>>);
 impl Shard {
     fn publish_of_operator(&mut self, mut message: Message, expires_in: Option<u32>) -> Result<Routed, ReasonCode> {
         self.begin_turn();
+        if self.wakeup.is_importing {
+            return Err(ReasonCode::ServerBusy);
+        }
         if let Some(reason) = self
             .store_trouble()
             .or_else(|| self.cluster_trouble(message.topic()))

@@ -9,6 +9,7 @@ use tokio::sync::oneshot;
 use crate::router::Outcome;
 use crate::worker::journal::records;
 use crate::worker::shard::Shard;
+use crate::worker::shard::intake::EchoCheck;
 use crate::worker::shard::turn::Waiting;
 use crate::worker::shard::workers::Workers;
 
@@ -32,6 +33,11 @@ pub struct BridgeQueue {
 pub type Lookahead = Arc<dyn Fn(Option<PacketId>, &Delivery) -> Option<u32> + Send + Sync>;
 
 impl Workers {
+    /// From now on, the workers acknowledge such messages, and do not route them.
+    pub async fn drop_echoes(&self, is_echo: Option<EchoCheck>) {
+        self.on_each(move |shard| shard.intake.is_echo.clone_from(&is_echo)).await;
+    }
+
     pub async fn bridge_queue(&self, session: &str) -> Option<BridgeQueue> {
         let count = |shard: &mut Shard, slot: u32| {
             let entry = shard.sessions.at(slot)?;

@@ -2,6 +2,7 @@
 
 pub(super) mod bridges;
 pub(super) mod held;
+pub(super) mod import;
 pub(super) mod named;
 pub(super) mod query;
 mod reconfigure;

@@ -46,6 +46,9 @@ impl Shard {
         {
             return self.refuse(session, token, reason);
         }
+        if self.intake.is_echo.is_some() && !message.properties().is_empty() && self.drops_as_echo(slot, &message) {
+            return self.settle(session, token, ReasonCode::Success);
+        }
         if topic::is_delayed(topic) {
             return self.publish_delayed(slot, &message, token);
         }
@@ -74,6 +77,15 @@ impl Shard {
         let routed = self.route(&message, topic, retained_at.unwrap_or(0), Some(slot), None, ticket);
         self.after_routing(session, token, &routed);
         self.out.messages.give_back(message);
+    }
+
+    #[inline(never)]
+    fn drops_as_echo(&self, slot: u32, message: &Message) -> bool {
+        // A bridge of this broker decides by itself which retained messages it fetches back.
+        let is_fetched = message.retain && self.sessions.at(slot).is_some_and(|entry| entry.is_bridge());
+        let is_echo = !is_fetched && self.intake.is_echo.as_ref().is_some_and(|is_echo| is_echo(message));
+        self.counters.add(Metric::BridgeEchoes, is_echo.into());
+        is_echo
     }
 
     #[inline(always)]

@@ -29,6 +29,7 @@ pub(crate) struct Intake {
     /// Memory of incomplete packets. Behind its own lock, because holders may be dropped at any time.
     pub(crate) partials: Arc<Mutex<Partials>>,
     pub(crate) paced: Paced,
+    pub(crate) is_echo: Option<EchoCheck>,
 }
 
 impl Intake {
@@ -49,6 +50,7 @@ impl Intake {
             greedy: 0,
             partials: Arc::new(Mutex::new(Partials::new(most_partial))),
             paced: Paced::default(),
+            is_echo: None,
         }
     }
 }
@@ -68,3 +70,6 @@ impl Paced {
         self.quotas.remove(&session);
     }
 }
+
+/// Whether a message has left this broker by a bridge, and comes back unchanged.
+pub type EchoCheck = std::sync::Arc<dyn Fn(&mqtt::Message) -> bool + Send + Sync>;

@@ -15,6 +15,7 @@ pub(super) mod limit_texts;
 pub(super) mod lines;
 pub(super) mod mailbox;
 pub(super) mod new_connections;
+pub(super) mod offline_members;
 pub(super) mod outbox;
 pub(super) mod own_queues;
 pub(super) mod permissions;
@@ -192,6 +193,7 @@ pub(crate) struct Shard {
     pub(super) timers: Timers,
     pub(super) delayed: Delayed,
     pub(super) passing: Passing,
+    pub(super) offline_members: offline_members::OfflineMembers,
     pub(super) outbox: outbox::Outbox,
     pub(super) recovered: outbox::Recovered,
     pub(super) indexing: Indexing,
@@ -242,6 +244,7 @@ impl Shard {
             limits: shared.settings.session.clone(),
             delayed: Delayed::default(),
             passing: Passing::default(),
+            offline_members: <_>::default(),
             outbox: outbox::Outbox::default(),
             recovered: outbox::Recovered::default(),
             turn: Turn::new(workers),

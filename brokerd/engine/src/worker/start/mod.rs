@@ -32,7 +32,6 @@ use crate::time::NodeClock;
 use crate::transport::{SharedThread, Sockets, StdSocket};
 use crate::worker::close::parting;
 use crate::worker::connect::{attach, greet};
-use crate::worker::deliver::after_crash;
 use crate::worker::journal::transactions::Transactions;
 use crate::worker::shard::handle::Handle;
 use crate::worker::shard::mailbox::{Mail, Mailbox};
@@ -280,11 +279,11 @@ fn run(
     ready: oneshot::Sender<std::io::Result<()>>,
 ) {
     let _timers = shared.background.runtime().enter();
-    let (shard, former) = restore(worker, shared, counters, restored, registry);
+    let shard = restore(worker, shared, counters, restored, registry);
     let mailbox = shared.boxes.of(worker);
     mailbox.alarm.wakes(Box::new(move || drop(waker.wake()))); // writing to an eventfd cannot fail here
     let _ = ready.send(Ok(())); // the caller may be gone
-    rounds::go(&shard, mailbox, &mut sockets, live(shard.clone(), shared, mailbox, former));
+    rounds::go(&shard, mailbox, &mut sockets, live(shard.clone(), shared, mailbox));
 }
 
 /// Like [`run`], for a simulated node, whose workers are tasks of one thread.
@@ -299,11 +298,11 @@ fn start_task(
     let (registry, mut thread, wake) = (sockets.registry()?, SharedThread::take(), Arc::new(Notify::new()));
     simulation::with(|machine| machine.watch_clients(wake.clone()));
     let mut work = Box::pin(async move {
-        let (shard, former) = restore(worker, &shared, counters, restored, registry);
+        let shard = restore(worker, &shared, counters, restored, registry);
         let (mailbox, rung) = (shared.boxes.of(worker), wake.clone());
         mailbox.alarm.wakes(Box::new(move || rung.notify_one()));
         let _ = ready.send(Ok(())); // the caller may be gone
-        rounds::go_as_task(&shard, mailbox, &mut sockets, &wake, live(shard.clone(), &shared, mailbox, former)).await;
+        rounds::go_as_task(&shard, mailbox, &mut sockets, &wake, live(shard.clone(), &shared, mailbox)).await;
     });
     tokio::task::spawn_local(std::future::poll_fn(move |context| thread.enter(|| work.as_mut().poll(context))));
     Ok(())
@@ -315,19 +314,18 @@ fn restore(
     counters: Arc<Counters>,
     restored: Restored,
     registry: mio::Registry,
-) -> (Handle, after_crash::Former) {
+) -> Handle {
     let shard = Handle::new(Shard::new(worker, shared.clone(), counters, registry));
-    let former =
-        if shard.borrow().ruling.has_events { after_crash::connected_before(&restored.sessions) } else { Vec::new() };
     shard.borrow_mut().restore(restored);
-    (shard, former)
+    shard
 }
 
-async fn live(shard: Handle, shared: &Shared, mailbox: &Mailbox, former: after_crash::Former) {
+async fn live(shard: Handle, shared: &Shared, mailbox: &Mailbox) {
     let (begins, waiting) = (shared.begins.clone(), shard.clone());
     tokio::task::spawn_local(async move {
         begins.cancelled().await;
         waiting.look().wakeup.has_begun = true;
+        let former = std::mem::take(&mut waiting.look().wakeup.interrupted);
         waiting.borrow().tell_failure_soon(former);
     });
     let (mut mail, mut streak) = (Vec::new(), 0);
@@ -344,7 +342,7 @@ async fn live(shard: Handle, shared: &Shared, mailbox: &Mailbox, former: after_c
                     drop(tokio::task::spawn_local(relay::rematch(shard.clone(), messages, done)));
                 }
                 Mail::LoadedMembers(members) => {
-                    drop(tokio::task::spawn_local(resume::pass_on_loaded(shard.clone(), members)));
+                    drop(tokio::task::spawn_local(resume::load_members(shard.clone(), members)));
                 }
                 Mail::Unclaimed => drop(tokio::task::spawn_local(unclaimed::settle_all(shard.clone()))),
                 Mail::Adopt(head, done) => {

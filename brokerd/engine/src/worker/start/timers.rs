@@ -7,7 +7,7 @@ use crate::worker::shard::{NEVER, Shard};
 
 impl Shard {
     pub(super) fn first_due(&self) -> Option<Time> {
-        if !self.wakeup.has_begun {
+        if !self.wakeup.runs_timers() {
             return None;
         }
         let others = [self.intake.paced.until.first(), self.backlog.until.first()];

@@ -14,10 +14,9 @@ use crate::registry::{Audience, Candidate, Epoch, Replayed, Service, is_from_out
 use crate::router::{ForGroup, Mailboxes, Matches, Outcome, Subscriber, Terms, Ticket};
 use crate::worker::sessions::entry::{Entry, Stay};
 use crate::worker::sessions::seen::Noted;
-use crate::worker::sessions::table::SessionHandle;
 use crate::worker::sessions::watermarks::Watermarks;
 use crate::worker::shard::Shard;
-use crate::worker::shard::mailbox::{Mail, worker_among};
+use crate::worker::shard::mailbox::worker_among;
 use crate::worker::shard::outbox::{Outbox, Receivers, Recovered, RecoveredSession};
 use crate::worker::shard::turn::Waiting;
 use crate::worker::shard::workers::Workers;
@@ -26,7 +25,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 impl Workers {
     /// Runs a step on all workers at once. Those that have ended give no result.
-    async fn on_each<T: Send + 'static>(&self, step: impl Fn(&mut Shard) -> T + Clone + Send + 'static) -> Vec<T> {
+    pub(crate) async fn on_each<T: Send + 'static>(
+        &self,
+        step: impl Fn(&mut Shard) -> T + Clone + Send + 'static,
+    ) -> Vec<T> {
         let ask = |worker| {
             let step = step.clone();
             self.ask_a_piece(worker, move |shard| {
@@ -235,7 +237,7 @@ fn candidate(entry: &Entry) -> Candidate {
 }
 
 impl Shard {
-    fn slots_where(&self, is_wanted: impl Fn(&Entry) -> bool) -> Vec<u32> {
+    pub(crate) fn slots_where(&self, is_wanted: impl Fn(&Entry) -> bool) -> Vec<u32> {
         let mut slots = Vec::new();
         self.sessions.walk(0, usize::MAX, |slot, entry| slots.extend(is_wanted(entry).then_some(slot)));
         slots
@@ -365,11 +367,6 @@ impl Shard {
 
     fn resume(&mut self, origins: Option<&[u64]>) {
         let Recovered { sessions, mut newcomers, delayed, connected } = std::mem::take(&mut self.recovered);
-        let is_member = |session: &SessionHandle| {
-            self.sessions.get(*session).is_some_and(|entry| entry.session.shared_subscriptions().next().is_some())
-        };
-        let members = sessions.values().map(|loaded| loaded.handle).filter(is_member).collect();
-        self.shared.boxes.of(self.worker).post(Mail::LoadedMembers(members));
         for slot in self.slots_where(Entry::is_moving) {
             self.settle_stay(slot);
             if let Some(entry) = self.sessions.at(slot).filter(|entry| entry.is_departing) {

@@ -10,6 +10,7 @@ use crate::access::Identity;
 use crate::metrics::Metric;
 use crate::registry::{Epoch, is_will, kept_will_id};
 use crate::time::{Reading, wall_millis};
+use crate::worker::deliver::{after_crash, redistribute};
 use crate::worker::journal::records;
 use crate::worker::sessions::entry::Stay;
 use crate::worker::sessions::history::History;
@@ -27,6 +28,9 @@ pub struct Restored {
 impl Shard {
     pub(crate) fn restore(&mut self, restored: Restored) {
         self.begin_turn();
+        if self.ruling.has_events || self.wakeup.is_importing {
+            self.wakeup.interrupted.extend(after_crash::connected_before(&restored.sessions));
+        }
         for head in restored.sessions {
             let Some((slot, _)) = self.restore_session(head, Stay::Settled) else { continue };
             self.hold_exclusives(slot);
@@ -84,6 +88,7 @@ impl Shard {
         let granted: Vec<_> = entry.map(|entry| entry.session.subscriptions().cloned().collect()).unwrap_or_default();
         let version = granted.iter().map(|granted| self.index(slot, granted)).max();
         self.members_away(slot);
+        redistribute::note_member(self, slot, self.shared.store.is_some());
         version.unwrap_or(0)
     }
 

@@ -10,7 +10,7 @@ use tokio::time::timeout;
 
 use crate::metrics::Metric;
 use crate::registry::Epoch;
-use crate::router::Presence;
+use crate::worker::deliver::redistribute;
 use crate::worker::journal::records;
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;
@@ -87,24 +87,26 @@ pub(crate) async fn load_all(shard: &Handle, store: &Store, negotiated: &Negotia
     }
 }
 
-/// Gives the messages of offline group members to connected ones. Only a message's body says which group it belongs to,
-/// so the bodies are read, a page at a time.
-pub(crate) async fn pass_on_loaded(shard: Handle, members: Vec<SessionHandle>) {
+/// Reads the messages of offline group members, a page at a time. Those of the groups stay in memory, so that other members
+/// can get them.
+pub(crate) async fn load_members(shard: Handle, members: Vec<SessionHandle>) {
     let Some(store) = shard.borrow().shared.store.clone() else { return };
     for session in members {
         let mut after = 0;
         loop {
-            let Some((sid, first)) = shard.borrow_mut().next_to_pass_on(session, after) else { break };
-            // After a failure, the messages wait for their member.
-            let Ok(last) = load_page(&shard, &store, session, sid, first).await else { break };
-            after = last;
+            let Some((sid, first)) = shard.borrow_mut().next_to_load(session, after) else { break };
+            let loaded = load_page(&shard, &store, session, sid, first).await;
             let mut shard = shard.borrow_mut();
-            shard.begin_turn();
-            if shard.sessions.get(session).is_some_and(|entry| entry.conn.is_none() && !entry.is_moving()) {
-                shard.members_away(session.slot);
-                shard.unload(session.slot);
-                shard.flush_soon();
+            if shard.sessions.get(session).is_none_or(|entry| entry.conn.is_some()) {
+                break;
             }
+            let is_unsettled =
+                shard.sessions.get(session).is_some_and(|entry| redistribute::is_unsettled(&shard, entry));
+            let last = loaded.ok().filter(|_| !is_unsettled);
+            redistribute::note_member(&mut shard, session.slot, last.is_none());
+            let Some(last) = last else { break };
+            after = last;
+            shard.unload(session.slot);
         }
     }
 }
@@ -147,11 +149,17 @@ pub(crate) async fn in_time<T>(shard: &Handle, answer: impl Future<Output = T>) 
 }
 
 impl Shard {
-    /// The first message after `after` without a body, if another member could take messages of this offline session.
-    fn next_to_pass_on(&mut self, session: SessionHandle, after: u64) -> Option<(Sid, u64)> {
-        let entry = self.sessions.get(session).filter(|entry| entry.conn.is_none() && !entry.is_moving())?;
-        entry.session.shared_subscriptions().find(|granted| self.has(&granted.filter, Presence::Behind))?;
-        Some((entry.sid()?, self.sessions.get_mut(session)?.session.missing_after(after)?))
+    /// The first message after `after` without a body, if the session is still offline.
+    fn next_to_load(&mut self, session: SessionHandle, after: u64) -> Option<(Sid, u64)> {
+        let entry = self.sessions.get(session).filter(|entry| entry.conn.is_none())?;
+        if redistribute::is_unsettled(self, entry) {
+            redistribute::note_member(self, session.slot, true); // the move or the CONNECT may fail
+            return None;
+        }
+        let next = (entry.sid()?, self.sessions.get_mut(session)?.session.missing_after(after)?);
+        self.begin_turn();
+        self.submit();
+        Some(next)
     }
 
     /// Stores the session from now on under `place`, or stops storing it.

@@ -1,0 +1,100 @@
+//! An import during the start, before any bridge or client connects. `brokerd --restore` prepares one, and a crash during
+//! `brokerctl data import` leaves one behind.
+
+use std::fs::{self, File};
+use std::path::Path;
+
+use anyhow::anyhow;
+use store::archive::{ArchiveError, Skipped, check};
+
+use super::{CHECKED, Importer, PAGE, PARTIAL, Written, blocking, not_empty};
+use crate::admin::Imported;
+use crate::broker::{Foundation, Given, keep};
+use crate::config::Config;
+
+/// An archive that could not be finished at a start.
+const FAILED: &str = "import.failed";
+
+/// Checks an archive, and copies it into the data directory of a node that is not running.
+pub(crate) async fn prepare_restore(config: &Config, archive: &Path) -> anyhow::Result<()> {
+    let wrong = |why: &dyn std::fmt::Display| anyhow!("cannot restore `{}`: {why}", archive.display());
+    if !fs::metadata(archive).map_err(|error| wrong(&error))?.is_file() {
+        return Err(wrong(&"it is not a regular file"));
+    }
+    let mut base = Foundation::build(config, Given::default(), <_>::default())?;
+    base.open_store(config).await?;
+    keep::retained(&base).await?;
+    let importer = Importer::new(config, &base, None);
+    let delayed = match &base.store {
+        Some(store) => store.scan_delayed(None, PAGE).await?.items.len(),
+        None => 0,
+    };
+    let stored = [importer.stored_before(u64::MAX).await?, base.retained.counts().messages as u64, delayed as u64];
+    if let Some(why) = not_empty(stored) {
+        return Err(wrong(&why));
+    }
+    importer.check(archive).await.map_err(|why| wrong(&why))?;
+    let partial = importer.directory.join(PARTIAL);
+    let copy = || {
+        let mut file = File::create(&partial)?;
+        std::io::copy(&mut File::open(archive)?, &mut file)?;
+        file.sync_all()?;
+        importer.accept(&partial)
+    };
+    copy().map_err(|error| {
+        let _ = fs::remove_file(&partial); // or else the next start does
+        wrong(&format!("cannot write `{}`: {error}", partial.display()))
+    })
+}
+
+/// An import that is in the stores. The start loads it with all other data.
+pub(in crate::broker) struct Unfinished {
+    skipped: Option<Skipped>,
+    delayed: Vec<store::Delayed>,
+    imported: Imported,
+}
+
+impl Unfinished {
+    /// Writes a waiting archive into the stores. Call this before the store is read.
+    pub(in crate::broker) async fn begin(config: &Config, base: &Foundation) -> anyhow::Result<Option<Self>> {
+        let directory = base.data.path();
+        let _ = fs::remove_file(directory.join(PARTIAL)); // the upload was never completed
+        let path = directory.join(CHECKED);
+        if !path.exists() {
+            return Ok(None);
+        }
+        tracing::info!("importing an archive before the node starts");
+        match Self::write(&Importer::new(config, base, None)).await {
+            Ok(unfinished) => Ok(Some(unfinished)),
+            Err(error @ (ArchiveError::Store(_) | ArchiveError::Refused(_))) => {
+                Err(anyhow!("`{}`, an interrupted import: {error}", path.display()))
+            }
+            Err(error) => {
+                let aside = directory.join(FAILED);
+                fs::rename(&path, &aside)?;
+                tracing::error!(%error, aside = %aside.display(), "cannot finish an interrupted import");
+                Ok(None)
+            }
+        }
+    }
+
+    async fn write(importer: &Importer) -> Result<Self, ArchiveError> {
+        let path = importer.directory.join(CHECKED);
+        let checked = blocking(move || check(&path)).await?;
+        let Written { applied, skipped, tables } = importer.write(checked, <_>::default()).await?;
+        tables.take_up().await?;
+        // From a shared store, a start loads only the delayed messages with this node's name.
+        let is_shared = importer.store.as_ref().is_some_and(|store| store.caps().is_shared);
+        let delayed = if is_shared { applied.delayed } else { Vec::new() };
+        Ok(Self { skipped, delayed, imported: Imported { contents: applied.contents, skipped: 0 } })
+    }
+
+    /// Call this when the workers have the sessions, and before their timers run.
+    pub(in crate::broker) async fn finish(mut self, importer: &Importer) -> anyhow::Result<()> {
+        importer.load_delayed(self.delayed).await;
+        let completed = importer.complete(self.skipped, &mut self.imported).await;
+        completed.map_err(|error| anyhow!("cannot finish the import: {error}: start the node again"))?;
+        tracing::info!(imported = ?self.imported, "imported an archive");
+        Ok(())
+    }
+}

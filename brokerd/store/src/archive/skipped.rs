@@ -1,0 +1,71 @@
+//! Reads the sessions that an import has skipped, so that the caller can merge them with the newer ones.
+
+use std::fs::File;
+use std::io::BufReader;
+use std::path::Path;
+
+use super::ArchiveError;
+use super::frame::Frame;
+use super::read::Records;
+use crate::backend::Stored;
+use crate::op::Body;
+use crate::record::SessionRecord;
+
+/// The most records in a page, and their approximate bytes.
+const RECORDS: usize = 1000;
+const BYTES: usize = 1 << 20;
+
+#[derive(Debug)]
+#[non_exhaustive]
+pub enum SkippedPart {
+    Session(Box<SessionRecord>),
+    /// Of the last session, without those that its client has received.
+    Messages(Vec<Stored>),
+}
+
+pub struct Skipped {
+    records: Records<BufReader<File>>,
+    /// The places of the skipped sessions in the archive, ascending.
+    pub(super) numbers: Vec<u64>,
+    sessions_read: u64,
+    is_in_skipped: bool,
+}
+
+impl Skipped {
+    pub(super) fn open(path: &Path) -> Result<Self, ArchiveError> {
+        let records = Records::new(BufReader::new(File::open(path)?));
+        Ok(Self { records, numbers: Vec::new(), sessions_read: 0, is_in_skipped: false })
+    }
+
+    /// The page is empty at the end. Blocks.
+    ///
+    /// # Errors
+    /// The file cannot be read.
+    pub fn next_page(&mut self) -> Result<Vec<SkippedPart>, ArchiveError> {
+        let (mut page, mut count, mut bytes) = (Vec::new(), 0, 0);
+        while count < RECORDS
+            && bytes < BYTES
+            && (self.is_in_skipped || self.numbers.last() >= Some(&self.sessions_read))
+        {
+            match self.records.next()? {
+                Some(Frame::Session { record, .. }) => {
+                    self.is_in_skipped = self.numbers.binary_search(&self.sessions_read).is_ok();
+                    self.sessions_read += 1;
+                    count += usize::from(self.is_in_skipped);
+                    page.extend(self.is_in_skipped.then_some(SkippedPart::Session(record)));
+                }
+                Some(Frame::Entry { seq, entry: Some(entry), .. }) if self.is_in_skipped => {
+                    let Body::Inline(message) = entry.body.clone() else { continue }; // an archive has no other kind
+                    (count, bytes) = (count + 1, bytes + message.heap_size());
+                    match (page.last_mut(), Stored { seq, entry, message }) {
+                        (Some(SkippedPart::Messages(messages)), stored) => messages.push(stored),
+                        (_, stored) => page.push(SkippedPart::Messages(vec![stored])),
+                    }
+                }
+                Some(_) => {}
+                None => (self.numbers, self.is_in_skipped) = (Vec::new(), false),
+            }
+        }
+        Ok(page)
+    }
+}
