@@ -98,7 +98,8 @@ async fn denied_member_leaves_its_jobs_to_the_group() {
     site.answer(DENY);
     site.clear_cache().await;
     wait_for_metric(&site.it.node, "authorization.subscriptions_revoked", 1).await;
-    assert_eq!(site.reader().await.receive().await.topic, "jobs/2");
+    let mut other = site.reader().await;
+    assert_eq!([other.receive().await.topic, other.receive().await.topic], ["jobs/1", "jobs/2"]);
 }
 
 #[tokio::test]
@@ -116,6 +117,23 @@ async fn outage_delays_a_returning_client_and_keeps_its_subscription() {
     site.answer(ALLOW);
     assert_eq!(guest.receive().await.topic, "door");
     assert_eq!(site.it.node.ctl().run(&["subscriptions", "list"]).await.ok()[0]["qos"], 1);
+}
+
+#[tokio::test]
+async fn import_during_an_outage_keeps_the_queue_of_an_early_client() {
+    let (lost, site, directory) = (Site::start("").await, Site::start("").await, tempfile::tempdir().unwrap());
+    let archive = directory.path().join("archive").display().to_string();
+    let mut guest = lost.guest().await;
+    guest.subscribe("door", 1).await;
+    guest.disconnect().await;
+    lost.publish("door").await;
+    lost.it.node.ctl().run(&["data", "export", &archive]).await.ok();
+    site.answer(DOWN);
+    let mut guest = site.guest().await;
+    site.it.node.ctl().run(&["data", "import", &archive]).await.ok();
+    guest.expect_silence().await;
+    site.answer(ALLOW);
+    assert_eq!(guest.receive().await.topic, "door");
 }
 
 #[tokio::test]

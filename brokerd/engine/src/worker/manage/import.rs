@@ -82,7 +82,7 @@ impl Workers {
         };
         let Some(missing) = self.on_session(&client_id, missing).await.flatten() else { return false };
         for Granted { filter, options, .. } in missing {
-            self.subscribe(&client_id, filter.to_string(), options.qos as u8).await; // logs and counts a refusal
+            self.add_subscription(&client_id, filter.to_string(), options.qos as u8, true).await; // logs and counts a refusal
         }
         true
     }

@@ -8,10 +8,22 @@ use mqtt::{Qos, topic};
 use crate::access::{Action, Check, Known, Verdict};
 use crate::worker::shard::Shard;
 use crate::worker::shard::workers::Workers;
+use crate::worker::subscribe::review;
 
 impl Workers {
     /// Returns the reason if the subscription was refused, or `None` if the client has no session here.
     pub async fn subscribe(&self, client_id: &str, filter: String, qos: u8) -> Option<Result<(), &'static str>> {
+        self.add_subscription(client_id, filter, qos, false).await
+    }
+
+    /// A subscription that `is_restored` was allowed before, so an outage only puts its session on hold.
+    pub(super) async fn add_subscription(
+        &self,
+        client_id: &str,
+        filter: String,
+        qos: u8,
+        is_restored: bool,
+    ) -> Option<Result<(), &'static str>> {
         let describe = |shard: &mut Shard, slot: u32| {
             let entry = shard.sessions.at(slot)?;
             Some((
@@ -29,7 +41,8 @@ impl Workers {
         let action = Action::Subscribe(topic::parse_exclusive(&filter).unwrap_or(&filter));
         let check = Check { qos: qos.min(max_qos) as u8, ..Check::new(client_id, &identity, action) };
         let decisions = rules.ask_about(&check, client).await;
-        if rules.check(&check, Known::any(&decisions)) == Verdict::Failed {
+        let is_undecided = rules.check(&check, Known::any(&decisions)) == Verdict::Failed;
+        if is_undecided && !is_restored {
             return Some(Err("a source of permissions has not answered: see `brokerctl alarms list`"));
         }
         let subscribe = move |shard: &mut Shard, slot: u32| {
@@ -41,6 +54,15 @@ impl Workers {
                 options: SubscriptionOptions { qos, ..SubscriptionOptions::default() },
             };
             let requested = entry.session.request(std::iter::once(asked), &shared.settings.session);
+            if is_undecided {
+                entry.session.set_on_hold(true);
+                let (epoch, serials) =
+                    (entry.epoch, requested.iter().flat_map(|it| &it.outcome).map(|it| it.serial).collect());
+                shard.make_live(slot, epoch, None, requested, serials);
+                shard.claim_exclusives(slot);
+                review::begin(shard, slot);
+                return Ok(());
+            }
             shard.permissions.for_operator = Some(decisions);
             shard.subscribe(slot, None, requested);
             shard.permissions.for_operator = None;

@@ -123,6 +123,9 @@ impl Shard {
         let is_v5 = self.sessions.get(session).is_some_and(|entry| entry.session.version() == Version::V5);
         if ruled.is_rejected {
             self.route_outputs_alone(ruled, from);
+            if let Some(entry) = self.sessions.get_mut(session) {
+                entry.history.refused("publish", message.topic(), "rejected", "a rule has rejected the message");
+            }
             if !is_v5 && self.shared.settings.deny_disconnects {
                 self.log_closed_client(session.slot, &"a rule has rejected its message (`mqtt.deny_action`)");
                 return self.close(session.slot, Closing::Server(ReasonCode::PayloadFormatInvalid));

@@ -64,7 +64,10 @@ pub(super) fn apply(shard: &mut Shard, slot: u32, offline: Option<&Decisions>) -
             entry.session.forget_subscription(&granted.filter);
             entry.history.refused("subscribe", topic::abbreviate_queue(&granted.filter), "revoked", &cause);
         }
-        shard.unsubscribe(slot, &denied); // first, because it gives the messages of groups to other members
+        // A revoked member may never acknowledge its jobs.
+        let left = shard.reclaim(slot, denied.iter().cloned(), true);
+        shard.unsubscribe(slot, &denied);
+        shard.pass_on(slot, left);
         findings.subscriptions = denied.len() as u64;
         shard.counters.add(Metric::AuthorizationRevoked, findings.subscriptions);
     }
@@ -123,7 +126,7 @@ pub(super) fn outlasts_refusal(shard: &mut Shard, slot: u32, granted: &Granted) 
 
 /// Removes the queued messages of the subscriptions that a denied SUBSCRIBE has ended.
 pub(super) fn clean_up(shard: &mut Shard, slot: u32, denied: &[Granted]) {
-    let left = shard.reclaim(slot, denied.iter().cloned(), false);
+    let left = shard.reclaim(slot, denied.iter().cloned(), true);
     shard.pass_on(slot, left);
     drop_messages(shard, slot, None, denied, &mut Findings::default());
     shard.counters.add(Metric::AuthorizationRevoked, denied.len() as u64);
