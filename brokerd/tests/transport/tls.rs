@@ -54,7 +54,7 @@ async fn certificate_reload_keeps_connections() {
 }
 
 #[tokio::test]
-async fn a_wrong_file_changes_no_listener() {
+async fn a_wrong_file_blocks_no_other_listener() {
     let mut sets = LISTENER.to_vec();
     let second = LISTENER.map(|set| set.replace("tls.default", "tls.zwei").replace("server", "second"));
     sets.extend(second.iter().map(String::as_str));
@@ -64,17 +64,17 @@ async fn a_wrong_file_changes_no_listener() {
     let broker = Node::try_start(directory.path(), &sets).await.unwrap();
     let node = Node { directory, broker };
     let path = node.directory.path();
-    std::fs::copy(path.join("server.pem"), path.join("old.pem")).unwrap();
+    std::fs::copy(path.join("second.pem"), path.join("old.pem")).unwrap();
     issue(path, "server");
     std::fs::write(path.join("second.key"), "no key").unwrap();
     let why = node.broker.listeners().reload_certificates().await.unwrap_err();
     assert!(why.contains("`listeners.tls.zwei.key`") && why.contains("second.key"), "{why}");
-    node.tls(&client(path, "old", &ALL)).await;
+    node.tls(&client(path, "server", &ALL)).await;
     issue(path, "second");
     std::fs::copy(path.join("server.key"), path.join("second.key")).unwrap();
     let why = node.broker.listeners().reload_certificates().await.unwrap_err();
     assert!(why.contains("`listeners.tls.zwei.key`"), "a key of another certificate: {why}");
-    node.tls(&client(path, "old", &ALL)).await;
+    assert!(node.try_tls("tls:zwei", &client(path, "old", &ALL)).await.is_ok());
 }
 
 #[tokio::test]

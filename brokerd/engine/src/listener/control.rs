@@ -262,7 +262,7 @@ impl Listeners {
         *self.failures.lock() = failures;
         self.apply_revocations().await;
         if let Some(why) = self.complaint() {
-            return Err(why);
+            return Err(format!("{why} (all other files were reloaded)"));
         }
         self.warn();
         Ok(self.certificates())
@@ -351,7 +351,7 @@ impl Listeners {
         let known = self.complaint();
         match self.reload_certificates().await {
             Ok(_) => tracing::info!("certificates have changed: using the new ones for new connections"),
-            Err(why) if known.as_ref() == Some(&why) => {}
+            Err(_) if known == self.complaint() => {}
             Err(why) => tracing::error!(%why, "a changed TLS file cannot be used: keeping its former content"),
         }
     }

@@ -1,12 +1,10 @@
 //! An operator's query in MySQL or MariaDB, as a prepared statement.
 
-use std::io::ErrorKind;
 use std::task::{Context, Waker};
-use std::time::Duration;
 
 use async_trait::async_trait;
 use mysql_async::prelude::Queryable;
-use mysql_async::{Conn, Error, IoError, OptsBuilder, Params, Statement, Value};
+use mysql_async::{Conn, Error, OptsBuilder, Params, Statement, Value};
 
 use super::Mysql;
 use super::link::{cause, is_too_large};
@@ -15,8 +13,6 @@ use crate::lookup::{Cell, Connect, ConnectError, Connection, LookupError, MAX_WI
 
 /// The server is stopping, or has closed the connection.
 const CLOSED: [u16; 3] = [1053, 1927, 4031];
-/// MySQL blocks an address after `max_connect_errors` broken handshakes in a row, by default 100.
-const MAX_TLS_PAUSE: Duration = Duration::from_secs(60);
 
 pub(crate) struct Server {
     mysql: Mysql,
@@ -49,12 +45,9 @@ impl Connect for Server {
         let options = OptsBuilder::from_opts(self.mysql.options.clone()).init(vec![&self.init]);
         // A row is one packet, and the driver checks its length before it reads it.
         let opened = self.mysql.open(options.max_allowed_packet(Some(MAX_WIRE_BYTES)).into()).await;
-        let connection = opened.map_err(|error| {
-            let is_of_tls = matches!(&error, Error::Io(IoError::Io(it)) if it.kind() == ErrorKind::InvalidData);
-            ConnectError {
-                error: LookupError::Connection(cause(&error)),
-                max_pause: is_of_tls.then_some(MAX_TLS_PAUSE),
-            }
+        let connection = opened.map_err(|error| ConnectError {
+            error: LookupError::Connection(cause(&error)),
+            max_pause: super::tunnel::max_pause(&error),
         })?;
         Ok(Box::new(Open { connection, query: self.query.clone() }))
     }

@@ -11,6 +11,7 @@ use async_trait::async_trait;
 use mysql_async::{Conn, Opts, OptsBuilder};
 
 use crate::backend::{Backend, Opening};
+use crate::backoff::Backoff;
 use crate::error::StoreError;
 use crate::sql::server::{Fault, Server};
 use crate::sql::{ServerSettings, Sql, Tls};
@@ -36,6 +37,8 @@ async fn open(settings: &ServerSettings) -> Result<Arc<dyn Backend>, StoreError>
 pub(crate) struct Mysql {
     options: Opts,
     tls: Tls,
+    /// Only for TLS, because the store has its own, shorter pauses.
+    backoff: Backoff,
 }
 
 impl std::fmt::Debug for Mysql {
@@ -70,7 +73,7 @@ impl Mysql {
         if let Tls::Verified(authorities) = &settings.tls {
             stream::trust(authorities)?; // a wrong file prevents the start, but later only delays connections
         }
-        Ok(Self { options: options.into(), tls: settings.tls.clone() })
+        Ok(Self { options: options.into(), tls: settings.tls.clone(), backoff: Backoff::new() })
     }
 
     /// Reads the certificate authorities again for every connection, so that replacing them needs no restart.
@@ -127,6 +130,16 @@ impl Server for Mysql {
     ];
 
     async fn connect(&self) -> Result<MysqlLink, Fault> {
-        self.open(self.options.clone()).await.map(MysqlLink).map_err(|error| link::fault(&error))
+        let attempt =
+            if self.tls == Tls::Off { None } else { Some(self.backoff.attempt().await.map_err(Fault::Lost)?) };
+        let opened = self.open(self.options.clone()).await;
+        match (attempt, &opened) {
+            (Some(attempt), Err(error)) if let Some(pause) = tunnel::max_pause(error) => {
+                attempt.fail(&link::cause(error), Some(pause));
+            }
+            (Some(attempt), _) => attempt.succeed(),
+            (None, _) => {}
+        }
+        opened.map(MysqlLink).map_err(|error| link::fault(&error))
     }
 }

@@ -3,15 +3,18 @@
 
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
+use std::time::Duration;
 
 use mysql_async::consts::CapabilityFlags;
-use mysql_async::{Conn, Error, Opts, OptsBuilder};
+use mysql_async::{Conn, Error, IoError, Opts, OptsBuilder};
 use rustls::ClientConfig;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, copy, split};
 use tokio::net::{UnixListener, UnixStream};
 
 use crate::stream::{self, Stream};
 
+/// MySQL blocks an address after `max_connect_errors` broken handshakes in a row, by default 100.
+const MAX_TLS_PAUSE: Duration = Duration::from_secs(60);
 const MAX_LOGIN_PACKET: usize = 64 << 10;
 /// A request for TLS is the start of the login packet, up to the user name.
 const TLS_REQUEST_LENGTH: usize = 32;
@@ -47,7 +50,11 @@ impl Packet {
     }
 }
 
-/// A failure of TLS itself has the kind [`ErrorKind::InvalidData`].
+/// The longest pause before the next connection, if TLS itself has failed.
+pub(super) fn max_pause(error: &Error) -> Option<Duration> {
+    matches!(error, Error::Io(IoError::Io(it)) if it.kind() == ErrorKind::InvalidData).then_some(MAX_TLS_PAUSE)
+}
+
 pub(super) async fn connect(options: Opts, trust: Arc<ClientConfig>) -> Result<Conn, Error> {
     let name = format!("\0brokerd-mysql-{:016x}", platform::random()); // an abstract socket needs no file
     let listener = UnixListener::bind(&name)?;

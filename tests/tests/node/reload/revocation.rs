@@ -343,11 +343,11 @@ async fn newer_list_survives_reloads_and_a_restart() {
     pki.write("lists.crl", pki.numbered_crl("ca", &[3], 2, 2));
     reload_tls(&one.node, "").await;
     pki.write("lists.crl", &old);
-    one.reload(&config.replace("tls.a]", "tls.renamed]")).await;
     let answer = one.try_reload(&config).await;
     assert!(format!("{answer:?}").contains("has an older list"), "{answer:?}");
     assert_eq!(accepted(&one.node, &pki, "good stolen").await, "good");
-    one.node.kill9();
+    one.reload(&config.replace("tls.a]", "tls.renamed]")).await;
+    one.reload(&config).await;
     one.node.restart().await;
     assert_eq!(accepted(&one.node, &pki, "good stolen").await, "good");
     one.wait_for_alarm("has an older list", true).await;

@@ -95,8 +95,7 @@ impl Etcd {
             ..http::Question::default()
         };
         http::ask(question).await.map_err(|http::Trouble { status, why }| {
-            let wants_certificate =
-                || ["BadCertificate", "CertificateRequired"].iter().any(|alert| why.contains(alert));
+            let wants_certificate = || status.is_none() && why.contains("client certificate");
             if status == Some(StatusCode::NOT_FOUND) {
                 // The endpoint has no gateway. etcd 3.4 disables it if a configuration file does not enable it.
                 let cure = "set `enable-grpc-gateway: true` in etcd's configuration; etcd before 3.4 is not supported";
@@ -104,7 +103,7 @@ impl Etcd {
             } else if why.contains("database space exceeded") {
                 format!("{why}: etcd is full: compact and defragment it, then run `etcdctl alarm disarm`")
             } else if self.settings.own.is_none() && wants_certificate() {
-                format!("{why}: etcd requires a client certificate: set cluster.etcd.certificate_file")
+                "etcd requires a client certificate: set cluster.etcd.certificate_file".to_owned()
             } else {
                 why
             }
