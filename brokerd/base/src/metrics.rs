@@ -106,7 +106,7 @@ metrics! {
     RulesFailed = "rules.failed": "Runs of rules that failed, and so had no outputs",
     RulesOutputs = "rules.outputs": "Messages that rules have republished or queued for bridges",
     RulesOutputsDropped = "rules.outputs.dropped": "Outputs of rules that were refused, for lack of space or of a majority",
-    RulesDeferred = "rules.deferred": "Times that a client's packets waited for the next turn, because its rules took 100,000 steps",
+    RulesDeferred = "rules.deferred": "Times that a client's packets waited for the next turn, because its rules took 25,000 steps",
     PresenceEvents = "messages.presence": "Client events published under $presence",
     LateEvents = "messages.presence.late": "Copies of client events dropped because they were late or repeated",
     StoreLost = "delivery.dropped.not_found": "Queued messages missing from the store",

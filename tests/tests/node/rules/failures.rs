@@ -38,7 +38,7 @@ async fn corrected_webhook_applies_to_waiting_and_rejected_outputs() {
     let mut device = broker.client("pump").await;
     device.publish("t/skipped", b"{\"n\": 1}", 1).await;
     device.publish("t/waiting", "{\"n\": 2.50, \"s\": \"\u{7f}\u{ffff}\"}".as_bytes(), 1).await;
-    until_shown(&broker, &["-o", "json", "bridges", "list"], "404 Not Found").await;
+    until_shown(&broker, &["bridges", "list"], "404 Not Found").await;
     broker.node.ctl().run(&["bridges", "skip", "out"]).await.ok();
     until_shown(&broker, &["bridges", "rejected", "out"], "t/skipped").await;
     let keys = "method = 'PUT'\nheaders = ['X-Key: 1']\npath = '/new/${clientid}'\nbody = '[${payload.n}]'";
@@ -61,7 +61,7 @@ async fn one_device_does_not_block_a_webhook() {
         .await;
         let broker = Configured::with(&webhook(&server, keys)).await;
         broker.client(&format!("bad{status}")).await.publish("t/bad", b"", 1).await;
-        until_shown(&broker, &["-o", "json", "bridges", "list"], &format!("answers {status}")).await;
+        until_shown(&broker, &["bridges", "list"], &format!("answers {status}")).await;
         let mut missing = BTreeSet::from(["pump", "valve", "meter"]);
         for device in &missing {
             broker.client(device).await.publish(device, b"", 1).await;

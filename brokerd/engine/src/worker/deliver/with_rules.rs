@@ -88,11 +88,11 @@ impl Shard {
             self.indexing.defer(session);
             self.flush_soon();
         }
-        if matches!(sender, Sender::Absent(..) | Sender::Operator)
-            && self.ruling.charge((None, self.turn.now), outcome.steps)
-        {
-            // One client can make many delayed messages due at once.
-            self.delayed.not_before = self.delayed.not_before.max(self.turn.now.after_millis(1));
+        if matches!(sender, Sender::Absent(..)) && self.ruling.charge((None, self.turn.now), outcome.steps) {
+            // One client can make many delayed messages due at once. The pause lasts about as long as the work.
+            const STEPS_OF_MILLISECOND: u64 = 4000;
+            let pause = 1 + outcome.steps as u64 / STEPS_OF_MILLISECOND;
+            self.delayed.not_before = self.delayed.not_before.max(self.turn.now.after_millis(pause));
         }
         self.take_outcome(active, outcome)
     }

@@ -7,6 +7,9 @@ use mqtt::Time;
 use crate::rulebook::Active;
 use crate::worker::sessions::table::SessionHandle;
 
+/// Well below the steps of a rule, so that two expensive messages never share a turn.
+const STEPS_OF_TURN: usize = rules::MAX_STEPS / 4;
+
 #[derive(Default)]
 pub(crate) struct Ruling {
     pub(crate) active: Option<Arc<Active>>,
@@ -29,7 +32,7 @@ impl Ruling {
     /// without a connection.
     pub(crate) fn charge(&mut self, client: (Option<SessionHandle>, Time), steps: usize) -> bool {
         let steps = steps + self.spent.filter(|(last, _)| *last == client).map_or(0, |(_, steps)| steps);
-        self.spent = (steps < rules::MAX_STEPS).then_some((client, steps));
+        self.spent = (steps < STEPS_OF_TURN).then_some((client, steps));
         self.spent.is_none()
     }
 }
