@@ -112,7 +112,6 @@ metrics! {
     StoreLost = "delivery.dropped.not_found": "Queued messages missing from the store",
     DroppedDelayedFull = "messages.dropped.delayed_full":
         "$delayed messages dropped because mqtt.max_delayed or max_delayed_bytes was reached",
-    BridgeEchoes = "messages.bridge_echoes": "Messages that came back after a bridge had sent them, and were not delivered again",
     SharedRedispatched = "messages.shared.redispatched": "Shared subscription messages redispatched to another group member",
     DroppedPeerQueueFull = "messages.dropped.peer_queue_full":
         "QoS 0 messages dropped because the queue to another node was full: the link or the node is slow",

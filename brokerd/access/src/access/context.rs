@@ -1,4 +1,4 @@
-//! What an identity remembers of its connection, so that external sources can be asked about an offline client.
+//! What an identity remembers of its connection, so that the permissions of an offline client can be checked.
 
 use std::sync::Arc;
 
@@ -20,7 +20,38 @@ pub(super) struct Context {
     generation: Option<u64>,
 }
 
+/// Tells whether a client certificate has been revoked.
+#[derive(Clone)]
+pub(super) struct Revocable(Arc<dyn Fn() -> bool + Send + Sync>);
+
+impl std::fmt::Debug for Revocable {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Revocable")
+    }
+}
+
+impl PartialEq for Revocable {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
+}
+
+impl Eq for Revocable {}
+
 impl Identity {
+    /// Makes later publications depend on the client's certificate. `check` returns how to learn of its revocation.
+    pub fn note_certificate(&mut self, check: impl FnOnce() -> Option<Arc<dyn Fn() -> bool + Send + Sync>>) {
+        if let Some(proof) = self.proof.as_mut().filter(|proof| proof.certificate.is_none())
+            && let Some(is_revoked) = check()
+        {
+            Arc::make_mut(proof).certificate = Some(Revocable(is_revoked));
+        }
+    }
+
+    pub(super) fn has_revoked_certificate(&self) -> bool {
+        self.proof.as_ref().and_then(|proof| proof.certificate.as_ref()).is_some_and(|it| it.0())
+    }
+
     pub(super) fn context(&self) -> Option<&Context> {
         self.proof.as_ref()?.context.as_deref()
     }

@@ -76,7 +76,7 @@ impl Rules {
     fn is_revoked(&self, client_id: &str, identity: &Identity) -> bool {
         let name = identity.principal.full_name().unwrap_or_default();
         match self.standing(client_id, identity) {
-            _ if !self.knows(&identity.principal) => true,
+            _ if !self.knows(&identity.principal) || identity.has_revoked_certificate() => true,
             Standing::Stands => false,
             Standing::Gone => true,
             Standing::Closed => {
@@ -90,7 +90,7 @@ impl Rules {
     /// Whether a denial may be wrong, because this node does not know the `acl` and the groups of the client's login.
     pub(super) fn login_may_overrule(&self, decided: &Decided<'_>, check: &Check<'_>) -> bool {
         let mut first = self.permissions.order.iter().take_while(|source| !matches!(source, Source::External(_)));
-        let may_be_granted = || match decided {
+        let mut may_be_granted = || match decided {
             Decided::System => false,
             _ if self.permissions.config.trust_login => true,
             Decided::Unmatched { .. } => {

@@ -52,11 +52,13 @@ pub(super) struct Proof {
     pub(super) tenant: Arc<str>,
     /// `None` without external sources of permissions.
     pub(super) context: Option<Arc<super::context::Context>>,
+    /// Only for a client with a certificate that leaves a will or a delayed message behind.
+    pub(super) certificate: Option<super::context::Revocable>,
 }
 
 impl Proof {
     pub(super) fn by(by: By) -> Self {
-        Self { by, rights: None, statement: None, tenant: Arc::default(), context: None }
+        Self { by, rights: None, statement: None, tenant: Arc::default(), context: None, certificate: None }
     }
 }
 

@@ -304,6 +304,18 @@ impl Connected {
             revocations.is_some_and(|it| it.revokes(chain.iter().map(AsRef::as_ref)))
         })
     }
+
+    /// The same for later, when the connection has ended. `None` without a client certificate.
+    pub(crate) fn revocation_check(&self, transport: &Transport) -> Option<Arc<dyn Fn() -> bool + Send + Sync>> {
+        let chain = std::cell::OnceCell::<Vec<Vec<u8>>>::new();
+        transport.has_chain(|all| chain.set(all.iter().map(|it| it.to_vec()).collect()).is_ok());
+        let (chain, listener) = (chain.into_inner().filter(|chain| !chain.is_empty())?, self.listener.clone());
+        Some(Arc::new(move || {
+            let revocations = listener.latest().tls.as_ref().map(|loaded| loaded.read().contents.revocations.clone());
+            revocations.is_some_and(|it| it.revokes(chain.iter().map(AsRef::as_ref)))
+        }))
+    }
+
     /// Whether the listener was stopped after the client had connected.
     #[must_use]
     pub fn is_cut_off(&self) -> bool {

@@ -438,3 +438,22 @@ async fn service_identifies_a_client_by_its_certificate() {
     let good = client(&pki, &["good"], &TLS13);
     tokio::join!(connect(&it.node, &good, "c"), answer).0.unwrap();
 }
+
+#[tokio::test]
+async fn revoked_certificate_has_no_will() {
+    let pki = pki();
+    let it = Configured::start(&listener(&pki, "tls", true)).await;
+    let (mut reader, mut streams) = (it.client("reader").await, Vec::new());
+    reader.subscribe("wills", 0).await;
+    for name in ["stolen", "good"] {
+        let mut stream = handshake(&it.node, "tls:a", &client(&pki, &[name], &TLS13)).await.unwrap();
+        let connect = Connect::v5(name).will(tests::packet::Will::new("wills", name));
+        exchange(&mut stream, &connect.encode()).await.unwrap();
+        streams.push(stream);
+    }
+    pki.write("lists.crl", pki.crl("ca", [3], ""));
+    it.node.ctl().run(&["tls", "reload"]).await.ok();
+    assert_eq!(metric(&it.node, "listener.tls.revoked").await, 1);
+    drop(streams);
+    assert_eq!(reader.receive().await.text(), "good");
+}

@@ -68,6 +68,9 @@ impl Shard {
             return;
         };
         let Some(mut conn) = entry.conn.take() else { return };
+        if closing != Closing::Normal && entry.session.will().is_some() {
+            entry.identity.note_certificate(|| conn.connected.revocation_check(&conn.transport));
+        }
         conn.transport.close();
         if let Some(ticket) = conn.partial.take().and_then(|partial| partial.ticket) {
             self.intake.partials.lock().release(ticket);

@@ -7,8 +7,8 @@ use crate::worker::shard::Shard;
 use crate::worker::shard::refusals::REVOKED;
 use crate::worker::shard::workers::Workers;
 
-/// Sessions checked per turn.
-const PAGE: usize = 1_000;
+/// Sessions checked per turn. Each needs its certificates parsed.
+const PAGE: usize = 200;
 /// Connections closed per turn, because other clients wait meanwhile.
 const MAX_CLOSED: u64 = 100;
 

@@ -84,7 +84,7 @@ impl Shard {
         // A bridge of this broker decides by itself which retained messages it fetches back.
         let is_fetched = message.retain && self.sessions.at(slot).is_some_and(|entry| entry.is_bridge());
         let is_echo = !is_fetched && self.intake.is_echo.as_ref().is_some_and(|is_echo| is_echo(message));
-        self.counters.add(Metric::BridgeEchoes, is_echo.into());
+        self.counters.add(Metric::MessagesDropped, is_echo.into());
         is_echo
     }
 
@@ -152,9 +152,12 @@ impl Shard {
     }
 
     fn publish_delayed(&mut self, slot: u32, message: &Message, token: Option<u64>) {
-        let Some(entry) = self.sessions.at(slot) else {
+        let Some(entry) = self.sessions.at_mut(slot) else {
             return;
         };
+        if let Some(conn) = &entry.conn {
+            entry.identity.note_certificate(|| conn.connected.revocation_check(&conn.transport));
+        }
         let (session, is_v5) = (entry.handle(slot), entry.session.version() == Version::V5);
         let (client_id, identity) = (entry.session.client_id().clone(), entry.identity.clone());
         let reason = self.delay(client_id, identity, message);
