@@ -193,7 +193,7 @@ fn replicas_are_spread_in_any_order_of_joining() {
 #[test]
 fn one_of_two_views_forced_at_once_wins() {
     let parent = View { cluster: 7, number: 4, round: 2, served_round: 2, ..View::default() };
-    let [first, second] = [8, 9].map(|cluster| View { round: 3, ..forced(&parent, cluster) });
+    let [first, second] = [8, 9].map(|cluster| View { round: 3, ..super::forced(&parent, cluster) });
     assert!(first.follows(&second) && !second.follows(&first));
     assert!(!first.follows(&settled(&second)), "a view that has served must merge its sessions");
 }
