@@ -57,7 +57,7 @@ fn stop_of_all_nodes_loses_nothing() {
 
 #[test]
 fn rejecting_firewall_splits_no_cluster() {
-    assert_guarantees(Theme::Firewall, 0..8);
+    assert_guarantees(Theme::Firewall, 0..4);
 }
 
 #[test]

@@ -133,6 +133,12 @@ async fn nodes_may_die_one_after_another() {
     })
     .await;
     cluster.nodes[owner].kill9();
+    // The last node cannot tell this from a firewall, behind which the two others are a majority.
+    eventually(PATIENCE, "the operator removes the node", async || {
+        let answer = cluster.nodes[2 - owner].ctl().run(&["cluster", "force-leave", cluster.nodes[owner].name()]).await;
+        if answer.code == 0 { Ok(()) } else { Err(answer.stderr) }
+    })
+    .await;
     assert_has(&cluster, 2 - owner, "away", 21).await;
 }
 

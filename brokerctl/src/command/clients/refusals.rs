@@ -3,10 +3,9 @@
 use proto::admin::query_reply::Answer;
 use proto::admin::query_request::Question;
 use proto::admin::{Client, QueryRefusal};
-use proto::lists::Value;
+use proto::lists::{CLIENTS, Value};
 use serde::Serialize;
 
-use super::CLIENTS;
 use crate::api::Api;
 use crate::args::Format;
 use crate::failure::Failure;

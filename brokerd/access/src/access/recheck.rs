@@ -36,6 +36,7 @@ impl Rules {
             _ if decided.verdict() == Verdict::Allow || self.login_may_overrule(&decided, check) => Recheck::Allow,
             _ if identity.context().is_none() && known.names_certificate() => Recheck::Allow,
             _ if self.has_lost_acl => Recheck::Suspended,
+            Decided::Unmatched { .. } if self.has_only_blank_acl(check) => Recheck::Suspended,
             _ => Recheck::Deny,
         })
     }
@@ -53,7 +54,7 @@ impl Rules {
     /// Whether [`Self::recheck_publication`] can have another result than allow and deny.
     #[must_use]
     pub fn may_postpone(&self, identity: &Identity) -> bool {
-        self.has_authorizers() || self.has_lost_acl || self.is_of_empty_file(identity)
+        self.has_authorizers() || self.acl.as_ref().is_some_and(|acl| acl.is_blank) || self.is_of_empty_file(identity)
     }
 
     /// Whether the login is so recent that no answer about the client has expired.
@@ -72,19 +73,47 @@ impl Rules {
         identity
     }
 
+    /// Whether an empty ACL file is the only source for this client, as after a start with that file.
+    fn has_only_blank_acl(&self, check: &Check<'_>) -> bool {
+        let (Check { client_id, identity, .. }, name) = (*check, check.identity.principal.full_name());
+        let rights = || match &identity.proof {
+            Some(proof) => proof.rights.clone(),
+            None => self.table.as_ref()?.rights_as(client_id, name, true),
+        };
+        let subject = Subject { client_id, user: identity.principal.name(), ip: identity.ip() };
+        self.acl.as_ref().is_some_and(|acl| acl.is_blank)
+            && !self.has_authorizers()
+            && identity.claim(client_id, check.action) != Some(false)
+            && rights().is_none_or(|rights| rights.deciding(&subject, check.action).is_none())
+    }
+
+    /// Whether this node does not know the client's login, and the user's tokens from before `at` are revoked. `at` is in
+    /// microseconds since 1970.
+    #[must_use]
+    pub fn had_revoked_token(&self, identity: &Identity, at: u64) -> bool {
+        let of_user = self.table.as_ref().filter(|_| self.logins.jwt.is_some()).zip(identity.principal.full_name());
+        identity.proof.is_none()
+            && of_user.is_some_and(|(table, name)| {
+                let has_secret = || table.rows.identity(name).is_some_and(|row| !row.credentials.is_empty());
+                at < table.rows.tokens_before(name) && !self.is_in_file(name) && !has_secret()
+            })
+    }
+
     /// Whether an operator has shut the client out. The expiry of its token or secret does not count.
     fn is_revoked(&self, client_id: &str, identity: &Identity) -> bool {
+        !self.knows(&identity.principal)
+            || !identity.principal.is_bridge() && self.is_banned(client_id, identity)
+            || self.is_revoked_for_good(client_id, identity)
+    }
+
+    /// Whether the user of this login is deleted, or its secret, token or certificate is revoked.
+    #[must_use]
+    pub fn is_revoked_for_good(&self, client_id: &str, identity: &Identity) -> bool {
         let name = identity.principal.full_name().unwrap_or_default();
-        match self.standing(client_id, identity) {
-            _ if !self.knows(&identity.principal) || identity.has_revoked_certificate() => true,
-            Standing::Stands => false,
-            Standing::Gone => true,
-            Standing::Closed => {
-                self.is_banned(client_id, identity)
-                    || identity.statement().is_some_and(|statement| self.is_void(name, statement))
-                    || self.table.as_ref().is_some_and(|table| table.is_revoked(name, identity.by()))
-            }
-        }
+        self.standing(client_id, identity) == Standing::Gone
+            || identity.has_revoked_certificate()
+            || identity.statement().is_some_and(|statement| self.is_void(name, statement))
+            || self.table.as_ref().is_some_and(|table| table.is_revoked(name, identity.by()))
     }
 
     /// Whether a denial may be wrong, because this node does not know the `acl` and the groups of the client's login.

@@ -94,11 +94,15 @@ impl Kept {
         largest: usize,
         open: impl Fn() -> F,
     ) -> Result<(StatusCode, Bytes), String> {
-        if let Some(mut known) = self.take().await
-            && let Ok(answer) = known.exchange(request.clone(), largest).await
-        {
-            self.put(known);
-            return Ok(answer);
+        if let Some(mut known) = self.take().await {
+            match known.exchange(request.clone(), largest).await {
+                Ok(answer) => {
+                    self.put(known);
+                    return Ok(answer);
+                }
+                Err(why) if why == super::TOO_LARGE => return Err(why),
+                Err(_) => {} // the service may have closed the idle connection
+            }
         }
         let (attempt, opened) = (self.backoff.attempt().await?, open().await);
         match &opened {

@@ -25,7 +25,8 @@ impl SavedLists {
     /// The listener's files with the lists of the last run, if those differ.
     pub(super) fn read(&self, listener: &Listener) -> Option<Contents> {
         let (file, current) = (self.file(listener), listener.crl().and(listener.contents())?);
-        if !file.exists() || has(&file, &current.revocations.to_pem()) {
+        let file = if file.exists() { file } else { self.of_same_ca(&current)? };
+        if has(&file, &current.revocations.to_pem()) {
             return None;
         }
         let (saved, error) = Revocations::read_usable(&file, &current.authorities);
@@ -34,6 +35,13 @@ impl SavedLists {
             tracing::warn!(file = %file.display(), %why, "ignored saved revocation lists");
         }
         Some(Contents { revocations: Arc::new(saved), ..current })
+    }
+
+    /// The newest file with a list of these CAs, because a listener may have been renamed.
+    fn of_same_ca(&self, current: &Contents) -> Option<PathBuf> {
+        let files = fs::read_dir(&self.0).ok()?.flatten().map(|entry| entry.path());
+        let usable = files.filter(|file| !Revocations::read_usable(file, &current.authorities).0.to_pem().is_empty());
+        usable.max_by_key(|file| file.metadata().and_then(|it| it.modified()).ok())
     }
 
     /// A full disk must not delay a revocation, so errors are only logged.

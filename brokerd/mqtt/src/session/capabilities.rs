@@ -48,7 +48,10 @@ impl Capabilities {
     }
 
     /// Whether a client may subscribe to a filter. `id` 0 means none. A refused filter does not affect the others.
-    pub(super) fn check_filter(self, filter: &str, id: u32) -> Result<(), ReasonCode> {
+    ///
+    /// # Errors
+    /// The code for the SUBACK.
+    pub fn check_filter(self, filter: &str, id: u32) -> Result<(), ReasonCode> {
         if id != 0 && !self.subscription_ids {
             return Err(ReasonCode::SubscriptionIdentifiersNotSupported);
         }

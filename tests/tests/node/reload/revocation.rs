@@ -449,10 +449,13 @@ async fn revoked_certificate_has_no_will() {
         let mut stream = handshake(&it.node, "tls:a", &client(&pki, &[name], &TLS13)).await.unwrap();
         let connect = Connect::v5(name).will(tests::packet::Will::new("wills", name));
         exchange(&mut stream, &connect.encode()).await.unwrap();
+        let delayed = super::PublishOut::new("$delayed/9999/a", b"", 1, 1).encode(super::Version::V5);
+        exchange(&mut stream, &delayed).await.unwrap();
         streams.push(stream);
     }
     pki.write("lists.crl", pki.crl("ca", [3], ""));
     it.node.ctl().run(&["tls", "reload"]).await.ok();
+    assert_eq!(metric(&it.node, "packets.publish.auth_error").await, 2, "one will and one delayed message");
     assert_eq!(metric(&it.node, "listener.tls.revoked").await, 1);
     drop(streams);
     assert_eq!(reader.receive().await.text(), "good");

@@ -121,13 +121,14 @@ async fn outage_delays_a_returning_client_and_keeps_its_subscription() {
 
 #[tokio::test]
 async fn import_during_an_outage_keeps_the_queue_of_an_early_client() {
-    let (lost, site, directory) = (Site::start("").await, Site::start("").await, tempfile::tempdir().unwrap());
+    let (lost, directory) = (Site::start("").await, tempfile::tempdir().unwrap());
     let archive = directory.path().join("archive").display().to_string();
     let mut guest = lost.guest().await;
     guest.subscribe("door", 1).await;
     guest.disconnect().await;
     lost.publish("door").await;
     lost.it.node.ctl().run(&["data", "export", &archive]).await.ok();
+    let site = Site::start("").await;
     site.answer(DOWN);
     let mut guest = site.guest().await;
     site.it.node.ctl().run(&["data", "import", &archive]).await.ok();
@@ -319,4 +320,15 @@ async fn explain_agrees_with_the_node_of_the_client() {
     let shown = first.node.ctl().run(&["clients", "show", "c"]).await.ok();
     let causes = [0, 1].map(|at| &shown["refusals"][at]["cause"]);
     assert_eq!(causes, ["`authz.http` denies it", "the `acl` of its token or login denies it"]);
+}
+
+#[tokio::test]
+async fn start_with_an_empty_acl_file_deletes_nothing() {
+    let files = Files::new(&["ann"], "allow all all a\n");
+    let mut node = Node::start(files.node().set("auth.identities", "true").set("persistence.backend", "disk")).await;
+    let connect = Connect::v5("meter").login("ann", "ann").persistent();
+    Raw::connect(node.mqtt(), &connect).await.subscribe("a", 1).await;
+    files.write_rules("");
+    node.restart().await;
+    assert_eq!(Raw::connect(node.mqtt(), &connect).await.unsubscribe("a").await, [0]);
 }

@@ -310,7 +310,7 @@ proptest! {
         const WHO: [&str; 3] = ["all", "user b", "ip 127.0.0.0/8"];
         let whats: Vec<_> = "publish subscribe all receive subscribe-within subscribe-exactly subscribe-wildcards subscribe-shared".split(' ').collect();
         let lines = rules.iter().map(|(allows, who, what, first, second, by_value)| {
-            format!("{} {} {} {first} {}\n", if *allows { "allow" } else { "deny" }, WHO[*who], whats[*what], templated(second, *by_value))
+            format!("{} {} {} \"{first}\" \"{}\"\n", if *allows { "allow" } else { "deny" }, WHO[*who], whats[*what], templated(second, *by_value))
         });
         let acl = acl(&lines.collect::<String>());
         let (topic, shared) = (asked.replace('+', "a").replace('#', "b"), format!("$share/g/{asked}"));

@@ -11,7 +11,7 @@ use platform::hash::HashSet;
 
 use crate::access::{Action, Check, Decisions, Identity, Known, Question, Recheck};
 use crate::metrics::Metric;
-use crate::registry::delayed_id;
+use crate::registry::{delayed_id, is_sent_once};
 use crate::worker::shard::Shard;
 use crate::worker::shard::delayed::Held;
 use crate::worker::shard::permissions::ask;
@@ -32,6 +32,10 @@ pub(super) fn recheck(
     message: &Message,
     known: Known<'_>,
 ) -> Recheck {
+    // The id of a will or a delayed message has the time at which the node accepted it.
+    if is_sent_once(message.id) && shard.rules.had_revoked_token(identity, message.id.sequence) {
+        return Recheck::Deny;
+    }
     let identity = shard.rules.renewed(client_id, identity);
     let check = Check::new(client_id, &identity, Action::Publish(message.topic()));
     shard.rules.recheck_publication(&Check { qos: message.qos as u8, retain: message.retain, ..check }, known)

@@ -59,15 +59,20 @@ impl Workers {
                 true => shard.shared.rewrite.name(&asked.topic, who),
                 false => shard.shared.rewrite.filter(&asked.topic, who),
             };
-            (shard.rules.clone(), asked.identity(shard), rewritten, shard.limits.capabilities.max_qos as u8)
+            (shard.rules.clone(), asked.identity(shard), rewritten, shard.limits.capabilities)
         };
-        let (rules, identity, rewritten, max_qos) = self.ask(self.boxes.worker_of(&request.client_id), prepare).await?;
+        let (rules, identity, rewritten, capabilities) =
+            self.ask(self.boxes.worker_of(&request.client_id), prepare).await?;
         let topic = rewritten.as_deref().unwrap_or(&request.topic);
+        if !request.is_publish && capabilities.check_filter(&mqtt::topic::expand_queue(topic), 0).is_err() {
+            let explained = Explained { why: "the keys of [mqtt] do not allow such a filter", ..Explained::default() };
+            return Some(Explanation { verdict: Verdict::Deny, explained, rewritten });
+        }
         let action = match request.is_publish {
             true => Action::Publish(topic),
             false => Action::Subscribe(mqtt::topic::parse_exclusive(topic).unwrap_or(topic)),
         };
-        let (qos, retain) = (request.qos.min(max_qos), request.retain && request.is_publish);
+        let (qos, retain) = (request.qos.min(capabilities.max_qos as u8), request.retain && request.is_publish);
         let check = Check { qos, retain, ..Check::new(&request.client_id, &identity, action) };
         let (verdict, explained) = rules.explain_request(&check).await;
         Some(Explanation { verdict, explained, rewritten })

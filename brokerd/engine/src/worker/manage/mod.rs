@@ -4,6 +4,7 @@ pub(super) mod bridges;
 pub(super) mod explain;
 pub(super) mod held;
 pub(super) mod import;
+mod leftovers;
 pub(super) mod named;
 pub(super) mod query;
 mod reconfigure;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use mqtt::ReasonCode;
 use tokio::task::JoinSet;
 
+use super::leftovers;
 use crate::access::{Identity, Principal, Rules, Standing};
 use crate::metrics::Metric;
 use crate::worker::journal::records;
@@ -141,6 +142,9 @@ impl Shard {
 
     fn review_some(&mut self, place: u32, is_meant: &IsMeant) -> (Option<u32>, Reviewed) {
         self.begin_turn();
+        if place == 0 {
+            leftovers::drop_delayed(self, is_meant);
+        }
         let (mut slots, mut reviewed, rules) = (Vec::new(), Reviewed::default(), self.rules.clone());
         let next = self.sessions.walk(place, USERS, |slot, entry| {
             if is_meant(&rules, entry.session.client_id(), &entry.identity) {
@@ -181,6 +185,7 @@ impl Shard {
             }
             Standing::Stands | Standing::Closed => {}
         }
+        leftovers::drop_will(self, slot);
         reviewed
     }
 }

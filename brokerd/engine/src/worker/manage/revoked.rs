@@ -2,6 +2,7 @@
 
 use mqtt::ReasonCode;
 
+use super::leftovers;
 use crate::metrics::Metric;
 use crate::worker::shard::Shard;
 use crate::worker::shard::refusals::REVOKED;
@@ -46,6 +47,10 @@ impl Shard {
                 self.say_and_drop(slot, ReasonCode::NotAuthorized);
                 closed += 1;
             }
+            leftovers::drop_will(self, slot);
+        }
+        if next.is_none() {
+            leftovers::drop_delayed(self, &|_, _, _| true);
         }
         (next, closed)
     }

@@ -5,7 +5,7 @@ use mqtt::packet::{Subscription, SubscriptionOptions};
 use mqtt::session::Granted;
 use mqtt::{Qos, topic};
 
-use crate::access::{Action, Check, Known, Verdict};
+use crate::access::{Action, Check, Known, Recheck};
 use crate::worker::shard::Shard;
 use crate::worker::shard::workers::Workers;
 use crate::worker::subscribe::review;
@@ -41,9 +41,10 @@ impl Workers {
         let action = Action::Subscribe(topic::parse_exclusive(&filter).unwrap_or(&filter));
         let check = Check { qos: qos.min(max_qos) as u8, ..Check::new(client_id, &identity, action) };
         let decisions = rules.ask_about(&check, client).await;
-        let is_undecided = rules.check(&check, Known::any(&decisions)) == Verdict::Failed;
+        let is_undecided =
+            matches!(rules.recheck(&check, Known::any(&decisions)), Recheck::Unavailable | Recheck::Suspended);
         if is_undecided && !is_restored {
-            return Some(Err("a source of permissions has not answered: see `brokerctl alarms list`"));
+            return Some(Err("a source of permissions is empty or has not answered: see `brokerctl alarms list`"));
         }
         let subscribe = move |shard: &mut Shard, slot: u32| {
             shard.begin_turn();
