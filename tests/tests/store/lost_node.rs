@@ -139,6 +139,11 @@ async fn nodes_may_die_one_after_another() {
         if answer.code == 0 { Ok(()) } else { Err(answer.stderr) }
     })
     .await;
+    eventually(PATIENCE, "the last node has forced a view", async || {
+        let code = Raw::try_connect(cluster.nodes[2 - owner].mqtt(), &Connect::v5("probe").persistent()).await.1.code;
+        if code == 0 { Ok(()) } else { Err(code.to_string()) }
+    })
+    .await;
     assert_has(&cluster, 2 - owner, "away", 21).await;
 }
 
