@@ -20,7 +20,7 @@ pub(super) struct Context {
     generation: Option<u64>,
 }
 
-/// Tells whether a client certificate has been revoked.
+/// Tells whether a client certificate has been revoked. It only reads, so [`Identity`] stays unwind safe.
 #[derive(Clone)]
 pub(super) struct Revocable(Arc<dyn Fn() -> bool + Send + Sync>);
 
@@ -37,6 +37,8 @@ impl PartialEq for Revocable {
 }
 
 impl Eq for Revocable {}
+impl std::panic::UnwindSafe for Revocable {}
+impl std::panic::RefUnwindSafe for Revocable {}
 
 impl Identity {
     /// Makes later publications depend on the client's certificate. `check` returns how to learn of its revocation.
