@@ -128,8 +128,7 @@ fn broken(bytes: &[u8], mark: &Mark, is_newest: bool) -> (Vec<Range<usize>>, usi
             if parts.is_empty() {
                 last_intact = position;
             } else {
-                let is_unsynced =
-                    |(last, this): (Position, Position)| (this.synced..this.number).contains(&last.number);
+                let is_unsynced = |(last, this): (Position, Position)| this.is_unsynced_since(last);
                 is_synced |= !last_intact.zip(position).is_some_and(is_unsynced);
             }
             at += len;

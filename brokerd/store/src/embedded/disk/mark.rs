@@ -30,25 +30,38 @@ pub(super) fn of(directory: &Path) -> Result<Mark> {
 /// Follows the mark in each batch, and tells a repair which batches a power cut may have torn.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Position {
+    /// Counted modulo [`NUMBERS`], which is far more than a journal holds.
     pub(super) number: u64,
-    /// The last batch that was durable before this one was written.
-    pub(super) synced: u64,
+    /// The distance to the last batch that was durable before this one. A capped value makes a repair more cautious.
+    unsynced: u8,
 }
 
+const NUMBERS: u64 = 1 << 24;
+
 impl Position {
-    pub(super) const ROW: usize = size_of::<Mark>() + 16;
+    /// The engine needs no allocation for a value of up to 20 bytes.
+    pub(super) const ROW: usize = size_of::<Mark>() + 4;
+
+    pub(super) fn new(number: u64, synced: u64) -> Self {
+        Self { number: number % NUMBERS, unsynced: u8::try_from(number.saturating_sub(synced)).unwrap_or(u8::MAX) }
+    }
+
+    /// Whether no batch between `earlier` and this one was synced.
+    pub(super) fn is_unsynced_since(self, earlier: Self) -> bool {
+        (1..=u64::from(self.unsynced)).contains(&(self.number.wrapping_sub(earlier.number) % NUMBERS))
+    }
 
     pub(super) fn row(self, mark: &Mark) -> [u8; Self::ROW] {
         let mut row = [0; Self::ROW];
         row[..16].copy_from_slice(mark);
-        row[16..24].copy_from_slice(&self.number.to_be_bytes());
-        row[24..].copy_from_slice(&self.synced.to_be_bytes());
+        row[16..19].copy_from_slice(&self.number.to_be_bytes()[5..]);
+        row[19] = self.unsynced;
         row
     }
 
     /// `None` for the row of an earlier version, which has only the mark.
     pub(super) fn of(row: &[u8]) -> Option<Self> {
-        let (number, synced) = row.get(size_of::<Mark>()..)?.split_first_chunk()?;
-        Some(Self { number: u64::from_be_bytes(*number), synced: u64::from_be_bytes(synced.try_into().ok()?) })
+        let &[high, middle, low, unsynced] = row.get(size_of::<Mark>()..)? else { return None };
+        Some(Self { number: u32::from_be_bytes([0, high, middle, low]).into(), unsynced })
     }
 }

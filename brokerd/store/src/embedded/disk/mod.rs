@@ -110,7 +110,7 @@ impl Engine for Disk {
 
     fn batch(&self) -> WriteBatch {
         let mut batch = self.database.batch();
-        let position = Position { number: self.written.load(Relaxed) + 1, synced: self.synced.load(Relaxed) };
+        let position = Position::new(self.written.load(Relaxed) + 1, self.synced.load(Relaxed));
         batch.insert(self.table(Table::Sessions), [BATCH], position.row(&self.mark));
         batch
     }
