@@ -62,7 +62,7 @@ impl Session {
         long.at += taken;
         if let Some(connection) = self.connection.as_ref().filter(|_| long.is_over()) {
             codec::unsuback(&mut out.wire, connection.recipient(), packet_id, &long.codes);
-            out.promises = true;
+            out.promises |= self.outbound.is_kept;
         }
         gone
     }

@@ -225,7 +225,7 @@ impl Session {
             let unanswered = &mut self.subscriptions.unanswered;
             *unanswered = unanswered.saturating_sub(1);
             codec::suback(&mut out.wire, connection.recipient(), id, codes);
-            out.promises = true;
+            out.promises |= self.outbound.is_kept;
         }
     }
 

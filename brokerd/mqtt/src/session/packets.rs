@@ -81,7 +81,7 @@ impl Session {
         let codes: Vec<ReasonCode> =
             unsubscribe.filters().map(|filter| self.subscriptions.end_one(filter, &mut gone)).collect();
         codec::unsuback(&mut out.wire, to, unsubscribe.packet_id, &codes);
-        out.promises = true;
+        out.promises |= self.outbound.is_kept;
         if !gone.is_empty() {
             out.events.push(Event::Unsubscribe(gone));
         }

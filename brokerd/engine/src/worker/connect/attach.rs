@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use mqtt::session::{Closing, Negotiated};
 use mqtt::{ReasonCode, codec};
-use store::{Sid, StoreError};
+use store::{Sid, State, StoreError};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep_until};
 
@@ -257,6 +257,11 @@ impl Shard {
             self.counters.inc(Metric::SessionDiscarded);
             return None;
         }
+        // CONNACK promises that the session exists, or that the old one is gone. It waits for all changes of its turn, so
+        // during an outage it would fail with those of other clients.
+        let promises = place.is_some()
+            || existing.and_then(|slot| self.sessions.at(slot)?.sid()).is_some()
+            || self.shared.store.as_ref().is_some_and(|store| !matches!(store.state(), State::Down(_)));
         // A place in the store was claimed for a new session. A session that another CONNECT started meanwhile does not
         // have it.
         let is_new = negotiated.clean_start || place.is_some();
@@ -292,7 +297,7 @@ impl Shard {
         }
         self.keep(slot, place, negotiated.session_expiry > 0);
         self.step(slot, |session, limits, now, out| {
-            out.promises = true; // CONNACK promises that the session exists, or that the old one is gone
+            out.promises = promises;
             codec::connack(&mut out.wire, version, &connack, limit);
             match needs_review {
                 true => session.attach_on_hold(&mut negotiated, limits, now),

@@ -94,3 +94,25 @@ fn outage_delays_message_without_duplicate() {
         assert_eq!(came.iter().filter(|line| line.starts_with("PUBLISH")).count(), 1, "{came:?}");
     }
 }
+
+#[test]
+fn clean_session_does_not_wait_for_other_changes_of_its_turn() {
+    let (node, link, store) = node();
+    let mut publisher = node.client(kept(V311, "publisher"));
+    link.store(SENDS_NOTHING, Ordering::Release);
+    publisher.send(publish(V311, Q2, 1, "x"));
+    node.until("the store is down", || matches!(store.state(), State::Down(_)));
+    // The retained message changes the store in the turn of the CONNECT, the SUBSCRIBE and the UNSUBSCRIBE.
+    let packets: [&[u8]; 4] = [
+        b"\x10\x0d\0\x04MQTT\x04\x02\0\0\0\x01c",
+        b"\x31\x04\0\x01rx",
+        b"\x82\x06\0\x01\0\x01t\0",
+        b"\xa2\x05\0\x02\0\x01u",
+    ];
+    let mut client = node.unconnected_client(V311);
+    client.send(packets.concat());
+    let mut answers = [client.line(), client.line(), client.line()];
+    answers.sort();
+    assert_eq!(answers.each_ref().map(|line| line.split(' ').next().unwrap()), ["CONNACK", "SUBACK", "UNSUBACK"]);
+    link.store(WELL, Ordering::Release);
+}
