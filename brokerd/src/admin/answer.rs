@@ -348,10 +348,8 @@ impl ThisNode {
     }
 
     async fn reload_access(&self) -> wire::Reloaded {
-        let reloaded = match self.dashboard.get().map(|dashboard| dashboard.reread()).transpose() {
-            Ok(take) => self.local.reload_access().await.inspect(|_| take.into_iter().for_each(|take| take())),
-            Err(why) => Err(why),
-        };
+        let of_dashboard = self.dashboard.get().map_or(Ok(()), |dashboard| dashboard.reload());
+        let reloaded = of_dashboard.and(self.local.reload_access().await);
         let (numbers, error) = match reloaded {
             Ok(figures) => (figures, String::new()),
             Err(why) => (Vec::new(), why),

@@ -33,6 +33,13 @@ pub trait Dashboard: Send + Sync {
     /// # Errors
     /// If the data is invalid. Nothing has changed then.
     fn reread(&self) -> Result<Take, String>;
+    /// Reads the same files, and applies the valid ones.
+    ///
+    /// # Errors
+    /// If one is invalid.
+    fn reload(&self) -> Result<(), String> {
+        self.reread().map(|take| take())
+    }
     /// Merges another node's times of ended logins, by name. Returns all times known here.
     fn logins_ended(&self, ended: &HashMap<String, u64>) -> HashMap<String, u64>;
 }

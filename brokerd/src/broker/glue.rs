@@ -83,6 +83,14 @@ impl Nodes for Cluster {
     }
 }
 
+pub(super) fn listeners(config: &Config, base: &Foundation) -> anyhow::Result<Arc<Listeners>> {
+    let listeners = Listeners::bind(&config.listeners, Arc::new(base.workers.clone()), base.tickets.clone())?;
+    let listeners = Arc::new(listeners.with_data_dir(base.data.path()));
+    let weak = Arc::downgrade(&listeners);
+    base.access.check_certificates_with(move |id, chain| weak.upgrade().is_some_and(|all| all.revoke(id, chain)));
+    Ok(listeners)
+}
+
 pub(super) fn info(base: &Foundation) -> NodeInfo {
     NodeInfo {
         name: base.name.clone(),
@@ -105,7 +113,7 @@ pub(super) async fn reload_access(
         access.reload()
     });
     let loaded = reload.await.map_err(|error| error.to_string())?;
-    // The cached permissions are cleared even if a file has an error.
+    // If a file has an error, the others are in force.
     let reviewed = workers.review().await;
     let loaded = loaded.map_err(|error| error.to_string())?;
     log_access(loaded, reviewed);

@@ -175,8 +175,7 @@ impl Broker {
         let taken = given.memory.take().unwrap_or_else(|| Box::new(limits::resident));
         let (settings, origin) = (std::mem::take(&mut given.settings), given.origin.take());
         let mut base = Foundation::build(config, given, health.as_ref().map(Health::sign).unwrap_or_default())?;
-        let listeners = Listeners::bind(&config.listeners, Arc::new(base.workers.clone()), base.tickets.clone())?;
-        let listeners = Arc::new(listeners.with_data_dir(base.data.path()));
+        let listeners = glue::listeners(config, &base)?;
         let admin_tls = config.admin.tls.as_ref().map(Service::of_admin).transpose().map_err(anyhow::Error::msg)?;
         listeners.look_after(http.as_ref().and_then(Http::certificate).into_iter().chain(&admin_tls).cloned());
         try_addresses(config).await?;
@@ -418,17 +417,16 @@ impl Broker {
     /// Reloads users and rules, and ends what they no longer allow.
     ///
     /// # Errors
-    /// If they are invalid. Nothing has changed then.
+    /// If a file is invalid. The others are in force then.
     pub async fn reload_access(&self) -> Result<Vec<(&'static str, u64)>, String> {
-        let take = self.http.as_ref().map(Http::reread).transpose()?;
-        let reloaded = glue::reload_access(self.access.clone(), self.workers.clone(), self.reload_lock.clone()).await;
-        reloaded.inspect(|_| take.into_iter().for_each(|take| take()))
+        let of_dashboard = self.http.as_ref().map_or(Ok(()), Http::reload);
+        of_dashboard.and(glue::reload_access(self.access.clone(), self.workers.clone(), self.reload_lock.clone()).await)
     }
 
-    /// Reloads the certificates of all listeners, or none.
+    /// Reloads the certificates of all listeners.
     ///
     /// # Errors
-    /// The key, the file, and its problem. Nothing has changed then.
+    /// The key, the file, and its problem. The other files are in force then.
     pub async fn reload_certificates(&self) -> Result<(), String> {
         log_certificates(self.listeners.reload_certificates().await?.len());
         Ok(())

@@ -134,6 +134,10 @@ impl Http {
         reread(self.stage.node.get().cloned())
     }
 
+    pub(crate) fn reload(&self) -> Result<(), String> {
+        reload(self.stage.node.get().cloned())
+    }
+
     #[must_use]
     pub fn reloadable(&self) -> Reloadable {
         Reloadable { stage: self.stage.clone(), tryout: self.tryout.clone() }
@@ -212,6 +216,9 @@ impl Dashboard for Shown {
     fn reread(&self) -> Result<Take, String> {
         reread(self.node.upgrade())
     }
+    fn reload(&self) -> Result<(), String> {
+        reload(self.node.upgrade())
+    }
     fn logins_ended(&self, ended: &HashMap<String, u64>) -> HashMap<String, u64> {
         self.node.upgrade().map(|node| node.gate.tokens.join(ended, wall_millis())).unwrap_or_default()
     }
@@ -219,10 +226,25 @@ impl Dashboard for Shown {
 
 fn reread(node: Option<Arc<Node>>) -> Result<Take, String> {
     let Some(node) = node else { return Ok(Box::new(|| {})) };
-    let config = &node.gate.config;
-    let (keys, dashboard_users) = (Keys::load(config.api_key_file.as_deref())?, DashboardUsers::read(config)?);
+    let takes = [read_keys(node.clone())?, read_users(node)?];
+    Ok(Box::new(move || takes.into_iter().for_each(|take| take())))
+}
+
+/// One invalid file does not block the other.
+fn reload(node: Option<Arc<Node>>) -> Result<(), String> {
+    let Some(node) = node else { return Ok(()) };
+    let [keys, users] = [read_keys(node.clone()), read_users(node)].map(|read| read.map(|take| take()));
+    keys.and(users)
+}
+
+fn read_keys(node: Arc<Node>) -> Result<Take, String> {
+    let keys = Keys::load(node.gate.config.api_key_file.as_deref())?;
+    Ok(Box::new(move || *node.gate.keys.write() = keys))
+}
+
+fn read_users(node: Arc<Node>) -> Result<Take, String> {
+    let dashboard_users = DashboardUsers::read(&node.gate.config)?;
     Ok(Box::new(move || {
-        *node.gate.keys.write() = keys;
         let now = wall_millis();
         let others: Vec<_> =
             node.gate.dashboard_users.take(dashboard_users).into_iter().map(|name| (name, now)).collect();

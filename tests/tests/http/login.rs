@@ -141,7 +141,9 @@ async fn keys_and_people_are_read_again_without_a_restart() {
     assert_eq!(log_in(&nobody, "eve", "eve").await.status, 200);
     assert_eq!(log_in(&nobody, "anna", "anna").await.status, 401);
     std::fs::write(doors.keys.path(), "junk\n").unwrap();
+    doors.people.write_users(&["anna"]);
     let refused = node.ctl().run(&["auth", "reload"]).await;
+    assert_eq!(log_in(&nobody, "eve", "eve").await.status, 401, "the other file is in force");
     assert!(refused.code != 0 && refused.stderr.contains("http.api_key_file"), "{refused:?}");
     assert_eq!(key(&node, "operator").get("/api/v5/nodes").await.status, 200, "nothing has changed");
 }

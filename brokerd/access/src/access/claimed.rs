@@ -38,6 +38,11 @@ const TOPIC: &str = "a topic of its `acl` is not a topic filter, or ${clientid} 
                      it";
 
 impl Claimed {
+    /// Allows only publications to this topic.
+    pub(super) fn allowing(topic: &str) -> Option<Self> {
+        Self::read(&serde_json::json!({ "pub": [format!("eq {topic}")] })).ok()
+    }
+
     /// Fails if the broker cannot enforce a rule.
     pub(super) fn read(claim: &Value) -> Result<Self, &'static str> {
         let (lines, is_whole) = match claim {

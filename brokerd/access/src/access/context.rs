@@ -5,9 +5,9 @@ use std::sync::Arc;
 use tokio::time::Instant;
 
 use super::table::Proof;
-use super::{Connection, Identity, Principal, Rules};
+use super::{Access, Connection, Identity, Principal, Rules};
 
-/// The placeholders whose values no store has.
+/// The placeholders whose values a stored session lacks.
 const OF_CONNECTION: [&str; 6] = ["listener", "peerport", "peername", "cert_subject", "cert_common_name", "proto_name"];
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -17,41 +17,33 @@ pub(super) struct Context {
     pub(super) claimed: Option<Box<str>>,
     pub(super) since: Instant,
     /// The generation of the caches when the sources last agreed to the client's will, or would have been asked about one.
-    generation: Option<u64>,
+    pub(super) generation: Option<u64>,
 }
 
-/// Tells whether a client certificate has been revoked. It only reads, so [`Identity`] stays unwind safe.
-#[derive(Clone)]
-pub(super) struct Revocable(Arc<dyn Fn() -> bool + Send + Sync>);
+/// The certificates of a client in DER, its own first, and the listener that has verified them.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Chain {
+    pub(super) listener: String,
+    pub(super) certificates: Vec<Vec<u8>>,
+}
 
-impl std::fmt::Debug for Revocable {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Revocable")
+pub(super) type IsRevoked = Box<dyn Fn(&str, &[Vec<u8>]) -> bool + Send + Sync>;
+
+impl Access {
+    /// Sets the look-up of a listener's id and a client's certificates in the revocation lists. Only the first call counts.
+    pub fn check_certificates_with(&self, is_revoked: impl Fn(&str, &[Vec<u8>]) -> bool + Send + Sync + 'static) {
+        self.rules().logins.is_revoked.get_or_init(|| Box::new(is_revoked));
     }
 }
-
-impl PartialEq for Revocable {
-    fn eq(&self, other: &Self) -> bool {
-        Arc::ptr_eq(&self.0, &other.0)
-    }
-}
-
-impl Eq for Revocable {}
-impl std::panic::UnwindSafe for Revocable {}
-impl std::panic::RefUnwindSafe for Revocable {}
 
 impl Identity {
-    /// Makes later publications depend on the client's certificate. `check` returns how to learn of its revocation.
-    pub fn note_certificate(&mut self, check: impl FnOnce() -> Option<Arc<dyn Fn() -> bool + Send + Sync>>) {
-        if let Some(proof) = self.proof.as_mut().filter(|proof| proof.certificate.is_none())
-            && let Some(is_revoked) = check()
+    /// Makes later publications depend on the client's certificates. `chain` returns the listener's id and the certificates.
+    pub fn note_certificate(&mut self, chain: impl FnOnce() -> Option<(String, Vec<Vec<u8>>)>) {
+        if let Some(proof) = self.proof.as_mut().filter(|proof| proof.chain.is_none())
+            && let Some((listener, certificates)) = chain()
         {
-            Arc::make_mut(proof).certificate = Some(Revocable(is_revoked));
+            Arc::make_mut(proof).chain = Some(Arc::new(Chain { listener, certificates }));
         }
-    }
-
-    pub(super) fn has_revoked_certificate(&self) -> bool {
-        self.proof.as_ref().and_then(|proof| proof.certificate.as_ref()).is_some_and(|it| it.0())
     }
 
     pub(super) fn context(&self) -> Option<&Context> {
@@ -66,6 +58,13 @@ impl Identity {
 }
 
 impl Rules {
+    pub(super) fn has_revoked_certificate(&self, identity: &Identity) -> bool {
+        let chain = identity.proof.as_ref().and_then(|proof| proof.chain.as_ref());
+        chain
+            .zip(self.logins.is_revoked.get())
+            .is_some_and(|(it, is_revoked)| is_revoked(&it.listener, &it.certificates))
+    }
+
     /// Lets an identity remember its connection, if external sources need that. `claimed` is the user name in the CONNECT.
     pub fn note_connection(
         &self,

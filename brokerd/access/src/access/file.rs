@@ -37,6 +37,26 @@ pub enum AccessError {
     NoRandomness,
 }
 
+/// What an unusable file does to a reload.
+pub(super) enum BadFiles {
+    Fail,
+    /// Its source stays as it was. This has the first error.
+    Skip(Option<AccessError>),
+}
+
+impl BadFiles {
+    pub(super) fn or_former<T>(&mut self, new: Result<T, AccessError>, former: Option<T>) -> Result<T, AccessError> {
+        match (new, former, self) {
+            (Err(error), Some(former), Self::Skip(first)) => {
+                tracing::error!(%error, "cannot reload a file: keeping its old contents");
+                first.get_or_insert(error);
+                Ok(former)
+            }
+            (new, ..) => new,
+        }
+    }
+}
+
 pub(super) fn read_passwords<T>(path: &Path, parse: impl FnOnce(&str) -> Result<T, BadLine>) -> Result<T, AccessError> {
     read(PASSWORDS, path, LARGEST_PASSWORDS, Others::Nothing, parse)
 }

@@ -1,8 +1,10 @@
 //! The login sources that a reload can change. They are part of the [`Rules`], so that one login sees one configuration.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
+use super::context::IsRevoked;
 use super::external_auth::Statement;
+use super::file::BadFiles;
 use super::jwt::{Jwt, KeyFiles};
 use super::login::Login;
 use super::sources::Sources;
@@ -19,6 +21,7 @@ pub(super) struct Logins {
     pub(super) backends: Vec<Arc<Login>>,
     /// Whether the program has added mechanisms, which know their users themselves.
     pub(super) has_mechanisms: bool,
+    pub(super) is_revoked: Arc<OnceLock<IsRevoked>>,
 }
 
 impl std::fmt::Debug for Logins {
@@ -44,23 +47,36 @@ impl Logins {
 
 impl Rules {
     /// Reads all files of `config`. An unchanged source keeps its connections and caches, which bridge an outage.
-    pub(super) fn read(&self, config: &config::Auth) -> Result<NewRules, AccessError> {
+    pub(super) fn read(&self, config: &config::Auth, bad: &mut BadFiles) -> Result<NewRules, AccessError> {
         let former = &self.logins;
         let (jwt, keys) = match (&former.jwt, &config.jwt) {
-            (Some(jwt), _) if config.jwt == former.config.jwt => (Some(jwt.clone()), jwt.read_files()?),
+            (Some(jwt), _) if config.jwt == former.config.jwt => {
+                (Some(jwt.clone()), bad.or_former(jwt.read_files(), Some(KeyFiles::default()))?)
+            }
             (_, new) => (new.as_ref().map(Jwt::load).transpose()?.map(Arc::new), KeyFiles::default()),
         };
-        let backends = config.logins().map(|it| Login::load(it, config.cache_size, former.backend(it.backend.kind)));
+        let backends = config.logins().map(|it| {
+            let former = former.backend(it.backend.kind);
+            bad.or_former(Login::load(it, config.cache_size, former), former.cloned())
+        });
         let backends = backends.collect::<Result<Vec<_>, _>>()?;
-        let permissions = self.permissions.read(config)?;
+        let permissions = self.permissions.read(config, bad)?;
         let (has_mechanisms, has_outsiders) = (former.has_mechanisms, jwt.is_some() || !backends.is_empty());
         let files = Sources::of(config, has_mechanisms);
-        let mut of_files = files.load()?;
+        let mut of_files = files.reload(self, bad)?;
         // Beside other sources, an ACL file may well have been empty all along.
         let is_only_source = self.table.is_none() && !files.has_other_permissions;
         let is_missed = is_only_source || self.has_lost_acl || self.loaded().rules > 0;
         of_files.has_lost_acl = is_missed && of_files.acl.as_ref().is_some_and(|acl| acl.is_blank);
-        let logins = Logins { config: config.clone(), files, asked: config.asked(), jwt, backends, has_mechanisms };
+        let logins = Logins {
+            config: config.clone(),
+            files,
+            asked: config.asked(),
+            jwt,
+            backends,
+            has_mechanisms,
+            is_revoked: former.is_revoked.clone(),
+        };
         Ok(NewRules { rules: Self { table: self.table.clone(), has_outsiders, logins, permissions, ..of_files }, keys })
     }
 
@@ -91,7 +107,7 @@ impl NewRules {
 impl Access {
     /// Loads the sources and files of a changed configuration, and changes nothing. Blocks on the disk.
     pub fn prepare(&self, config: &config::Auth) -> Result<NewRules, AccessError> {
-        self.rules().read(config)
+        self.rules().read(config, &mut BadFiles::Fail)
     }
 
     /// Puts the rules in force. Afterwards the workers must take them and check their clients: `Workers::review` does
@@ -104,12 +120,13 @@ impl Access {
         loaded
     }
 
-    /// Clears the cached permissions. Reads the files again and replaces the rules, or keeps them on an error. Blocks on the disk. Afterwards the
-    /// workers must take the new rules and check their clients: `Workers::review` does this.
+    /// Clears the cached permissions. Reads the files again, and applies the usable ones even if it returns an error.
+    /// Blocks on the disk. Afterwards the workers must take the new rules and check their clients: `Workers::review` does this.
     pub fn reload(&self) -> Result<Loaded, AccessError> {
         let _one_at_a_time = self.0.reloading.lock();
         self.rules().permissions.backends().for_each(|backend| backend.invalidate());
-        let new = self.prepare(&self.rules().logins.config)?;
-        Ok(self.commit(new))
+        let (former, mut bad) = (self.rules(), BadFiles::Skip(None));
+        let loaded = self.commit(former.read(&former.logins.config, &mut bad)?);
+        if let BadFiles::Skip(Some(error)) = bad { Err(error) } else { Ok(loaded) }
     }
 }

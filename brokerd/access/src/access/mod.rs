@@ -39,6 +39,7 @@ mod remedy;
 mod rights;
 mod scram;
 mod sources;
+mod stored_login;
 mod table;
 mod trouble;
 mod turns;
@@ -58,6 +59,7 @@ use crate::http_client;
 use crate::identities::{self, Identities};
 use acl::Acl;
 use external_auth::Ends;
+use file::BadFiles;
 use flapping::Flapping;
 use guesses::Guesses;
 use jwt::Jwt;
@@ -221,9 +223,9 @@ impl Denied {
 #[derive(Debug, Default)]
 pub struct Rules {
     /// `None` without a password file.
-    users: Option<Users>,
+    users: Option<Arc<Users>>,
     /// `None` without an ACL file.
-    acl: Option<Acl>,
+    acl: Option<Arc<Acl>>,
     /// Whether the ACL file is empty, probably by accident.
     has_lost_acl: bool,
     /// Users who are not in the password file; `None` without `auth.identities`.
@@ -244,7 +246,7 @@ pub struct Loaded {
 
 impl Rules {
     fn loaded(&self) -> Loaded {
-        Loaded { users: self.users.as_ref().map_or(0, Users::len), rules: self.acl.as_ref().map_or(0, Acl::len) }
+        Loaded { users: self.users.as_deref().map_or(0, Users::len), rules: self.acl.as_deref().map_or(0, Acl::len) }
     }
 
     fn is_in_file(&self, name: &str) -> bool {
@@ -377,7 +379,7 @@ impl Access {
     pub fn problems(config: &config::Auth) -> Vec<AccessError> {
         let jwt = config.jwt.as_ref().and_then(|jwt| Jwt::load(jwt).err());
         let logins = config.logins().filter_map(|login| Login::load(login, 0, None).err());
-        let permissions = Permissions::default().read(config).err();
+        let permissions = Permissions::default().read(config, &mut BadFiles::Fail).err();
         Sources::of(config, false).problems().into_iter().chain(jwt).chain(logins).chain(permissions).collect()
     }
 
@@ -411,7 +413,7 @@ impl Access {
         let flapping = Flapping::new(&config.flapping_detect, table.as_ref());
         let table = table.map(Table::new);
         let rules = Rules { table: table.clone(), logins: Logins::none(!mechanisms.is_empty()), ..Rules::default() };
-        let rules = rules.read(config)?.finish();
+        let rules = rules.read(config, &mut BadFiles::Fail)?.finish();
         let guesses = Guesses::new(config.identities || config.throttle_failures);
         let scram = table.map(|table| Arc::new(Scram(table, guesses.clone())) as Arc<dyn Mechanism>);
         mechanisms.extend(scram);

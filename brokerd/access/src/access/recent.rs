@@ -14,10 +14,13 @@ pub(super) struct Recent<T = ()> {
     key: hmac::Key,
     halves: Mutex<Halves<T>>,
     half: usize,
+    /// How many entries a value counts as.
+    weight: fn(&T) -> usize,
 }
 
 struct Halves<T> {
     young: HashMap<Tag, T>,
+    young_weight: usize,
     old: HashMap<Tag, T>,
 }
 
@@ -42,8 +45,12 @@ impl<T: Clone> Recent<T> {
     }
 
     fn of(key: hmac::Key, size: usize) -> Self {
-        let halves = Mutex::new(Halves { young: HashMap::new(), old: HashMap::new() });
-        Self { key, halves, half: size.div_ceil(2) }
+        let halves = Mutex::new(Halves { young: HashMap::new(), young_weight: 0, old: HashMap::new() });
+        Self { key, halves, half: size.div_ceil(2), weight: |_| 1 }
+    }
+
+    pub(super) fn weighted(self, weight: fn(&T) -> usize) -> Self {
+        Self { weight, ..self }
     }
 
     pub(super) fn tag(&self, user: &str, password: &[u8], hash: &str) -> Tag {
@@ -79,7 +86,7 @@ impl<T: Clone> Recent<T> {
 
     pub(super) fn forget(&self, tag: &Tag) {
         let mut halves = self.halves.lock();
-        halves.young.remove(tag);
+        halves.young_weight -= halves.young.remove(tag).as_ref().map_or(0, self.weight);
         halves.old.remove(tag);
     }
 
@@ -87,10 +94,11 @@ impl<T: Clone> Recent<T> {
         if self.half == 0 {
             return;
         }
-        if halves.young.len() >= self.half {
-            halves.old = std::mem::take(&mut halves.young);
+        if halves.young_weight >= self.half {
+            (halves.old, halves.young_weight) = (std::mem::take(&mut halves.young), 0);
         }
-        halves.young.insert(tag, beside);
+        halves.young_weight += (self.weight)(&beside);
+        halves.young_weight -= halves.young.insert(tag, beside).as_ref().map_or(0, self.weight);
     }
 }
 
@@ -129,6 +137,15 @@ mod tests {
             let halves = recent.halves.lock();
             assert!(halves.young.len() + halves.old.len() <= 100);
         }
+    }
+
+    #[test]
+    fn heavy_value_counts_as_several() {
+        let recent = Recent::new(100).unwrap().weighted(|weight| *weight);
+        for n in [0, 1, 2, 3, 4, 4, 4, 5] {
+            recent.keep([n; 32], 25);
+        }
+        assert_eq!([1, 2].map(|n| recent.get(&[n; 32])), [None, Some(25)]);
     }
 
     #[test]

@@ -1,6 +1,8 @@
 //! Checks again what a client was allowed earlier: a subscription, a queued message, a will or a delayed message. Only a
 //! denial ends it. Missing knowledge never does.
 
+use std::time::Duration;
+
 use super::acl::Subject;
 use super::authorize::Decided;
 use super::permissions::{Answer, Source};
@@ -10,6 +12,7 @@ use crate::identities::{Kind, known_as};
 
 /// The groups that are searched for a permission of an unknown login.
 const MAX_GROUPS: usize = 64;
+const UNCACHED_INTERVAL: Duration = Duration::from_secs(60);
 
 #[non_exhaustive]
 pub enum Recheck {
@@ -64,6 +67,13 @@ impl Rules {
             && identity.context().is_some_and(|context| context.since.elapsed() < self.permissions.config.cache_for)
     }
 
+    /// The shortest time between two routine reviews of a connected client. `None` without external sources.
+    #[must_use]
+    pub fn review_interval(&self) -> Option<Duration> {
+        let cache_for = self.permissions.config.cache_for;
+        self.has_authorizers().then_some(if cache_for.is_zero() { UNCACHED_INTERVAL } else { cache_for })
+    }
+
     /// An earlier identity with the present rules of its user, groups and client id.
     #[must_use]
     pub fn renewed(&self, client_id: &str, identity: &Identity) -> Identity {
@@ -111,7 +121,7 @@ impl Rules {
     pub fn is_revoked_for_good(&self, client_id: &str, identity: &Identity) -> bool {
         let name = identity.principal.full_name().unwrap_or_default();
         self.standing(client_id, identity) == Standing::Gone
-            || identity.has_revoked_certificate()
+            || self.has_revoked_certificate(identity)
             || identity.statement().is_some_and(|statement| self.is_void(name, statement))
             || self.table.as_ref().is_some_and(|table| table.is_revoked(name, identity.by()))
     }

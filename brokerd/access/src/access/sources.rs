@@ -2,9 +2,10 @@
 //! with a wrong owner.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use super::acl::Acl;
-use super::file::{self, AccessError};
+use super::file::{self, AccessError, BadFiles};
 use super::users::Users;
 use super::{Rules, config};
 
@@ -48,7 +49,17 @@ impl Sources {
     }
 
     pub(super) fn load(&self) -> Result<Rules, AccessError> {
-        let (users, acl) = (self.users().transpose()?, self.acl().transpose()?);
+        self.reload(&Rules::default(), &mut BadFiles::Fail)
+    }
+
+    pub(super) fn reload(&self, former: &Rules, bad: &mut BadFiles) -> Result<Rules, AccessError> {
+        let (mut users, acl) = (self.users(), self.acl());
+        // The unusable rules may restrict a new user, and the old ones do not.
+        if let (Some(Ok(users)), Some(Err(_))) = (&mut users, &acl) {
+            users.retain(|name| former.is_in_file(name));
+        }
+        let users = users.map(|new| bad.or_former(new.map(Arc::new), former.users.clone())).transpose()?;
+        let acl = acl.map(|new| bad.or_former(new.map(Arc::new), former.acl.clone())).transpose()?;
         let rules = Rules { users, acl, has_presence: self.has_presence, ..Rules::default() };
         let Some((path, line)) = self.acl.as_deref().zip(self.nameless(&rules).and_then(Acl::denies_user)) else {
             return Ok(rules);
@@ -81,7 +92,7 @@ impl Sources {
                  comment into it to end their subscriptions"
                     .to_owned()
             }),
-            rules.acl.as_ref().filter(|acl| acl.len() > 0 || !self.has_other_permissions).and_then(vain),
+            rules.acl.as_deref().filter(|acl| acl.len() > 0 || !self.has_other_permissions).and_then(vain),
         ];
         whose.into_iter().chain([in_vain, self.unknown_users(rules)]).chain(empty).flatten().collect()
     }
@@ -108,7 +119,7 @@ impl Sources {
 
     /// The rules, if no client has a user name.
     fn nameless<'r>(&self, rules: &'r Rules) -> Option<&'r Acl> {
-        rules.acl.as_ref().filter(|_| rules.users.is_none() && !self.has_mechanisms)
+        rules.acl.as_deref().filter(|_| rules.users.is_none() && !self.has_mechanisms)
     }
 }
 

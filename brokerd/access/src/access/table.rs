@@ -19,16 +19,20 @@ use crate::identities::{
 pub(super) struct By {
     /// When the identity was created. This distinguishes it from a later identity with the same name.
     made: u64,
-    credential: [u8; 8],
+    pub(super) credential: [u8; 8],
 }
 
 impl By {
     /// In another process or at another node. The client has not been here since.
     pub(super) const UNKNOWN: Self = Self { made: 0, credential: [0; 8] };
     /// By the password file, by a mechanism, or not at all.
-    const OTHERWISE: Self = Self { made: u64::MAX, credential: [0; 8] };
+    pub(super) const OTHERWISE: Self = Self { made: u64::MAX, credential: [0; 8] };
     /// By an external source.
     pub(super) const OTHERS: Self = Self { made: u64::MAX, credential: [1; 8] };
+
+    pub(super) fn of(row: &Row, credential: &[u8]) -> Self {
+        Self { made: made(row), credential: credential.first_chunk().copied().unwrap_or_default() }
+    }
 
     pub(super) fn is_of_table(&self) -> bool {
         ![Self::UNKNOWN, Self::OTHERWISE, Self::OTHERS].contains(self)
@@ -53,12 +57,12 @@ pub(super) struct Proof {
     /// `None` without external sources of permissions.
     pub(super) context: Option<Arc<super::context::Context>>,
     /// Only for a client with a certificate that leaves a will or a delayed message behind.
-    pub(super) certificate: Option<super::context::Revocable>,
+    pub(super) chain: Option<Arc<super::context::Chain>>,
 }
 
 impl Proof {
     pub(super) fn by(by: By) -> Self {
-        Self { by, rights: None, statement: None, tenant: Arc::default(), context: None, certificate: None }
+        Self { by, rights: None, statement: None, tenant: Arc::default(), context: None, chain: None }
     }
 }
 
@@ -97,11 +101,6 @@ pub enum Standing {
 
 fn made(row: &Row) -> u64 {
     row.made.map_or(0, |made| made.hlc)
-}
-
-fn by(row: &Row, credential: &Credential) -> By {
-    let id = credential.id.as_bytes().first_chunk::<8>().copied();
-    By { made: made(row), credential: id.unwrap_or_default() }
 }
 
 #[derive(Clone, Debug)]
@@ -156,7 +155,7 @@ impl Table {
             self.rows.was_used(name, &one.id);
         }
         let rights = row.about.as_ref().and_then(|about| self.compiled(name, about));
-        let proof = Arc::new(Proof { rights, ..Proof::by(by(row, one)) });
+        let proof = Arc::new(Proof { rights, ..Proof::by(By::of(row, one.id.as_bytes())) });
         Proven { principal: Principal::User(name.into()), proof }
     }
 

@@ -87,6 +87,11 @@ struct Activity {
 }
 
 impl Listener {
+    fn revokes(&self, chain: &[impl AsRef<[u8]>]) -> bool {
+        let revocations = self.tls.as_ref().map(|loaded| loaded.read().contents.revocations.clone());
+        revocations.is_some_and(|it| it.revokes(chain.iter().map(AsRef::as_ref)))
+    }
+
     fn new(config: config::Listener, tls: Option<certificate::Loaded>) -> Self {
         let handshakes = config.tls.as_ref().map(|tls| Arc::new(Semaphore::new(tls.max_handshakes)));
         Self {
@@ -298,22 +303,14 @@ impl Connected {
     /// handshake.
     #[must_use]
     pub fn is_revoked(&self, transport: &Transport) -> bool {
-        transport.has_chain(|chain| {
-            let revocations =
-                self.listener.latest().tls.as_ref().map(|loaded| loaded.read().contents.revocations.clone());
-            revocations.is_some_and(|it| it.revokes(chain.iter().map(AsRef::as_ref)))
-        })
+        transport.has_chain(|chain| self.listener.latest().revokes(chain))
     }
 
-    /// The same for later, when the connection has ended. `None` without a client certificate.
-    pub(crate) fn revocation_check(&self, transport: &Transport) -> Option<Arc<dyn Fn() -> bool + Send + Sync>> {
+    /// The arguments of [`Listeners::revoke`], for the time after the connection. `None` without a client certificate.
+    pub(crate) fn chain(&self, transport: &Transport) -> Option<(String, Vec<Vec<u8>>)> {
         let chain = std::cell::OnceCell::<Vec<Vec<u8>>>::new();
         transport.has_chain(|all| chain.set(all.iter().map(|it| it.to_vec()).collect()).is_ok());
-        let (chain, listener) = (chain.into_inner().filter(|chain| !chain.is_empty())?, self.listener.clone());
-        Some(Arc::new(move || {
-            let revocations = listener.latest().tls.as_ref().map(|loaded| loaded.read().contents.revocations.clone());
-            revocations.is_some_and(|it| it.revokes(chain.iter().map(AsRef::as_ref)))
-        }))
+        chain.into_inner().filter(|chain| !chain.is_empty()).map(|chain| (self.listener(), chain))
     }
 
     /// Whether the listener was stopped after the client had connected.
@@ -330,6 +327,17 @@ impl Connected {
         let cut_off = CancellationToken::new(); // the listener's token is for later clients
         cut_off.cancel();
         cut_off
+    }
+}
+
+impl Listeners {
+    /// Whether the lists of a listener revoke a client's certificates. If this node has no such listener, all lists count.
+    #[must_use]
+    pub fn revoke(&self, id: &str, chain: &[Vec<u8>]) -> bool {
+        match self.iter().find(|listener| listener.id() == id) {
+            Some(listener) => listener.revokes(chain),
+            None => self.iter().any(|listener| listener.revokes(chain)),
+        }
     }
 }
 

@@ -460,3 +460,27 @@ async fn revoked_certificate_has_no_will() {
     drop(streams);
     assert_eq!(reader.receive().await.text(), "good");
 }
+
+#[tokio::test]
+async fn revocation_reaches_a_will_and_a_delayed_message_after_a_restart() {
+    let pki = pki();
+    let config = format!("persistence.backend = 'disk'\n{}", listener(&pki, "tls", true));
+    let mut it = Configured::start(&config).await;
+    for name in ["stolen", "good"] {
+        let mut stream = handshake(&it.node, "tls:a", &client(&pki, &[name], &TLS13)).await.unwrap();
+        exchange(&mut stream, &super::withdrawal::with_late_will(name).encode()).await.unwrap();
+        let delayed = super::PublishOut::new("$delayed/9999/a", b"", 1, 1).encode(super::Version::V5);
+        exchange(&mut stream, &delayed).await.unwrap();
+    }
+    it.write(&config.replace("listeners.tls.a", "listeners.tls.renamed"));
+    it.node.restart().await;
+    pki.write("lists.crl", pki.crl("ca", [3], ""));
+    reload_tls(&it.node, "").await;
+    let mut reader = it.client("reader").await;
+    reader.subscribe("door", 0).await;
+    for name in ["stolen", "good"] {
+        it.node.ctl().run(&["sessions", "delete", name]).await.ok();
+    }
+    assert_eq!(reader.receive().await.text(), "good");
+    assert_eq!(metric(&it.node, "packets.publish.auth_error").await, 2, "one will and one delayed message");
+}

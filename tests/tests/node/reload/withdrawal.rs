@@ -20,7 +20,7 @@ const UNCLEAR: u16 = 200;
 struct Site {
     it: Configured,
     answer: Arc<AtomicU16>,
-    _service: Service,
+    service: Service,
 }
 
 impl Site {
@@ -34,7 +34,7 @@ impl Site {
         })
         .await;
         let it = Configured::start(&format!("persistence.backend = 'disk'\n{keys}\n{}", source(&service, ""))).await;
-        Self { it, answer, _service: service }
+        Self { it, answer, service }
     }
 
     fn answer(&self, status: u16) {
@@ -331,4 +331,84 @@ async fn start_with_an_empty_acl_file_deletes_nothing() {
     files.write_rules("");
     node.restart().await;
     assert_eq!(Raw::connect(node.mqtt(), &connect).await.unsubscribe("a").await, [0]);
+}
+
+#[tokio::test]
+async fn connected_subscriber_is_reviewed_without_a_command() {
+    let site = Site::start("authz.cache_for = '100ms'").await;
+    let mut guest = site.guest().await;
+    assert_eq!([guest.subscribe("door", 1).await, guest.subscribe("lobby", 1).await], [1, 1]);
+    site.answer(DENY);
+    wait_for_metric(&site.it.node, "authorization.subscriptions_revoked", 1).await;
+    site.publish("door").await;
+    site.publish("lobby").await;
+    assert_eq!(guest.receive().await.topic, "lobby");
+}
+
+#[tokio::test]
+async fn bad_file_blocks_no_revocation_in_another() {
+    let (files, service) =
+        (Files::new(&["ann", "bob"], "allow all all #\n"), Service::start(|_| (DENY, String::new())).await);
+    let headers = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&headers, "Authorization: x\n").unwrap();
+    let options = files.node().set("authz.http.url", &service.url()).set("authz.http.timeout", "1m");
+    let node = Node::start(options.set("authz.http.headers_file", &headers.path().display().to_string())).await;
+    let login = async |name| Raw::try_connect(node.mqtt(), &Connect::v5(name).login(name, name)).await;
+    let reload = async |key| {
+        let answer = node.ctl().run(&["auth", "reload"]).await;
+        assert!(answer.code == 1 && answer.stderr.contains(key), "{answer:?}");
+    };
+    let (mut ann, mut bob) = (login("ann").await.0, login("bob").await.0);
+    files.write_users(&["bob", "guest"]);
+    files.write_rules("deny user guest everything\nallow all all #\n");
+    reload("auth.acl_file").await;
+    assert_eq!(ann.expect_close().await, Some(NOT_AUTHORIZED));
+    assert_eq!([login("guest").await.1.code, bob.try_publish("b", b"").await], [0x86, 0]);
+    std::fs::write(files.passwords(), "junk\n").unwrap();
+    drop(headers);
+    files.write_rules("allow all all a\n");
+    reload("headers_file").await;
+    assert_eq!([bob.try_publish("a", b"").await, bob.try_publish("b", b"").await], [0, NOT_AUTHORIZED]);
+}
+
+/// Its will is due when an operator deletes the session.
+pub(super) fn with_late_will(client_id: &str) -> Connect {
+    let will = Will { properties: packet::property_four(0x18, 3000), ..Will::new("door", client_id) };
+    Connect::v5(client_id).persistent().will(will)
+}
+
+#[tokio::test]
+async fn backend_gets_the_listener_of_a_will_after_a_restart() {
+    let mut site = Site::start("").await;
+    let body = "body = '\"${listener} ${clientid}\"'";
+    site.it.reload(&format!("persistence.backend = 'disk'\n{}", source(&site.service, body))).await;
+    for name in ["guest", "other"] {
+        Raw::connect(site.it.node.mqtt(), &with_late_will(name)).await;
+    }
+    site.it.node.restart().await;
+    site.answer(DENY);
+    let mut reader = site.reader().await;
+    for name in ["guest", "other"] {
+        site.it.node.ctl().run(&["sessions", "delete", name]).await.ok();
+        wait_for_metric(&site.it.node, "packets.publish.auth_error", 1).await;
+    }
+    assert_eq!(reader.receive().await.text(), "other");
+}
+
+#[tokio::test]
+async fn secret_revoked_after_a_restart_takes_only_its_delayed_messages() {
+    let mut it =
+        Configured::start("auth.identities = true\nauthz.no_match = 'allow'\npersistence.backend = 'disk'").await;
+    let mut credentials = Vec::new();
+    for command in ["add", "rotate"] {
+        let made = it.node.ctl().run(&["users", command, "ann"]).await.ok();
+        let connect = Connect::v5("c").login("ann", made["secret"].as_str().unwrap());
+        Raw::connect(it.node.mqtt(), &connect).await.publish("$delayed/9999/a", b"", 1).await;
+        credentials.push(made["credential"].as_str().unwrap().to_owned());
+    }
+    it.node.restart().await;
+    for (dropped, credential) in (1..).zip(credentials) {
+        it.node.ctl().run(&["users", "revoke", "ann", &credential]).await.ok();
+        assert_eq!(tests::cluster::metric(&it.node, "packets.publish.auth_error").await, dropped);
+    }
 }

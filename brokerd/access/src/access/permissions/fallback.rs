@@ -11,7 +11,7 @@ use crate::access::Credentials;
 use crate::access::recent::{Recent, Tag};
 use crate::config::{AuthBody, AuthTarget};
 
-/// Answers for each login that `auth.cache_size` allows.
+/// Answers, or rows of a database, for each login that `auth.cache_size` allows.
 const PER_LOGIN: usize = 16;
 
 pub(super) struct Fallback(Recent<Remembered>);
@@ -27,7 +27,8 @@ struct Remembered {
 
 impl Fallback {
     pub(super) fn new(logins: usize) -> Option<Self> {
-        Recent::new(logins.saturating_mul(PER_LOGIN)).map(Self)
+        let weight = |it: &Remembered| if let Answer::Rules(rules) = &it.answer { rules.len().max(1) } else { 1 };
+        Recent::new(logins.saturating_mul(PER_LOGIN)).map(|recent| Self(recent.weighted(weight)))
     }
 
     fn tag(&self, question: &Question, client: &Credentials) -> Tag {

@@ -50,6 +50,10 @@ struct Written<'a> {
 }
 
 impl Listed {
+    pub(super) fn len(&self) -> usize {
+        self.rules.len()
+    }
+
     fn new(rules: Vec<Rule>, rows: &Rows) -> Self {
         let indexes = (rules.len() > FEW).then(|| {
             let mut indexes = Box::new([false, true].map(Index::new));

@@ -23,6 +23,7 @@ use self::fallback::Fallback;
 use super::authorize::Check;
 use super::backend::{Backend, Failure, Topic, Values};
 use super::file::AccessError;
+use super::file::BadFiles;
 use super::{Action, Credentials, Rules};
 use crate::config::{Auth, Authorizer, Authz, NoMatch};
 
@@ -72,7 +73,7 @@ impl std::fmt::Debug for Permissions {
 
 impl Permissions {
     /// Reads the files of the sources. An unchanged backend keeps its connections, and its answers stay valid.
-    pub(super) fn read(&self, auth: &Auth) -> Result<Self, AccessError> {
+    pub(super) fn read(&self, auth: &Auth, bad: &mut BadFiles) -> Result<Self, AccessError> {
         let (config, mut order) = (&auth.authz, Vec::new());
         for source in config.order() {
             order.push(match source {
@@ -80,8 +81,9 @@ impl Permissions {
                 Authorizer::Identities => Source::Identities,
                 Authorizer::Backend(kind) => {
                     let Some(settings) = config.backends.iter().find(|it| it.kind == kind) else { continue };
+                    let former = self.backends().find(|it| it.settings.kind == kind);
                     Source::External(External {
-                        backend: Backend::load(settings, self.backends().find(|it| it.settings.kind == kind))?,
+                        backend: bad.or_former(Backend::load(settings, former), former.cloned())?,
                         has_topic: settings.uses("topic"),
                         has_action: settings.uses("action") || settings.uses("access"),
                         has_qos: settings.uses("qos"),

@@ -110,6 +110,23 @@ const fn topic(name: &str, is_publish: bool) -> Topic<'_> {
 }
 
 #[test]
+fn long_list_decides_like_a_short_one() {
+    const FILTERS: [&str; 10] = ["#", "+", "a", "a/#", "a/+", "a/b", "+/b", "+/+/#", "$a/b", "$a/#"];
+    for filter in FILTERS.iter().flat_map(|it| [(*it).to_owned(), format!("eq {it}")]) {
+        for (first, second) in [("allow", "deny"), ("deny", "allow")] {
+            for action in ["publish", "subscribe", "all"] {
+                let lines: [&[&str]; 2] = [&[first, action, &filter], &[second, "all", "a/+"]];
+                let padded = [&[&["allow", "all", "unused"][..]; 70][..], &lines].concat();
+                let [short, long] = [&lines[..], &padded].map(|lines| listed("c", &COLUMNS, lines).unwrap());
+                for asked in FILTERS.iter().flat_map(|it| [topic(it, false), topic(it, !it.contains(['+', '#']))]) {
+                    assert_eq!(long.allows(asked), short.allows(asked), "{lines:?} {}", asked.name);
+                }
+            }
+        }
+    }
+}
+
+#[test]
 fn first_matching_row_decides() {
     let lines: [&[&str]; 5] = [
         &["deny", "publish", "a/#", "1,2"],

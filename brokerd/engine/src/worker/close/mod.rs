@@ -69,7 +69,7 @@ impl Shard {
         };
         let Some(mut conn) = entry.conn.take() else { return };
         if closing != Closing::Normal && entry.session.will().is_some() {
-            entry.identity.note_certificate(|| conn.connected.revocation_check(&conn.transport));
+            entry.identity.note_certificate(|| conn.connected.chain(&conn.transport));
         }
         conn.transport.close();
         if let Some(ticket) = conn.partial.take().and_then(|partial| partial.ticket) {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use mqtt::ReasonCode;
 use mqtt::codec::{self, Limits, Recipient, Violation};
-use mqtt::session::{Negotiated, negotiate};
+use mqtt::session::{Negotiated, Will, negotiate};
 use tokio::time::{Instant, timeout_at};
 
 use super::authenticate::{self, Applicant};
@@ -302,7 +302,12 @@ async fn check_will(
     let connection = || describe(connected, transport, negotiated.version);
     shard.borrow().rules.note_connection(&mut identity, negotiated.username.as_deref(), connection);
     shard.borrow().rules.confirm(&mut identity); // before the question, because the cache may be cleared meanwhile
-    let Some(will) = negotiated.will.as_ref().map(|will| &will.message) else { return Ok(identity) };
+    let Some(Will { message: will, delay, .. }) = &mut negotiated.will else { return Ok(identity) };
+    // Any other will is due when this node fails. Its login would cost memory for a whole fleet.
+    if *delay > 0 || mqtt::topic::is_delayed(will.topic()) || will.has_publisher() {
+        identity.note_certificate(|| connected.chain(transport));
+        *will = identity.attach_login(&negotiated.client_id, will);
+    }
     let check = Check::new(&negotiated.client_id, &identity, Action::Publish(will.topic()));
     let (check, rules) = (Check { qos: will.qos as u8, retain: will.retain, ..check }, shard.borrow().rules.clone());
     let mut verdict = rules.check(&check, Known::default());

@@ -76,7 +76,7 @@ impl Shard {
             self.note(Op::PutDelayed(Box::new(store::Delayed {
                 id: message.id,
                 due: clock.to_wall(due),
-                message: Arc::new(message.clone()),
+                message: Arc::new(identity.attach_login(client_id, message)),
                 expires_at: records::expiry(message, clock),
                 client_id: client_id.into(),
                 principal: records::principal(identity),

@@ -156,13 +156,14 @@ impl Shard {
         client_id: &Arc<str>,
         identity: &Identity,
         epoch: Epoch,
-        will: Message,
+        mut will: Message,
         is_stored: bool,
     ) {
-        if !undecided::must_wait(self, client_id, identity, &will, false) {
-            return self.publish_will(client_id, identity, epoch, will, is_stored);
+        let identity = self.rules.detach_login(identity, &mut will);
+        if !undecided::must_wait(self, client_id, &identity, &will, false) {
+            return self.publish_will(client_id, &identity, epoch, will, is_stored);
         }
-        let (kind, identity) = (Kind::Will { epoch, is_stored, is_outdated: false }, identity.clone());
+        let kind = Kind::Will { epoch, is_stored, is_outdated: false };
         undecided::postpone(self, client_id, Publication { kind, message: will, identity, since: self.turn.now });
     }
 
@@ -218,6 +219,7 @@ impl Workers {
             shard.begin_turn();
             let mut message = will.publish(shard.turn.now);
             message.id = will_id(&client_id, epoch);
+            let identity = shard.rules.detach_login(&identity, &mut message);
             if !shard.complete_broadcast(&message) {
                 shard.send_will(&client_id, &identity, epoch, message, false);
             } else if let Some(ruled) =

@@ -1,5 +1,5 @@
-//! Deletes the wills and delayed messages of revoked logins at once. A store does not know the login, so after a restart or a
-//! failover they would pass their check.
+//! Deletes the wills and delayed messages of revoked logins at once. A revocation may be forgotten before they are
+//! due, as when a list drops an expired certificate.
 
 use std::sync::Arc;
 

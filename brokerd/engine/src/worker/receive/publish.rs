@@ -156,7 +156,7 @@ impl Shard {
             return;
         };
         if let Some(conn) = &entry.conn {
-            entry.identity.note_certificate(|| conn.connected.revocation_check(&conn.transport));
+            entry.identity.note_certificate(|| conn.connected.chain(&conn.transport));
         }
         let (session, is_v5) = (entry.handle(slot), entry.session.version() == Version::V5);
         let (client_id, identity) = (entry.session.client_id().clone(), entry.identity.clone());

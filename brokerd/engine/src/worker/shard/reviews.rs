@@ -2,6 +2,9 @@
 //! once for each priority. Pure.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
+
+use mqtt::Time;
 
 /// Concurrent reviews for which no client waits. They are few, so that waiting packets get their turn.
 const MAX_BACKGROUND: usize = 8;
@@ -9,6 +12,8 @@ const MAX_RUNNING: usize = 256;
 /// Failed reviews that are repeated after each pause. Each success repeats two more, so a source that is down gets few
 /// requests, and one that is back gets all of them soon.
 const RETRIES: usize = 64;
+/// With this many waiting reviews, no routine ones are added.
+const MAX_BACKLOG: usize = 1024;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Priority {
@@ -26,11 +31,22 @@ pub(crate) struct Reviews {
     /// The slot from which failed reviews are repeated, so that all get their turn.
     next_retry: u32,
     pub(crate) has_timer: bool,
+    /// The next slot of the routine pass over all sessions, if one is under way.
+    pub(crate) next_routine: Option<u32>,
+    routine_began: Time,
 }
 
 impl Reviews {
     pub(crate) fn add(&mut self, slot: u32, priority: Priority) {
         self.due.insert((priority, slot));
+    }
+
+    /// The slot at which routine reviews go on now. They pause while many others wait, as during an outage.
+    pub(crate) fn routine(&mut self, now: Time, interval: Duration) -> Option<u32> {
+        if self.next_routine.is_none() && Duration::from_millis(now.since(self.routine_began)) >= interval {
+            (self.next_routine, self.routine_began) = (Some(0), now);
+        }
+        self.next_routine.filter(|_| self.due.len() + self.failed.len() < MAX_BACKLOG)
     }
 
     /// A running review may have asked before a change, so the next one of its session follows it.
@@ -87,6 +103,17 @@ mod tests {
         assert_eq!([reviews.start(), reviews.start()], [Some(500), None]);
         reviews.succeed(0);
         assert_eq!(reviews.start(), Some(0));
+    }
+
+    #[test]
+    fn routine_waits_for_its_interval_and_for_a_backlog() {
+        let (mut reviews, interval) = (Reviews::default(), Duration::from_secs(60));
+        assert_eq!([59_000, 60_000].map(|now| reviews.routine(Time(now), interval)), [None, Some(0)]);
+        reviews.next_routine = Some(7);
+        reviews.fail(0, Priority::Connected);
+        assert_eq!(reviews.routine(Time(200_000), interval), Some(7));
+        (0..2000).for_each(|slot| reviews.fail(slot, Priority::Connected));
+        assert_eq!(reviews.routine(Time(201_000), interval), None);
     }
 
     #[test]

@@ -15,6 +15,7 @@ use crate::worker::shard::Shard;
 use crate::worker::shard::handle::{Handle, Loan};
 use crate::worker::shard::indexing::{AT_ONCE, Late, PIECE};
 use crate::worker::shard::mailbox::Mailbox;
+use crate::worker::subscribe::review;
 
 pub(crate) fn go(shard: &Handle, mailbox: &Mailbox, sockets: &mut Sockets, life: impl Future<Output = ()>) {
     let tasks = LocalSet::new();
@@ -92,6 +93,7 @@ impl Shard {
         }
         if self.wakeup.sweep.0 <= self.turn.now {
             self.sweep();
+            review::routine(self);
         }
         self.end_turn();
         if self.has_more() {

@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::automatic;
 use super::revoke::{self, Findings};
 use crate::access::{Action, Decisions, Recheck};
+use crate::metrics::Metric;
 use crate::worker::shard::permissions::ask;
 use crate::worker::shard::reviews::Priority;
 use crate::worker::shard::{Entry, Shard};
@@ -14,6 +15,9 @@ use crate::worker::shard::{Entry, Shard};
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// The most reviews that begin in one turn.
 const PER_TURN: usize = 256;
+/// The subscriptions that a worker reviews in a second as a routine, and the sessions among which it looks for them.
+const ROUTINE_QUESTIONS: usize = 100;
+const ROUTINE_SLOTS: u32 = 4096;
 
 /// Returns the numbers of ended subscriptions and dropped messages. External sources answer later, and may end more.
 pub(crate) fn begin(shard: &mut Shard, slot: u32) -> (u64, u64) {
@@ -25,6 +29,24 @@ pub(crate) fn begin(shard: &mut Shard, slot: u32) -> (u64, u64) {
         schedule(shard, slot);
     }
     (findings.subscriptions, findings.messages)
+}
+
+/// Reviews the next connected clients, because a backend does not announce its changes. Call it once a second.
+pub(crate) fn routine(shard: &mut Shard) {
+    let Some(interval) = shard.rules.review_interval() else { return };
+    let Some(from) = shard.permissions.reviews.routine(shard.turn.now, interval) else { return };
+    shard.begin_turn();
+    let (mut slot, mut questions) = (from, 0);
+    while slot < shard.sessions.places().min(from + ROUTINE_SLOTS) && questions < ROUTINE_QUESTIONS {
+        let is_due = |entry: &&Entry| entry.conn.is_some() && !shard.rules.has_fresh_answers(&entry.identity);
+        let subscriptions = shard.sessions.at(slot).filter(is_due).map_or(0, |it| it.session.subscriptions().count());
+        if subscriptions > 0 {
+            shard.permissions.reviews.add(slot, Priority::Connected);
+        }
+        (slot, questions) = (slot + 1, questions + subscriptions);
+    }
+    shard.permissions.reviews.next_routine = (slot < shard.sessions.places()).then_some(slot);
+    start_due(shard);
 }
 
 pub(super) fn schedule(shard: &mut Shard, slot: u32) {
@@ -156,5 +178,6 @@ fn review_will(shard: &mut Shard, slot: u32, offline: Option<&Decisions>, findin
     } else if findings.note(result) {
         shard.delete_will(slot);
         shard.save(slot);
+        shard.counters.inc(Metric::PublishAuthError);
     }
 }

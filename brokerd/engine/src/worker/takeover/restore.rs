@@ -102,10 +102,10 @@ impl Shard {
         let clock = self.shared.clock();
         let mut message = Arc::unwrap_or_clone(kept.message);
         message.expires_at = kept.expires_at.map(|at| clock.to_time(at));
+        let identity = self.rules.detach_login(&records::identity(kept.principal, kept.ip), &mut message);
         self.shared.delayed.take_over(message.heap_size());
         self.delayed.last_number += 1;
         let (at, number) = (clock.to_time(kept.due), self.delayed.last_number);
-        let identity = records::identity(kept.principal, kept.ip);
         message.id = kept.id;
         self.delayed.heap.push(Held {
             at,
