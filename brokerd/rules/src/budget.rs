@@ -6,6 +6,8 @@ use crate::error::{Failure, Result};
 pub const MAX_STEPS: usize = 100_000;
 /// Of all rules of a message. The other clients of the worker wait for them.
 const STEPS_OF_MESSAGE: usize = 180_000;
+/// Of all rules of a message, for the values that wait with their outputs. No output is lost for those.
+const STEPS_ASIDE: usize = 30_000;
 /// Includes the routing, which the worker does later.
 pub(crate) const STEPS_OF_OUTPUT: usize = 16;
 pub(crate) const STEPS_OF_FAILURE: usize = 16;
@@ -43,6 +45,10 @@ impl Amount {
         Self::new(STEPS_OF_MESSAGE, 8, limits)
     }
 
+    pub(crate) const fn aside(limits: Limits) -> Self {
+        Self::new(STEPS_ASIDE, 4, limits)
+    }
+
     pub(crate) const fn steps(self) -> usize {
         self.work / BYTES_OF_STEP
     }
@@ -70,6 +76,8 @@ pub(crate) struct Budget {
     pub(crate) limits: Limits,
     allowed: Amount,
     used: Amount,
+    /// What the message has left for [`Self::aside`].
+    pub(crate) aside: Amount,
     /// How many random values were made for the message.
     pub(crate) draws: u64,
 }
@@ -77,12 +85,26 @@ pub(crate) struct Budget {
 impl Budget {
     /// That of a rule that runs alone.
     pub(crate) const fn new(limits: Limits) -> Self {
-        Self { limits, allowed: Amount::new(MAX_STEPS, 4, limits), used: Amount { work: 0, bytes: 0 }, draws: 0 }
+        Self {
+            limits,
+            allowed: Amount::new(MAX_STEPS, 4, limits),
+            used: Amount { work: 0, bytes: 0 },
+            aside: Amount::aside(limits),
+            draws: 0,
+        }
     }
 
     pub(crate) fn within(share: Amount, limits: Limits, draws: u64) -> Self {
         let alone = Self::new(limits);
         Self { allowed: alone.allowed.with(share, usize::min), draws, ..alone }
+    }
+
+    /// For work that must take nothing from the rule.
+    pub(crate) fn aside<T>(&mut self, work: impl FnOnce(&mut Self) -> Result<T>) -> Option<T> {
+        let mut part = (self.aside.work > 0).then(|| Self::within(self.aside, self.limits, self.draws))?;
+        let result = work(&mut part);
+        self.aside = self.aside.minus(part.used());
+        result.ok()
     }
 
     /// For work that the rule can do without. It may build so many bytes, and use an eighth of what is left.

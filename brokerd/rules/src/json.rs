@@ -180,7 +180,7 @@ impl<'de, 'a> Visitor<'de> for Reading<'_, '_, 'de, 'a> {
         while let Some(Value::Text(key)) = access.next_key_seed(self.inner())? {
             entries.push((key, access.next_value_seed(self.inner())?));
         }
-        self.count(entries.len() * (entries.len() / 2).min(20))?;
+        self.count(entries.len() * (entries.len() / 8).min(20))?;
         Value::object(without_repeated_keys(entries)).map_err(de::Error::custom)
     }
 }

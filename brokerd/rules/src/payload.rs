@@ -8,7 +8,7 @@ use std::ops::RangeInclusive;
 
 use serde::de::{DeserializeOwned, IgnoredAny};
 
-use crate::budget::{Budget, MAX_STEPS};
+use crate::budget::Budget;
 use crate::error::Result;
 use crate::json::{self, NotRead};
 use crate::value::{Text, Value};
@@ -43,10 +43,9 @@ impl<'a> Lazy<'a> {
         if let Some(parsed) = self.parsed.get() {
             return parsed.clone();
         }
-        // A rule that has few steps left must not decide for the others.
-        let had_few_steps = budget.steps_left() < MAX_STEPS / 2;
+        // A rule that runs out of steps must not decide for the others.
         let parsed = json::parse(&Text::Borrowed(self.text), budget);
-        if had_few_steps && budget.is_exceeded() { parsed } else { self.parsed.get_or_init(|| parsed).clone() }
+        if budget.is_exceeded() { parsed } else { self.parsed.get_or_init(|| parsed).clone() }
     }
 }
 

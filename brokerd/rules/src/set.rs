@@ -78,6 +78,7 @@ struct Run<'r> {
     limits: Limits,
     /// Of the budget of the message.
     left: Amount,
+    aside: Amount,
     draws: u64,
     /// For the outputs of `on_error`, because the rules may have used up their budget.
     reserve: Budget,
@@ -162,6 +163,7 @@ impl RuleSet {
             limits,
             left: Amount::of_message(limits),
 
+            aside: Amount::aside(limits),
             draws: 0,
             reserve: Budget::new(limits),
             chain: Vec::new(),
@@ -169,7 +171,8 @@ impl RuleSet {
             observe,
         };
         let (outputs, rejected_by) = run.all(input, Amount::default());
-        Outcome { outputs, rejected_by, steps: Amount::of_message(limits).minus(run.left).steps() }
+        let used = Amount::of_message(limits).plus(Amount::aside(limits)).minus(run.left.plus(run.aside));
+        Outcome { outputs, rejected_by, steps: used.steps() }
     }
 }
 
@@ -198,12 +201,13 @@ impl<'r> Run<'r> {
     {
         let (rule, input) = (&self.set.rules[place], fields.input);
         let mut budget = Budget::within(share, self.limits, self.draws);
+        budget.aside = self.aside;
         let too_long = || Failure::new(format!("{MAX_CHAIN} rules have already republished this message"));
         let mut made = match self.chain.len() {
             MAX_CHAIN.. => Made { failure: Some(too_long()), ..Made::default() },
             _ => rule.run(place, fields, &mut budget, None, &mut |_| Ok(())),
         };
-        (self.left, self.draws) = (self.left.minus(budget.used()), budget.draws);
+        (self.left, self.aside, self.draws) = (self.left.minus(budget.used()), budget.aside, budget.draws);
         let Some(failure) = &made.failure else {
             let actions = made.outputs.len() + usize::from(rule.rejects());
             (self.observe)(place, if made.rows == 0 { Verdict::NoResult } else { Verdict::Passed { actions } });
@@ -227,11 +231,16 @@ impl<'r> Run<'r> {
             output.destination == Destination::Subscribers { is_direct: false }
                 && set.may_match(output.message.topic(), || false)
         };
-        let mut leaders: Vec<usize> = outputs.iter().filter(|it| has_followers(it)).map(|it| it.rule).collect();
-        leaders.dedup();
+        let leaders: Vec<usize> = outputs.iter().filter(|it| has_followers(it)).map(|it| it.rule).collect();
         if leaders.is_empty() {
             return outputs;
         }
+        // The outputs of a rule share its reserved part equally.
+        let of_rules = || leaders.chunk_by(usize::eq);
+        let count = of_rules().count();
+        let mut reserves = of_rules().zip((0..count).rev()).flat_map(|(own, later_rules)| {
+            (0..own.len()).rev().map(move |later| whole.reserved(later_rules * own.len() + later, count * own.len()))
+        });
         let mut all = Vec::new();
         for output in outputs {
             let (mut followers, mut rejected_by) = (Vec::new(), None);
@@ -250,10 +259,9 @@ impl<'r> Run<'r> {
                     expires_in: *expires_in,
                     node: self.node,
                 };
-                let later = leaders.len() - leaders.partition_point(|leader| *leader <= output.rule);
                 self.chain.push(output.rule);
                 (followers, rejected_by) =
-                    self.all(Input::Message(&publication), spared.plus(whole.reserved(later, leaders.len())));
+                    self.all(Input::Message(&publication), spared.plus(reserves.next().unwrap_or_default()));
                 self.chain.pop();
             }
             all.extend(rejected_by.is_none().then_some(output).into_iter().chain(followers));

@@ -287,7 +287,9 @@ impl Shape {
         put_user_property(&mut properties, TEMPLATES, &self.digests().join(","));
         if self.templates().iter().any(Option::is_some) {
             let room = most.saturating_sub(properties.len());
-            let values = save(scope, self.templates().into_iter().flatten(), &body, is_in_loop, room, budget)?;
+            let templates = self.templates().into_iter().flatten();
+            let values =
+                budget.aside(|budget| save(scope, templates, &body, is_in_loop, room, budget)).unwrap_or_default();
             let mut rest = crate::value::utf8(&values)?;
             while !rest.is_empty() {
                 let (part, after) = rest.split_at(rest.floor_char_boundary(u16::MAX.into()));

@@ -10,7 +10,7 @@ pub(super) fn translate(pattern: &str) -> String {
         let after = &rest[first.len_utf8()..];
         let up_to = |end: &str| rest.find(end).map_or(rest.len(), |at| at + end.len());
         let length = match first {
-            '\\' if ["p{", "P{", "x{"].iter().any(|it| after.starts_with(it)) => up_to("}"),
+            '\\' if ["p{", "P{", "x{", "u{", "U{"].iter().any(|it| after.starts_with(it)) => up_to("}"),
             '\\' if after.starts_with('Q') => up_to(r"\E"),
             '{' if !is_in_class && is_repetition(after) => up_to("}"),
             '\\' => 1 + after.chars().next().map_or(0, char::len_utf8),

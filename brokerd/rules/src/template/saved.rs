@@ -16,6 +16,8 @@ use crate::value::{Text, Value, find};
 /// Each row of a FOREACH would repeat the whole message. So it keeps only these fields, and only small values.
 const FIELDS_IN_LOOP: [&str; 5] = ["clientid", "username", "topic", "timestamp", "payload"];
 const MAX_VALUE_IN_LOOP: usize = 1024;
+/// A rule may pick a number from a large message, whose payload must not fill the queue then.
+const MAX_VALUE: usize = 4096;
 /// A large value leaves this room for the small ones behind it.
 const SPARE_BYTES: usize = 2048;
 
@@ -40,7 +42,7 @@ pub(crate) fn save<'t>(
         matches!(find(scope.row, name), None | Some(Value::Object(_)))
             && scope.aliases.iter().all(|it| it.as_bytes() != name)
     };
-    let most = if is_in_loop { MAX_VALUE_IN_LOOP } else { room };
+    let most = if is_in_loop { MAX_VALUE_IN_LOOP } else { MAX_VALUE.max(body.len()) };
     let mut writer = Writer { out: Vec::with_capacity(512), body, room, most, has_omitted: false };
     writer.out.extend(b"[[");
     scope.row.iter().try_for_each(|(name, value)| writer.add(name, value, budget))?;

@@ -40,7 +40,8 @@ fn waiting_output_equals_a_new_one() {
     }
     sinks.iter().for_each(|right| assert_corrected("SELECT *", payload, &sinks[3], right));
     let kafka = |key, body| sink(SinkKind::Kafka, ShapeText { key: Some(key), body: Some(body), ..<_>::default() });
-    assert_corrected("SELECT qos", &[0xff; 70_000], &kafka("a", "b"), &kafka("${id}", "${payload}"));
+    assert_corrected("SELECT qos", &[0xff; 70_000], &kafka("a", "${payload}"), &kafka("${id}", "${payload}!"));
+    assert_corrected("SELECT qos", &[0xff; 2000], &kafka("a", "b"), &kafka("${id}", "${payload}"));
 }
 
 #[test]
@@ -67,4 +68,15 @@ fn output_of_an_earlier_release_gets_a_corrected_path() {
         let request = sent(&message, &webhook(Some(path), Some("${payload}!")));
         assert_eq!((request.path.unwrap(), request.body.unwrap()), (wanted.into(), b"made".into()));
     }
+}
+
+#[test]
+fn saved_values_cost_neither_rows_nor_much_of_the_queue() {
+    let payload = json!({"n": 1, "rows": vec![json!({"v": 1, "text": "x".repeat(800)}); 1000]}).to_string();
+    let outputs = |fields, body| queued(fields, &webhook(None, Some(body)), payload.as_bytes());
+    assert_eq!(outputs("FOREACH payload.rows", "[${item.v}]").len(), 1000);
+    let image = json!({"n": 1, "image": "x".repeat(100_000)}).to_string();
+    assert!(
+        queued("SELECT payload.n AS n", &webhook(None, Some("[${n}]")), image.as_bytes())[0].message.heap_size() < 1000
+    );
 }

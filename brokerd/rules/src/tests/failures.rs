@@ -56,3 +56,18 @@ fn payload_of_the_largest_packet_is_validated() {
         assert_eq!((report.rejected, report.error), (false, None), "{element}");
     }
 }
+
+#[test]
+fn expensive_outputs_leave_steps_for_the_later_ones() {
+    let rules = vec![
+        definition(
+            "split",
+            "FOREACH [1..50] DO item FROM \"t\"",
+            json!([{"function": "republish", "args": {"topic": "a"}}]),
+        ),
+        definition("costly", "FOREACH [1..999] DO pad('', 99999) AS p FROM \"a\"", json!([])),
+        forward("keep", "a", "kept"),
+    ];
+    let (outcome, _) = run(rules, &message("x"));
+    assert_eq!(topics(&outcome).iter().filter(|topic| **topic == "kept").count(), 50);
+}

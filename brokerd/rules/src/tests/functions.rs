@@ -42,6 +42,7 @@ fn patterns_and_dates_are_read_as_in_emqx() {
         [regex_match('a-b.c', '^[\w-.]+$'), regex_match('[', '[[]'), regex_match(']{', '^[]{]{2}$')] => [true, true, true]
         [regex_match('é1', '^\p{L}[[:digit:]]$'), regex_match('&', '[a&&b]'), regex_match('b', '[a-c]')] => [true, true, true]
         regex_replace('ab12', '(\d+)', '\g{1}0') => "ab120"
+        regex_replace('aab', '\u{61}+', '-') => "-b"
         date_to_unix_ts('second', '+08:00', '%Y-%m-%d %H:%M:%S%:z', '2024-02-23 15:00:00') => 1708671600
         date_to_unix_ts('second', '%Y-%m-%d %H-%M-%S', '2022-05-26 10:40:12') => 1653561612
         date_to_unix_ts('second', '%Y-%m-%d %H:%M:%S', '1970/01/02T00:00:01.5 UTC') => 86401
