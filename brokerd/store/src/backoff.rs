@@ -21,6 +21,8 @@ pub struct Backoff {
 #[derive(Debug)]
 struct State {
     is_up: bool,
+    /// Whether any connection has answered since the last failure.
+    has_answered: bool,
     last_failure: Option<Failure>,
 }
 
@@ -29,6 +31,9 @@ struct Failure {
     why: String,
     pause: Duration,
     until: Instant,
+    /// Whether the server may be well. Requests then wait for the end of the pause, because failing them at once would empty
+    /// the queue of the working connections.
+    is_isolated: bool,
 }
 
 /// A connection that is being opened. Dropping it counts as a failure, because the caller's timeout does that.
@@ -48,20 +53,37 @@ impl Default for Backoff {
 impl Backoff {
     #[must_use]
     pub const fn new() -> Self {
-        Self { state: Mutex::new(State { is_up: false, last_failure: None }), trial: Semaphore::const_new(1) }
+        Self {
+            state: Mutex::new(State { is_up: false, has_answered: false, last_failure: None }),
+            trial: Semaphore::const_new(1),
+        }
     }
 
     /// Call this before each new connection.
     ///
     /// # Errors
-    /// During a pause, returns the reason of the last failure.
+    /// During a pause after repeated failures, returns the reason of the last failure.
     pub async fn attempt(&self) -> Result<Attempt<'_>, String> {
         let trial = self.trial.acquire().await.ok();
+        while let Some(until) = self.end_of_isolated_pause() {
+            tokio::time::sleep_until(until).await;
+        }
         let state = self.state.lock();
         match &state.last_failure {
             Some(last) if !state.is_up && Instant::now() < last.until => Err(last.why.clone()),
             _ => Ok(Attempt { backoff: Some(self), _trial: trial.filter(|_| !state.is_up) }),
         }
+    }
+
+    fn end_of_isolated_pause(&self) -> Option<Instant> {
+        let state = self.state.lock();
+        let last = state.last_failure.as_ref().filter(|last| last.is_isolated && !state.is_up)?;
+        (Instant::now() < last.until).then_some(last.until)
+    }
+
+    /// Reports an answer on any connection.
+    pub fn note_answer(&self) {
+        self.state.lock().has_answered = true;
     }
 
     /// Reports a server that accepts connections, but closes them without an answer.
@@ -83,7 +105,9 @@ impl Backoff {
             Some(last) if !state.is_up || now < last.until + MAX_PAUSE => (last.pause * 2).min(max_pause),
             _ => FIRST_PAUSE,
         };
-        *state = State { is_up: false, last_failure: Some(Failure { why: why.to_owned(), pause, until: now + pause }) };
+        let is_isolated = pause == FIRST_PAUSE || state.has_answered && pause <= MAX_PAUSE;
+        let failure = Failure { why: why.to_owned(), pause, until: now + pause, is_isolated };
+        *state = State { is_up: false, has_answered: false, last_failure: Some(failure) };
     }
 }
 
@@ -107,5 +131,22 @@ impl Drop for Attempt<'_> {
         if let Some(backoff) = self.backoff {
             backoff.fail("no answer within the timeout while connecting");
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn requests_fail_at_once_only_if_nothing_answers() {
+        let backoff = Backoff::new();
+        backoff.attempt().await.unwrap().fail("first", None);
+        backoff.note_answer();
+        backoff.attempt().await.unwrap().fail("beside an answer", None);
+        backoff.attempt().await.unwrap().fail("down", None);
+        assert_eq!(backoff.attempt().await.unwrap_err(), "down");
     }
 }

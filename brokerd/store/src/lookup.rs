@@ -180,6 +180,7 @@ impl Lookup {
     ) -> Result<Rows, LookupError> {
         let rows = open.1.run(values).await;
         if matches!(rows, Ok(_) | Err(LookupError::Query { .. } | LookupError::WrongType)) {
+            self.backoff.note_answer();
             self.idle.lock().push(open);
         }
         rows

@@ -144,6 +144,7 @@ impl Kept {
     }
 
     fn put(&self, one: Open) {
+        self.backoff.note_answer();
         self.unanswered.store(0, Relaxed);
         let mut idle = self.idle.lock();
         idle.retain(Open::is_usable);
