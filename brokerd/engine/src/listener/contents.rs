@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use files::pem::{self, Facts, Revocations};
+use files::pem::{self, CrlError, Facts, Revocations};
 use rustls::RootCertStore;
 use rustls::pki_types::CertificateDer;
 use rustls::sign::CertifiedKey;
@@ -44,7 +44,8 @@ impl Contents {
         if let Some(error) = &error {
             // A new CA waits for its list, or its revoked clients would get in.
             let known = &fall_back(named("crl", path)(error.to_string()))?.authorities;
-            authorities.retain(|ca| known.contains(ca));
+            authorities
+                .retain(|ca| known.contains(ca) || matches!(error, CrlError::UnknownIssuer(_)) && file.has_list_of(ca));
             if authorities.is_empty() {
                 authorities.clone_from(known);
             }

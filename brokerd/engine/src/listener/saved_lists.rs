@@ -29,7 +29,7 @@ impl SavedLists {
         if has(&file, &current.revocations.to_pem()) {
             return None;
         }
-        let (saved, error) = Revocations::read_usable(&file, &current.authorities);
+        let (saved, error) = Revocations::read_saved(&file, &current.authorities);
         // The other errors mean that a CA was removed or replaced.
         if let Some(why) = error.filter(|it| !matches!(it, CrlError::UnknownIssuer(_) | CrlError::BadSignature(_))) {
             tracing::warn!(file = %file.display(), %why, "ignored saved revocation lists");

@@ -484,3 +484,50 @@ async fn revocation_reaches_a_will_and_a_delayed_message_after_a_restart() {
     assert_eq!(reader.receive().await.text(), "good");
     assert_eq!(metric(&it.node, "packets.publish.auth_error").await, 2, "one will and one delayed message");
 }
+
+#[tokio::test]
+async fn list_from_before_the_restore_of_a_ca_takes_nothing_back() {
+    let pki = pki();
+    pki.write("lists.crl", pki.numbered_crl("ca", &[], 9, 1));
+    let one = Configured::start(&listener(&pki, "tls", true)).await;
+    for (list, error) in [(pki.numbered_crl("ca", &[3], 5, 2), ""), (pki.read("lists.crl"), "has an older list")] {
+        pki.write("lists.crl", list);
+        reload_tls(&one.node, error).await;
+        assert_eq!(accepted(&one.node, &pki, "good stolen").await, "good");
+    }
+}
+
+#[tokio::test]
+async fn list_of_a_dropped_intermediate_survives_restarts() {
+    let pki = pki();
+    pki.ca("plant", Some("ca"), 4);
+    pki.client("revoked", "plant", 5);
+    pki.client("valid", "plant", 6);
+    let of_root = pki.read("lists.crl");
+    pki.write("trusted.pem", pki.read("ca.pem") + &pki.read("plant.pem"));
+    pki.write("lists.crl", pki.crl("plant", [5], "") + &of_root);
+    let mut one = Configured::start(&listener(&pki, "tls", true)).await;
+    pki.write("trusted.pem", pki.read("ca.pem"));
+    pki.write("lists.crl", of_root);
+    for _ in 0..2 {
+        one.node.restart().await;
+        for name in ["revoked", "valid"] {
+            assert_eq!(
+                connect(&one.node, &client(&pki, &[name, "plant"], &TLS13), name).await.is_ok(),
+                name == "valid"
+            );
+        }
+    }
+}
+
+#[tokio::test]
+async fn leftover_list_does_not_keep_its_ca_trusted() {
+    let pki = pki();
+    let one = Configured::start(&listener(&pki, "tls", true)).await;
+    pki.ca("next", None, 1);
+    pki.client("new", "next", 2);
+    pki.write("trusted.pem", pki.read("next.pem"));
+    pki.write("lists.crl", pki.read("lists.crl") + &pki.crl("next", [], ""));
+    reload_tls(&one.node, "not among the client CAs").await;
+    assert_eq!(accepted(&one.node, &pki, "good new").await, "new");
+}

@@ -89,8 +89,11 @@ impl List {
 
     /// Whether `other` is no longer needed beside this list. Only a newer list may take a revocation back.
     pub(super) fn replaces(&self, other: &Self) -> bool {
-        let is_newer = self.covers(other) && self.order(other).is_gt();
-        let loses_nothing = || self.this_update >= other.this_update && self.serials.is_superset(&other.serials);
+        // Number and date disagree after the restore of a CA, so a newer list needs both.
+        let (is_higher, is_later) =
+            (self.covers(other) && self.order(other).is_gt(), self.this_update >= other.this_update);
+        let is_newer = is_higher && is_later;
+        let loses_nothing = || (is_higher || is_later) && self.serials.is_superset(&other.serials);
         self.ca == other.ca && (is_newer || !self.is_outdated_by(other) && loses_nothing())
     }
 

@@ -75,6 +75,8 @@ pub struct Revocations {
     roots: BTreeSet<Vec<u8>>,
     /// The trusted CAs that are revoked. Their clients need not send their certificates.
     revoked_cas: Vec<Ca>,
+    /// The certificates of the intermediate CAs that have a list, trusted or not. They verify the saved lists.
+    intermediates: BTreeMap<Ca, CertificateDer<'static>>,
 }
 
 impl fmt::Debug for Revocations {
@@ -112,6 +114,14 @@ impl Revocations {
         (Self::new(lists, trusted), error)
     }
 
+    /// Reads the result of [`Self::to_pem`]. Clients can still send an intermediate CA that is no longer `trusted`.
+    #[must_use]
+    pub fn read_saved(path: &Path, trusted: &[CertificateDer<'_>]) -> (Self, Option<CrlError>) {
+        let all = read(path, MAX_FILE_SIZE, Others::ReadAndWrite).and_then(blocks).unwrap_or_default();
+        let saved = all.into_iter().filter(|block| block.kind == Kind::Certificate).map(|block| block.der.into());
+        Self::read_usable(path, &trusted.iter().cloned().chain(saved).collect::<Vec<_>>())
+    }
+
     /// Takes the lists of `file`, and keeps each list that `file` does not replace. If one is kept, also returns the
     /// reason, which follows the file name in a sentence.
     #[must_use]
@@ -119,7 +129,8 @@ impl Revocations {
         let is_kept = |old: &&Arc<List>| !file.named(&old.ca.name).any(|new| new.replaces(old));
         let kept: Vec<_> = self.all().filter(is_kept).collect();
         let taken = file.all().filter(|new| !kept.iter().any(|old| new.is_outdated_by(old)));
-        let next = Self::new(taken.chain(kept.iter().copied()).cloned().collect(), trusted);
+        let mut next = Self::new(taken.chain(kept.iter().copied()).cloned().collect(), trusted);
+        next.intermediates.extend(self.intermediates.clone());
         let why = kept.iter().find(|old| next.trusted.contains(&old.ca)).map(|old| {
             let (name, version) = (&old.name, old.version());
             let fault = match file.named(&old.ca.name).find(|new| new.covers(old)) {
@@ -138,6 +149,8 @@ impl Revocations {
         for list in lists {
             all.lists.entry(list.ca.name.clone()).or_default().push(list);
         }
+        let intermediates = valid.iter().filter(|ca| ca.issuer != ca.subject && all.has_list_of(ca.der));
+        all.intermediates = intermediates.filter_map(|ca| Some((Ca::of(ca)?, ca.der.to_vec().into()))).collect();
         // Each round finds the CAs below those of the round before.
         loop {
             let revoked: Vec<_> = valid.extract_if(.., |ca| !all.is_root(ca) && all.has(ca)).collect();
@@ -162,10 +175,19 @@ impl Revocations {
         self.of_trusted().filter_map(|list| Some((list.next_update?, list.name.as_str()))).min()
     }
 
-    /// The lists of the trusted CAs, as a file for [`Self::read`].
+    /// Whether the CA of this certificate has a list.
+    #[must_use]
+    pub fn has_list_of(&self, der: &[u8]) -> bool {
+        Facts::of(der).and_then(|it| Ca::of(&it)).is_some_and(|ca| self.named(&ca.name).any(|list| list.ca == ca))
+    }
+
+    /// The lists of trusted and of intermediate CAs, and the certificates of the latter.
     #[must_use]
     pub fn to_pem(&self) -> String {
-        self.of_trusted().map(|list| super::write_block("X509 CRL", &list.der)).collect()
+        let lists =
+            self.all().filter(|list| self.trusted.contains(&list.ca) || self.intermediates.contains_key(&list.ca));
+        let certificates = self.intermediates.values().map(|der| super::write_block("CERTIFICATE", der));
+        certificates.chain(lists.map(|list| super::write_block("X509 CRL", &list.der))).collect()
     }
 
     fn all(&self) -> impl Iterator<Item = &Arc<List>> {
