@@ -77,7 +77,7 @@ async fn reload(session: &mut Session<'_>) -> Result<(), Failure> {
     if failed.is_empty() {
         return gathered.complete();
     }
-    Err(Failure::Failed(format!("users and rules are unchanged on {}", failed.join("; "))))
+    Err(Failure::Failed(format!("a file keeps its old contents on {}", failed.join("; "))))
 }
 
 fn render(nodes: &BTreeMap<String, NodeReload>, format: Format, out: &mut dyn Write) -> Result<(), Failure> {

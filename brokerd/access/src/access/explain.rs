@@ -53,7 +53,8 @@ impl Rules {
 
     /// Decides as for a packet of this identity, but without the cache of its connection.
     pub async fn explain_request(&self, check: &Check<'_>) -> (Verdict, Explained) {
-        let decisions = self.ask_about(check, self.credentials(check.client_id.into(), check.identity, None)).await;
+        let client = self.credentials(check.client_id.into(), check.identity, None);
+        let decisions = self.collect_answers(check, client, true).await;
         (self.check(check, Known::any(&decisions)), self.explain_check(check, Known::any(&decisions)))
     }
 

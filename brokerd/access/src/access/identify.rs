@@ -8,7 +8,7 @@ use super::hash::Hash;
 use super::recent::Tag;
 use super::verify::Memory;
 use super::{Access, Credentials, Denied, Principal, Proven, Rules, users};
-use crate::config::{Authenticator, Network, OnDown};
+use crate::config::{Authenticator, Network};
 use crate::identities::id_of;
 
 /// The answer of one source. `None` means that the source does not know the client, so the next one is asked. An error
@@ -54,15 +54,11 @@ impl Access {
                 Authenticator::Certificate => self.ask_certificate(&rules, given),
                 Authenticator::Jwt => Box::pin(self.ask_jwt(&rules, given)).await,
                 Authenticator::Http | Authenticator::Postgres | Authenticator::Mysql | Authenticator::Redis => {
-                    Box::pin(self.ask_backend(&rules, *one, given)).await
+                    Box::pin(self.ask_backend(&rules, *one, given, &mut has_skipped)).await
                 }
             };
-            let on_down = || Some(rules.logins.backend(one.backend()?)?.settings.on_down);
-            match answer {
-                Err(Denied::Unavailable) if on_down() == Some(OnDown::Next) => has_skipped = true,
-                Err(denied) => return Err(denied),
-                Ok(Some(proven)) => return Ok(proven),
-                Ok(None) => {}
+            if let Some(proven) = answer? {
+                return Ok(proven);
             }
         }
         let is_hashed = |one: &Authenticator| matches!(one, Authenticator::File | Authenticator::Identities);

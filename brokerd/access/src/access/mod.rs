@@ -339,7 +339,7 @@ impl Rules {
     /// Whether a user may be unknown only because the password file is empty for a moment.
     fn is_of_empty_file(&self, identity: &Identity) -> bool {
         self.users.as_ref().is_some_and(|users| users.len() == 0)
-            && !self.has_outsiders
+            && (!self.has_outsiders || identity.by() == By::OTHERWISE)
             && !identity.by().is_of_table()
             && !identity.principal.is_bridge()
             && identity.principal.full_name().is_some_and(|name| !self.is_here(name))

@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::acl::Subject;
 use super::authorize::Decided;
 use super::permissions::{Answer, Source};
+use super::table::By;
 use super::{Action, Check, Identity, Known, Question, Rules, Standing, Verdict};
 use crate::config::NoMatch;
 use crate::identities::{Kind, known_as};
@@ -112,8 +113,18 @@ impl Rules {
     /// Whether an operator has shut the client out. The expiry of its token or secret does not count.
     fn is_revoked(&self, client_id: &str, identity: &Identity) -> bool {
         !self.knows(&identity.principal)
+            || self.has_left_file(identity)
             || !identity.principal.is_bridge() && self.is_banned(client_id, identity)
             || self.is_revoked_for_good(client_id, identity)
+    }
+
+    /// Whether the password file has accepted this login, and no longer has the user. An external source may still know it.
+    fn has_left_file(&self, identity: &Identity) -> bool {
+        identity.by() == By::OTHERWISE
+            && !self.logins.has_mechanisms
+            && self.users.is_some()
+            && !identity.principal.is_bridge()
+            && identity.principal.full_name().is_some_and(|name| !self.is_here(name))
     }
 
     /// Whether the user of this login is deleted, or its secret, token or certificate is revoked.
@@ -139,7 +150,14 @@ impl Rules {
             Decided::External { .. } => first.any(|it| matches!(it, Source::Identities)) && self.group_may_allow(check),
             _ => false,
         };
-        self.lacks_login(check.identity) && may_be_granted()
+        // A local user may have logged in with a token too. Its subscriptions are checked when it returns.
+        let may_lack_login = match check.action {
+            Action::Subscribe(_) if check.identity.principal.name().is_some() => {
+                self.has_outsiders && check.identity.proof.is_none()
+            }
+            _ => self.lacks_login(check.identity),
+        };
+        may_lack_login && may_be_granted()
     }
 
     fn group_may_allow(&self, check: &Check<'_>) -> bool {

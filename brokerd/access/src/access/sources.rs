@@ -53,7 +53,7 @@ impl Sources {
     }
 
     pub(super) fn reload(&self, former: &Rules, bad: &mut BadFiles) -> Result<Rules, AccessError> {
-        let (mut users, acl) = (self.users(), self.acl());
+        let (mut users, acl) = (self.users(), self.acl().map(|new| self.keeping_denials(new?, former)));
         // The unusable rules may restrict a new user, and the old ones do not.
         if let (Some(Ok(users)), Some(Err(_))) = (&mut users, &acl) {
             users.retain(|name| former.is_in_file(name));
@@ -67,6 +67,16 @@ impl Sources {
         let why = "denies access to a user, but without auth.password_file no client has a user name: set \
                    auth.password_file, or deny access to `all`, a `client` or an `ip`";
         Err(file::wrong_rule(path, line, why))
+    }
+
+    /// Refuses an empty file if another source could then allow what the former file has denied.
+    fn keeping_denials(&self, new: Acl, former: &Rules) -> Result<Acl, AccessError> {
+        let may_grant = new.is_blank
+            && (self.has_other_permissions || former.table.is_some())
+            && former.acl.as_ref().is_some_and(|acl| acl.denies_something());
+        let Some(path) = self.acl.clone().filter(|_| may_grant) else { return Ok(new) };
+        let why = "the file is empty, which would end its `deny` rules: restore them, or write a comment into it";
+        Err(AccessError::File { key: "auth.acl_file", path, why: why.into() })
     }
 
     pub(super) fn problems(&self) -> Vec<AccessError> {

@@ -15,6 +15,11 @@ use super::external_auth::Statement;
 use super::table::{By, Proof};
 use super::{Action, Connection, Identity, Rules};
 
+/// The bytes that a client can choose, which each of its delayed messages repeats: a claimed user name, and the certificates
+/// above its own.
+const MAX_NAME: usize = 1024;
+const MAX_AUTHORITIES: usize = 4096;
+
 /// A stored format. It contains no secret.
 #[derive(PartialEq, prost::Message)]
 struct Login {
@@ -36,6 +41,9 @@ struct Login {
     is_mqtt_31: bool,
     #[prost(string, optional, tag = 8)]
     claimed: Option<String>,
+    /// Whether the password file or a mechanism has named the user.
+    #[prost(bool, tag = 9)]
+    is_local: bool,
 }
 
 /// What a token or a backend has said.
@@ -52,6 +60,17 @@ struct External {
     allows_topic: bool,
 }
 
+fn shortened(chain: &[Vec<u8>]) -> Vec<Vec<u8>> {
+    let (mut kept, mut bytes) = (Vec::from_iter(chain.first().cloned()), 0);
+    for der in chain {
+        if !kept.contains(der) && bytes + der.len() <= MAX_AUTHORITIES {
+            bytes += der.len();
+            kept.push(der.clone());
+        }
+    }
+    kept
+}
+
 fn final_topic(message: &Message) -> &str {
     mqtt::topic::parse_delayed(message.topic()).map_or(message.topic(), |it| it.1)
 }
@@ -60,6 +79,7 @@ impl Login {
     fn new(client_id: &str, identity: &Identity, topic: &str) -> Option<Self> {
         let proof = identity.proof.as_ref()?;
         let mut login = Self { tenant: proof.tenant.to_string(), ..Self::default() };
+        login.is_local = proof.by == By::OTHERWISE && identity.principal.name().is_some();
         if proof.by.is_of_table() {
             login.credential = proof.by.credential.into();
         }
@@ -69,13 +89,14 @@ impl Login {
             is_superuser: it.is_superuser,
             allows_topic: identity.claim(client_id, Action::Publish(topic)) == Some(true),
         });
-        if let Some(Context { connection, claimed, .. }) = identity.context() {
+        let fits = |it: &&Context| it.claimed.as_ref().is_none_or(|name| name.len() <= MAX_NAME);
+        if let Some(Context { connection, claimed, .. }) = identity.context().filter(fits) {
             (login.listener, login.port) = (connection.listener.clone(), Some(connection.port.into()));
             (login.is_mqtt_31, login.claimed) = (connection.is_mqtt_31, claimed.as_deref().map(Into::into));
             login.certificates.extend(connection.certificate.as_deref().map(Vec::from));
         }
         if let Some(chain) = &proof.chain {
-            (login.listener, login.certificates) = (chain.listener.clone(), chain.certificates.clone());
+            (login.listener, login.certificates) = (chain.listener.clone(), shortened(&chain.certificates));
         }
         (login != Self::default()).then_some(login)
     }
@@ -126,8 +147,7 @@ impl Rules {
         let (context, Login { credential, external, tenant, listener, certificates, .. }) = (login.context(), login);
         let row = || self.table.as_ref()?.rows.identity(identity.principal.full_name()?);
         let proof = match external {
-            // Earlier releases stored whatever property a client sent, and a local user must not become an external one.
-            Some(_) if !self.lacks_login(identity) => return None,
+            Some(_) if !self.has_outsiders => return None,
             Some(External { groups, issued, is_superuser, allows_topic }) => {
                 let rules = if allows_topic { Some(Claimed::allowing(final_topic(message))?) } else { None };
                 let statement = Statement { groups, issued, rules, is_superuser, ..Statement::default() };
@@ -171,6 +191,12 @@ mod tests {
         assert_eq!((statement.groups.concat(), statement.issued), ("g".into(), Some(7)));
         assert_eq!(["t", "u"].map(|topic| identity.claim("c", Action::Publish(topic))), [Some(true), Some(false)]);
         assert_eq!(identity.attach_login("c", &plain), message(STORED));
+    }
+
+    #[test]
+    fn padded_chain_keeps_the_clients_certificate() {
+        let (own, ca) = (vec![0; 5000], vec![1; 1000]);
+        assert_eq!(shortened(&[own.clone(), vec![2; 50_000], ca.clone(), ca.clone()]), [own, ca]);
     }
 
     #[test]

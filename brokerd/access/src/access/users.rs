@@ -67,13 +67,12 @@ impl Users {
         Ok(())
     }
 
-    /// The hashes of removed users stay, so the file does not count as empty.
     pub(super) fn retain(&mut self, stays: impl Fn(&str) -> bool) {
         self.names.retain(|name, _| stays(name));
     }
 
     pub(super) fn len(&self) -> usize {
-        self.hashes.len()
+        self.names.len()
     }
 
     pub(super) fn has(&self, name: &str) -> bool {

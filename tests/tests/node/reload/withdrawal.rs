@@ -151,6 +151,8 @@ async fn automatic_subscription_follows_after_an_outage() {
 #[tokio::test]
 async fn cached_answers_outlive_a_connection_but_not_an_unclear_answer() {
     let site = Site::start("authz.on_down = 'cached'").await;
+    let trial = ["authz", "explain", "", "publish", "b", "--client-id", "guest", "--qos", "1"];
+    assert_eq!(site.it.node.ctl().run(&trial).await.ok()["allowed"], true, "this answer is not cached");
     assert_eq!(site.guest_with_will().await.try_publish("a", b"").await, 0);
     site.answer(DOWN);
     let mut guest = site.guest_with_will().await;
@@ -263,6 +265,9 @@ async fn files_that_are_empty_for_a_moment_delete_nothing() {
     writer.publish("a", b"kept", 1).await;
     reload(&[], RULES).await;
     assert_eq!(writer.expect_close().await, Some(NOT_AUTHORIZED));
+    files.write_users(&["ann"]);
+    files.write_rules("a typo\n");
+    assert_eq!(node.ctl().run(&["auth", "reload"]).await.code, 1);
     reload(&["ann"], "").await;
     let mut meter = Raw::connect(node.mqtt(), &connect).await;
     assert_eq!(meter.subscribe("a", 1).await, NOT_AUTHORIZED);
@@ -290,6 +295,7 @@ async fn login_that_cannot_be_enforced_never_falls_back() {
         ),
         (json!({ "result": "allow", "expire_at": 1_700_000_000_000_u64 }), 0x86),
         (json!({ "result": "DENY" }), 0x88),
+        (json!({ "allow": false }), 0x88),
         (json!({ "result": "allow", "acl": { "pub": vec!["a"; 20_000] } }), 0x88),
     ] {
         assert_eq!([login(200, json!({ "result": "allow" })).await, login(DOWN, Value::Null).await], [0, 0]);
@@ -411,4 +417,61 @@ async fn secret_revoked_after_a_restart_takes_only_its_delayed_messages() {
         it.node.ctl().run(&["users", "revoke", "ann", &credential]).await.ok();
         assert_eq!(tests::cluster::metric(&it.node, "packets.publish.auth_error").await, dropped);
     }
+}
+
+#[tokio::test]
+async fn empty_acl_file_ends_no_denial() {
+    let files = Files::new(&["ann"], "deny all all lock\n");
+    let node = Node::start(files.node().set("authz.no_match", "allow")).await;
+    let mut ann = Raw::connect(node.mqtt(), &Connect::v5("c").login("ann", "ann")).await;
+    for (rules, code, answer) in [("", 1, NOT_AUTHORIZED), ("# none\n", 0, 0)] {
+        files.write_rules(rules);
+        assert_eq!(node.ctl().run(&["auth", "reload"]).await.code, code);
+        assert_eq!(ann.try_publish("lock", b"").await, answer);
+    }
+}
+
+/// A node that asks a service before its password file.
+async fn with_service_first(files: &Files, service: &Service) -> Configured {
+    let (passwords, rules, url) = (files.passwords(), files.rules(), service.url());
+    Configured::start(&format!(
+        "persistence.backend = 'disk'\nauthz.trust_login = true\n\
+         [auth]\nsources = ['http', 'file']\npassword_file = {passwords:?}\nacl_file = {rules:?}\n\
+         [auth.http]\nurl = '{url}'\ntimeout = '1m'\non_down = 'next'"
+    ))
+    .await
+}
+
+#[tokio::test]
+async fn service_beside_the_password_file_widens_no_access() {
+    let files = Files::new(&["ann", "bob", "eve"], "allow all all #\n");
+    let service =
+        Service::start(|body| (if body.contains("eve") { UNCLEAR } else { DOWN }, r#"{"result":"no"}"#.into())).await;
+    let it = with_service_first(&files, &service).await;
+    let login = async |name| {
+        Raw::try_connect(it.node.mqtt(), &Connect::v5(name).login(name, name).will(Will::new("door", name))).await
+    };
+    assert_eq!(login("eve").await.1.code, 0x88, "an unclear answer is no outage");
+    let (mut ann, mut bob) = (login("ann").await.0, login("bob").await.0);
+    bob.subscribe("door", 0).await;
+    files.write_users(&["bob"]);
+    it.node.ctl().run(&["auth", "reload"]).await.ok();
+    ann.expect_close().await;
+    wait_for_metric(&it.node, "packets.publish.auth_error", 1).await;
+    bob.expect_silence().await;
+}
+
+#[tokio::test]
+async fn external_login_of_a_local_name_loses_nothing_at_a_restart() {
+    let files = Files::new(&["ann"], "# nothing\n");
+    let service = Service::start(|_| (200, r#"{"result":"allow","acl":{"all":["door"]}}"#.into())).await;
+    let (mut it, reader) =
+        (with_service_first(&files, &service).await, Connect::v5("r").login("ann", "x").persistent());
+    Raw::connect(it.node.mqtt(), &reader).await.subscribe("door", 1).await;
+    Raw::connect(it.node.mqtt(), &with_late_will("w").login("ann", "x")).await;
+    it.node.restart().await;
+    it.node.ctl().run(&["auth", "reload"]).await.ok();
+    let mut reader = Raw::connect(it.node.mqtt(), &reader).await;
+    it.node.ctl().run(&["sessions", "delete", "w"]).await.ok();
+    assert_eq!(reader.receive().await.text(), "w");
 }

@@ -129,6 +129,10 @@ impl Acl {
         self.too_late
     }
 
+    pub(super) fn denies_something(&self) -> bool {
+        !self.rules.iter().all(Rule::allows)
+    }
+
     pub(super) fn allows_something(&self) -> bool {
         self.rules.iter().any(Rule::allows)
     }

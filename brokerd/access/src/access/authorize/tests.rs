@@ -13,7 +13,7 @@ const FILTERS: [&str; 8] = ["a", "a/b", "a/+", "a/#", "#", "b/%u", "%c/#", "+ b"
 const ASKED: [&str; 8] = ["a", "a/b", "b/ann", "c/x", "b", "$SYS/x", "a/+", "#"];
 
 fn rules(text: &str) -> Rules {
-    Rules { acl: Some(Acl::parse(text).unwrap()), ..Rules::default() }
+    Rules { acl: Some(Acl::parse(text).unwrap().into()), ..Rules::default() }
 }
 
 proptest! {

@@ -13,7 +13,7 @@ fn may(acl: &Value, broker: &str, action: Action<'_>) -> bool {
     let proof = Proof { statement: Some(Statement { rules, ..Statement::default() }), ..Proof::by(By::OTHERS) };
     let ann = Identity::new(Principal::User("ann".into()), [127, 0, 0, 1].into());
     let own = (!broker.is_empty()).then(|| Acl::parse(broker).unwrap());
-    let broker = Broker { acl: own, has_outsiders: true, ..Broker::default() };
+    let broker = Broker { acl: own.map(Into::into), has_outsiders: true, ..Broker::default() };
     broker.authorize("c", &Identity { proof: Some(Arc::new(proof)), ..ann }, action)
 }
 

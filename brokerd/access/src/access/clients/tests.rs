@@ -66,7 +66,7 @@ proptest! {
     ) {
         let lists = lists.map(|lines| lines.into_iter().map(|at| LINES[at]).collect::<Vec<_>>());
         let text = lists.concat().join("\n");
-        let one = Rules { acl: Some(Acl::parse(&text).unwrap()), ..Rules::default() };
+        let one = Rules { acl: Some(Acl::parse(&text).unwrap().into()), ..Rules::default() };
         let action = if publishes { Action::Publish(ASKED[asked]) } else { Action::Subscribe(ASKED[asked]) };
         let rules = rules_of(lists.clone());
         let explain = |rules: &Rules| rules.explain("c", "ann", [127, 0, 0, 1].into(), action);

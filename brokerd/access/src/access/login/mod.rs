@@ -87,7 +87,14 @@ impl Login {
 }
 
 impl Access {
-    pub(super) async fn ask_backend(&self, rules: &Rules, source: Authenticator, given: &Credentials) -> Answer {
+    /// Sets `has_skipped` if the next source is asked because of an outage.
+    pub(super) async fn ask_backend(
+        &self,
+        rules: &Rules,
+        source: Authenticator,
+        given: &Credentials,
+        has_skipped: &mut bool,
+    ) -> Answer {
         let login = source.backend().and_then(|kind| rules.logins.backend(kind));
         let Some(login) = login.filter(|login| login.is_for(given)) else { return Ok(None) };
         let request = login.backend.request(&Values { client: given, topic: None });
@@ -131,6 +138,10 @@ impl Access {
                 return match (failure, accepted().filter(|it| it.at.elapsed() < login.settings.cache_for)) {
                     (Failure::Busy, _) => Err(Denied::Busy),
                     (_, Some(cached)) => self.admit_external(rules, given, name, cached.statement),
+                    (_, None) if login.settings.on_down == OnDown::Next => {
+                        *has_skipped = true;
+                        Ok(None)
+                    }
                     (_, None) => Err(Denied::Unavailable),
                 };
             }

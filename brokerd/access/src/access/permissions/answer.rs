@@ -62,5 +62,7 @@ pub(super) fn read(reply: &Reply, kind: BackendKind, values: &Values<'_>) -> Res
 
 /// Whether a body is meant as a decision. The error page of a proxy is not.
 pub(in crate::access) fn has_result(body: &[u8]) -> bool {
-    body.starts_with(b"result=") || body.windows(8).any(|word| word.eq_ignore_ascii_case(br#""result""#))
+    body.starts_with(b"result=")
+        || body.trim_ascii_start().starts_with(b"{")
+        || body.windows(8).any(|word| word.eq_ignore_ascii_case(br#""result""#))
 }

@@ -34,6 +34,8 @@ pub struct Question {
     /// Without its name.
     topic: Topic<'static>,
     pub(super) generation: u64,
+    /// An operator has made up the client, so the answer must not serve a real one during an outage.
+    pub(super) is_trial: bool,
 }
 
 impl Question {
@@ -41,7 +43,7 @@ impl Question {
         let generation = source.backend.generation();
         let Topic { name, is_publish, qos, retain } = topic;
         let topic = Topic { name: "", is_publish, qos, retain };
-        Self { source: source.clone(), name: name.into(), topic, generation }
+        Self { source: source.clone(), name: name.into(), topic, generation, is_trial: false }
     }
 
     pub(super) fn topic(&self) -> Topic<'_> {

@@ -100,7 +100,9 @@ impl Permissions {
     }
 
     fn reply(&self, question: Question, client: &Credentials, answer: Result<Answer, Failure>) -> Reply {
-        if let (Some(fallback), Ok(answer)) = (&self.fallback, &answer) {
+        if let (Some(fallback), Ok(answer)) = (&self.fallback, &answer)
+            && !question.is_trial
+        {
             fallback.keep(&question, client, answer);
         }
         let last = self.fallback.as_ref().filter(|_| answer.is_err()).and_then(|it| it.get(&question, client));
@@ -174,9 +176,14 @@ impl Rules {
 
     /// Collects all answers for one check, without the cache of a connection. They stay valid in the result.
     pub async fn ask_about(&self, check: &Check<'_>, client: Credentials) -> Decisions {
+        self.collect_answers(check, client, false).await
+    }
+
+    pub(super) async fn collect_answers(&self, check: &Check<'_>, client: Credentials, is_trial: bool) -> Decisions {
         let (client, mut decisions) = (Arc::new(client), Decisions::default());
         for _ in self.permissions.backends() {
-            let Some(question) = self.question(check, Known::any(&decisions)) else { break };
+            let Some(mut question) = self.question(check, Known::any(&decisions)) else { break };
+            question.is_trial = is_trial;
             let answers = self.ask(client.clone(), vec![question]).await;
             self.learn(&mut decisions, answers, Time::default());
         }
