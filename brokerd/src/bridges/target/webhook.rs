@@ -58,10 +58,20 @@ impl Webhook {
         };
         let mut result = self.lanes[0].post(body, None, progress).await;
         // If the server takes an empty array, the path is right.
-        if self.format == Format::Array && self.lanes[0].may_blame_device() && self.greet().await.is_ok() {
+        let may_be_right = self.format == Format::Array || self.trusts_address();
+        if may_be_right && self.lanes[0].may_blame_device() && self.greet().await.is_ok() {
             result = result.map_err(as_refusal);
         }
+        self.note_result(result.is_err());
         vec![Answer::about(&batch, result)]
+    }
+
+    fn trusts_address(&self) -> bool {
+        !self.has_other_addresses || self.failing_since.is_none_or(|it| it.elapsed() < FAILOVER_DELAY)
+    }
+
+    fn note_result(&mut self, is_failing: bool) {
+        self.failing_since = is_failing.then(|| self.failing_since.unwrap_or_else(Instant::now));
     }
 
     /// A publisher always uses the same lane, so its messages keep their order.
@@ -71,8 +81,7 @@ impl Webhook {
             let key = BuildHasherDefault::<DefaultHasher>::new().hash_one(publisher(&record));
             parts[(key % self.lanes.len() as u64) as usize].push(record);
         }
-        let trusts_address =
-            !self.has_other_addresses || self.failing_since.is_none_or(|it| it.elapsed() < FAILOVER_DELAY);
+        let trusts_address = self.trusts_address();
         let mut sending = JoinSet::new();
         for (part, mut lane) in parts.into_iter().zip(std::mem::take(&mut self.lanes)) {
             let progress = progress.clone();
@@ -84,8 +93,7 @@ impl Webhook {
         self.lanes = lanes;
         let mut answers: Vec<Answer> = answers.into_iter().flatten().collect();
         answers.sort_by_key(|answer| answer.numbers.first().copied());
-        let is_failing = answers.iter().all(|answer| answer.result.is_err());
-        self.failing_since = is_failing.then(|| self.failing_since.unwrap_or_else(Instant::now));
+        self.note_result(answers.iter().all(|answer| answer.result.is_err()));
         answers
     }
 

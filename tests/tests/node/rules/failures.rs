@@ -54,7 +54,8 @@ async fn corrected_webhook_applies_to_waiting_and_rejected_outputs() {
 #[tokio::test]
 async fn one_device_does_not_block_a_webhook() {
     let by_path = "path = '/${clientid}'\nrequests = 1";
-    for (keys, status) in [(by_path, 410), (by_path, 401), (by_path, 503), ("format = 'single'", 404), ("", 404)] {
+    let formats = ["format = 'single'", "format = 'lines'", ""].map(|keys| (keys, 404));
+    for (keys, status) in [(by_path, 410), (by_path, 401), (by_path, 503)].into_iter().chain(formats) {
         let mut server = Recorder::start(|request| {
             request.text().split_once("bad").map_or(200, |(_, rest)| rest[..3].parse().unwrap())
         })
