@@ -58,6 +58,8 @@ enum What {
     /// - `restart_pending`: a reload has found changed keys that need a restart
     /// - `reload_failed`: with `node.reload_on_change`, the changed configuration has an
     ///   error
+    /// - `restore_incomplete`: other nodes were up before a restored one, and their
+    ///   sessions have replaced archived ones
     /// - `bridge_unknown`: a node has messages for a bridge, but no
     ///   configuration section for it
     /// - `bridge_refused`: messages are in the dead-letter queue of a bridge, or were

@@ -300,7 +300,6 @@ impl Broker {
             return Err(why);
         }
         importer.note_contents().await;
-        begins.cancel();
         if let Some(identities) = identities {
             identities.wait_until_whole(config.cluster.join_timeout).await;
             identities.review_everybody().await;
@@ -308,6 +307,7 @@ impl Broker {
         rules.catch_up(config.cluster.join_timeout).await;
         broker.publish_sys(sys, config.sys.interval).await;
         broker.bridges.reconfigure(config).await;
+        begins.cancel(); // wills and delayed messages need the queues of new bridges
         broker.bridges.watch(&broker.tasks, alarms, broker.upkeep.clone());
         broker.listeners.open().await?;
         importer.open();

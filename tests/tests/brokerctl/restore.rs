@@ -184,3 +184,34 @@ async fn clients_that_reconnect_before_the_import_get_their_allowed_messages() {
     offline.subscribe("setting", 1).await;
     assert_eq!(offline.receive().await.text(), "early");
 }
+
+async fn restored(options: NodeOptions, backup: &Backup) -> Node {
+    let mut node = Node::launch(options);
+    node.kill9();
+    let _ = std::fs::remove_dir_all(node.data_dir());
+    assert!(node.run_with(&["--restore", &backup.path]).status.success());
+    node.restart().await;
+    node
+}
+
+#[tokio::test]
+async fn archived_will_reaches_a_bridge_that_is_newer_than_the_archive() {
+    let old = Node::start(NodeOptions::alone("old").set("persistence.backend", "disk")).await;
+    let _device = Raw::connect(old.mqtt(), &Connect::v5("device").persistent().will(Will::new("due", "gone"))).await;
+    let (backup, mut webhook) = (Backup::of(&old).await, Recorder::start(|_| 200).await);
+    let _node = restored(production(NodeOptions::alone("n1"), webhook.address()), &backup).await;
+    while !webhook.next().await.text().contains("gone") {}
+}
+
+#[tokio::test]
+async fn restore_behind_a_running_node_raises_an_alarm() {
+    let on_disk = |options: NodeOptions| options.set("persistence.backend", "disk");
+    let old = Node::start(on_disk(NodeOptions::alone("old"))).await;
+    connect(&old, "device").await.subscribe("a", 1).await;
+    connect(&old, "writer").await.publish("a", b"", 1).await;
+    let (backup, early) = (Backup::of(&old).await, Node::start(on_disk(NodeOptions::clustered("n2", &[]))).await);
+    let _device = connect(&early, "device").await;
+    let node = restored(on_disk(NodeOptions::clustered("n1", &[early.cluster()])), &backup).await;
+    let alarms = node.ctl().run(&["alarms", "list"]).await.stdout;
+    assert!(alarms.contains("restore_incomplete"), "{alarms}");
+}

@@ -3,14 +3,18 @@
 
 use std::fs::{self, File};
 use std::path::Path;
+use std::sync::Arc;
 
 use anyhow::anyhow;
 use store::archive::{ArchiveError, Skipped, check};
+use tokio::time::Instant;
 
 use super::{CHECKED, Importer, PAGE, PARTIAL, Written, blocking, not_empty};
 use crate::admin::Imported;
+use crate::alarms::{Board, Description, Found};
 use crate::broker::{Foundation, Given, keep};
 use crate::config::Config;
+use crate::metrics::Metrics;
 
 /// An archive that could not be finished at a start.
 const FAILED: &str = "import.failed";
@@ -52,6 +56,8 @@ pub(in crate::broker) struct Unfinished {
     skipped: Option<Skipped>,
     delayed: Vec<store::Delayed>,
     imported: Imported,
+    metrics: Metrics,
+    alarms: Arc<Board>,
 }
 
 impl Unfinished {
@@ -64,7 +70,7 @@ impl Unfinished {
             return Ok(None);
         }
         tracing::info!("importing an archive before the node starts");
-        match Self::write(&Importer::new(config, base, None)).await {
+        match Self::write(&Importer::new(config, base, None), base).await {
             Ok(unfinished) => Ok(Some(unfinished)),
             Err(error @ (ArchiveError::Store(_) | ArchiveError::Refused(_))) => {
                 Err(anyhow!("`{}`, an interrupted import: {error}", path.display()))
@@ -78,7 +84,7 @@ impl Unfinished {
         }
     }
 
-    async fn write(importer: &Importer) -> Result<Self, ArchiveError> {
+    async fn write(importer: &Importer, base: &Foundation) -> Result<Self, ArchiveError> {
         let path = importer.directory.join(CHECKED);
         let checked = blocking(move || check(&path)).await?;
         let Written { applied, skipped, tables } = importer.write(checked, <_>::default()).await?;
@@ -86,7 +92,8 @@ impl Unfinished {
         // From a shared store, a start loads only the delayed messages with this node's name.
         let is_shared = importer.store.as_ref().is_some_and(|store| store.caps().is_shared);
         let delayed = if is_shared { applied.delayed } else { Vec::new() };
-        Ok(Self { skipped, delayed, imported: Imported { contents: applied.contents, skipped: 0 } })
+        let (metrics, alarms) = (base.metrics.clone(), base.alarms.clone());
+        Ok(Self { metrics, alarms, skipped, delayed, imported: Imported { contents: applied.contents, skipped: 0 } })
     }
 
     /// Call this when the workers have the sessions, and before their timers run.
@@ -95,6 +102,19 @@ impl Unfinished {
         let completed = importer.complete(self.skipped, &mut self.imported).await;
         completed.map_err(|error| anyhow!("cannot finish the import: {error}: start the node again"))?;
         tracing::info!(imported = ?self.imported, "imported an archive");
+        let lost =
+            self.metrics.totals().into_iter().find(|(name, lost)| *name == "delivery.dropped.superseded" && *lost > 0);
+        self.alarms.report("restore", lost.map(|(_, lost)| incomplete(lost)).into_iter().collect(), Instant::now());
         Ok(())
     }
+}
+
+fn incomplete(lost: u64) -> Found {
+    let what = Description::new(
+        format!(
+            "{lost} archived messages were not restored, because other nodes already had sessions for their clients or bridges"
+        ),
+        "Keep the archive, which still has them. Restore it into a node that starts before all others. A restart ends this alarm.",
+    );
+    Found::warning("restore_incomplete", "", what, "brokerctl sessions list")
 }
