@@ -185,13 +185,13 @@ async fn clients_that_reconnect_before_the_import_get_their_allowed_messages() {
     assert_eq!(offline.receive().await.text(), "early");
 }
 
+/// Restores into a directory in which no node has run.
 async fn restored(options: NodeOptions, backup: &Backup) -> Node {
-    let mut node = Node::launch(options);
-    node.kill9();
-    let _ = std::fs::remove_dir_all(node.data_dir());
-    assert!(node.run_with(&["--restore", &backup.path]).status.success());
-    node.restart().await;
-    node
+    let data = format!("{}.data", backup.path);
+    let mut restore = tokio::process::Command::new(tests::binaries::brokerd());
+    restore.args(["--config", "/dev/null", "--restore", &backup.path, "--set", "persistence.backend=disk", "--set"]);
+    assert!(restore.arg(format!("node.data_dir={data}")).status().await.unwrap().success());
+    Node::start(options.set("node.data_dir", &data)).await
 }
 
 #[tokio::test]

@@ -170,6 +170,12 @@ impl Identity {
         }
     }
 
+    /// Whether this node has accepted the client for a token or by a backend.
+    #[must_use]
+    pub fn is_external(&self) -> bool {
+        self.statement().is_some()
+    }
+
     fn statement(&self) -> Option<&external_auth::Statement> {
         self.proof.as_ref()?.statement.as_ref()
     }

@@ -95,7 +95,7 @@ async fn a_changed_line_ends_what_the_cache_remembers() {
 }
 
 #[tokio::test]
-async fn a_reload_that_fails_in_one_file_changes_neither() {
+async fn invalid_acl_file_lets_users_leave_but_not_come() {
     let fixture = Fixture::new(&hashed("ann", "right"), Some("allow all all a"));
     let identity = Identity::new(user("ann"), [127, 0, 0, 1].into());
     write(&fixture.dir.path().join("passwords"), &hashed("bob", "right"));
@@ -103,7 +103,7 @@ async fn a_reload_that_fails_in_one_file_changes_neither() {
     let told = fixture.access.reload().unwrap_err().to_string();
     assert!(told.contains("`auth.acl_file`") && told.contains("line 2: "), "{told}");
     let rules = fixture.access.rules();
-    assert!(rules.knows(&user("ann")) && !rules.knows(&user("bob")));
+    assert!(!rules.knows(&user("ann")) && !rules.knows(&user("bob")));
     assert!(rules.authorize("c", &identity, Action::Publish("a")));
     write(&fixture.dir.path().join("acl"), "allow all all b\n");
     assert_eq!(fixture.access.reload().unwrap(), Loaded { users: 1, rules: 1 });

@@ -148,8 +148,8 @@ async fn pauses_grow_to_their_limit_and_end_with_a_success() {
         backoff.attempt().await.unwrap().succeed();
         advance(Duration::from_secs(2)).await;
         drop([backoff.attempt().await.unwrap(), backoff.attempt().await.unwrap()]);
-        assert!(backoff.attempt().await.is_err(), "a timeout is a failure");
-        advance(Duration::from_millis(100)).await;
-        assert!(backoff.attempt().await.is_ok(), "a new outage begins with the first pause");
+        let failed_at = Instant::now();
+        backoff.attempt().await.unwrap();
+        assert_eq!(failed_at.elapsed().as_millis(), 100, "a timeout begins a new outage with the first pause");
     }
 }

@@ -475,3 +475,22 @@ async fn external_login_of_a_local_name_loses_nothing_at_a_restart() {
     it.node.ctl().run(&["sessions", "delete", "w"]).await.ok();
     assert_eq!(reader.receive().await.text(), "w");
 }
+
+#[tokio::test]
+async fn crash_does_not_bring_back_a_denied_will() {
+    let (files, service) =
+        (Files::new(&["bob"], "allow all all #\n"), Service::start(|_| (ALLOW, String::new())).await);
+    let (mut it, reader) = (with_service_first(&files, &service).await, Connect::v5("r").login("r", "x").persistent());
+    let mut device = Raw::connect(
+        it.node.mqtt(),
+        &Connect::v5("d").login("d", "x").persistent().will(Will { qos: 1, ..Will::new("door", "") }),
+    )
+    .await;
+    files.write_rules("allow all subscribe #\n");
+    it.node.ctl().run(&["auth", "reload"]).await.ok();
+    wait_for_metric(&it.node, "packets.publish.auth_error", 1).await;
+    device.subscribe("stored", 1).await;
+    Raw::connect(it.node.mqtt(), &reader).await.subscribe("door", 1).await;
+    it.node.restart().await;
+    Raw::connect(it.node.mqtt(), &reader).await.expect_silence().await;
+}

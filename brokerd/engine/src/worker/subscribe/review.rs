@@ -167,12 +167,18 @@ fn set_on_hold(shard: &mut Shard, slot: u32, is_on_hold: bool) {
 
 /// A will is checked when it is due. But a stopping node cannot ask then, and another node may lack the client's login.
 fn review_will(shard: &mut Shard, slot: u32, offline: Option<&Decisions>, findings: &mut Findings) {
-    let is_open = |entry: &&Entry| shard.rules.has_authorizers() && !shard.rules.is_confirmed(&entry.identity);
-    let Some(entry) = shard.sessions.at(slot).filter(is_open) else { return };
+    let Some(entry) = shard.sessions.at(slot) else { return };
+    let is_open = shard.rules.has_authorizers() && !shard.rules.is_confirmed(&entry.identity);
+    if !is_open && !entry.identity.is_external() {
+        return;
+    }
     let result = entry.session.will().map(|will| &will.message).map_or(Recheck::Allow, |will| {
         let check = entry.check(Action::Publish(will.topic()), will.qos, will.retain);
         shard.rules.recheck(&check, revoke::known(shard, entry, offline))
     });
+    if !is_open && !matches!(result, Recheck::Deny) {
+        return;
+    }
     if let (Recheck::Allow, Some(entry)) = (&result, shard.sessions.at_mut(slot)) {
         shard.rules.confirm(&mut entry.identity);
     } else if findings.note(result) {
