@@ -6,7 +6,7 @@ use proto::admin::Nothing;
 use proto::admin::node_answer::Answer;
 use proto::admin::node_question::Question;
 use tests::admin::Admin;
-use tests::packet::Connect;
+use tests::packet::{Connect, PublishOut, Version};
 use tests::raw::Raw;
 use tests::sandbox::Sandbox;
 use tests::wait::{SOON, eventually};
@@ -78,7 +78,9 @@ async fn newer_session_wins(settings: &[&str], state_while_isolated: &str) {
     sandbox.heal_between(0, 1);
     until_seen(sandbox, 1, "s0", "up").await;
     let mut pump = Raw::connect(sandbox.nodes[0].mqtt, &Connect::v5("pump")).await.patient(SOON);
-    pump.publish("healed", b"", 1).await;
+
+    // Unless gossip has reported s2 dead by now, s0 floods it too, and the PUBACK waits for `down_after`.
+    pump.send(&PublishOut::new("healed", b"", 1, 1).encode(Version::V5)).await;
     witness.receive().await;
 
     for device in &mut devices {
