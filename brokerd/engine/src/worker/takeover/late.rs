@@ -2,9 +2,9 @@
 //! session.
 
 use mqtt::session::Delivery;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
-use super::fetch::{Taking, TransferResult};
+use super::fetch::{GAP, Taking, TransferResult};
 use super::relay;
 use super::serve::settled;
 use crate::metrics::Metric;
@@ -17,10 +17,17 @@ impl Taking {
     /// Collects messages that reached the previous node before all nodes knew the new route. False if it did not answer: it keeps
     /// them until it is asked again.
     pub(super) async fn collect(&self, node: &str, session: SessionHandle, mut after: u64, until: Instant) -> bool {
-        let is_done = self.deliver_rest(node, session, &mut after, true, until).await.is_ok();
+        let elsewhere = self.shard.borrow().shared.elsewhere.clone();
+        // Newer messages are in the queue already. They can be sorted only before the client gets them.
+        let result = loop {
+            match self.deliver_rest(node, session, &mut after, true, until).await {
+                Err(TransferResult::Unfinished) if Instant::now() < until && elsewhere.hears(node) => sleep(GAP).await,
+                result => break result,
+            }
+        };
         let mut shard = self.shard.borrow_mut();
-        if !is_done {
-            shard.counters.inc(Metric::TakeoverFailed);
+        shard.counters.add(Metric::TakeoverFailed, u64::from(result.is_err()));
+        if result == Err(TransferResult::Unfinished) {
             tracing::warn!(
                 client = &*self.client_id,
                 node,
@@ -30,13 +37,16 @@ impl Taking {
         }
         shard.end_collecting(session);
         shard.complete_transfer(session);
-        is_done
+        result.is_ok()
     }
 
     /// Asks the previous node again. False if it does not answer. `after` becomes the number of the last message.
     pub(super) async fn bring_late(&self, node: &str, session: SessionHandle, after: &mut u64, until: Instant) -> bool {
         match self.deliver_rest(node, session, after, true, until).await {
-            Ok(()) => self.release(node, None).await,
+            Ok(()) => {
+                self.shard.borrow_mut().sort_loaded(&self.client_id);
+                self.release(node, None).await;
+            }
             Err(outcome) => return outcome == TransferResult::Gone, // it has the session no more
         }
         true

@@ -32,7 +32,7 @@ pub(super) enum Search {
 /// Prepares the session for a CONNECT by moving it here if necessary. Returns the same as [`resume::ready`].
 ///
 /// # Errors
-/// The store does not respond.
+/// The store does not respond, or a part of the session is still on another node.
 pub(crate) async fn ready(
     shard: &Handle,
     store: Option<&Arc<Store>>,
@@ -42,6 +42,9 @@ pub(crate) async fn ready(
     if !negotiated.clean_start && !negotiated.is_assigned {
         let taking = Taking::of(shard, &negotiated.client_id, grant.epoch);
         taking.run(grant.previous.as_deref()).await?;
+        if shard.borrow().lacks_late(&negotiated.client_id) {
+            return Err(StoreError::Unavailable("earlier messages of the session are still on another node".into()));
+        }
     }
     place(shard, store, negotiated, grant).await
 }

@@ -37,6 +37,11 @@ fn a_busy_owner_keeps_the_late_messages() {
     let others = Arc::new(Others::new(Some("old"), &["old"], answers));
     let node = beside(&others, None);
     let mut client = node.client(panel());
+    assert_eq!(
+        node.ask(node.worker_of("panel"), |shard| shard.counters.get(crate::metrics::Metric::TakeoverFailed)),
+        0,
+        "CONNACK has waited"
+    );
     assert_eq!([client.line(), client.line()].map(|line| text(&line)), ["early", "late"]);
     node.until("the old owner may delete the session", || others.count("old may delete") > 0);
     let log = others.log.lock().clone();
