@@ -9,30 +9,19 @@ use crate::metrics::Metric;
 use crate::registry::is_from_outbox;
 use crate::router;
 use crate::worker::sessions::arrival::Arrival;
-use crate::worker::sessions::seen::{Noted, Seen};
-use crate::worker::sessions::watermarks::Watermarks;
+use crate::worker::sessions::seen::Noted;
 
 impl Shard {
     pub(crate) fn arrived(&mut self, slot: u32, after: u64, is_collecting: bool) {
         let Some(entry) = self.sessions.at_mut(slot) else { return };
-        let serials = entry.session.serials();
-        let arrival = Arrival {
-            after,
-            serials,
-            seen: Seen::default(),
-            marks: Watermarks::default(),
-            is_collecting,
-            collected: Vec::new(),
-            is_read: false,
-        };
         let session = entry.handle(slot);
-        self.arrivals.insert(session, arrival);
-        self.later(self.shared.settings.arrival, move |shard| drop(shard.arrivals.remove(&session)));
+        self.arrivals.begin(session, after, entry.session.serials(), is_collecting);
+        self.later(self.shared.settings.arrival, move |shard| shard.arrivals.end(session));
     }
 
     /// The filter of a session that has arrived recently. Costs one check if there are none.
     pub(crate) fn arrival(&self, slot: u32) -> Option<&Arrival> {
-        if self.arrivals.is_empty() { None } else { self.arrivals.get(&self.sessions.handle(slot)?) }
+        if self.arrivals.is_empty() { None } else { self.arrivals.get(self.sessions.handle(slot)?) }
     }
 
     pub(crate) fn has_arrived(&self, client_id: &str) -> bool {
@@ -40,7 +29,7 @@ impl Shard {
     }
 
     pub(crate) fn arrival_mut(&mut self, slot: u32) -> Option<&mut Arrival> {
-        if self.arrivals.is_empty() { None } else { self.arrivals.get_mut(&self.sessions.handle(slot)?) }
+        if self.arrivals.is_empty() { None } else { self.arrivals.get_mut(self.sessions.handle(slot)?) }
     }
 
     /// Logs what a session has, for those who look for a message.
@@ -60,7 +49,7 @@ impl Shard {
     pub(crate) fn accepts_forwarded(&self, slot: u32, serial: u32) -> bool {
         let is_of_first = |arrival: &Arrival| {
             let entry = self.sessions.at(slot);
-            entry.is_some_and(|entry| entry.session.is_of_first(arrival.serials, serial))
+            entry.is_some_and(|entry| entry.session.is_of_first(arrival.serials(), serial))
         };
         self.arrival(slot).is_none_or(is_of_first)
     }
@@ -70,7 +59,7 @@ impl Shard {
     #[cold]
     #[inline(never)]
     pub(crate) fn arrival_has(&mut self, slot: u32, delivery: &Delivery) -> bool {
-        self.arrival(slot).is_some_and(|arrival| arrival.marks.has(delivery.message.id))
+        self.arrival(slot).is_some_and(|arrival| arrival.had_before(delivery.message.id))
             || self.is_second_copy(slot, delivery.copy_id())
     }
 
@@ -91,25 +80,22 @@ impl Shard {
     }
 
     pub(crate) fn hear_one(&mut self, id: MessageId) {
-        self.heard.hear(id);
+        self.arrivals.hear(id);
         if is_from_outbox(id) {
             self.outbox.advance(id);
         }
     }
 
-    /// What a departing session has received: everything that this worker has received, and what the session had before
-    /// it arrived here.
+    /// What a departing session has received.
     pub(crate) fn watermarks_of(&self, slot: u32) -> Vec<MessageId> {
         let own = MessageId { origin: self.shared.origin, worker: self.worker, sequence: self.last_sequence };
-        let before = self.arrival(slot).into_iter();
-        let before = before.flat_map(|arrival| arrival.marks.all());
-        self.heard.all().chain(before).chain([own]).collect()
+        self.sessions.handle(slot).map(|session| self.arrivals.watermarks(session, own)).unwrap_or_default()
     }
 
     /// Whether a recently arrived session already has this message. Call this once for each copy.
     pub(crate) fn is_second_copy(&mut self, slot: u32, copy: CopyId) -> bool {
         let Some(arrival) = self.arrival_mut(slot).filter(|_| copy.0.sequence != 0) else { return false };
-        let noted = arrival.seen.note(copy);
+        let noted = arrival.note(copy);
         self.counters.add(Metric::DuplicateFilterFull, u64::from(noted == Noted::Unrecorded));
         noted == Noted::Duplicate
     }

@@ -23,13 +23,23 @@ pub(crate) struct PendingClaims {
     granted: HashMap<u64, Owned>,
 }
 
-#[derive(Default)]
 pub(crate) struct Claims {
     pub(crate) pending: PendingClaims,
     /// Claims for sessions of a lost node, without a connecting client.
     pub(crate) adopting: PendingClaims,
     pub(crate) takeovers: Takeovers,
     pub(crate) wills: SentWills,
+}
+
+impl Claims {
+    pub(crate) fn new(workers: usize) -> Self {
+        Self {
+            pending: PendingClaims::default(),
+            adopting: PendingClaims::default(),
+            takeovers: Takeovers::new(workers),
+            wills: SentWills::default(),
+        }
+    }
 }
 
 #[derive(Debug, Default)]

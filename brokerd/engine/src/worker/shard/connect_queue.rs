@@ -23,8 +23,8 @@ pub(crate) enum Attempt {
 
 pub(crate) struct ConnectQueue {
     /// Held by the first in the queue. The others wait for it in order, and take no CPU time.
-    pub(crate) head: Arc<Mutex<()>>,
-    pub(crate) attempt_ended: Arc<Notify>,
+    head: Arc<Mutex<()>>,
+    attempt_ended: Arc<Notify>,
     in_progress: usize,
     limit: usize,
     max: usize,
@@ -34,6 +34,11 @@ impl ConnectQueue {
     pub(crate) fn new(workers: usize) -> Self {
         let max = (MAX_PER_NODE / workers).max(4 * MIN);
         Self { head: Arc::default(), attempt_ended: Arc::default(), in_progress: 0, limit: max, max }
+    }
+
+    /// The lock of the first in the queue, and what wakes it.
+    pub(crate) fn signals(&self) -> (Arc<Mutex<()>>, Arc<Notify>) {
+        (self.head.clone(), self.attempt_ended.clone())
     }
 
     pub(crate) const fn has_in_progress(&self) -> bool {

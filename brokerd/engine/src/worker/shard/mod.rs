@@ -12,6 +12,7 @@ pub(super) mod exclusives;
 pub(super) mod handle;
 pub(super) mod indexing;
 pub(super) mod intake;
+pub(super) mod late_messages;
 pub(super) mod limit_texts;
 pub(super) mod lines;
 pub(super) mod mailbox;
@@ -44,14 +45,12 @@ use mio::Registry;
 use mqtt::codec::Limits;
 use mqtt::session::{Outputs, ServerLimits, Session, SessionLimits};
 use mqtt::{Message, MessageId, Time, Version};
-use platform::hash::HashMap;
 use store::Store;
 use tokio::runtime;
 use tokio_util::sync::CancellationToken;
 
 use self::backlog::{AllBacklogs, Backlog};
 use self::claims::Claims;
-use self::connect_queue::ConnectQueue;
 use self::delayed::{Budget, DelayLimits, Delayed};
 use self::exclusives::Exclusives;
 use self::indexing::Indexing;
@@ -75,16 +74,15 @@ use crate::time::{NodeClock, Reading};
 use crate::trace::Traces;
 use crate::worker::journal::passing::Passing;
 use crate::worker::journal::transactions::Transactions;
-use crate::worker::sessions::arrival::Arrival;
+use crate::worker::sessions::arrival::Arrivals;
 use crate::worker::sessions::buffers::BufferPool;
 use crate::worker::sessions::connected::ConnectedClients;
 pub(super) use crate::worker::sessions::entry::{Entry, NEVER};
 use crate::worker::sessions::event_order::EventOrder;
 use crate::worker::sessions::history::History;
 use crate::worker::sessions::offline::Offline;
-use crate::worker::sessions::table::{SessionHandle, Sessions};
+use crate::worker::sessions::table::Sessions;
 use crate::worker::sessions::timers::Timers;
-use crate::worker::sessions::watermarks::Watermarks;
 pub(super) use crate::worker::shard::own_queues::OwnQueues;
 
 /// A reload gives each worker a copy with new settings, so that no message takes a lock for them.
@@ -189,10 +187,9 @@ pub(crate) struct Shard {
     pub(super) permissions: permissions::Permissions,
     pub(super) sessions: Sessions,
     /// Sessions that have recently moved here from other nodes, to filter duplicates.
-    pub(super) arrivals: HashMap<SessionHandle, Arrival>,
+    pub(super) arrivals: Arrivals,
     pub(super) offline: Offline,
     pub(super) claims: Claims,
-    pub(super) connect_queue: ConnectQueue,
     pub(super) timers: Timers,
     pub(super) delayed: Delayed,
     pub(super) passing: Passing,
@@ -218,8 +215,6 @@ pub(crate) struct Shard {
     /// The number of the last event about a client.
     pub(super) last_event: u64,
     pub(super) ruling: ruling::Ruling,
-    /// The last message received from each worker of each node.
-    pub(super) heard: Watermarks,
     pub(super) event_order: EventOrder,
     pub(super) watching: Watching,
 }
@@ -235,11 +230,10 @@ impl Shard {
             counters,
             rules: shared.access.rules(),
             sessions: Sessions::default(),
-            arrivals: HashMap::default(),
+            arrivals: Arrivals::default(),
             offline: Offline::new(shared.offline.clone()),
             permissions: permissions::Permissions::default(),
-            claims: Claims::default(),
-            connect_queue: ConnectQueue::new(workers),
+            claims: Claims::new(workers),
             intake: Intake::new(shared.settings.max_partial_bytes / workers),
             backlog: Backlog::default(),
             timers: Timers::default(),
@@ -263,7 +257,6 @@ impl Shard {
             last_sequence: 0,
             last_event: 0,
             ruling,
-            heard: Watermarks::default(),
             event_order: EventOrder::default(),
             watching: Watching::of(&shared.traces),
             shared,

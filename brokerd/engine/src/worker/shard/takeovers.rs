@@ -8,28 +8,31 @@ use mqtt::Time;
 use platform::hash::HashMap;
 use tokio::time::Instant;
 
+use super::connect_queue::ConnectQueue;
+use super::late_messages::LateMessages;
 use crate::registry::{Epoch, Fetch};
 use crate::worker::sessions::table::SessionHandle;
 
 /// A session that changes owners faster than they can fetch it has few of them.
 const MAX_TAKERS: usize = 8;
+/// The most unfinished transfers to remember. Their clients try again.
+const MAX_UNFINISHED: usize = 1024;
 
-#[derive(Debug, Default)]
 pub(crate) struct Takeovers {
+    connect_queue: ConnectQueue,
     /// Claims without an answer. Their epochs may turn out lower than any other.
     claiming: HashMap<Arc<str>, Vec<u64>>,
-    pub(crate) last_claim: u64,
+    last_claim: u64,
     /// The epochs under which this node is fetching each session.
     coming: HashMap<Arc<str>, Vec<Epoch>>,
     leaving: HashMap<Arc<str>, Leaving>,
     /// Sessions whose transfer did not end in time.
-    pub(crate) unfinished: HashMap<Arc<str>, Unfinished>,
+    unfinished: HashMap<Arc<str>, Unfinished>,
     /// Sessions that their new owners did not fetch in time.
-    pub(crate) unclaimed: Vec<SessionHandle>,
+    unclaimed: Vec<SessionHandle>,
     /// Whether a task is deciding about them.
-    pub(crate) is_settling: bool,
-    /// Sessions for which another node still has messages.
-    pub(crate) apart: HashMap<Arc<str>, Apart>,
+    is_settling: bool,
+    late: LateMessages,
 }
 
 #[derive(Clone, Debug)]
@@ -37,17 +40,6 @@ pub(crate) struct Unfinished {
     /// The node that has the session.
     pub(crate) node: String,
     /// When its client was refused for the first time.
-    pub(crate) since: Instant,
-}
-
-/// A session for which another node still has messages.
-#[derive(Debug)]
-pub(crate) struct Apart {
-    pub(crate) node: Arc<str>,
-    /// The last message that came from there.
-    pub(crate) after: u64,
-    /// Whether a task is fetching them.
-    pub(crate) is_asked: bool,
     pub(crate) since: Instant,
 }
 
@@ -68,6 +60,68 @@ struct Leaving {
 }
 
 impl Takeovers {
+    pub(crate) fn new(workers: usize) -> Self {
+        Self {
+            connect_queue: ConnectQueue::new(workers),
+            claiming: HashMap::default(),
+            last_claim: 0,
+            coming: HashMap::default(),
+            leaving: HashMap::default(),
+            unfinished: HashMap::default(),
+            unclaimed: Vec::new(),
+            is_settling: false,
+            late: LateMessages::default(),
+        }
+    }
+
+    pub(crate) const fn connect_queue(&mut self) -> &mut ConnectQueue {
+        &mut self.connect_queue
+    }
+
+    pub(crate) const fn late(&self) -> &LateMessages {
+        &self.late
+    }
+
+    pub(crate) const fn late_mut(&mut self) -> &mut LateMessages {
+        &mut self.late
+    }
+
+    pub(crate) const fn last_claim(&self) -> u64 {
+        self.last_claim
+    }
+
+    pub(crate) fn note_unfinished(&mut self, client_id: &Arc<str>, transfer: Unfinished) {
+        if self.unfinished.len() >= MAX_UNFINISHED {
+            // The registrar still knows the claims of these clients, so their next attempts search all nodes.
+            let oldest = self.unfinished.values().map(|one| one.since).min();
+            self.unfinished.retain(|_, one| Some(one.since) != oldest);
+        }
+        self.unfinished.insert(client_id.clone(), transfer);
+    }
+
+    pub(crate) fn take_unfinished(&mut self, client_id: &str) -> Option<Unfinished> {
+        self.unfinished.remove(client_id)
+    }
+
+    /// Returns whether the caller must start the task that decides about unclaimed sessions.
+    pub(crate) fn push_unclaimed(&mut self, session: SessionHandle) -> bool {
+        self.unclaimed.push(session);
+        !std::mem::replace(&mut self.is_settling, true)
+    }
+
+    pub(crate) fn pop_unclaimed(&mut self) -> Option<SessionHandle> {
+        self.unclaimed.pop()
+    }
+
+    pub(crate) const fn end_settling(&mut self) {
+        self.is_settling = false;
+    }
+
+    #[cfg(test)]
+    pub(crate) const fn is_settling(&self) -> bool {
+        self.is_settling
+    }
+
     /// Whether an earlier owner on this node is still fetching the session.
     pub(crate) fn has_earlier(&self, client_id: &str, epoch: Epoch) -> bool {
         self.coming.get(client_id).is_some_and(|epochs| epochs.iter().any(|one| *one < epoch))
@@ -193,7 +247,7 @@ mod tests {
 
     #[test]
     fn second_taker_has_to_search_and_be_later() {
-        let (mut takeovers, client_id, now) = (Takeovers::default(), Arc::<str>::from("pump"), Time::default());
+        let (mut takeovers, client_id, now) = (Takeovers::new(1), Arc::<str>::from("pump"), Time::default());
         let take = |epoch| {
             let (client_id, epoch) = (client_id.clone(), Epoch(epoch));
             Fetch { client_id, epoch, after: 0, is_head: true, is_drained: false, offset: 0 }

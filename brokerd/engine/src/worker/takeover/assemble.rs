@@ -179,7 +179,7 @@ impl<'a> Building<'a> {
         }
         shard.trace_session(slot, "a session has arrived from another node");
         if let Some(arrival) = shard.arrival_mut(slot) {
-            (arrival.marks, arrival.seen) = (self.marks, seen);
+            arrival.set_received(self.marks, seen);
         }
         let session = shard.sessions.handle(slot)?;
         if shard.turn.service == Service::Degraded {

@@ -104,9 +104,8 @@ impl Taking {
 
     /// A node that was only slow to answer may still have messages for the session.
     fn fetch_late(&self) {
-        let apart = &self.shard.borrow().claims.takeovers.apart;
-        if let Some(node) = apart.get(&self.client_id).map(|apart| apart.node.clone()) {
-            drop(tokio::task::spawn_local(rejoin(self.shard.clone(), node)));
+        if let Some(unfetched) = self.shard.borrow().claims.takeovers.late().unfetched(&self.client_id) {
+            drop(tokio::task::spawn_local(rejoin(self.shard.clone(), unfetched.node.into())));
         }
     }
 

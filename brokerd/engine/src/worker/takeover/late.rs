@@ -117,8 +117,8 @@ impl Shard {
             after = message.seq;
             let is_there = self.sessions.get_mut(session).is_some();
             let Some(delivery) = delivery.filter(|delivery| is_there && is_wanted(self, delivery)) else { continue };
-            if let Some(arrival) = self.arrival_mut(session.slot).filter(|arrival| arrival.is_collecting) {
-                arrival.collected.push(delivery.copy_id());
+            if let Some(arrival) = self.arrival_mut(session.slot) {
+                arrival.note_collected(delivery.copy_id());
             }
             if !self.is_second_copy(session.slot, delivery.copy_id()) {
                 self.step(session.slot, |session, limits, now, out| session.deliver(&delivery, limits, now, out));

@@ -18,8 +18,6 @@ use crate::worker::shard::takeovers::Unfinished;
 
 /// How often all nodes are asked, if the node that had the session does not deliver it.
 const MAX_SEARCHES: u8 = 3;
-/// The most unfinished transfers to remember. Their clients try again.
-const MAX_UNFINISHED: usize = 1024;
 
 /// The result of asking all nodes for a session.
 pub(super) enum Search {
@@ -97,7 +95,7 @@ impl Taking {
     pub(crate) async fn run(&self, previous: Option<&str>) -> Result<(), StoreError> {
         let until = Instant::now() + MAX_DURATION;
         let _transfer = self.begin(until).await?;
-        let unfinished = self.shard.borrow_mut().claims.takeovers.unfinished.remove(&self.client_id);
+        let unfinished = self.shard.borrow_mut().claims.takeovers.take_unfinished(&self.client_id);
         let previous = previous.or(unfinished.as_ref().map(|unfinished| &*unfinished.node));
         let since = unfinished.as_ref().map_or_else(Instant::now, |unfinished| unfinished.since);
         tracing::debug!(
@@ -145,7 +143,7 @@ impl Taking {
         if outcome != TransferResult::Unfinished {
             return Ok(());
         }
-        self.remember(transfer);
+        self.shard.borrow_mut().claims.takeovers.note_unfinished(&self.client_id, transfer);
         Err(StoreError::Unavailable("the session is still on another node".into()))
     }
 
@@ -161,7 +159,7 @@ impl Taking {
 
     /// Waits for the transfer that an earlier CONNECT has started.
     async fn wait_for_earlier(&self, until: Instant) -> Result<(), StoreError> {
-        let last = self.shard.borrow().claims.takeovers.last_claim;
+        let last = self.shard.borrow().claims.takeovers.last_claim();
         let has_earlier = || self.shard.borrow().claims.takeovers.has_earlier(&self.client_id, self.epoch);
         let is_claiming = || self.shard.borrow().claims.takeovers.is_claiming(&self.client_id, last);
         while Instant::now() < until && (is_claiming() || has_earlier()) {
@@ -171,17 +169,6 @@ impl Taking {
             return Err(StoreError::Unavailable("the session is still arriving from another node".into()));
         }
         Ok(())
-    }
-
-    fn remember(&self, transfer: Unfinished) {
-        let mut shard = self.shard.borrow_mut();
-        let unfinished = &mut shard.claims.takeovers.unfinished;
-        if unfinished.len() >= MAX_UNFINISHED {
-            // The registrar still knows the claims of these clients, so their next attempts search all nodes.
-            let oldest = unfinished.values().map(|one| one.since).min();
-            unfinished.retain(|_, one| Some(one.since) != oldest);
-        }
-        unfinished.insert(self.client_id.clone(), transfer);
     }
 
     /// Fetches the latest session that any node has. The previous owner may not have received it itself. A claim that has

@@ -31,7 +31,7 @@ impl Shard {
     pub(crate) fn superseded(&mut self, client_id: &str, loss: Loss, done: oneshot::Sender<()>) {
         let done = Arc::new(done);
         self.begin_turn();
-        self.claims.takeovers.unfinished.remove(client_id); // another node finds the session now
+        self.claims.takeovers.take_unfinished(client_id); // another node finds the session now
         let is_late = self.is_late(loss);
         self.decide_will(client_id, !is_late);
         // With replicas, a client gets its stored session only from this node. So it has sent no newer messages yet.
@@ -219,7 +219,7 @@ impl Shard {
         }
         let Some(slot) = self.sessions.find(client_id) else { return true };
         let Some(entry) = self.sessions.at(slot) else { return true };
-        if !is_store_shared && self.arrival(slot).is_some_and(|arrival| arrival.is_collecting) {
+        if !is_store_shared && self.arrival(slot).is_some_and(|arrival| arrival.is_collecting()) {
             return false; // it has just arrived, and still collects messages from its previous owner
         }
         if !entry.is_departing || entry.epoch >= epoch {

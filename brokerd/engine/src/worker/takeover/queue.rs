@@ -28,7 +28,7 @@ impl Drop for InProgress {
     fn drop(&mut self) {
         // If the worker is being dropped, its state may be borrowed. Nobody waits then.
         if let Some(mut shard) = self.shard.try_borrow_mut() {
-            shard.connect_queue.end(if self.has_failed {
+            shard.claims.takeovers.connect_queue().end(if self.has_failed {
                 Attempt::Failed
             } else {
                 Attempt::Took(self.began.elapsed())
@@ -66,16 +66,13 @@ pub(crate) async fn admit(shard: &Handle, until: Instant) -> Result<InProgress, 
 }
 
 async fn await_turn(shard: &Handle) -> Result<InProgress, NotAdmitted> {
-    let (head, attempt_ended) = {
-        let queue = &shard.borrow().connect_queue;
-        (queue.head.clone(), queue.attempt_ended.clone())
-    };
+    let (head, attempt_ended) = shard.look().claims.takeovers.connect_queue().signals();
     let _first = head.lock().await;
     loop {
         match service(shard) {
             Service::Refusing => return Err(NotAdmitted::OutOfReach),
             Service::Paused => sleep(POLL_INTERVAL).await,
-            service if shard.look().connect_queue.try_begin() => {
+            service if shard.look().claims.takeovers.connect_queue().try_begin() => {
                 let (began, is_replicated) = (Instant::now(), service.is_replicated());
                 return Ok(InProgress { shard: shard.clone(), began, is_replicated, has_failed: false });
             }

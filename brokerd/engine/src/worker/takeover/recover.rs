@@ -14,7 +14,6 @@ use crate::registry::{Audience, Candidate, Epoch, Replayed, Service, is_from_out
 use crate::router::{ForGroup, Mailboxes, Matches, Outcome, Subscriber, Terms, Ticket};
 use crate::worker::sessions::entry::{Entry, Stay};
 use crate::worker::sessions::seen::Noted;
-use crate::worker::sessions::watermarks::Watermarks;
 use crate::worker::shard::Shard;
 use crate::worker::shard::mailbox::worker_among;
 use crate::worker::shard::outbox::{Outbox, Receivers, Recovered, RecoveredSession};
@@ -67,7 +66,7 @@ impl Workers {
 
     /// Completes when no persistent session is about to begin or move, and all routed messages are in their queues.
     pub async fn quiesce(&self) {
-        while self.on_each(|shard| shard.connect_queue.has_in_progress()).await.contains(&true) {
+        while self.on_each(|shard| shard.claims.takeovers.connect_queue().has_in_progress()).await.contains(&true) {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
         self.on_each(Shard::flush).await; // what the other workers have just handed over
@@ -355,11 +354,9 @@ impl Shard {
         let newcomer = newcomers.get_mut(&slot).filter(|_| audience != Audience::Recovered);
         let Some(recovered) = sessions.get_mut(&slot).into_iter().chain(newcomer).find(|one| one.handle == handle)
         else {
-            return audience == Audience::Everybody && !self.heard.has(id);
+            return audience == Audience::Everybody && !self.arrivals.has_heard(id);
         };
-        if let Some(arrival) = self.arrivals.get_mut(&handle) {
-            arrival.marks = Watermarks::default(); // it may have been a newcomer on its previous node too
-        }
+        self.arrivals.forget_watermarks(handle); // it may have been a newcomer on its previous node too
         let worker_of = |workers| worker_among(entry.session.client_id(), usize::from(workers));
         !(is_from_outbox(id) && recovered.receipts.has(id, worker_of))
             && recovered.replayed.note((id, None)) != Noted::Duplicate

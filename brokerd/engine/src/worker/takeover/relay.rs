@@ -156,7 +156,7 @@ impl Shard {
         slots.dedup();
         let unread = |slot: u32| {
             let entry = self.sessions.at(slot)?;
-            let is_unread = self.arrival(slot).is_some_and(|arrival| !arrival.is_read);
+            let is_unread = self.arrival(slot).is_some_and(|arrival| !arrival.is_read());
             Some((entry.handle(slot), entry.sid()?)).filter(|_| is_unread)
         };
         slots.into_iter().filter_map(unread).collect()

@@ -208,7 +208,7 @@ impl Shard {
             page.epoch = entry.epoch;
             page.received = entry.session.received_ids().map(mqtt::PacketId::get).collect();
             page.marks = self.watermarks_of(slot);
-            page.unfetched = self.unfetched(&fetch.client_id);
+            page.unfetched = self.claims.takeovers.late().unfetched(&fetch.client_id);
         }
     }
 

@@ -406,8 +406,7 @@ impl Shard {
             return; // another session may have its slot
         }
         let Some(arrival) = self.arrival_mut(session.slot) else { return };
-        arrival.is_collecting = false;
-        let (after, collected) = (arrival.after, std::mem::take(&mut arrival.collected));
+        let (after, collected) = arrival.end_collecting();
         self.step(session.slot, |session, limits, _, out| session.arrange_like(after, &collected, limits, out));
     }
 }

@@ -21,12 +21,12 @@ pub(crate) async fn settle_all(shard: Handle) {
     let mut settling = JoinSet::new();
     loop {
         while settling.len() < AT_A_TIME
-            && let Some(session) = shard.borrow_mut().claims.takeovers.unclaimed.pop()
+            && let Some(session) = shard.borrow_mut().claims.takeovers.pop_unclaimed()
         {
             settling.spawn_local(settle(shard.clone(), session));
         }
         if settling.join_next().await.is_none() {
-            shard.borrow_mut().claims.takeovers.is_settling = false;
+            shard.borrow_mut().claims.takeovers.end_settling();
             return;
         }
     }
@@ -61,9 +61,7 @@ async fn take_back(shard: &Handle, session: SessionHandle, claim: Claim) -> bool
 
 impl Shard {
     pub(crate) fn queue_unclaimed(&mut self, session: SessionHandle) {
-        let takeovers = &mut self.claims.takeovers;
-        takeovers.unclaimed.push(session);
-        if !std::mem::replace(&mut takeovers.is_settling, true) {
+        if self.claims.takeovers.push_unclaimed(session) {
             self.shared.boxes.of(self.worker).post(Mail::Unclaimed);
         }
     }

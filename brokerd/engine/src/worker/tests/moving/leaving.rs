@@ -107,7 +107,7 @@ fn unclaimed_session_stays_if_its_client_was_back_during_the_question() {
     drop(node.client(panel()));
     depart();
     drop(answer);
-    node.until("it is decided", || !node.ask(node.worker_of("panel"), |shard| shard.claims.takeovers.is_settling));
+    node.until("it is decided", || !node.ask(node.worker_of("panel"), |shard| shard.claims.takeovers.is_settling()));
     assert_eq!(node.count().0, 1);
 }
 

@@ -1,0 +1,69 @@
+//! Sessions whose previous node still has messages for them. `takeover::rejoin` fetches these.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use platform::hash::HashMap;
+use tokio::time::Instant;
+
+use crate::registry::Unfetched;
+
+/// The most sessions of a worker that are remembered. Others miss those messages.
+pub(crate) const MAX_SESSIONS: usize = 100_000;
+/// How long a session waits for them before it may resume or move on.
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+#[derive(Default)]
+pub(crate) struct LateMessages(HashMap<Arc<str>, Source>);
+
+struct Source {
+    node: Arc<str>,
+    /// The last message that came from there.
+    after: u64,
+    /// Whether a task is fetching the rest.
+    is_asked: bool,
+    since: Instant,
+}
+
+impl LateMessages {
+    /// Returns false if the table is full.
+    pub(crate) fn insert(&mut self, client_id: &Arc<str>, node: Arc<str>, after: u64) -> bool {
+        let fits = self.0.len() < MAX_SESSIONS || self.0.contains_key(client_id);
+        if fits {
+            self.0.insert(client_id.clone(), Source { node, after, is_asked: false, since: Instant::now() });
+        }
+        fits
+    }
+
+    /// Returns the sessions about which `node` is to be asked, unless a task is doing so.
+    pub(crate) fn begin_requests(&mut self, node: &str) -> Vec<(Arc<str>, u64)> {
+        let ask = |(client_id, one): (&Arc<str>, &mut Source)| {
+            one.is_asked = true;
+            (client_id.clone(), one.after)
+        };
+        self.0.iter_mut().filter(|(_, one)| *one.node == *node && !one.is_asked).map(ask).collect()
+    }
+
+    pub(crate) fn end_request(&mut self, node: &str, client_id: &str, after: u64, is_over: bool) {
+        // The session may have come from another node meanwhile.
+        let Some(one) = self.0.get_mut(client_id).filter(|one| *one.node == *node) else { return };
+        (one.after, one.is_asked) = (one.after.max(after), false);
+        if is_over {
+            self.0.remove(client_id);
+        }
+    }
+
+    pub(crate) fn forget(&mut self, node: &str) {
+        self.0.retain(|_, one| *one.node != *node);
+    }
+
+    /// The node that a session still waits for.
+    pub(crate) fn awaited(&self, client_id: &str) -> Option<&str> {
+        self.0.get(client_id).filter(|one| one.since.elapsed() < TIMEOUT).map(|one| &*one.node)
+    }
+
+    /// What this node, or the next node of the session, has to fetch.
+    pub(crate) fn unfetched(&self, client_id: &str) -> Option<Unfetched> {
+        self.0.get(client_id).map(|one| Unfetched { node: one.node.to_string(), after: one.after })
+    }
+}
