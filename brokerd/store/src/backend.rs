@@ -15,6 +15,9 @@ use crate::op::{Entry, Op, Outcome};
 use crate::record::{SessionRecord, Sid, Stamp, UnixMillis};
 use crate::stats::BackendStats;
 
+/// The most claims in one request. Other work waits for all of them.
+pub(crate) const MAX_CLAIMS: usize = 256;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Survives {
     Nothing,
@@ -184,6 +187,17 @@ pub trait Backend: std::fmt::Debug + Send + Sync + 'static {
             results.push(self.claim(claim).await);
         }
         results
+    }
+
+    /// Makes clean claims for different clients, and returns the numbers of the new sessions in the same order.
+    async fn claim_many(&self, claims: &[Claim]) -> Result<Vec<Sid>, StoreError> {
+        let mut sids = Vec::with_capacity(claims.len());
+        for claims in claims.chunks(MAX_CLAIMS) {
+            for claimed in self.claim_all(claims).await {
+                sids.push(claimed?.sid);
+            }
+        }
+        Ok(sids)
     }
 
     /// Raises the epoch of all sessions of this node. The server then refuses all pending batches of an earlier

@@ -310,10 +310,15 @@ pub(super) fn drop_session<E: Engine>(
             engine.remove(batch, Table::Sessions, &client);
         }
     }
-    engine.remove(batch, Table::Sessions, &owner);
+    discard_session(engine, batch, live, sid);
+    Ok(())
+}
+
+/// Like [`drop_session`], but leaves the row of the client to the caller.
+pub(super) fn discard_session<E: Engine>(engine: &E, batch: &mut E::Batch, live: &mut Live, sid: Sid) {
+    engine.remove(batch, Table::Sessions, &keys::tagged(OWNER, sid));
     engine.remove(batch, Table::Sessions, &keys::tagged(SESSION, sid));
     engine.put(batch, Table::Sessions, &keys::tagged(GARBAGE, sid), &[]);
     live.owners.remove(&sid);
     live.garbage.push_back(sid);
-    Ok(())
 }

@@ -31,6 +31,10 @@ impl<E: Engine> Backend for Embedded<E> {
         self.claim_session(claim)
     }
 
+    async fn claim_many(&self, claims: &[Claim]) -> Result<Vec<Sid>, StoreError> {
+        self.claim_new(claims)
+    }
+
     async fn fetch(&self, sid: Sid, after: u64, max_n: usize, max_bytes: usize) -> Result<Vec<Stored>, StoreError> {
         self.fetch_page(sid, after, max_n, max_bytes)
     }

@@ -1,7 +1,7 @@
-use super::apply::drop_session;
+use super::apply::discard_session;
 use super::engine::Engine;
 use super::keys::{self, OWNER, SESSION, Table};
-use super::live::Owner;
+use super::live::{Live, Owner};
 use super::waiting::Unfinished;
 use super::{Embedded, read};
 use crate::backend::{Claim, Claimed};
@@ -13,34 +13,54 @@ impl<E: Engine> Embedded<E> {
     pub(super) fn claim_session(&self, claim: &Claim) -> Result<Claimed, StoreError> {
         let mut live = self.live.lock();
         let mut batch = self.engine.batch();
-        let client = keys::client(&claim.client_id);
-        let known = self.engine.get(Table::Sessions, &client)?;
+        let known = self.granted(claim, &live)?;
+        let sid = self.assign(claim, known, &mut batch, &mut live);
+        // This need not be durable. A claim matters only with later changes, and these follow in the same journal.
+        self.engine.commit(batch, false)?;
+        drop(live);
+        self.claimed(sid)
+    }
+
+    /// Makes clean claims for different clients. A new session has no rows, so none are read.
+    pub(super) fn claim_new(&self, claims: &[Claim]) -> Result<Vec<Sid>, StoreError> {
+        let mut live = self.live.lock();
+        let known = claims.iter().map(|claim| self.granted(claim, &live)).collect::<Result<Vec<_>, _>>()?;
+        let mut batch = self.engine.batch();
+        let sids =
+            claims.iter().zip(known).map(|(claim, known)| self.assign(claim, known, &mut batch, &mut live)).collect();
+        self.engine.commit(batch, false)?;
+        Ok(sids)
+    }
+
+    /// Checks a claim. Returns the session that its client has so far.
+    fn granted(&self, claim: &Claim, live: &Live) -> Result<Option<Sid>, StoreError> {
+        let known = self.engine.get(Table::Sessions, &keys::client(&claim.client_id))?;
         let known = known.and_then(|value| value.try_into().ok()).map(|value| Sid(u64::from_be_bytes(value)));
         let known = known.filter(|sid| live.owners.contains_key(sid)); // not if it is being removed
         if let Some(sid) = known {
             self.check(sid, claim, live.owners.get(&sid))?;
         }
+        Ok(known)
+    }
+
+    fn assign(&self, claim: &Claim, known: Option<Sid>, batch: &mut E::Batch, live: &mut Live) -> Sid {
         let sid = match known.filter(|_| !claim.is_clean) {
             Some(sid) => sid,
             None => {
                 if let Some(old) = known {
-                    drop_session(&self.engine, &mut batch, &mut live, old)?;
+                    discard_session(&self.engine, batch, live, old);
                 }
                 let sid = Sid(live.next_sid);
                 live.next_sid += 1;
-                self.engine.put(&mut batch, Table::Sessions, &client, &sid.0.to_be_bytes());
+                self.engine.put(batch, Table::Sessions, &keys::client(&claim.client_id), &sid.0.to_be_bytes());
                 sid
             }
         };
-        let mut owner = Vec::new();
+        let mut owner = Vec::with_capacity(32 + claim.node.len() + claim.client_id.len());
         read::encode_owner(claim.epoch, &claim.node, &claim.client_id, &mut owner);
-        self.engine.put(&mut batch, Table::Sessions, &keys::tagged(OWNER, sid), &owner);
-        let last_seq = live.owners.get(&sid).map_or(0, |owner| owner.last_seq);
-        live.owners.insert(sid, Owner { epoch: claim.epoch, last_seq });
-        // This need not be durable. A claim matters only with later changes, and these follow in the same journal.
-        self.engine.commit(batch, false)?;
-        drop(live);
-        self.claimed(sid)
+        self.engine.put(batch, Table::Sessions, &keys::tagged(OWNER, sid), &owner);
+        live.owners.entry(sid).or_default().epoch = claim.epoch;
+        sid
     }
 
     fn check(&self, sid: Sid, claim: &Claim, owner: Option<&Owner>) -> Result<(), StoreError> {

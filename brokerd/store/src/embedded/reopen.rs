@@ -111,6 +111,10 @@ impl Backend for Reopening {
         self.write(|store| store.claim_session(claim))
     }
 
+    async fn claim_many(&self, claims: &[Claim]) -> Result<Vec<Sid>, StoreError> {
+        self.write(|store| store.claim_new(claims))
+    }
+
     async fn fetch(&self, sid: Sid, after: u64, max_n: usize, max_bytes: usize) -> Result<Vec<Stored>, StoreError> {
         self.read(|store| store.fetch_page(sid, after, max_n, max_bytes))
     }

@@ -11,13 +11,11 @@ use tokio::time::{Instant, timeout_at};
 use super::contain::contained;
 use super::queue::{Answer, Item, Queue, Work};
 use super::{Batch, Commit, Settings};
-use crate::backend::{Backend, Claim, Claimed};
+use crate::backend::{Backend, Claim, Claimed, MAX_CLAIMS};
 use crate::error::{State, StoreError};
 use crate::op::{Op, Outcome};
 
 const PROBE: Duration = Duration::from_secs(1);
-/// The most claims in one request. Other work waits for all of them.
-const MAX_CLAIMS: usize = 256;
 
 /// Claims for one request, with at most one for each client.
 #[derive(Default)]
@@ -156,6 +154,14 @@ impl Committer {
                 let mut claims = Claims::default();
                 claims.push(claim, answer);
                 self.claim(claims).await;
+            }
+            Work::ClaimMany(claims, answer) => {
+                let result = match &self.dead {
+                    Some(dead) => Err(dead.clone()),
+                    None => contained(self.backend.claim_many(&claims)).await.flatten(),
+                };
+                self.note(result.as_ref().err());
+                let _ = answer.send(result);
             }
             Work::Fence(node, answer) => {
                 let result = match &self.dead {

@@ -15,6 +15,8 @@ mod watch;
 use std::sync::Arc;
 use std::time::Duration;
 
+use platform::hash::HashSet;
+
 use crate::backend::{Backend, Caps, Claim, Claimed, Expired};
 use crate::embedded::copy::Outgoing;
 use crate::error::{State, StoreError};
@@ -247,6 +249,22 @@ impl Store {
         answered.await.unwrap_or_else(|_| Err(closed()))
     }
 
+    /// Begins new sessions for different clients, after all earlier submissions. Returns their numbers in the same order.
+    /// An embedded store makes all claims in one commit, or none. Other work waits meanwhile, so pass about a thousand.
+    ///
+    /// # Errors
+    /// `Fenced` for the first claim that is not granted, `Refused` if a claim is not clean or repeats a client, or a
+    /// failure of the store.
+    pub async fn claim_many(&self, claims: Vec<Claim>) -> Result<Vec<Sid>, StoreError> {
+        let clean = claims.iter().filter(|claim| claim.is_clean).map(|claim| &*claim.client_id);
+        if clean.collect::<HashSet<_>>().len() < claims.len() {
+            return Err(StoreError::Refused("the claims must be clean, and for different clients".into()));
+        }
+        let (answer, answered) = tokio::sync::oneshot::channel();
+        self.ask(Work::ClaimMany(claims, answer))?;
+        answered.await.unwrap_or_else(|_| Err(closed()))
+    }
+
     /// Fences off pending changes of this node's earlier process: see [`Backend::fence`].
     ///
     /// # Errors
@@ -328,7 +346,8 @@ impl Store {
         if let Some(trouble) = self.queue.trouble() {
             return Err(trouble); // the request would wait behind a failing batch
         }
-        self.queue.push(Item { work, ops: 1, bytes: 0 }, Duration::ZERO).map_err(|_| StoreError::Full)
+        let ops = if let Work::ClaimMany(claims, _) = &work { claims.len().max(1) } else { 1 };
+        self.queue.push(Item { work, ops, bytes: 0 }, Duration::ZERO).map_err(|_| StoreError::Full)
     }
 }
 

@@ -11,7 +11,7 @@ use super::{Batch, Settings};
 use crate::backend::{Claim, Claimed, Expired};
 use crate::error::{State, StoreError};
 use crate::op::Op;
-use crate::record::UnixMillis;
+use crate::record::{Sid, UnixMillis};
 use crate::stats::Stats;
 
 /// Keeps a deadline within the range of the clock.
@@ -27,6 +27,7 @@ type Late = Box<dyn Fn() + Send + Sync>;
 pub(super) enum Work {
     Batch(Batch),
     Claim(Claim, Answer<Claimed>),
+    ClaimMany(Vec<Claim>, Answer<Vec<Sid>>),
     Expire(UnixMillis, usize, Answer<Expired>),
     Fence(Box<str>, Answer<()>),
     Flush(Answer<()>),
@@ -44,6 +45,7 @@ impl Work {
         match self {
             Self::Batch(batch) => (batch.done)(Err(error.clone())),
             Self::Claim(_, answer) => drop(answer.send(Err(error.clone()))),
+            Self::ClaimMany(_, answer) => drop(answer.send(Err(error.clone()))),
             Self::Expire(_, _, answer) => drop(answer.send(Err(error.clone()))),
             Self::Fence(_, answer) | Self::Flush(answer) | Self::Refill { answer, .. } => {
                 drop(answer.send(Err(error.clone())));

@@ -40,6 +40,10 @@ pub trait Held: std::fmt::Debug + Send + Sync {
     fn seal(&self) -> Result<i64, StoreError>;
     /// Sessions after `after`, with their queues.
     fn sessions(&self, after: Option<Sid>, limit: usize) -> Result<Page<SessionHead, Sid>, StoreError>;
+    /// Like [`Held::sessions`], but may leave `queue` and `received` empty. Its time does not depend on the queues.
+    fn records(&self, after: Option<Sid>, limit: usize) -> Result<Page<SessionHead, Sid>, StoreError> {
+        self.sessions(after, limit)
+    }
     /// Queued messages after the number `after`.
     fn fetch(&self, sid: Sid, after: u64, limit: usize, max_bytes: usize) -> Result<Vec<Stored>, StoreError>;
     fn delayed(&self, after: Option<MessageId>, limit: usize) -> Result<Page<Delayed, MessageId>, StoreError>;
@@ -177,6 +181,10 @@ impl<E: Engine> Held for Tables<E> {
 
     fn sessions(&self, after: Option<Sid>, limit: usize) -> Result<Page<SessionHead, Sid>, StoreError> {
         self.store.session_page(after, limit, true)
+    }
+
+    fn records(&self, after: Option<Sid>, limit: usize) -> Result<Page<SessionHead, Sid>, StoreError> {
+        self.store.session_page(after, limit, false)
     }
 
     fn fetch(&self, sid: Sid, after: u64, limit: usize, max_bytes: usize) -> Result<Vec<Stored>, StoreError> {
