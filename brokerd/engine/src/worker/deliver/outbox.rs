@@ -19,12 +19,10 @@ use crate::worker::journal::records;
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;
 use crate::worker::shard::mailbox::Mail;
-use crate::worker::shard::outbox::{Outbox, Receivers, Row};
+use crate::worker::shard::outbox::{Receivers, Row};
 use crate::worker::shard::turn::Waiting;
 use crate::worker::shard::workers::Workers;
 
-/// Publishers are not read while more bytes than this wait.
-const MAX_BYTES: usize = 8 << 20;
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// How often parked messages check whether their member has moved.
 const PARKING_INTERVAL: Duration = Duration::from_millis(20);
@@ -37,7 +35,7 @@ fn needs_commit(message: &SharedMessage) -> bool {
 impl Shard {
     /// Whether a message has to go through the outbox.
     pub(super) fn must_queue(&self, message: &SharedMessage) -> bool {
-        let must_wait = !self.turn.service.is_serving() || !(self.outbox.waiting.is_empty() || self.is_stopping);
+        let must_wait = !self.turn.service.is_serving() || self.outbox.has_waiting() && !self.is_stopping;
         message.qos != Qos::AtMostOnce && (must_wait || needs_commit(message))
     }
 
@@ -51,7 +49,7 @@ impl Shard {
         ticket: Option<Ticket>,
     ) -> Routed {
         let is_stored = needs_commit(message);
-        let is_full = self.is_outbox_full();
+        let is_full = self.outbox.is_full();
         self.counters.add(Metric::OutboxFull, is_full.into());
         if is_full && !is_stored && self.turn.service == Service::Refusing {
             // A will or an event has no publisher that could be paused, and a majority may be days away.
@@ -65,8 +63,8 @@ impl Shard {
         } else {
             Row { message: message.clone(), receivers, batch: None }
         };
-        self.push_row(row);
-        if self.is_outbox_full() {
+        self.outbox.push(row);
+        if self.outbox.is_full() {
             self.turn.under_pressure = from;
         }
         Routed { ticket, is_all_here: is_stored, is_in_outbox: is_stored }
@@ -75,12 +73,8 @@ impl Shard {
     /// The same for a message that is committed in this turn, whatever its QoS.
     pub(super) fn queue_stored(&mut self, message: &SharedMessage, retained_at: u64, ticket: Option<Ticket>) -> Routed {
         let row = self.store_row(message, Receivers::All { retained_at, from: None, publisher: None, ticket });
-        self.push_row(row);
+        self.outbox.push(row);
         Routed { ticket, is_all_here: true, is_in_outbox: true }
-    }
-
-    pub(super) const fn is_outbox_full(&self) -> bool {
-        self.outbox.bytes > MAX_BYTES
     }
 
     /// Takes a message for another member of a group. With `moving`, it first waits until that session has moved.
@@ -96,13 +90,12 @@ impl Shard {
         let row = self.store_row(message, Receivers::Group(ForGroup { hops, ..for_group.clone() }));
         self.receipt(done.cloned());
         match moving {
-            None => self.push_row(row),
+            None => self.outbox.push(row),
             Some(session) => {
-                if self.outbox.parked.is_empty() {
+                if !self.outbox.has_parked() {
                     self.later(PARKING_INTERVAL, Self::unpark);
                 }
-                self.outbox.bytes += row.message.heap_size();
-                self.outbox.parked.push((session, row));
+                self.outbox.park(session, row);
             }
         }
     }
@@ -112,40 +105,31 @@ impl Shard {
     pub(super) fn complete_broadcast(&mut self, message: &mqtt::Message) -> bool {
         let has_seen = self.turn.service.is_replicated() && self.shared.elsewhere.has_seen(message.id);
         if has_seen {
-            self.push_row(Row { message: Arc::new(message.clone()), receivers: Receivers::Peers, batch: None });
+            self.outbox.push(Row { message: Arc::new(message.clone()), receivers: Receivers::Peers, batch: None });
             self.route_outbox();
         }
         has_seen
     }
 
     fn unpark(&mut self) {
-        let sessions = &self.sessions;
-        let has_moved =
-            |(session, _): &mut (SessionHandle, Row)| sessions.get(*session).is_none_or(|entry| !entry.is_moving());
-        let rows: Vec<(SessionHandle, Row)> = self.outbox.parked.extract_if(.., has_moved).collect();
-        if !self.outbox.parked.is_empty() {
+        self.outbox.unpark(|member| self.sessions.get(member).is_none_or(|entry| !entry.is_moving()));
+        if self.outbox.has_parked() {
             self.later(PARKING_INTERVAL, Self::unpark);
         }
-        self.outbox.waiting.extend(rows.into_iter().map(|(_, row)| row));
         self.route_outbox();
     }
 
-    fn push_row(&mut self, row: Row) {
-        self.outbox.bytes += row.message.heap_size();
-        self.outbox.waiting.push_back(row);
-    }
-
     fn store_row(&mut self, message: &SharedMessage, receivers: Receivers) -> Row {
-        self.outbox.last += 1;
+        let number = self.outbox.open_row(!matches!(receivers, Receivers::Group(_)));
         let mut message = (**message).clone();
-        message.id = outbox_id(self.shared.origin, self.worker, self.outbox.last);
+        message.id = outbox_id(self.shared.origin, self.worker, number);
         let (expires_at, message) = (records::expiry(&message, self.shared.clock()), Arc::new(message));
         let (retained_at, publisher, group) = match &receivers {
             Receivers::All { retained_at, publisher, .. } => (*retained_at, publisher.unwrap_or(0), None),
             Receivers::Group(for_group) => (0, for_group.key, Some((*for_group.group).into())),
             Receivers::Peers => (0, 0, None),
         };
-        self.outbox.stored.insert(self.outbox.last, group.is_none());
+
         let unsettled = Unsettled { message: message.clone(), expires_at, retained_at, publisher, group };
         self.note(Op::PutNote(Box::new(Note::Outbox(unsettled))));
         Row { message, receivers, batch: Some(self.journal.last() + 1) }
@@ -153,24 +137,19 @@ impl Shard {
 
     /// Routes the messages whose commit has been answered, unless the node is paused.
     pub(crate) fn route_outbox(&mut self) {
-        while let Some((_, number)) = self.outbox.deleting.pop_front_if(|(batch, _)| self.journal.has_answered(*batch))
-        {
-            self.outbox.stored.remove(&number);
-        }
-        if self.outbox.waiting.is_empty() {
+        self.outbox.close_deleted(|batch| self.journal.has_answered(batch));
+        if !self.outbox.has_waiting() {
             return;
         }
         self.begin_turn();
-        let (was_full, under_pressure) = (self.is_outbox_full(), self.turn.under_pressure);
+        let (was_full, under_pressure) = (self.outbox.is_full(), self.turn.under_pressure);
         while self.turn.service.is_serving()
-            && let Some(row) =
-                self.outbox.waiting.pop_front_if(|row| row.batch.is_none_or(|batch| self.journal.has_answered(batch)))
+            && let Some(row) = self.outbox.pop(|batch| self.journal.has_answered(batch))
         {
-            self.outbox.bytes -= row.message.heap_size();
             self.route_row(row);
         }
         self.turn.under_pressure = under_pressure;
-        if was_full && !self.is_outbox_full() {
+        if was_full && !self.outbox.is_full() {
             self.resume_paused();
         }
     }
@@ -215,41 +194,29 @@ impl Shard {
 
     /// All receivers have answered.
     pub(crate) fn settle_row(&mut self, id: MessageId) {
-        if is_from_outbox(id) && self.outbox.stored.contains_key(&id.sequence) {
+        if is_from_outbox(id) && self.outbox.settle(id.sequence, self.journal.last() + 1) {
             self.note(Op::DropNote(NoteKey::Outbox(id)));
-            self.outbox.deleting.push_back((self.journal.last() + 1, id.sequence));
         }
     }
 
     /// Refuses the waiting messages that `is_refused` selects.
     pub(crate) fn refuse_rows(&mut self, is_refused: impl Fn(&Row) -> bool) {
-        let mut refused = Vec::new();
-        for row in std::mem::take(&mut self.outbox.waiting) {
-            if !is_refused(&row) {
-                self.outbox.waiting.push_back(row);
-                continue;
-            }
-            self.outbox.bytes -= row.message.heap_size();
-            if let Receivers::All { ticket: Some(ticket), .. } = row.receivers {
-                refused.push((ticket.token, Outcome::Full));
-            }
-        }
+        let refused = self.outbox.refuse(is_refused).iter().map(|ticket| (ticket.token, Outcome::Full)).collect();
         self.shared.boxes.settled(self.worker, refused);
         self.resume_paused();
     }
 
     /// Notes that a group has got a message. The commit of the delivery contains the receipt.
     pub(super) fn note_receipt(&mut self, message: &SharedMessage, for_group: &ForGroup) {
-        let (id, stream) = (message.id, (message.id.origin, message.id.worker));
-        if message.qos != Qos::ExactlyOnce || !is_from_outbox(id) {
-            return;
+        if message.qos == Qos::ExactlyOnce && is_from_outbox(message.id) {
+            self.outbox.proofs.add_receipt(
+                message.id,
+                group_hash(&for_group.group),
+                for_group.floor,
+                &mut self.journal.ops,
+            );
+            self.flush_soon();
         }
-        let settled = self.outbox.receipts.extract_if((stream, 0, 0)..(stream, for_group.floor, 0), |_| true);
-        let key = |(_, sequence, group)| Op::DropNote(NoteKey::Receipt(MessageId { sequence, ..id }, group));
-        self.journal.ops.extend(settled.map(key));
-        let group = group_hash(&for_group.group);
-        self.outbox.receipts.insert((stream, id.sequence, group));
-        self.note(Op::PutNote(Box::new(Note::Receipt(id, group))));
     }
 
     /// Why the node cannot take a message at QoS 1 or 2 for this topic now.
@@ -264,14 +231,11 @@ impl Shard {
     /// The round in which the store returns replays the message. Its note outlives this process.
     #[cold]
     pub(super) fn keep_for_offline_store(&mut self, message: &SharedMessage, publisher: u64, served: &[Chosen]) {
-        let Outbox { missed, missed_bytes: bytes, .. } = &mut self.outbox;
-        if *bytes > MAX_BYTES {
-            return self.counters.inc(Metric::DroppedPeerDown);
-        }
-        *bytes += message.heap_size();
         let replayed = Replayed { message: message.clone(), publisher, retained_at: 0, audience: Audience::Recovered };
         let served: Vec<Arc<str>> = served.iter().map(|chosen| chosen.group.clone()).collect();
-        missed.push((replayed, served.clone()));
+        if !self.outbox.keep_missed((replayed, served.clone())) {
+            return self.counters.inc(Metric::DroppedPeerDown);
+        }
         self.note(Op::PutNote(Box::new(Note::Missed(Missed {
             message: message.clone(),
             expires_at: records::expiry(message, self.shared.clock()),
@@ -298,9 +262,8 @@ impl Workers {
     /// may wait for the move that waits here.
     pub(crate) async fn await_outboxes(&self) {
         for worker in self.numbers() {
-            let last = self.ask(worker, |shard| shard.outbox.last).await.unwrap_or(0);
-            let has_open =
-                move |shard: &mut Shard| shard.outbox.stored.range(..=last).any(|(_, is_for_all)| *is_for_all);
+            let last = self.ask(worker, |shard| shard.outbox.last()).await.unwrap_or(0);
+            let has_open = move |shard: &mut Shard| shard.outbox.has_open_for_all(last);
             while self.ask(worker, has_open).await == Some(true) {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }

@@ -248,7 +248,7 @@ impl Shard {
 
     fn is_congested(&self) -> bool {
         let boxes = &self.shared.boxes;
-        self.is_outbox_full()
+        self.outbox.is_full()
             || self.shared.forward.is_congested()
             || (0..boxes.iter().len()).any(|it| boxes.is_full(it as u16))
     }

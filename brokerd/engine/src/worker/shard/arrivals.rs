@@ -82,7 +82,7 @@ impl Shard {
     pub(crate) fn hear_one(&mut self, id: MessageId) {
         self.arrivals.hear(id);
         if is_from_outbox(id) {
-            self.outbox.advance(id);
+            self.outbox.proofs.advance(id);
         }
     }
 

@@ -21,6 +21,8 @@ pub(super) mod offline_members;
 pub(super) mod outbox;
 pub(super) mod own_queues;
 pub(super) mod permissions;
+pub(super) mod proofs;
+pub(super) mod recovered;
 pub(super) mod refusals;
 pub(super) mod repeated_errors;
 pub(super) mod reviews;
@@ -195,7 +197,7 @@ pub(crate) struct Shard {
     pub(super) passing: Passing,
     pub(super) offline_members: offline_members::OfflineMembers,
     pub(super) outbox: outbox::Outbox,
-    pub(super) recovered: outbox::Recovered,
+    pub(super) recovered: recovered::Recovered,
     pub(super) indexing: Indexing,
     pub(super) backlog: Backlog,
     /// The current limits, which are lower under memory pressure.
@@ -243,7 +245,7 @@ impl Shard {
             passing: Passing::default(),
             offline_members: <_>::default(),
             outbox: outbox::Outbox::default(),
-            recovered: outbox::Recovered::default(),
+            recovered: recovered::Recovered::default(),
             turn: Turn::new(workers),
             journal: Journal::new(
                 shared.store.as_ref().is_some_and(|store| store.caps().is_shared),

@@ -1,19 +1,17 @@
-//! The state of a worker's outbox, and its proof of the messages that it has received from other outboxes.
+//! The state of a worker's outbox. `deliver::outbox` commits and routes its rows.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use mqtt::MessageId;
 use mqtt::message::SharedMessage;
-use store::Receipts;
 
-use crate::registry::{Epoch, Replayed};
+use super::proofs::Proofs;
+use crate::registry::Replayed;
 use crate::router::{ForGroup, Ticket};
-use crate::worker::sessions::seen::Seen;
 use crate::worker::sessions::table::SessionHandle;
 
-/// The origin and the worker in the identities of one outbox.
-pub(crate) type Stream = (u64, u16);
+/// The limit for waiting messages, and the one for messages that offline stores have missed.
+const MAX_BYTES: usize = 8 << 20;
 
 /// A message that is not routed yet.
 pub(crate) struct Row {
@@ -35,36 +33,109 @@ pub(crate) enum Receivers {
     Peers,
 }
 
+/// A message that an offline store has missed, with the groups that have got it.
+type Missed = (Replayed, Vec<Arc<str>>);
+
 #[derive(Default)]
 pub(crate) struct Outbox {
     /// In the order in which they are routed.
-    pub(crate) waiting: VecDeque<Row>,
+    waiting: VecDeque<Row>,
     /// Of the waiting and the parked messages.
-    pub(crate) bytes: usize,
+    bytes: usize,
     /// Messages for a shared group that wait until a member's session has moved.
-    pub(crate) parked: Vec<(SessionHandle, Row)>,
-    /// Messages that an offline store has missed, with the groups that have got them.
-    pub(crate) missed: Vec<(Replayed, Vec<Arc<str>>)>,
-    pub(crate) missed_bytes: usize,
-    pub(crate) last: u64,
+    parked: Vec<(SessionHandle, Row)>,
+    missed: Vec<Missed>,
+    missed_bytes: usize,
+    last: u64,
     /// The numbers of the rows that the store may have, and whether they are for all subscribers.
-    pub(crate) stored: BTreeMap<u64, bool>,
+    stored: BTreeMap<u64, bool>,
     /// Settled rows, by the batch that deletes them.
-    pub(crate) deleting: VecDeque<(u64, u64)>,
-    /// The last message from each outbox, where the store lacks that.
-    pub(crate) unsaved: BTreeMap<Stream, u64>,
-    /// The outboxes for which the store has a watermark.
-    pub(crate) saved: BTreeSet<Stream>,
-    /// The numbers of QoS 2 messages that members of shared groups have got here, with the hashes of the groups.
-    pub(crate) receipts: BTreeSet<(Stream, u64, u64)>,
-    /// See [`store::Receiver::tenure`].
-    pub(crate) tenure: u64,
+    deleting: VecDeque<(u64, u64)>,
+    pub(crate) proofs: Proofs,
 }
 
 impl Outbox {
-    pub(crate) fn advance(&mut self, id: MessageId) {
-        let last = self.unsaved.entry((id.origin, id.worker)).or_default();
-        *last = id.sequence.max(*last);
+    pub(crate) fn has_waiting(&self) -> bool {
+        !self.waiting.is_empty()
+    }
+
+    /// Whether publishers must not be read.
+    pub(crate) const fn is_full(&self) -> bool {
+        self.bytes > MAX_BYTES
+    }
+
+    pub(crate) fn push(&mut self, row: Row) {
+        self.bytes += row.message.heap_size();
+        self.waiting.push_back(row);
+    }
+
+    /// The next row, unless it waits for its commit.
+    pub(crate) fn pop(&mut self, is_committed: impl Fn(u64) -> bool) -> Option<Row> {
+        let row = self.waiting.pop_front_if(|row| row.batch.is_none_or(is_committed))?;
+        self.bytes -= row.message.heap_size();
+        Some(row)
+    }
+
+    /// Removes waiting rows, and returns the tickets of their publishers.
+    pub(crate) fn refuse(&mut self, is_refused: impl Fn(&Row) -> bool) -> Vec<Ticket> {
+        let mut tickets = Vec::new();
+        for row in std::mem::take(&mut self.waiting) {
+            if !is_refused(&row) {
+                self.waiting.push_back(row);
+                continue;
+            }
+            self.bytes -= row.message.heap_size();
+            if let Receivers::All { ticket, .. } = row.receivers {
+                tickets.extend(ticket);
+            }
+        }
+        tickets
+    }
+
+    pub(crate) const fn has_parked(&self) -> bool {
+        !self.parked.is_empty()
+    }
+
+    pub(crate) fn park(&mut self, member: SessionHandle, row: Row) {
+        self.bytes += row.message.heap_size();
+        self.parked.push((member, row));
+    }
+
+    pub(crate) fn unpark(&mut self, has_moved: impl Fn(SessionHandle) -> bool) {
+        self.waiting.extend(self.parked.extract_if(.., |(member, _)| has_moved(*member)).map(|(_, row)| row));
+    }
+
+    /// Returns the number for a row that is about to be stored.
+    pub(crate) fn open_row(&mut self, is_for_all: bool) -> u64 {
+        self.last += 1;
+        self.stored.insert(self.last, is_for_all);
+        self.last
+    }
+
+    /// Returns whether `batch` has to delete the row. The row stays open until that batch is committed.
+    pub(crate) fn settle(&mut self, number: u64, batch: u64) -> bool {
+        let is_stored = self.stored.contains_key(&number);
+        self.deleting.extend(is_stored.then_some((batch, number)));
+        is_stored
+    }
+
+    pub(crate) fn close_deleted(&mut self, is_committed: impl Fn(u64) -> bool) {
+        while let Some((_, number)) = self.deleting.pop_front_if(|(batch, _)| is_committed(*batch)) {
+            self.stored.remove(&number);
+        }
+    }
+
+    pub(crate) const fn last(&self) -> u64 {
+        self.last
+    }
+
+    pub(crate) fn open_rows(&self) -> impl Iterator<Item = u64> {
+        self.stored.keys().copied()
+    }
+
+    /// Whether a row for all subscribers is open, with a number up to `last`.
+    pub(crate) fn has_open_for_all(&self, last: u64) -> bool {
+        self.stored.range(..=last).any(|(_, is_for_all)| *is_for_all)
     }
 
     /// No message below this number is ever routed again.
@@ -72,35 +143,55 @@ impl Outbox {
         self.stored.first_key_value().map_or(self.last + 1, |(first, _)| *first)
     }
 
-    /// The hashes of the groups that have got a message here.
-    pub(crate) fn groups(&self, id: MessageId) -> impl Iterator<Item = u64> {
-        let key = |group| ((id.origin, id.worker), id.sequence, group);
-        self.receipts.range(key(0)..=key(u64::MAX)).map(|receipt| receipt.2)
+    /// Returns false at the limit.
+    pub(crate) fn keep_missed(&mut self, missed: Missed) -> bool {
+        let fits = self.missed_bytes <= MAX_BYTES;
+        if fits {
+            self.missed_bytes += missed.0.message.heap_size();
+            self.missed.push(missed);
+        }
+        fits
+    }
+
+    pub(crate) fn take_missed(&mut self) -> Vec<Missed> {
+        self.missed_bytes = 0;
+        std::mem::take(&mut self.missed)
+    }
+
+    /// Leaves all rows to the next owner of the store. Their numbers are never used again.
+    pub(crate) fn clear(&mut self) {
+        *self = Self { last: self.last, ..Self::default() };
     }
 }
 
-/// What a worker has loaded in the current change of the view.
-#[derive(Default)]
-pub(crate) struct Recovered {
-    pub(crate) sessions: BTreeMap<u32, RecoveredSession>,
-    /// The sessions that have come to this worker since a store went offline. The worker's watermarks do not say which
-    /// messages from that store's outbox they have.
-    pub(crate) newcomers: BTreeMap<u32, RecoveredSession>,
-    pub(crate) delayed: Vec<store::Delayed>,
-    /// The clients that were connected when their node failed.
-    pub(crate) connected: Vec<(Arc<str>, Epoch)>,
-}
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-pub(crate) struct RecoveredSession {
-    pub(crate) handle: SessionHandle,
-    /// What it had received before the failure.
-    pub(crate) receipts: Arc<Receipts>,
-    /// What was replayed to it since. A change of the view may begin again.
-    pub(crate) replayed: Seen,
-}
+    fn row(batch: Option<u64>, bytes: usize) -> Row {
+        Row { message: Arc::new(mqtt::Message::new("t", &[], &vec![0; bytes])), receivers: Receivers::Peers, batch }
+    }
 
-impl RecoveredSession {
-    pub(crate) fn new(handle: SessionHandle, receipts: Arc<Receipts>) -> Self {
-        Self { handle, receipts, replayed: Seen::default() }
+    #[test]
+    fn uncommitted_row_holds_back_later_ones() {
+        let mut outbox = Outbox::default();
+        outbox.push(row(Some(7), MAX_BYTES));
+        outbox.push(row(None, 1));
+        assert!(outbox.pop(|batch| batch < 7).is_none() && outbox.is_full());
+        assert_eq!(outbox.pop(|_| true).map(|row| row.batch), Some(Some(7)));
+        assert!(!outbox.is_full() && outbox.pop(|_| false).is_some());
+    }
+
+    #[test]
+    fn floor_rises_only_with_committed_deletions() {
+        let mut outbox = Outbox::default();
+        let [first, second] = [true, false].map(|is_for_all| outbox.open_row(is_for_all));
+        assert!(outbox.settle(first, 5));
+        outbox.close_deleted(|batch| batch < 5);
+        assert_eq!((outbox.floor(), outbox.has_open_for_all(second)), (first, true));
+        outbox.close_deleted(|_| true);
+        assert_eq!((outbox.floor(), outbox.has_open_for_all(second)), (second, false));
+        outbox.clear();
+        assert!(!outbox.settle(second, 6) && outbox.open_row(true) > second);
     }
 }

@@ -48,8 +48,8 @@ impl Shard {
             let op = Op::SaveSession { sid, epoch: entry.epoch.0, record: Box::new(records::record(entry, clock)) };
             self.journal.ops.push(op);
         }
-        if !self.outbox.unsaved.is_empty() && !self.journal.ops.is_empty() {
-            self.save_watermarks();
+        if self.outbox.proofs.has_unsaved() && !self.journal.ops.is_empty() {
+            self.outbox.proofs.save_watermarks(self.receiver(), &mut self.journal.ops);
         }
         self.journal.split_transaction((self.shared.origin, self.worker));
         let journal = &mut self.journal;
@@ -100,18 +100,9 @@ impl Shard {
         self.submit_ready();
     }
 
-    /// Adds to this turn's changes how far the messages from each outbox have arrived.
-    fn save_watermarks(&mut self) {
-        for ((origin, worker), sequence) in std::mem::take(&mut self.outbox.unsaved) {
-            self.outbox.saved.insert((origin, worker));
-            let note = store::Note::Watermark(self.receiver(), mqtt::MessageId { origin, worker, sequence });
-            self.journal.ops.push(Op::PutNote(Box::new(note)));
-        }
-    }
-
     pub(crate) fn receiver(&self) -> store::Receiver {
         let count = u16::try_from(self.shared.boxes.iter().len()).unwrap_or(u16::MAX);
-        store::Receiver { tenure: self.outbox.tenure, count, worker: self.worker }
+        store::Receiver { tenure: self.outbox.proofs.tenure(), count, worker: self.worker }
     }
 
     fn answer_to(

@@ -19,7 +19,6 @@ use crate::worker::sessions::table::SessionHandle;
 use crate::worker::sessions::watermarks::Watermarks;
 use crate::worker::shard::Shard;
 use crate::worker::shard::handle::Handle;
-use crate::worker::shard::outbox::RecoveredSession;
 
 /// A session that is being received.
 pub(crate) struct Building<'a> {
@@ -183,7 +182,7 @@ impl<'a> Building<'a> {
         }
         let session = shard.sessions.handle(slot)?;
         if shard.turn.service == Service::Degraded {
-            shard.recovered.newcomers.insert(slot, RecoveredSession::new(session, Arc::default()));
+            shard.recovered.add_newcomer(session);
             shard.delete_watermarks();
         }
         Some((session, version, incoming))

@@ -6,17 +6,16 @@ use std::time::Duration;
 
 use mqtt::message::SharedMessage;
 use mqtt::{MessageId, ReasonCode};
-use store::{NoteKey, Op, Receipts, SessionHead};
+use store::{Op, Receipts, SessionHead};
 use tokio::sync::oneshot;
 
 use crate::metrics::Metric;
-use crate::registry::{Audience, Candidate, Epoch, Replayed, Service, is_from_outbox, is_sent_once, outbox_id};
+use crate::registry::{Audience, Candidate, Epoch, Replayed, Service, is_sent_once, outbox_id};
 use crate::router::{ForGroup, Mailboxes, Matches, Outcome, Subscriber, Terms, Ticket};
 use crate::worker::sessions::entry::{Entry, Stay};
-use crate::worker::sessions::seen::Noted;
 use crate::worker::shard::Shard;
-use crate::worker::shard::mailbox::worker_among;
-use crate::worker::shard::outbox::{Outbox, Receivers, Recovered, RecoveredSession};
+use crate::worker::shard::outbox::Receivers;
+use crate::worker::shard::recovered::Recovered;
 use crate::worker::shard::turn::Waiting;
 use crate::worker::shard::workers::Workers;
 
@@ -74,17 +73,13 @@ impl Workers {
 
     /// Takes the messages that offline stores have missed, each with the shared groups that have got it.
     pub async fn take_missed(&self) -> Vec<(Replayed, Vec<Arc<str>>)> {
-        let take = |shard: &mut Shard| {
-            shard.outbox.missed_bytes = 0;
-            std::mem::take(&mut shard.outbox.missed)
-        };
-        self.on_each(take).await.into_iter().flatten().collect()
+        self.on_each(|shard| shard.outbox.take_missed()).await.into_iter().flatten().collect()
     }
 
     /// The stored messages that the workers still have in their outboxes, and will route themselves.
     pub async fn outbox_rows(&self) -> Vec<MessageId> {
         let list = |shard: &mut Shard| -> Vec<MessageId> {
-            shard.outbox.stored.keys().map(|number| outbox_id(shard.shared.origin, shard.worker, *number)).collect()
+            shard.outbox.open_rows().map(|number| outbox_id(shard.shared.origin, shard.worker, number)).collect()
         };
         self.on_each(list).await.into_iter().flatten().collect()
     }
@@ -100,7 +95,7 @@ impl Workers {
 
     /// Names this node's ownership of its store, before anything is loaded.
     pub async fn begin_tenure(&self, tenure: u64) {
-        self.on_each(move |shard| shard.outbox.tenure = tenure).await;
+        self.on_each(move |shard| shard.outbox.proofs.begin_tenure(tenure)).await;
     }
 
     /// Loads stored sessions. They take messages, but wait for [`Self::resume`] in all else.
@@ -112,7 +107,7 @@ impl Workers {
     }
 
     pub async fn load_delayed(&self, delayed: Vec<store::Delayed>) {
-        self.on_parts(delayed, |kept| &kept.client_id, |shard, delayed| shard.recovered.delayed.extend(delayed)).await;
+        self.on_parts(delayed, |kept| &kept.client_id, |shard, delayed| shard.recovered.add_delayed(delayed)).await;
     }
 
     /// Returns whether every peer knows the present routes of this node, or sends it all messages.
@@ -278,20 +273,17 @@ impl Shard {
         };
         self.hold_exclusives(handle.slot);
         self.delete_watermarks();
-        self.recovered.sessions.insert(handle.slot, RecoveredSession::new(handle, receipts.clone()));
+        self.recovered.add_session(handle, receipts.clone());
         if was_connected && self.ruling.has_events {
-            self.recovered.connected.push((client_id, epoch));
+            self.recovered.add_connected(client_id, epoch);
         }
     }
 
     /// The stored watermarks do not speak for a session from another store. After a further failure, they would hide the
     /// messages of an offline store from it. Without them, the other sessions may get these messages twice.
     pub(super) fn delete_watermarks(&mut self) {
-        let receiver = self.receiver();
-        self.outbox.unsaved.clear();
-        for (origin, worker) in std::mem::take(&mut self.outbox.saved) {
-            self.note(Op::DropNote(NoteKey::Watermark(receiver, origin, worker)));
-        }
+        self.outbox.proofs.retain_watermarks(&[], self.receiver(), &mut self.journal.ops);
+        self.flush_soon();
     }
 
     /// A node that has run alone has begun its own session for each bridge. That one is later, but has fewer messages.
@@ -328,7 +320,7 @@ impl Shard {
     fn replay(&mut self, messages: &[Replayed]) -> Vec<(usize, u64)> {
         let (mut matches, mut receipts) = (Matches::default(), Vec::new());
         for (place, Replayed { message, publisher, audience, .. }) in messages.iter().enumerate() {
-            receipts.extend(self.outbox.groups(message.id).map(|group| (place, group)));
+            receipts.extend(self.outbox.proofs.groups(message.id).map(|group| (place, group)));
             if *audience == Audience::Nobody || !self.shared.elsewhere.is_current(message.id) {
                 continue;
             }
@@ -350,20 +342,16 @@ impl Shard {
     /// Whether a session lacks a replayed message. Call this once for each replay.
     fn lacks_replayed(&mut self, slot: u32, id: MessageId, audience: Audience) -> bool {
         let Some(entry) = self.sessions.at(slot) else { return false };
-        let (Recovered { sessions, newcomers, .. }, handle) = (&mut self.recovered, entry.handle(slot));
-        let newcomer = newcomers.get_mut(&slot).filter(|_| audience != Audience::Recovered);
-        let Some(recovered) = sessions.get_mut(&slot).into_iter().chain(newcomer).find(|one| one.handle == handle)
-        else {
+        let handle = entry.handle(slot);
+        let Some(lacks) = self.recovered.lacks(handle, entry.session.client_id(), id, audience) else {
             return audience == Audience::Everybody && !self.arrivals.has_heard(id);
         };
         self.arrivals.forget_watermarks(handle); // it may have been a newcomer on its previous node too
-        let worker_of = |workers| worker_among(entry.session.client_id(), usize::from(workers));
-        !(is_from_outbox(id) && recovered.receipts.has(id, worker_of))
-            && recovered.replayed.note((id, None)) != Noted::Duplicate
+        lacks
     }
 
     fn resume(&mut self, origins: Option<&[u64]>) {
-        let Recovered { sessions, mut newcomers, delayed, connected } = std::mem::take(&mut self.recovered);
+        let (delayed, connected) = self.recovered.finish(origins.is_none());
         for slot in self.slots_where(Entry::is_moving) {
             self.settle_stay(slot);
             if let Some(entry) = self.sessions.at(slot).filter(|entry| entry.is_departing) {
@@ -372,20 +360,9 @@ impl Shard {
         }
         delayed.into_iter().for_each(|kept| self.restore_delayed(kept));
         self.tell_failure_soon(connected);
-        let Some(origins) = origins else {
-            newcomers.extend(sessions);
-            self.recovered.newcomers = newcomers;
-            return;
-        };
-        let receiver = self.receiver();
-        let Outbox { saved, unsaved, receipts, .. } = &mut self.outbox;
-        unsaved.retain(|(origin, _), _| origins.contains(origin));
-        let watermarks = saved.extract_if(.., |(origin, _)| !origins.contains(origin));
-        let watermarks = watermarks.map(|(origin, worker)| NoteKey::Watermark(receiver, origin, worker));
-        let receipts = receipts.extract_if(.., |((origin, _), ..)| !origins.contains(origin));
-        let receipts = receipts
-            .map(|((origin, worker), sequence, group)| NoteKey::Receipt(MessageId { origin, worker, sequence }, group));
-        self.journal.ops.extend(watermarks.chain(receipts).map(Op::DropNote));
+        let Some(origins) = origins else { return };
+        self.outbox.proofs.retain_watermarks(origins, self.receiver(), &mut self.journal.ops);
+        self.outbox.proofs.retain_receipts(origins, &mut self.journal.ops);
         self.flush_soon();
     }
 
@@ -404,10 +381,9 @@ impl Shard {
         }
         // The next owner of the store routes its outbox, and keeps the messages for offline stores. The majority has sent the
         // wills of clean sessions.
-        self.outbox.stored.clear();
         self.journal.undecided.clear();
         self.refuse_rows(|_| true);
-        self.outbox = Outbox { last: self.outbox.last, ..Outbox::default() };
+        self.outbox.clear();
         self.recovered = Recovered::default();
         crate::worker::deliver::undecided::evict(self);
         self.delayed.taken_up.clear();
