@@ -375,6 +375,8 @@ pub trait Owners: Send + Sync {
     fn send_will(&self, _: LastWill) -> Boxed<'_, ()> {
         Box::pin(std::future::ready(()))
     }
+    /// With replicas: a peer has sent a message that [`is_sent_once`] a second time.
+    fn repeated(&self, _: &mqtt::Message) {}
     /// Returns a page of a session that another node owns from now on.
     fn fetched(&self, _: Fetch) -> Boxed<'_, Fetched> {
         Box::pin(std::future::ready(Fetched::NotHere))

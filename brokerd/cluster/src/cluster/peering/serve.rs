@@ -310,5 +310,9 @@ fn receive(core: &Core, peer: &Arc<Peer>, generation: u64, forward: &Forward) {
 fn was_seen(core: &Core, message: &mqtt::Message, sent: &proto::peer::Message) -> bool {
     let is_whole = crate::registry::is_sent_once(message.id) && !sent.only_groups && sent.hops == 0;
     let claims = if is_whole { core.handlers.read().claims.upgrade() } else { None };
-    claims.is_some_and(|claims| !crate::registry::Elsewhere::is_first_copy(&*claims, message.id))
+    let Some(claims) = claims.filter(|claims| !crate::registry::Elsewhere::is_first_copy(&**claims, message.id)) else {
+        return false;
+    };
+    claims.owners().filter(|_| core.is_replicated()).inspect(|owners| owners.repeated(message));
+    true
 }

@@ -160,7 +160,10 @@ impl Shard {
         }
         let id = message.id;
         match receivers {
-            Receivers::Peers => self.hand_to_peers(&message, 0, self.turn.up, None, None, |_, _| None),
+            Receivers::Peers => {
+                super::wills::repeat_for_recovered(&self.shared.boxes, &message);
+                self.hand_to_peers(&message, 0, self.turn.up, None, None, |_, _| None);
+            }
             Receivers::All { ticket, .. } if !self.shared.elsewhere.is_current(id) => {
                 self.shared.boxes.settled(self.worker, ticket.iter().map(|it| (it.token, Outcome::Done)).collect());
             }

@@ -14,7 +14,7 @@ use super::with_rules::Sender;
 use crate::access::{Identity, Principal};
 use crate::registry::{Epoch, LastWill, WillPage, delayed_id, is_will, kept_will_id, will_id};
 use crate::worker::journal::records;
-use crate::worker::shard::mailbox::Mail;
+use crate::worker::shard::mailbox::{Boxes, Mail};
 use crate::worker::shard::turn::Waiting;
 use crate::worker::shard::undecided::{Kind, Publication};
 use crate::worker::shard::workers::Workers;
@@ -27,6 +27,23 @@ fn last_will(client_id: &Arc<str>, identity: &Identity, epoch: Epoch, will: &Wil
     };
     let (client_id, will) = (client_id.clone(), will.clone());
     LastWill { client_id, epoch, user, ip: identity.ip(), will, session_expiry, due_in: None }
+}
+
+/// Gives the second copy of a will to the sessions that have just failed over. A failing node may have sent the first one
+/// here, although its replica never got it.
+pub(crate) fn repeat_for_recovered(boxes: &Boxes, will: &mqtt::message::SharedMessage) {
+    for mailbox in boxes.iter().filter(|_| is_will(will.id)) {
+        let will = will.clone();
+        mailbox.post(Mail::Ask(Box::new(move |shard: &mut Shard| {
+            shard.begin_turn();
+            let mut matches = crate::router::Matches::default();
+            shard.shared.index.matches(will.topic(), &mut matches);
+            let is_recent = |slot| shard.sessions.handle(slot).is_some_and(|it| shard.recovered.is_recent(it));
+            matches.local.retain(|one| one.worker == shard.worker && is_recent(one.session));
+            matches.local.sort_unstable_by_key(|one| (one.session, one.serial));
+            shard.deliver_here(&will, &matches.local, None, true);
+        })));
+    }
 }
 
 impl Shard {

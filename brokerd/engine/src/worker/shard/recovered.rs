@@ -22,6 +22,9 @@ pub(crate) struct Recovered {
     newcomers: HashMap<u32, Session>,
     delayed: Vec<Delayed>,
     connected: Connected,
+    /// The sessions of the last change, while other nodes send the wills of the failed one.
+    recent: HashMap<u32, SessionHandle>,
+    changes: u64,
 }
 
 struct Session {
@@ -65,9 +68,27 @@ impl Recovered {
         Some(!is_stored && session.replayed.get_or_insert_default().note((id, None)) != Noted::Duplicate)
     }
 
+    pub(crate) fn is_recent(&self, handle: SessionHandle) -> bool {
+        self.recent.get(&handle.slot) == Some(&handle)
+            || self.sessions.get(&handle.slot).is_some_and(|one| one.handle == handle)
+    }
+
+    pub(crate) const fn changes(&self) -> u64 {
+        self.changes
+    }
+
+    /// Does nothing if a later change has ended since.
+    pub(crate) fn forget_recent(&mut self, changes: u64) {
+        if self.changes == changes {
+            self.recent = HashMap::default();
+        }
+    }
+
     /// Ends the change of the view, and returns what has waited for that.
     pub(crate) fn finish(&mut self, has_offline_store: bool) -> (Vec<Delayed>, Connected) {
-        let Self { sessions, newcomers, delayed, connected } = std::mem::take(self);
+        let Self { sessions, newcomers, delayed, connected, mut recent, changes } = std::mem::take(self);
+        recent.extend(sessions.iter().map(|(slot, one)| (*slot, one.handle)));
+        (self.recent, self.changes) = (recent, changes + 1);
         if has_offline_store {
             self.newcomers = newcomers;
             self.newcomers.extend(sessions);

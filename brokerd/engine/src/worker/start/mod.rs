@@ -256,6 +256,9 @@ impl Owners for Workers {
             }
         })
     }
+    fn repeated(&self, message: &mqtt::Message) {
+        crate::worker::deliver::wills::repeat_for_recovered(&self.boxes, &Arc::new(message.clone()));
+    }
     fn has_later(&self, client_id: &Arc<str>, epoch: Epoch) -> Boxed<'_, Option<bool>> {
         let (worker, client_id) = (self.boxes.worker_of(client_id), client_id.clone());
         Box::pin(async move { self.ask(worker, move |shard| shard.has_later_than(&client_id, epoch)).await? })

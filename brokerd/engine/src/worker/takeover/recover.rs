@@ -352,6 +352,8 @@ impl Shard {
 
     fn resume(&mut self, origins: Option<&[u64]>) {
         let (delayed, connected) = self.recovered.finish(origins.is_none());
+        let changes = self.recovered.changes();
+        self.later(self.shared.settings.arrival, move |shard| shard.recovered.forget_recent(changes));
         for slot in self.slots_where(Entry::is_moving) {
             self.settle_stay(slot);
             if let Some(entry) = self.sessions.at(slot).filter(|entry| entry.is_departing) {
