@@ -274,6 +274,15 @@ impl Network for Node {
         self.cluster.set_offline(nodes);
     }
 
+    fn seal_routes(&self, node: &str, filters: Vec<String>, is_last: bool) {
+        self.cluster.seal_routes(node, filters, is_last);
+    }
+
+    fn set_importing(&self, is_importing: bool) {
+        self.cluster.set_importing(is_importing);
+        self.workers.follow_service();
+    }
+
     fn take_in_doubt(&self) -> Vec<(Arc<str>, Outbound)> {
         self.cluster.take_in_doubt()
     }

@@ -238,6 +238,14 @@ pub trait Forward: Send + Sync {
     /// Whether a peer's queue is above its limit. Workers then stop reading from publishers. [`Mailboxes::uncongested`]
     /// tells them when to resume.
     fn is_congested(&self) -> bool;
+    /// The same for some peers only.
+    fn is_any_congested(&self, _: PeerSet) -> bool {
+        self.is_congested()
+    }
+    /// Whether messages are routed although the service is paused. Those for the failed node then wait in its queue.
+    fn routes_during_import(&self) -> bool {
+        false
+    }
     fn names(&self, _: PeerSet) -> Vec<String> {
         Vec::new()
     }
@@ -348,7 +356,7 @@ pub trait Mailboxes: Send + Sync {
         true
     }
     fn drained(&self) -> std::pin::Pin<Box<dyn Future<Output = ()> + Send + '_>>;
-    /// Tells all workers that [`Forward::is_congested`] has become false.
+    /// Tells all workers that a peer's queue is no longer congested.
     fn uncongested(&self);
 }
 

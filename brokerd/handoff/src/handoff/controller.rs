@@ -23,7 +23,9 @@ pub(super) struct Survey<'a> {
 pub(super) fn next(view: &View, survey: &Survey<'_>) -> Option<View> {
     let mut next = View { number: view.number + 1, ..view.clone() };
     remove_members(&mut next, survey)?;
-    let joiners = joiners(&next, survey)?;
+    // A joiner would begin a round that pauses the cluster for the rest of the import.
+    let is_importing = next.members.len() == view.members.len() && imports_first(view, survey);
+    let joiners = if is_importing { Vec::new() } else { joiners(&next, survey)? };
     let is_same = next.members.len() == view.members.len() && joiners.is_empty();
     let has_moved = assign_stores(&mut next, &joiners, survey);
     next.round += u64::from(!is_same || has_moved);
@@ -37,6 +39,13 @@ pub(super) fn next(view: &View, survey: &Survey<'_>) -> Option<View> {
     trim(&mut next.ancestors, MAX_ANCESTORS);
     let has_changed = needs_view || View { number: view.number, ..next.clone() } != *view;
     Some(next).filter(|next| has_changed && !next.members.is_empty())
+}
+
+/// Whether the round has the steps before `Flush`.
+pub(super) fn imports_first(view: &View, survey: &Survey<'_>) -> bool {
+    let commits =
+        view.simple_failover().and_then(|store| replica_commits(store, survey.named(store.importer.as_ref()?)?));
+    commits.is_some() && view.members.iter().all(|member| survey.of(member).is_some_and(|status| status.can_seal))
 }
 
 /// The view after the last step of a round.
@@ -145,8 +154,9 @@ fn joiners<'a>(view: &View, survey: &'a Survey<'_>) -> Option<Vec<&'a Status>> {
     let was_member = |status: &Status| {
         view.former.iter().any(|former| former.name == status.name && former.generation >= status.generation)
     };
-    let wants_in =
-        |status: &&Status| view.member(&status.name).is_none() && status.departure.is_none() && !was_member(status);
+    let wants_in = |status: &&Status| {
+        view.member(&status.name).is_none() && status.departure.is_none() && !was_member(status) && !status.is_clearing
+    };
     for status in survey.statuses.iter().filter(wants_in) {
         let fits = |other: &&Status| {
             let are_linked =

@@ -134,7 +134,8 @@ impl Handoff {
     /// One attempt to change the view, or to get on with its round.
     async fn lead(self: &Arc<Self>, view: &View, contacts: &[Contact], progress: &mut Progress) -> bool {
         if progress.step.0 != view.round || progress.step.1 == Step::None {
-            progress.step = (view.round, Step::Flush);
+            // A member of an earlier version could not read the steps before `Flush`.
+            progress.step = (view.round, if view.simple_failover().is_some() { Step::None } else { Step::Flush });
         }
         let mut statuses = self.poll(Some(view), contacts, progress.step.1).await;
         if let (Some(partner), [own]) = (self.lost_partner(view), &mut statuses[..]) {
@@ -156,7 +157,7 @@ impl Handoff {
             None => false,
             Some(None) => self.propose(view, contacts, &statuses, controller::settled(view), progress).await,
             Some(Some(step)) => {
-                progress.step.1 = step;
+                progress.step.1 = if controller::imports_first(view, &survey) { step } else { step.max(Step::Flush) };
                 // The next poll waits for the step, unless a member is leaving and takes no more steps.
                 !statuses.iter().any(|it| it.departure.is_some() && view.process(&it.name, it.generation).is_some())
             }

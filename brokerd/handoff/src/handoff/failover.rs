@@ -1,14 +1,16 @@
-//! A member's steps in a round. The cluster is paused meanwhile: no session moves, and no message at QoS 1 or 2 is
-//! routed. If the members change again, a new round repeats the steps, and keeps what this one has loaded.
+//! A member's steps in a round. No session moves meanwhile, and messages at QoS 1 or 2 are routed only during the
+//! step Import. If the members change again, a new round repeats the steps, and keeps what this one has loaded.
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use store::{Label, Note, Op};
+use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 use tracing::Instrument;
 
 use super::in_doubt::InDoubt;
-use super::node::{Handoff, Role, State, names};
+use super::node::{Handoff, Role, Round, State, names};
 use super::timeouts;
 use super::view::{Member, View};
 use super::wire::{self, Contest, Session, Step};
@@ -22,6 +24,8 @@ enum Work {
     Step(Step),
     /// A round in which this node was a member has settled.
     Resume,
+    /// This node is not a member yet, and its store is outdated.
+    Clear,
 }
 
 impl Handoff {
@@ -30,11 +34,17 @@ impl Handoff {
             self.wait_for(|state| self.work(state).map(drop)).await;
             let stepping = self.stepping.lock().await;
             let Some((work, view)) = self.work(&self.state.lock()) else { continue };
-            let Some(own) = self.own(&view) else { continue };
             let span = tracing::info_span!("failover", round = view.round);
-            match work {
-                Work::Resume => self.resume(&view, own).instrument(span).await,
-                Work::Step(step) => {
+            match (work, self.own(&view)) {
+                (Work::Clear, _) => {
+                    if self.clear_before_joining(&view).await.is_none() {
+                        drop(stepping);
+                        sleep(timeouts::STEP).await;
+                    }
+                }
+                (_, None) => {}
+                (Work::Resume, Some(own)) => self.resume(&view, own).instrument(span).await,
+                (Work::Step(step), Some(own)) => {
                     let began = Instant::now();
                     if self.unless_stopping(self.take_step(step, &view, own).instrument(span).await).is_none() {
                         drop(stepping);
@@ -51,11 +61,16 @@ impl Handoff {
     }
 
     fn work(&self, state: &State) -> Option<(Work, View)> {
+        if state.role == Role::Joining && super::returning::must_clear(state, &self.parts.network.contacts()) {
+            return Some((Work::Clear, state.saved.view.clone()?));
+        }
         let view = state.saved.view.as_ref().filter(|_| state.role == Role::Member)?;
         let work = if view.served_round >= self.own(view)?.joined && state.round.served != view.served_round {
             Work::Resume
         } else {
-            Work::Step(state.round.done.next().filter(|step| *step <= state.round.target && !view.is_settled())?)
+            let Round { done, target, .. } = state.round;
+            let next = if target < Step::Flush { done.next()? } else { done.next()?.max(Step::Flush) };
+            (next <= target && !view.is_settled()).then_some(Work::Step(next))?
         };
         Some((work, view.clone()))
     }
@@ -75,10 +90,36 @@ impl Handoff {
         }
     }
 
+    /// Sends a page to these members at once. `None` unless all answer.
+    pub(super) async fn ask_members(
+        self: &Arc<Self>,
+        view: &View,
+        is_asked: impl Fn(&str) -> bool,
+        request: Bytes,
+    ) -> Option<Vec<Bytes>> {
+        let mut asked = JoinSet::new();
+        for member in view.members.iter().filter(|member| is_asked(&member.name)) {
+            let (this, node, request) = (self.clone(), member.name.clone(), request.clone());
+            asked.spawn(crate::boxed(async move {
+                match node == this.name() {
+                    true => Some(this.answer(request).await),
+                    false => this.parts.network.ask(&node, request, timeouts::PAGE).await,
+                }
+            }));
+        }
+        asked.join_all().await.into_iter().map(|answer| answer.filter(|answer| !answer.is_empty())).collect()
+    }
+
     async fn take_step(self: &Arc<Self>, step: Step, view: &View, own: &Member) -> Option<()> {
         let (host, network) = (&self.parts.host, &self.parts.network);
         match step {
             Step::None => Some(()),
+            Step::Quiesce => {
+                self.in_round(view, host.quiesce()).await?;
+                self.in_round(view, network.flush_members()).await
+            }
+            Step::Seal => self.in_round(view, self.seal(view)).await?,
+            Step::Import => self.import_early(view).await,
             Step::Flush => {
                 self.in_round(view, host.quiesce()).await?;
                 let missed = host.take_missed().await.into_iter().map(InDoubt::missed);
@@ -126,7 +167,7 @@ impl Handoff {
     }
 
     /// Finds sessions that two stores have, because a move was interrupted or two clusters have met.
-    async fn compare(&self, view: &View, own: &Member) -> Option<()> {
+    async fn compare(self: &Arc<Self>, view: &View, own: &Member) -> Option<()> {
         let (host, mut page) =
             (&self.parts.host, Contest { round: view.round, node: own.name.clone(), sessions: Vec::new() });
         let mut candidates = host.candidates(own.joined > view.served_round).await.into_iter().peekable();
@@ -142,8 +183,7 @@ impl Handoff {
                 page.sessions.push(session(&candidate));
             }
             let request = wire::protobuf(wire::CONTEST, &page);
-            for member in view.members.iter().filter(|member| member.name != own.name) {
-                let answer = self.parts.network.ask(&member.name, request.clone(), timeouts::PAGE).await?;
+            for answer in self.ask_members(view, |name| name != own.name, request).await? {
                 let losers = wire::read_protobuf::<Contest>(wire::CONTEST, &answer)?.sessions;
                 if !losers.is_empty() {
                     host.concede(losers.into_iter().map(candidate).collect(), view.is_merge).await;

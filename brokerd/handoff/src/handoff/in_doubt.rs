@@ -54,6 +54,11 @@ impl InDoubt {
         view.offline().any(|store| self.receiver.as_deref().is_none_or(|receiver| receiver == store.node))
     }
 
+    pub(super) fn is_only_for_recovered(&self) -> bool {
+        self.replayed.audience == Audience::Recovered
+            && matches!(&self.groups, Groups::Only(groups) if groups.is_empty())
+    }
+
     fn deletion(&self) -> Option<Op> {
         self.is_stored.then(|| Op::DropNote(Missed::key(self.replayed.message.id, self.receiver.as_deref())))
     }

@@ -27,6 +27,12 @@ struct Contents {
     notes: Vec<Note>,
 }
 
+/// A replica that was copied into the own store.
+pub(super) struct Imported {
+    store: StoreEntry,
+    contents: Contents,
+}
+
 /// Stands for the node in the sessions that are imported from a store. While that store is in the view, they do not count.
 /// The mark names the cluster, because the store may live on in another one that this node joins after a partition.
 fn import_mark(view: &View, store: u64) -> Box<str> {
@@ -39,7 +45,7 @@ fn is_whole(view: &View) -> impl Fn(&SessionHead) -> bool + use<> {
     move |head| head.record.is_some() && !marks.contains(&head.node)
 }
 
-async fn read<T: Send + 'static>(
+pub(super) async fn read<T: Send + 'static>(
     held: &Arc<dyn Held>,
     read: impl FnOnce(&dyn Held) -> Result<T, StoreError> + Send + 'static,
 ) -> Result<T, StoreError> {
@@ -56,28 +62,59 @@ impl Handoff {
                 .inspect_err(|error| tracing::error!(%error, "cannot load the sessions of this node"))
                 .ok()?;
         }
-        for store in view.stores.iter().filter(|store| store.importer.as_ref() == Some(&own.name)) {
-            let held = {
-                let state = self.state.lock();
-                if state.round.loaded.contains_key(&store.id) {
-                    continue;
+        let is_own = |store: &&StoreEntry| store.importer.as_ref() == Some(&own.name);
+        let early = self.state.lock().round.imported.take();
+        match early {
+            Some(imported) if view.stores.iter().filter(is_own).any(|it| it.id == imported.store.id) => {
+                let outbox = self.outbox_in(&imported.contents.notes, 0);
+                self.adopt(imported).await;
+                // The messages that were held during the import are newer, and all members replay at once.
+                if view.simple_failover().is_some() {
+                    self.parts.host.replay(outbox.into_iter().map(|one| one.replayed).collect()).await;
                 }
-                let held = state.held.get(&store.replica.as_ref()?.id)?;
-                held.unfit.is_none_or(|(until, _)| until <= Instant::now()).then(|| held.held.clone())?
-            };
-            let began = Instant::now();
-            let mut contents = Contents::default();
-            if let Err(error) = self.import(store, &held, view, &mut contents).await {
-                tracing::error!(%error, node = store.node, "cannot import the replica of a failed node");
-                self.abandon_import(store, contents).await;
-                return None;
             }
-            tracing::info!(node = store.node, sessions = contents.sessions.len(), took = ?began.elapsed(), "imported the replica of a failed node");
-            self.count(Metric::SessionAdopted, contents.sessions.len() as u64);
-            self.count(Metric::DelayedAdopted, contents.delayed.len() as u64);
-            self.hand_to_workers(store.id, false, contents).await;
+            Some(Imported { store, contents }) => self.abandon_import(&store, contents).await,
+            None => {}
+        }
+        for store in view.stores.iter().filter(is_own) {
+            if !self.state.lock().round.loaded.contains_key(&store.id) {
+                self.adopt(self.copy_replica(store, view).await?).await;
+            }
         }
         Some(())
+    }
+
+    /// The step Import. The workers get the sessions only in the step Load, when no member routes.
+    pub(super) async fn import_early(&self, view: &View) -> Option<()> {
+        if let Some(store) = self.store_to_import(view) {
+            let imported = self.copy_replica(store, view).await?;
+            self.state.lock().round.imported = Some(imported);
+        }
+        Some(())
+    }
+
+    /// `None` for some time after a failed import.
+    pub(super) fn replica_of(&self, store: &StoreEntry) -> Option<Arc<dyn Held>> {
+        let state = self.state.lock();
+        let held = state.held.get(&store.replica.as_ref()?.id)?;
+        held.unfit.is_none_or(|(until, _)| until <= Instant::now()).then(|| held.held.clone())
+    }
+
+    async fn copy_replica(&self, store: &StoreEntry, view: &View) -> Option<Imported> {
+        let (held, began, mut contents) = (self.replica_of(store)?, Instant::now(), Contents::default());
+        if let Err(error) = self.import(store, &held, view, &mut contents).await {
+            tracing::error!(%error, node = store.node, "cannot import the replica of a failed node");
+            self.abandon_import(store, contents).await;
+            return None;
+        }
+        tracing::info!(node = store.node, sessions = contents.sessions.len(), took = ?began.elapsed(), "imported the replica of a failed node");
+        Some(Imported { store: store.clone(), contents })
+    }
+
+    async fn adopt(&self, Imported { store, contents }: Imported) {
+        self.count(Metric::SessionAdopted, contents.sessions.len() as u64);
+        self.count(Metric::DelayedAdopted, contents.delayed.len() as u64);
+        self.hand_to_workers(store.id, false, contents).await;
     }
 
     /// Works as a node without replicas, because a peer has none.
@@ -136,7 +173,7 @@ impl Handoff {
     }
 
     /// Deletes the sessions that other nodes have taken over from the replica.
-    async fn clear(&self, view: &View) -> Result<(), StoreError> {
+    pub(super) async fn clear(&self, view: &View) -> Result<(), StoreError> {
         self.set_label(Label { cluster: view.cluster, store: 0 }).await?; // half a store must not count as a copy
         let Contents { sessions, delayed, notes } = self.read_own(view).await?;
         tracing::info!(

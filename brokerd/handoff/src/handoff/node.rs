@@ -14,7 +14,7 @@ use super::paxos::Acceptor;
 use super::ports::{Contact, Parts};
 use super::timeouts;
 use super::view::{Departure, Member, Replica, View};
-use super::wire::{Merged, Status, Step};
+use super::wire::{Intent, Merged, Status, Step};
 use crate::metrics::Metric;
 use crate::registry::Service;
 
@@ -59,7 +59,12 @@ pub(super) struct State {
     pub(super) has_sessions: bool,
     pub(super) store_down_since: Option<Instant>,
     pub(super) round: Round,
+    /// Whether the network was told that an import runs.
+    pub(super) is_importing: bool,
+    pub(super) intent: Intent,
     pub(super) replication: Replication,
+    /// Whether a new replica is being sent to a node that has not failed to write one.
+    pub(super) is_copying: bool,
     /// The replicas on this node, by their ids.
     pub(super) held: BTreeMap<u64, HeldReplica>,
     /// The nodes that an operator has removed, while the view still has them.
@@ -125,6 +130,8 @@ pub(super) struct Round {
     /// What the stores of earlier rounds had received, as long as an offline store may have an outbox. One for each
     /// failover in that time.
     pub(super) earlier: Vec<Arc<Receipts>>,
+    /// A replica that is in the own store, but not with the workers yet.
+    pub(super) imported: Option<super::load::Imported>,
     /// The notes of the own store's last owner.
     pub(super) old_notes: Vec<NoteKey>,
     /// Those for an offline store stay until it is back.
@@ -308,7 +315,9 @@ impl Handoff {
     }
 
     pub(super) fn update_service(&self, state: &mut State) {
+        self.extend_pause(state);
         let mut service = self.service(state);
+        self.follow_import(state, service);
         let named = state.saved.view.as_ref().and_then(|view| view.store(self.own(view)?.store)?.replica.as_ref());
         self.outgoing.set_named(
             service.is_serving()
@@ -396,6 +405,9 @@ impl Handoff {
             replica,
             needs_view,
             step: state.round.done,
+            can_seal: true,
+            is_clearing: super::returning::must_clear(&state, &contacts),
+            intent: state.intent,
             departure: match state.role {
                 Role::Leaving(departure) => Some(departure),
                 _ => self.must_stand_down(&state).then_some(Departure::Fenced),

@@ -58,6 +58,8 @@ pub trait Network: Send + Sync {
     fn set_service(&self, service: Service);
     fn set_members(&self, members: &[Member], former: &[Former]);
     fn set_offline(&self, nodes: Vec<String>);
+    fn seal_routes(&self, _node: &str, _filters: Vec<String>, _is_last: bool) {}
+    fn set_importing(&self, _is_importing: bool) {}
     fn take_in_doubt(&self) -> Vec<(Arc<str>, Outbound)>;
     fn flush_members(&self) -> Boxed<'_, ()>;
     fn retain(&self, message: &SharedMessage, stamp: u64);

@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use mqtt::MessageId;
 use store::Groups;
-use tokio::task::JoinSet;
 
 use super::in_doubt::InDoubt;
 use super::node::Handoff;
@@ -25,7 +24,7 @@ const AUDIENCES: [Audience; 4] = [Audience::Nobody, Audience::Recovered, Audienc
 
 /// Moves each message in front of the later ones from its worker, and keeps the order otherwise. The queues to two failed
 /// nodes begin at different messages, and the sessions of both nodes get both queues.
-fn restore_order<T>(messages: &mut Vec<T>, id: impl Fn(&T) -> MessageId) {
+pub(super) fn restore_order<T>(messages: &mut Vec<T>, id: impl Fn(&T) -> MessageId) {
     let mut placed: Vec<_> = messages.drain(..).enumerate().map(|(place, one)| (place, id(&one), one)).collect();
     placed.sort_by_key(|(_, id, _)| (id.origin, id.worker, id.sequence));
     for later in (1..placed.len()).rev() {
@@ -40,20 +39,23 @@ fn restore_order<T>(messages: &mut Vec<T>, id: impl Fn(&T) -> MessageId) {
     messages.extend(placed.into_iter().map(|(.., one)| one));
 }
 
+/// The first messages that fit into one request.
+pub(super) fn page(messages: &[InDoubt]) -> &[InDoubt] {
+    let mut bytes = 0;
+    let fits = |one: &&InDoubt| {
+        let is_first = bytes == 0;
+        bytes += one.replayed.message.heap_size();
+        is_first || bytes <= PAGE_BYTES
+    };
+    &messages[..messages.iter().take(PAGE).take_while(fits).count()]
+}
+
 impl Handoff {
     pub(super) async fn replay(self: &Arc<Self>, view: &View) -> Option<()> {
         restore_order(&mut self.state.lock().round.in_doubt, |one| one.replayed.message.id);
         let mut first = 0;
         loop {
-            let page: Vec<InDoubt> = {
-                let (state, mut bytes) = (self.state.lock(), 0);
-                let fits = |one: &&InDoubt| {
-                    let is_first = bytes == 0;
-                    bytes += one.replayed.message.heap_size();
-                    is_first || bytes <= PAGE_BYTES
-                };
-                state.round.in_doubt.iter().skip(first).take(PAGE).take_while(fits).cloned().collect()
-            };
+            let page = page(self.state.lock().round.in_doubt.get(first..)?).to_vec();
             if page.is_empty() {
                 return Some(());
             }
@@ -72,7 +74,7 @@ impl Handoff {
     }
 
     /// Returns whether all members could store the messages.
-    async fn replay_page(self: &Arc<Self>, view: &View, page: &[InDoubt]) -> Option<bool> {
+    pub(super) async fn replay_page(self: &Arc<Self>, view: &View, page: &[InDoubt]) -> Option<bool> {
         let now = self.parts.time.now();
         let encode = |InDoubt { replayed, .. }: &InDoubt| {
             let mut message = Vec::new();
@@ -88,19 +90,16 @@ impl Handoff {
         };
         let request =
             wire::protobuf(wire::REPLAY, &Replay { round: view.round, messages: page.iter().map(encode).collect() });
-        let (mut asked, mut is_stored) = (JoinSet::new(), request.len() <= MAX_BYTES || view.members.len() == 1);
-        for member in view.members.iter().filter(|member| is_stored || member.name == self.name()) {
-            let (this, node, request) = (self.clone(), member.name.clone(), request.clone());
-            asked.spawn(crate::boxed(async move {
-                match node == this.name() {
-                    true => Some(this.answer(request).await),
-                    false => this.parts.network.ask(&node, request, timeouts::PAGE).await,
-                }
-            }));
-        }
-        let mut served = BTreeSet::new();
-        for answer in asked.join_all().await {
-            let answer: wire::Replayed = wire::read_protobuf(wire::REPLAY, &answer?)?;
+        let (mut served, mut is_stored) = (BTreeSet::new(), request.len() <= MAX_BYTES || view.members.len() == 1);
+        // The held queues can be long, and only the importer has sessions for them.
+        let importer = view
+            .simple_failover()
+            .filter(|_| page.iter().all(InDoubt::is_only_for_recovered))
+            .and_then(|store| store.importer.as_deref());
+        let is_asked =
+            move |name: &str| if is_stored { importer.is_none_or(|it| it == name) } else { name == self.name() };
+        for answer in self.ask_members(view, is_asked, request).await? {
+            let answer: wire::Replayed = wire::read_protobuf(wire::REPLAY, &answer)?;
             is_stored &= !answer.has_failed;
             served.extend(answer.places.into_iter().zip(answer.groups));
         }

@@ -26,6 +26,10 @@ impl Handoff {
                     wire::CONTEST,
                     &self.on_contest(wire::read_protobuf(wire::CONTEST, &request)?).await?,
                 )),
+                wire::FILTERS => Some(wire::protobuf(
+                    wire::FILTERS,
+                    &self.on_filters(wire::read_protobuf(wire::FILTERS, &request)?)?,
+                )),
                 wire::REPLAY => Some(wire::protobuf(
                     wire::REPLAY,
                     &self.on_replay(wire::read_protobuf(wire::REPLAY, &request)?).await?,

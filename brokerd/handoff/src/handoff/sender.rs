@@ -32,10 +32,10 @@ impl Handoff {
         let (mut unfit, mut count) = (Unfit::new(), 0_u64);
         loop {
             let choose = |state: &State| {
-                let view =
-                    state.saved.view.as_ref().filter(|view| {
-                        state.role == Role::Member && view.is_settled() && state.round.served == view.round
-                    });
+                let view = state.saved.view.as_ref().filter(|view| {
+                    state.role == Role::Member && view.is_settled() && state.round.served == view.round
+                        || state.is_importing
+                });
                 let choice = view.and_then(|view| Some((self.own(view)?.clone(), self.target(view, &unfit)?.clone())));
                 self.outgoing.explain(self.why_none(state, &unfit));
                 choice
@@ -48,6 +48,7 @@ impl Handoff {
             };
             tracing::info!(holder = target.name, "copying the sessions of this node to their replica");
             self.outgoing.start();
+            self.state.lock().is_copying = !unfit.contains_key(&target.name);
             if !unfit.contains_key(&target.name) {
                 self.outgoing.explain(format!("the replica is being sent to `{}`", target.name));
             }
@@ -56,6 +57,7 @@ impl Handoff {
                 ended = self.wait_for(|state| self.must_end(state, &own, &target, &unfit)) => ended,
                 ended = self.send(&own, &replica) => ended,
             };
+            self.state.lock().is_copying = false;
             self.drop_replica(&own, &replica).await;
             unfit.retain(|_, (until, _)| Instant::now() < *until + *timeouts::UNFIT.end());
             if ended == Ended::Failed {
@@ -108,6 +110,7 @@ impl Handoff {
             let replies = self.outgoing.acked(up_to);
             if piece.is_whole {
                 self.update(|state| {
+                    state.is_copying = false;
                     state.replication = Replication::InSync { replica: replica.clone(), reported: None }
                 });
                 self.outgoing.explain(String::new());

@@ -38,6 +38,10 @@ pub(super) const MAX_FENCE_DELAY: Duration = Duration::from_secs(10);
 /// A leaving node waits this long for a view without it. The others then fence it.
 pub(super) const LEAVE: Duration = Duration::from_secs(2);
 
+/// A stopping node waits this long for its turn, not counting failovers and the transfer of its replica. A silent member is
+/// down by then.
+pub(super) const STOP: Duration = Duration::from_secs(20);
+
 /// While several publishers wait, a piece of the replica takes at least this time, so that it has the changes of more of
 /// them. A piece costs the two nodes as much as ten messages.
 pub(super) const GATHERING: Duration = Duration::from_millis(1);

@@ -148,6 +148,17 @@ impl View {
         self.stores.iter().filter(|store| store.importer.is_none() && !self.is_owned(store))
     }
 
+    /// The store that is imported, if nothing else has happened since the last served round. Messages can flow meanwhile.
+    pub(super) fn simple_failover(&self) -> Option<&StoreEntry> {
+        let is_forced = self.ancestors.last().is_some_and(|(_, round)| *round == self.served_round);
+        let has_joiner = self.members.iter().any(|member| member.joined > self.served_round);
+        if self.round != self.served_round + 1 || is_forced || has_joiner {
+            return None;
+        }
+        let mut unowned = self.stores.iter().filter(|store| !self.is_owned(store));
+        unowned.next().filter(|store| store.importer.is_some() && unowned.next().is_none())
+    }
+
     /// The member for a new replica of `owner`'s store. The lowest `rank` wins, and then the member with the fewest replicas.
     /// Owners that choose at the same time take different ones of equal members.
     pub(super) fn replica_node<R: Ord>(&self, owner: &str, rank: impl Fn(&Member) -> Option<R>) -> Option<&Member> {

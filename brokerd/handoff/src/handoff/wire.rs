@@ -12,6 +12,7 @@ pub(super) const CONTROL: u8 = 1;
 pub(super) const PIECE: u8 = 2;
 pub(super) const CONTEST: u8 = 3;
 pub(super) const REPLAY: u8 = 4;
+pub(super) const FILTERS: u8 = 6;
 
 /// Every request carries the view of its sender, so a node that lags catches up first.
 #[derive(Debug, Serialize, Deserialize)]
@@ -36,6 +37,12 @@ pub(super) enum Ask {
 pub(super) enum Step {
     #[default]
     None,
+    /// Like `Flush`, but the queues to the failed node stay. Only a [simple failover](View::simple_failover) has this step and the next two.
+    Quiesce,
+    /// All members have the routes of the replica, and their plain subscribers have its outbox.
+    Seal,
+    /// The importer's store has the replica. Messages flow during this step.
+    Import,
     /// Members have acknowledged all messages, and no session moves.
     Flush,
     /// Each store that is not offline has its sessions on a member.
@@ -49,7 +56,10 @@ pub(super) enum Step {
 impl Step {
     pub(super) const fn next(self) -> Option<Self> {
         match self {
-            Self::None => Some(Self::Flush),
+            Self::None => Some(Self::Quiesce),
+            Self::Quiesce => Some(Self::Seal),
+            Self::Seal => Some(Self::Import),
+            Self::Import => Some(Self::Flush),
             Self::Flush => Some(Self::Load),
             Self::Load => Some(Self::Compare),
             Self::Compare => Some(Self::Replay),
@@ -74,6 +84,16 @@ pub(super) struct Vote {
     pub(super) accepted: Option<(Ballot, View)>,
 }
 
+/// How far the stop of a member has come.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Intent {
+    #[default]
+    Stays,
+    Drains,
+    /// It stops now, or asks the others whether it may.
+    Stops,
+}
+
 /// What a node reports about itself, as of one view.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Status {
@@ -96,6 +116,14 @@ pub(super) struct Status {
     /// It can stop waiting for an unwanted replica only when a later view lacks it.
     pub(super) needs_view: bool,
     pub(super) step: Step,
+    /// Whether it knows the steps before `Flush`.
+    #[serde(default)]
+    pub(super) can_seal: bool,
+    /// Whether it deletes its outdated store, and joins afterwards.
+    #[serde(default)]
+    pub(super) is_clearing: bool,
+    #[serde(default)]
+    pub(super) intent: Intent,
     pub(super) departure: Option<Departure>,
     /// The nodes that an operator has removed.
     pub(super) removed: Vec<String>,
@@ -143,6 +171,17 @@ pub(super) struct PieceAnswer {
     pub(super) is_missing: bool,
     #[prost(bool, tag = "3")]
     pub(super) has_failed: bool,
+}
+
+/// A page of the filters in a sealed replica.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(super) struct Filters {
+    #[prost(uint64, tag = "1")]
+    pub(super) round: u64,
+    #[prost(string, repeated, tag = "2")]
+    pub(super) filters: Vec<String>,
+    #[prost(bool, tag = "3")]
+    pub(super) is_last: bool,
 }
 
 /// Sessions of the sender. The answer has those that lose.

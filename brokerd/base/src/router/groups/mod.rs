@@ -217,6 +217,24 @@ impl Groups {
         });
     }
 
+    /// Whether a group matches that is not in `known`.
+    pub fn matches_other(&self, topic: &str, known: &[Arc<str>]) -> bool {
+        let mut is_found = false;
+        self.each_match(topic, |group| is_found |= !known.contains(&group.text));
+        is_found
+    }
+
+    /// The peers of the matching groups that have no member here or on `living`.
+    pub fn sole_peers(&self, topic: &str, living: PeerSet) -> PeerSet {
+        let mut peers = PeerSet::default();
+        self.each_match(topic, |group| {
+            if group.weight().total == 0 && group.peers().intersection(living).is_empty() {
+                peers = peers.union(group.peers());
+            }
+        });
+        peers
+    }
+
     pub fn choose_in(&self, text: &str, terms: &Terms<'_>) -> Option<Target> {
         self.with(text, |group| group.choose(self.strategy, &self.random, terms))?
     }

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use platform::hash::HashSet;
 use proto::peer::{MemberRow, member_row::State};
 use tokio::time::Instant;
 
@@ -13,7 +14,7 @@ use crate::cluster::messages::queue::Queue;
 use crate::cluster::routes::lease::MARGIN;
 use crate::cluster::{Departure, Process};
 use crate::registry::Service;
-use crate::router::{Outbound, PeerSet};
+use crate::router::{Outbound, PeerSet, PeerSlot};
 
 #[derive(Debug, Default)]
 pub(crate) struct Agreed {
@@ -31,6 +32,16 @@ pub(crate) struct Agreed {
 struct Retired {
     peer: Arc<Peer>,
     since: Instant,
+    /// The filters with a wildcard and the groups of its sealed replica, until the last page has arrived.
+    sealed: HashSet<String>,
+}
+
+impl Agreed {
+    /// The slot of a retired process in `held`, and the filters of its replica so far.
+    pub(super) fn sealing(&mut self, node: &str, held: PeerSet) -> Option<(PeerSlot, &mut HashSet<String>)> {
+        let retired = self.retired.iter_mut().find(|it| *it.peer.name == *node && held.contains(it.peer.slot))?;
+        Some((retired.peer.slot, &mut retired.sealed))
+    }
 }
 
 impl Core {
@@ -69,7 +80,11 @@ impl Core {
         self.end_lease(peer);
         peer.gone.cancel();
         peer.fence.close_before(u64::MAX);
-        self.agreed.lock().retired.push(Retired { peer: peer.clone(), since: Instant::now() });
+        self.agreed.lock().retired.push(Retired {
+            peer: peer.clone(),
+            since: Instant::now(),
+            sealed: HashSet::default(),
+        });
         self.peers.lock().remove(&peer.name);
         self.changed.notify_one();
     }

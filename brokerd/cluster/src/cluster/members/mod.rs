@@ -12,3 +12,4 @@ mod parting;
 pub(super) mod peer;
 pub(super) mod ready;
 pub(super) mod roster;
+mod sealed;

@@ -1,7 +1,7 @@
 //! State of the peers that workers need for every message, by slot.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -43,6 +43,9 @@ pub(crate) struct Hot {
     /// Those in `away` whose routes this process has never had.
     unmet: SharedSet,
     congested: SharedSet,
+    /// The peer in `held` whose routes cover its sealed replica.
+    sealed: SharedSet,
+    is_importing: AtomicBool,
     pub(crate) flood: Flood,
     /// An index of [`Service::ALL`].
     service: AtomicU8,
@@ -65,6 +68,8 @@ impl Hot {
             away: SharedSet::default(),
             unmet: SharedSet::default(),
             congested: SharedSet::default(),
+            sealed: SharedSet::default(),
+            is_importing: AtomicBool::new(false),
             flood: Flood::default(),
             service: AtomicU8::new(0),
             offline: Mutex::new(Some(PeerSet::default())),
@@ -103,6 +108,27 @@ impl Hot {
     }
     pub(crate) fn set_held(&self, slot: PeerSlot, is_held: bool) {
         self.held.set(slot, is_held);
+        if !is_held {
+            self.sealed.set(slot, false);
+        }
+    }
+
+    pub(crate) fn sealed(&self) -> PeerSet {
+        self.sealed.get()
+    }
+
+    pub(crate) fn set_sealed(&self, slot: PeerSlot) {
+        self.sealed.set(slot, true);
+    }
+
+    pub(crate) fn set_importing(&self, is_importing: bool) {
+        self.is_importing.store(is_importing, Ordering::Release);
+    }
+
+    /// A second member that is down pauses the node again.
+    pub(crate) fn routes_during_import(&self) -> bool {
+        let sealed = self.sealed();
+        self.is_importing.load(Ordering::Acquire) && !sealed.is_empty() && self.held() == sealed
     }
 
     pub(crate) fn away(&self) -> PeerSet {
@@ -149,21 +175,20 @@ impl Hot {
         &self.outlets[slot.0 as usize % PeerSet::CAPACITY]
     }
 
-    /// Runs `act` on a peer's queue. Also returns whether this has ended the congestion of the node.
+    /// Runs `act` on a peer's queue. Also returns whether this has ended its congestion.
     pub(crate) fn with_queue<T>(&self, slot: PeerSlot, act: impl FnOnce(&mut Queue) -> T) -> (T, bool) {
         let mut queue = self.queues[place(slot)].lock();
         let answer = act(&mut queue);
         if queue.is_above() {
             self.congested.set(slot, true);
         } else if queue.is_below_half() {
-            let was_congested = self.congested.set(slot, false);
-            return (answer, was_congested && !self.is_congested());
+            return (answer, self.congested.set(slot, false));
         }
         (answer, false)
     }
 
-    pub(crate) fn is_congested(&self) -> bool {
-        !self.congested.get().is_empty()
+    pub(crate) fn congested(&self) -> PeerSet {
+        self.congested.get()
     }
 }
 

@@ -37,7 +37,7 @@ impl Core {
         let (count, mut may_gather) = (batch.len() as u64, self.may_gather(batch));
         if self.parts.has_replicas && self.hot.held().contains(peer) {
             // Its queue would fill and hold up the publishers of QoS 0, who need no majority.
-            batch.retain(|outbound| outbound.message.qos != mqtt::Qos::AtMostOnce);
+            batch.retain(|outbound| outbound.message.qos != mqtt::Qos::AtMostOnce || outbound.ticket.is_some());
             self.parts.tally.add(Metric::DroppedPeerDown, count - batch.len() as u64);
         }
         // Check under the queue's lock whether the peer is up. Once a peer is down, its queue was released or is kept.
@@ -193,7 +193,15 @@ impl Forward for Core {
     }
 
     fn is_congested(&self) -> bool {
-        self.hot.is_congested()
+        !self.hot.congested().is_empty()
+    }
+
+    fn is_any_congested(&self, peers: PeerSet) -> bool {
+        !self.hot.congested().intersection(peers).is_empty()
+    }
+
+    fn routes_during_import(&self) -> bool {
+        self.hot.routes_during_import()
     }
 }
 

@@ -14,12 +14,12 @@ pub(crate) struct PeerIndex<'a> {
 
 impl PeerIndex<'_> {
     /// `None` for a filter that is kept as text.
-    pub(super) fn fingerprint(&self, filter: &str) -> Option<Fingerprint> {
+    pub(crate) fn fingerprint(&self, filter: &str) -> Option<Fingerprint> {
         if is_shared(filter) { None } else { self.whole.fingerprint(filter) }
     }
 
     /// Sets or removes a filter that is kept as text.
-    pub(super) fn set(&self, filter: &str, weight: Option<Weight>) {
+    pub(crate) fn set(&self, filter: &str, weight: Option<Weight>) {
         let Self { whole: index, peer } = *self;
         match (weight, is_shared(filter)) {
             (Some(_), false) => index.add_remote(filter, peer),

@@ -78,6 +78,16 @@ impl Cluster {
         self.shared.core.hot.set_service(service);
     }
 
+    /// Takes a page of the filters in the sealed replica of a fenced node.
+    pub fn seal_routes(&self, node: &str, filters: Vec<String>, is_last: bool) {
+        self.shared.core.seal_routes(node, filters, is_last);
+    }
+
+    /// Lets the workers route during a pause, if [`Self::seal_routes`] has had its last page.
+    pub fn set_importing(&self, is_importing: bool) {
+        self.shared.core.hot.set_importing(is_importing);
+    }
+
     /// Names the members of the view, and cuts off its former members.
     pub fn set_members(&self, members: Vec<Process>, former: &[(Process, Departure)]) {
         self.shared.core.set_members(members, former);

@@ -32,10 +32,21 @@ fn needs_commit(message: &SharedMessage) -> bool {
     is_delayed(message.id) || message.qos == Qos::ExactlyOnce && !is_sent_once(message.id)
 }
 
+/// A row is routed in a later turn, which cannot pause its publisher any more.
+#[cold]
+fn feeds_full_peer(shard: &Shard, topic: &str) -> bool {
+    let mut matches = crate::router::Matches::default();
+    shard.shared.index.matches(topic, &mut matches);
+    shard
+        .shared
+        .forward
+        .is_any_congested(matches.remote.union(shard.shared.index.groups().sole_peers(topic, shard.turn.living)))
+}
+
 impl Shard {
     /// Whether a message has to go through the outbox.
     pub(super) fn must_queue(&self, message: &SharedMessage) -> bool {
-        let must_wait = !self.turn.service.is_serving() || self.outbox.has_waiting() && !self.is_stopping;
+        let must_wait = !self.turn.may_route || self.outbox.has_waiting() && !self.is_stopping;
         message.qos != Qos::AtMostOnce && (must_wait || needs_commit(message))
     }
 
@@ -64,7 +75,9 @@ impl Shard {
             Row { message: message.clone(), receivers, batch: None }
         };
         self.outbox.push(row);
-        if self.outbox.is_full() {
+        if self.shared.forward.is_congested() && feeds_full_peer(self, message.topic()) {
+            (self.turn.under_pressure, self.turn.has_fed_full_peer) = (from, true);
+        } else if self.outbox.is_full() {
             self.turn.under_pressure = from;
         }
         Routed { ticket, is_all_here: is_stored, is_in_outbox: is_stored }
@@ -143,7 +156,7 @@ impl Shard {
         }
         self.begin_turn();
         let (was_full, under_pressure) = (self.outbox.is_full(), self.turn.under_pressure);
-        while self.turn.service.is_serving()
+        while self.turn.may_route
             && let Some(row) = self.outbox.pop(|batch| self.journal.has_answered(batch))
         {
             self.route_row(row);

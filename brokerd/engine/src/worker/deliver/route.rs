@@ -36,6 +36,12 @@ pub(crate) fn is_notice(topic: &str) -> bool {
     topic.starts_with("$SYS/broker/connection/")
 }
 
+/// The peers that get every retained message. A fenced node catches up when it returns.
+fn retaining_peers(forward: &dyn router::Forward) -> PeerSet {
+    let fenced = if forward.routes_during_import() { forward.held() } else { PeerSet::default() };
+    fenced.iter().fold(forward.up(), PeerSet::without)
+}
+
 impl Shard {
     pub(crate) fn count_decision(&self, is_allowed: bool) -> bool {
         self.counters.inc(Metric::ClientAuthorize);
@@ -203,7 +209,7 @@ impl Shard {
             self.trace_routed(message, from, &matches, peers);
         }
         // Read this after retaining the message here. Peers that connect later find it in their comparison.
-        let peers = if retained_at == 0 { peers } else { peers.union(self.shared.forward.up()) };
+        let peers = if retained_at == 0 { peers } else { peers.union(retaining_peers(&*self.shared.forward)) };
         if let Some(message_trace) = message_trace {
             self.note_received(message_trace, message, from, &matches, peers);
         }
@@ -342,8 +348,9 @@ impl Shard {
         from: Option<u32>,
         share: impl Fn(PeerSlot, PeerSet) -> Option<Arc<Share>>,
     ) {
-        if self.shared.forward.is_congested() {
+        if self.shared.forward.is_any_congested(peers) {
             self.turn.under_pressure = from;
+            self.turn.has_fed_full_peer = true;
         }
         if self.is_urgent(message, from) {
             self.turn.urgent_peers = self.turn.urgent_peers.union(peers);

@@ -198,7 +198,7 @@ impl Shard {
             if is_stored && is_replicated { delayed_id(&self.shared.node, epoch.0) } else { will_id(client_id, epoch) };
         self.publish_once(id, client_id, identity, will);
         // With replicas, the other node keeps a will until all receivers have it.
-        let is_under_way = self.claims.wills.client_of(id).is_some() || !self.turn.service.is_serving();
+        let is_under_way = self.claims.wills.client_of(id).is_some() || !self.turn.may_route;
         if !(is_replicated && (is_stored || is_under_way)) {
             self.shared.elsewhere.withdraw(client_id, epoch);
         }

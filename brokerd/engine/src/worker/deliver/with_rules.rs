@@ -217,6 +217,7 @@ impl Shard {
         ticket: Option<Ticket>,
         route: impl FnOnce(&mut Self, &mut dyn FnMut(&mut Self, u32) -> Option<Ticket>) -> Routed,
     ) -> Routed {
+        self.turn.has_fed_full_peer = false;
         let mut share = |shard: &mut Self, count| ticket.inspect(|ticket| shard.turn.wait_for_more(*ticket, count));
         let mut routed = route(self, &mut share);
         let (is_in_outbox, under_pressure) = (routed.is_in_outbox, self.turn.under_pressure);
@@ -249,7 +250,7 @@ impl Shard {
     fn is_congested(&self) -> bool {
         let boxes = &self.shared.boxes;
         self.outbox.is_full()
-            || self.shared.forward.is_congested()
+            || self.turn.has_fed_full_peer
             || (0..boxes.iter().len()).any(|it| boxes.is_full(it as u16))
     }
 

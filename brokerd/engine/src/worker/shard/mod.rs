@@ -327,6 +327,7 @@ impl Shard {
         self.turn.flood = if self.turn.up.is_empty() { PeerSet::default() } else { self.shared.forward.flood() };
         if self.shared.settings.has_replicas {
             self.turn.service = self.shared.forward.service();
+            self.turn.may_route = self.turn.service.is_serving() || self.shared.forward.routes_during_import();
         }
     }
 }

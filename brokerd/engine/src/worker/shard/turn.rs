@@ -33,6 +33,8 @@ pub(crate) struct Turn {
     pub(crate) away: PeerSet,
     pub(crate) flood: PeerSet,
     pub(crate) service: Service,
+    /// Whether messages at QoS 1 and 2 are routed: the node serves, or only waits for an import.
+    pub(crate) may_route: bool,
     pub(crate) matches: Matches,
     pub(crate) to_workers: Vec<Vec<router::Delivery>>,
     /// For each worker, the tickets that wait until its batch is stored.
@@ -49,6 +51,8 @@ pub(crate) struct Turn {
     pub(crate) told_full: u64,
     /// The connection that published to a full queue while its packets were processed.
     pub(crate) under_pressure: Option<u32>,
+    /// Whether a message has entered a peer's full queue. The outputs of rules have no connection of their own.
+    pub(crate) has_fed_full_peer: bool,
     /// A client that lost messages in this turn. If there were several, it is one of them.
     pub(crate) loser: Option<SessionHandle>,
     /// When to check again for clients that send without a pause.
@@ -161,6 +165,7 @@ impl Turn {
             living: PeerSet::default(),
             away: PeerSet::default(),
             service: Service::Unreplicated,
+            may_route: true,
             flood: PeerSet::default(),
             matches: Matches::default(),
             to_workers: (0..workers).map(|_| Vec::new()).collect(),
@@ -172,6 +177,7 @@ impl Turn {
             delayed_peers: PeerSet::default(),
             told_full: 0,
             under_pressure: None,
+            has_fed_full_peer: false,
             loser: None,
             floods_from: Time(0),
             waiting: HashMap::default(),

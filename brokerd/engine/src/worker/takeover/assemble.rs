@@ -172,6 +172,7 @@ impl<'a> Building<'a> {
             let stay = if shard.turn.service.is_replicated() { Stay::Incomplete } else { Stay::Settled };
             shard.settle_in(session, identity, sid, (self.epoch, stay), detached_at)
         };
+        shard.save(slot);
         shard.arrived(slot, self.after, true);
         if let Some(Unfetched { node, after }) = self.unfetched {
             shard.expect_late_messages(&self.client_id, node.into(), after);

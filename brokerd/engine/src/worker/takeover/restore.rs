@@ -50,12 +50,16 @@ impl Shard {
         if self.sessions.find(&client_id).is_some() {
             return None; // after an import, the client may already have a new session
         }
-        let detached_at = record.detached_at.unwrap_or(clock.wall);
+        let (was_connected, detached_at) = (record.detached_at.is_none(), record.detached_at.unwrap_or(clock.wall));
         let (identity, kept) = records::kept(record, clock);
         let messages = head.queue.into_iter().map(|waiting| message(waiting, clock));
         let session = Session::restore(client_id, kept, head.received, messages, clock.now);
         self.counters.inc(Metric::SessionRestored);
-        Some(self.settle_in(session, identity, Some(head.sid), (Epoch(head.epoch), stay), detached_at))
+        let (slot, version) = self.settle_in(session, identity, Some(head.sid), (Epoch(head.epoch), stay), detached_at);
+        if was_connected || stay != Stay::Loaded {
+            self.save(slot); // the store may still show it as connected
+        }
+        Some((slot, version))
     }
 
     /// Inserts an offline session, and adds its subscriptions and timers. Returns its slot and the version of its
@@ -78,7 +82,6 @@ impl Shard {
         self.sessions.set_sid(slot, sid);
         self.offline.add();
         let version = self.index_all(slot);
-        self.save(slot); // the store may still show it as connected
         self.arm(slot);
         (slot, version)
     }
