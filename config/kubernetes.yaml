@@ -179,7 +179,7 @@ spec:
           maxSkew: 1
           whenUnsatisfiable: ScheduleAnyway
           labelSelector: { matchLabels: { app: "brokerd" } }
-      terminationGracePeriodSeconds: 75
+      terminationGracePeriodSeconds: 3660
       containers:
         - name: brokerd
           image: brokerd:0.3.0

@@ -98,11 +98,12 @@ pub(crate) struct DrainRow {
 
 impl DrainRow {
     pub(crate) fn new(node: &str, drain: Drain) -> Self {
+        let is_rebalance = drain.state == "shedding";
         Self {
             node: node.to_owned(),
             state: drain.state,
             moved: drain.moved,
-            wanted: Some(drain.wanted).filter(|wanted| *wanted > 0),
+            wanted: Some(drain.wanted).filter(|wanted| *wanted > 0 || is_rebalance),
             connected: drain.connected,
             offline: drain.offline,
             handed_over: drain.handed_over,

@@ -113,7 +113,11 @@ async fn serve(cli: &Cli, running: &Running, triggers: Triggers, stop: &Cancella
     };
     manager.stopping();
     if failure.is_none() {
-        broker.drain_before_stop(config.node.drain_on_stop).await;
+        // The drain ends by itself when it stalls.
+        tokio::select! {
+            () = broker.drain_before_stop(config.node.drain_on_stop) => {}
+            () = manager.extend_stop(async || format!("stopping: {} sessions left", broker.workers().count().await.total)) => {}
+        }
     }
     broker.stop().await;
     failure.map_or(Ok(()), |why| Err(anyhow::anyhow!(why)))
@@ -137,10 +141,10 @@ async fn reload_when_asked(broker: &Broker, mut triggers: Triggers, manager: &Ma
 /// not keep an expiring certificate or a deleted user in force.
 async fn reload_files(broker: &Broker) {
     if let Err(why) = broker.reload_access().await {
-        tracing::error!(%why, "cannot reload users and rules: keeping the old ones");
+        tracing::error!(%why, "cannot reload users and rules: keeping the old ones of each invalid file");
     }
     if let Err(why) = broker.reload_certificates().await {
-        tracing::error!(%why, "cannot reload certificates: keeping the old ones");
+        tracing::error!(%why, "cannot reload certificates: keeping the old ones of each invalid file");
     }
     if let Err(why) = broker.reload_secrets().await {
         tracing::error!(%why, "cannot reload the cluster secrets: keeping the old ones");

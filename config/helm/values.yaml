@@ -88,7 +88,7 @@ resources:
   requests: { cpu: "1", memory: 2Gi }
   limits: { memory: 2Gi }
 
-# How long a stopping node may take to move its clients and sessions to the others.
+# The time in which a stopping node moves its clients to the others. While sessions still move, it gets up to an hour more.
 drainSeconds: 60
 
 # Lets `kubectl drain` take one node at a time.

@@ -5,7 +5,9 @@ mod plan;
 
 use clap::Subcommand;
 use proto::admin::drain_order::What;
-use proto::admin::{DrainOrder, Sight};
+use proto::admin::node_answer::Answer;
+use proto::admin::node_question::Question;
+use proto::admin::{DrainOrder, Nothing, QueryMove, QueryRebalance, Sight, query_request};
 use serde::Serialize;
 
 use super::node::{Away, DrainArgs, Node};
@@ -16,16 +18,17 @@ use crate::moving::{self, DrainRow, Sights};
 use crate::output::json;
 use crate::session::Session;
 use crate::text::printable;
-use plan::{Move, Thresholds, names};
+pub(super) use plan::crowded_node;
+use plan::{Move, Thresholds, Transfer, names};
 
-/// Distribute clients evenly across the nodes
+/// Spread clients, sessions and bridges over the nodes
 #[derive(Debug, Subcommand)]
 #[command(after_help = "Examples:
   brokerctl rebalance plan
   brokerctl rebalance start --rate 100/s
   brokerctl rebalance status")]
 pub(crate) enum Rebalance {
-    /// Show how many clients would move, without moving them
+    /// Show what would move, without moving it
     #[command(after_help = "Examples:
   brokerctl rebalance plan --relative 1.2
   brokerctl rebalance plan --nodes n1,n2")]
@@ -34,6 +37,9 @@ pub(crate) enum Rebalance {
     ///
     /// While clients move off a node, its /readyz tells load balancers to send new clients to other
     /// nodes.
+    ///
+    /// Offline sessions and bridges follow, unless the sessions are in a database. The thresholds
+    /// and --rate apply to offline sessions too.
     ///
     /// --evacuation moves all clients off the node selected by --endpoint or --node. This is the
     /// same as `node drain --no-wait`.
@@ -76,7 +82,7 @@ impl Rebalance {
         let sights = Sights::gather(&mut api).await?;
         match self {
             Self::Plan(thresholds) => {
-                print_plan(session, &thresholds.plan(&sights)?, false)?;
+                Plan::new(&mut api, &sights, &thresholds).await?.print(session)?;
                 sights.complete()
             }
             Self::Start { thresholds, rate, .. } => start(session, &mut api, &sights, &thresholds, rate).await,
@@ -90,23 +96,81 @@ impl Rebalance {
 }
 
 #[derive(Serialize)]
-struct Plan<'a> {
-    moves: &'a [Move],
+struct Plan {
+    moves: Vec<Move>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    transfers: Vec<Transfer>,
     started: bool,
 }
 
-fn print_plan(session: &mut Session<'_>, moves: &[Move], started: bool) -> Result<(), Failure> {
-    if session.global.output == Format::Json {
-        return json(session.out, &Plan { moves, started });
+impl Plan {
+    async fn new(api: &mut Api, sights: &Sights, thresholds: &Thresholds) -> Result<Self, Failure> {
+        let moves = thresholds.plan(sights)?;
+        let rows =
+            |(node, answer)| if let Answer::Bridges(bridges) = answer { Some((node, bridges.rows)) } else { None };
+        let bridges: Vec<_> =
+            api.gather_from_all(Question::Bridges(Nothing {})).await?.answers.into_iter().filter_map(rows).collect();
+        Ok(Self { moves, transfers: thresholds.transfers(sights, &bridges)?, started: false })
     }
-    if moves.is_empty() {
-        return Ok(writeln!(session.out, "no node has too many clients")?);
+
+    fn print(&self, session: &mut Session<'_>) -> Result<(), Failure> {
+        if session.global.output == Format::Json {
+            return json(session.out, self);
+        }
+        if self.moves.is_empty() {
+            writeln!(session.out, "no node has too many clients")?;
+        } else {
+            let mut table = session.table(&["FROM", "TO", "CLIENTS"]);
+            for one in &self.moves {
+                table.push(vec![one.from.clone(), one.to.clone(), one.clients.to_string()])?;
+            }
+            table.flush()?;
+        }
+        if self.transfers.is_empty() {
+            return Ok(());
+        }
+        writeln!(session.out)?;
+        let mut table = session.table(&["FROM", "TO", "OFFLINE SESSIONS", "BRIDGES"]);
+        for one in &self.transfers {
+            table.push(vec![
+                one.from.clone(),
+                one.to.clone(),
+                one.sessions.to_string(),
+                one.bridges.len().to_string(),
+            ])?;
+        }
+        table.flush()
     }
-    let mut table = session.table(&["FROM", "TO", "CLIENTS"]);
-    for one in moves {
-        table.push(vec![one.from.clone(), one.to.clone(), one.clients.to_string()])?;
+
+    /// Returns false if the node's version moves only clients.
+    async fn start_on(&self, api: &mut Api, sights: &Sights, from: &str, rate: u32) -> Result<bool, Failure> {
+        let own = || self.moves.iter().filter(|one| one.from == from);
+        let to: Vec<String> = own().map(|one| one.to.clone()).collect();
+        let (references, clients) =
+            (moving::references(&sights.others(from, &to)?), own().map(|one| one.clients).sum());
+        let mut part = QueryRebalance::default();
+        (part.rate, part.references, part.clients) = (rate, references.clone(), clients);
+        for transfer in self.transfers.iter().filter(|one| one.from == from) {
+            let mut one = QueryMove::default();
+            (one.to, one.sessions, one.bridges) = (transfer.to.clone(), transfer.sessions, transfer.bridges.clone());
+            part.moves.push(one);
+        }
+        let has_only_clients = part.moves.is_empty();
+        if !has_only_clients
+            && api.query(Some(from.to_owned()), query_request::Question::Rebalance(part)).await?.is_some()
+        {
+            return Ok(true);
+        }
+        if clients > 0 {
+            moving::order(
+                api,
+                from,
+                DrainOrder { what: What::Start.into(), rate, references, clients, ..DrainOrder::default() },
+            )
+            .await?;
+        }
+        Ok(has_only_clients)
     }
-    table.flush()
 }
 
 async fn start(
@@ -120,26 +184,21 @@ async fn start(
         return Err(Failure::Failed("Rebalance is already enabled".into()));
     }
     sights.complete()?; // a silent node may have too many clients, or already be moving some
-    let moves = thresholds.plan(sights)?;
+    let mut plan = Plan::new(api, sights, thresholds).await?;
     if session.global.output == Format::Table {
-        print_plan(session, &moves, false)?;
+        plan.print(session)?;
     }
     let mut done: Vec<&str> = Vec::new();
-    for from in moves.iter().map(|one| one.from.as_str()) {
+    for from in plan.moves.iter().map(|one| &*one.from).chain(plan.transfers.iter().map(|one| &*one.from)) {
         if done.contains(&from) {
             continue;
         }
         done.push(from);
-        let own = || moves.iter().filter(|one| one.from == from);
-        let to: Vec<String> = own().map(|one| one.to.clone()).collect();
-        let order = DrainOrder {
-            what: What::Start.into(),
-            rate: rate.unwrap_or(0),
-            references: moving::references(&sights.others(from, &to)?),
-            clients: own().map(|one| one.clients).sum(),
-            ..DrainOrder::default()
-        };
-        if let Err(failure) = moving::order(api, from, order).await {
+        let started = plan.start_on(api, sights, from, rate.unwrap_or(0)).await;
+        if matches!(started, Ok(false)) {
+            writeln!(session.err, "{} keeps its offline sessions and bridges: upgrade all nodes", printable(from))?;
+        }
+        if let Err(failure) = started {
             // If one part fails, stop all: a partial plan creates another imbalance.
             for (node, why) in stop_all(api, &done).await.1 {
                 writeln!(session.err, "{} may still be moving clients: {why}", printable(&node))?;
@@ -147,9 +206,10 @@ async fn start(
             return Err(failure);
         }
     }
+    plan.started = !done.is_empty();
     match session.global.output {
-        Format::Json => print_plan(session, &moves, !moves.is_empty()),
-        Format::Table if moves.is_empty() => Ok(()),
+        Format::Json => plan.print(session),
+        Format::Table if !plan.started => Ok(()),
         Format::Table => Ok(writeln!(session.out, "Rebalance started")?),
     }
 }

@@ -15,6 +15,8 @@ use tokio::time::{MissedTickBehavior, interval, timeout};
 const TIMEOUT: Duration = Duration::from_millis(100);
 /// The number of watchdog messages per timeout.
 const BEATS: u32 = 4;
+/// The time that a stop still has after its last sign of life.
+const EXTENSION: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Debug, Default)]
 pub struct Manager {
@@ -57,6 +59,15 @@ impl Manager {
 
     pub fn stopping(&self) {
         self.tell("STOPPING=1\n", "stopping");
+    }
+
+    /// Asks for more time to stop while this is polled, as long as `status` returns.
+    pub async fn extend_stop(&self, status: impl AsyncFn() -> String) {
+        loop {
+            tokio::time::sleep(EXTENSION / 30).await;
+            let status = status().await;
+            self.tell(&format!("EXTEND_TIMEOUT_USEC={}\n", EXTENSION.as_micros()), &status);
+        }
     }
 
     /// Sends watchdog messages while this is polled, as long as `answers` returns true in time.

@@ -60,7 +60,7 @@ pub struct ThisNode {
     settings: Vec<Setting>,
     reloading: OnceLock<Weak<dyn Reloading>>,
     stored_data: Option<StoredData>,
-    outside: Option<Outside>,
+    pub(super) outside: Option<Outside>,
     identities: Option<Identities>,
     audit: Option<Audit>,
     bridges: Option<Arc<dyn Bridging>>,

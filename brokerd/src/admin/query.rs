@@ -37,9 +37,36 @@ impl Query for Service {
         let (need, question) = match &request.question {
             Some(question @ Question::Access(_)) => (Need::Secure, question),
             Some(question @ Question::Refusals(_)) => (Need::See, question),
+            Some(question @ Question::Rebalance(_)) => (Need::Operate, question),
             _ => return Err(Status::unimplemented(UNKNOWN)),
         };
-        who.may(need)?;
+        let audit = self.this.audit().filter(|_| matches!(question, Question::Rebalance(_)));
+        let entry = audit.map(|audit| {
+            super::audited::PendingAuditEntry::new(
+                audit.clone(),
+                &who,
+                ("rebalance start", String::new()),
+                <_>::default(),
+                &request.node,
+            )
+        });
+        let reply = async {
+            who.may(need)?;
+            self.ask_node(&request, question).await
+        }
+        .await;
+        if let Some(entry) = entry {
+            match reply.as_ref().map(|reply| &reply.get_ref().answer) {
+                Ok(Some(Answer::Error(why))) => entry.end::<()>(&Err(Status::failed_precondition(why))),
+                _ => entry.end(&reply),
+            }
+        }
+        reply
+    }
+}
+
+impl Service {
+    async fn ask_node(&self, request: &QueryRequest, question: &Question) -> Result<Response<QueryReply>, Status> {
         let name = &request.node;
         let reply = if name.is_empty() || name == self.this.name() {
             reply(&self.this, question).await
@@ -68,9 +95,32 @@ pub(super) async fn reply(this: &ThisNode, question: &Question) -> QueryReply {
             refusals.rows = this.local.refusals(client_id).await.into_iter().map(refusal).collect();
             Answer::Refusals(refusals)
         }
+        Question::Rebalance(part) => rebalance(this, part)
+            .await
+            .map_or_else(|why| Answer::Error(why.into()), |()| Answer::Started(<_>::default())),
         _ => Answer::Unknown(UNKNOWN.into()),
     });
     reply
+}
+
+async fn rebalance(this: &ThisNode, part: &proto::admin::QueryRebalance) -> Result<(), &'static str> {
+    let members = this.members();
+    if part.moves.len() > members.len()
+        || part.moves.iter().any(|one| one.to == this.name() || members.iter().all(|it| it.name != one.to))
+    {
+        return Err("each move needs the name of another member");
+    }
+    let quotas = part.moves.iter().filter(|one| one.sessions > 0).map(|one| (one.to.clone(), one.sessions));
+    let bridges = part
+        .moves
+        .iter()
+        .flat_map(|one| one.bridges.iter().map(|name| (format!("$bridge/{name}").into(), one.to.clone())));
+    let order = crate::drain::Order::new(part.rate, part.clients, &part.references, false)
+        .with_moves(quotas.collect(), bridges.collect());
+    match &this.outside {
+        Some(outside) if order.is_rebalance() => outside.drain.start(order).await,
+        _ => Err("nothing is to move"),
+    }
 }
 
 fn refusal(refused: RefusedRequest) -> QueryRefusal {

@@ -6,18 +6,25 @@ use super::{Broker, STOP_DEADLINE, keep};
 use crate::registry::Elsewhere;
 
 impl Broker {
-    /// Drains clients and their sessions to other nodes, if there are any, within `limit`.
+    /// Drains clients and their sessions to other nodes, if there are any. It takes longer than `limit` only while sessions
+    /// leave, or while this node has the last copy of a store.
     pub async fn drain_before_stop(&self, limit: Duration) {
         let Some(cluster) = &self.cluster else { return };
         cluster.set_stops_soon();
-        let is_alone = Elsewhere::is_alone(&*cluster.claims());
-        if limit.is_zero() || is_alone || self.drain.complete_within(limit).await || cluster.successors().is_empty() {
-            return;
+        let handoff = self.handoff.as_ref().map(|(handoff, _)| handoff);
+        handoff.inspect(|handoff| handoff.announce_stop());
+        let must_drain = !limit.is_zero() && !Elsewhere::is_alone(&*cluster.claims());
+        if must_drain && !self.drain.complete_within(limit).await && !cluster.successors().is_empty() {
+            tracing::warn!(
+                ?limit,
+                "the drain did not finish in time, so the remaining sessions stay on this node: raise node.drain_on_stop"
+            );
         }
-        tracing::warn!(
-            ?limit,
-            "the drain did not finish in time, so the remaining sessions stay on this node: raise node.drain_on_stop"
-        );
+        if let Some(handoff) = handoff {
+            handoff
+                .await_turn_to_stop(|| async { self.workers.count().await.total > 0 || self.workers.delayed() > 0 })
+                .await;
+        }
     }
 
     /// Stops in phases. New clients are refused, and existing ones are disconnected and their wills sent. Then the

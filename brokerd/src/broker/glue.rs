@@ -212,6 +212,10 @@ impl HandOver for Peers {
     fn others(&self) -> Vec<String> {
         self.cluster.successors()
     }
+    fn is_paused(&self) -> bool {
+        // Without a link to another member, the end of the pause would not help.
+        self.cluster.service() == crate::registry::Service::Paused && self.cluster.reaches_member()
+    }
     fn set_draining(&self, is_draining: bool) {
         self.cluster.set_draining(is_draining);
     }

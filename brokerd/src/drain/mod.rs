@@ -3,13 +3,15 @@
 
 mod order;
 mod run;
+mod sessions;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::sync::{Mutex as Turn, Notify};
+use tokio::sync::{Mutex as Turn, Notify, Semaphore};
 use tokio::task::JoinHandle;
+use tokio::time::Instant;
 
 use crate::listener::{ControlError, Listeners, State as Listening};
 use crate::registry::Boxed;
@@ -17,12 +19,21 @@ use crate::time::wall_millis;
 use crate::worker::Workers;
 pub use order::Order;
 
+/// A stop goes on beyond its limit until no session has left for this long.
+const STALL_TIMEOUT: Duration = Duration::from_secs(5);
+/// That of `node.drain_rate`. An operator who lowers it wants offline sessions to move slowly too.
+const DEFAULT_RATE: u32 = 500;
+
 /// Transfers sessions without a connection to other nodes, after the last client has left.
 pub trait HandOver: Send + Sync {
     /// The live nodes that take sessions.
     fn others(&self) -> Vec<String>;
     /// Tells the other nodes whether this one takes their sessions.
     fn set_draining(&self, _is_draining: bool) {}
+    /// Whether no session can move, because the view is changing.
+    fn is_paused(&self) -> bool {
+        false
+    }
     /// Returns whether the node has taken the session.
     fn hand_over(&self, client_id: Arc<str>, to: String) -> Boxed<'static, bool>;
 }
@@ -87,6 +98,8 @@ struct Inner {
     parts: DrainParts,
     progress: Mutex<Progress>,
     phase_changed: Notify,
+    /// Limits the moves of single sessions.
+    singles: Arc<Semaphore>,
     /// Listeners closed by the drain. Only these are opened again.
     closed: Mutex<Vec<String>>,
     /// Locked while an order is given.
@@ -97,7 +110,14 @@ impl Drain {
     #[must_use]
     pub fn new(parts: DrainParts) -> Self {
         let (progress, closed, task) = (Mutex::default(), Mutex::default(), Turn::default());
-        Self(Arc::new(Inner { parts, progress, phase_changed: Notify::new(), closed, task }))
+        Self(Arc::new(Inner {
+            parts,
+            progress,
+            phase_changed: Notify::new(),
+            singles: Arc::new(Semaphore::new(sessions::SINGLES)),
+            closed,
+            task,
+        }))
     }
 
     #[must_use]
@@ -111,7 +131,10 @@ impl Drain {
             Phase::Off => None,
             Phase::Waiting | Phase::Moving => Some("draining"),
             Phase::Drained => Some("drained"),
-            Phase::Shedding => Some("rebalancing"),
+            Phase::Shedding => {
+                let Progress { moved, wanted, .. } = self.progress();
+                (moved < wanted).then_some("rebalancing")
+            }
         }
     }
 
@@ -128,11 +151,13 @@ impl Drain {
     /// # Errors
     /// If only some clients are to move while all are moving.
     pub async fn start(&self, order: Order) -> Result<(), &'static str> {
-        self.start_after(self.0.parts.wait, order).await
+        let lowered = Some(self.0.parts.rate).filter(|rate| *rate < DEFAULT_RATE);
+        let session_rate = Some(order.rate).filter(|rate| *rate > 0).or(lowered);
+        self.start_after(self.0.parts.wait, order.limit_sessions(session_rate)).await
     }
 
-    /// Drains the node before its process ends. Exceeds the configured rate if `limit` requires that. Returns false if
-    /// the time was too short.
+    /// Drains the node before its process ends. Exceeds the configured rate if `limit` requires that. Exceeds `limit` as long
+    /// as sessions leave. Returns false if sessions remain.
     pub async fn complete_within(&self, limit: Duration) -> bool {
         // One quarter each for load balancers, clients, offline sessions, and as a reserve.
         let quarter = limit / 4;
@@ -144,14 +169,29 @@ impl Drain {
             let _ = self.start_after(self.0.parts.wait.min(quarter), Order::new(rate, 0, &[], false)).await;
             self.drained().await;
         };
-        tokio::time::timeout(limit, drain).await.is_ok()
+        tokio::select! { biased; () = drain => self.left_behind().await.0 == 0, () = self.stalled_after(limit) => false }
+    }
+
+    async fn stalled_after(&self, limit: Duration) {
+        let DrainParts { workers, sessions, .. } = &self.0.parts;
+        let (mut deadline, mut before) = (Instant::now() + limit, workers.count().await.total);
+        while Instant::now() < deadline {
+            tokio::time::sleep_until(deadline.min(Instant::now() + STALL_TIMEOUT / 5)).await;
+            let left = workers.count().await.total;
+            if left < before {
+                tracing::info!(left, "moving sessions to other nodes before the stop");
+            }
+            if std::mem::replace(&mut before, left) > left || sessions.as_ref().is_some_and(|peers| peers.is_paused()) {
+                deadline = deadline.max(Instant::now() + STALL_TIMEOUT);
+            }
+        }
     }
 
     async fn start_after(&self, wait: Duration, order: Order) -> Result<(), &'static str> {
         let mut task = self.0.task.lock().await;
         let before = self.progress();
         let is_draining = matches!(before.phase, Phase::Waiting | Phase::Moving | Phase::Drained);
-        if is_draining && order.clients > 0 {
+        if is_draining && order.is_rebalance() {
             return Err("this node is draining: all of its clients are being moved");
         }
         if let Some(task) = task.take() {
@@ -162,10 +202,10 @@ impl Drain {
         let moved = if is_draining { before.moved } else { 0 };
         *self.0.progress.lock() =
             Progress { phase: before.phase, moved, wanted: order.clients, handed_over: 0, rate, since: before.since };
-        self.enter(match order.clients {
-            0 if is_draining && before.phase != Phase::Waiting => Phase::Moving,
-            0 => Phase::Waiting,
-            _ => Phase::Shedding,
+        self.enter(match order.is_rebalance() {
+            false if is_draining && before.phase != Phase::Waiting => Phase::Moving,
+            false => Phase::Waiting,
+            true => Phase::Shedding,
         });
         tracing::info!(rate, clients = order.clients, references = ?order.redirect.references, "moving clients to other nodes");
         let wait = match before.phase {

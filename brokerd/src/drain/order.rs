@@ -1,6 +1,5 @@
 //! The parameters of a drain. Does not validate server references.
 
-use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
 use mqtt::ReasonCode;
@@ -19,6 +18,11 @@ pub struct Order {
     pub(super) redirect: Arc<Redirect>,
     /// The nodes that get sessions without a connection. Empty means all others.
     successors: Vec<String>,
+    /// Offline sessions per second. `None` is as fast as the other nodes take them.
+    pub(super) session_rate: Option<u32>,
+    pub(super) quotas: Vec<(String, u64)>,
+    /// The session of each bridge, and its new node.
+    pub(super) bridges: Vec<(Arc<str>, String)>,
 }
 
 impl Order {
@@ -34,7 +38,15 @@ impl Order {
             reason: if is_for_good { ReasonCode::ServerMoved } else { ReasonCode::UseAnotherServer },
             references: (0..references.len()).map(turned).collect(),
         };
-        Self { rate, clients, redirect: Arc::new(redirect), successors: Vec::new() }
+        Self {
+            rate,
+            clients,
+            redirect: Arc::new(redirect),
+            successors: Vec::new(),
+            session_rate: None,
+            quotas: Vec::new(),
+            bridges: Vec::new(),
+        }
     }
 
     #[must_use]
@@ -42,21 +54,27 @@ impl Order {
         Self { successors: members[..members.len().min(MAX_REFERENCES)].to_vec(), ..self }
     }
 
-    /// The node for a session: the permitted live one with the highest rendezvous hash.
-    pub(super) fn successor(&self, client_id: &str, others: &[String]) -> Option<String> {
-        let is_meant = |node: &&String| self.successors.is_empty() || self.successors.contains(node);
-        let weight = |node: &&String| {
-            let mut hasher = DefaultHasher::new(); // any hash will do, because only this node decides
-            (node, client_id).hash(&mut hasher);
-            hasher.finish()
-        };
-        others.iter().filter(is_meant).max_by_key(weight).cloned()
+    /// Makes this order a rebalance that also moves so many offline sessions, and these bridges, to the named nodes.
+    pub(crate) fn with_moves(self, quotas: Vec<(String, u64)>, bridges: Vec<(Arc<str>, String)>) -> Self {
+        Self { quotas, bridges, ..self }
+    }
+
+    pub(super) fn limit_sessions(self, session_rate: Option<u32>) -> Self {
+        Self { session_rate, ..self }
+    }
+
+    /// Whether the node goes on accepting clients.
+    pub(crate) const fn is_rebalance(&self) -> bool {
+        self.clients > 0 || !self.quotas.is_empty() || !self.bridges.is_empty()
+    }
+
+    pub(super) fn permits(&self, node: &String) -> bool {
+        self.successors.is_empty() || self.successors.contains(node)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
 
     use super::*;
 
@@ -71,21 +89,10 @@ mod tests {
     }
 
     #[test]
-    fn sessions_go_to_all_that_are_meant_and_up_and_to_no_other() {
-        let others: Vec<String> = ["b", "c", "d"].map(Into::into).into();
-        let shares = |order: &Order| {
-            let mut shares = BTreeMap::new();
-            for number in 0..900 {
-                let successor = order.successor(&format!("client-{number}"), &others);
-                *shares.entry(successor.unwrap_or_default()).or_insert(0) += 1;
-            }
-            shares
-        };
-        let to_all = shares(&Order::new(0, 0, &[], false));
-        assert!(to_all.len() == 3 && to_all.values().all(|share| *share > 200), "{to_all:?}");
-        let to_some = shares(&Order::new(0, 0, &[], false).sessions_to(&["c".into(), "d".into(), "gone".into()]));
-        assert!(to_some.keys().eq(["c", "d"]) && to_some.values().all(|share| *share > 300), "{to_some:?}");
-        let to_none = Order::new(0, 0, &[], false).sessions_to(&["gone".into()]);
-        assert_eq!(to_none.successor("client", &others), None);
+    fn sessions_go_to_all_nodes_or_to_the_named_ones() {
+        let (to_all, nodes) = (Order::new(0, 0, &[], false), ["b", "c"].map(String::from));
+        assert!(nodes.iter().all(|node| to_all.permits(node)));
+        let to_one = to_all.sessions_to(&nodes[1..]);
+        assert_eq!(nodes.map(|node| to_one.permits(&node)), [false, true]);
     }
 }

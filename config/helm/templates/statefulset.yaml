@@ -39,7 +39,7 @@ spec:
           whenUnsatisfiable: {{ $.Values.spread }}
           labelSelector: { matchLabels: { {{ include "brokerd.selector" $ }} } }
         {{- end }}
-      terminationGracePeriodSeconds: {{ add .Values.drainSeconds 15 }}
+      terminationGracePeriodSeconds: {{ add .Values.drainSeconds 3600 }}
       containers:
         - name: brokerd
           image: {{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}

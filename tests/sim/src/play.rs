@@ -23,6 +23,9 @@ const BUSY_TIME: Millis = 600;
 /// An isolated node learns within this time that it was fenced.
 const REJOIN_TIME: Millis = 2000;
 
+/// A stopping node gives its load balancer a quarter of `node.drain_on_stop`.
+const DRAIN_WAIT: Millis = 1250;
+
 struct Play {
     theme: Theme,
     world: World,
@@ -75,7 +78,10 @@ impl Play {
         ] {
             self.world.add_client(name, role);
         }
-        if matches!(self.theme, Theme::Offline | Theme::Rejoin | Theme::Shutdown) {
+        for number in (0..6).filter(|_| self.theme == Theme::Drain) {
+            self.world.add_client(&format!("sleeper{number}"), Role::Subscriber { is_often_offline: true });
+        }
+        if matches!(self.theme, Theme::Import | Theme::Offline | Theme::Rejoin | Theme::Shutdown) {
             // These themes need QoS 2 messages in flight and a group member, whichever node fails.
             for number in 0..self.world.nodes.len() {
                 let role = Role::Publisher { qos: 2, is_persistent: true, form: Form::Plain };
@@ -113,7 +119,10 @@ impl Play {
         // A majority of five nodes may start without both copies of a store.
         let may_leave_store_offline = fault.kind == FaultKind::PowerCut && self.world.nodes.len() > 3;
         if may_leave_store_offline
-            || matches!(fault.kind, FaultKind::SpreadingIsolation | FaultKind::DoubleKill | FaultKind::StopAll)
+            || matches!(
+                fault.kind,
+                FaultKind::SpreadingIsolation | FaultKind::KillInImport | FaultKind::DoubleKill | FaultKind::StopAll
+            )
         {
             self.world.history.double_faults.push(began..clock::now());
         }
@@ -124,7 +133,7 @@ impl Play {
         self.be_busy(busy);
         match self.theme {
             Theme::Faults | Theme::Rejoin | Theme::Shutdown | Theme::Firewall => self.world.run_for(fault.lasts - busy),
-            Theme::Offline => self.be_busy(fault.lasts - busy),
+            Theme::Import | Theme::Drain | Theme::Offline => self.be_busy(fault.lasts - busy),
             Theme::Overlap => self.stutter(fault),
         }
         tracing::warn!("the fault ends");
@@ -144,7 +153,9 @@ impl Play {
         // delivery.md: "The will is lost if both nodes die, or lose the majority, within a few seconds of each other"
         let may_be_lost = match kind {
             FaultKind::PowerCut | FaultKind::StopAll => true,
-            FaultKind::DoubleKill | FaultKind::SpreadingIsolation => home == node || home == peer,
+            FaultKind::KillInImport | FaultKind::DoubleKill | FaultKind::SpreadingIsolation => {
+                home == node || home == peer
+            }
             FaultKind::MovingIsolation => home == peer,
             _ => false,
         };
@@ -210,12 +221,24 @@ impl Play {
                 self.world.pace = Pace::Busy;
                 (0..count).for_each(|node| self.await_stop(node));
             }
-            FaultKind::InterruptedStop => {
+            FaultKind::TwoStops => {
+                [node, peer].into_iter().for_each(|node| world.with_process(node, Process::terminate))
+            }
+            FaultKind::KillInImport => {
+                world.crash(node, Crash::Process);
+                let time = self.random.within(2000..4500);
+                self.be_busy(time);
+                self.world.crash(peer, Crash::Process);
+            }
+            FaultKind::InterruptedStop | FaultKind::KillInDrain => {
                 world.with_process(node, Process::terminate);
+                if self.theme == Theme::Drain {
+                    self.be_busy(DRAIN_WAIT);
+                }
                 let longest = self.random.pick(&[100, 400, 1500]);
                 let time = self.random.within(0..longest);
                 self.be_busy(time);
-                self.world.crash(node, Crash::Process);
+                self.world.crash(if kind == FaultKind::KillInDrain { peer } else { node }, Crash::Process);
             }
             FaultKind::Isolation | FaultKind::MovingIsolation => {
                 (0..world.nodes.len()).filter(|peer| *peer != node).for_each(|peer| both_ways(peer, cut))
@@ -246,7 +269,13 @@ impl Play {
                 self.world.nodes[node].disk.borrow_mut().restore(image);
                 self.world.start(node);
             }
-            FaultKind::DoubleKill => {
+            FaultKind::KillInDrain | FaultKind::TwoStops => {
+                for node in [node, peer] {
+                    self.await_stop(node);
+                    self.world.start(node);
+                }
+            }
+            FaultKind::KillInImport | FaultKind::DoubleKill => {
                 self.world.start(node);
                 self.world.run_for(self.random.within(0..lasts));
                 self.world.start(peer);

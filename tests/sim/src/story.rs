@@ -15,6 +15,10 @@ pub enum Theme {
     Faults,
     /// One node is slow, and clients try other nodes without waiting for CONNACK. Most clusters have no replicas.
     Overlap,
+    /// A node fails, and the disk of its replica node is slow. Clients stay busy, and the node may return during the import.
+    Import,
+    /// A node with many offline sessions stops while their clients come and go. With replicas, a node may die meanwhile.
+    Drain,
     /// Sessions move while a store is offline, whose last messages have reached only some nodes.
     Offline,
     /// An isolated node rejoins slowly, and TCP still delivers what was sent to it before.
@@ -26,9 +30,11 @@ pub enum Theme {
 }
 
 impl Theme {
-    pub const ALL: [(&str, Self); 6] = [
+    pub const ALL: [(&str, Self); 8] = [
         ("faults", Self::Faults),
         ("overlap", Self::Overlap),
+        ("import", Self::Import),
+        ("drain", Self::Drain),
         ("offline", Self::Offline),
         ("rejoin", Self::Rejoin),
         ("shutdown", Self::Shutdown),
@@ -101,6 +107,12 @@ pub(crate) enum FaultKind {
     Sigterm,
     /// The node is killed while it moves its sessions to the others.
     InterruptedStop,
+    /// The node is killed. About when its replica is imported, its peer is killed too.
+    KillInImport,
+    /// The node moves its sessions to the others, and its peer is killed meanwhile.
+    KillInDrain,
+    /// The node and its peer get SIGTERM.
+    TwoStops,
     /// All nodes get SIGTERM, shortly after each other.
     StopAll,
 }
@@ -108,7 +120,17 @@ pub(crate) enum FaultKind {
 impl FaultKind {
     pub(crate) const fn may_fail_peer(self) -> bool {
         use FaultKind::*;
-        matches!(self, DoubleKill | SpreadingIsolation | MovingIsolation | BrokenLink | OneWayLoss | SlowLink)
+        matches!(
+            self,
+            KillInImport
+                | KillInDrain
+                | DoubleKill
+                | SpreadingIsolation
+                | MovingIsolation
+                | BrokenLink
+                | OneWayLoss
+                | SlowLink
+        )
     }
 
     pub(crate) const fn only_cuts_links(self) -> bool {
@@ -121,14 +143,23 @@ impl Story {
     pub(crate) fn new(theme: Theme, mut random: Random) -> Self {
         let nodes = match theme {
             Theme::Faults | Theme::Overlap | Theme::Firewall => random.pick(&[2, 3, 3, 5]),
+            Theme::Import | Theme::Drain => random.pick(&[3, 5]),
             Theme::Offline => 5,
             Theme::Rejoin => 3,
             Theme::Shutdown => random.pick(&[3, 3, 5]),
         };
-        let count = if matches!(theme, Theme::Offline | Theme::Rejoin) { 1 } else { random.within(1..4) };
-        let faults = (0..count).map(|_| Fault::of_theme(theme, nodes, &mut random)).collect();
+        let count = if matches!(theme, Theme::Offline | Theme::Rejoin | Theme::Import | Theme::Drain) {
+            1
+        } else {
+            random.within(1..4)
+        };
+        let faults: Vec<Fault> = (0..count).map(|_| Fault::of_theme(theme, nodes, &mut random)).collect();
         let any = random.pick(&[Storage::Memory, Storage::Disk, Storage::Replicas]);
-        let storage = if theme == Theme::Overlap { any } else { Storage::Replicas };
+        let storage = if theme == Theme::Overlap || theme == Theme::Drain && faults[0].kind == FaultKind::Sigterm {
+            any
+        } else {
+            Storage::Replicas
+        };
         Self { theme, storage, nodes, faults, commit_delay: random.pick(&[1, 1, 40]) }
     }
 }
@@ -140,6 +171,29 @@ impl Fault {
         let (lasts, delay) = (5000 + any.lasts % 4000, 100 + any.lasts % 300);
         match theme {
             Theme::Faults => any,
+            Theme::Import => {
+                let second = if nodes == 5 { FaultKind::KillInImport } else { FaultKind::Kill };
+                let kind = random.pick(&[FaultKind::Kill, FaultKind::Isolation, FaultKind::OneWayLoss, second]);
+                let lasts = if matches!(kind, FaultKind::Isolation | FaultKind::OneWayLoss) {
+                    lasts + 1000
+                } else {
+                    lasts - 2500
+                };
+                Self { kind, lasts, lag: Some(Lag::Disk { node: (node + 1) % nodes, delay: 2 * delay }), ..any }
+            }
+            Theme::Drain => {
+                let second = if nodes == 5 { FaultKind::TwoStops } else { FaultKind::Sigterm };
+                Self {
+                    kind: random.pick(&[
+                        FaultKind::Sigterm,
+                        FaultKind::InterruptedStop,
+                        FaultKind::KillInDrain,
+                        second,
+                    ]),
+                    lasts: lasts - 3000,
+                    ..any
+                }
+            }
             Theme::Overlap => Self { kind: FaultKind::Stutter, lasts, ..any },
             Theme::Shutdown => Self { kind: FaultKind::StopAll, lasts: 100 + any.lasts % 4000, ..any },
             Theme::Firewall => {
@@ -204,7 +258,8 @@ impl fmt::Display for Fault {
         let Self { kind, node, peer, lasts, lag } = *self;
         match kind {
             PowerCut | Blackout | StopAll => write!(f, "{kind:?}"),
-            MovingIsolation | SpreadingIsolation | DoubleKill | BrokenLink | OneWayLoss | SlowLink => {
+            KillInImport | KillInDrain | TwoStops | MovingIsolation | SpreadingIsolation | DoubleKill | BrokenLink
+            | OneWayLoss | SlowLink => {
                 write!(f, "{kind:?} n{}-n{}", node + 1, peer + 1)
             }
             _ => write!(f, "{kind:?} n{}", node + 1),

@@ -51,6 +51,16 @@ fn message_published_on_a_rejoining_node_arrives_once() {
 }
 
 #[test]
+fn messages_during_an_import_arrive_once_and_in_order() {
+    assert_guarantees(Theme::Import, 0..6);
+}
+
+#[test]
+fn batches_of_sessions_lose_nothing() {
+    assert_guarantees(Theme::Drain, 0..6);
+}
+
+#[test]
 fn stop_of_all_nodes_loses_nothing() {
     assert_guarantees(Theme::Shutdown, 0..10);
 }

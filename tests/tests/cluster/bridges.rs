@@ -237,3 +237,34 @@ async fn bridge_leaves_a_node_without_its_section() {
     assert_eq!(runner(&cluster, 0).await, 1);
     all_arrive(&cloud, cloud.accept(&[]).await, 0).await;
 }
+
+#[tokio::test]
+async fn rebalance_spreads_bridges_with_their_queues() {
+    let clouds = [OtherBroker::start().await, OtherBroker::start().await];
+    let [first, second] = clouds.each_ref().map(|cloud| format!("mqtt://{}", cloud.address()));
+    let options = |options| {
+        bridged(options, &first).set("bridges.other.address", &second).set("bridges.other.topic", "['sensors/#']")
+    };
+    let cluster = Cluster::start_with(2, options).await;
+    let ctl = cluster.nodes[1].ctl();
+    let run_on_first = async |wanted: usize| {
+        eventually(MEMBERSHIP, "the bridges have moved", async || {
+            let listed = ctl.run(&["bridges", "list"]).await;
+            let rows: Vec<_> =
+                listed.json.as_array().into_iter().flatten().filter(|row| row["state"] != "elsewhere").collect();
+            let is_so = rows.len() == 2 && rows.iter().filter(|row| row["node"] == "n1").count() == wanted;
+            if is_so { Ok(()) } else { Err(listed.stdout) }
+        })
+        .await;
+    };
+    let visits = [clouds[0].accept(&[]).await, clouds[1].accept(&[]).await];
+    ctl.run(&["node", "drain"]).await.ok();
+    run_on_first(2).await;
+    ctl.run(&["node", "undrain"]).await.ok();
+    publish_all(&cluster.nodes[0], 0).await;
+    assert_eq!(ctl.run(&["rebalance", "start"]).await.ok()["transfers"][0]["bridges"], json!(["cloud"]));
+    run_on_first(1).await;
+    let listed = ctl.run(&["bridges", "list"]).await.ok();
+    assert!(listed.as_array().unwrap().iter().all(|row| row["waiting"] == MESSAGES), "{listed}");
+    drop(visits);
+}

@@ -19,4 +19,5 @@ mod quorum;
 mod refused;
 mod released;
 mod replicas;
+mod spreading;
 mod trouble;

@@ -1,6 +1,8 @@
-//! Which clients have to move, so that all nodes have about the same number.
+//! Which clients, offline sessions and bridges have to move, so that all nodes have about the same number.
 
-use proto::admin::Sight;
+use std::collections::BTreeMap;
+
+use proto::admin::{Bridge, Sight};
 use serde::Serialize;
 
 use crate::failure::Failure;
@@ -20,15 +22,37 @@ pub(crate) struct Thresholds {
 }
 
 impl Thresholds {
-    /// The plan for the chosen members.
+    /// The clients to move between the chosen members.
     pub(super) fn plan(&self, sights: &Sights) -> Result<Vec<Move>, Failure> {
+        Ok(plan(self.members(sights)?.iter().map(|(name, sight)| (&**name, moving::connected(sight))).collect(), self))
+    }
+
+    /// The same for what needs no client to move. `bridges` has the bridges of each node.
+    pub(super) fn transfers(
+        &self,
+        sights: &Sights,
+        bridges: &[(String, Vec<Bridge>)],
+    ) -> Result<Vec<Transfer>, Failure> {
+        let counts = offline_counts(self.members(sights)?);
+        let bridges: Vec<_> = bridges.iter().filter(|(node, _)| counts.iter().any(|(name, _)| name == node)).collect();
+        let mut all = BTreeMap::<(String, String), (u64, Vec<String>)>::new();
+        for Move { from, to, clients } in plan(counts, self) {
+            all.entry((from, to)).or_default().0 = clients;
+        }
+        for (from, to, name) in spread_bridges(&bridges) {
+            all.entry((from.to_owned(), to.to_owned())).or_default().1.push(name.to_owned());
+        }
+        Ok(all.into_iter().map(|((from, to), (sessions, bridges))| Transfer { from, to, sessions, bridges }).collect())
+    }
+
+    fn members<'s>(&self, sights: &'s Sights) -> Result<Vec<&'s (String, Sight)>, Failure> {
         let mut nodes = names(&self.nodes);
         nodes.sort();
         nodes.dedup();
         if nodes.len() == 1 {
             return Err(Failure::Usage("clients can only move between members: give --nodes two or more".into()));
         }
-        Ok(plan(&sights.others("", &nodes)?, self))
+        sights.others("", &nodes)
     }
 }
 
@@ -50,10 +74,49 @@ pub(super) struct Move {
     pub(super) clients: u64,
 }
 
+#[derive(Debug, Serialize)]
+pub(super) struct Transfer {
+    pub(super) from: String,
+    pub(super) to: String,
+    /// Offline sessions.
+    pub(super) sessions: u64,
+    pub(super) bridges: Vec<String>,
+}
+
+/// The offline sessions of the nodes with a store of their own. Those in a database do not move.
+fn offline_counts<'s>(nodes: impl IntoIterator<Item = &'s (String, Sight)>) -> Vec<(&'s str, u64)> {
+    let count = |(name, sight): &'s (String, Sight)| {
+        let is_own =
+            sight.node.as_ref()?.store.as_ref().is_none_or(|store| matches!(&*store.backend, "memory" | "disk"));
+        sight.count.as_ref().filter(|_| is_own).map(|count| (&**name, count.total.saturating_sub(count.connected)))
+    };
+    nodes.into_iter().filter_map(count).collect()
+}
+
+/// The node with far more offline sessions than the others, as after a failover, and their number.
+pub(crate) fn crowded_node(nodes: &[(String, Sight)]) -> Option<(String, u64)> {
+    let counts = offline_counts(nodes.iter().filter(|(_, sight)| moving::is_taking(sight)));
+    let from =
+        plan(counts.clone(), &Thresholds { relative: 1.3, absolute: 500, nodes: Vec::new() }).into_iter().next()?.from;
+    counts.into_iter().find(|(name, _)| *name == from).map(|(_, sessions)| (from, sessions))
+}
+
+/// Moves each bridge to the standby node that runs the fewest, if that evens them out. Returns from, to and the name.
+fn spread_bridges<'b>(nodes: &[&'b (String, Vec<Bridge>)]) -> Vec<(&'b str, &'b str, &'b str)> {
+    let running = |node: usize| nodes[node].1.iter().filter(|bridge| bridge.state != "elsewhere");
+    let (mut counts, mut moves) = (Vec::from_iter((0..nodes.len()).map(|node| running(node).count())), Vec::new());
+    for (from, bridge) in (0..nodes.len()).flat_map(|node| running(node).map(move |bridge| (node, bridge))) {
+        let standby = (0..nodes.len()).filter(|node| nodes[*node].1.iter().any(|it| it.name == bridge.name));
+        if let Some(to) = standby.min_by_key(|node| counts[*node]).filter(|to| counts[*to] + 1 < counts[from]) {
+            (counts[from], counts[to]) = (counts[from] - 1, counts[to] + 1);
+            moves.push((&*nodes[from].0, &*nodes[to].0, &*bridge.name));
+        }
+    }
+    moves
+}
+
 /// Moves clients from nodes above the average to nodes below it.
-fn plan(nodes: &[&(String, Sight)], thresholds: &Thresholds) -> Vec<Move> {
-    let mut counts: Vec<(&str, u64)> =
-        nodes.iter().map(|(name, sight)| (name.as_str(), moving::connected(sight))).collect();
+fn plan(mut counts: Vec<(&str, u64)>, thresholds: &Thresholds) -> Vec<Move> {
     let nodes = counts.len() as u64;
     let total: u64 = counts.iter().map(|(_, clients)| clients).sum();
     if nodes < 2 {
@@ -109,6 +172,17 @@ mod tests {
     }
     fn row(from: &str, to: &str, clients: u64) -> (String, String, u64) {
         (from.into(), to.into(), clients)
+    }
+
+    #[test]
+    fn bridges_move_only_to_nodes_that_have_their_sections() {
+        let node = |name: &str, state: &str, bridges: &[&str]| {
+            let bridge = |name: &&str| Bridge { name: (*name).into(), state: state.into(), ..Bridge::default() };
+            (name.to_owned(), bridges.iter().map(bridge).collect())
+        };
+        let nodes =
+            [node("a", "up", &["x", "y", "z"]), node("b", "elsewhere", &["y", "z"]), node("c", "elsewhere", &[])];
+        assert_eq!(spread_bridges(&nodes.each_ref()), [("a", "b", "y")]);
     }
 
     #[test]

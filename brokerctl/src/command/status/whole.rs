@@ -26,6 +26,7 @@ const SHOWN: usize = 12;
 pub(crate) struct Whole {
     pub(crate) troubles: Vec<Trouble>,
     pub(crate) nodes: Vec<NodeRow>,
+    crowded: Option<(String, u64)>,
 }
 
 #[derive(Debug, Serialize)]
@@ -61,7 +62,7 @@ impl Whole {
             Ok(gathered) => gathered,
             Err(why) => {
                 let silent = Silent { node: info.name.clone(), reason: why.to_string(), refused: false };
-                return Self { troubles: troubles(&[], &[silent], info.now), nodes: Vec::new() };
+                return Self { troubles: troubles(&[], &[silent], info.now), ..Self::default() };
             }
         };
         let silent = gathered.silent().to_vec();
@@ -77,7 +78,11 @@ impl Whole {
         let mut members = own.map(|(_, sight)| sight.members.clone()).unwrap_or_default();
         members.retain(|member| !api.is_narrowed() || member.is_self);
         let row = |member: Member| NodeRow::new(sights.iter().find(|(name, _)| *name == member.name), member);
-        Self { troubles: troubles(&sights, &silent, info.now), nodes: members.into_iter().map(row).collect() }
+        Self {
+            troubles: troubles(&sights, &silent, info.now),
+            nodes: members.into_iter().map(row).collect(),
+            crowded: crate::command::rebalance::crowded_node(&sights),
+        }
     }
 
     /// The worst severity: `ok`, `warning` or `critical`.
@@ -118,6 +123,10 @@ impl Whole {
             let Some(NoCopy { sessions, why }) = &node.no_copy else { continue };
             let text = format!("sessions of {} without a replica: {sessions}; {why}", node.name);
             paragraph(out, &text)?;
+        }
+        if let Some((node, sessions)) = &self.crowded {
+            paragraph(out, &format!("{node} has {sessions} offline sessions, far more than the average"))?;
+            writeln!(out, "  -> brokerctl rebalance start")?;
         }
         Ok(())
     }

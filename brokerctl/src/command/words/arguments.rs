@@ -3,7 +3,7 @@
 
 const ONE_RATE: &str = "is called --rate, which applies to clients and then to their sessions";
 const OWN_PART: &str = "is not needed: each node moves its clients on its own";
-const NO_SESSIONS: &str = "does not exist here: sessions move with their clients, so only connected clients count. Use \
+const NO_SESSIONS: &str = "does not exist here: the same thresholds apply to connected clients and offline sessions. Use \
                            `brokerctl rebalance plan --absolute 1000`";
 const NO_PURGE: &str = "does not exist here: delete single sessions with `brokerctl sessions delete`";
 const WHOLE: &str = "does not exist here: an archive always contains all data, and no configuration";

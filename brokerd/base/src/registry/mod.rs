@@ -162,6 +162,10 @@ pub trait Elsewhere: Send + Sync {
     fn others(&self) -> Vec<String> {
         Vec::new()
     }
+    #[doc(hidden)]
+    fn batches(&self) -> Option<&dyn batch::Peers> {
+        None
+    }
     /// Gives a session without a connection to another node, because this node leaves. Returns whether the other node
     /// has it.
     fn give(&self, _: Owned, _: u32, _: String) -> Boxed<'_, bool> {
@@ -323,6 +327,20 @@ pub trait Owners: Send + Sync {
     fn owned(&self, cursor: u64, limit: usize) -> Boxed<'_, OwnedPage>;
     /// The epoch and the holder of an id, if it is owned here.
     fn owned_one(&self, client_id: &Arc<str>) -> Boxed<'_, Option<(Epoch, Holder)>>;
+    /// Those of these ids that are owned here.
+    fn owned_among(&self, ids: Vec<Arc<str>>) -> Boxed<'_, Vec<Owned>> {
+        Box::pin(async move {
+            let mut found = Vec::new();
+            for client_id in ids {
+                found.extend(self.owned_one(&client_id).await.map(|(epoch, holder)| Owned {
+                    client_id,
+                    epoch,
+                    holder,
+                }));
+            }
+            found
+        })
+    }
     /// Whether this node has a session with a higher epoch. `None` while that session is arriving: its move may still fail.
     fn has_later(&self, client_id: &Arc<str>, epoch: Epoch) -> Boxed<'_, Option<bool>> {
         let owned = self.owned_one(client_id);
@@ -381,12 +399,18 @@ pub trait Owners: Send + Sync {
     fn fetched(&self, _: Fetch) -> Boxed<'_, Fetched> {
         Box::pin(std::future::ready(Fetched::NotHere))
     }
+    #[doc(hidden)]
+    fn batches(&self) -> Option<&dyn batch::Sessions> {
+        None
+    }
     /// A leaving node offers one of its sessions, with this expiry. Returns whether this node takes it.
     fn taken(&self, _: Owned, _: u32, _: String) -> Boxed<'_, bool> {
         Box::pin(std::future::ready(false))
     }
 }
 
+#[doc(hidden)]
+pub mod batch;
 pub mod hlc;
 mod holder;
 mod last_will;

@@ -30,5 +30,6 @@ pub use shard::intake::EchoCheck;
 pub use shard::own_queues::{BRIDGE_NOTES, DEAD_LETTERS};
 pub use shard::workers::{Cursor, Page, Workers};
 pub use start::Parts;
+pub use takeover::batch::Movable;
 pub use takeover::older::CameBack;
 pub use takeover::restore::Restored;

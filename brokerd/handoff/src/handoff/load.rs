@@ -63,15 +63,11 @@ impl Handoff {
                 .ok()?;
         }
         let is_own = |store: &&StoreEntry| store.importer.as_ref() == Some(&own.name);
-        let early = self.state.lock().round.imported.take();
+        let (early, mut outbox) = (self.state.lock().round.imported.take(), Vec::new());
         match early {
             Some(imported) if view.stores.iter().filter(is_own).any(|it| it.id == imported.store.id) => {
-                let outbox = self.outbox_in(&imported.contents.notes, 0);
+                outbox = self.outbox_in(&imported.contents.notes, 0);
                 self.adopt(imported).await;
-                // The messages that were held during the import are newer, and all members replay at once.
-                if view.simple_failover().is_some() {
-                    self.parts.host.replay(outbox.into_iter().map(|one| one.replayed).collect()).await;
-                }
             }
             Some(Imported { store, contents }) => self.abandon_import(&store, contents).await,
             None => {}
@@ -81,6 +77,8 @@ impl Handoff {
                 self.adopt(self.copy_replica(store, view).await?).await;
             }
         }
+        // The messages that were held during an early import are newer, and all members replay at once.
+        self.parts.host.replay(outbox.into_iter().map(|one| one.replayed).collect()).await;
         Some(())
     }
 

@@ -9,7 +9,6 @@ use store::Groups;
 
 use super::in_doubt::InDoubt;
 use super::node::Handoff;
-use super::timeouts;
 use super::view::View;
 use super::wire::{self, Message, Replay};
 use crate::registry::{Audience, Replayed, group_hash, is_sent_once};

@@ -1,12 +1,13 @@
 //! An orderly stop takes no last copy of a store away. Members stop one at a time, each after the failover of the one before.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use tokio::time::{Instant, sleep};
 
 use super::node::{Handoff, Role};
 use super::timeouts;
-use super::view::View;
+use super::view::{Member, View};
 use super::wire::{Intent, Status};
 use crate::registry::Service;
 
@@ -36,7 +37,7 @@ impl Handoff {
     /// Completes when the other members can serve all stores without this node, or when waiting cannot help.
     /// `has_data` tells whether the own store has anything.
     pub async fn await_turn_to_stop<F: Future<Output = bool>>(self: &Arc<Self>, has_data: impl Fn() -> F) {
-        let mut deadline = Instant::now() + timeouts::STOP;
+        let (mut deadline, mut stopping) = (Instant::now() + timeouts::STOP, BTreeSet::new());
         while let Some(view) = self.view().filter(|_| self.has_majority()) {
             let needs_replica = has_data().await && !self.has_replica();
             let (is_serving, is_copying) = {
@@ -47,9 +48,15 @@ impl Handoff {
             self.state.lock().intent = if is_ready { Intent::Stops } else { Intent::Drains };
             let statuses = self.poll_members(&view).await;
             // If all members stop, their stores wait for them on their disks.
-            if statuses.iter().all(|it| it.name == self.name() || it.intent != Intent::Stays)
-                && self.has_view(Some(&view))
-            {
+            stopping.extend(
+                statuses.iter().filter(|it| it.intent != Intent::Stays).map(|it| (it.name.clone(), it.generation)),
+            );
+            let contacts = self.parts.network.contacts();
+            let stays = |member: &Member| {
+                !stopping.contains(&(member.name.clone(), member.generation))
+                    && contacts.iter().any(|it| it.name == member.name && !it.is_down)
+            };
+            if !view.members.iter().any(stays) {
                 break;
             }
             match turn(self.name(), &statuses) {

@@ -113,7 +113,7 @@ impl Claims {
     }
 }
 
-fn to_wire(fetch: &Fetch) -> pb::Fetch {
+pub(super) fn to_wire(fetch: &Fetch) -> pb::Fetch {
     pb::Fetch {
         client_id: fetch.client_id.to_string(),
         epoch: fetch.epoch.0,
@@ -124,7 +124,7 @@ fn to_wire(fetch: &Fetch) -> pb::Fetch {
     }
 }
 
-fn from_wire(fetch: pb::Fetch) -> Fetch {
+pub(super) fn from_wire(fetch: pb::Fetch) -> Fetch {
     Fetch {
         client_id: fetch.client_id.into(),
         epoch: Epoch(fetch.epoch),
@@ -135,7 +135,7 @@ fn from_wire(fetch: pb::Fetch) -> Fetch {
     }
 }
 
-fn read(page: pb::Page) -> Option<Fetched> {
+pub(super) fn read(page: pb::Page) -> Option<Fetched> {
     match page.how() {
         How::NotHere => return Some(Fetched::NotHere),
         How::Busy => return Some(Fetched::Busy),

@@ -8,6 +8,7 @@
 
 mod announcer;
 mod barriers;
+mod batch;
 mod claimant;
 mod deprecated;
 mod ends;
@@ -293,6 +294,9 @@ impl Claims {
         let Some(claims) = self.this.upgrade() else {
             return Bytes::new();
         };
+        if let Some(request) = batch::decode(&body) {
+            return claims.on_batch(from, request).await.unwrap_or_default();
+        }
         let what = match self.read(body) {
             Ok(request::What::Entrust(entrust)) => self.on_entrust(from, entrust),
             Ok(what) => Ok(claims.carry_out(from, what).await),
@@ -456,8 +460,16 @@ impl Claims {
 
     /// Adds rows for own sessions with announced ids. The registrar does not know sessions that were on its own disk.
     async fn note_own(&self, announced: &[Owned]) {
-        for Owned { client_id, .. } in announced {
-            self.note_one(client_id).await;
+        let Some(owners) = self.owners.get() else { return };
+        let mut unknown: Vec<_> = announced.iter().map(|one| one.client_id.clone()).collect();
+        unknown.retain(|client_id| self.engine.lock().rows.get(client_id).is_none());
+        for Owned { client_id, epoch, holder } in
+            timeout(self.timeout(), owners.owned_among(unknown)).await.unwrap_or_default()
+        {
+            let mut engine = self.engine.lock();
+            if engine.rows.get(&client_id).is_none() {
+                engine.note_own(&client_id, &Found { owner: self.node.clone(), epoch, holder });
+            }
         }
     }
 
@@ -602,6 +614,10 @@ impl Elsewhere for Claims {
 
     fn fetch(&self, from: String, fetch: Fetch) -> Boxed<'_, Option<Fetched>> {
         Box::pin(self.fetch_from(from, fetch))
+    }
+
+    fn batches(&self) -> Option<&dyn crate::registry::batch::Peers> {
+        Some(self)
     }
 
     fn hears(&self, node: &str) -> bool {

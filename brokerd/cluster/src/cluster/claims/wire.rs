@@ -154,7 +154,7 @@ fn check_id(client_id: &str) -> Result<(), String> {
     fits.then_some(()).ok_or_else(|| "a client id that is invalid in MQTT".to_owned())
 }
 
-fn check_page(owned: &[pb::Owned]) -> Result<(), String> {
+pub(super) fn check_page(owned: &[pb::Owned]) -> Result<(), String> {
     if owned.len() > PAGE {
         return Err(format!("{} ids in one page", owned.len()));
     }

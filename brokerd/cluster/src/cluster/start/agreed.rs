@@ -78,6 +78,13 @@ impl Cluster {
         self.shared.core.hot.set_service(service);
     }
 
+    /// Whether this node is in the view, and has a link to another member.
+    #[must_use]
+    pub fn reaches_member(&self) -> bool {
+        let core = &self.shared.core;
+        core.all_peers().iter().any(|peer| core.is_member(peer) && peer.status.lock().gone_since.is_none())
+    }
+
     /// Takes a page of the filters in the sealed replica of a fenced node.
     pub fn seal_routes(&self, node: &str, filters: Vec<String>, is_last: bool) {
         self.shared.core.seal_routes(node, filters, is_last);

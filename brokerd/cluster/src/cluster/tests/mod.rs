@@ -11,5 +11,6 @@ mod messages;
 mod node;
 mod repair;
 mod retained;
+mod sealed;
 mod storm;
 mod turnover;

@@ -34,13 +34,11 @@ fn needs_commit(message: &SharedMessage) -> bool {
 
 /// A row is routed in a later turn, which cannot pause its publisher any more.
 #[cold]
-fn feeds_full_peer(shard: &Shard, topic: &str) -> bool {
+fn full_peers(shard: &Shard, topic: &str) -> Option<crate::router::PeerSet> {
     let mut matches = crate::router::Matches::default();
     shard.shared.index.matches(topic, &mut matches);
-    shard
-        .shared
-        .forward
-        .is_any_congested(matches.remote.union(shard.shared.index.groups().sole_peers(topic, shard.turn.living)))
+    let peers = matches.remote.union(shard.shared.index.groups().sole_peers(topic, shard.turn.living));
+    shard.shared.forward.is_any_congested(peers).then_some(peers)
 }
 
 impl Shard {
@@ -75,8 +73,10 @@ impl Shard {
             Row { message: message.clone(), receivers, batch: None }
         };
         self.outbox.push(row);
-        if self.shared.forward.is_congested() && feeds_full_peer(self, message.topic()) {
-            (self.turn.under_pressure, self.turn.has_fed_full_peer) = (from, true);
+        if self.shared.forward.is_congested()
+            && let Some(peers) = full_peers(self, message.topic())
+        {
+            super::route::pause_feeder(self, from, peers);
         } else if self.outbox.is_full() {
             self.turn.under_pressure = from;
         }

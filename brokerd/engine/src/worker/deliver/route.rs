@@ -42,6 +42,12 @@ fn retaining_peers(forward: &dyn router::Forward) -> PeerSet {
     fenced.iter().fold(forward.up(), PeerSet::without)
 }
 
+#[cold]
+pub(super) fn pause_feeder(shard: &mut Shard, from: Option<u32>, peers: PeerSet) {
+    (shard.turn.under_pressure, shard.turn.has_fed_full_peer) = (from, true);
+    shard.turn.feeders.extend(from.and_then(|slot| shard.sessions.handle(slot)).map(|session| (session, peers)));
+}
+
 impl Shard {
     pub(crate) fn count_decision(&self, is_allowed: bool) -> bool {
         self.counters.inc(Metric::ClientAuthorize);
@@ -349,8 +355,7 @@ impl Shard {
         share: impl Fn(PeerSlot, PeerSet) -> Option<Arc<Share>>,
     ) {
         if self.shared.forward.is_any_congested(peers) {
-            self.turn.under_pressure = from;
-            self.turn.has_fed_full_peer = true;
+            pause_feeder(self, from, peers);
         }
         if self.is_urgent(message, from) {
             self.turn.urgent_peers = self.turn.urgent_peers.union(peers);

@@ -22,6 +22,8 @@ use crate::worker::sessions::table::SessionHandle;
 
 pub(crate) enum Mail {
     Run(Boxed<'static, ()>),
+    /// Starts a task that needs the state of the worker.
+    Spawn(Box<dyn FnOnce(super::handle::Handle) + Send>),
     Accepted(Accepted),
     /// A connection whose session belongs to this worker.
     Attach(Box<Handover>),

@@ -53,6 +53,8 @@ pub(crate) struct Turn {
     pub(crate) under_pressure: Option<u32>,
     /// Whether a message has entered a peer's full queue. The outputs of rules have no connection of their own.
     pub(crate) has_fed_full_peer: bool,
+    /// The paused publishers that wait for the queues of these peers. Space anywhere else does not help them.
+    pub(crate) feeders: HashMap<SessionHandle, PeerSet>,
     /// A client that lost messages in this turn. If there were several, it is one of them.
     pub(crate) loser: Option<SessionHandle>,
     /// When to check again for clients that send without a pause.
@@ -178,6 +180,7 @@ impl Turn {
             told_full: 0,
             under_pressure: None,
             has_fed_full_peer: false,
+            feeders: HashMap::default(),
             loser: None,
             floods_from: Time(0),
             waiting: HashMap::default(),

@@ -259,6 +259,12 @@ impl Owners for Workers {
     fn repeated(&self, message: &mqtt::Message) {
         crate::worker::deliver::wills::repeat_for_recovered(&self.boxes, &Arc::new(message.clone()));
     }
+    fn owned_among(&self, ids: Vec<Arc<str>>) -> Boxed<'_, Vec<Owned>> {
+        Box::pin(self.find_owned(ids))
+    }
+    fn batches(&self) -> Option<&dyn crate::registry::batch::Sessions> {
+        Some(self)
+    }
     fn has_later(&self, client_id: &Arc<str>, epoch: Epoch) -> Boxed<'_, Option<bool>> {
         let (worker, client_id) = (self.boxes.worker_of(client_id), client_id.clone());
         Box::pin(async move { self.ask(worker, move |shard| shard.has_later_than(&client_id, epoch)).await? })
@@ -338,6 +344,7 @@ async fn live(shard: Handle, shared: &Shared, mailbox: &Mailbox) {
         let mut farewell = None;
         for one in mail.drain(..) {
             match one {
+                Mail::Spawn(spawn) => spawn(shard.clone()),
                 Mail::Run(task) => drop(tokio::task::spawn_local(task)),
                 Mail::Accepted(accepted) => drop(tokio::task::spawn_local(greet::greet(shard.clone(), accepted))),
                 Mail::Attach(handover) => drop(tokio::task::spawn_local(attach::arrive(shard.clone(), *handover))),
@@ -414,6 +421,7 @@ impl Shard {
             Mail::Ask(question) => question(self),
             // `live` handles these, because they need the runtime.
             Mail::Run(_)
+            | Mail::Spawn(_)
             | Mail::Accepted(_)
             | Mail::Attach(_)
             | Mail::Shutdown(_)

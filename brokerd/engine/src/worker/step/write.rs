@@ -107,8 +107,13 @@ impl Shard {
     /// Resumes reading publishers that were paused because a queue was full.
     pub(crate) fn resume_paused(&mut self) {
         let now = self.turn.now;
+        self.turn.feeders.retain(|session, peers| {
+            self.turn.paused.contains(session) && self.shared.forward.is_any_congested(*peers)
+        });
         for session in std::mem::take(&mut self.turn.paused) {
-            if let Some(entry) = self.sessions.get_mut(session)
+            if self.turn.feeders.contains_key(&session) {
+                self.turn.paused.insert(session);
+            } else if let Some(entry) = self.sessions.get_mut(session)
                 && let Some(conn) = &mut entry.conn
             {
                 conn.is_congested = false;

@@ -33,6 +33,9 @@ pub(crate) struct Building<'a> {
     unfetched: Option<Unfetched>,
     /// The received part of a record or message that spans several pages.
     piece: Vec<u8>,
+    /// For a session in a batch: the number that the store has reserved, if the node has a store.
+    reserved: Option<Sid>,
+    is_in_batch: bool,
 }
 
 struct Begun {
@@ -43,6 +46,7 @@ struct Begun {
     incoming: Option<Coming>,
     /// Its wills and delayed messages. They may still be on their way to this node, and no watermark covers them.
     seen: Seen,
+    remembers_all: bool,
 }
 
 impl<'a> Building<'a> {
@@ -58,6 +62,8 @@ impl<'a> Building<'a> {
 
             unfetched: None,
             piece: Vec::new(),
+            reserved: None,
+            is_in_batch: false,
         }
     }
 
@@ -110,6 +116,24 @@ impl<'a> Building<'a> {
         commit(self.shard, self.store.as_deref(), ops).await
     }
 
+    /// Takes the only page of a session in a batch. The caller commits `ops`. A batch has no watermarks, so the session
+    /// remembers all messages of the page.
+    pub(super) async fn add_only_page(
+        &mut self,
+        page: MovingPage,
+        sid: Option<Sid>,
+        ops: &mut Vec<Op>,
+    ) -> Result<(), &'static str> {
+        (self.reserved, self.is_in_batch, self.after) = (sid, true, page.up_to);
+        let clock = Reading { wall: page.wall, ..self.shard.borrow().shared.clock() };
+        ops.extend(self.begin(&page.record, &page.received, clock).await?);
+        let (begun, shard) = (self.begun.as_mut().ok_or("its beginning is missing")?, self.shard.borrow());
+        begun.remembers_all = true;
+        page.messages
+            .iter()
+            .try_for_each(|message| begun.append(message, &message.entry, clock, &shard, self.epoch, ops))
+    }
+
     async fn begin(&mut self, record: &[u8], received: &[u16], clock: Reading) -> Result<Vec<Op>, &'static str> {
         let mut record = store::decode_session(record).map_err(|_| "its record is unreadable")?;
         if *record.client_id != *self.client_id {
@@ -126,7 +150,10 @@ impl<'a> Building<'a> {
         let mut incoming = None;
         let sid = match &self.store {
             Some(store) => {
-                let claimed = resume::claim(self.shard, store, &self.client_id, self.epoch).await;
+                let claimed = match self.reserved {
+                    Some(sid) => Ok(sid),
+                    None => resume::claim(self.shard, store, &self.client_id, self.epoch).await,
+                };
                 let (sid, epoch) = (claimed.map_err(|_| "the store cannot create the session")?, self.epoch.0);
                 incoming = Some(store.coming(sid));
                 ops.extend(received.into_iter().map(|packet_id| Op::Received { sid, epoch, packet_id }));
@@ -134,7 +161,8 @@ impl<'a> Building<'a> {
             }
             None => None,
         };
-        self.begun = Some(Begun { session, identity, record, sid, incoming, seen: Seen::default() });
+        self.begun =
+            Some(Begun { session, identity, record, sid, incoming, seen: Seen::default(), remembers_all: false });
         Ok(ops)
     }
 
@@ -152,7 +180,7 @@ impl<'a> Building<'a> {
     pub(crate) fn take_up(self) -> Option<(SessionHandle, u64, Option<Coming>)> {
         let mut shard = self.shard.borrow_mut();
         shard.begin_turn();
-        let Begun { session, identity, record, sid, incoming, seen } = self.begun?;
+        let Begun { session, identity, record, sid, incoming, seen, .. } = self.begun?;
         let existing = shard.sessions.find(&self.client_id);
         let found = existing.and_then(|slot| Some((slot, shard.sessions.at(slot)?)));
         if let Some((slot, entry)) = found {
@@ -169,7 +197,8 @@ impl<'a> Building<'a> {
         }
         let detached_at = record.detached_at.unwrap_or_default();
         let (slot, version) = {
-            let stay = if shard.turn.service.is_replicated() { Stay::Incomplete } else { Stay::Settled };
+            let stay =
+                if self.is_in_batch || shard.turn.service.is_replicated() { Stay::Incomplete } else { Stay::Settled };
             shard.settle_in(session, identity, sid, (self.epoch, stay), detached_at)
         };
         shard.save(slot);
@@ -226,7 +255,9 @@ impl Begun {
             Some(id) => Stage::Sent(id),
         };
         let delivery = entry.map(|(entry, message)| records::delivery(store::Stored { seq, entry, message }, clock));
-        if let Some(delivery) = delivery.as_ref().filter(|delivery| is_sent_once(delivery.message.id)) {
+        if let Some(delivery) =
+            delivery.as_ref().filter(|delivery| self.remembers_all || is_sent_once(delivery.message.id))
+        {
             self.seen.note(delivery.copy_id());
         }
         // Only QoS 2 messages can be released.
@@ -261,7 +292,7 @@ fn read(bytes: &[u8]) -> Result<(Entry, mqtt::message::SharedMessage), &'static 
 }
 
 /// Waits for the store, so that at most one page is on its way to it.
-async fn commit(shard: &Handle, store: Option<&Store>, ops: Vec<Op>) -> Result<(), &'static str> {
+pub(super) async fn commit(shard: &Handle, store: Option<&Store>, ops: Vec<Op>) -> Result<(), &'static str> {
     let Some(store) = store.filter(|_| !ops.is_empty()) else { return Ok(()) };
     let (answer, answered) = oneshot::channel();
     let done = Box::new(move |result| drop(answer.send(result)));

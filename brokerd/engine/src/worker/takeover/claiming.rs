@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use super::fetch::{MAX_DURATION, Taking};
 use super::locate::Transfer;
-use crate::registry::{Claim, Epoch, Grant, Loss, Owned, Refusal};
+use crate::registry::{Claim, Epoch, Grant, Holder, Loss, Owned, Refusal};
 use crate::worker::shard::handle::Handle;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,36 +24,45 @@ pub(crate) struct Claiming {
     client_id: Arc<str>,
     by: By,
     number: u64,
+    /// Until the registrar has answered.
+    ticket: Option<u64>,
     turn: Option<Transfer>,
 }
 
 impl Claiming {
     pub(crate) async fn ask(shard: &Handle, claim: Claim, by: By) -> (Self, Result<Grant, Refusal>) {
-        let (client_id, holder, is_clean) = (claim.client_id.clone(), claim.holder, claim.clean_start);
-        let (elsewhere, number, ticket) = {
-            let shard = &mut *shard.borrow_mut();
-            let (number, ticket) = match by {
-                By::Client => {
-                    let number = shard.claims.pending.begin(&client_id);
-                    (number, Some(shard.claims.takeovers.claims(&client_id)))
-                }
-                By::Adoption => (shard.claims.adopting.begin(&client_id), None),
-            };
-            (shard.shared.elsewhere.clone(), number, ticket)
-        };
-        let this = Self { shard: shard.clone(), client_id, by, number, turn: None };
+        let (holder, is_clean, elsewhere) = (claim.holder, claim.clean_start, shard.borrow().shared.elsewhere.clone());
+        let mut this = Self::begin(shard, claim.client_id.clone(), by);
         let granted = elsewhere.claim(claim).await;
-        if let Some(ticket) = ticket {
-            let claims = &mut shard.borrow_mut().claims;
-            claims.takeovers.claimed(&this.client_id, ticket);
-            if let Ok(Grant { epoch, .. }) = granted {
-                claims.pending.note_grant(number, Owned { client_id: this.client_id.clone(), epoch, holder });
-            }
-        }
+        this.answered(granted.as_ref().ok().map(|grant| grant.epoch), holder);
         if is_clean && let Ok(grant) = &granted {
             shard.borrow_mut().claims.pending.note_clean_start(&this.client_id, grant.epoch);
         }
         (this, granted)
+    }
+
+    /// The caller asks the registrar, and then calls [`Self::answered`].
+    pub(super) fn begin(shard: &Handle, client_id: Arc<str>, by: By) -> Self {
+        let claims = &mut shard.borrow_mut().claims;
+        let (number, ticket) = match by {
+            By::Client => (claims.pending.begin(&client_id), Some(claims.takeovers.claims(&client_id))),
+            By::Adoption => (claims.adopting.begin(&client_id), None),
+        };
+        Self { shard: shard.clone(), client_id, by, number, ticket, turn: None }
+    }
+
+    pub(super) fn answered(&mut self, granted: Option<Epoch>, holder: Holder) {
+        let Some(ticket) = self.ticket.take() else { return };
+        let claims = &mut self.shard.borrow_mut().claims;
+        claims.takeovers.claimed(&self.client_id, ticket);
+        if let Some(epoch) = granted {
+            claims.pending.note_grant(self.number, Owned { client_id: self.client_id.clone(), epoch, holder });
+        }
+    }
+
+    /// Like [`Self::take_turn`], for the only claim of an id on this node.
+    pub(super) fn take_first_turn(&mut self, epoch: Epoch) {
+        self.turn = Some(Transfer::register(&self.shard, &self.client_id, epoch));
     }
 
     /// Waits for earlier CONNECTs on this node. Later ones then wait until this claim ends.

@@ -63,18 +63,27 @@ async fn take_one(shard: &Handle, owned: Owned, session_expiry: u32, from: Strin
     slot.is_some()
 }
 
+/// Whether a session would end with this node, although the node that has claimed it may not have it.
+pub(super) fn is_only_claimed(shard: &Shard, entry: &Entry) -> bool {
+    entry.is_departing
+        && !shard.turn.service.is_replicated()
+        && !shard.claims.takeovers.is_told(entry.session.client_id())
+}
+
 impl Workers {
     /// Gives an offline session to another node, because this one leaves. The other node takes over everything:
     /// subscriptions, queue, messages in flight, QoS 2 packet ids, will and expiry. Returns whether that succeeded;
     /// otherwise the session stays. Takes about 10 s at most, and may run for many sessions in parallel. Connected
-    /// clients are skipped, because their sessions follow them.
+    /// clients are skipped, because their sessions follow them. A bridge follows its session instead.
     pub async fn give(&self, client_id: &Arc<str>, to: &str) -> bool {
         let worker = self.boxes.worker_of(client_id);
         let id = client_id.clone();
         let offline = move |shard: &mut Shard| {
             let slot = shard.sessions.find(&id)?;
             let entry = shard.sessions.at(slot)?;
-            let is_free = entry.conn.is_none() && !entry.is_moving() && !shard.claims.pending.has(&id);
+            let is_free = (entry.conn.is_none() || entry.is_bridge())
+                && (!entry.is_moving() || is_only_claimed(shard, entry))
+                && !shard.claims.pending.has(&id);
             let holder = holder_of(&entry.identity.principal);
             let owned = Owned { client_id: id, epoch: entry.epoch, holder };
             is_free.then(|| (owned, entry.session.expiry(), shard.shared.elsewhere.clone()))

@@ -71,6 +71,13 @@ pub(super) async fn place(
 /// Registers a transfer, and ends its registration when dropped.
 pub(super) struct Transfer(Handle, Arc<str>, Epoch);
 
+impl Transfer {
+    pub(super) fn register(shard: &Handle, client_id: &Arc<str>, epoch: Epoch) -> Self {
+        shard.borrow_mut().claims.takeovers.begin(client_id, epoch);
+        Self(shard.clone(), client_id.clone(), epoch)
+    }
+}
+
 impl Drop for Transfer {
     fn drop(&mut self) {
         // If the worker is being dropped, its state may be borrowed. Nobody needs the registration then.
@@ -83,8 +90,7 @@ impl Drop for Transfer {
 impl Taking {
     /// Registers this transfer, and waits for those of earlier CONNECTs.
     pub(super) async fn begin(&self, until: Instant) -> Result<Transfer, StoreError> {
-        self.shard.borrow_mut().claims.takeovers.begin(&self.client_id, self.epoch);
-        let transfer = Transfer(self.shard.clone(), self.client_id.clone(), self.epoch);
+        let transfer = Transfer::register(&self.shard, &self.client_id, self.epoch);
         self.wait_for_earlier(until).await.map(|()| transfer)
     }
 

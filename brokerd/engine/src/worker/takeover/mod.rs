@@ -2,6 +2,7 @@
 
 pub(super) mod assemble;
 
+pub(super) mod batch;
 pub(super) mod claiming;
 pub(super) mod evacuate;
 pub(super) mod fetch;

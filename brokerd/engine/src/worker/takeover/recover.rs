@@ -42,7 +42,7 @@ impl Workers {
     }
 
     /// The same with a part of `items` for each worker, chosen by a client id.
-    async fn on_parts<I: Send + 'static, T: Send + 'static>(
+    pub(super) async fn on_parts<I: Send + 'static, T: Send + 'static>(
         &self,
         items: Vec<I>,
         client_id: fn(&I) -> &str,

@@ -40,6 +40,8 @@ struct Draft {
     /// The page lacks the messages that went to other members of a group. Until that is committed, the replica has them only in
     /// this session, which a failover would delete in favour of the new copy.
     needs_commit: bool,
+    /// Whether the store is known to have its messages.
+    is_stored: bool,
     clock: Reading,
 }
 
@@ -54,7 +56,32 @@ pub(crate) async fn hand_over(shard: Handle, fetch: Fetch, answer: oneshot::Send
     let _ = answer.send(fetched); // the caller may have given up
 }
 
-async fn is_committed(shard: &Handle) -> bool {
+/// Like [`hand_over`], for a batch. All pages share one wait for the store.
+pub(super) async fn pages(shard: Handle, fetches: Vec<Fetch>) -> Vec<Fetched> {
+    let drafts: Vec<_> = fetches.iter().map(|fetch| shard.borrow_mut().draft(fetch)).collect();
+    let has_messages = drafts.iter().flatten().any(|draft| !draft.messages.is_empty());
+    let store = shard.borrow().shared.store.clone();
+    if has_messages
+        && let Some(store) = store
+        && settled(&shard, &store).await.is_err()
+    {
+        return Vec::new();
+    }
+    let mut pages = Vec::with_capacity(drafts.len());
+    for draft in drafts {
+        pages.push(match draft {
+            Ok(mut draft) if !draft.needs_commit => {
+                (draft.page.marks, draft.is_stored) = (Vec::new(), true);
+                fill(&shard, draft, 0).await
+            }
+            Ok(_) => Fetched::Busy,
+            Err(fetched) => fetched,
+        });
+    }
+    pages
+}
+
+pub(super) async fn is_committed(shard: &Handle) -> bool {
     let committed = shard.borrow_mut().when_committed();
     super::resume::in_time(shard, committed).await.is_ok_and(|committed| committed == Ok(true))
 }
@@ -98,7 +125,9 @@ async fn read_bodies(shard: &Handle, draft: &mut Draft) -> Result<(), StoreError
     let Some(first) = draft.messages.iter().find(lacks).map(|(message, _)| message.seq) else { return Ok(()) };
     let store = shard.borrow().shared.store.clone();
     let (Some(store), Some(sid)) = (store, draft.sid) else { return Ok(()) };
-    settled(shard, &store).await?;
+    if !draft.is_stored {
+        settled(shard, &store).await?;
+    }
     let read = store.fetch(sid, first - 1, PAGE, PAGE_BYTES).await?;
     let last = read.last().map(|stored| stored.seq);
     let clock = draft.clock;
@@ -189,7 +218,7 @@ impl Shard {
         };
         let is_member = entry.session.shared_subscriptions().next().is_some();
         let needs_commit = is_member && self.turn.service.is_replicated() && fetch.after != Fetch::NO_MESSAGE;
-        Ok(Draft { page, sid: entry.sid(), messages, has_more, needs_commit, clock })
+        Ok(Draft { page, sid: entry.sid(), messages, has_more, needs_commit, is_stored: false, clock })
     }
 
     /// Adds the session without its messages. The record may span several pages, because clients may have many

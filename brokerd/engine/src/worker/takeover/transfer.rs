@@ -29,7 +29,7 @@ use crate::worker::shard::refusals::OUT_OF_REACH;
 use crate::worker::shard::workers::Workers;
 
 /// The pause before a node is asked again.
-const RETRY_DELAY: Duration = Duration::from_millis(25);
+pub(super) const RETRY_DELAY: Duration = Duration::from_millis(25);
 /// A failover may have to wait as long.
 const MAX_RETRY_DELAY: Duration = Duration::from_millis(200);
 
@@ -198,7 +198,7 @@ impl Taking {
 
 impl Shard {
     /// Saves the record of a complete session, or discards an incomplete one. Returns whether the move goes on.
-    fn end_fetch(&mut self, session: SessionHandle, is_complete: bool) -> bool {
+    pub(super) fn end_fetch(&mut self, session: SessionHandle, is_complete: bool) -> bool {
         let Some(entry) = self.sessions.get_mut(session) else { return false };
         if is_complete {
             entry.stay = Stay::Complete;
@@ -210,7 +210,7 @@ impl Shard {
         is_complete
     }
 
-    fn end_move(&mut self, session: SessionHandle, deletion: Deletion) {
+    pub(super) fn end_move(&mut self, session: SessionHandle, deletion: Deletion) {
         self.begin_turn();
         if deletion == Deletion::Refused {
             return self.discard(session.slot);

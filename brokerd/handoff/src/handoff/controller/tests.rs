@@ -197,3 +197,18 @@ fn one_of_two_views_forced_at_once_wins() {
     assert!(first.follows(&second) && !second.follows(&first));
     assert!(!first.follows(&settled(&second)), "a view that has served must merge its sessions");
 }
+
+#[test]
+fn failed_node_joins_after_the_import_and_after_it_has_cleared_its_store() {
+    let (view, mut all) = cluster(&["a", "b", "c"]);
+    all.iter_mut().for_each(|status| status.can_seal = true);
+    let failed = fail(&mut all, "c");
+    let importing = decide(&view, &all).unwrap();
+    restart(&mut all, failed);
+    let admits = |view: &View, all: &[Status]| decide(view, all).is_some_and(|next| next.member("c").is_some());
+    assert!(!admits(&importing, &all) && admits(&settled(&importing), &all));
+    all[1].can_seal = false;
+    assert!(admits(&importing, &all), "with an earlier version, the cluster pauses anyway");
+    all[2].is_clearing = true;
+    assert!(!admits(&settled(&importing), &all));
+}

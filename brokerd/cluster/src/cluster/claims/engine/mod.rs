@@ -297,6 +297,31 @@ impl Engine {
         Step::Decided(Decided { epoch, previous, losers })
     }
 
+    /// Grants an offered id, unless another claim may have come first.
+    pub(super) fn reassign(
+        &mut self,
+        claimant: &str,
+        Owned { client_id, epoch: known, holder }: Owned,
+    ) -> Option<Epoch> {
+        let last = self.rows.get(&client_id).map_or(Epoch(0), |(_, row)| row.epoch).max(self.ends.of(&client_id));
+        let claim = Claim {
+            client_id,
+            holder,
+            needs_registrar: true,
+            is_orphan: false,
+            clean_start: false,
+            session_expiry: u32::MAX,
+            known,
+        };
+        let is_sure = self.is_pinned() || !self.others().any(|peer| self.must_ask(peer, &claim));
+        if last > known || !is_sure || self.view.registrar(&claim.client_id) != self.node {
+            return None;
+        }
+        let epoch = Epoch(self.clock.above(known.0));
+        self.set(claimant, &claim, epoch);
+        Some(epoch)
+    }
+
     /// Whether the last owner may not have fetched the session before it. That one is then on a node that no row names.
     fn may_be_moving(&self, client_id: &Arc<str>, now: Epoch) -> bool {
         let is_recent = |epoch: Epoch| Duration::from_micros(now.0.saturating_sub(epoch.0)) < UNSETTLED;

@@ -1,0 +1,46 @@
+//! Routes and queues while the replica of a fenced node is imported.
+
+use std::sync::atomic::Ordering;
+
+use super::node::{Node, Plan, connect};
+use crate::router::{Forward, Outcome, PeerSet};
+
+#[tokio::test]
+async fn only_messages_for_the_sealed_replica_wait() {
+    let (a, b, c) = (Node::start("a").await, Node::start("b").await, Node::start("c").await);
+    b.subscribe("#", 1); // a clean session
+    connect(&[&a, &b, &c]).await;
+    let (slot, index) = (a.slot(&b), &a.core.parts.index);
+    a.until("it has the route", || index.holders("#").1.contains(slot)).await;
+    b.post.holds.store(true, Ordering::SeqCst);
+    a.forward(&b, "flooded", 1..2);
+    a.forward(&b, "confirmed/late", 2..3);
+    a.core.retire(&a.peer(&b));
+    a.core.hot.set_importing(true);
+
+    a.core.seal_routes("b", vec!["confirmed/+".into(), "not#valid".into()], false);
+    assert!(!a.core.routes_during_import() && a.settled().is_empty(), "a page is missing");
+    for _repeated in 0..2 {
+        a.core.seal_routes("b", vec!["$share/g/t".into()], true);
+    }
+    assert!(a.core.routes_during_import());
+    assert_eq!(["confirmed/+", "$share/g/t", "#"].map(|it| index.holders(it).1.contains(slot)), [true, true, false]);
+    assert_eq!(a.settled(), [(1, Outcome::Done)]);
+
+    a.core.hot.set_held(a.slot(&c), true);
+    assert!(!a.core.routes_during_import(), "nobody knows the subscriptions of a second failed node");
+    a.core.hot.set_held(a.slot(&c), false);
+    let in_doubt = a.core.take_in_doubt();
+    assert!(in_doubt.iter().map(|(_, one)| one.message.topic()).eq(["confirmed/late"]));
+    assert!(!a.core.routes_during_import());
+}
+
+#[tokio::test]
+async fn full_queue_concerns_only_its_peer() {
+    let settings = |settings: &mut crate::config::Cluster| settings.peer_queue = 10_000;
+    let a = Node::start_as("a", Plan { settings, ..Plan::default() }).await;
+    let (b, c) = (Node::start("b").await, Node::start("c").await);
+    connect(&[&a, &b, &c]).await;
+    a.forward(&b, "x", 1..500);
+    assert_eq!([&b, &c].map(|peer| a.core.is_any_congested(PeerSet::default().with(a.slot(peer)))), [true, false]);
+}
