@@ -39,7 +39,7 @@ pub use self::redis::{RedisSettings, redis};
 pub use backend::{
     Backend, Caps, Claim, Claimed, Delayed, Expired, Opening, Page, Retained, SessionHead, Stored, Survives, Waiting,
 };
-pub use embedded::copy::{DiskReplicas, Held, Next, Outgoing, Piece, Progress, Replicas, Taken};
+pub use embedded::copy::{DiskReplicas, Held, Moved, Next, Outgoing, Piece, Progress, Replicas, Taken};
 pub use embedded::{DiskSettings, disk};
 pub use embedded::{copied_memory, memory, shared_memory};
 pub use error::{State, StoreError};

@@ -1,50 +1,25 @@
 //! Gives the sessions of a store to the workers: those of the own store after a start, or those of a replica after a
 //! failure. A replica is first copied into the own store, and stays until the round has settled.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use platform::hash::HashSet;
-use store::{Body, Claim, Delayed, Held, Label, Missed, Note, Op, Receipts, SessionHead, Sid, StoreError, Unsettled};
-use tokio::task::JoinSet;
+use store::{Delayed, Label, Note, Op, Receipts, SessionHead, StoreError};
 use tokio::time::Instant;
 
+use super::import::is_whole;
 use super::node::{Handoff, Role};
-use super::timeouts;
-use super::view::{Member, StoreEntry, View};
+use super::view::{Member, View};
 use crate::metrics::Metric;
-use crate::registry::{Candidate, Epoch};
 
 const PAGE: usize = 1000;
-/// The messages that are read, and the changes that are written, at a time.
-const PAGE_BYTES: usize = 2 << 20;
 
 /// What a store has, with times in this node's calendar.
 #[derive(Default)]
-struct Contents {
-    sessions: Vec<SessionHead>,
-    delayed: Vec<Delayed>,
-    notes: Vec<Note>,
-}
-
-/// Stands for the node in the sessions that are imported from a store. While that store is in the view, they do not count.
-/// The mark names the cluster, because the store may live on in another one that this node joins after a partition.
-fn import_mark(view: &View, store: u64) -> Box<str> {
-    format!("import/{:x}/{store:x}", view.cluster).into()
-}
-
-/// Returns the test whether a stored session is whole. An interrupted move or import leaves others behind.
-fn is_whole(view: &View) -> impl Fn(&SessionHead) -> bool + use<> {
-    let marks: BTreeSet<Box<str>> = view.stores.iter().map(|store| import_mark(view, store.id)).collect();
-    move |head| head.record.is_some() && !marks.contains(&head.node)
-}
-
-async fn read<T: Send + 'static>(
-    held: &Arc<dyn Held>,
-    read: impl FnOnce(&dyn Held) -> Result<T, StoreError> + Send + 'static,
-) -> Result<T, StoreError> {
-    let held = held.clone();
-    crate::blocking(move || read(&*held)).await.map_err(|aborted| StoreError::Down(aborted.to_string()))?
+pub(super) struct Contents {
+    pub(super) sessions: Vec<SessionHead>,
+    pub(super) delayed: Vec<Delayed>,
+    pub(super) notes: Vec<Note>,
 }
 
 impl Handoff {
@@ -147,13 +122,17 @@ impl Handoff {
         self.delete(&sessions, &delayed, notes).await
     }
 
-    async fn delete(
+    /// Leaves the sessions that are part of a replica: see [`Self::park`].
+    pub(super) async fn delete(
         &self,
         sessions: &[SessionHead],
         delayed: &[Delayed],
         more: impl Iterator<Item = Op>,
     ) -> Result<(), StoreError> {
-        let sessions = sessions.iter().map(|head| Op::DropSession { sid: head.sid, epoch: head.epoch });
+        let sessions = sessions
+            .iter()
+            .filter(|head| !self.park(head))
+            .map(|head| Op::DropSession { sid: head.sid, epoch: head.epoch });
         let ops: Vec<Op> = sessions.chain(delayed.iter().map(|one| Op::DropDelayed(one.id))).chain(more).collect();
         for ops in ops.chunks(PAGE) {
             self.parts.store.write(ops.to_vec()).await?;
@@ -171,7 +150,8 @@ impl Handoff {
         contents.notes.retain(|note| !matches!(note, Note::Outbox(row) if waiting.contains(&row.message.id)));
         let mut page = store.scan_sessions(None, PAGE, true).await?;
         loop {
-            let (whole, left): (Vec<_>, Vec<_>) = page.items.into_iter().partition(&is_whole);
+            let (whole, left): (Vec<_>, Vec<_>) =
+                page.items.into_iter().partition(|head| is_whole(head) && !self.park(head));
             self.delete(&left, &[], std::iter::empty()).await?;
             contents.sessions.extend(whole);
             let Some(after) = page.next else { break };
@@ -196,175 +176,5 @@ impl Handoff {
         let round = &mut self.state.lock().round;
         round.loaded.insert(store, receipts);
         round.in_doubt.extend(in_doubt);
-    }
-
-    /// Copies a replica into the own store. `contents` has what is there so far.
-    async fn import(
-        &self,
-        store: &StoreEntry,
-        held: &Arc<dyn Held>,
-        view: &View,
-        contents: &mut Contents,
-    ) -> Result<(), StoreError> {
-        let ahead = read(held, |held| held.seal()).await?;
-        let here = move |at: u64| at.saturating_add_signed(ahead.saturating_neg());
-        let (own, mut ops, mut after) = (&self.parts.store, Vec::new(), None);
-        let is_whole = is_whole(view);
-        loop {
-            let mut page = read(held, move |held| held.sessions(after, PAGE)).await?;
-            page.items.retain(&is_whole);
-            let heads = self.without_losers(page.items, view.is_merge).await;
-            let first = contents.sessions.len();
-            let sources = self.claim_all(&import_mark(view, store.id), heads, &mut contents.sessions).await?;
-            let heads = &mut contents.sessions[first..];
-            let mut queues: Vec<Unread> = heads.iter().zip(sources).filter_map(Unread::of).rev().collect();
-            while !queues.is_empty() {
-                // The whole cluster waits, so a page is read while the one before is written.
-                let next = read(held, move |held| Ok((copy_messages(held, &mut queues, here)?, queues)));
-                let (next, written) = tokio::join!(biased; next, own.write(ops));
-                (ops, queues) = written.and(next)?;
-            }
-            for head in heads {
-                copy_state(head, here, &mut ops);
-                if ops.len() > 4 * PAGE {
-                    own.write(std::mem::take(&mut ops)).await?;
-                }
-            }
-            after = page.next;
-            if after.is_none() {
-                break;
-            }
-        }
-        let mut after = None;
-        loop {
-            let page = read(held, move |held| held.delayed(after, PAGE)).await?;
-            for one in page.items {
-                let one = Delayed { due: here(one.due), expires_at: one.expires_at.map(here), ..one };
-                contents.delayed.push(one.clone());
-                ops.push(Op::PutDelayed(Box::new(one)));
-            }
-            own.write(std::mem::take(&mut ops)).await?;
-            after = page.next;
-            if after.is_none() {
-                break;
-            }
-        }
-        contents.notes = read(held, |held| held.notes()).await?;
-        for note in &mut contents.notes {
-            if let Note::Outbox(Unsettled { expires_at, .. }) | Note::Missed(Missed { expires_at, .. }) = note {
-                *expires_at = expires_at.map(here);
-            }
-        }
-        Ok(())
-    }
-
-    /// A store has one place for each client, so the sessions of this node are compared before the import.
-    async fn without_losers(&self, mut heads: Vec<SessionHead>, counts_loss: bool) -> Vec<SessionHead> {
-        let candidate = |head: &SessionHead| Candidate {
-            client_id: (*head.client_id).into(),
-            epoch: Epoch(head.epoch),
-            queued: head.queue.len() as u64,
-        };
-        let losers = self.parts.host.contest(heads.iter().map(candidate).collect(), true, counts_loss).await;
-        let losers: BTreeSet<&str> = losers.iter().map(|loser| &*loser.client_id).collect();
-        heads.retain(|head| !losers.contains(&*head.client_id));
-        self.parts.host.commit().await; // a deletion that fails here fails the import too
-        heads
-    }
-
-    /// Adds sessions to `claimed` under their numbers in the own store. Returns their numbers in the replica.
-    async fn claim_all(
-        &self,
-        mark: &str,
-        heads: Vec<SessionHead>,
-        claimed: &mut Vec<SessionHead>,
-    ) -> Result<Vec<Sid>, StoreError> {
-        let mut claims = JoinSet::new();
-        for head in heads {
-            let claim = Claim {
-                client_id: head.client_id.clone(),
-                epoch: head.epoch,
-                node: mark.into(),
-                is_clean: true,
-                held: None,
-            };
-            let store = self.parts.store.clone();
-            claims.spawn(crate::boxed(async move { (store.claim(claim).await, head) }));
-        }
-        let mut sources = Vec::new();
-        for (result, head) in claims.join_all().await {
-            let sid = result?.sid; // a session without a record is deleted at the next load
-            sources.push(head.sid);
-            claimed.push(SessionHead { sid, ..head });
-        }
-        Ok(sources)
-    }
-
-    /// The store goes offline, unless it has another copy. This node offers the replica again later.
-    async fn abandon_import(&self, store: &StoreEntry, contents: Contents) {
-        let _ = self.delete(&contents.sessions, &contents.delayed, std::iter::empty()).await; // else the next load does
-        self.update(|state| {
-            if let Some(held) = store.replica.as_ref().and_then(|replica| state.held.get_mut(&replica.id)) {
-                let pause = held
-                    .unfit
-                    .map_or(*timeouts::UNFIT.start() * 5, |(_, pause)| (pause * 2).min(*timeouts::UNFIT.end()));
-                held.unfit = Some((Instant::now() + pause, pause));
-            }
-        });
-    }
-}
-
-/// The part of a queue that an import has not read yet.
-struct Unread {
-    /// The session's number in the replica, and in the own store.
-    source: Sid,
-    sid: Sid,
-    epoch: u64,
-    after: u64,
-    last: u64,
-}
-
-impl Unread {
-    fn of((head, source): (&SessionHead, Sid)) -> Option<Self> {
-        let last = head.queue.iter().filter(|waiting| !waiting.is_released).map(|waiting| waiting.seq).max()?;
-        Some(Self { source, sid: head.sid, epoch: head.epoch, after: 0, last })
-    }
-}
-
-/// The changes that copy the next page of messages. It spans many queues, because a thread wakes for each page.
-fn copy_messages(held: &dyn Held, queues: &mut Vec<Unread>, here: impl Fn(u64) -> u64) -> Result<Vec<Op>, StoreError> {
-    let (mut ops, mut bytes) = (Vec::new(), 0);
-    while bytes < PAGE_BYTES
-        && let Some(queue) = queues.last_mut()
-    {
-        let page = held.fetch(queue.source, queue.after, PAGE, PAGE_BYTES)?;
-        queue.after = page.last().map_or(queue.last, |stored| stored.seq);
-        for store::Stored { seq, mut entry, message } in page {
-            bytes += message.heap_size();
-            if let Body::Shared(id, _) = entry.body {
-                ops.push(Op::PutMessage(id, message));
-            }
-            entry.expires_at = entry.expires_at.map(&here);
-            ops.push(Op::Enqueue { sid: queue.sid, epoch: queue.epoch, seq, entry });
-        }
-        queues.pop_if(|queue| queue.after >= queue.last);
-    }
-    Ok(ops)
-}
-
-/// Adds the changes that complete a session whose messages are copied.
-fn copy_state(head: &mut SessionHead, here: impl Fn(u64) -> u64, ops: &mut Vec<Op>) {
-    let (sid, epoch) = (head.sid, head.epoch);
-    for waiting in &mut head.queue {
-        waiting.expires_at = waiting.expires_at.map(&here);
-        ops.extend(waiting.packet_id.map(|packet_id| match waiting.is_released {
-            true => Op::Released { sid, epoch, seq: waiting.seq, packet_id },
-            false => Op::Sent { sid, epoch, seq: waiting.seq, packet_id },
-        }));
-    }
-    ops.extend(head.received.iter().map(|packet_id| Op::Received { sid, epoch, packet_id: *packet_id }));
-    if let Some(record) = &mut head.record {
-        record.detached_at = record.detached_at.map(&here);
-        ops.push(Op::SaveSession { sid, epoch, record: Box::new(record.clone()) });
     }
 }

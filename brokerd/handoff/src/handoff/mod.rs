@@ -5,6 +5,7 @@ mod alarms;
 mod controller;
 mod coordinator;
 mod failover;
+mod import;
 mod in_doubt;
 mod load;
 mod node;

@@ -109,6 +109,8 @@ pub(super) struct HeldReplica {
     pub(super) began: u64,
     /// After a failed import, it is not offered before this time.
     pub(super) unfit: Option<(Instant, std::time::Duration)>,
+    /// Whether the sessions into which it has moved messages belong to an unfinished import.
+    pub(super) is_parked: bool,
 }
 
 /// The progress in a change of the view. All but `target` and `done` outlast a round that does not settle.

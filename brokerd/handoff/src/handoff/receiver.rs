@@ -51,7 +51,10 @@ impl Handoff {
                 if held.is_none() {
                     let _ = replicas.remove(&name); // the next start tries again
                 }
-                Some((id, HeldReplica { store, held: held?.into(), sender: None, began: 0, unfit: None }))
+                Some((
+                    id,
+                    HeldReplica { store, held: held?.into(), sender: None, began: 0, unfit: None, is_parked: false },
+                ))
             };
             replicas.names().into_iter().filter_map(open_one).collect()
         };
@@ -65,7 +68,10 @@ impl Handoff {
             let Some(view) = saved.view.as_ref().filter(|_| *role == Role::Member) else { return };
             held.extract_if(.., |id, replica| !is_needed(view, *id, replica)).collect()
         };
-        for (id, HeldReplica { store, held, .. }) in unneeded {
+        for (id, HeldReplica { store, held, is_parked, .. }) in unneeded {
+            if let Some(moved) = held.moved() {
+                self.delete_moved(store, moved, is_parked);
+            }
             let replicas = self.parts.replicas.clone();
             drop(crate::blocking(move || {
                 let _ = held.seal(); // waits for a piece that is being written
@@ -123,7 +129,10 @@ impl Handoff {
         let State { held: replicas, saved, .. } = &mut *self.state.lock();
         let began = saved.view.as_ref().map_or(0, |view| view.number);
         replicas.values_mut().filter(|earlier| earlier.store == store).for_each(|earlier| earlier.sender = None);
-        replicas.insert(id, HeldReplica { store, held: held.clone(), sender: Some(generation), began, unfit: None });
+        replicas.insert(
+            id,
+            HeldReplica { store, held: held.clone(), sender: Some(generation), began, unfit: None, is_parked: false },
+        );
         Ok(Some(held))
     }
 }

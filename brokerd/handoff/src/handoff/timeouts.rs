@@ -46,6 +46,9 @@ pub(super) const GATHERING: Duration = Duration::from_millis(1);
 /// not offered. Both grow, because each attempt copies a whole store.
 pub(super) const UNFIT: std::ops::RangeInclusive<Duration> = Duration::from_secs(2)..=Duration::from_secs(60);
 
+/// An import waits this long for disk space. A compaction takes some for a few seconds.
+pub(super) const SPACE: Duration = Duration::from_secs(5);
+
 /// A store that is down reopens every second. A failover closes all connections, so it waits for several attempts.
 pub(super) const STORE_DOWN: Duration = Duration::from_secs(10);
 

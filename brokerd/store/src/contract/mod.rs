@@ -61,6 +61,7 @@ checks! {
     owners::a_stale_owner_changes_nothing,
     owners::only_one_of_many_claims_at_an_epoch_wins,
     owners::claims_that_go_together_are_answered_each_by_itself,
+    owners::many_claims_begin_empty_sessions,
     owners::a_clean_start_gets_an_empty_session,
     owners::fence_refuses_the_previous_process,
     owners::stale_claim_of_former_owner_is_refused,

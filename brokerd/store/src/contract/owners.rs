@@ -19,6 +19,21 @@ pub(super) async fn the_higher_epoch_wins_a_claim(place: Box<dyn Place>) {
     assert_ne!(claim(&store, "two", 1).await, first.sid, "numbers are not given again");
 }
 
+pub(super) async fn many_claims_begin_empty_sessions(place: Box<dyn Place>) {
+    let store = place.open().await;
+    let old = claim(&store, "two", 1).await;
+    apply(&store, &[inline(old, 1)]).await;
+    let clean = |client_id, epoch| Claim { is_clean: true, ..claim_of(client_id, epoch) };
+    let names = ["one", "two", "three"];
+    let sids = store.claim_many(&names.map(|name| clean(name, 2))).await.unwrap();
+    assert_eq!(store.claim_many(&[clean("four", 1), clean("one", 1)]).await, Err(StoreError::Fenced { stored: 2 }));
+    assert_eq!(sids.len(), names.len());
+    for (name, sid) in names.into_iter().zip(sids) {
+        assert_eq!(claim(&store, name, 3).await, sid);
+        assert!(seqs(&store, sid).await.is_empty());
+    }
+}
+
 pub(super) async fn the_same_claim_again_is_granted(place: Box<dyn Place>) {
     let store = place.open().await;
     let first = store.claim(&claim_of("one", 1)).await.unwrap();

@@ -6,7 +6,7 @@ use platform::simulation::{self, Change, Tables};
 
 use super::disk::room::Room;
 use super::disk::{Disk, DiskSettings};
-use super::engine::{Engine, Range, Visit};
+use super::engine::{Engine, Range, Visit, remove_up_to};
 use super::keys::Table;
 use super::memory::is_empty;
 use crate::error::StoreError;
@@ -25,8 +25,8 @@ pub(super) enum Batch {
 const OWN_BATCH: &str = "a batch belongs to the engine that made it";
 
 impl Drive {
-    pub(super) fn open(settings: &DiskSettings) -> Result<Self, StoreError> {
-        Self::simulated(settings).unwrap_or_else(|| Ok(Self::Real(Box::new(Disk::open(settings)?))))
+    pub(super) fn open_replica(settings: &DiskSettings) -> Result<Self, StoreError> {
+        Self::simulated(settings).unwrap_or_else(|| Ok(Self::Real(Box::new(Disk::open_replica(settings)?))))
     }
 
     /// See [`Disk::open_again`].
@@ -110,6 +110,21 @@ impl Engine for Drive {
     fn tidy(&self) {
         if let Self::Real(disk) = self {
             disk.tidy();
+        }
+    }
+
+    fn is_short_of_space(&self) -> bool {
+        match self {
+            Self::Real(disk) => disk.is_short_of_space(),
+            // A simulated disk has no size. Both kinds of import must keep the guarantees.
+            Self::Simulated(_) => platform::random().is_multiple_of(2),
+        }
+    }
+
+    fn discard(&self, table: Table, last: &[u8]) -> Result<(), StoreError> {
+        match self {
+            Self::Real(disk) => disk.discard(table, last),
+            Self::Simulated(_) => remove_up_to(self, table, last),
         }
     }
 

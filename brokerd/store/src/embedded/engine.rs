@@ -34,4 +34,22 @@ pub(crate) trait Engine: std::fmt::Debug + Send + Sync + 'static {
         None
     }
     fn has_room(&self) -> bool;
+    /// Whether the disk lacks the space for a second copy of the tables.
+    fn is_short_of_space(&self) -> bool {
+        false
+    }
+    /// Frees the space of the rows up to `last`, and needs none for that. Some of these rows may stay, and removed ones may
+    /// return. Only for sealed replicas.
+    fn discard(&self, table: Table, last: &[u8]) -> Result<(), StoreError> {
+        remove_up_to(self, table, last)
+    }
+}
+
+pub(super) fn remove_up_to<E: Engine + ?Sized>(engine: &E, table: Table, last: &[u8]) -> Result<(), StoreError> {
+    let mut batch = engine.batch();
+    engine.scan(table, (Bound::Unbounded, Bound::Included(last)), &mut |key, _| {
+        engine.remove(&mut batch, table, key);
+        ControlFlow::Continue(())
+    })?;
+    engine.commit(batch, false)
 }

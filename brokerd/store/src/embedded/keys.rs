@@ -45,6 +45,10 @@ pub(crate) const GARBAGE: u8 = b'g';
 /// `b`: the first row of every batch on disk. Only the search for batches in a journal reads it.
 pub(crate) const BATCH: u8 = b'b';
 
+/// `u`: only in a replica. The messages that it has given up to its importer.
+pub(crate) const MOVED: u8 = b'u';
+/// `v`: replaces [`COMMITS`] in such a replica, so that earlier versions take it for stale.
+pub(crate) const MOVED_COMMITS: u8 = b'v';
 /// `y`: the number of durable commits, if the store is replicated. Of two copies, the one with more is later.
 pub(crate) const COMMITS: u8 = b'y';
 /// `z`: only in a complete replica. How far the calendar of its node is ahead of the calendar here.

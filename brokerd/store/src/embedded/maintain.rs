@@ -5,6 +5,7 @@
 use std::ops::{Bound, ControlFlow};
 
 use mqtt::MessageId;
+use platform::hash::HashSet;
 
 use super::Embedded;
 use super::engine::Engine;
@@ -12,9 +13,12 @@ use super::keys::{self, GARBAGE, Table};
 use super::live::{Counted, Live};
 use crate::error::StoreError;
 use crate::format::{self, Reader};
+use crate::record::Sid;
 
 /// The most rows in one call, which take a few milliseconds.
 const PIECE: usize = 2000;
+/// The start of a scan takes as long as this many rows.
+const SCAN_COST: usize = 2;
 
 impl<E: Engine> Embedded<E> {
     /// Returns whether more work is left.
@@ -60,8 +64,8 @@ impl<E: Engine> Embedded<E> {
             if let Some(id) = format::shared_id(value) {
                 live.refer(sid, id);
             }
-            let is_orphan = !live.owners.contains_key(&sid) && live.garbage.back() != Some(&sid);
-            if is_orphan && !live.garbage.contains(&sid) {
+            // The list may have the session already. A search would cost more than a second removal.
+            if !live.owners.contains_key(&sid) && live.garbage.back() != Some(&sid) {
                 live.garbage.push_back(sid);
             }
             (looked_at, last) = (looked_at + 1, keys::row(sid, seq.saturating_add(1)));
@@ -91,9 +95,30 @@ impl<E: Engine> Embedded<E> {
         self.engine.commit(batch, false)
     }
 
+    /// Removes the rows of many ended sessions in one commit.
     fn collect(&self, live: &mut Live) -> Result<(), StoreError> {
-        let Some(sid) = live.garbage.front().copied() else { return Ok(()) };
-        let mut batch = self.engine.batch();
+        if live.garbage.is_empty() {
+            return Ok(());
+        }
+        let (mut batch, mut scanned, mut left) = (self.engine.batch(), HashSet::default(), Ok(PIECE));
+        // A second scan would find the rows that this batch removes, and release their messages again.
+        while let Ok(limit @ 1..) = left
+            && let Some(sid) = live.garbage.front().copied()
+            && scanned.insert((sid, live.collected.0))
+        {
+            left = self.collect_table(live, &mut batch, sid, limit).map(|rows| limit.saturating_sub(rows + SCAN_COST));
+        }
+        self.engine.commit(batch, false).and(left.map(drop))
+    }
+
+    /// Removes up to `limit` rows of the first ended session from one table. Returns their number.
+    fn collect_table(
+        &self,
+        live: &mut Live,
+        batch: &mut E::Batch,
+        sid: Sid,
+        limit: usize,
+    ) -> Result<usize, StoreError> {
         let end = sid.0.saturating_add(1).to_be_bytes();
         let (table, after) = live.collected;
         let first = sid.0.to_be_bytes();
@@ -101,29 +126,29 @@ impl<E: Engine> Embedded<E> {
             if after[..8] == first { Bound::Excluded(&after[..key_len(table)]) } else { Bound::Included(&first[..]) };
         let (mut looked_at, mut last) = (0, [0; 17]);
         self.engine.scan(table, (from, Bound::Excluded(&end)), &mut |key, value| {
-            self.engine.remove(&mut batch, table, key);
+            self.engine.remove(batch, table, key);
             if table == Table::Queue
                 && let Some(id) = format::shared_id(value)
                 && live.release(sid, id)
             {
-                self.engine.remove(&mut batch, Table::Bodies, &format::encode_id(id));
+                self.engine.remove(batch, Table::Bodies, &format::encode_id(id));
             }
             let len = key.len().min(last.len());
             last[..len].copy_from_slice(&key[..len]);
             looked_at += 1;
-            if looked_at >= PIECE { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+            if looked_at >= limit { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         })?;
-        let is_done = looked_at < PIECE;
+        let is_done = looked_at < limit;
         live.collected = match (table, is_done) {
             (Table::Queue, true) => (Table::Flight, [0; 17]),
             (_, true) => {
-                self.engine.remove(&mut batch, Table::Sessions, &keys::tagged(GARBAGE, sid));
+                self.engine.remove(batch, Table::Sessions, &keys::tagged(GARBAGE, sid));
                 live.garbage.pop_front();
                 (Table::Queue, [0; 17])
             }
             (table, false) => (table, last),
         };
-        self.engine.commit(batch, false)
+        Ok(looked_at)
     }
 }
 

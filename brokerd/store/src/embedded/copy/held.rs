@@ -5,19 +5,25 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
 use mqtt::MessageId;
+use mqtt::message::SharedMessage;
 use parking_lot::Mutex;
 
+use super::moved::Moved;
 use super::outgoing::{Next, Piece};
 use super::rows;
 use crate::backend::{Delayed, Page, SessionHead, Stored};
 use crate::embedded::drive::Drive;
 use crate::embedded::engine::Engine;
-use crate::embedded::keys::{COMMITS, COMPLETE, Table};
+use crate::embedded::keys::{self, COMMITS, COMPLETE, MOVED, MOVED_COMMITS, Table};
 use crate::embedded::live::Live;
 use crate::embedded::{DISK, DiskSettings, Embedded};
 use crate::error::StoreError;
+use crate::format;
 use crate::note::Note;
+use crate::op::{Body, Entry};
 use crate::record::Sid;
+
+const FETCH_LIMIT: usize = 1000;
 
 /// The answer to a piece.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,8 +34,8 @@ pub enum Taken {
     Missing,
 }
 
-/// A replica of the sessions, queues, delayed messages and notes of one other node. All calls but [`Held::commits`] may
-/// block, and fail if the disk does.
+/// A replica of the sessions, queues, delayed messages and notes of one other node. All calls but [`Held::commits`] and
+/// [`Held::moved`] may block, and fail if the disk does.
 #[allow(clippy::missing_errors_doc)]
 pub trait Held: std::fmt::Debug + Send + Sync {
     /// Takes the next piece of the stream. The sender's calendar is `ahead` milliseconds ahead of this node's.
@@ -48,6 +54,43 @@ pub trait Held: std::fmt::Debug + Send + Sync {
     fn fetch(&self, sid: Sid, after: u64, limit: usize, max_bytes: usize) -> Result<Vec<Stored>, StoreError>;
     fn delayed(&self, after: Option<MessageId>, limit: usize) -> Result<Page<Delayed, MessageId>, StoreError>;
     fn notes(&self) -> Result<Vec<Note>, StoreError>;
+    /// About `max_bytes` of the shared messages to which [`Held::entries`] refers. Empty at the end.
+    fn bodies(
+        &self,
+        _after: Option<MessageId>,
+        _max_bytes: usize,
+    ) -> Result<Vec<(MessageId, SharedMessage)>, StoreError> {
+        Ok(Vec::new())
+    }
+    /// About `max_bytes` of the queue entries after `after`, up to the session `last`. Empty at the end.
+    fn entries(&self, after: (Sid, u64), last: Sid, max_bytes: usize) -> Result<Vec<(Sid, u64, Entry)>, StoreError> {
+        let mut next = Some(after);
+        while let Some((sid, seq)) = next.filter(|(sid, _)| *sid <= last) {
+            let page = self.fetch(sid, seq, FETCH_LIMIT, max_bytes)?;
+            if !page.is_empty() {
+                let inline = |one: Stored| (sid, one.seq, Entry { body: Body::Inline(one.message), ..one.entry });
+                return Ok(page.into_iter().map(inline).collect());
+            }
+            next = self.records(Some(sid), 1)?.items.first().map(|head| (head.sid, 0));
+        }
+        Ok(Vec::new())
+    }
+    /// Whether its disk lacks the space for a second copy.
+    fn is_short_of_space(&self) -> bool {
+        false
+    }
+    /// Lets a sealed replica give up messages that the importer has stored durably. All else stays.
+    fn release(&self, _moved: Moved) -> Result<(), StoreError> {
+        Ok(())
+    }
+    /// The messages that it has given up. Sessions and queues are read without them.
+    fn moved(&self) -> Option<Moved> {
+        None
+    }
+    /// Sets the number of commits to 0, because the importer has lost these messages.
+    fn set_stale(&self) -> Result<(), StoreError> {
+        Ok(())
+    }
     /// The rows of a table after a key, for [`crate::Store::refill`], and where to read on. The first table is 0.
     #[deprecated(note = "use `sessions`, `fetch`, `delayed` and `notes`")]
     fn rows(&self, _table: usize, _after: Option<&[u8]>) -> Result<(Vec<u8>, Next), StoreError> {
@@ -81,7 +124,7 @@ impl Replicas for DiskReplicas {
 
     fn open(&self, name: &str) -> Result<Box<dyn Held>, StoreError> {
         let directory = self.settings.directory.join(name);
-        let engine = Drive::open(&DiskSettings { directory: directory.clone(), ..self.settings.clone() })?;
+        let engine = Drive::open_replica(&DiskSettings { directory: directory.clone(), ..self.settings.clone() })?;
         Ok(Box::new(Tables::open(engine, directory, self.is_durable)?))
     }
 
@@ -109,6 +152,7 @@ pub(in crate::embedded) struct Tables<E> {
     is_durable: bool,
     stream: Mutex<Stream>,
     commits: AtomicU64,
+    moved: Mutex<Option<Moved>>,
 }
 
 #[derive(Debug, Default)]
@@ -124,8 +168,17 @@ struct Stream {
 impl<E: Engine> Tables<E> {
     /// A replica that was complete before is sealed, because the position in its stream is unknown.
     pub(in crate::embedded) fn open(engine: E, place: PathBuf, is_durable: bool) -> Result<Self, StoreError> {
+        let moved = engine.get(Table::Sessions, &[MOVED])?.map(|row| Moved::decode(&row)).transpose();
+        let moved = moved.map_err(|error| StoreError::Damaged(place.display().to_string(), error.to_string()))?;
         let store = Embedded::with(engine, DISK, Live::default());
-        let tables = Self { store, place, is_durable, stream: Mutex::default(), commits: AtomicU64::new(INCOMPLETE) };
+        let tables = Self {
+            store,
+            place,
+            is_durable,
+            stream: Mutex::default(),
+            commits: AtomicU64::new(INCOMPLETE),
+            moved: moved.into(),
+        };
         if rows::number(&tables.store.engine, COMPLETE)?.is_some() {
             tables.stream.lock().is_sealed = true;
             tables.read_commits()?;
@@ -133,8 +186,14 @@ impl<E: Engine> Tables<E> {
         Ok(tables)
     }
 
+    /// The rows up to this entry may be gone, or may be deleted ones that have returned.
+    fn last_moved(&self) -> (Sid, u64) {
+        self.moved().unwrap_or_default().entry
+    }
+
     fn read_commits(&self) -> Result<(), StoreError> {
-        self.commits.store(rows::number(&self.store.engine, COMMITS)?.unwrap_or(0), Relaxed);
+        let tag = if self.moved().is_some() { MOVED_COMMITS } else { COMMITS };
+        self.commits.store(rows::number(&self.store.engine, tag)?.unwrap_or(0), Relaxed);
         Ok(())
     }
 }
@@ -180,7 +239,12 @@ impl<E: Engine> Held for Tables<E> {
     }
 
     fn sessions(&self, after: Option<Sid>, limit: usize) -> Result<Page<SessionHead, Sid>, StoreError> {
-        self.store.session_page(after, limit, true)
+        let mut page = self.store.session_page(after, limit, true)?;
+        let moved = self.last_moved();
+        for SessionHead { sid, queue, .. } in page.items.iter_mut().take_while(|head| head.sid <= moved.0) {
+            queue.retain(|waiting| (*sid, waiting.seq) > moved);
+        }
+        Ok(page)
     }
 
     fn records(&self, after: Option<Sid>, limit: usize) -> Result<Page<SessionHead, Sid>, StoreError> {
@@ -188,7 +252,8 @@ impl<E: Engine> Held for Tables<E> {
     }
 
     fn fetch(&self, sid: Sid, after: u64, limit: usize, max_bytes: usize) -> Result<Vec<Stored>, StoreError> {
-        self.store.fetch_page(sid, after, limit, max_bytes)
+        let (first, after) = self.last_moved().max((sid, after));
+        if first == sid { self.store.fetch_page(sid, after, limit, max_bytes) } else { Ok(Vec::new()) }
     }
 
     fn delayed(&self, after: Option<MessageId>, limit: usize) -> Result<Page<Delayed, MessageId>, StoreError> {
@@ -197,6 +262,47 @@ impl<E: Engine> Held for Tables<E> {
 
     fn notes(&self) -> Result<Vec<Note>, StoreError> {
         self.store.all_notes()
+    }
+
+    fn bodies(
+        &self,
+        after: Option<MessageId>,
+        max_bytes: usize,
+    ) -> Result<Vec<(MessageId, SharedMessage)>, StoreError> {
+        self.store.body_page(after, max_bytes)
+    }
+
+    fn entries(&self, after: (Sid, u64), last: Sid, max_bytes: usize) -> Result<Vec<(Sid, u64, Entry)>, StoreError> {
+        self.store.entry_page(after.max(self.last_moved()), last, max_bytes)
+    }
+
+    fn is_short_of_space(&self) -> bool {
+        self.store.engine.is_short_of_space()
+    }
+
+    fn release(&self, moved: Moved) -> Result<(), StoreError> {
+        let (engine, _writing) = (&self.store.engine, self.stream.lock());
+        *self.moved.lock() = Some(moved); // a failed commit may have reached the disk
+        let mut batch = engine.batch();
+        engine.put(&mut batch, Table::Sessions, &[MOVED], &moved.encode());
+        engine.put(&mut batch, Table::Sessions, &[MOVED_COMMITS], &self.commits().unwrap_or(0).to_be_bytes());
+        engine.remove(&mut batch, Table::Sessions, &[COMMITS]);
+        engine.commit(batch, true)?;
+        if let Some(last) = moved.body {
+            engine.discard(Table::Bodies, &format::encode_id(last))?;
+        }
+        engine.discard(Table::Queue, &keys::row(moved.entry.0, moved.entry.1))
+    }
+
+    fn moved(&self) -> Option<Moved> {
+        *self.moved.lock()
+    }
+
+    fn set_stale(&self) -> Result<(), StoreError> {
+        let mut batch = self.store.engine.batch();
+        self.store.engine.remove(&mut batch, Table::Sessions, &[MOVED_COMMITS]);
+        self.store.engine.commit(batch, true)?;
+        self.read_commits()
     }
 
     fn rows(&self, table: usize, after: Option<&[u8]>) -> Result<(Vec<u8>, Next), StoreError> {

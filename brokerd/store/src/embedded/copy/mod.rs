@@ -5,6 +5,7 @@ mod deprecated;
 #[cfg(test)]
 mod failures;
 mod held;
+mod moved;
 mod outgoing;
 mod rows;
 mod teed;
@@ -12,5 +13,6 @@ mod teed;
 mod tests;
 
 pub use held::{DiskReplicas, Held, Replicas, Taken};
+pub use moved::Moved;
 pub use outgoing::{Next, Outgoing, Piece, Progress};
 pub(super) use teed::Teed;

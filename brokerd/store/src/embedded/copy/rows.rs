@@ -2,8 +2,6 @@
 
 use std::ops::{Bound, ControlFlow};
 
-use platform::hash::HashMap;
-
 use super::outgoing::Next;
 use crate::embedded::engine::Engine;
 use crate::embedded::keys::{BATCH, MAX_LENGTH, TABLES, Table};
@@ -64,14 +62,17 @@ pub(super) fn page<E: Engine>(engine: &E, table: usize, after: Option<&[u8]>) ->
 
 /// Writes rows of another node to an engine, in one commit.
 pub(super) fn take<E: Engine>(engine: &E, written: &[u8], is_durable: bool) -> Result<(), StoreError> {
-    let (mut reader, mut last) = (Reader::new(written), HashMap::default());
+    let (mut reader, mut rows) = (Reader::new(written), Vec::new());
     let unreadable = |error: DecodeError| StoreError::Damaged("the replica of another node".into(), error.to_string());
-    // The rows of several commits may change a key more than once. In one batch, the engine on disk does not keep their order.
     while let Some(row) = read(&mut reader).map_err(unreadable)? {
-        last.insert((row.table, row.key), row.value);
+        rows.push(row);
     }
+    // The rows of several commits may change a key more than once. In one batch, the engine on disk does not keep their order.
+    // It also inserts sorted rows faster.
+    rows.sort_by_key(|row| (row.table, row.key));
+    let changes = rows.chunk_by(|one, next| (one.table, one.key) == (next.table, next.key));
     let mut batch = engine.batch();
-    for ((table, key), value) in last {
+    for &Row { table, key, value } in changes.filter_map(<[_]>::last) {
         match value {
             Some(value) => engine.put(&mut batch, table, key, value),
             None => engine.remove(&mut batch, table, key),

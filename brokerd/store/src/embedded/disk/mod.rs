@@ -14,8 +14,10 @@ use std::ops::{Bound, ControlFlow};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::time::{Duration, Instant};
 
-use fjall::{Database, Keyspace, OwnedWriteBatch as WriteBatch, PersistMode};
+use fjall::{AbstractTree, Database, Keyspace, OwnedWriteBatch as WriteBatch, PersistMode};
+use parking_lot::Mutex;
 
 use super::engine::{Engine, Range, Visit};
 use super::keys::{BATCH, TABLES, Table};
@@ -24,6 +26,11 @@ use crate::error::StoreError;
 use compact::Compaction;
 use mark::{Mark, Position};
 use room::Room;
+
+/// The journals of a store, which take space beside its tables.
+const JOURNAL_BYTES: u64 = 128 << 20;
+/// How often a full store may write out a table, only to have old files deleted.
+const SWEEP_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Clone, Debug)]
 pub struct DiskSettings {
@@ -59,6 +66,7 @@ pub(super) struct Disk {
     is_dead: AtomicBool,
     /// The number of journals at the last check.
     journals: AtomicUsize,
+    swept_at: Mutex<Option<Instant>>,
     /// Dropped last, because then another store may open the directory.
     _lock: lock::DirectoryLock,
 }
@@ -92,6 +100,29 @@ impl Disk {
                     tracing::error!(%error, "cannot write a table to disk");
                 }
             }
+        }
+    }
+
+    /// Deletes the files that no table uses any more. The engine does so only when it writes out a later change.
+    fn sweep(&self, changed: Table) -> Result<(), StoreError> {
+        const UNUSED_KEY: &[u8] = &[u8::MAX];
+        let mut batch = self.batch();
+        self.remove(&mut batch, changed, UNUSED_KEY);
+        self.commit(batch, false)?;
+        self.table(changed).rotate_memtable().map(drop).map_err(|error| self.died(&error))
+    }
+
+    /// A full store writes too little for the engine to delete the input of its last compaction.
+    fn sweep_if_full(&self) {
+        let has_old_files = |table| self.table(table).tree.version_free_list_len() > 0;
+        if self.room.is_there() || !(has_old_files(Table::Queue) || has_old_files(Table::Bodies)) {
+            return;
+        }
+        let mut swept_at = self.swept_at.lock();
+        let fits = || self.room.to_make_room() > self.table(Table::Sessions).tree.active_memtable().size();
+        if swept_at.is_none_or(|at| at.elapsed() >= SWEEP_INTERVAL) && fits() {
+            *swept_at = Some(Instant::now());
+            let _ = self.sweep(Table::Sessions); // `died` has reported a failure
         }
     }
 
@@ -172,6 +203,17 @@ impl Engine for Disk {
     fn tidy(&self) {
         self.compaction.start_if_worth_it(self.table(Table::Queue), self.table(Table::Sessions), &self.room);
         self.let_journals_go();
+        self.sweep_if_full();
+    }
+
+    fn is_short_of_space(&self) -> bool {
+        !self.room.fits(self.tables.iter().map(Keyspace::disk_space).sum::<u64>() + JOURNAL_BYTES)
+    }
+
+    fn discard(&self, table: Table, last: &[u8]) -> Result<(), StoreError> {
+        self.check()?;
+        self.table(table).tree.drop_range::<&[u8], _>(..=last).map_err(|error| self.died(&error.into()))?;
+        self.sweep(Table::Quarantine) // it is empty in a replica, so its compactions cost nothing
     }
 
     fn has_room(&self) -> bool {

@@ -3,6 +3,7 @@ use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::Arc;
 
+use fjall::compaction::Leveled;
 use fjall::config::{BlockSizePolicy, PinningPolicy};
 use fjall::{Database, Keyspace, KeyspaceCreateOptions};
 use rustix::process::{Resource, getrlimit};
@@ -13,10 +14,19 @@ use super::mark::Position;
 use super::room::Room;
 use super::{Disk, DiskSettings};
 use crate::embedded::engine::Engine;
-use crate::embedded::keys::{BATCH, COMMITS, TABLES, Table};
+use crate::embedded::keys::{BATCH, COMMITS, MOVED_COMMITS, TABLES, Table};
 use crate::error::StoreError;
 
+/// An import frees a replica file by file, so its files have a quarter of the usual size.
+const REPLICA_FILE_BYTES: u64 = 16 << 20;
+
 impl Disk {
+    pub(in crate::embedded) fn open_replica(settings: &DiskSettings) -> Result<Self, StoreError> {
+        let room = Arc::new(Room::new(settings.directory.clone(), settings.reserve));
+        Self::open_with(settings, room, false, Leveled::default().with_table_target_size(REPLICA_FILE_BYTES))
+    }
+
+    #[cfg(test)]
     pub(in crate::embedded) fn open(settings: &DiskSettings) -> Result<Self, StoreError> {
         let room = Arc::new(Room::new(settings.directory.clone(), settings.reserve));
         Self::open_again(settings, room, false)
@@ -28,6 +38,15 @@ impl Disk {
         settings: &DiskSettings,
         room: Arc<Room>,
         has_failed: bool,
+    ) -> Result<Self, StoreError> {
+        Self::open_with(settings, room, has_failed, Leveled::default())
+    }
+
+    fn open_with(
+        settings: &DiskSettings,
+        room: Arc<Room>,
+        has_failed: bool,
+        levels: Leveled,
     ) -> Result<Self, StoreError> {
         let directory = &settings.directory;
         std::fs::create_dir_all(directory).map_err(|error| io(directory, &error))?;
@@ -42,12 +61,15 @@ impl Disk {
             .max_journaling_size(settings.journal.max(64 << 20))
             // Two threads are necessary. A worker that writes out a table also adds to the queue that workers empty.
             // With a single worker and a full queue, it would wait for itself forever.
-            .worker_threads(2)
+            // The first worker also puts each request for a compaction back. Without a third one to take the request, it
+            // would spin for as long as the second one compacts.
+            .worker_threads(3)
             .manual_journal_persist(true)
             .max_cached_files(Some(files()))
             .open()
             .map_err(|error| explain(directory, &error))?;
-        let table = |(_, name)| database.keyspace(name, || options(settings));
+        let levels = Arc::new(levels);
+        let table = |(_, name)| database.keyspace(name, || options(settings).compaction_strategy(levels.clone()));
         let tables: Result<Vec<Keyspace>, _> = TABLES.into_iter().map(table).collect();
         let tables = tables.map_err(|error| explain(directory, &error))?;
         // Counting from 0 only makes a later repair more cautious.
@@ -66,12 +88,14 @@ impl Disk {
             compaction: Compaction::default(),
             is_dead: false.into(),
             journals: 1.into(),
+            swept_at: None.into(),
             _lock: lock,
         };
         if has_gap {
             // Without its number of commits, this copy is stale, and a failover prefers the other one.
             let mut batch = disk.batch();
             disk.remove(&mut batch, Table::Sessions, &[COMMITS]);
+            disk.remove(&mut batch, Table::Sessions, &[MOVED_COMMITS]);
             disk.commit(batch, true)?;
         }
         Ok(disk)

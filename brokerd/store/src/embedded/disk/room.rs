@@ -30,6 +30,11 @@ impl Room {
         self.free().map_or(0, |free| free.saturating_sub(self.reserve / 2))
     }
 
+    /// Whether this many bytes are free beyond the reserve.
+    pub(super) fn fits(&self, bytes: u64) -> bool {
+        self.free().is_none_or(|free| free.saturating_sub(self.reserve) >= bytes)
+    }
+
     fn free(&self) -> Option<u64> {
         let stat = rustix::fs::statvfs(&self.directory).ok()?;
         Some(stat.f_bavail.saturating_mul(stat.f_frsize))
