@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use fjall::compaction::Leveled;
-use fjall::config::{BlockSizePolicy, PinningPolicy};
+use fjall::config::{BlockSizePolicy, FilterPolicy, PinningPolicy};
 use fjall::{Database, Keyspace, KeyspaceCreateOptions};
 use rustix::process::{Resource, getrlimit};
 
@@ -19,11 +19,13 @@ use crate::error::StoreError;
 
 /// An import frees a replica file by file, so its files have a quarter of the usual size.
 const REPLICA_FILE_BYTES: u64 = 16 << 20;
+/// Twice the usual number of files before a compaction, which rewrites all sessions.
+const REPLICA_SESSION_FILES: u8 = 8;
 
 impl Disk {
     pub(in crate::embedded) fn open_replica(settings: &DiskSettings) -> Result<Self, StoreError> {
         let room = Arc::new(Room::new(settings.directory.clone(), settings.reserve));
-        Self::open_with(settings, room, false, Leveled::default().with_table_target_size(REPLICA_FILE_BYTES))
+        Self::open_with(settings, room, false, replica_options)
     }
 
     #[cfg(test)]
@@ -39,14 +41,14 @@ impl Disk {
         room: Arc<Room>,
         has_failed: bool,
     ) -> Result<Self, StoreError> {
-        Self::open_with(settings, room, has_failed, Leveled::default())
+        Self::open_with(settings, room, has_failed, |settings, _| options(settings))
     }
 
     fn open_with(
         settings: &DiskSettings,
         room: Arc<Room>,
         has_failed: bool,
-        levels: Leveled,
+        options: fn(&DiskSettings, Table) -> KeyspaceCreateOptions,
     ) -> Result<Self, StoreError> {
         let directory = &settings.directory;
         std::fs::create_dir_all(directory).map_err(|error| io(directory, &error))?;
@@ -68,8 +70,7 @@ impl Disk {
             .max_cached_files(Some(files()))
             .open()
             .map_err(|error| explain(directory, &error))?;
-        let levels = Arc::new(levels);
-        let table = |(_, name)| database.keyspace(name, || options(settings).compaction_strategy(levels.clone()));
+        let table = |(table, name)| database.keyspace(name, || options(settings, table));
         let tables: Result<Vec<Keyspace>, _> = TABLES.into_iter().map(table).collect();
         let tables = tables.map_err(|error| explain(directory, &error))?;
         // Counting from 0 only makes a later repair more cautious.
@@ -115,6 +116,15 @@ fn options(settings: &DiskSettings) -> KeyspaceCreateOptions {
         .data_block_size_policy(BlockSizePolicy::all(16 * 1024))
         .index_block_pinning_policy(PinningPolicy::all(false))
         .filter_block_pinning_policy(PinningPolicy::all(false))
+}
+
+/// A replica is only scanned, and at most a few times. So it needs no Bloom filters.
+fn replica_options(settings: &DiskSettings, table: Table) -> KeyspaceCreateOptions {
+    let levels = match table {
+        Table::Sessions => Leveled::default().with_l0_threshold(REPLICA_SESSION_FILES),
+        _ => Leveled::default().with_table_target_size(REPLICA_FILE_BYTES),
+    };
+    options(settings).filter_policy(FilterPolicy::disabled()).compaction_strategy(Arc::new(levels))
 }
 
 /// Locks the directory before anything is read, because the journals of a running process are incomplete.
