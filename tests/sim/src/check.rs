@@ -37,6 +37,8 @@ pub(crate) fn missing(history: &History) -> Vec<Violation> {
             }
             let kind = match message.form {
                 Form::Delayed | Form::Will if name == GROUP => continue,
+                // topics.md: "The message survives a restart unless `persistence.backend` is `memory`."
+                Form::Delayed if history.stops_node_in_memory => continue,
                 Form::Will if !history.due_wills.contains(&number) => continue,
                 Form::Will if history.excused_wills.contains(&(number, name.clone())) => continue,
                 Form::Will => Kind::WillLost,

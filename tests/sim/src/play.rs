@@ -37,6 +37,8 @@ pub(crate) fn play(story: &Story, root: &Path, mut random: Random) -> History {
     if story.theme == Theme::Firewall {
         play.world.network.reject_at_cuts();
     }
+    play.world.history.stops_node_in_memory =
+        story.theme == Theme::Drain && story.storage == crate::story::Storage::Memory;
     play.start_all(1000);
     if play.recover() {
         play.add_clients();

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use store::{Groups, Held, Note, SessionHead, StoreError};
 use tokio::time::Instant;
 
+use super::import::read;
 use super::in_doubt::InDoubt;
-use super::load::read;
 use super::node::{Handoff, Role, State};
 use super::replay::{page, restore_order};
 use super::view::{StoreEntry, View};

@@ -3,7 +3,8 @@ use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::Arc;
 
-use fjall::config::{BlockSizePolicy, PinningPolicy};
+use fjall::compaction::Leveled;
+use fjall::config::{BlockSizePolicy, FilterPolicy, PinningPolicy};
 use fjall::{Database, Keyspace, KeyspaceCreateOptions};
 use rustix::process::{Resource, getrlimit};
 
@@ -13,10 +14,21 @@ use super::mark::Position;
 use super::room::Room;
 use super::{Disk, DiskSettings};
 use crate::embedded::engine::Engine;
-use crate::embedded::keys::{BATCH, COMMITS, TABLES, Table};
+use crate::embedded::keys::{BATCH, COMMITS, MOVED_COMMITS, TABLES, Table};
 use crate::error::StoreError;
 
+/// An import frees a replica file by file, so its files have a quarter of the usual size.
+const REPLICA_FILE_BYTES: u64 = 16 << 20;
+/// Twice the usual number of files before a compaction, which rewrites all sessions.
+const REPLICA_SESSION_FILES: u8 = 8;
+
 impl Disk {
+    pub(in crate::embedded) fn open_replica(settings: &DiskSettings) -> Result<Self, StoreError> {
+        let room = Arc::new(Room::new(settings.directory.clone(), settings.reserve));
+        Self::open_with(settings, room, false, replica_options)
+    }
+
+    #[cfg(test)]
     pub(in crate::embedded) fn open(settings: &DiskSettings) -> Result<Self, StoreError> {
         let room = Arc::new(Room::new(settings.directory.clone(), settings.reserve));
         Self::open_again(settings, room, false)
@@ -28,6 +40,15 @@ impl Disk {
         settings: &DiskSettings,
         room: Arc<Room>,
         has_failed: bool,
+    ) -> Result<Self, StoreError> {
+        Self::open_with(settings, room, has_failed, |settings, _| options(settings))
+    }
+
+    fn open_with(
+        settings: &DiskSettings,
+        room: Arc<Room>,
+        has_failed: bool,
+        options: fn(&DiskSettings, Table) -> KeyspaceCreateOptions,
     ) -> Result<Self, StoreError> {
         let directory = &settings.directory;
         std::fs::create_dir_all(directory).map_err(|error| io(directory, &error))?;
@@ -42,12 +63,14 @@ impl Disk {
             .max_journaling_size(settings.journal.max(64 << 20))
             // Two threads are necessary. A worker that writes out a table also adds to the queue that workers empty.
             // With a single worker and a full queue, it would wait for itself forever.
-            .worker_threads(2)
+            // The first worker also puts each request for a compaction back. Without a third one to take the request, it
+            // would spin for as long as the second one compacts.
+            .worker_threads(3)
             .manual_journal_persist(true)
             .max_cached_files(Some(files()))
             .open()
             .map_err(|error| explain(directory, &error))?;
-        let table = |(_, name)| database.keyspace(name, || options(settings));
+        let table = |(table, name)| database.keyspace(name, || options(settings, table));
         let tables: Result<Vec<Keyspace>, _> = TABLES.into_iter().map(table).collect();
         let tables = tables.map_err(|error| explain(directory, &error))?;
         // Counting from 0 only makes a later repair more cautious.
@@ -66,12 +89,14 @@ impl Disk {
             compaction: Compaction::default(),
             is_dead: false.into(),
             journals: 1.into(),
+            swept_at: None.into(),
             _lock: lock,
         };
         if has_gap {
             // Without its number of commits, this copy is stale, and a failover prefers the other one.
             let mut batch = disk.batch();
             disk.remove(&mut batch, Table::Sessions, &[COMMITS]);
+            disk.remove(&mut batch, Table::Sessions, &[MOVED_COMMITS]);
             disk.commit(batch, true)?;
         }
         Ok(disk)
@@ -91,6 +116,15 @@ fn options(settings: &DiskSettings) -> KeyspaceCreateOptions {
         .data_block_size_policy(BlockSizePolicy::all(16 * 1024))
         .index_block_pinning_policy(PinningPolicy::all(false))
         .filter_block_pinning_policy(PinningPolicy::all(false))
+}
+
+/// A replica is only scanned, and at most a few times. So it needs no Bloom filters.
+fn replica_options(settings: &DiskSettings, table: Table) -> KeyspaceCreateOptions {
+    let levels = match table {
+        Table::Sessions => Leveled::default().with_l0_threshold(REPLICA_SESSION_FILES),
+        _ => Leveled::default().with_table_target_size(REPLICA_FILE_BYTES),
+    };
+    options(settings).filter_policy(FilterPolicy::disabled()).compaction_strategy(Arc::new(levels))
 }
 
 /// Locks the directory before anything is read, because the journals of a running process are incomplete.
