@@ -147,6 +147,24 @@ fn replica_stays_whole_if_space_suffices() {
     });
 }
 
+fn bytes_in(path: &Path) -> u64 {
+    match std::fs::read_dir(path) {
+        Ok(files) => files.map(|file| bytes_in(&file.unwrap().path())).sum(),
+        Err(_) => path.metadata().unwrap().len(),
+    }
+}
+
+#[test]
+fn move_deletes_the_files_of_the_replica() {
+    run(async {
+        let (directory, _) = failed_node().await;
+        let (path, tables) = (directory.path(), directory.path().join("replica/keyspaces"));
+        assert!(bytes_in(&tables) > 4 << 20);
+        import(&store(path, "own"), &replica(path, SHORT), 1).await.unwrap();
+        assert!(bytes_in(&tables) < 1 << 20);
+    });
+}
+
 #[test]
 fn interrupted_move_continues() {
     let (directory, expected) = run(failed_node());
