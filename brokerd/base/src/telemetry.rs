@@ -217,10 +217,11 @@ fn exchange(new: Option<EnvFilter>) -> Result<String, String> {
 }
 
 /// Outsiders can make chitchat log messages, and we count these instead. The state of a bridge says what the Kafka client logs.
-/// The operator can ask for both.
+/// openraft reports each request to a node that is down. The operator can ask for all three.
 fn quiet(filter: &str) -> String {
-    let quiet = ["chitchat", "rdkafka"].into_iter().filter(|library| !filter.contains(library));
-    quiet.map(|library| format!("{library}=error,")).chain([filter.to_owned()]).collect()
+    let levels = [("chitchat", "error"), ("rdkafka", "error"), ("openraft", "off")];
+    let quiet = levels.into_iter().filter(|(library, _)| !filter.contains(library));
+    quiet.map(|(library, level)| format!("{library}={level},")).chain([filter.to_owned()]).collect()
 }
 
 /// `-v` raises our own modules, but not the libraries. So `-v` with `info` shows what the broker does, and not each

@@ -25,6 +25,8 @@ const REDIAL_TIME: Duration = Duration::from_millis(1500);
 const SEARCH_TIME: Duration = Duration::from_secs(5);
 /// Replicas leave this much more space free than the own store does, so that they give way first.
 const MARGIN: u64 = 64 << 20;
+/// The first version of the peer protocol with Raft.
+const RAFT_PROTOCOL: u32 = 3;
 
 /// Whether the configuration asks for replicas, and the store can have one.
 pub(super) fn are_wanted(config: &Config, base: &Foundation) -> bool {
@@ -79,7 +81,10 @@ pub(super) async fn start(
     let settings = &config.cluster;
     let has_addresses = !settings.seeds.is_empty() || !base.data.seeds().is_empty() || !base.data.peers().is_empty();
     let searches = has_addresses || !matches!(settings.discovery, Discovery::Static);
-    let node = || Box::new(Node { workers: base.workers.clone(), cluster: cluster.clone(), data: base.data.clone() });
+    let allows_raft = settings.protocol >= RAFT_PROTOCOL;
+    let node = || {
+        Box::new(Node { allows_raft, workers: base.workers.clone(), cluster: cluster.clone(), data: base.data.clone() })
+    };
     let parts = Parts {
         node: base.name.clone(),
         zone: config.node.zone.clone(),
@@ -131,6 +136,7 @@ impl Answer for Answering {
 }
 
 struct Node {
+    allows_raft: bool,
     workers: Workers,
     cluster: Cluster,
     data: Arc<DataDir>,
@@ -221,6 +227,10 @@ impl Host for Node {
 impl Network for Node {
     fn generation(&self) -> u64 {
         self.cluster.own_generation()
+    }
+
+    fn allows_raft(&self) -> bool {
+        self.allows_raft
     }
 
     fn contacts(&self) -> Vec<Contact> {

@@ -20,6 +20,7 @@ mod random;
 mod seeds;
 mod sockets;
 mod story;
+mod upgrade;
 mod world;
 
 // The codec of the black-box tests, which shares no code with the broker's. Their crate takes long to build.

@@ -25,6 +25,7 @@ pub(crate) fn set_node(node: usize) {
 pub(crate) fn record<T>(filter: Option<&str>, work: impl FnOnce() -> T) -> (T, Vec<String>) {
     catch_panics();
     let Some(filter) = filter else { return (work(), Vec::new()) };
+    let filter = format!("openraft=off,{filter}"); // its lines have real times
     let format = tracing_subscriber::fmt().without_time().with_ansi(false).with_writer(|| Writer);
     let result = tracing::subscriber::with_default(format.with_env_filter(EnvFilter::new(filter)).finish(), work);
     let mut lines = LINES.take();

@@ -34,11 +34,16 @@ pub(crate) fn play(story: &Story, root: &Path, mut random: Random) -> History {
     if story.theme == Theme::Firewall {
         play.world.network.reject_at_cuts();
     }
-    play.start_all(1000);
+    if story.theme == Theme::Upgrade {
+        crate::upgrade::start_with_paxos(&mut play.world);
+    } else {
+        play.start_all(1000);
+    }
     if play.recover() {
         play.add_clients();
         if story.faults.iter().enumerate().all(|(number, fault)| play.survive(number, *fault)) {
             play.finish();
+            crate::upgrade::check_switched(&mut play.world);
         } else {
             // Without a recovery, a missing message may still be waiting.
             play.world.history.subscriptions.values_mut().for_each(|subscription| subscription.confirmed_at = None);
@@ -107,6 +112,9 @@ impl Play {
             self.world.add_client(&format!("late{number}"), Role::Subscriber { is_often_offline: false });
         }
 
+        if self.theme == Theme::Upgrade {
+            crate::upgrade::begin_switch(&mut self.world, &mut self.random);
+        }
         tracing::warn!("fault: {fault}");
         let began = clock::now();
         self.begin(fault);
@@ -126,6 +134,7 @@ impl Play {
             Theme::Faults | Theme::Rejoin | Theme::Shutdown | Theme::Firewall => self.world.run_for(fault.lasts - busy),
             Theme::Offline => self.be_busy(fault.lasts - busy),
             Theme::Overlap => self.stutter(fault),
+            Theme::Upgrade => self.world.run_for(fault.lasts - busy),
         }
         tracing::warn!("the fault ends");
         self.end(fault, snapshot);

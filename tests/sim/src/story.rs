@@ -17,6 +17,8 @@ pub enum Theme {
     Overlap,
     /// Sessions move while a store is offline, whose last messages have reached only some nodes.
     Offline,
+    /// Nodes are killed during the switch from Paxos to Raft.
+    Upgrade,
     /// An isolated node rejoins slowly, and TCP still delivers what was sent to it before.
     Rejoin,
     /// All nodes are stopped at about the same time. Stores go offline while messages are on their way.
@@ -26,10 +28,11 @@ pub enum Theme {
 }
 
 impl Theme {
-    pub const ALL: [(&str, Self); 6] = [
+    pub const ALL: [(&str, Self); 7] = [
         ("faults", Self::Faults),
         ("overlap", Self::Overlap),
         ("offline", Self::Offline),
+        ("upgrade", Self::Upgrade),
         ("rejoin", Self::Rejoin),
         ("shutdown", Self::Shutdown),
         ("firewall", Self::Firewall),
@@ -123,9 +126,11 @@ impl Story {
             Theme::Faults | Theme::Overlap | Theme::Firewall => random.pick(&[2, 3, 3, 5]),
             Theme::Offline => 5,
             Theme::Rejoin => 3,
+            Theme::Upgrade => random.pick(&[2, 3, 3, 5]),
             Theme::Shutdown => random.pick(&[3, 3, 5]),
         };
-        let count = if matches!(theme, Theme::Offline | Theme::Rejoin) { 1 } else { random.within(1..4) };
+        let count =
+            if matches!(theme, Theme::Offline | Theme::Rejoin | Theme::Upgrade) { 1 } else { random.within(1..4) };
         let faults = (0..count).map(|_| Fault::of_theme(theme, nodes, &mut random)).collect();
         let any = random.pick(&[Storage::Memory, Storage::Disk, Storage::Replicas]);
         let storage = if theme == Theme::Overlap { any } else { Storage::Replicas };
@@ -140,6 +145,7 @@ impl Fault {
         let (lasts, delay) = (5000 + any.lasts % 4000, 100 + any.lasts % 300);
         match theme {
             Theme::Faults => any,
+            Theme::Upgrade => crate::upgrade::fault(any, random),
             Theme::Overlap => Self { kind: FaultKind::Stutter, lasts, ..any },
             Theme::Shutdown => Self { kind: FaultKind::StopAll, lasts: 100 + any.lasts % 4000, ..any },
             Theme::Firewall => {

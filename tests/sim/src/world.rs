@@ -34,7 +34,7 @@ pub(crate) struct World {
 pub(crate) struct Node {
     pub(crate) disk: Rc<RefCell<Disk>>,
     pub(crate) process: Option<Process>,
-    config: Rc<Config>,
+    pub(crate) config: Rc<Config>,
     listener: PathBuf,
 }
 

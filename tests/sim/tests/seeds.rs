@@ -51,6 +51,11 @@ fn message_published_on_a_rejoining_node_arrives_once() {
 }
 
 #[test]
+fn switch_to_raft_survives_a_kill() {
+    assert_guarantees(Theme::Upgrade, 0..6);
+}
+
+#[test]
 fn stop_of_all_nodes_loses_nothing() {
     assert_guarantees(Theme::Shutdown, 0..10);
 }

@@ -16,6 +16,7 @@ mod lost_node;
 mod operators_files;
 mod outage;
 mod quorum;
+mod raft;
 mod refused;
 mod released;
 mod replicas;

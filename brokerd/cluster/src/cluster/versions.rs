@@ -4,9 +4,9 @@
 //! and answer unknown requests with `refused`. They remain usable for everything else.
 
 /// The newest version. Version 2 added the requests `Fetch`, `Take` and `Entrust`, which move sessions and wills
-/// between nodes.
-pub const NEWEST: u32 = 2;
-/// The oldest version: one before the newest, which allows upgrades node by node.
+/// between nodes. Version 3 agrees on the view with Raft.
+pub const NEWEST: u32 = 3;
+/// The oldest version. It must be below the newest, which allows upgrades node by node.
 pub const OLDEST: u32 = 1;
 
 /// The first version with `Fetch`, `Take` and `Entrust`.

@@ -346,7 +346,7 @@ fn cluster(r: &mut Reader) -> Cluster {
         discovery: discovery::read(r),
         secret: r.text("cluster.secret", "a text of 16 bytes or more", secret),
         accept_secrets: r.list("cluster.accept_secrets", "a list of at most 3 texts of 16 bytes or more", secret),
-        protocol: r.integer("cluster.protocol", 2, 1..=2),
+        protocol: r.integer("cluster.protocol", 3, 1..=3),
         subscribe_timeout: r.duration("cluster.subscribe_timeout", ms(2_500), ms(1)..=longest_wait),
         claim_timeout: r.duration("cluster.claim_timeout", ms(2_000), ms(1)..=longest_wait),
         join_timeout: r.duration("cluster.join_timeout", secs(5), ms(100)..=secs(3600)),

@@ -73,6 +73,13 @@ impl Handoff {
             );
             found.push(Found::warning("member_down", node, what, STATUS_COMMAND));
         }
+        if state.conflict_at.is_some_and(|at| at.elapsed() < timeouts::LOSS_ALARM) {
+            let what = Description::new(
+                "two nodes have disagreed about the members of the cluster: sessions or messages may be lost",
+                "Look for a node that was started from an old copy of `node.data_dir`. Have publishers repeat what they can.",
+            );
+            found.push(Found::critical("view_conflict", self.name(), what, STATUS_COMMAND));
+        }
         if let Some(error) = &state.save_error {
             let what = Description::new(
                 format!("this node cannot vote, so the cluster may not survive another failure: {error}"),

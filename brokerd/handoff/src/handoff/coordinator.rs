@@ -8,11 +8,11 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::controller::{self, Survey};
 use super::node::{Handoff, Replication, Role, State};
-use super::paxos::{self, Ballot};
 use super::ports::Contact;
+use super::raft::{Decision, Quorum};
 use super::timeouts;
 use super::view::{Member, View, new_id};
-use super::wire::{Answer, Ask, Status, Step};
+use super::wire::{Ask, Status, Step};
 use crate::time::wall_millis;
 
 /// What a coordinator remembers between two attempts.
@@ -68,6 +68,9 @@ impl Handoff {
             (Role::Member, Some(view)) => view,
             _ => return true,
         };
+        if self.wants_switch(state, view) || state.raft_report().is_some_and(|report| report.has_other_voters(view)) {
+            return true;
+        }
         let named = self.own(view).and_then(|own| view.store(own.store)?.replica.as_ref());
         let is_replica_named = match &state.replication {
             Replication::None => named.is_none(),
@@ -128,6 +131,7 @@ impl Handoff {
         let cluster = new_id(self.name(), network.generation(), format_args!("cluster/{}", wall_millis()));
         let empty = View { cluster, founded: wall_millis(), ..View::default() };
         let first = controller::next(&empty, &Survey { statuses: &statuses, is_patient: false }).filter(|_| may_found);
+        let first = first.map(|first| Decision::first(first, statuses.iter().all(|status| status.allows_raft)));
         first.map(|first| self.update(|state| self.install(state, first))).is_some()
     }
 
@@ -141,10 +145,10 @@ impl Handoff {
             own.removed.push(partner);
         }
         let survey = Survey { statuses: &statuses, is_patient: self.is_patient(&self.state.lock()) };
-        if !view.is_majority(|voter| statuses.iter().any(|status| status.directory == voter.directory)) {
+        if !self.has_majority(view, &statuses) {
             return self.force(view, contacts, &survey);
         }
-        if let Some(next) = controller::next(view, &survey) {
+        if let Some(next) = controller::next(view, &survey).or_else(|| self.repeated(view, &statuses)) {
             // The partner may have gone on alone.
             return !awaits_partner(view, &statuses) && self.propose(view, contacts, &statuses, next, progress).await;
         }
@@ -163,6 +167,23 @@ impl Handoff {
         }
     }
 
+    fn has_majority(&self, view: &View, statuses: &[Status]) -> bool {
+        if self.state.lock().saved.raft.is_some() {
+            return Quorum::new(view, statuses).is_present();
+        }
+        view.is_majority(|voter| statuses.iter().any(|status| status.directory == voter.directory))
+    }
+
+    /// The same view with the next number, for the switch to Raft, or to undo an interrupted change of Raft's voters.
+    fn repeated(&self, view: &View, statuses: &[Status]) -> Option<View> {
+        let has_answered =
+            |member: &Member| statuses.iter().any(|it| it.name == member.name && it.generation == member.generation);
+        let is_needed = view.is_settled()
+            && view.members.iter().all(has_answered)
+            && (self.check_switch(view, statuses) || Quorum::new(view, statuses).has_other_voters());
+        is_needed.then(|| View { number: view.number + 1, ..view.clone() })
+    }
+
     /// The other one of two nodes, if both have restarted, and it has lost its directory and founded another cluster.
     fn lost_partner(&self, view: &View) -> Option<String> {
         let state = self.state.lock();
@@ -174,15 +195,22 @@ impl Handoff {
     /// Goes on without a majority of the voters, if they are gone for good.
     fn force(&self, view: &View, contacts: &[Contact], survey: &Survey<'_>) -> bool {
         let state = self.state.lock();
+        // A node that answers without its vote has lost its directory.
+        let is_known = |name: &String| survey.statuses.iter().any(|it| it.name == *name || it.removed.contains(name));
+        // Raft's voters change before the view does. A silent new one may be part of a majority.
+        let misses_new_voter = !Quorum::new(view, survey.statuses).new_voters().all(is_known);
+        let uses_raft = state.saved.raft.is_some();
+        // The poll may be older than the group of this node.
+        if misses_new_voter || survey.statuses.iter().any(|status| status.raft.is_some() != uses_raft) {
+            return false;
+        }
         let is_pair = view.is_pair() && matches!(state.role, Role::Member);
         let alone_since = state.since.max(state.link_lost_at);
         let has_waited = !state.service.is_serving() && alone_since.elapsed() >= self.parts.timeouts.pair;
         let is_gone = |member: &Member| {
             let has_ended =
                 contacts.iter().any(|contact| contact.name == member.name && contact.is_down && contact.has_ended);
-            // A node that answers without its vote has lost its directory.
-            let is_known = |status: &Status| status.name == member.name || status.removed.contains(&member.name);
-            survey.statuses.iter().any(is_known) || is_pair && (has_ended || has_waited)
+            is_known(&member.name) || is_pair && (has_ended || has_waited)
         };
         let cluster = new_id(self.name(), self.parts.network.generation(), format_args!("forced/{}", view.cluster));
         // Silent witnesses can be a majority without any member.
@@ -191,7 +219,7 @@ impl Handoff {
         drop(state);
         let Some(next) = next.flatten().filter(|_| self.has_view(Some(view))) else { return false };
         tracing::warn!("most voters are gone for good, or one of two nodes: going on with a forced view");
-        self.update(|state| self.install(state, next));
+        self.update(|state| self.install(state, Decision::first(next, uses_raft)));
         true
     }
 
@@ -205,39 +233,21 @@ impl Handoff {
         progress: &mut Progress,
     ) -> bool {
         progress.attempt += 1;
-        let ballot =
-            Ballot(progress.attempt, new_id(self.name(), self.parts.network.generation(), format_args!("ballot")));
-        let has_voted = |answers: &[Answer], voter: &Member| {
-            answers
-                .iter()
-                .filter_map(|answer| answer.vote.as_ref())
-                .any(|vote| vote.directory == voter.directory && vote.promised == ballot)
+        let Some(own) = self.state.lock().saved.decision().filter(|own| own.view == *view) else { return false };
+        let chosen = match own.group {
+            Some(group) => self.submit(group, &Quorum::new(view, statuses), next).await,
+            None => self.paxos_propose(view, statuses, next, &mut progress.attempt).await,
         };
-        let is_majority = |answers: &[Answer]| view.is_majority(|voter| has_voted(answers, voter));
-        // A directory may have a new name.
-        let is_voter = |status: &&Status| view.voters().any(|voter| voter.directory == status.directory);
-        let voters: Vec<String> = statuses.iter().filter(is_voter).map(|status| status.name.clone()).collect();
-        let promises = self.ask_all(voters.clone(), Some(view), Ask::Prepare(ballot), is_majority).await;
-        let votes = || promises.iter().filter_map(|answer| answer.vote.as_ref());
-        progress.attempt = votes().map(|vote| vote.promised.0).fold(progress.attempt, u64::max).min(u64::MAX / 2);
-        if !is_majority(&promises) {
-            return false;
-        }
-        let chosen = paxos::value(votes().filter_map(|vote| vote.accepted.clone()), next);
-        let accepts =
-            self.ask_all(voters, Some(view), Ask::Accept(ballot, Box::new(chosen.clone())), is_majority).await;
-        if !is_majority(&accepts) {
-            return false;
-        }
+        let Some(chosen) = chosen else { return false };
         // The others come first, because this node may drop its links when it learns that it is no longer a member.
         let peers = self.reachable(contacts).into_iter().filter(|name| name != self.name()).collect();
-        let is_member = self.own(&chosen).is_some();
+        let is_member = self.own(&chosen.view).is_some();
         if is_member {
             self.learn(&chosen, false);
         }
         let (this, told) = (self.clone(), chosen.clone());
         let telling = tokio::spawn(crate::boxed(async move {
-            drop(this.ask_all(peers, Some(&told), Ask::Poll(Step::None), |_| false).await)
+            drop(this.ask_with(peers, Some(&told), Ask::Poll(Step::None), |_| false).await)
         }));
         if !is_member {
             let _ = timeout(timeouts::STEP, telling).await;

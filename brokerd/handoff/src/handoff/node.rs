@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use platform::watch;
-use serde::{Deserialize, Serialize};
 use store::{Label, NoteKey, Outgoing, Receipts};
 use tokio::time::Instant;
 
 use super::in_doubt::InDoubt;
-use super::paxos::Acceptor;
 use super::ports::{Contact, Parts};
+use super::raft::{self, Decision};
+use super::saved::Saved;
 use super::timeouts;
 use super::view::{Departure, Member, Replica, View};
 use super::wire::{Merged, Status, Step};
@@ -22,6 +22,7 @@ use crate::registry::Service;
 pub struct Handoff {
     pub(super) parts: Parts,
     pub(super) outgoing: Arc<Outgoing>,
+    pub(super) raft: raft::Slot,
     pub(super) state: Mutex<State>,
     /// Signals every change of the state that a task may wait for.
     pub(super) changed: watch::Sender<()>,
@@ -31,17 +32,6 @@ pub struct Handoff {
     pub(super) stepping: tokio::sync::Mutex<()>,
     /// Held while a replica is created.
     pub(super) opening: Mutex<()>,
-}
-
-/// The file `view`.
-#[derive(Debug, Default, Serialize, Deserialize)]
-pub(super) struct Saved {
-    pub(super) directory: u64,
-    pub(super) view: Option<View>,
-    /// For the view after `view`.
-    pub(super) acceptor: Acceptor<View>,
-    /// The cluster that this node has left for the one of `view`, until it is a member there.
-    pub(super) merged: Option<Merged>,
 }
 
 pub(super) struct State {
@@ -67,6 +57,10 @@ pub(super) struct State {
     /// The nodes that have answered the last request with the view of an unrelated cluster.
     pub(super) unrelated: Vec<String>,
     pub(super) is_nudged: bool,
+    /// The cluster and the number of the last view in which a node did not allow the switch to Raft.
+    pub(super) switch_refused: Option<(u64, u64)>,
+    /// When a peer last had another view with the same number.
+    pub(super) conflict_at: Option<Instant>,
     /// The peers with links, and when the last of these opened.
     pub(super) links: (Vec<(String, u64)>, Instant),
     /// When the link to a member last closed.
@@ -75,6 +69,12 @@ pub(super) struct State {
     pub(super) lost: Vec<(String, Instant)>,
     /// Why the last save of the view has failed.
     pub(super) save_error: Option<String>,
+}
+
+impl State {
+    pub(super) fn raft_report(&self) -> Option<raft::Report> {
+        Some(self.saved.raft.as_ref()?.report(self.saved.directory, self.save_error.is_none()))
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -176,14 +176,21 @@ impl Handoff {
     /// Writes the file `view` if it has changed. Returns false if that fails.
     pub(super) async fn save(self: &Arc<Self>) -> bool {
         let mut written = self.written.clone().lock_owned().await;
-        let text = serde_json::to_string(&self.state.lock().saved).unwrap_or_default();
+        let (text, reserve) = {
+            let saved = &self.state.lock().saved;
+            (saved.encode(), saved.reserve())
+        };
         if *written == text {
             self.state.lock().save_error = None;
             return true;
         }
         let this = self.clone();
+        let write = move || {
+            let padded = text.clone() + &" ".repeat(reserve.saturating_sub(text.len()));
+            this.parts.host.save(&padded).or_else(|_| this.parts.host.save(&text)).map(|()| *written = text)
+        };
         // The thread keeps the lock, because it goes on writing if the caller is cancelled.
-        match crate::blocking(move || this.parts.host.save(&text).map(|()| *written = text)).await {
+        match crate::blocking(write).await {
             Ok(Ok(())) => {
                 self.state.lock().save_error = None;
                 return true;
@@ -198,12 +205,27 @@ impl Handoff {
     }
 
     /// Takes a peer's view if it follows the own one, or if the own cluster has to give way.
-    pub(super) fn learn(&self, view: &View, is_serving: bool) {
+    pub(super) fn learn(&self, decision: &Decision, is_serving: bool) {
+        let view = &decision.view;
         let gives_way = {
-            let state = self.state.lock();
+            let mut state = self.state.lock();
+            let uses_raft = (state.saved.raft.is_some(), decision.group.is_some());
             match &state.saved.view {
-                _ if !view.is_valid() || state.role == Role::Gone => return,
+                _ if !decision.is_valid() || state.role == Role::Gone => return,
                 None => false,
+                // A node without Raft passes a view on without its group.
+                Some(own) if own.cluster == view.cluster && uses_raft == (true, false) => return,
+                Some(own) if own == view && uses_raft == (false, true) => false,
+                Some(own) if (own.cluster, own.number) == (view.cluster, view.number) && own != view => {
+                    // One of the two has to stay, because nodes of different groups cannot vote together.
+                    let rank = |it: &View| (it.members.len(), it.members.first().map(|first| first.generation));
+                    let stays = rank(view) <= rank(own);
+                    state.conflict_at = Some(Instant::now());
+                    if stays {
+                        return;
+                    }
+                    false
+                }
                 Some(own) if view.follows(own) => false,
                 Some(own) if own.cluster == view.cluster || own.follows(view) => return,
                 Some(own) if is_serving && state.role == Role::Member && view.outranks(own) => true,
@@ -227,11 +249,14 @@ impl Handoff {
                 state.has_sessions = true;
                 self.parts.network.unpin();
             }
-            self.install(state, view.clone());
+            self.install(state, decision.clone());
         });
     }
 
-    pub(super) fn install(&self, state: &mut State, view: View) {
+    pub(super) fn install(&self, state: &mut State, Decision { view, group }: Decision) {
+        if group.is_some() && state.saved.raft.is_none() {
+            tracing::info!(view = view.number, "the cluster agrees on its views with Raft");
+        }
         let before = state.saved.view.take();
         let is_member = self.own(&view).is_some();
         if before.as_ref().is_none_or(|before| (before.cluster, before.round) != (view.cluster, view.round)) {
@@ -248,8 +273,7 @@ impl Handoff {
         let is_new = |node: &&String| before.as_ref().is_none_or(|before| !before.lost.contains(node));
         state.lost.extend(view.lost.iter().filter(is_new).map(|node| (node.clone(), Instant::now())));
         state.removed.retain(|name| view.knows(name));
-        state.saved.acceptor = Acceptor::default();
-        state.saved.view = Some(view);
+        state.saved.set_decision(Decision { view, group });
         self.update_service(state); // the workers pause before any route or queue goes
         if let Some(view) = &state.saved.view {
             let members = if is_member { &view.members[..] } else { &[] };
@@ -382,6 +406,8 @@ impl Handoff {
             directory: state.saved.directory,
             origin: self.parts.origin,
             zone: self.parts.zone.clone(),
+            allows_raft: self.parts.network.allows_raft(),
+            raft: state.raft_report(),
             linked: linked(&contacts),
             down: self.down(&state, &view, &contacts).iter().map(|member| member.name.clone()).collect(),
             store,

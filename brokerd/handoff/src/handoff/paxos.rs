@@ -1,7 +1,99 @@
-//! Single-decree Paxos. The voters of one view choose the next one. Pure: the caller saves an acceptor before it
-//! answers.
+//! Only for the rolling upgrade from 0.3: the single-decree Paxos of that release, and the switch from it to Raft. A new
+//! cluster never runs this, unless `cluster.protocol` or an older node holds it back.
+//!
+//! The voters of one view choose the next one. Their last decision names a Raft group.
+
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+
+use super::node::{Handoff, State};
+use super::raft::{Decision, Group};
+use super::timeouts;
+use super::view::{Member, View, new_id};
+use super::wire::{Answer, Ask, Status, Vote};
+
+impl Handoff {
+    /// One poll for each view is enough, because a node changes its version only with a restart.
+    pub(super) fn wants_switch(&self, state: &State, view: &View) -> bool {
+        let is_open = state.saved.raft.is_none() && state.switch_refused != Some((view.cluster, view.number));
+        is_open && is_complete(state, view) && view.voters().next().is_some_and(|first| first.name == self.name())
+    }
+
+    /// Whether the cluster can switch now. All members must have answered.
+    pub(super) fn check_switch(&self, view: &View, statuses: &[Status]) -> bool {
+        let mut state = self.state.lock();
+        if state.saved.raft.is_some() || !is_complete(&state, view) {
+            return false;
+        }
+        let is_allowed = statuses.iter().all(|status| status.allows_raft);
+        state.switch_refused = (!is_allowed).then_some((view.cluster, view.number));
+        is_allowed
+    }
+
+    /// False once the switch may have been chosen. A node without Raft would repeat that decision without its group.
+    pub(super) fn hears_older_nodes(&self) -> bool {
+        let saved = &self.state.lock().saved;
+        saved.raft.is_none() && saved.acceptor.accepted.as_ref().is_none_or(|(_, next)| next.group.is_none())
+    }
+
+    /// Returns the successor of `view`. That is `next`, unless the voters may have chosen another one.
+    pub(super) async fn paxos_propose(
+        self: &Arc<Self>,
+        view: &View,
+        statuses: &[Status],
+        next: View,
+        attempt: &mut u64,
+    ) -> Option<Decision> {
+        let switches = next.round == view.round && self.check_switch(view, statuses);
+        let next = Decision { group: switches.then(|| Group::new(&next)), view: next };
+        let ballot = Ballot(*attempt, new_id(self.name(), self.parts.network.generation(), format_args!("ballot")));
+        let has_voted = |answers: &[Answer], voter: &Member| {
+            answers
+                .iter()
+                .filter_map(|answer| answer.vote.as_ref())
+                .any(|vote| vote.directory == voter.directory && vote.promised == ballot)
+        };
+        let is_majority = |answers: &[Answer]| view.is_majority(|voter| has_voted(answers, voter));
+        // A directory may have a new name.
+        let is_voter = |status: &&Status| view.voters().any(|voter| voter.directory == status.directory);
+        let voters: Vec<String> = statuses.iter().filter(is_voter).map(|status| status.name.clone()).collect();
+        let promises = self.ask_all(voters.clone(), Some(view), Ask::Prepare(ballot), is_majority).await;
+        let votes = || promises.iter().filter_map(|answer| answer.vote.as_ref());
+        *attempt = votes().map(|vote| vote.promised.0).fold(*attempt, u64::max).min(u64::MAX / 2);
+        if !is_majority(&promises) {
+            return None;
+        }
+        let chosen = value(votes().filter_map(|vote| vote.accepted.clone()), next);
+        let accepts =
+            self.ask_all(voters, Some(view), Ask::Accept(ballot, Box::new(chosen.clone())), is_majority).await;
+        is_majority(&accepts).then_some(chosen)
+    }
+
+    /// Answers `Prepare`, or `Accept` with its value.
+    pub(super) async fn paxos_vote(self: &Arc<Self>, ballot: Ballot, next: Option<Decision>) -> Option<Vote> {
+        let vote = {
+            let saved = &mut self.state.lock().saved;
+            let number = saved.view.as_ref().filter(|_| saved.raft.is_none())?.number;
+            match next {
+                None => saved.acceptor.prepare(ballot),
+                Some(next) if next.is_valid() && next.view.number == number + 1 => saved.acceptor.accept(ballot, next),
+                Some(_) => return None,
+            }
+            let Acceptor { promised, accepted } = saved.acceptor.clone();
+            Vote { directory: saved.directory, promised, accepted }
+        };
+        self.save().await.then_some(vote)
+    }
+}
+
+/// Whether all stores have replicas, and no absent node is likely to return with the older version.
+fn is_complete(state: &State, view: &View) -> bool {
+    let has_replicas = view.members.len() == 1 || view.stores.iter().all(|store| store.replica.is_some());
+    let has_waited = view.members.iter().any(|member| member.joined == view.round)
+        || state.since.elapsed() >= timeouts::SWITCH_DELAY;
+    view.is_settled() && view.witnesses.is_empty() && view.offline().next().is_none() && has_replicas && has_waited
+}
 
 /// An attempt of a proposer, and the proposer's identifier.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
@@ -21,11 +113,11 @@ impl<T> Default for Acceptor<T> {
 
 /// The proposer has succeeded if `promised` is its ballot afterwards.
 impl<T> Acceptor<T> {
-    pub(super) fn prepare(&mut self, ballot: Ballot) {
+    fn prepare(&mut self, ballot: Ballot) {
         self.promised = self.promised.max(ballot);
     }
 
-    pub(super) fn accept(&mut self, ballot: Ballot, value: T) {
+    fn accept(&mut self, ballot: Ballot, value: T) {
         if ballot >= self.promised {
             *self = Self { promised: ballot, accepted: Some((ballot, value)) };
         }
@@ -33,7 +125,7 @@ impl<T> Acceptor<T> {
 }
 
 /// The value to propose after promises of a majority. One that may have been chosen comes first.
-pub(super) fn value<T>(accepted: impl IntoIterator<Item = (Ballot, T)>, own: T) -> T {
+fn value<T>(accepted: impl IntoIterator<Item = (Ballot, T)>, own: T) -> T {
     accepted.into_iter().max_by_key(|(ballot, _)| *ballot).map_or(own, |(_, value)| value)
 }
 

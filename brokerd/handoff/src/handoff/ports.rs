@@ -48,6 +48,10 @@ pub trait Host: Send + Sync {
 /// The links and the registrars. The methods of the same names in `Cluster` and `Claims` have the details.
 pub trait Network: Send + Sync {
     fn generation(&self) -> u64;
+    /// False if `cluster.protocol` holds the switch to Raft back.
+    fn allows_raft(&self) -> bool {
+        true
+    }
     fn contacts(&self) -> Vec<Contact>;
     /// Changes whenever the contacts may have.
     fn changes(&self) -> watch::Receiver<u64>;

@@ -6,9 +6,10 @@ use bytes::Bytes;
 use tokio::task::JoinSet;
 
 use super::node::{Handoff, Role};
+use super::raft::Decision;
 use super::timeouts;
 use super::view::View;
-use super::wire::{self, Answer, Ask, Control, Step, Vote};
+use super::wire::{self, Answer, Ask, Control, Step};
 use crate::registry::Service;
 
 impl Handoff {
@@ -19,6 +20,7 @@ impl Handoff {
                 wire::CONTROL => {
                     Some(wire::json(wire::CONTROL, &self.on_control(wire::read_json(wire::CONTROL, &request)?).await))
                 }
+                wire::RAFT => self.on_raft(&request).await,
                 wire::PIECE => {
                     Some(wire::protobuf(wire::PIECE, &self.on_piece(wire::read_protobuf(wire::PIECE, &request)?).await))
                 }
@@ -54,7 +56,23 @@ impl Handoff {
         ask: Ask,
         enough: impl Fn(&[Answer]) -> bool,
     ) -> Vec<Answer> {
-        let request = wire::json(wire::CONTROL, &Control { view: view.cloned(), is_serving: self.is_serving(), ask });
+        let decision = self.state.lock().saved.decision();
+        if decision.as_ref().map(|it| &it.view) != view {
+            return Vec::new(); // the group of an earlier view is not known any more
+        }
+        self.ask_with(nodes, decision.as_ref(), ask, enough).await
+    }
+
+    /// The same with a decision that this node need not have learned.
+    pub(super) async fn ask_with(
+        self: &Arc<Self>,
+        nodes: Vec<String>,
+        decision: Option<&Decision>,
+        ask: Ask,
+        enough: impl Fn(&[Answer]) -> bool,
+    ) -> Vec<Answer> {
+        let control = Control { view: decision.cloned(), knows_raft: true, is_serving: self.is_serving(), ask };
+        let (request, view) = (wire::json(wire::CONTROL, &control), decision.map(|it| &it.view));
         let mut asked = JoinSet::new();
         for node in nodes {
             let (this, request) = (self.clone(), request.clone());
@@ -70,9 +88,10 @@ impl Handoff {
         while !enough(&answers)
             && let Some(answer) = asked.join_next().await
         {
-            match answer.ok().flatten() {
+            match answer.ok().flatten().filter(|(_, answer)| answer.knows_raft || self.hears_older_nodes()) {
                 Some((node, Answer { view: Some(theirs), is_serving, .. })) => {
-                    let is_related = |own: &View| own.has_lineage(theirs.cluster) || theirs.has_lineage(own.cluster);
+                    let is_related =
+                        |own: &View| own.has_lineage(theirs.view.cluster) || theirs.view.has_lineage(own.cluster);
                     unrelated.extend((!view.is_none_or(is_related)).then_some(node));
                     self.learn(&theirs, is_serving);
                 }
@@ -84,29 +103,31 @@ impl Handoff {
         answers
     }
 
-    async fn on_control(self: &Arc<Self>, Control { view, is_serving, ask }: Control) -> Answer {
-        view.iter().for_each(|view| self.learn(view, is_serving));
-        let mut answer = Answer::default();
+    /// Like [`Self::has_view`], and with the same group.
+    fn has_decision(&self, decision: Option<&Decision>) -> bool {
+        self.has_view(decision.map(|it| &it.view))
+            && self.state.lock().saved.group() == decision.and_then(|it| it.group.as_ref())
+    }
+
+    async fn on_control(self: &Arc<Self>, Control { view, knows_raft, is_serving, ask }: Control) -> Answer {
+        let is_heard = knows_raft || self.hears_older_nodes();
+        view.iter().filter(|_| is_heard).for_each(|view| self.learn(view, is_serving));
+        let mut answer = Answer { knows_raft: true, ..Answer::default() };
         match ask {
-            _ if !self.has_view(view.as_ref()) => {}
+            _ if !is_heard || !self.has_decision(view.as_ref()) => {}
             Ask::Nudge => self.update(|state| state.is_nudged = true),
             Ask::Poll(step) => {
                 self.work_towards(step).await;
                 answer.status = self.status();
             }
-            Ask::Prepare(ballot) => answer.vote = self.vote(|acceptor| acceptor.prepare(ballot)).await,
-            Ask::Accept(ballot, next)
-                if next.is_valid() && view.as_ref().is_some_and(|view| next.number == view.number + 1) =>
-            {
-                answer.vote = self.vote(|acceptor| acceptor.accept(ballot, *next)).await;
-            }
-            Ask::Accept(..) => {}
+            Ask::Prepare(ballot) => answer.vote = self.paxos_vote(ballot, None).await,
+            Ask::Accept(ballot, next) => answer.vote = self.paxos_vote(ballot, Some(*next)).await,
         }
-        if self.has_view(view.as_ref()) {
-            answer
-        } else {
-            Answer { view: self.view(), is_serving: self.is_serving(), ..Answer::default() }
+        if is_heard && self.has_decision(view.as_ref()) {
+            return answer;
         }
+        let view = self.state.lock().saved.decision();
+        Answer { view, knows_raft: true, is_serving: self.is_serving(), ..Answer::default() }
     }
 
     async fn work_towards(&self, step: Step) {
@@ -122,18 +143,5 @@ impl Handoff {
             let done = self.wait_for(|state| (state.round.done >= step || round(state) != current).then_some(()));
             let _ = tokio::time::timeout(timeouts::STEP, done).await; // the coordinator polls again
         }
-    }
-
-    async fn vote(self: &Arc<Self>, change: impl FnOnce(&mut super::paxos::Acceptor<View>)) -> Option<Vote> {
-        let vote = {
-            let saved = &mut self.state.lock().saved;
-            change(&mut saved.acceptor);
-            Vote {
-                directory: saved.directory,
-                promised: saved.acceptor.promised,
-                accepted: saved.acceptor.accepted.clone(),
-            }
-        };
-        self.save().await.then_some(vote)
     }
 }

@@ -8,8 +8,9 @@ use store::{Note, Store, StoreError};
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::node::{Handoff, Replication, Role, Round, Saved, State, linked};
+use super::node::{Handoff, Replication, Role, Round, State, linked};
 use super::ports::Parts;
+use super::saved::Saved;
 use super::timeouts;
 use super::view::{Departure, new_id};
 use crate::registry::Service;
@@ -26,7 +27,7 @@ impl Handoff {
     /// Whether a text is a valid file `view`.
     #[must_use]
     pub fn can_read(text: &str) -> bool {
-        serde_json::from_str::<Saved>(text).is_ok_and(|saved| saved.view.is_none_or(|view| view.is_valid()))
+        Saved::decode(text).is_some()
     }
 
     /// Whether a store has been in a view. Its sessions may be outdated then, and only this crate may load them.
@@ -52,7 +53,7 @@ impl Handoff {
         let has_sessions = !parts.store.scan_sessions(None, 1, false).await?.items.is_empty();
         let written = saved.unwrap_or_default();
         let directory = new_id(&parts.node, parts.network.generation(), format_args!("directory"));
-        let saved = serde_json::from_str(&written).unwrap_or(Saved { directory, ..Saved::default() });
+        let saved = Saved::decode(&written).unwrap_or(Saved { directory, ..Saved::default() });
         // Former members that do not answer may have an earlier version, and their sessions are in no view.
         let is_upgrade = saved.view.is_none() && label.is_none() && parts.network.misses_member();
         let (role, service) =
@@ -72,6 +73,8 @@ impl Handoff {
             removed: Vec::new(),
             unrelated: Vec::new(),
             is_nudged: false,
+            switch_refused: None,
+            conflict_at: None,
             links: (Vec::new(), Instant::now()),
             link_lost_at: Instant::now(),
             lost: Vec::new(),
@@ -83,6 +86,7 @@ impl Handoff {
         let this = Arc::new(Self {
             parts,
             outgoing,
+            raft: super::raft::Slot::default(),
             state: state.into(),
             changed,
             written: Arc::new(written.into()),
@@ -165,7 +169,7 @@ impl Handoff {
     /// Gives up an absent node on the order of an operator. Returns whether the view has anything of it.
     pub fn remove(&self, node: &str, is_trial: bool) -> bool {
         self.update(|state| {
-            let is_known = state.saved.view.as_ref().is_some_and(|view| view.knows(node));
+            let is_known = state.saved.knows(node);
             if is_known && !is_trial && !state.removed.iter().any(|removed| removed == node) {
                 state.removed.push(node.to_owned());
             }
@@ -181,6 +185,7 @@ impl Handoff {
             if self.state.lock().role == Role::Fenced {
                 self.rejoin().await;
             }
+            self.raft.drop_outdated();
             self.report_alarms();
             self.delete_replicas().await;
             if !self.save_is_current() {

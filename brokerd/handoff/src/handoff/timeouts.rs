@@ -20,6 +20,9 @@ pub struct Timeouts {
 /// For a request about the view. It may wait for a disk, and a late answer only delays a decision.
 pub(super) const REQUEST: Duration = Duration::from_secs(2);
 
+/// A candidate does not hear of a lost election, and gives up after this time. It doubles, for slow links and disks.
+pub(super) const ELECTION: std::ops::RangeInclusive<Duration> = Duration::from_millis(250)..=REQUEST;
+
 /// For a page of sessions or messages, which the workers of a busy node have to process.
 pub(super) const PAGE: Duration = Duration::from_secs(10);
 
@@ -48,6 +51,9 @@ pub(super) const UNFIT: std::ops::RangeInclusive<Duration> = Duration::from_secs
 
 /// A store that is down reopens every second. A failover closes all connections, so it waits for several attempts.
 pub(super) const STORE_DOWN: Duration = Duration::from_secs(10);
+
+/// A node that has left may only be restarting with its older version. The switch to Raft would lock it out.
+pub(super) const SWITCH_DELAY: Duration = Duration::from_secs(600);
 
 /// A new replica takes a while, so its absence is no alarm before this.
 pub(super) const NO_REPLICA: Duration = Duration::from_secs(30);

@@ -6,17 +6,21 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::paxos::Ballot;
-use super::view::{Departure, Replica, View};
+use super::raft::{Decision, Report};
+use super::view::{Departure, Replica};
 
 pub(super) const CONTROL: u8 = 1;
 pub(super) const PIECE: u8 = 2;
 pub(super) const CONTEST: u8 = 3;
 pub(super) const REPLAY: u8 = 4;
+pub(super) const RAFT: u8 = 16;
 
 /// Every request carries the view of its sender, so a node that lags catches up first.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Control {
-    pub(super) view: Option<View>,
+    pub(super) view: Option<Decision>,
+    #[serde(default)]
+    pub(super) knows_raft: bool,
     pub(super) is_serving: bool,
     pub(super) ask: Ask,
 }
@@ -28,7 +32,7 @@ pub(super) enum Ask {
     /// Asks for the status. A member first works towards this step of the round.
     Poll(Step),
     Prepare(Ballot),
-    Accept(Ballot, Box<View>),
+    Accept(Ballot, Box<Decision>),
 }
 
 /// The steps of a round. Each begins when all members have finished the one before.
@@ -61,7 +65,9 @@ impl Step {
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Answer {
     /// The view of the answering node, if it differs. Nothing else is valid then.
-    pub(super) view: Option<View>,
+    pub(super) view: Option<Decision>,
+    #[serde(default)]
+    pub(super) knows_raft: bool,
     pub(super) is_serving: bool,
     pub(super) status: Option<Status>,
     pub(super) vote: Option<Vote>,
@@ -71,7 +77,7 @@ pub(super) struct Answer {
 pub(super) struct Vote {
     pub(super) directory: u64,
     pub(super) promised: Ballot,
-    pub(super) accepted: Option<(Ballot, View)>,
+    pub(super) accepted: Option<(Ballot, Decision)>,
 }
 
 /// What a node reports about itself, as of one view.
@@ -82,6 +88,10 @@ pub(super) struct Status {
     pub(super) directory: u64,
     pub(super) origin: u64,
     pub(super) zone: String,
+    /// Whether its version and its configuration permit the switch to Raft.
+    #[serde(default)]
+    pub(super) allows_raft: bool,
+    pub(super) raft: Option<Report>,
     pub(super) linked: Vec<(String, u64)>,
     /// The members that it considers down.
     pub(super) down: Vec<String>,

@@ -1,0 +1,71 @@
+//! Agrees on views with openraft. The only command replaces view n by view n+1. An idle cluster has no heartbeats and no
+//! elections: a coordinator chooses the leader (`quorum`), and submits a view to it (`leader`).
+
+mod instance;
+mod leader;
+mod network;
+mod quorum;
+mod runtime;
+mod storage;
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+pub(super) use self::instance::Slot;
+pub(super) use self::quorum::{Quorum, Report};
+pub(super) use self::storage::Stored;
+use super::view::View;
+
+openraft::declare_raft_types!(Types: D = Decision, R = (), Node = String, AsyncRuntime = runtime::Runtime);
+
+type Raft = openraft::Raft<Types, storage::Storage>;
+
+/// The names of nodes, by the ids of their directories. These are Raft's node ids.
+type Nodes = BTreeMap<u64, String>;
+
+/// A Raft group. All its logs begin with the same membership, so no founder has to outlive the founding.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Group {
+    id: u64,
+    first_view: u64,
+    founders: Vec<(u64, String)>,
+}
+
+impl Group {
+    pub(super) fn new(first: &View) -> Self {
+        Self { id: platform::random(), first_view: first.number, founders: voters(first).into_iter().collect() }
+    }
+}
+
+/// A view, and the group that chooses the next one. Nodes without Raft read it as a plain view.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Decision {
+    #[serde(flatten)]
+    pub(super) view: View,
+    /// `None` until the cluster has switched from Paxos.
+    pub(super) group: Option<Group>,
+}
+
+impl Decision {
+    /// The first view of a cluster, or a forced one.
+    pub(super) fn first(view: View, uses_raft: bool) -> Self {
+        Self { group: uses_raft.then(|| Group::new(&view)), view }
+    }
+
+    pub(super) fn is_valid(&self) -> bool {
+        let fits = |group: &Group| !group.founders.is_empty() && group.first_view <= self.view.number;
+        self.view.is_valid() && self.group.as_ref().is_none_or(fits)
+    }
+}
+
+impl fmt::Display for Decision {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "view {}", self.view.number)
+    }
+}
+
+fn voters(view: &View) -> Nodes {
+    view.voters().map(|voter| (voter.directory, voter.name.clone())).collect()
+}
