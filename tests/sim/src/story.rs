@@ -21,6 +21,8 @@ pub enum Theme {
     Drain,
     /// Sessions move while a store is offline, whose last messages have reached only some nodes.
     Offline,
+    /// Nodes are killed during the switch from Paxos to Raft.
+    Upgrade,
     /// An isolated node rejoins slowly, and TCP still delivers what was sent to it before.
     Rejoin,
     /// All nodes are stopped at about the same time. Stores go offline while messages are on their way.
@@ -30,12 +32,13 @@ pub enum Theme {
 }
 
 impl Theme {
-    pub const ALL: [(&str, Self); 8] = [
+    pub const ALL: [(&str, Self); 9] = [
         ("faults", Self::Faults),
         ("overlap", Self::Overlap),
         ("import", Self::Import),
         ("drain", Self::Drain),
         ("offline", Self::Offline),
+        ("upgrade", Self::Upgrade),
         ("rejoin", Self::Rejoin),
         ("shutdown", Self::Shutdown),
         ("firewall", Self::Firewall),
@@ -146,9 +149,10 @@ impl Story {
             Theme::Import | Theme::Drain => random.pick(&[3, 5]),
             Theme::Offline => 5,
             Theme::Rejoin => 3,
+            Theme::Upgrade => random.pick(&[2, 3, 3, 5]),
             Theme::Shutdown => random.pick(&[3, 3, 5]),
         };
-        let count = if matches!(theme, Theme::Offline | Theme::Rejoin | Theme::Import | Theme::Drain) {
+        let count = if matches!(theme, Theme::Offline | Theme::Rejoin | Theme::Import | Theme::Drain | Theme::Upgrade) {
             1
         } else {
             random.within(1..4)
@@ -194,6 +198,7 @@ impl Fault {
                     ..any
                 }
             }
+            Theme::Upgrade => crate::upgrade::fault(any, random),
             Theme::Overlap => Self { kind: FaultKind::Stutter, lasts, ..any },
             Theme::Shutdown => Self { kind: FaultKind::StopAll, lasts: 100 + any.lasts % 4000, ..any },
             Theme::Firewall => {

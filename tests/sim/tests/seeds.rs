@@ -61,6 +61,11 @@ fn batches_of_sessions_lose_nothing() {
 }
 
 #[test]
+fn switch_to_raft_survives_a_kill() {
+    assert_guarantees(Theme::Upgrade, 0..6);
+}
+
+#[test]
 fn stop_of_all_nodes_loses_nothing() {
     assert_guarantees(Theme::Shutdown, 0..10);
 }
