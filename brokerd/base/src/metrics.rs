@@ -143,13 +143,13 @@ metrics! {
     SessionAdopted = "session.adopted": "Sessions taken over from a failed node",
     SessionMoved = "session.moved": "Sessions moved to another node with their clients",
     MovedInPartition = "session.moved_in_partition":
-        "Sessions that left this node during a network partition, and may miss messages from the other side",
+        "Sessions that left this node during a network partition, and get the messages of the other side afterwards",
     SessionFollowed = "session.followed": "Sessions received from another node with their clients",
     TakeoverFailed = "session.takeover.failed": "Sessions that another node did not hand over completely or in time",
     DuplicateFilterFull = "session.duplicate_filter.full":
         "Messages that a migrated session could not record in its duplicate filter and may therefore receive twice",
     LateMessagesMissed = "session.late_messages.missed":
-        "Moved sessions that missed messages from their previous node, because too many sessions were waiting for it",
+        "Moved sessions that may have missed messages from another node, because it did not answer in time, or too many sessions were waiting for it",
     NoQuorumRefused = "session.no_quorum.refused":
         "Clients refused because their persistent session may be on a node that cannot be reached",
     BusyRefused = "session.busy.refused":

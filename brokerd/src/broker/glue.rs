@@ -301,5 +301,6 @@ pub(super) fn sys(base: &Foundation, this_node: Arc<ThisNode>, listeners: &Arc<L
 
 pub(super) fn origin(name: &str, generation: u64) -> u64 {
     let digest = ring::digest::digest(&ring::digest::SHA256, format!("{name}\0{generation}").as_bytes());
-    digest.as_ref().iter().take(8).fold(0, |origin, byte| origin << 8 | u64::from(*byte))
+    let process = digest.as_ref().iter().take(4).fold(0, |process, byte| process << 8 | u32::from(*byte));
+    crate::router::NodeTag::of_name(name).origin(process)
 }

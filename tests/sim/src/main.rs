@@ -10,7 +10,7 @@ use sim::{Kind, Outcome, Theme};
 const USAGE: &str = "\
 usage: sim [THEME] SEED                   prints the story and its log; RUST_LOG filters it (default: info)
        sim [THEME] FIRST..END [THREADS]   prints one line for each seed that fails
-themes: faults (default), overlap, offline, rejoin, shutdown, firewall";
+themes: faults (default), overlap, offline, rejoin, shutdown, firewall, partition";
 /// A killed node does not free everything, so one process would run out of files after some 1,200 seeds.
 const SEEDS_OF_PROCESS: u64 = 500;
 

@@ -1,5 +1,7 @@
 //! Plays a story: starts the cluster and its clients, causes one fault at a time, and lets the clients finish.
 
+pub(crate) mod partition;
+
 use std::path::Path;
 
 use crate::check;
@@ -35,7 +37,9 @@ pub(crate) fn play(story: &Story, root: &Path, mut random: Random) -> History {
         play.world.network.reject_at_cuts();
     }
     play.start_all(1000);
-    if play.recover() {
+    if story.theme == Theme::Partition {
+        partition::play(&mut play, story);
+    } else if play.recover() {
         play.add_clients();
         if story.faults.iter().enumerate().all(|(number, fault)| play.survive(number, *fault)) {
             play.finish();
@@ -124,7 +128,7 @@ impl Play {
         self.be_busy(busy);
         match self.theme {
             Theme::Faults | Theme::Rejoin | Theme::Shutdown | Theme::Firewall => self.world.run_for(fault.lasts - busy),
-            Theme::Offline => self.be_busy(fault.lasts - busy),
+            Theme::Offline | Theme::Partition => self.be_busy(fault.lasts - busy),
             Theme::Overlap => self.stutter(fault),
         }
         tracing::warn!("the fault ends");

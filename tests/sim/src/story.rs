@@ -23,16 +23,19 @@ pub enum Theme {
     Shutdown,
     /// A firewall rejects the connections between nodes, so a running node looks like one whose process has ended.
     Firewall,
+    /// Sessions move during a network partition, in a cluster without replicas.
+    Partition,
 }
 
 impl Theme {
-    pub const ALL: [(&str, Self); 6] = [
+    pub const ALL: [(&str, Self); 7] = [
         ("faults", Self::Faults),
         ("overlap", Self::Overlap),
         ("offline", Self::Offline),
         ("rejoin", Self::Rejoin),
         ("shutdown", Self::Shutdown),
         ("firewall", Self::Firewall),
+        ("partition", Self::Partition),
     ];
 }
 
@@ -123,12 +126,16 @@ impl Story {
             Theme::Faults | Theme::Overlap | Theme::Firewall => random.pick(&[2, 3, 3, 5]),
             Theme::Offline => 5,
             Theme::Rejoin => 3,
-            Theme::Shutdown => random.pick(&[3, 3, 5]),
+            Theme::Shutdown | Theme::Partition => random.pick(&[3, 3, 5]),
         };
         let count = if matches!(theme, Theme::Offline | Theme::Rejoin) { 1 } else { random.within(1..4) };
         let faults = (0..count).map(|_| Fault::of_theme(theme, nodes, &mut random)).collect();
         let any = random.pick(&[Storage::Memory, Storage::Disk, Storage::Replicas]);
-        let storage = if theme == Theme::Overlap { any } else { Storage::Replicas };
+        let storage = match theme {
+            Theme::Overlap => any,
+            Theme::Partition => random.pick(&[Storage::Memory, Storage::Disk]),
+            _ => Storage::Replicas,
+        };
         Self { theme, storage, nodes, faults, commit_delay: random.pick(&[1, 1, 40]) }
     }
 }
@@ -140,6 +147,7 @@ impl Fault {
         let (lasts, delay) = (5000 + any.lasts % 4000, 100 + any.lasts % 300);
         match theme {
             Theme::Faults => any,
+            Theme::Partition => crate::play::partition::fault(any, nodes, random),
             Theme::Overlap => Self { kind: FaultKind::Stutter, lasts, ..any },
             Theme::Shutdown => Self { kind: FaultKind::StopAll, lasts: 100 + any.lasts % 4000, ..any },
             Theme::Firewall => {

@@ -61,6 +61,11 @@ fn rejecting_firewall_splits_no_cluster() {
 }
 
 #[test]
+fn sessions_that_move_in_a_partition_lose_nothing() {
+    assert_guarantees(Theme::Partition, 0..10);
+}
+
+#[test]
 fn a_seed_gives_the_same_log_twice() {
     for seed in 0..2 {
         let [first, second] = [seed; 2].map(|seed| sim::run(Theme::Faults, seed, Some("trace")).log);

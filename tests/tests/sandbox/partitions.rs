@@ -129,11 +129,41 @@ async fn move_waits_for_messages_behind_a_briefly_failed_link() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn move_during_a_partition_is_counted() {
+async fn session_that_moves_in_a_partition_gets_the_messages_of_the_other_side() {
+    move_while_cut_from(&[1, 2], &[2]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn session_that_moves_away_from_a_broken_link_and_back_loses_nothing() {
+    move_while_cut_from(&[1], &[2, 1]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn session_that_moves_behind_a_broken_link_loses_nothing() {
+    move_while_cut_from(&[2], &[2]).await;
+}
+
+/// The publisher is on s0, which loses its links to `cut`. The session begins on s1.
+async fn move_while_cut_from(cut: &[usize], moves: &[usize]) {
     let sandbox = Sandbox::start(3).await;
-    sandbox.begin(1, "device").await.abandon();
-    sandbox.cut_between(0, 1);
-    until_seen(&sandbox, 1, "s0", "down").await;
-    sandbox.take_up(2, "device").await;
-    assert_eq!(moved_in_partition(&sandbox, 1).await, 1);
+    let mut device = sandbox.begin(1, "device").await;
+    device.subscribe("orders", 1).await;
+    let mut office = Raw::connect(sandbox.nodes[0].mqtt, &Connect::v5("office")).await.patient(SOON);
+    cut.iter().for_each(|node| sandbox.cut_between(0, *node));
+    office.publish("orders", b"0", 1).await;
+    for node in cut {
+        until_seen(&sandbox, *node, "s0", "down").await;
+    }
+    for (number, node) in (1..).zip(moves) {
+        device.abandon();
+        device = sandbox.take_up(*node, "device").await.patient(SOON);
+        office.publish("orders", format!("{number}").as_bytes(), 1).await;
+    }
+    assert_eq!(moved_in_partition(&sandbox, 1).await, u64::from(cut.contains(&1)));
+    sandbox.heal();
+    office.publish("orders", b"last", 1).await;
+    for number in 0..=moves.len() {
+        assert_eq!(device.receive().await.text(), number.to_string());
+    }
+    assert_eq!(device.receive().await.text(), "last");
 }

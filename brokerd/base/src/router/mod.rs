@@ -3,6 +3,7 @@
 
 mod groups;
 mod index;
+mod partition_log;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,10 +12,11 @@ use mqtt::message::SharedMessage;
 use parking_lot::Mutex;
 use smallvec::SmallVec;
 
-use crate::registry::Service;
+use crate::registry::{Boxed, Service};
 
 pub use groups::{Chosen, Groups, Presence, Strategy, Target, Terms, Weight, publisher_key};
 pub use index::{Counts, Fingerprint, Index, full_queue_filter, is_of_full_queues};
+pub use partition_log::{LogEntry, LogRead, NodeTag};
 
 /// Another node of the cluster, numbered by this process. There are at most [`PeerSet::CAPACITY`] at a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -204,6 +206,25 @@ pub trait Forward: Send + Sync {
     /// The peers in [`Forward::away`] whose routes this node has never had. Every message at QoS 1 and 2 is kept for them.
     fn unmet(&self) -> PeerSet {
         PeerSet::default()
+    }
+    /// Whether this node has a partition log now. It then needs every message at QoS 1 and 2.
+    fn is_logging(&self) -> bool {
+        false
+    }
+    /// Appends to the partition log. `is_expected` says that an unreachable peer has a route for the message.
+    fn log(&self, _: LogEntry, _is_expected: bool) {}
+    /// The matching shared groups that peers have withdrawn since the partition log began.
+    fn withdrawn_groups(&self, _topic: &str) -> Vec<Arc<str>> {
+        Vec::new()
+    }
+    /// The nodes whose messages a moving session may miss. They are cut off from this node, or have not confirmed this
+    /// version of its routes. Empty with replicas or a shared store.
+    fn unreachable(&self, _version: u64) -> Vec<NodeTag> {
+        Vec::new()
+    }
+    /// Reads the entries of a node's partition log that match one of the filters, or all if there is no filter.
+    fn read_log(&self, _: NodeTag, _after: mqtt::MessageId, _filters: Vec<String>) -> Boxed<'_, LogRead> {
+        Box::pin(std::future::ready(LogRead::Page(Vec::new(), None)))
     }
     /// Read this after [`Forward::flood`], which leaves out the members for which the node pauses.
     fn service(&self) -> Service {

@@ -69,6 +69,8 @@ pub(crate) struct Context<'a> {
 
 pub(crate) struct Client {
     pub(crate) habit: Habit,
+    /// The nodes that it connects to, if not all.
+    pub(crate) nodes: Vec<usize>,
     pub(crate) name: String,
     number: usize,
     role: Role,
@@ -127,6 +129,7 @@ impl Client {
         let (habit, fate) = (Habit::Roams, Fate::Lives);
         Self {
             habit,
+            nodes: Vec::new(),
             number,
             name,
             role,
@@ -251,7 +254,11 @@ impl Client {
     }
 
     fn connect(&mut self, context: &mut Context<'_>) {
-        let node = if let Role::RetainedReader { node } = self.role { node } else { self.random.index(context.nodes) };
+        let node = match self.role {
+            Role::RetainedReader { node } => node,
+            _ if self.nodes.is_empty() => self.random.index(context.nodes),
+            _ => self.random.pick(&self.nodes),
+        };
         self.session.moves += u32::from(self.last_node.replace(node).is_some_and(|last| last != node));
         let mut connect = Connect::new(self.version, &self.name).keep_alive(KEEP_ALIVE_SECONDS);
         if self.role.is_persistent() {

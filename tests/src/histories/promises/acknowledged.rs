@@ -2,7 +2,7 @@
 //! sessions that unsubscribed after the acknowledgement. Only a session that is connected at the end shows what it has.
 //!
 //! Excused across a long partition without replicas:
-//! - A session that changed nodes. delivery.md: "A session that moves loses the messages that wait for its old node".
+//! - A session that was on both sides. delivery.md: "If a client has a session on both sides, the newer session wins."
 //! - A new subscription. delivery.md: "Subscriptions from during the partition may miss the latter."
 //! - A subscription that has ended. delivery.md: "the subscriber receives no further messages for that filter".
 //! - Any session, if a node died too. delivery.md: "The guarantees for failures apply to persistent sessions with
@@ -92,9 +92,12 @@ fn may_lack_replica(facts: &Facts, session: &Session, publication: &Publication,
 
 /// Whether the publisher's node keeps the message until a partition ends.
 fn is_kept_for(facts: &Facts, session: &Session, sub: &Sub, publication: &Publication) -> bool {
-    let has_stayed = session.conns.iter().all(|conn| facts.record.conns[*conn].node == session.node);
-    let is_known = sub.begun.is_some_and(|begun| facts.were_together(session.node, publication.node, sub.asked, begun));
-    has_stayed && is_known && sub.left.is_none() && facts.deaths.is_empty()
+    let nodes = || session.conns.iter().map(|conn| facts.record.conns[*conn].node);
+    let is_on_one_side = nodes().all(|one| nodes().all(|other| facts.were_together(one, other, sub.asked, At::MAX)));
+    let is_known = sub
+        .begun
+        .is_some_and(|begun| nodes().all(|node| facts.were_together(node, publication.node, sub.asked, begun)));
+    is_on_one_side && is_known && sub.left.is_none() && facts.deaths.is_empty()
 }
 
 fn is_near(facts: &Facts, session: &Session, publication: &Publication, until: At) -> bool {

@@ -27,6 +27,7 @@ pub(crate) enum Kind {
     /// The replicas of earlier versions, as were 7 and 8.
     Copies = 6,
     Handoff = 9,
+    PartitionLog = 10,
 }
 
 #[derive(Debug, Default)]

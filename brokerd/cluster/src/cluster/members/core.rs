@@ -17,6 +17,7 @@ use tokio::time::Instant;
 
 use super::agreed::Agreed;
 use super::awake::Awake;
+use super::cut_off;
 use super::handlers::Handlers;
 use super::peer::Peer;
 use super::roster::Roster;
@@ -25,6 +26,7 @@ use crate::cluster::gossip::{Probes, PublishedState};
 use crate::cluster::links::identity::Identity;
 use crate::cluster::messages::held::Orphans;
 use crate::cluster::messages::hot::{Hot, Tally};
+use crate::cluster::messages::partition_log::PartitionLog;
 use crate::cluster::messages::replica::Replica;
 use crate::cluster::quiet::Quiet;
 use crate::cluster::routes::asking::Asking;
@@ -113,6 +115,7 @@ pub(crate) struct Core {
     pub(crate) probes: RwLock<Weak<Probes>>,
     /// Messages for failed nodes, kept until other nodes have their sessions.
     pub(crate) orphans: Mutex<Orphans>,
+    pub(crate) partition_log: PartitionLog,
     /// The seeds' last answer, with the reason if one refused this node. `None` before the first answer.
     pub(crate) seeds_said: Mutex<Option<Result<(), Refusal>>>,
     /// The address of a node with another secret, and when it last tried to connect.
@@ -171,6 +174,7 @@ impl Core {
             handlers: RwLock::default(),
             probes: RwLock::default(),
             orphans: Mutex::default(),
+            partition_log: PartitionLog::default(),
             seeds_said: Mutex::default(),
             stranger: Mutex::default(),
             sessions_survive: AtomicBool::new(false),
@@ -246,6 +250,7 @@ impl Core {
     }
 
     pub(crate) fn clear_rows(&self, peer: &Peer) {
+        cut_off::note_all_withdrawn(self, peer);
         self.end_lease(peer);
         peer.remote.lock().reset();
         self.parts.index.clear_remote(peer.slot);
@@ -281,7 +286,11 @@ impl Core {
             status.trouble.clear();
         }
         let was_down = status.down_since.take().is_some();
+        status.relinked_at = (status.was_synced || was_down).then(Instant::now);
         drop(status);
+        if self.partition_log.is_on() {
+            self.partition_log.note_move(Instant::now()); // the peer withdraws the routes of sessions that have left it
+        }
         peer.asking.lock().due = Some(Instant::now());
         self.link_opened.notify_one();
         self.compare_soon(peer);
@@ -312,6 +321,9 @@ impl Core {
         status.trouble = if has_stopped { "it was stopped".to_owned() } else { trouble };
         status.refused_since = if is_refused { status.refused_since.or(Some(now)) } else { None };
         drop(status);
+        if cut_off::is_cut_off(self, peer) {
+            cut_off::start_log(self);
+        }
         if is_refused && peer.has_hung_up.load(Ordering::Relaxed) {
             self.forget_answers(peer); // its lease has ended with its process
         }

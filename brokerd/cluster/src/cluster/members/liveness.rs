@@ -53,6 +53,8 @@ pub(crate) struct PeerStatus {
     /// Since when its address refuses connections, because nobody listens. `None` after any other result.
     pub(crate) refused_since: Option<Instant>,
     pub(crate) down_since: Option<Instant>,
+    /// When its links last returned after a failure.
+    pub(crate) relinked_at: Option<Instant>,
     pub(crate) was_synced: bool,
     pub(crate) newest: u64,
     /// The members that it lists, including itself.
@@ -82,6 +84,7 @@ impl PeerStatus {
             silent_since: Some(now),
             refused_since: None,
             down_since: None,
+            relinked_at: None,
             was_synced: false,
             newest: 0,
             list: MemberList::default(),

@@ -3,6 +3,7 @@
 pub(super) mod agreed;
 pub(super) mod awake;
 pub(super) mod core;
+pub(super) mod cut_off;
 mod grace;
 pub(super) mod handlers;
 pub(super) mod list;

@@ -57,6 +57,10 @@ impl Queue {
         sent.flat_map(|sent| &sent.messages).chain(waiting)
     }
 
+    pub(crate) fn unacknowledged(&self) -> impl Iterator<Item = &Outbound> {
+        self.sent.iter().flat_map(|sent| &sent.messages).chain(&self.waiting)
+    }
+
     /// The peer is back. It has to acknowledge what was kept for it.
     pub(crate) fn come_back(&mut self) {
         if self.away.take().is_some() {

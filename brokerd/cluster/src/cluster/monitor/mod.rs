@@ -234,7 +234,7 @@ impl Monitor {
                 if (core.parts.sessions_move || is_member) && core.hot.up().contains(peer.slot) {
                     core.hot.set_held(peer.slot, true);
                     core.end_lease(peer);
-                } else if is_expected_back(core, &status, has_stopped) {
+                } else if is_expected_back(core, peer, &status, has_stopped) {
                     core.part(peer);
                 } else {
                     core.drop_peer(peer);
@@ -436,8 +436,9 @@ impl Core {
 }
 
 /// Whether a peer may return with the sessions that it had. Those in memory end with its process.
-fn is_expected_back(core: &Core, status: &PeerStatus, has_stopped: bool) -> bool {
-    let has_ended = has_stopped || status.refused_since.is_some();
+fn is_expected_back(core: &Core, peer: &Peer, status: &PeerStatus, has_stopped: bool) -> bool {
+    // A firewall refuses connections too, but does not close them in good order.
+    let has_ended = has_stopped || status.refused_since.is_some() && peer.has_hung_up.load(Ordering::Relaxed);
     !core.parts.sessions_move && !core.is_replicated() && (!has_ended || core.sessions_survive.load(Ordering::Relaxed))
 }
 

@@ -16,6 +16,7 @@ use super::forward::settle;
 use super::handshake::{self, Dialed, HandshakeError, Reader};
 use crate::cluster::links::Writer;
 use crate::cluster::members::core::{Core, Refusal, Visitor};
+use crate::cluster::members::cut_off;
 use crate::cluster::members::peer::Peer;
 use crate::cluster::messages::queue::Acked;
 use crate::cluster::routes::Head;
@@ -176,6 +177,11 @@ async fn read_control(core: &Core, peer: &Peer, mut reader: Reader) -> io::Resul
 
 pub(crate) fn apply(core: &Core, peer: &Peer, rows: Rows) -> io::Result<()> {
     core.parts.tally.add(Metric::RowsReceived, rows.rows.len() as u64);
+    if !rows.snapshot {
+        cut_off::note_withdrawn(core, rows.rows.iter().filter(|row| !row.present).map(|row| row.filter.as_str()));
+    } else if rows.first {
+        cut_off::note_all_withdrawn(core, peer);
+    }
     let applied = {
         let mut remote = peer.remote.lock();
         let applied = remote.apply(rows, &core.index_of(peer));

@@ -10,15 +10,16 @@ use tokio::time::Instant;
 
 use crate::cluster::links::Writer;
 use crate::cluster::members::core::Core;
+use crate::cluster::members::cut_off;
 use crate::cluster::messages::batching::Departure;
 use crate::cluster::messages::inbound;
 use crate::cluster::messages::queue::{Batch, Queue, Released};
 use crate::cluster::routes::gather;
 use crate::metrics::Metric;
-use crate::registry::Service;
+use crate::registry::{Boxed, Service};
 use crate::router::{
-    Delivery, ForGroup, Forward, Mailboxes, OnDelivered, Outbound, Outcome, PeerSet, PeerSlot, Subscribers, Ticket,
-    Weight,
+    Delivery, ForGroup, Forward, LogEntry, LogRead, Mailboxes, NodeTag, OnDelivered, Outbound, Outcome, PeerSet,
+    PeerSlot, Subscribers, Ticket, Weight,
 };
 
 /// Reports settled tickets to their workers, with one call for each worker.
@@ -153,6 +154,26 @@ impl Forward for Core {
         self.hot.unmet()
     }
 
+    fn is_logging(&self) -> bool {
+        self.partition_log.is_on()
+    }
+
+    fn log(&self, entry: LogEntry, is_expected: bool) {
+        self.partition_log.append(entry, is_expected, self.parts.settings.away_queue);
+    }
+
+    fn withdrawn_groups(&self, topic: &str) -> Vec<Arc<str>> {
+        self.partition_log.withdrawn_groups(topic)
+    }
+
+    fn unreachable(&self, version: u64) -> Vec<NodeTag> {
+        cut_off::unreachable(self, version)
+    }
+
+    fn read_log(&self, node: NodeTag, after: mqtt::MessageId, filters: Vec<String>) -> Boxed<'_, LogRead> {
+        Box::pin(super::partition::read(self, node, after, filters))
+    }
+
     fn service(&self) -> Service {
         Self::service(self)
     }
@@ -206,7 +227,12 @@ pub(crate) async fn run(core: &Core) {
         let (gap, now) = (gather::gap(core.hot.up().len(), longest), Instant::now());
         if gap.is_zero() { gap } else { core.hot.together(now, gap) - now }
     };
-    tokio::join!(core.routes.send_off(pause), run_barrier(core), super::probing::run(core));
+    tokio::join!(
+        core.routes.send_off(pause),
+        run_barrier(core),
+        super::probing::run(core),
+        super::partition::run(core)
+    );
 }
 
 /// Settles tickets of the barrier when acknowledgements arrive or leases end.

@@ -32,6 +32,7 @@ pub(crate) async fn answer(handlers: Handlers, core: &Core, peer: &Peer, request
             kind if kind == Kind::Retained as u32 => retained::answer(core, peer, request.body).await,
             kind if kind == Kind::Rematch as u32 => Some(handlers.core.upgrade()?.on_rematch(request.body).await),
             kind if kind == Kind::Identities as u32 => Some(handlers.identities.as_ref()?.answer(request.body).await),
+            kind if kind == Kind::PartitionLog as u32 => super::partition::answer(core, peer, request.body),
             // Without a clear refusal, the old node holds its acknowledgements back for seconds at each attempt.
             kind if kind == Kind::Copies as u32 => {
                 Some(CopyTaken { full: true, ..CopyTaken::default() }.encode_to_vec().into())
@@ -109,6 +110,7 @@ impl claims::Peers for ClaimLinks {
         const POLL_INTERVAL: Duration = Duration::from_millis(2);
         let Some(core) = self.0.upgrade() else { return Box::pin(std::future::ready(())) };
         let Some(peer) = core.peer(node) else { return Box::pin(std::future::ready(())) };
+        core.partition_log.note_move(Instant::now());
         Box::pin(async move {
             let mark = core.hot.with_queue(peer.slot, |queue| queue.mark()).0;
             while !core.hot.with_queue(peer.slot, |queue| queue.is_past(mark)).0 {

@@ -164,6 +164,10 @@ impl Answers {
         version > before
     }
 
+    pub(crate) const fn has_acked(&self, version: u64) -> bool {
+        self.acked >= version
+    }
+
     /// Starts a new stream. The peer has only what it reports now.
     pub(crate) const fn restart(&mut self, applied: u64) {
         self.acked = applied;

@@ -61,6 +61,9 @@ impl Remote {
     pub(crate) fn len(&self) -> usize {
         self.texts.len() + self.exact.len()
     }
+    pub(crate) fn groups(&self) -> Vec<Box<str>> {
+        self.texts.keys().filter(|text| topic::is_shared(text)).cloned().collect()
+    }
     pub(crate) const fn applied(&self) -> Option<u64> {
         if matches!(self.phase, Phase::Live) { Some(self.version) } else { None }
     }

@@ -83,7 +83,7 @@ impl Shard {
         chosen.append(&mut found);
     }
 
-    fn keep_for_member(&mut self, peer: PeerSlot, message: &SharedMessage, for_group: ForGroup) {
+    pub(super) fn keep_for_member(&mut self, peer: PeerSlot, message: &SharedMessage, for_group: ForGroup) {
         let ForGroup { group, key, hops, floor } = for_group;
         let share = Share { serve: vec![group], key, hops, floor, only_groups: true, waits: true, ..Share::default() };
         let outbound =

@@ -40,6 +40,9 @@ impl Shard {
                 }
             }
         }
+        if !self.arrivals.is_empty() {
+            self.arrivals.gaps().hold_receipt(done.as_ref());
+        }
         if let Some(done) = done.as_ref().filter(|_| self.out.overflows) {
             done.fail(); // the publishers were accepted too late
         }
@@ -107,7 +110,7 @@ impl Shard {
                 self.counters.add(Metric::DeliveryDroppedNoLocal, u64::from(from == Some(slot)));
                 continue;
             }
-            if !self.arrivals.is_empty() && self.arrival_has(slot, &delivery) {
+            if !self.arrivals.is_empty() && self.arrival_has(slot, &delivery, from) {
                 continue;
             }
             self.step(slot, |session, limits, now, out| session.deliver(&delivery, limits, now, out));

@@ -9,6 +9,7 @@ pub(super) mod here;
 pub(super) mod members;
 pub(super) mod message_traces;
 mod outbox;
+mod partition;
 pub(super) mod passing;
 pub(super) mod presence;
 pub(super) mod publish;

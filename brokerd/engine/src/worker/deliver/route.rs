@@ -192,6 +192,9 @@ impl Shard {
         });
         let plain = matches.remote.intersection(self.turn.up);
         let peers = plain.union(self.turn.flood).union(with_members);
+        if self.turn.is_logging && message.qos != Qos::AtMostOnce {
+            super::partition::keep(self, message, &mut matches, publisher.unwrap_or(key));
+        }
         let is_kept = !self.turn.away.is_empty()
             && message.qos != Qos::AtMostOnce
             && self.keep_for_away_peers(message, &mut matches, retained_at, key, publisher);

@@ -1,32 +1,83 @@
 //! Detects duplicate messages for a session that has moved here from another node.
 
+use std::collections::BTreeSet;
+
 use mqtt::MessageId;
 use mqtt::session::CopyId;
 use platform::hash::HashMap;
 
+use super::gaps::{Gaps, MAX_RECEIVED};
 use super::seen::{Noted, Seen};
 use super::table::SessionHandle;
 use super::watermarks::Watermarks;
+use crate::registry::is_sent_once;
+use crate::router::NodeTag;
+
+/// The single ids that move with a session.
+const MAX_MOVING_IDS: usize = 8_192;
+
+/// Names an unreachable node among the watermarks of a page. Older nodes ignore the sequence 0.
+pub(crate) const fn gap_marker(node: NodeTag) -> MessageId {
+    MessageId { origin: node.origin(0), worker: u16::MAX, sequence: 0 }
+}
+
+fn is_gap_marker(id: &MessageId) -> bool {
+    *id == gap_marker(NodeTag::of_message(*id))
+}
+
+/// The watermarks of a page. Gap markers and single ids may follow them.
+pub(crate) fn watermarks_among(marks: &[MessageId]) -> impl Iterator<Item = MessageId> {
+    marks.iter().copied().take_while(|id| !is_gap_marker(id))
+}
 
 #[derive(Default)]
 pub(crate) struct Arrivals {
     recent: HashMap<SessionHandle, Arrival>,
     /// The last message that this worker has received from each worker of each node.
     heard: Watermarks,
+    gaps: Gaps,
 }
 
 impl Arrivals {
     pub(crate) fn is_empty(&self) -> bool {
-        self.recent.is_empty()
+        self.recent.is_empty() && self.gaps.is_empty()
+    }
+
+    pub(crate) const fn gaps(&mut self) -> &mut Gaps {
+        &mut self.gaps
     }
 
     pub(crate) fn begin(&mut self, session: SessionHandle, after: u64, serials: u32, is_collecting: bool) {
         let (seen, marks, collected) = (Seen::default(), Watermarks::default(), Vec::new());
-        self.recent.insert(session, Arrival { after, serials, seen, marks, is_collecting, collected, is_read: false });
+        self.recent.insert(
+            session,
+            Arrival {
+                after,
+                serials,
+                seen,
+                marks,
+                is_collecting,
+                collected,
+                is_read: false,
+                unreachable: BTreeSet::new(),
+            },
+        );
     }
 
     pub(crate) fn end(&mut self, session: SessionHandle) {
         self.recent.remove(&session);
+    }
+
+    /// Keeps what a session had before it arrived in the watermarks of this worker, or a partition log would repeat it after
+    /// the next move. By now, this worker has all earlier messages of the nodes that it reaches.
+    pub(crate) fn absorb(&mut self, session: SessionHandle, unreachable: &[NodeTag]) {
+        let Some(arrival) = self.recent.get(&session) else { return };
+        for id in arrival.marks.all().chain(arrival.seen.plain().map(|(_, last)| last)) {
+            let node = NodeTag::of_message(id);
+            if !unreachable.contains(&node) && !self.gaps.has(node, session) {
+                self.heard.hear(id);
+            }
+        }
     }
 
     pub(crate) fn get(&self, session: SessionHandle) -> Option<&Arrival> {
@@ -53,9 +104,21 @@ impl Arrivals {
 
     /// What a departing session has received: everything that this worker has received, and what the session had before
     /// it arrived here. `own` is the last message of this worker.
-    pub(crate) fn watermarks(&self, session: SessionHandle, own: MessageId) -> Vec<MessageId> {
-        let before = self.get(session).into_iter().flat_map(|arrival| arrival.marks.all());
-        self.heard.all().chain(before).chain([own]).collect()
+    ///
+    /// The watermarks of this worker do not hold for an open gap.
+    pub(crate) fn watermarks(&self, session: SessionHandle, own: MessageId, is_unreplicated: bool) -> Vec<MessageId> {
+        let (arrival, open) = (self.get(session), self.gaps.open_of(session).collect::<Vec<_>>());
+        let mut late = Watermarks::default();
+        if let Some(arrival) = arrival.filter(|_| is_unreplicated) {
+            arrival.seen.plain().for_each(|(_, last)| late.hear(last));
+        }
+        let before = arrival.into_iter().flat_map(|arrival| arrival.marks.all());
+        let all = self.heard.all().chain(before).chain(late.all()).chain([own]);
+        let mut marks: Vec<_> = all.filter(|id| !open.contains(&NodeTag::of_message(*id))).collect();
+        marks.extend(self.gaps.watermarks(session));
+        marks.extend(open.into_iter().map(gap_marker));
+        marks.extend(self.gaps.received(session).take(MAX_MOVING_IDS));
+        marks
     }
 }
 
@@ -75,12 +138,42 @@ pub(crate) struct Arrival {
     collected: Vec<CopyId>,
     /// Whether `seen` contains the messages that were queued at the arrival.
     is_read: bool,
+    /// The nodes whose messages the move may have missed.
+    unreachable: BTreeSet<NodeTag>,
 }
 
 impl Arrival {
     /// Sets what the session had received on its previous node.
     pub(crate) fn set_received(&mut self, marks: Watermarks, seen: Seen) {
         (self.marks, self.seen) = (marks, seen);
+    }
+
+    /// Notes the gap markers of a page, and the single ids after them.
+    pub(crate) fn note_gaps(&mut self, marks: &[MessageId]) {
+        for id in marks.iter().skip_while(|id| !is_gap_marker(id)) {
+            if is_gap_marker(id) {
+                self.unreachable.insert(NodeTag::of_message(*id));
+            } else {
+                self.seen.note((*id, None));
+            }
+        }
+    }
+
+    pub(crate) fn take_unreachable(&mut self) -> BTreeSet<NodeTag> {
+        std::mem::take(&mut self.unreachable)
+    }
+
+    /// What the session has of the messages in a node's partition log: watermarks, and single ids beyond them.
+    pub(crate) fn received_from(&self, node: NodeTag) -> (Watermarks, BTreeSet<MessageId>) {
+        let mut marks = Watermarks::default();
+        self.marks.all().filter(|id| NodeTag::of_message(*id) == node).for_each(|id| marks.hear(id));
+        let ids = self.ids(|id| NodeTag::of_message(id) == node || is_sent_once(id));
+        (marks, ids.take(MAX_RECEIVED).collect())
+    }
+
+    fn ids(&self, is_wanted: impl Fn(MessageId) -> bool) -> impl Iterator<Item = MessageId> {
+        let ranges = self.seen.plain().filter(move |(_, last)| is_wanted(*last));
+        ranges.flat_map(|(first, last)| (first..=last.sequence).map(move |sequence| MessageId { sequence, ..last }))
     }
 
     pub(crate) fn had_before(&self, id: MessageId) -> bool {

@@ -8,6 +8,7 @@ pub(super) mod connected;
 pub(super) mod connection;
 pub(super) mod entry;
 pub(super) mod event_order;
+pub(super) mod gaps;
 pub(super) mod history;
 pub(super) mod ids;
 pub(super) mod offline;

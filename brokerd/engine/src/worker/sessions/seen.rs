@@ -29,6 +29,12 @@ impl Seen {
         self.note_within(copy, MAX_RANGES)
     }
 
+    /// The ranges that came through plain subscriptions: the first number, and the last message.
+    pub(crate) fn plain(&self) -> impl Iterator<Item = (u64, mqtt::MessageId)> {
+        let plain = self.0.iter().filter(|(((_, _, shared), _), _)| shared.is_none());
+        plain.map(|(&((origin, worker, _), first), &sequence)| (first, mqtt::MessageId { origin, worker, sequence }))
+    }
+
     fn note_within(&mut self, (id, shared): CopyId, max_ranges: usize) -> Noted {
         let (stream, number) = ((id.origin, id.worker, shared), id.sequence);
         let before = self.0.range((stream, 0)..=(stream, number)).next_back();

@@ -16,7 +16,12 @@ impl Shard {
         let Some(entry) = self.sessions.at_mut(slot) else { return };
         let session = entry.handle(slot);
         self.arrivals.begin(session, after, entry.session.serials(), is_collecting);
-        self.later(self.shared.settings.arrival, move |shard| shard.arrivals.end(session));
+        self.later(self.shared.settings.arrival, move |shard| {
+            if !shard.shared.settings.has_replicas && !shard.journal.moves.is_store_shared {
+                shard.arrivals.absorb(session, &shard.shared.forward.unreachable(0));
+            }
+            shard.arrivals.end(session);
+        });
     }
 
     /// The filter of a session that has arrived recently. Costs one check if there are none.
@@ -54,12 +59,14 @@ impl Shard {
         self.arrival(slot).is_none_or(is_of_first)
     }
 
-    /// Like [`Self::is_second_copy`], but also true for a message that reached the session's previous node sooner.
+    /// Like [`Self::is_second_copy`], but also true for a message that reached the session's previous node sooner, or
+    /// that has to wait for earlier ones.
     // These lookups are rare, so they stay out of the loop of a fan-out.
     #[cold]
     #[inline(never)]
-    pub(crate) fn arrival_has(&mut self, slot: u32, delivery: &Delivery) -> bool {
+    pub(crate) fn arrival_has(&mut self, slot: u32, delivery: &Delivery, from: Option<u32>) -> bool {
         self.arrival(slot).is_some_and(|arrival| arrival.had_before(delivery.message.id))
+            || self.sessions.handle(slot).is_some_and(|it| self.arrivals.gaps().intercept(it, &delivery.message, from))
             || self.is_second_copy(slot, delivery.copy_id())
     }
 
@@ -67,7 +74,11 @@ impl Shard {
     /// can move.
     pub(crate) fn hear(&mut self, batch: &[router::Delivery]) {
         // The last turn may have begun before the first peer was up.
-        if self.turn.up.is_empty() && !self.shared.settings.has_replicas && self.shared.forward.up().is_empty() {
+        if self.turn.up.is_empty()
+            && !self.turn.is_logging
+            && !self.shared.settings.has_replicas
+            && self.shared.forward.up().is_empty()
+        {
             return;
         }
         let worker = |delivery: &router::Delivery| (delivery.message.id.origin, delivery.message.id.worker);
@@ -89,7 +100,10 @@ impl Shard {
     /// What a departing session has received.
     pub(crate) fn watermarks_of(&self, slot: u32) -> Vec<MessageId> {
         let own = MessageId { origin: self.shared.origin, worker: self.worker, sequence: self.last_sequence };
-        self.sessions.handle(slot).map(|session| self.arrivals.watermarks(session, own)).unwrap_or_default()
+        self.sessions
+            .handle(slot)
+            .map(|session| self.arrivals.watermarks(session, own, !self.shared.settings.has_replicas))
+            .unwrap_or_default()
     }
 
     /// Whether a recently arrived session already has this message. Call this once for each copy.

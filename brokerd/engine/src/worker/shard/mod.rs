@@ -158,6 +158,8 @@ pub(super) struct Settings {
     pub(super) connect_timeout: Duration,
     /// How long copies of a message are told apart after a session has arrived.
     pub(super) arrival: Duration,
+    /// How long a moved session waits for the messages of an unreachable node.
+    pub(super) offline_time: Duration,
     /// Whether other nodes can serve this node's sessions from a replica.
     pub(super) has_replicas: bool,
     pub(super) max_offline_sessions: usize,
@@ -322,6 +324,7 @@ impl Shard {
         let held = self.shared.forward.held();
         self.turn.living = held.iter().fold(self.turn.up, PeerSet::without);
         self.turn.away = self.shared.forward.away();
+        self.turn.is_logging = self.shared.forward.is_logging();
         self.turn.flood = if self.turn.up.is_empty() { PeerSet::default() } else { self.shared.forward.flood() };
         if self.shared.settings.has_replicas {
             self.turn.service = self.shared.forward.service();

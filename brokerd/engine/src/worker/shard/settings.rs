@@ -79,6 +79,7 @@ pub(crate) fn settings(config: &Config, queue_troubles: Arc<QueueTroubles>) -> S
         max_partial_bytes: mqtt.max_partial_bytes,
         connect_timeout: mqtt.connect_timeout,
         arrival: ARRIVAL,
+        offline_time: config.cluster.away_time,
         has_replicas: persistence.copies > 0 && config.cluster.secret.is_some(),
         max_offline_sessions: persistence.max_offline_sessions,
         queue_wait: u64::try_from(persistence.queue_wait.as_millis()).unwrap_or(u64::MAX),

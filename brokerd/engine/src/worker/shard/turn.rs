@@ -31,6 +31,8 @@ pub(crate) struct Turn {
     pub(crate) living: PeerSet,
     /// Peers that are down and may return.
     pub(crate) away: PeerSet,
+    /// See [`crate::router::Forward::is_logging`].
+    pub(crate) is_logging: bool,
     pub(crate) flood: PeerSet,
     pub(crate) service: Service,
     pub(crate) matches: Matches,
@@ -160,6 +162,7 @@ impl Turn {
             up: PeerSet::default(),
             living: PeerSet::default(),
             away: PeerSet::default(),
+            is_logging: false,
             service: Service::Unreplicated,
             flood: PeerSet::default(),
             matches: Matches::default(),

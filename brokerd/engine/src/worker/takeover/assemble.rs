@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
-use mqtt::PacketId;
 use mqtt::session::{KeptMessage, Session, Stage};
+use mqtt::{MessageId, PacketId};
 use store::{Batch, Body, Coming, Entry, Op, SessionRecord, Sid, Store};
 use tokio::sync::oneshot;
 
@@ -13,6 +13,7 @@ use crate::access::Identity;
 use crate::registry::{Epoch, Fetch, MovingMessage, MovingPage, Service, Unfetched, is_sent_once};
 use crate::time::Reading;
 use crate::worker::journal::records;
+use crate::worker::sessions::arrival::watermarks_among;
 use crate::worker::sessions::entry::Stay;
 use crate::worker::sessions::seen::Seen;
 use crate::worker::sessions::table::SessionHandle;
@@ -29,8 +30,8 @@ pub(crate) struct Building<'a> {
     epoch: Epoch,
     begun: Option<Begun>,
     after: u64,
-    marks: Watermarks,
-
+    /// As the first page states them.
+    marks: Vec<MessageId>,
     unfetched: Option<Unfetched>,
     /// The received part of a record or message that spans several pages.
     piece: Vec<u8>,
@@ -42,7 +43,8 @@ struct Begun {
     record: SessionRecord,
     sid: Option<Sid>,
     incoming: Option<Coming>,
-    /// Its wills and delayed messages. They may still be on their way to this node, and no watermark covers them.
+    marks: Watermarks,
+    /// Its messages that no watermark covers, such as wills. They may still be on their way to this node.
     seen: Seen,
 }
 
@@ -55,8 +57,7 @@ impl<'a> Building<'a> {
             epoch,
             begun: None,
             after: 0,
-            marks: Watermarks::default(),
-
+            marks: Vec::new(),
             unfetched: None,
             piece: Vec::new(),
         }
@@ -80,19 +81,22 @@ impl<'a> Building<'a> {
     /// Adds a page. Returns the reason if that fails.
     pub(crate) async fn add(&mut self, page: MovingPage) -> Result<(), &'static str> {
         let clock = Reading { wall: page.wall, ..self.shard.borrow().shared.clock() };
-        let mut ops = Vec::new();
-        if self.begun.is_none() {
+        let (mut ops, is_first) = (Vec::new(), self.begun.is_none());
+        if is_first {
             self.piece.extend_from_slice(&page.record);
             if page.record_missing > 0 {
                 return Ok(());
             }
             let record = std::mem::take(&mut self.piece);
             ops = self.begin(&record, &page.received, clock).await?;
-            page.marks.iter().for_each(|id| self.marks.hear(*id));
+            self.marks = page.marks;
 
             self.unfetched = page.unfetched.filter(|earlier| *earlier.node != *self.shard.borrow().shared.node);
         }
         let Some(begun) = &mut self.begun else { return Err("its beginning is missing") };
+        if is_first {
+            watermarks_among(&self.marks).for_each(|id| begun.marks.hear(id));
+        }
         for message in page.messages {
             self.piece.extend_from_slice(&message.entry);
             if message.missing > 0 {
@@ -135,7 +139,15 @@ impl<'a> Building<'a> {
             }
             None => None,
         };
-        self.begun = Some(Begun { session, identity, record, sid, incoming, seen: Seen::default() });
+        self.begun = Some(Begun {
+            session,
+            identity,
+            record,
+            sid,
+            incoming,
+            marks: Watermarks::default(),
+            seen: Seen::default(),
+        });
         Ok(ops)
     }
 
@@ -153,7 +165,7 @@ impl<'a> Building<'a> {
     pub(crate) fn take_up(self) -> Option<(SessionHandle, u64, Option<Coming>)> {
         let mut shard = self.shard.borrow_mut();
         shard.begin_turn();
-        let Begun { session, identity, record, sid, incoming, seen } = self.begun?;
+        let Begun { session, identity, record, sid, incoming, marks, seen } = self.begun?;
         let existing = shard.sessions.find(&self.client_id);
         let found = existing.and_then(|slot| Some((slot, shard.sessions.at(slot)?)));
         if let Some((slot, entry)) = found {
@@ -179,7 +191,8 @@ impl<'a> Building<'a> {
         }
         shard.trace_session(slot, "a session has arrived from another node");
         if let Some(arrival) = shard.arrival_mut(slot) {
-            arrival.set_received(self.marks, seen);
+            arrival.set_received(marks, seen);
+            arrival.note_gaps(&self.marks);
         }
         let session = shard.sessions.handle(slot)?;
         if shard.turn.service == Service::Degraded {
@@ -226,7 +239,10 @@ impl Begun {
             Some(id) => Stage::Sent(id),
         };
         let delivery = entry.map(|(entry, message)| records::delivery(store::Stored { seq, entry, message }, clock));
-        if let Some(delivery) = delivery.as_ref().filter(|delivery| is_sent_once(delivery.message.id)) {
+        // A retained message may have come by way of another node, ahead of earlier messages.
+        let is_late =
+            |one: &mqtt::session::Delivery| !one.retain && one.shared.is_none() && !self.marks.has(one.message.id);
+        if let Some(delivery) = delivery.as_ref().filter(|one| is_sent_once(one.message.id) || is_late(one)) {
             self.seen.note(delivery.copy_id());
         }
         // Only QoS 2 messages can be released.

@@ -51,7 +51,7 @@ impl Taking {
         let after = building.last_seq();
         if let Some((session, version, incoming)) = building.take_up() {
             known_everywhere(&self.shard, version).await;
-            if self.collect(node, session, after, until).await {
+            if self.collect(node, session, (version, after), until).await {
                 self.release(node, incoming).await;
             }
             self.fetch_late();

@@ -5,8 +5,8 @@ use mqtt::session::Delivery;
 use tokio::time::{Instant, sleep};
 
 use super::fetch::{GAP, Taking, TransferResult};
-use super::relay;
 use super::serve::settled;
+use super::{catch_up, relay};
 use crate::metrics::Metric;
 use crate::registry::{Fetch, MovingPage};
 use crate::time::Reading;
@@ -16,7 +16,14 @@ use crate::worker::shard::Shard;
 impl Taking {
     /// Collects messages that reached the previous node before all nodes knew the new route. False if it did not answer: it keeps
     /// them until it is asked again.
-    pub(super) async fn collect(&self, node: &str, session: SessionHandle, mut after: u64, until: Instant) -> bool {
+    pub(super) async fn collect(
+        &self,
+        node: &str,
+        session: SessionHandle,
+        (version, mut after): (u64, u64),
+        until: Instant,
+    ) -> bool {
+        let unreachable = self.shard.borrow().shared.forward.unreachable(version);
         let elsewhere = self.shard.borrow().shared.elsewhere.clone();
         // Newer messages are in the queue already. They can be sorted only before the client gets them.
         let result = loop {
@@ -25,6 +32,7 @@ impl Taking {
                 result => break result,
             }
         };
+        catch_up::begin(&self.shard, session, unreachable).await;
         let mut shard = self.shard.borrow_mut();
         shard.counters.add(Metric::TakeoverFailed, u64::from(result.is_err()));
         if result == Err(TransferResult::Unfinished) {
@@ -103,6 +111,9 @@ impl Shard {
     ) -> (u64, usize) {
         self.begin_turn();
         let clock = Reading { now: self.turn.now, wall: page.wall };
+        if let Some(arrival) = self.arrivals.get_mut(session) {
+            arrival.note_gaps(&page.marks);
+        }
         // No other member of the group has this copy.
         let is_wanted = |shard: &Self, one: &Delivery| {
             one.shared.is_some() || shard.was_subscribed(session.slot, one.message.topic())

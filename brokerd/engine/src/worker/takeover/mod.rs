@@ -2,6 +2,7 @@
 
 pub(super) mod assemble;
 
+mod catch_up;
 pub(super) mod claiming;
 pub(super) mod evacuate;
 pub(super) mod fetch;

@@ -14,6 +14,7 @@ use crate::metrics::Metric;
 use crate::registry::{Fetch, Fetched, MovingMessage, MovingPage};
 use crate::time::Reading;
 use crate::worker::journal::records;
+use crate::worker::sessions::arrival::gap_marker;
 use crate::worker::sessions::entry::Stay;
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;
@@ -181,6 +182,9 @@ impl Shard {
         let mut page = MovingPage { wall: clock.wall, ..MovingPage::default() };
         if fetch.is_head {
             self.write_head(slot, fetch, clock, &mut page);
+        }
+        if fetch.is_head || fetch.is_drained {
+            page.marks.extend(self.shared.forward.unreachable(0).into_iter().map(gap_marker));
         }
         let entry = self.sessions.get(session).ok_or(Fetched::NotHere)?;
         let (messages, has_more) = match page.record_missing {
