@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use super::Claims;
 use crate::metrics::Metric;
-use crate::registry::{Claim, Epoch, Grant, Loss, Refusal};
+use crate::registry::{Claim, Epoch, Grant, Loss, Owned, Refusal};
 
 impl Claims {
     pub(super) async fn claim_here(self: Arc<Self>, mut claim: Claim) -> Result<Grant, Refusal> {
@@ -86,6 +86,7 @@ impl Claims {
         grant.previous = grant.previous.or_else(|| self.peers.is_linked(&registrar).then(|| registrar.clone()));
         let loss = Loss { epoch: grant.epoch, is_clean: claim.clean_start, is_awaited: true, is_alone: true };
         self.tell_all_others(others, claim.client_id.clone(), loss, until).await;
+        self.announce_grant(claim, grant.epoch, &registrar, until).await;
         self.send_wills_first(&claim.client_id, loss, true).await; // this node may hold the will
         self.announce_again(&registrar); // last, because an announcement contains only grants that a worker has
         Ok(grant)
@@ -106,6 +107,21 @@ impl Claims {
     pub(super) fn own_grant(&self, claim: &Claim) -> Result<Grant, Refusal> {
         let epoch = Epoch(self.clock.above(claim.known.0));
         if claim.needs_registrar { Err(Refusal::Silent) } else { Ok(Grant { epoch, previous: None }) }
+    }
+
+    /// A node that still counts a silent registrar redirects to it. That node has this node's announcement already, and
+    /// trusts it once it is the registrar itself. Without this id, it would start an empty session.
+    async fn announce_grant(self: &Arc<Self>, claim: &Claim, epoch: Epoch, silent: &str, until: Instant) {
+        let registrar = self.engine.lock().view().registrar(&claim.client_id).to_owned();
+        if registrar == silent || registrar == self.node || self.is_pinned() {
+            return;
+        }
+        let owned = Owned { client_id: claim.client_id.clone(), epoch, holder: claim.holder };
+        let owned = self.engine.lock().to_wire(vec![owned]);
+        let answer = self.ask(&registrar, request::What::Announce(pb::Announce { owned }), until).await;
+        if !matches!(answer, Some(reply::What::Announced(announced)) if announced.stale.is_empty()) {
+            self.announce_again(&registrar);
+        }
     }
 
     /// The registrar does not know grants made without it, so announce everything again.
