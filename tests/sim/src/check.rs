@@ -55,6 +55,7 @@ fn duplicates(history: &History, name: &str, subscription: &Subscription, found:
         if let Some(earlier) = first.insert(arrival.message, arrival)
             && arrival.qos == 2
             && !may_arrive_twice(history, message, earlier, arrival)
+            && !(name == GROUP && may_be_redelivered(history, message))
         {
             let (message, earlier, later) =
                 (describe(history, arrival.message), seconds(earlier.at), seconds(arrival.at));
@@ -64,6 +65,12 @@ fn duplicates(history: &History, name: &str, subscription: &Subscription, found:
             });
         }
     }
+}
+
+/// delivery.md: "A shared subscription member's node fails, or is partitioned before it has acknowledged the message."
+fn may_be_redelivered(history: &History, message: &Message) -> bool {
+    let until = message.acknowledged_at.unwrap_or(Millis::MAX);
+    history.partitions_before_stops.iter().any(|cut| (message.sent_at..=until).contains(cut))
 }
 
 fn may_arrive_twice(history: &History, message: &Message, first: &Arrival, second: &Arrival) -> bool {

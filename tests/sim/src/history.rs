@@ -85,6 +85,8 @@ pub(crate) struct History {
     pub(crate) retained: BTreeMap<usize, Option<usize>>,
     /// From the failure of one node to that of a second one, if the first failover may not have ended by then.
     pub(crate) double_faults: Vec<Range<Millis>>,
+    /// When nodes without replicas were partitioned that stopped before their links returned.
+    pub(crate) partitions_before_stops: Vec<Millis>,
     /// At least so many deliveries were acknowledged without a write.
     pub(crate) unwritten: u64,
     /// Those that are evident when they happen.

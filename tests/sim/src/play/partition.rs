@@ -41,7 +41,8 @@ fn add_clients(play: &mut Play) {
         ("member", Role::GroupMember, others.clone()),
         ("qos1", publisher(1), vec![CUT_OFF]),
         ("qos2", publisher(2), vec![CUT_OFF]),
-        ("near", publisher(1), others.clone()),
+        // It sends no delayed messages, which a node with `memory` loses at its stop.
+        ("near", Role::Publisher { qos: 1, is_persistent: true, form: Form::Retained }, others.clone()),
     ];
     if play.random.one_in(2) {
         clients.push(("offline", Role::Subscriber { is_often_offline: true }, others));
@@ -59,15 +60,16 @@ fn survive(play: &mut Play, fault: Fault) -> bool {
     play.set_lag(fault.lag, true);
     play.be_busy(2 * BUSY_TIME);
     tracing::warn!("fault: {fault}");
+    let began = crate::clock::now();
     play.begin(fault);
     let busy = fault.lasts.min(9000);
     play.be_busy(busy);
-    let stopped =
-        (fault.kind != FaultKind::BrokenLink && fault.lasts > busy && play.random.one_in(3)).then_some(fault.peer);
+    let stopped = (fault.lasts > busy && play.random.one_in(3)).then_some(fault.peer);
     if let Some(node) = stopped {
         tracing::warn!("n{} stops", node + 1);
         play.world.with_process(node, crate::node::Process::terminate);
         play.await_stop(node);
+        play.world.history.partitions_before_stops.push(began);
     }
     play.world.run_for(fault.lasts - busy);
     heal(play);

@@ -232,8 +232,9 @@ impl Queue {
         let sent = self.sent.drain(..).filter(|sent| !sent.is_done).flat_map(|sent| sent.messages);
         let mut released = Released::default();
         // The peer may have delivered a sent message to a group member. At QoS 2, another member must not get a second
-        // copy.
-        sent.for_each(|outbound| released.add(outbound, Qos::AtLeastOnce));
+        // copy. But a peer that was cut off has rarely got the message, and its members may have moved to other nodes.
+        let most = if self.away.is_some() { Qos::ExactlyOnce } else { Qos::AtLeastOnce };
+        sent.for_each(|outbound| released.add(outbound, most));
         self.waiting.drain(..).for_each(|outbound| released.add(outbound, Qos::ExactlyOnce));
         self.away = None;
         self.bytes = 0;
