@@ -1,5 +1,7 @@
 //! Plays a story: starts the cluster and its clients, causes one fault at a time, and lets the clients finish.
 
+pub(crate) mod partition;
+
 use std::path::Path;
 
 use crate::check;
@@ -45,7 +47,10 @@ pub(crate) fn play(story: &Story, root: &Path, mut random: Random) -> History {
     } else {
         play.start_all(1000);
     }
-    if play.recover() {
+
+    if story.theme == Theme::Partition {
+        partition::play(&mut play, story);
+    } else if play.recover() {
         play.add_clients();
         if story.faults.iter().enumerate().all(|(number, fault)| play.survive(number, *fault)) {
             play.finish();
@@ -144,7 +149,7 @@ impl Play {
         self.be_busy(busy);
         match self.theme {
             Theme::Faults | Theme::Rejoin | Theme::Shutdown | Theme::Firewall => self.world.run_for(fault.lasts - busy),
-            Theme::Import | Theme::Drain | Theme::Offline => self.be_busy(fault.lasts - busy),
+            Theme::Import | Theme::Drain | Theme::Offline | Theme::Partition => self.be_busy(fault.lasts - busy),
             Theme::Overlap => self.stutter(fault),
             Theme::Upgrade => self.world.run_for(fault.lasts - busy),
         }

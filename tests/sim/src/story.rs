@@ -29,10 +29,12 @@ pub enum Theme {
     Shutdown,
     /// A firewall rejects the connections between nodes, so a running node looks like one whose process has ended.
     Firewall,
+    /// Sessions move during a network partition, in a cluster without replicas.
+    Partition,
 }
 
 impl Theme {
-    pub const ALL: [(&str, Self); 9] = [
+    pub const ALL: [(&str, Self); 10] = [
         ("faults", Self::Faults),
         ("overlap", Self::Overlap),
         ("import", Self::Import),
@@ -42,6 +44,7 @@ impl Theme {
         ("rejoin", Self::Rejoin),
         ("shutdown", Self::Shutdown),
         ("firewall", Self::Firewall),
+        ("partition", Self::Partition),
     ];
 }
 
@@ -150,7 +153,7 @@ impl Story {
             Theme::Offline => 5,
             Theme::Rejoin => 3,
             Theme::Upgrade => random.pick(&[2, 3, 3, 5]),
-            Theme::Shutdown => random.pick(&[3, 3, 5]),
+            Theme::Shutdown | Theme::Partition => random.pick(&[3, 3, 5]),
         };
         let count = if matches!(theme, Theme::Offline | Theme::Rejoin | Theme::Import | Theme::Drain | Theme::Upgrade) {
             1
@@ -159,10 +162,11 @@ impl Story {
         };
         let faults: Vec<Fault> = (0..count).map(|_| Fault::of_theme(theme, nodes, &mut random)).collect();
         let any = random.pick(&[Storage::Memory, Storage::Disk, Storage::Replicas]);
-        let storage = if theme == Theme::Overlap || theme == Theme::Drain && faults[0].kind == FaultKind::Sigterm {
-            any
-        } else {
-            Storage::Replicas
+        let storage = match theme {
+            Theme::Overlap => any,
+            Theme::Drain if faults[0].kind == FaultKind::Sigterm => any,
+            Theme::Partition => random.pick(&[Storage::Memory, Storage::Disk]),
+            _ => Storage::Replicas,
         };
         Self { theme, storage, nodes, faults, commit_delay: random.pick(&[1, 1, 40]) }
     }
@@ -199,6 +203,7 @@ impl Fault {
                 }
             }
             Theme::Upgrade => crate::upgrade::fault(any, random),
+            Theme::Partition => crate::play::partition::fault(any, nodes, random),
             Theme::Overlap => Self { kind: FaultKind::Stutter, lasts, ..any },
             Theme::Shutdown => Self { kind: FaultKind::StopAll, lasts: 100 + any.lasts % 4000, ..any },
             Theme::Firewall => {

@@ -3,6 +3,7 @@
 pub(super) mod assemble;
 
 pub(super) mod batch;
+mod catch_up;
 pub(super) mod claiming;
 pub(super) mod evacuate;
 pub(super) mod fetch;
