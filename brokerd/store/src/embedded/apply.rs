@@ -95,7 +95,7 @@ impl<E: Engine> Commit<'_, E> {
             Op::Ack { sid, seq, .. } => self.acknowledge(*sid, *seq)?,
             Op::AckRange { sid, first, last, .. } => self.acknowledge_range(*sid, *first, *last)?,
             Op::Received { sid, packet_id, .. } => {
-                self.engine.put(&mut self.batch, Table::Flight, &keys::received(*sid, packet_id.get()), &[]);
+                self.put_flight(*sid, &keys::received(*sid, packet_id.get()), &[]);
             }
             Op::ReceivedReleased { sid, packet_id, .. } => {
                 self.engine.remove(&mut self.batch, Table::Flight, &keys::received(*sid, packet_id.get()));
@@ -165,6 +165,7 @@ impl<E: Engine> Commit<'_, E> {
 
     fn is_repeated(&mut self, sid: Sid, seq: u64, key: &[u8; 16]) -> Result<bool, StoreError> {
         let Some(owner) = self.live.owners.get_mut(&sid) else { return Ok(false) };
+        owner.is_unused = false;
         if seq > owner.last_seq {
             owner.last_seq = seq;
             return Ok(false);
@@ -174,7 +175,14 @@ impl<E: Engine> Commit<'_, E> {
 
     fn sent(&mut self, sid: Sid, seq: u64, packet_id: PacketId, is_released: bool) {
         let [high, low] = packet_id.get().to_be_bytes();
-        self.engine.put(&mut self.batch, Table::Flight, &keys::sent(sid, seq), &[high, low, u8::from(is_released)]);
+        self.put_flight(sid, &keys::sent(sid, seq), &[high, low, u8::from(is_released)]);
+    }
+
+    fn put_flight(&mut self, sid: Sid, key: &[u8], value: &[u8]) {
+        if let Some(owner) = self.live.owners.get_mut(&sid) {
+            owner.is_unused = false;
+        }
+        self.engine.put(&mut self.batch, Table::Flight, key, value);
     }
 
     fn acknowledge(&mut self, sid: Sid, seq: u64) -> Result<(), StoreError> {
@@ -318,7 +326,8 @@ pub(super) fn drop_session<E: Engine>(
 pub(super) fn discard_session<E: Engine>(engine: &E, batch: &mut E::Batch, live: &mut Live, sid: Sid) {
     engine.remove(batch, Table::Sessions, &keys::tagged(OWNER, sid));
     engine.remove(batch, Table::Sessions, &keys::tagged(SESSION, sid));
-    engine.put(batch, Table::Sessions, &keys::tagged(GARBAGE, sid), &[]);
-    live.owners.remove(&sid);
-    live.garbage.push_back(sid);
+    if live.owners.remove(&sid).is_none_or(|owner| !owner.is_unused) {
+        engine.put(batch, Table::Sessions, &keys::tagged(GARBAGE, sid), &[]);
+        live.garbage.push_back(sid);
+    }
 }

@@ -59,7 +59,7 @@ impl<E: Engine> Embedded<E> {
         let mut owner = Vec::with_capacity(32 + claim.node.len() + claim.client_id.len());
         read::encode_owner(claim.epoch, &claim.node, &claim.client_id, &mut owner);
         self.engine.put(batch, Table::Sessions, &keys::tagged(OWNER, sid), &owner);
-        live.owners.entry(sid).or_default().epoch = claim.epoch;
+        live.owners.entry(sid).or_insert(Owner { is_unused: true, ..Owner::default() }).epoch = claim.epoch;
         sid
     }
 

@@ -18,6 +18,8 @@ pub(super) struct Owner {
     pub(super) epoch: u64,
     /// The highest sequence number since the store was opened. A lower one may be a repetition.
     pub(super) last_seq: u64,
+    /// Whether the session is known to have no rows of deliveries. Its end then leaves nothing to collect.
+    pub(super) is_unused: bool,
 }
 
 /// The progress of counting references after opening. A message with uncounted references is never removed.
@@ -77,7 +79,7 @@ impl Live {
                     Some(&OWNER) => {
                         // If the owner is unreadable, any epoch can claim the session.
                         let epoch = Reader::versioned(value).and_then(|mut reader| reader.u64()).unwrap_or(0);
-                        live.owners.insert(sid, Owner { epoch, last_seq: 0 });
+                        live.owners.insert(sid, Owner { epoch, ..Owner::default() });
                     }
                     _ => {}
                 }

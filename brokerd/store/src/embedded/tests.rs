@@ -29,6 +29,21 @@ fn seqs(store: &Embedded<Memory>, sid: Sid) -> Vec<u64> {
 }
 
 #[test]
+fn ended_sessions_are_collected_together() {
+    let store = memory();
+    let claim = |name: &str| Claim { client_id: name.into(), epoch: 1, node: "a".into(), is_clean: true, held: None };
+    let sids = store.claim_new(&["queued", "received", "unused"].map(claim)).unwrap();
+    let received = Op::Received { sid: sids[1], epoch: 1, packet_id: mqtt::PacketId::new(1).unwrap() };
+    let drops: Vec<Op> = sids.iter().map(|sid| Op::DropSession { sid: *sid, epoch: 1 }).collect();
+    store.apply_all(&[&[enqueue(sids[0], 1), received], &drops], true).unwrap();
+    assert_eq!(store.live.lock().garbage.len(), 2);
+    assert!(!store.maintain_some().unwrap());
+    for table in [Table::Queue, Table::Flight, Table::Sessions] {
+        assert_eq!(store.engine.last_key(table).unwrap(), None);
+    }
+}
+
+#[test]
 fn unreadable_record_is_quarantined_once() {
     let store = memory();
     let sid = claim(&store);
