@@ -120,6 +120,11 @@ impl Arrivals {
         marks.extend(self.gaps.received(session).take(MAX_MOVING_IDS));
         marks
     }
+
+    /// Whether a session still needs the partition log of a node.
+    pub(crate) fn has_open_gap(&self, session: SessionHandle) -> bool {
+        self.gaps.open_of(session).next().is_some()
+    }
 }
 
 #[derive(Debug)]

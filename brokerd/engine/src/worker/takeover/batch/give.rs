@@ -54,7 +54,8 @@ fn list(shard: &Shard, mut place: u32, limit: usize) -> Movable {
         (Movable::default(), 0, shard.sessions.places().min(place.saturating_add(SCAN_LIMIT)));
     while place < end && bytes < MAX_BYTES && found.batch.len() + found.singles.len() < limit {
         if let Some(entry) = shard.sessions.at(place).filter(|entry| entry.conn.is_none()) {
-            match size_in_batch(entry) {
+            // Gaps travel with the watermarks, which a batch lacks.
+            match size_in_batch(entry).filter(|_| !shard.arrivals.has_open_gap(entry.handle(place))) {
                 _ if is_only_claimed(shard, entry) => found.claimed.push(entry.session.client_id().clone()),
                 _ if entry.is_moving() => {}
                 _ if entry.identity.principal.is_bridge() => found.bridges.push(entry.session.client_id().clone()),
