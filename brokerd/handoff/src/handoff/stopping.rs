@@ -38,7 +38,7 @@ impl Handoff {
     /// `has_data` tells whether the own store has anything.
     pub async fn await_turn_to_stop<F: Future<Output = bool>>(self: &Arc<Self>, has_data: impl Fn() -> F) {
         let (mut deadline, mut stopping) = (Instant::now() + timeouts::STOP, BTreeSet::new());
-        while let Some(view) = self.view().filter(|_| self.has_majority()) {
+        while let Some(view) = self.view().filter(|_| self.is_active_member()) {
             let needs_replica = has_data().await && !self.has_replica();
             let (is_serving, is_copying) = {
                 let state = self.state.lock();
@@ -77,7 +77,7 @@ impl Handoff {
         self.state.lock().intent = Intent::Stops;
     }
 
-    fn has_majority(&self) -> bool {
+    fn is_active_member(&self) -> bool {
         let state = self.state.lock();
         state.role == Role::Member && state.service != Service::Refusing
     }

@@ -78,11 +78,6 @@ impl Claims {
         is_valid.then_some(answer).ok_or(Moved::Unknown)
     }
 
-    /// Without replicas, only a single move finds the messages that wait behind a partition.
-    fn allows_batches(&self) -> bool {
-        self.is_pinned() || !self.peers.is_partitioned()
-    }
-
     pub(super) async fn on_batch(
         &self,
         from: &str,
@@ -93,7 +88,7 @@ impl Claims {
         check_page(&sessions).ok().filter(|()| fetches.len() <= MAX_SESSIONS)?;
         let (workers, sessions, mut answer) = (self.owners.get()?.batches()?, from_wire(sessions), Batch::default());
         match Kind::try_from(kind).ok()? {
-            Kind::Offer if !self.peers.is_draining() && self.allows_batches() => {
+            Kind::Offer if !self.peers.is_draining() => {
                 let code = |moved| match moved {
                     Moved::No => 0,
                     Moved::Yes => 1,
@@ -105,7 +100,7 @@ impl Claims {
                 let grant = |one| self.engine.lock().reassign(from, one).unwrap_or_default().0;
                 answer.results = sessions.into_iter().map(grant).collect();
             }
-            Kind::Fetch if self.allows_batches() => {
+            Kind::Fetch => {
                 answer.pages = write(workers.pages(fetches.into_iter().map(fetching::from_wire).collect()).await)
             }
             Kind::Delete => {
@@ -134,9 +129,7 @@ impl batch::Peers for Claims {
     fn offer(&self, to: String, sessions: Vec<Owned>) -> Boxed<'_, Vec<Moved>> {
         Box::pin(async move {
             let count = sessions.len();
-            if !self.allows_batches() {
-                return vec![Moved::No; count];
-            }
+
             let read = |code| match code {
                 0 => Moved::No,
                 1 => Moved::Yes,

@@ -125,7 +125,8 @@ impl Workers {
 
     /// Like [`Self::give`], for many sessions. Returns how many have moved. Do not cancel this.
     pub async fn give_batch(&self, sessions: Vec<Owned>, to: &str) -> u64 {
-        let elsewhere = self.ask(0, |shard| shard.shared.elsewhere.clone()).await;
+        let elsewhere =
+            self.ask(0, |shard| super::reaches_all(shard).then(|| shard.shared.elsewhere.clone())).await.flatten();
         let Some(peers) = elsewhere.as_ref().and_then(|elsewhere| elsewhere.batches()) else { return 0 };
         let results = peers.offer(to.to_owned(), sessions.clone()).await;
         self.on_parts(

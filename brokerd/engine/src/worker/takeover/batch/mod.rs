@@ -19,6 +19,11 @@ use crate::worker::shard::{Entry, Shard};
 /// The workers that take their parts of a batch at a time. Each has requests open, and a link limits these.
 const AT_A_TIME: usize = 4;
 
+/// Without replicas, only a single move finds the messages that wait behind a partition.
+fn reaches_all(shard: &Shard) -> bool {
+    shard.shared.forward.unreachable(0).is_empty()
+}
+
 fn owned(entry: &Entry) -> Owned {
     Owned {
         client_id: entry.session.client_id().clone(),

@@ -38,7 +38,7 @@ struct Batch {
 
 pub(super) async fn take(shard: Handle, from: String, offered: Vec<Owned>) -> Vec<Moved> {
     let (mut results, elsewhere) = (vec![Moved::No; offered.len()], shard.borrow().shared.elsewhere.clone());
-    let can_take = shard.borrow().shared.forward.service().is_serving();
+    let can_take = shard.borrow().shared.forward.service().is_serving() && super::reaches_all(&shard.borrow());
     let Some(peers) = elsewhere.batches().filter(|_| can_take && shard.borrow_mut().store_trouble().is_none()) else {
         return results;
     };
@@ -140,7 +140,7 @@ impl Batch {
             // The watermarks of this node do not cover these messages, so no outbox may route them again.
             self.barrier(&self.from).await?;
         }
-        self.may_go_on()
+        self.may_go_on().filter(|()| super::reaches_all(&self.shard.borrow()))
     }
 
     /// Stores the sessions without their records, and subscribes them. Returns the version of their routes.
