@@ -159,8 +159,13 @@ impl Arrival {
         }
     }
 
-    pub(crate) fn take_unreachable(&mut self) -> BTreeSet<NodeTag> {
-        std::mem::take(&mut self.unreachable)
+    pub(crate) fn unreachable(&self) -> BTreeSet<NodeTag> {
+        self.unreachable.clone()
+    }
+
+    /// The nodes from which the session has got messages during its move.
+    pub(crate) fn senders(&self) -> BTreeSet<NodeTag> {
+        self.seen.plain().filter(|(_, id)| !is_sent_once(*id)).map(|(_, id)| NodeTag::of_message(id)).collect()
     }
 
     /// What the session has of the messages in a node's partition log: watermarks, and single ids beyond them.

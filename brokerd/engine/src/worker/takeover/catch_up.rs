@@ -13,7 +13,9 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::fetch::{GAP, MAX_DURATION};
 use crate::metrics::Metric;
+use crate::registry::is_sent_once;
 use crate::router::{LogEntry, LogRead, Matches, NodeTag, OnDelivered, Subscriber};
+use crate::worker::sessions::arrival::Arrival;
 use crate::worker::sessions::gaps::Source;
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;
@@ -24,6 +26,43 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const MAX_FILTERS: usize = 64;
 /// Held messages in one step.
 const AT_ONCE: usize = 256;
+/// A node starts its log at the latest this long after a link has failed.
+const LEASE: Duration = Duration::from_secs(2);
+
+/// Reads logs while the previous node waits for a failed link. The session gets newer messages meanwhile, which would
+/// overtake if the link to this node failed too. Runs until it is dropped.
+pub(super) async fn read_early<T>(shard: &Handle, session: SessionHandle) -> T {
+    for (delay, nodes) in [(GAP, Arrival::unreachable as fn(&Arrival) -> BTreeSet<NodeTag>), (LEASE, Arrival::senders)]
+    {
+        sleep(delay).await;
+        let nodes = shard.borrow().arrivals.get(session).map(nodes).unwrap_or_default();
+        for node in nodes {
+            read_for_one(shard, session, node).await;
+        }
+    }
+    std::future::pending().await
+}
+
+async fn read_for_one(handle: &Handle, session: SessionHandle, node: NodeTag) {
+    let forward = handle.borrow().shared.forward.clone();
+    let filters: Vec<_> = plain_filters(&handle.borrow(), session).take(MAX_FILTERS + 1).map(str::to_owned).collect();
+    let mut next = (1..=MAX_FILTERS).contains(&filters.len()).then(MessageId::default);
+    while let Some(after) = next {
+        let LogRead::Page(entries, rest) = forward.read_log(node, after, filters.clone()).await else { return };
+        next = rest;
+        let mut shard = handle.borrow_mut();
+        shard.begin_turn();
+        for entry in entries.iter().filter(|entry| !is_sent_once(entry.message.id)) {
+            let mut matches = Matches::default();
+            shard.shared.index.matches(entry.message.topic(), &mut matches);
+            matches
+                .local
+                .retain(|one| one.worker == shard.worker && shard.sessions.handle(one.session) == Some(session));
+            let from = shard.own_among(&matches.local, entry.publisher);
+            shard.deliver_here(&entry.message, &matches.local, from, true);
+        }
+    }
+}
 
 /// Opens the gaps of a session that has just arrived. `unreachable` adds to the nodes that its pages have named.
 pub(super) async fn begin(shard: &Handle, session: SessionHandle, unreachable: Vec<NodeTag>) {
@@ -40,7 +79,7 @@ pub(super) async fn begin(shard: &Handle, session: SessionHandle, unreachable: V
 /// because the queue can be sorted only before CONNACK.
 fn open_gaps(handle: &Handle, session: SessionHandle, unreachable: Vec<NodeTag>) -> Vec<NodeTag> {
     let (shard, mut awaited) = (&mut *handle.borrow_mut(), Vec::new());
-    let mut nodes = shard.arrivals.get_mut(session).map(|arrival| arrival.take_unreachable()).unwrap_or_default();
+    let mut nodes = shard.arrivals.get(session).map(Arrival::unreachable).unwrap_or_default();
     nodes.extend(unreachable);
     if plain_filters(shard, session).next().is_none() {
         return awaited;

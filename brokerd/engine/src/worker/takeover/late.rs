@@ -26,11 +26,20 @@ impl Taking {
         let unreachable = self.shard.borrow().shared.forward.unreachable(version);
         let elsewhere = self.shard.borrow().shared.elsewhere.clone();
         // Newer messages are in the queue already. They can be sorted only before the client gets them.
-        let result = loop {
-            match self.deliver_rest(node, session, &mut after, true, until).await {
-                Err(TransferResult::Unfinished) if Instant::now() < until && elsewhere.hears(node) => sleep(GAP).await,
-                result => break result,
+        let rest = async {
+            loop {
+                match self.deliver_rest(node, session, &mut after, true, until).await {
+                    Err(TransferResult::Unfinished) if Instant::now() < until && elsewhere.hears(node) => {
+                        sleep(GAP).await
+                    }
+                    result => break result,
+                }
             }
+        };
+        let result = tokio::select! {
+            biased;
+            result = rest => result,
+            never = catch_up::read_early(&self.shard, session) => never,
         };
         catch_up::begin(&self.shard, session, unreachable).await;
         let mut shard = self.shard.borrow_mut();
