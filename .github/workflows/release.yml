@@ -1,4 +1,4 @@
-# A tag such as v0.3.0 makes a draft of a release. To push the image too, set the variables IMAGE (the repository, with the name
+# A tag such as v0.4.0 makes a draft of a release. To push the image too, set the variables IMAGE (the repository, with the name
 # of its registry) and REGISTRY_USER, and the secret REGISTRY_TOKEN.
 name: Release
 
