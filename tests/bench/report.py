@@ -44,7 +44,8 @@ def table(head, rows):
 def run(results):
     about = results["run"]
     return (
-        f"Except for the fleet and the backends, all figures come from one run of `{about['command']}`.\n"
+        "Except for the fleet, failover, the backends and expensive clients, "
+        f"all figures come from one run of `{about['command']}`.\n"
         f"It took {about['minutes']:.0f} minutes "
         f"(commit {about['commit']}, {about['date']}).\n"
         f"The machine had {about['cores']} cores: {about['processor']}."

@@ -219,7 +219,7 @@ impl History {
             })
     }
 
-    /// delivery.md: "With a shared database, a client changes nodes while a node is slow, down or restarting"
+    /// With a database. delivery.md: "A QoS 2 message may arrive twice if its client changes nodes while a node is slow"
     fn has_moved_during_fault(&self, client: &str, from: Moment, until: Moment) -> bool {
         let connections: Vec<_> = self.connections.iter().filter(|one| one.client == client).collect();
         let mut moves = connections.windows(2).filter(|pair| pair[0].node != pair[1].node).map(|pair| pair[1].at);

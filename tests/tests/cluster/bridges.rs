@@ -243,7 +243,11 @@ async fn rebalance_spreads_bridges_with_their_queues() {
     let clouds = [OtherBroker::start().await, OtherBroker::start().await];
     let [first, second] = clouds.each_ref().map(|cloud| format!("mqtt://{}", cloud.address()));
     let options = |options| {
-        bridged(options, &first).set("bridges.other.address", &second).set("bridges.other.topic", "['sensors/#']")
+        bridged(options, &first)
+            .set("bridges.cloud.remote_clientid", "plant7")
+            .set("bridges.other.address", &second)
+            .set("bridges.other.remote_clientid", "plant7")
+            .set("bridges.other.topic", "['sensors/#']")
     };
     let cluster = Cluster::start_with(2, options).await;
     let ctl = cluster.nodes[1].ctl();
