@@ -152,9 +152,10 @@ pub(crate) async fn wait(session: &mut Session<'_>, api: &mut Api, node: &str) -
         }
         if looks.is_multiple_of(LINES) {
             let (clients, sessions) = (drain.connected, drain.offline);
-            writeln!(session.err, "{node}: {}, {} moved, {clients} left", drain.state, drain.moved)?;
-            if drain.handed_over > 0 {
-                writeln!(session.err, "{node}: {} sessions handed over, {sessions} left", drain.handed_over)?;
+            if clients == 0 && drain.handed_over > 0 {
+                writeln!(session.err, "{node}: {} offline sessions moved, {sessions} left", drain.handed_over)?;
+            } else {
+                writeln!(session.err, "{node}: {}, {} moved, {clients} left", drain.state, drain.moved)?;
             }
         }
         looks = looks.wrapping_add(1);

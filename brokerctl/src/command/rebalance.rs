@@ -33,7 +33,7 @@ pub(crate) enum Rebalance {
   brokerctl rebalance plan --relative 1.2
   brokerctl rebalance plan --nodes n1,n2")]
     Plan(Thresholds),
-    /// Show the plan and start moving clients
+    /// Show the plan and start moving clients, sessions and bridges
     ///
     /// While clients move off a node, its /readyz tells load balancers to send new clients to other
     /// nodes.
@@ -118,7 +118,8 @@ impl Plan {
             return json(session.out, self);
         }
         if self.moves.is_empty() {
-            writeln!(session.out, "no node has too many clients")?;
+            let which = if self.transfers.is_empty() { "clients" } else { "connected clients" };
+            writeln!(session.out, "no node has too many {which}")?;
         } else {
             let mut table = session.table(&["FROM", "TO", "CLIENTS"]);
             for one in &self.moves {

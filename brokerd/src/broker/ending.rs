@@ -40,6 +40,9 @@ impl Broker {
             self.bridges.stop().await;
             self.tasks.wait().await;
             let has_no_sessions = self.workers.count().await.total == 0;
+            if let (None, count @ 1..) = (&self.store, self.workers.delayed()) {
+                tracing::warn!(count, "delayed messages end with this node: set persistence.backend to keep them");
+            }
             self.workers.stop().await;
             if let Some(store) = &self.store
                 && let Err(error) = keep::flush(store).await

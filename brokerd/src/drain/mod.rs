@@ -199,9 +199,9 @@ impl Drain {
             let _ = task.await;
         }
         let rate = if order.rate == 0 { self.0.parts.rate } else { order.rate };
-        let moved = if is_draining { before.moved } else { 0 };
+        let (moved, handed_over) = if is_draining { (before.moved, before.handed_over) } else { (0, 0) };
         *self.0.progress.lock() =
-            Progress { phase: before.phase, moved, wanted: order.clients, handed_over: 0, rate, since: before.since };
+            Progress { phase: before.phase, moved, wanted: order.clients, handed_over, rate, since: before.since };
         self.enter(match order.is_rebalance() {
             false if is_draining && before.phase != Phase::Waiting => Phase::Moving,
             false => Phase::Waiting,

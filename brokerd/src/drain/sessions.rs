@@ -10,14 +10,17 @@ use tokio::time::{Instant, sleep};
 use super::{Drain, HandOver, Order};
 use crate::worker::Cursor;
 
-/// Batches and single moves in flight. A batch spends most of its time waiting for commits.
-const BATCHES: usize = 8;
+/// Batches and single moves in flight. More or larger batches delay the commits of clients on the receiving nodes.
+const BATCHES: usize = 4;
+const BATCH_SESSIONS: u64 = 500;
 pub(super) const SINGLES: usize = 64;
 /// The pause after a pass that has left sessions behind. It doubles while nothing moves.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 const MAX_FAILED_PASSES: u32 = 6;
 /// New owners confirm a session within milliseconds. After this time, one of them has failed.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
+/// A worker takes a session back 15 s after its move was interrupted, so the drain is not complete before that.
+const MAX_CONFIRM_TIMEOUTS: u32 = 9;
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// How many sessions each node is still to get.
@@ -45,6 +48,7 @@ impl Drain {
     pub(super) async fn move_sessions(&self, order: &Order) {
         let Some(peers) = &self.0.parts.sessions else { return };
         let (mut planned, mut refusing, mut failures, mut is_confirmed) = (order.quotas.clone(), Vec::new(), 0, true);
+        let mut timeouts = 0;
         while failures < MAX_FAILED_PASSES && !peers.others().is_empty() {
             let quotas = if order.is_rebalance() {
                 planned.clone()
@@ -76,11 +80,12 @@ impl Drain {
                 failures = 0;
                 continue;
             }
-            if given.is_empty() && (order.is_rebalance() || !is_confirmed) {
+            if given.is_empty() && (order.is_rebalance() || timeouts == MAX_CONFIRM_TIMEOUTS) {
                 return;
             }
             if given.is_empty() {
                 is_confirmed = self.await_confirmations().await;
+                timeouts += u32::from(!is_confirmed);
             }
             if !given.is_empty() || is_confirmed && self.0.parts.workers.count().await.total > 0 {
                 sleep(RETRY_DELAY * (1 << failures)).await;
@@ -124,7 +129,7 @@ impl Drain {
                 && let Some(from) = cursor
                 && let Some((node, quota)) = quotas.pop_front()
             {
-                let limit = if mode.uses_batches { quota } else { quota.min(4 * SINGLES as u64) };
+                let limit = quota.min(if mode.uses_batches { BATCH_SESSIONS } else { 4 * SINGLES as u64 });
                 let limit = mode.rate.map_or(limit, |rate| limit.min(rate.div_ceil(10).into()));
                 let mut page = self.0.parts.workers.movable(from, usize::try_from(limit).unwrap_or(usize::MAX)).await;
                 cursor = page.next;

@@ -21,6 +21,8 @@ mod seal;
 mod sender;
 mod start;
 mod stopping;
+#[cfg(test)]
+mod tests;
 mod timeouts;
 mod view;
 mod wire;

@@ -1,6 +1,9 @@
 //! The routes and the queue of a fenced node while its replica is imported. Only messages for the sessions in that
 //! replica wait for the import.
 
+use mqtt::Qos;
+use mqtt::message::SharedMessage;
+
 use super::core::Core;
 use crate::cluster::messages::queue::{Queue, Released};
 use crate::cluster::routes::peer_index::PeerIndex;
@@ -29,6 +32,21 @@ impl Core {
         texts.iter().filter(|it| !sealed.contains(&***it) && !is_of_full_queues(it)).for_each(|it| index.set(it, None));
         self.release_unmatched(slot);
         self.hot.set_sealed(slot);
+    }
+
+    /// Holds a peer's will for the sealed replica too. No publisher would repeat it if that peer failed before the step
+    /// Replay, and each session gets only one of the copies.
+    pub(crate) fn hold_will(&self, will: &SharedMessage) {
+        for slot in self.hot.sealed().iter() {
+            let outbound = Outbound { message: will.clone(), ticket: None, share: None, retained_at: 0 };
+            if will.qos != Qos::AtMostOnce && is_needed(&self.parts.index, slot, &outbound) {
+                self.hot.with_queue(slot, |queue| {
+                    if self.hot.held().contains(slot) {
+                        queue.push(&mut vec![outbound]);
+                    }
+                });
+            }
+        }
     }
 
     /// The node was flooded from its failure until it was down, so most messages in its queue are not for its sessions.

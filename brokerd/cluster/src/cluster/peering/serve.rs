@@ -266,7 +266,13 @@ fn receive(core: &Core, peer: &Arc<Peer>, generation: u64, forward: &Forward) {
     for sent in &forward.messages {
         match inbound::decode(sent, now, max_packet_size) {
             Ok(message) if was_seen(core, &message, sent) => {}
-            Ok(message) => messages.push(Incoming { message: Arc::new(message), sent }),
+            Ok(message) => {
+                let message = Arc::new(message);
+                if crate::registry::is_will(message.id) && !sent.only_groups && sent.hops == 0 {
+                    core.hold_will(&message);
+                }
+                messages.push(Incoming { message, sent });
+            }
             Err(bad) => {
                 if sent.stamp != 0 {
                     core.replica.cannot_take(&peer.name, sent, &bad);

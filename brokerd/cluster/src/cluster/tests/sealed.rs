@@ -2,8 +2,11 @@
 
 use std::sync::atomic::Ordering;
 
+use mqtt::{Message, MessageId, Qos};
+
 use super::node::{Node, Plan, connect};
-use crate::router::{Forward, Outcome, PeerSet};
+use crate::registry::{Epoch, will_id};
+use crate::router::{Forward, Outbound, Outcome, PeerSet};
 
 #[tokio::test]
 async fn only_messages_for_the_sealed_replica_wait() {
@@ -33,6 +36,28 @@ async fn only_messages_for_the_sealed_replica_wait() {
     let in_doubt = a.core.take_in_doubt();
     assert!(in_doubt.iter().map(|(_, one)| one.message.topic()).eq(["confirmed/late"]));
     assert!(!a.core.routes_during_import());
+}
+
+#[tokio::test]
+async fn will_from_a_peer_waits_for_the_sealed_replica_too() {
+    let (a, b, c) = (Node::start("a").await, Node::start("b").await, Node::start("c").await);
+    connect(&[&a, &b, &c]).await;
+    a.core.retire(&a.peer(&b));
+    a.core.seal_routes("b", vec!["wills/+".into()], true);
+    let outbound = |(topic, id)| {
+        let mut message = Message::new(topic, &[], b"");
+        (message.id, message.qos) = (id, Qos::AtLeastOnce);
+        Outbound { message: message.into(), ticket: None, share: None, retained_at: 0 }
+    };
+    let sent = [
+        ("wills/plain", MessageId { origin: 1, worker: 0, sequence: 1 }),
+        ("other", will_id("other", Epoch(1))),
+        ("wills/pump", will_id("pump", Epoch(1))),
+    ];
+    c.core.forward(c.slot(&a), &mut sent.map(outbound).into());
+    let slot = a.core.hot.sealed().iter().next().unwrap();
+    a.until("it holds the will", || a.core.hot.with_queue(slot, |queue| queue.unacknowledged().count()).0 > 0).await;
+    assert!(a.core.take_in_doubt().iter().map(|(_, one)| one.message.topic()).eq(["wills/pump"]));
 }
 
 #[tokio::test]

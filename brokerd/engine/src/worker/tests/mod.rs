@@ -25,6 +25,7 @@ mod peers;
 mod pieces;
 mod quiet;
 mod reading;
+mod replay;
 mod revoking;
 mod slow_store;
 mod takeover;

@@ -15,6 +15,7 @@ use store::{
 use tempfile::TempDir;
 
 use super::transfer::{PAGE, Transfer, is_moved};
+use crate::handoff::view::{StoreEntry, View};
 
 const STORE: u64 = 7;
 const AMPLE: u64 = 0;
@@ -144,6 +145,22 @@ fn replica_stays_whole_if_space_suffices() {
             assert_imported(&own, import(&own, &held, 1).await.unwrap(), &expected).await;
             assert_eq!(own.scan_sessions(None, PAGE, false).await.unwrap().items.len(), 3, "the anchor is gone");
         }
+    });
+}
+
+#[test]
+fn imported_sessions_count_only_after_their_store_has_left_the_view() {
+    run(async {
+        let (directory, _) = failed_node().await;
+        let own = store(directory.path(), "own");
+        import(&own, &replica(directory.path(), AMPLE), 1).await.unwrap();
+        let heads = own.scan_sessions(None, PAGE, false).await.unwrap().items;
+        let whole = |stores: Vec<StoreEntry>| {
+            let is_whole = super::is_whole(&View { cluster: 1, stores, ..View::default() });
+            heads.iter().filter(|head| is_whole(head)).count()
+        };
+        assert_eq!(whole(vec![StoreEntry { id: STORE, ..StoreEntry::default() }]), 0, "the importer has failed");
+        assert_eq!(whole(Vec::new()), 3);
     });
 }
 

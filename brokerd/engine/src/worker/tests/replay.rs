@@ -1,0 +1,52 @@
+//! A failover replays messages several times. Each session gets each of them once.
+
+use mqtt::Message;
+use store::{Note, Receipts, Receiver, Settings, Store};
+
+use super::*;
+use crate::registry::{Audience, Replayed, outbox_id};
+
+const FAILED_NODE: u64 = 7;
+
+fn persistent(id: &'static str) -> Connect {
+    Connect { client_id: id, ..Connect::kept(V5) }
+}
+
+/// Replays these rows of the failed node's outbox. The payload of each is its number.
+fn replay(node: &Node, rows: std::ops::RangeInclusive<u64>) {
+    let row = |number: u64| {
+        let mut message = Message::new("t", &[], number.to_string().as_bytes());
+        (message.id, message.qos) = (outbox_id(FAILED_NODE, 0, number), Q1);
+        Replayed { message: Arc::new(message), publisher: 0, retained_at: 0, audience: Audience::Everybody }
+    };
+    node.runtime.block_on(node.workers.replay(rows.map(row).collect()));
+}
+
+fn payloads(client: &mut Client) -> Vec<String> {
+    client.until_pong().iter().map(|line| line.split(['=', ' ']).nth(2).unwrap().to_owned()).collect()
+}
+
+#[test]
+fn connected_subscriber_gets_a_repeated_replay_once() {
+    let node = Node::new(&[]);
+    let mut display = node.id("display");
+    display.subscribe("t", 1);
+    replay(&node, 1..=2);
+    replay(&node, 1..=3);
+    assert_eq!(payloads(&mut display), ["1", "2", "3"]);
+}
+
+#[test]
+fn imported_session_gets_only_what_its_store_lacks() {
+    let store = Arc::new(Store::embedded(store::memory(), Settings::default()).unwrap());
+    Node::keeping(store.clone()).client(persistent("display")).subscribe("t", 1);
+
+    let node = Node::keeping(store.clone());
+    let sessions = node.runtime.block_on(store.scan_sessions(None, 10, true)).unwrap().items;
+    let watermark = Note::Watermark(Receiver { tenure: 1, count: 1, worker: 0 }, outbox_id(FAILED_NODE, 0, 1));
+    node.runtime.block_on(node.workers.load_sessions(sessions, Arc::new(Receipts::of(&[watermark]))));
+    replay(&node, 1..=2);
+    replay(&node, 1..=3);
+    node.runtime.block_on(node.workers.resume(Some(Vec::new())));
+    assert_eq!(payloads(&mut node.client(persistent("display"))), ["2", "3"]);
+}
