@@ -10,9 +10,8 @@ use tokio::time::{Instant, sleep};
 use super::{Drain, HandOver, Order};
 use crate::worker::Cursor;
 
-/// Batches and single moves in flight. More or larger batches delay the commits of clients on the receiving nodes.
-const BATCHES: usize = 4;
-const BATCH_SESSIONS: u64 = 500;
+/// Batches and single moves in flight. A batch spends most of its time waiting for commits.
+const BATCHES: usize = 8;
 pub(super) const SINGLES: usize = 64;
 /// The pause after a pass that has left sessions behind. It doubles while nothing moves.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
@@ -129,7 +128,7 @@ impl Drain {
                 && let Some(from) = cursor
                 && let Some((node, quota)) = quotas.pop_front()
             {
-                let limit = quota.min(if mode.uses_batches { BATCH_SESSIONS } else { 4 * SINGLES as u64 });
+                let limit = if mode.uses_batches { quota } else { quota.min(4 * SINGLES as u64) };
                 let limit = mode.rate.map_or(limit, |rate| limit.min(rate.div_ceil(10).into()));
                 let mut page = self.0.parts.workers.movable(from, usize::try_from(limit).unwrap_or(usize::MAX)).await;
                 cursor = page.next;

@@ -56,6 +56,11 @@ fn messages_during_an_import_arrive_once_and_in_order() {
 }
 
 #[test]
+fn will_survives_the_failure_of_its_holder_during_a_failover() {
+    assert_guarantees(Theme::Faults, 1694..1695);
+}
+
+#[test]
 fn batches_of_sessions_lose_nothing() {
     assert_guarantees(Theme::Drain, 0..6);
 }

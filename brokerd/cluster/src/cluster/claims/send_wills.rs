@@ -121,6 +121,13 @@ impl Claims {
         }
     }
 
+    /// Makes the wills of a fenced node due before its round ends. Only this node has them, and it may fail during the
+    /// import.
+    pub(crate) fn send_wills_of(&self, node: &str) {
+        self.engine.lock().wills.lost(node);
+        self.will_news.notify_one();
+    }
+
     /// Drops the wills held for other nodes after this node has left. Their own cluster sends them.
     pub fn forget_wills(&self) {
         self.engine.lock().wills.clear();

@@ -88,6 +88,9 @@ impl Cluster {
     /// Takes a page of the filters in the sealed replica of a fenced node.
     pub fn seal_routes(&self, node: &str, filters: Vec<String>, is_last: bool) {
         self.shared.core.seal_routes(node, filters, is_last);
+        if is_last {
+            self.shared.claims.send_wills_of(node);
+        }
     }
 
     /// Lets the workers route during a pause, if [`Self::seal_routes`] has had its last page.
