@@ -119,9 +119,11 @@ async fn suspended_node_does_not_connect_again() {
     let visit = tokio::time::timeout(MEMBERSHIP, cloud.accept(&[])).await.expect("another node connects");
     let visit = all_arrive(&cloud, visit, 0).await;
     cluster.nodes[first].cont();
-    eventually(MEMBERSHIP, "the node learns that it is fenced", async || {
+    eventually(MEMBERSHIP, "the fenced node has joined again", async || {
         let log = cluster.nodes[first].log();
-        if log.contains("deleting their earlier state") { Ok(()) } else { Err(log) }
+        // It refuses messages while it deletes its outdated store.
+        let since = log.split_once("deleting their earlier state").map(|(_, since)| since);
+        if since.is_some_and(|since| since.contains("service=Serving")) { Ok(()) } else { Err(log) }
     })
     .await;
     publish_all(&cluster.nodes[first], 1).await;
