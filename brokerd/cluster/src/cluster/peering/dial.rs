@@ -29,6 +29,8 @@ const PAUSE_BEFORE_DOWN: Duration = Duration::from_millis(200);
 const OUTBOX: usize = 512;
 
 const TURN_BYTES: usize = 256 << 10;
+/// The task yields after a frame with more rows. Acknowledgements share its thread, and would wait for a whole table.
+const TURN_ROWS: usize = 512;
 
 pub(crate) async fn keep(core: Arc<Core>, peer: Arc<Peer>) {
     let mut pause = *PAUSES.start();
@@ -150,8 +152,12 @@ async fn read_control(core: &Core, peer: &Peer, mut reader: Reader) -> io::Resul
             core.hear(peer, frame.hlc);
             match frame.body.take() {
                 Some(Body::Rows(rows)) => {
+                    let is_large = rows.rows.len() > TURN_ROWS;
                     apply(core, peer, rows)?;
                     has_rows = true;
+                    if is_large {
+                        tokio::task::yield_now().await;
+                    }
                 }
                 Some(Body::Head(head)) => lease_answered(core, peer, &head),
                 Some(Body::ForwardAck(ack)) => acknowledged(core, peer, &ack),
@@ -274,7 +280,9 @@ async fn write_control(
             body = outbox_rx.recv() => {
                 let Some(body) = body else { return Ok(()) };
                 writer.push(core.parts.clock.now(), body)?;
-                while let (true, Ok(body)) = (writer.len() < TURN_BYTES, outbox_rx.try_recv()) {
+                while writer.len() < TURN_BYTES
+                    && let Ok(body) = outbox_rx.try_recv()
+                {
                     writer.push(core.parts.clock.now(), body)?;
                 }
             }

@@ -218,7 +218,11 @@ async fn write_control(
             writer.push(stamp, Body::Rows(rows))?;
         }
         if !writer.is_flushed() {
+            let is_full = writer.len() >= TURN_BYTES;
             writer.flush().await?;
+            if is_full {
+                tokio::task::yield_now().await; // the socket may take a whole table without blocking
+            }
             continue;
         }
         if is_over {

@@ -1,4 +1,4 @@
-//! Requests and answers that are too long for a control link.
+//! Long requests and answers on a control link.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,4 +35,17 @@ async fn what_is_too_long_for_a_link_is_not_sent_and_the_link_stays() {
     assert_eq!(ask(MAX_BODY + 1).await, Err(AskError::TooLong("b".to_owned())));
     assert_eq!(ask(0).await, Ok(1));
     assert_eq!((a.count("cluster.link.lost"), b.count("cluster.link.lost")), (0, 0));
+}
+
+#[tokio::test]
+async fn requests_behind_a_long_one_are_sent() {
+    let (a, b) = (Node::start("a").await, Node::start("b").await);
+    connect(&[&a, &b]).await;
+    b.core.handlers.write().admin = Some(Arc::new(Longer(1)));
+    let peer = a.peer(&b);
+    let ask = async |length: usize| {
+        let answer = peer.pending_requests.ask("b", Kind::Admin, vec![0; length].into(), Duration::from_secs(20)).await;
+        answer.map(|answer| answer.len() - 1)
+    };
+    assert_eq!(tokio::join!(biased; ask(1 << 20), ask(1), ask(2)), (Ok(1 << 20), Ok(1), Ok(2)));
 }
