@@ -185,15 +185,14 @@ impl Broker {
         let serial = base.retained.serial();
         replicas::tidy(config, &base).await?;
         let view = replicas::saved_view(&base.data)?;
+        let held = if replicas::are_wanted(config, &base) { Some(replicas::open(config).await) } else { None };
         let cluster = match config.cluster.secret {
             Some(_) => Some(clustered::start(config, &base, retained > 0, view.is_some()).await?),
             None => None,
         };
-        let handoff = match &cluster {
-            Some(cluster) if replicas::are_wanted(config, &base) => {
-                replicas::start(config, &base, cluster, view).await?
-            }
-            _ => None,
+        let handoff = match cluster.as_ref().zip(held) {
+            Some((cluster, held)) => replicas::start(config, &base, cluster, view, held).await?,
+            None => None,
         };
         let peers =
             cluster.as_ref().and_then(|cluster| table::share(base.identities.as_ref(), &base.stored_rules, cluster));

@@ -13,7 +13,7 @@ use super::Foundation;
 use crate::cluster::{self, Answer, Cluster, Process};
 use crate::config::{Backend, Commit, Config, Discovery};
 use crate::datadir::{self, DataDir, Entry};
-use crate::handoff::{Contact, Departure, Former, Handoff, Host, Member, Network, Parts, Timeouts};
+use crate::handoff::{Contact, Departure, Former, Handoff, Host, Member, Network, Opened, Parts, Timeouts};
 use crate::limits;
 use crate::registry::{Boxed, Candidate, Owners, Replayed, Service};
 use crate::router::{Outbound, Outcome, Ticket};
@@ -71,11 +71,18 @@ pub(super) fn saved_view(data: &DataDir) -> anyhow::Result<Option<String>> {
     }
 }
 
+/// Call this before the node has links. From then on, every publisher of the cluster waits until its workers have started.
+pub(super) async fn open(config: &Config) -> (Arc<DiskReplicas>, Opened) {
+    let replicas = Arc::new(on_disk(config));
+    (replicas.clone(), Opened::open(replicas).await)
+}
+
 pub(super) async fn start(
     config: &Config,
     base: &Foundation,
     cluster: &Cluster,
     saved: Option<String>,
+    (replicas, opened): (Arc<DiskReplicas>, Opened),
 ) -> anyhow::Result<Option<Arc<Handoff>>> {
     let Some(store) = base.store.clone() else { return Ok(None) };
     let settings = &config.cluster;
@@ -101,11 +108,11 @@ pub(super) async fn start(
         host: node(),
         network: node(),
         store,
-        replicas: Arc::new(on_disk(config)),
+        replicas,
         alarms: base.alarms.clone(),
         counters: base.metrics.block(),
     };
-    let handoff = Handoff::new(parts, saved).await?;
+    let handoff = Handoff::with_replicas(parts, saved, opened).await?;
     cluster.answer_handoff_with(Arc::new(Answering(Arc::downgrade(&handoff))));
     Ok(Some(handoff))
 }

@@ -11,6 +11,7 @@ use tracing::Instrument;
 
 use super::in_doubt::InDoubt;
 use super::node::{Handoff, Role, Round, State, names};
+use super::pipeline::pipelined;
 use super::timeouts;
 use super::view::{Member, View};
 use super::wire::{self, Contest, Session, Step};
@@ -168,13 +169,11 @@ impl Handoff {
 
     /// Finds sessions that two stores have, because a move was interrupted or two clusters have met.
     async fn compare(self: &Arc<Self>, view: &View, own: &Member) -> Option<()> {
-        let (host, mut page) =
-            (&self.parts.host, Contest { round: view.round, node: own.name.clone(), sessions: Vec::new() });
-        let mut candidates = host.candidates(own.joined > view.served_round).await.into_iter().peekable();
-        while candidates.peek().is_some() {
-            let mut bytes = 0;
-
-            page.sessions.clear();
+        let host = &self.parts.host;
+        let mut candidates = host.candidates(own.joined > view.served_round).await.into_iter();
+        let requests = std::iter::from_fn(|| {
+            let (mut page, mut bytes) =
+                (Contest { round: view.round, node: own.name.clone(), sessions: Vec::new() }, 0);
             while page.sessions.len() < PAGE
                 && bytes < PAGE_BYTES
                 && let Some(candidate) = candidates.next()
@@ -182,15 +181,18 @@ impl Handoff {
                 bytes += candidate.client_id.len();
                 page.sessions.push(session(&candidate));
             }
-            let request = wire::protobuf(wire::CONTEST, &page);
+            (!page.sessions.is_empty()).then(|| wire::protobuf(wire::CONTEST, &page))
+        });
+        let contest = |request| async {
             for answer in self.ask_members(view, |name| name != own.name, request).await? {
                 let losers = wire::read_protobuf::<Contest>(wire::CONTEST, &answer)?.sessions;
                 if !losers.is_empty() {
                     host.concede(losers.into_iter().map(candidate).collect(), view.is_merge).await;
                 }
             }
-        }
-        Some(())
+            Some(())
+        };
+        pipelined(requests, contest).await
     }
 
     pub(super) async fn on_contest(&self, Contest { round, node, sessions }: Contest) -> Option<Contest> {

@@ -16,7 +16,7 @@ use super::timeouts;
 use super::view::{StoreEntry, View};
 use crate::registry::{Candidate, Epoch};
 pub(super) use transfer::read;
-use transfer::{PAGE, Transfer, anchor_name, import_mark, is_moved, moved_sessions};
+use transfer::{PAGE, Plan, Transfer, anchor_name, import_mark, is_moved, moved_sessions};
 
 /// Returns the test whether a stored session is whole. An interrupted move or import leaves others behind.
 pub(super) fn is_whole(view: &View) -> impl Fn(&SessionHead) -> bool + use<> {
@@ -56,18 +56,21 @@ impl Handoff {
         view: &View,
         imported: &mut Vec<SessionHead>,
     ) -> Result<(), StoreError> {
-        let is_whole = is_whole(view);
+        let (is_whole, claimer, mut plan) = (is_whole(view), transfer.claimer(), Plan::default());
         let mut next = Some(read(held, |held| held.sessions(None, PAGE)).await?);
         while let Some(store::Page { mut items, next: after }) = next {
             items.retain_mut(|head| is_whole(head) && transfer.prepare(head));
-            let (page, copied) = tokio::join!(
+            // Three pages are under way, because each stage mostly waits for another thread or for the replica node.
+            let (copied, claimed, page) = tokio::join!(
                 biased;
+                transfer.copy_sessions(plan),
+                async { claimer.claim(self.without_losers(items, view.is_merge).await).await },
                 read(held, move |held| after.map(|after| held.sessions(Some(after), PAGE)).transpose()),
-                async { transfer.copy_sessions(self.without_losers(items, view.is_merge).await, imported).await },
             );
+            plan = transfer.plan(claimed?, imported)?;
             next = copied.and(page)?;
         }
-        Ok(())
+        transfer.copy_sessions(plan).await
     }
 
     /// A store has one place for each client, so the sessions of this node are compared before the import.

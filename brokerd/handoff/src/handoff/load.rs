@@ -9,6 +9,7 @@ use tokio::time::Instant;
 
 use super::import::is_whole;
 use super::node::{Handoff, Role};
+use super::pipeline::pipelined;
 use super::view::{Member, StoreEntry, View};
 use crate::metrics::Metric;
 
@@ -211,12 +212,16 @@ impl Handoff {
         }
     }
 
-    async fn hand_to_workers(&self, store: u64, is_own: bool, Contents { mut sessions, delayed, notes }: Contents) {
-        let receipts = Arc::new(Receipts::of(&notes));
-        while !sessions.is_empty() {
-            let page = sessions.split_off(sessions.len().saturating_sub(PAGE));
+    async fn hand_to_workers(&self, store: u64, is_own: bool, Contents { sessions, delayed, notes }: Contents) {
+        let (receipts, mut sessions) = (Arc::new(Receipts::of(&notes)), sessions.into_iter());
+        let pages = std::iter::from_fn(|| {
+            Some(sessions.by_ref().take(PAGE).collect::<Vec<_>>()).filter(|page| !page.is_empty())
+        });
+        pipelined(pages, |page| async {
             self.parts.host.load_sessions(page, receipts.clone()).await;
-        }
+            Some(())
+        })
+        .await;
         self.parts.host.load_delayed(delayed).await;
         let in_doubt: Vec<_> = notes.into_iter().filter_map(|note| self.in_doubt_of(note, is_own)).collect();
         let round = &mut self.state.lock().round;

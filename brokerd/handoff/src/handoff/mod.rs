@@ -10,6 +10,7 @@ mod in_doubt;
 mod load;
 mod node;
 mod paxos;
+mod pipeline;
 mod ports;
 mod raft;
 mod receiver;
@@ -29,6 +30,7 @@ mod wire;
 
 pub use node::Handoff;
 pub use ports::{Contact, Host, Network, Parts};
+pub use receiver::Opened;
 pub use start::StartError;
 pub use timeouts::Timeouts;
 pub use view::{Departure, Former, Member, Replica, StoreEntry, View};

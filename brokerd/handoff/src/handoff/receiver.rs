@@ -1,8 +1,9 @@
 //! The replicas that this node holds of other nodes' stores.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use store::{Held, Piece, StoreError, Taken};
+use store::{Held, Piece, Replicas, StoreError, Taken};
 
 use super::node::{Handoff, HeldReplica, Role, State};
 use super::view::View;
@@ -37,10 +38,13 @@ fn is_needed(view: &View, id: u64, replica: &HeldReplica) -> bool {
     }
 }
 
-impl Handoff {
-    /// Opens the replicas of the last process. An unreadable one is deleted, and its owner sends a new one.
-    pub(super) async fn open_replicas(self: &Arc<Self>) {
-        let replicas = self.parts.replicas.clone();
+/// The replicas that the last process has left.
+#[doc(hidden)]
+pub struct Opened(pub(super) BTreeMap<u64, HeldReplica>);
+
+impl Opened {
+    /// Takes as long as reading their journals. An unreadable replica is deleted, and its owner sends a new one.
+    pub async fn open(replicas: Arc<dyn Replicas>) -> Self {
         let open = move || {
             let open_one = |name: String| {
                 let (store, id) = ids(&name)?;
@@ -58,10 +62,11 @@ impl Handoff {
             };
             replicas.names().into_iter().filter_map(open_one).collect()
         };
-        let held = crate::blocking(open).await.unwrap_or_default();
-        self.state.lock().held = held;
+        Self(crate::blocking(open).await.unwrap_or_default())
     }
+}
 
+impl Handoff {
     pub(super) async fn delete_replicas(&self) {
         let unneeded: Vec<(u64, HeldReplica)> = {
             let State { saved, held, role, .. } = &mut *self.state.lock();

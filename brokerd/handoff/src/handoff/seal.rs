@@ -3,7 +3,8 @@
 
 use std::sync::Arc;
 
-use store::{Groups, Held, Note, SessionHead, StoreError};
+use mqtt::session::Granted;
+use store::{Groups, Held, Note, StoreError};
 use tokio::time::Instant;
 
 use super::import::read;
@@ -35,8 +36,9 @@ impl Handoff {
         let (ahead, notes) = read(held, |held| Ok((held.seal()?, held.notes()?))).await?;
         let (mut filters, mut from) = (Vec::new(), Some(None));
         while let Some(after) = from {
-            let next =
-                read(held, move |held| held.records(after, PAGE).map(|page| (filters_of(&page.items), page.next)));
+            let next = read(held, move |held| {
+                held.subscriptions(after, PAGE).map(|page| (filters_of(&page.items), page.next))
+            });
             let (next, sent) = tokio::join!(biased; next, self.send_filters(view, filters, false));
             if sent.is_none() {
                 return Ok(None);
@@ -121,8 +123,8 @@ impl Handoff {
 }
 
 /// The filters as routes have them.
-fn filters_of(sessions: &[SessionHead]) -> Vec<String> {
-    let subscriptions = sessions.iter().flat_map(|head| &head.record).flat_map(|record| &record.subscriptions);
-    let unique: platform::hash::HashSet<&str> = subscriptions.map(|it| it.exclusive().unwrap_or(&it.filter)).collect();
+fn filters_of(subscriptions: &[Granted]) -> Vec<String> {
+    let unique: platform::hash::HashSet<&str> =
+        subscriptions.iter().map(|it| it.exclusive().unwrap_or(&it.filter)).collect();
     unique.into_iter().map(str::to_owned).collect()
 }

@@ -1,6 +1,5 @@
 //! The start and the end of a node's membership, and the task that watches it in between.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use platform::watch;
@@ -10,6 +9,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::node::{Handoff, Replication, Role, Round, State, linked};
 use super::ports::Parts;
+use super::receiver::Opened;
 use super::saved::Saved;
 use super::timeouts;
 use super::view::{Departure, new_id};
@@ -43,6 +43,16 @@ impl Handoff {
     /// # Errors
     /// The store failed.
     pub async fn new(parts: Parts, saved: Option<String>) -> Result<Arc<Self>, StartError> {
+        let opened = Opened::open(parts.replicas.clone()).await;
+        Self::with_replicas(parts, saved, opened).await
+    }
+
+    /// Like [`Self::new`], with the replicas of `parts` open already.
+    ///
+    /// # Errors
+    /// The store failed.
+    #[doc(hidden)]
+    pub async fn with_replicas(parts: Parts, saved: Option<String>, opened: Opened) -> Result<Arc<Self>, StartError> {
         let outgoing = parts.store.copies().cloned().ok_or(StartError::Unsupported)?;
         let label = parts
             .store
@@ -72,7 +82,7 @@ impl Handoff {
             is_copying: false,
             intent: super::wire::Intent::Stays,
             replication: Replication::None,
-            held: BTreeMap::new(),
+            held: opened.0,
             removed: Vec::new(),
             unrelated: Vec::new(),
             is_nudged: false,
@@ -86,7 +96,7 @@ impl Handoff {
             store_down_since: None,
         };
         let (changed, stepping) = (watch::Sender::new(()), tokio::sync::Mutex::default());
-        let this = Arc::new(Self {
+        Ok(Arc::new(Self {
             parts,
             outgoing,
             raft: super::raft::Slot::default(),
@@ -95,9 +105,7 @@ impl Handoff {
             written: Arc::new(written.into()),
             stepping,
             opening: ().into(),
-        });
-        this.open_replicas().await;
-        Ok(this)
+        }))
     }
 
     /// Runs until `stop`. The workers must have started.

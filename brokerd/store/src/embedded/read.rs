@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use mqtt::MessageId;
 use mqtt::message::SharedMessage;
+use mqtt::session::Granted;
 use platform::hash::HashMap;
 
 use super::Embedded;
@@ -138,6 +139,22 @@ impl<E: Engine> Embedded<E> {
             }
             ControlFlow::Continue(())
         })
+    }
+
+    /// Skips unreadable records, which [`Self::session_page`] reports.
+    pub(super) fn subscription_page(&self, after: Option<Sid>, limit: usize) -> Result<Page<Granted, Sid>, StoreError> {
+        let (mut page, mut read) = (Page { items: Vec::new(), next: None }, 0);
+        let (from, to) = (keys::tagged(SESSION, after.unwrap_or_default()), keys::tagged(SESSION, Sid(u64::MAX)));
+        self.engine.scan(Table::Sessions, (Bound::Excluded(&from), Bound::Included(&to)), &mut |key, value| {
+            page.items.extend(format::decode_session(value).into_iter().flat_map(|record| record.subscriptions));
+            read += 1;
+            if read < limit {
+                return ControlFlow::Continue(());
+            }
+            page.next = Some(keys::of_tagged(key));
+            ControlFlow::Break(())
+        })?;
+        Ok(page)
     }
 
     pub(super) fn all_notes(&self) -> Result<Vec<Note>, StoreError> {

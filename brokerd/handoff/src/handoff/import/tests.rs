@@ -122,7 +122,8 @@ async fn import(own: &Store, held: &Arc<dyn Held>, cluster: u64) -> Result<Vec<S
     transfer.copy_bodies().await?;
     let mut heads = held.sessions(None, PAGE)?.items;
     heads.retain_mut(|head| transfer.prepare(head));
-    let result = transfer.copy_sessions(heads, &mut imported).await;
+    let plan = transfer.plan(transfer.claimer().claim(heads).await?, &mut imported)?;
+    let result = transfer.copy_sessions(plan).await;
     transfer.end(result).await.map(|()| imported)
 }
 

@@ -2,7 +2,7 @@
 //! gives up the messages that the own store has, and the next transfer continues an interrupted one.
 //! docs/contributing/decisions/0053-an-import-moves-messages-if-space-is-short.md
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use mqtt::Qos;
@@ -69,6 +69,36 @@ struct Target {
     epoch: u64,
     /// The own store has the entries up to this one already.
     after: u64,
+}
+
+/// Claims the next page of sessions while the transfer writes the last one.
+pub(super) struct Claimer<'a> {
+    own: &'a Store,
+    mark: Box<str>,
+    /// The clients that an interrupted transfer has claimed.
+    earlier: BTreeSet<Box<str>>,
+}
+
+/// Prepared sessions, and the numbers of the new ones among them.
+pub(super) struct Claimed {
+    heads: Vec<SessionHead>,
+    sids: Vec<Sid>,
+}
+
+impl Claimer<'_> {
+    pub(super) async fn claim(&self, heads: Vec<SessionHead>) -> Result<Claimed, StoreError> {
+        let new = heads.iter().filter(|head| !self.earlier.contains(&head.client_id));
+        let claims = new.map(|head| claim(head.client_id.clone(), head.epoch, &self.mark)).collect();
+        Ok(Claimed { sids: self.own.claim_many(claims).await?, heads })
+    }
+}
+
+/// What a page of claimed sessions lacks in the own store.
+#[derive(Default)]
+pub(super) struct Plan {
+    states: Vec<Op>,
+    targets: BTreeMap<Sid, Target>,
+    records: Vec<Op>,
 }
 
 pub(super) struct Transfer<'a> {
@@ -173,15 +203,17 @@ impl<'a> Transfer<'a> {
         earlier.is_some() || head.sid > self.reached
     }
 
-    /// Copies prepared sessions, and adds them to `imported` under their numbers in the own store.
-    pub(super) async fn copy_sessions(
+    pub(super) fn claimer(&self) -> Claimer<'a> {
+        Claimer { own: self.own, mark: self.mark.clone(), earlier: self.earlier.keys().cloned().collect() }
+    }
+
+    /// Adds claimed sessions to `imported` under their numbers in the own store. Returns what is left to write for them.
+    pub(super) fn plan(
         &mut self,
-        heads: Vec<SessionHead>,
+        Claimed { heads, sids }: Claimed,
         imported: &mut Vec<SessionHead>,
-    ) -> Result<(), StoreError> {
-        let new = heads.iter().filter(|head| !self.earlier.contains_key(&head.client_id));
-        let claims = new.map(|head| claim(head.client_id.clone(), head.epoch, &self.mark)).collect();
-        let mut sids = self.own.claim_many(claims).await?.into_iter();
+    ) -> Result<Plan, StoreError> {
+        let mut sids = sids.into_iter();
         let (mut states, mut records, mut targets) = (Vec::new(), Vec::with_capacity(heads.len()), BTreeMap::new());
         for head in heads {
             let (earlier, epoch) = (self.earlier.remove(&head.client_id), head.epoch);
@@ -201,6 +233,10 @@ impl<'a> Transfer<'a> {
             records.extend(head.record.clone().map(|record| Op::SaveSession { sid, epoch, record: Box::new(record) }));
             imported.push(head);
         }
+        Ok(Plan { states, targets, records })
+    }
+
+    pub(super) async fn copy_sessions(&mut self, Plan { states, targets, records }: Plan) -> Result<(), StoreError> {
         // The replica shows no packet id for a message that it has given up. A record says that a session is complete.
         self.write(states).await?;
         self.copy_queues(&targets).await?;

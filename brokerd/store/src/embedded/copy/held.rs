@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use mqtt::MessageId;
 use mqtt::message::SharedMessage;
+use mqtt::session::Granted;
 use parking_lot::Mutex;
 
 use super::moved::Moved;
@@ -46,9 +47,11 @@ pub trait Held: std::fmt::Debug + Send + Sync {
     fn seal(&self) -> Result<i64, StoreError>;
     /// Sessions after `after`, with their queues.
     fn sessions(&self, after: Option<Sid>, limit: usize) -> Result<Page<SessionHead, Sid>, StoreError>;
-    /// Like [`Held::sessions`], but may leave `queue` and `received` empty. Its time does not depend on the queues.
-    fn records(&self, after: Option<Sid>, limit: usize) -> Result<Page<SessionHead, Sid>, StoreError> {
-        self.sessions(after, limit)
+    /// The subscriptions of `limit` sessions after `after`. Its time does not depend on the queues.
+    fn subscriptions(&self, after: Option<Sid>, limit: usize) -> Result<Page<Granted, Sid>, StoreError> {
+        let Page { items, next } = self.sessions(after, limit)?;
+        let records = items.into_iter().filter_map(|head| head.record);
+        Ok(Page { items: records.flat_map(|record| record.subscriptions).collect(), next })
     }
     /// Queued messages after the number `after`.
     fn fetch(&self, sid: Sid, after: u64, limit: usize, max_bytes: usize) -> Result<Vec<Stored>, StoreError>;
@@ -71,7 +74,7 @@ pub trait Held: std::fmt::Debug + Send + Sync {
                 let inline = |one: Stored| (sid, one.seq, Entry { body: Body::Inline(one.message), ..one.entry });
                 return Ok(page.into_iter().map(inline).collect());
             }
-            next = self.records(Some(sid), 1)?.items.first().map(|head| (head.sid, 0));
+            next = self.sessions(Some(sid), 1)?.items.first().map(|head| (head.sid, 0));
         }
         Ok(Vec::new())
     }
@@ -247,8 +250,8 @@ impl<E: Engine> Held for Tables<E> {
         Ok(page)
     }
 
-    fn records(&self, after: Option<Sid>, limit: usize) -> Result<Page<SessionHead, Sid>, StoreError> {
-        self.store.session_page(after, limit, false)
+    fn subscriptions(&self, after: Option<Sid>, limit: usize) -> Result<Page<Granted, Sid>, StoreError> {
+        self.store.subscription_page(after, limit)
     }
 
     fn fetch(&self, sid: Sid, after: u64, limit: usize, max_bytes: usize) -> Result<Vec<Stored>, StoreError> {
