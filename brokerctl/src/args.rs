@@ -67,6 +67,9 @@ fn endpoint(text: &str) -> Result<Endpoint, String> {
     if text.starts_with("unix:~") {
         return Err("`~` is not expanded here: write the whole path".into());
     }
+    if !text.contains(':') && (text.contains('/') || text.rsplit_once('.').is_some_and(|(_, end)| end == "sock")) {
+        return Ok(Endpoint::Unix(text.into()));
+    }
     text.parse().map_err(|error: proto::endpoint::BadEndpoint| error.to_string())
 }
 

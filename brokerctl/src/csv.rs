@@ -29,13 +29,14 @@ pub(crate) fn line<'a>(out: &mut dyn Write, cells: impl Iterator<Item = Value<'a
 
 /// Spreadsheets treat cells that begin with one of these as formulas, and clients choose their own ids. A leading
 /// apostrophe keeps the cell a text. Text that begins with an apostrophe gets another one, so that removing the first
-/// always restores the text.
+/// always restores the text. Some spreadsheets ignore spaces before these characters.
 const NOT_TEXT: [char; 5] = ['=', '+', '-', '@', '\''];
 
 fn push(line: &mut String, text: &str) {
     // Escape invisible characters as in tables. These include line ends, so that each row stays one line.
     let text = printable(text);
-    let mark = if text.starts_with(NOT_TEXT) { "'" } else { "" };
+    // A dash alone stands for a missing value in tables, and is no formula.
+    let mark = if text.trim_start().starts_with(NOT_TEXT) && text != "-" { "'" } else { "" };
     if text.contains([',', '"']) {
         line.extend(["\"", mark, &text.replace('"', "\"\""), "\""]);
     } else {
@@ -63,8 +64,8 @@ mod tests {
 
     #[test]
     fn text_that_a_spreadsheet_would_work_out_stays_text() {
-        let cells = ["=1+1", "+/temp", "-x", "@a", "'=1", "a=1", "=\"a\",1"].map(Value::from);
-        assert_eq!(written(&cells), "'=1+1,'+/temp,'-x,'@a,''=1,a=1,\"'=\"\"a\"\",1\"\r\n");
+        let cells = ["=1+1", "+/temp", "-x", "@a", "'=1", "a=1", " =2", "=\"a\",1"].map(Value::from);
+        assert_eq!(written(&cells), "'=1+1,'+/temp,'-x,'@a,''=1,a=1,' =2,\"'=\"\"a\"\",1\"\r\n");
     }
 
     #[test]

@@ -10,6 +10,7 @@ mod failure;
 mod guesses;
 mod lists;
 mod moving;
+mod nouns;
 mod output;
 mod payload;
 mod rules;
@@ -18,12 +19,13 @@ mod table;
 mod terminal;
 mod text;
 mod time;
+mod words;
 
 use std::ffi::OsString;
 use std::io::Write;
 use std::pin::Pin;
 
-use clap::{CommandFactory, Parser};
+use clap::CommandFactory;
 
 use command::Args;
 use failure::Failure;
@@ -55,10 +57,10 @@ fn run_boxed<'a>(args: Vec<OsString>, streams: &'a mut Streams<'_>) -> Pin<Box<d
 }
 
 async fn run_command(args: Vec<OsString>, streams: &mut Streams<'_>) -> u8 {
-    let Args { global, command } = match Args::try_parse_from(&args) {
+    let Args { global, command } = match nouns::parse(&args) {
         Ok(args) => args,
         Err(mut error) => {
-            if let Some(instead) = command::words::instead(&error, &args) {
+            if let Some(instead) = words::instead(&error, &args) {
                 let _ = writeln!(streams.err, "brokerctl: {instead}");
                 return 2;
             }

@@ -17,7 +17,8 @@ pub(crate) struct Session<'a> {
 impl Session<'_> {
     /// Tables fit a terminal, and are complete in a pipe or a file.
     pub(crate) fn layout(&self) -> Layout {
-        Layout { has_header: !self.global.no_headers, width: self.is_terminal.then(|| terminal::size().0) }
+        let width = self.is_terminal.then(|| terminal::size().0);
+        Layout { has_header: !self.global.no_headers, width, is_csv: self.global.csv }
     }
 
     pub(crate) fn table(&mut self, columns: &[&str]) -> table::Writer<'_> {

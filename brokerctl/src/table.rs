@@ -4,8 +4,10 @@ use std::io::Write;
 
 use comfy_table::presets::NOTHING;
 use comfy_table::{ColumnConstraint, ContentArrangement, Table, Width};
+use proto::lists::Value;
 use unicode_width::{UnicodeWidthChar, UnicodeWidthStr};
 
+use crate::csv;
 use crate::failure::Failure;
 use crate::text::printable;
 
@@ -22,11 +24,12 @@ pub(crate) struct Layout {
     pub(crate) has_header: bool,
     /// The maximum width. `None` prints everything in full, as scripts need it.
     pub(crate) width: Option<usize>,
+    pub(crate) is_csv: bool,
 }
 
 #[cfg(test)]
 impl Layout {
-    pub(crate) const FULL: Self = Self { has_header: true, width: None };
+    pub(crate) const FULL: Self = Self { has_header: true, width: None, is_csv: false };
 }
 
 /// Prints a table. Columns are as wide as their widest cell so far.
@@ -34,6 +37,7 @@ pub(crate) struct Writer<'a> {
     out: &'a mut dyn Write,
     columns: Vec<String>,
     header_is_due: bool,
+    is_csv: bool,
     width: Option<usize>,
     /// The columns that remain if not all of them fit.
     essential: Vec<String>,
@@ -46,11 +50,11 @@ pub(crate) struct Writer<'a> {
 }
 
 impl<'a> Writer<'a> {
-    pub(crate) fn new(out: &'a mut dyn Write, columns: &[&str], Layout { has_header, width }: Layout) -> Self {
+    pub(crate) fn new(out: &'a mut dyn Write, columns: &[&str], Layout { has_header, width, is_csv }: Layout) -> Self {
         let (widths, least) = (vec![0; columns.len()], columns.iter().map(|name| name.len().max(LEAST)).collect());
         let columns: Vec<String> = columns.iter().map(|name| (*name).to_owned()).collect();
         let (essential, rows) = (columns.clone(), Vec::new());
-        Self { out, columns, header_is_due: has_header, width, essential, shown: None, widths, least, rows }
+        Self { out, columns, header_is_due: has_header, is_csv, width, essential, shown: None, widths, least, rows }
     }
 
     /// Keeps only these columns if not all fit.
@@ -67,6 +71,10 @@ impl<'a> Writer<'a> {
     }
 
     pub(crate) fn push(&mut self, mut cells: Vec<String>) -> Result<(), Failure> {
+        if self.is_csv {
+            self.write_csv_header()?;
+            return csv::line(self.out, cells.iter().map(|cell| Value::from(cell.as_str())));
+        }
         for cell in &mut cells {
             show(cell);
         }
@@ -77,8 +85,19 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
-    /// Prints the collected rows. Without any, prints nothing, not even a header.
+    fn write_csv_header(&mut self) -> Result<(), Failure> {
+        if !std::mem::take(&mut self.header_is_due) {
+            return Ok(());
+        }
+        let names: Vec<String> = self.columns.iter().map(|name| name.to_lowercase().replace(' ', "_")).collect();
+        csv::line(self.out, names.iter().map(|name| Value::from(name.as_str())))
+    }
+
+    /// Prints the collected rows. Without any, only CSV has a header, so that programs find the columns.
     pub(crate) fn flush(&mut self) -> Result<(), Failure> {
+        if self.is_csv {
+            return self.write_csv_header();
+        }
         if self.rows.is_empty() {
             return Ok(());
         }
@@ -200,9 +219,20 @@ mod tests {
     }
 
     #[test]
+    fn csv_has_whole_cells_and_always_a_header() {
+        let (mut out, long) = (Vec::new(), "x".repeat(2 * CELL));
+        let layout = Layout { is_csv: true, width: Some(20), ..Layout::FULL };
+        Writer::new(&mut out, &["CLIENT ID"], layout).flush().unwrap();
+        let mut writer = Writer::new(&mut out, &["A", "B"], layout);
+        writer.push(vec!["=1,2".into(), long.clone()]).unwrap();
+        writer.flush().unwrap();
+        assert_eq!(String::from_utf8(out).unwrap(), format!("client_id\r\na,b\r\n\"'=1,2\",{long}\r\n"));
+    }
+
+    #[test]
     fn times_and_numbers_are_never_cut() {
         let table = |width| {
-            let (mut out, layout) = (Vec::new(), Layout { has_header: false, width: Some(width) });
+            let (mut out, layout) = (Vec::new(), Layout { has_header: false, width: Some(width), is_csv: false });
             let mut writer = Writer::new(&mut out, &["AT", "BYTES", "WHAT"], layout);
             writer
                 .push(["2000-03-01T00:00:00.000Z", "123456789012", "a long description"].map(Into::into).into())

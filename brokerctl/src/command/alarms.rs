@@ -57,8 +57,8 @@ enum What {
     ///   messages
     /// - `queue_full`: a queue is full, and publishers are refused
     /// - `restart_pending`: a reload has found changed keys that need a restart
-    /// - `reload_failed`: with `node.reload_on_change`, the changed configuration has an
-    ///   error
+    /// - `reload_failed`: a changed secret has an error or, with `node.reload_on_change`,
+    ///   the changed configuration
     /// - `restore_incomplete`: other nodes were up before a restored one, and their
     ///   sessions have replaced archived ones
     /// - `bridge_unknown`: a node has messages for a bridge, but no
@@ -70,7 +70,7 @@ enum What {
     ///
     /// - `client_id`: clients with the same id keep disconnecting each other
     /// - `login`: clients are refused because of their user name or password
-    /// - `forbidden`: a client attempts an action that no rule allows
+    /// - `forbidden`: a client keeps attempting actions that no rule allows
     /// - `lost_messages`: the queue of a client is full
     /// - `slow_client`: a connected client is consuming its messages very slowly
     /// - `flood`: a client is publishing nonstop

@@ -72,6 +72,12 @@ pub(crate) struct Explain {
     retain: bool,
 }
 
+impl Authz {
+    pub(super) const fn has_rows(&self) -> bool {
+        matches!(self, Self::Rules(rules::Rules::List(_)))
+    }
+}
+
 impl Explain {
     async fn ask(self, api: &mut Api) -> Result<QueryDecision, Failure> {
         let Self { user, what, topic, client_id, ip, tenant, qos, retain } = self;

@@ -53,8 +53,17 @@ impl Broker {
         let mut api = Api::connect(&session.global).await?;
         let gathered = api.ask_all(Scope::Cluster, question).await?;
         let sums = sums(gathered.answers.iter().map(|(_, answer)| answer))?;
-        render_numbers(&sums, session.global.output, session.out)?;
+        if session.global.csv {
+            let mut table = session.table(&["NAME", "VALUE"]);
+            sums.into_iter().try_for_each(|(name, value)| table.push(vec![name, value.to_string()]))?;
+        } else {
+            render_numbers(&sums, session.global.output, session.out)?;
+        }
         gathered.complete()
+    }
+
+    pub(super) const fn has_rows(&self) -> bool {
+        self.what.is_some()
     }
 }
 

@@ -95,7 +95,7 @@ impl Conf {
     }
 
     pub(super) const fn has_rows(&self) -> bool {
-        matches!(self, Self::Show { .. } | Self::Get { .. })
+        matches!(self, Self::Show { .. } | Self::Get { .. } | Self::Diff)
     }
 }
 
@@ -151,10 +151,11 @@ async fn diff(session: &mut Session<'_>) -> Result<(), Failure> {
     if session.global.output == Format::Json {
         json(session.out, &rows)?;
     } else {
+        let missing = if session.global.csv { "" } else { "-" };
         let mut table = session.table(&["KEY", "NODE", "VALUE"]);
         let is_current = |row: &Difference| renamed::KEYS.iter().all(|(old, _)| *old != row.key);
         for Difference { key, node, value } in rows.into_iter().filter(is_current) {
-            table.push(vec![key, node, value.unwrap_or_else(|| "-".into())])?;
+            table.push(vec![key, node, value.unwrap_or_else(|| missing.into())])?;
         }
         table.flush()?;
     }

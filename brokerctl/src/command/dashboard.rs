@@ -15,7 +15,8 @@ use crate::session::Session;
 /// Print a link that opens the dashboard without a password
 ///
 /// The link is single-use and expires after a minute. It logs in the first person who opens it, as
-/// an administrator. The node serves the dashboard only if `http.listen` is set.
+/// an administrator. The node serves the dashboard only if `http.listen` is set. `conf reload`
+/// turns it on.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   brokerctl dashboard

@@ -38,7 +38,6 @@ mod top;
 mod topics;
 mod trace;
 mod users;
-pub(crate) mod words;
 
 use clap::{CommandFactory, Parser, Subcommand};
 
@@ -50,7 +49,8 @@ use crate::session::Session;
 ///
 /// If something is wrong, start with `brokerctl status`. It shows each problem and its remedy.
 ///
-/// Commands apply to the whole cluster unless you give --node. Nodes that are down are skipped.
+/// Commands apply to the whole cluster unless you give --node. Nodes that are down are skipped. A
+/// noun alone shows its list, so `brokerctl clients` is `brokerctl clients list`.
 ///
 /// Exit codes: 0 success, 1 failure, 2 wrong usage, 3 a live member did not answer, 4 not found, 5
 /// not authorized, 6 broker unreachable or too slow. With --check: 8 warnings, 9 critical problems.
@@ -201,6 +201,14 @@ impl Command {
             Self::Audit(_) => true,
             Self::Users(users) => users.has_rows(),
             Self::Admins(admins) => matches!(admins, admins::Admins::List(_)),
+            Self::Authz(authz) => authz.has_rows(),
+            Self::Broker(broker) => broker.has_rows(),
+            Self::Cluster(cluster::Cluster::Status)
+            | Self::Groups(groups::Groups::List(_))
+            | Self::Node(node::Node::Status)
+            | Self::Rebalance(rebalance::Rebalance::Status)
+            | Self::Rules(rules::Rules::List)
+            | Self::Trace(trace::Trace::List) => true,
             _ => false,
         }
     }

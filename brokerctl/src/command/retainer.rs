@@ -37,7 +37,7 @@ pub(crate) enum Retainer {
     #[command(after_help = lists::help(&RETAINED, "Examples:
   brokerctl retainer topics --limit 0
   brokerctl retainer topics 1 10
-  brokerctl -o json retainer topics 'plant/+/temp'"))]
+  brokerctl -o json retainer topics 'plant/+/temp'"), alias = "list")]
     Topics {
         /// List only topics that match this filter [default: all], or start a page at this row
         #[arg(value_name = "FILTER|START")]

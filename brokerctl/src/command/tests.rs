@@ -27,6 +27,7 @@ fn what_a_file_of_variables_adds_is_no_part_of_a_place() {
     let place =
         |text: &str| Args::try_parse_from(["brokerctl", "status", "--endpoint", text]).map(|it| it.global.endpoint);
     assert_eq!(place("unix:/run/b.sock\r").unwrap(), Some(Endpoint::Unix("/run/b.sock".into())));
+    assert_eq!(place("b1.sock").unwrap(), Some(Endpoint::Unix("b1.sock".into())));
     assert!(place("unix:~/b.sock").unwrap_err().to_string().contains("write the whole path"));
     let args = Args::try_parse_from(["brokerctl", "status", "--token-file", "/run/token\r\n"]).unwrap();
     assert_eq!(args.global.settled().token_file, Some("/run/token".into()));

@@ -65,7 +65,9 @@ async fn reload(session: &mut Session<'_>) -> Result<(), Failure> {
     gathered.print_absent(session.err)?;
     let failed = gathered.answers.iter().filter_map(|(node, answer)| match answer {
         Answer::Certificates(certificates) if certificates.why.is_empty() => None,
-        Answer::Certificates(certificates) => Some(format!("{node} keeps its certificates: {}", certificates.why)),
+        Answer::Certificates(certificates) => {
+            Some(format!("{node} keeps the old contents of a file: {}", certificates.why))
+        }
         _ => Some(format!("{node} gave an unexpected answer")),
     });
     let failed: Vec<_> = failed.collect();

@@ -94,7 +94,8 @@ pub(crate) enum Users {
     /// Import users from mosquitto or EMQX, with their passwords
     ///
     /// The file can be a mosquitto or brokerd password file, the JSON file of mosquitto's dynamic
-    /// security plugin, or an EMQX user import file (CSV or JSON).
+    /// security plugin, or an EMQX user import file (CSV or JSON). A table from a spreadsheet needs a
+    /// header with the columns user_id and password.
     ///
     /// Every line is checked first. If one has an error, nothing is imported. Existing users are
     /// left unchanged unless you pass --replace.
@@ -207,7 +208,7 @@ pub(crate) enum Users {
 
 impl Users {
     pub(super) const fn has_rows(&self) -> bool {
-        matches!(self, Self::Add(add) if add.has_rows())
+        matches!(self, Self::List(_)) || matches!(self, Self::Add(add) if add.has_rows())
     }
 
     pub(crate) async fn run(self, session: &mut Session<'_>) -> Result<(), Failure> {

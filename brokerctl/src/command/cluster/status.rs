@@ -208,6 +208,9 @@ fn render(status: Status, format: Format, layout: Layout, out: &mut dyn Write) -
         ])?;
     }
     table.flush()?;
+    if layout.is_csv {
+        return Ok(());
+    }
     if status.roles.len() > 1 {
         writeln!(out)?;
         let mut table = table::Writer::new(out, &["NODE", "ROLE", "REPLICA", "ZONE"], layout);

@@ -1,6 +1,7 @@
 //! `brokerctl conf reload`: all nodes check their files first, and apply them only if every check has passed.
 
-use std::collections::BTreeMap;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 
 use proto::admin::node_answer::Answer;
@@ -46,17 +47,24 @@ pub(crate) async fn run(session: &mut Session<'_>, dry_run: bool) -> Result<(), 
     }
     match session.global.output {
         Format::Json => json(session.out, &nodes)?,
-        Format::Table => nodes.iter().try_for_each(|(name, node)| render(name, node, session.out))?,
+        Format::Table => render(&nodes, session.out)?,
     }
     gathered.print_absent(session.err)?;
-    let failed = nodes.iter().filter_map(|(name, node)| Some(format!("`{name}`: {}", node.error.as_ref()?)));
+    let errors =
+        nodes.iter().flat_map(|(name, node)| node.error.iter().flat_map(|it| problems(it)).map(move |it| (name, it)));
+    for (names, problems) in grouped(errors, |problem| without_place(problem)) {
+        problems
+            .iter()
+            .try_for_each(|problem| writeln!(session.err, "{}: {}", names.join(", "), printable(problem)))?;
+    }
+    let failed = nodes.iter().filter(|(_, node)| node.error.is_some()).map(|(name, _)| format!("`{name}`"));
     let mut failed: Vec<String> = failed.collect();
     if failed.is_empty() && (applies || dry_run) {
         return gathered.complete();
     }
     failed.extend(gathered.silent().iter().map(|silent| format!("`{}`: {}", silent.node, silent.reason)));
     let outcome = if applies { "the reload failed on" } else { "nothing was changed, because the check failed on" };
-    Err(Failure::Failed(format!("{outcome} {}", failed.join("; "))))
+    Err(Failure::Failed(format!("{outcome} {}", failed.join(", "))))
 }
 
 fn nodes_of(gathered: &Gathered, is_applied: bool) -> Result<Nodes, Failure> {
@@ -72,25 +80,83 @@ fn nodes_of(gathered: &Gathered, is_applied: bool) -> Result<Nodes, Failure> {
     gathered.answers.iter().map(node).collect()
 }
 
-/// Prints lines instead of a table, because keys must not be cut and values can be long.
-fn render(name: &str, node: &NodeReload, out: &mut dyn Write) -> Result<(), Failure> {
-    if node.error.is_some() {
-        return Ok(()); // the command fails with it
+/// Returns each item once, in groups with the same nodes. Of items with the same key, the first stands for all.
+fn grouped<'n, T>(
+    items: impl Iterator<Item = (&'n String, T)>,
+    key: impl Fn(&T) -> String,
+) -> Vec<(Vec<&'n str>, Vec<T>)> {
+    let (mut places, mut unique) = (BTreeMap::new(), Vec::<(Vec<&str>, T)>::new());
+    for (node, item) in items {
+        let at = *places.entry(key(&item)).or_insert(unique.len());
+        match unique.get_mut(at) {
+            Some((nodes, _)) if nodes.contains(&node.as_str()) => {}
+            Some((nodes, _)) => nodes.push(node),
+            None => unique.push((vec![node], item)),
+        }
     }
-    let (pending, live): (Vec<_>, Vec<_>) = node.changes.iter().partition(|change| change.needs_restart);
-    let headline = match (live.len(), node.applied) {
-        (0, true) => "reloaded; no key was changed".to_owned(),
-        (0, false) => "no key would change".to_owned(),
-        (count, true) => format!("reloaded; changed {}", keys(count)),
-        (count, false) => format!("would change {}", keys(count)),
+    let mut groups = BTreeMap::<_, Vec<T>>::new();
+    unique.into_iter().for_each(|(nodes, item)| groups.entry((Reverse(nodes.len()), nodes)).or_default().push(item));
+    groups.into_iter().map(|((_, nodes), items)| (nodes, items)).collect()
+}
+
+/// A node joins its problems with `; `, which a problem may contain too. Each begins with its key.
+fn problems(error: &str) -> Vec<&str> {
+    let begins_with_key = |rest: &str| {
+        let (key, rest) = rest.split_once(' ').unwrap_or_default();
+        let is_key = key.contains('.') || key == "syntax";
+        is_key && (rest.starts_with("= ") || rest.starts_with('('))
     };
-    paragraph(out, &format!("{name}: {headline}"))?;
-    live.iter().try_for_each(|change| indented(out, &change.to_string()))?;
-    if !pending.is_empty() {
-        paragraph(out, &format!("{name}: a restart is needed for {}", keys(pending.len())))?;
+    let (mut problems, mut start) = (Vec::new(), 0);
+    for (at, _) in error.match_indices("; ").filter(|(at, _)| begins_with_key(&error[at + 2..])) {
+        problems.push(&error[start..at]);
+        start = at + 2;
     }
-    pending.iter().try_for_each(|change| indented(out, &change.to_string()))?;
-    node.warnings.iter().try_for_each(|warning| paragraph(out, &format!("{name}: warning: {warning}")))
+    problems.push(&error[start..]);
+    problems
+}
+
+/// Removes ` (FILE:LINE)`, because each node has its own file.
+fn without_place(problem: &str) -> String {
+    let parts = problem.split_once("): ").and_then(|(head, why)| Some((head.rsplit_once(" (")?, why)));
+    match parts {
+        Some(((key, place), why)) if place.ends_with(|c: char| c.is_ascii_digit()) => format!("{key}: {why}"),
+        _ => problem.to_owned(),
+    }
+}
+
+/// Prints lines instead of a table, because keys must not be cut and values can be long.
+fn render(nodes: &Nodes, out: &mut dyn Write) -> Result<(), Failure> {
+    let valid = || nodes.iter().filter(|(_, node)| node.error.is_none()); // the command fails with the others
+    let changes = |needs_restart: bool| {
+        let all = valid().flat_map(|(name, node)| node.changes.iter().map(move |change| (name, change)));
+        grouped(all.filter(|(_, change)| change.needs_restart == needs_restart), ToString::to_string)
+    };
+    let (is_applied, mut named) = (valid().any(|(_, node)| node.applied), BTreeSet::new());
+    for (names, live) in changes(false) {
+        let verb = match (is_applied, names.iter().all(|name| named.contains(name))) {
+            (true, false) => "reloaded; changed",
+            (true, true) => "also changed",
+            (false, false) => "would change",
+            (false, true) => "would also change",
+        };
+        paragraph(out, &format!("{}: {verb} {}", names.join(", "), keys(live.len())))?;
+        live.iter().try_for_each(|change| indented(out, &change.to_string()))?;
+        named.extend(names);
+    }
+    let unchanged: Vec<&str> = valid().map(|(name, _)| name.as_str()).filter(|name| !named.contains(name)).collect();
+    if !unchanged.is_empty() {
+        let what = if is_applied { "reloaded; no key was changed" } else { "no key would change" };
+        paragraph(out, &format!("{}: {what}", unchanged.join(", ")))?;
+    }
+    for (names, pending) in changes(true) {
+        paragraph(out, &format!("{}: a restart is needed for {}", names.join(", "), keys(pending.len())))?;
+        pending.iter().try_for_each(|change| indented(out, &change.to_string()))?;
+    }
+    let warnings = valid().flat_map(|(name, node)| node.warnings.iter().map(move |warning| (name, warning)));
+    for (names, warnings) in grouped(warnings, |warning| without_place(warning)) {
+        warnings.iter().try_for_each(|warning| paragraph(out, &format!("{}: warning: {warning}", names.join(", "))))?;
+    }
+    Ok(())
 }
 
 fn keys(count: usize) -> String {
@@ -98,7 +164,7 @@ fn keys(count: usize) -> String {
 }
 
 fn indented(out: &mut dyn Write, text: &str) -> Result<(), Failure> {
-    for (number, line) in wrapped(&printable(text), 76).iter().enumerate() {
+    for (number, line) in text.lines().flat_map(|line| wrapped(&printable(line), 76)).enumerate() {
         writeln!(out, "{}{line}", if number == 0 { "  " } else { "    " })?;
     }
     Ok(())
@@ -108,5 +174,47 @@ impl std::fmt::Display for Change {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let [old, new] = [&self.old, &self.new].map(|value| value.as_deref().unwrap_or("(not set)"));
         write!(f, "{}: {old} -> {new}", self.key)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+
+    #[test]
+    fn each_difference_is_printed_once_with_its_nodes() {
+        let node = |name: &str, values: &[(&str, &str)]| {
+            let change = |&(key, new): &(&str, &str)| Change {
+                key: key.into(),
+                old: None,
+                new: Some(new.into()),
+                needs_restart: false,
+            };
+            let warnings = vec![format!("a.b = 1 ({name}.toml:{}): is odd", values.len())];
+            (
+                name.to_owned(),
+                NodeReload { applied: true, error: None, changes: values.iter().map(change).collect(), warnings },
+            )
+        };
+        let sql = ("rules.r.sql", "SELECT *\nFROM t");
+        let nodes = [node("a", &[("http.listen", "1"), sql]), node("b", &[sql]), node("c", &[])];
+        let mut out = Vec::new();
+        render(&nodes.into(), &mut out).unwrap();
+        let expected = "a, b: reloaded; changed 1 key
+  rules.r.sql: (not set) -> SELECT *
+    FROM t
+a: also changed 1 key
+  http.listen: (not set) -> 1
+c: reloaded; no key was changed
+a, b, c: warning: a.b = 1 (a.toml:2): is odd
+";
+        assert_eq!(String::from_utf8(out).unwrap(), expected);
+    }
+
+    #[test]
+    fn error_is_split_only_before_a_key() {
+        let parts = ["a.b = 1 (f:1): has no unit; expected a time", "c.d (f:2): unknown key"];
+        assert_eq!(problems(&parts.join("; ")), parts);
     }
 }

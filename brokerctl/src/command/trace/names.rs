@@ -55,7 +55,7 @@ pub(super) fn print(session: &mut Session<'_>, rows: BTreeMap<String, TraceRow>)
         return json(session.out, &rows);
     }
     if rows.is_empty() {
-        return Ok(writeln!(session.err, "no traces: `brokerctl trace client ID` traces a client")?);
+        writeln!(session.err, "no traces: `brokerctl trace client ID` traces a client")?;
     }
     let mut table = session.table(COLUMNS);
     for row in rows {

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, HashSet};
 use std::fs::{File, OpenOptions};
-use std::io::{BufRead, BufReader, Write};
+use std::io::{Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -154,14 +154,11 @@ impl Rotate {
             return Ok((file, format!("rotation {}", now.as_millis()), HashSet::new()));
         }
         let mut file = OpenOptions::new().read(true).append(true).open(path).map_err(|error| wrong(path, &error))?;
-        let (mut rotation, mut done) = (String::new(), HashSet::new());
-        for line in BufReader::new(&file).lines() {
-            let line = line.map_err(|error| wrong(path, &error))?;
-            // The last line may be incomplete. Its user gets another secret.
-            if let Ok(line) = serde_json::from_str::<Line>(&line) {
-                rotation = line.rotation;
-                done.insert(line.name);
-            }
+        let (mut rotation, mut done, mut text) = (String::new(), HashSet::new(), Vec::new());
+        file.read_to_end(&mut text).map_err(|error| wrong(path, &error))?;
+        for line in text.split(|byte| *byte == b'\n').filter_map(|line| serde_json::from_slice::<Line>(line).ok()) {
+            rotation = line.rotation;
+            done.insert(line.name);
         }
         if rotation.is_empty() {
             return Err(Failure::Usage(format!(
@@ -169,7 +166,13 @@ impl Rotate {
                 path.display()
             )));
         }
-        file.write_all(b"\n").map_err(|error| wrong(path, &error))?; // ends an incomplete line
+        let unended = text.rsplit(|byte| *byte == b'\n').next().unwrap_or_default();
+        // The user of an incomplete line gets another secret.
+        let mended = match serde_json::from_slice::<Line>(unended) {
+            Ok(_) => file.write_all(b"\n"),
+            Err(_) => file.set_len((text.len() - unended.len()) as u64),
+        };
+        mended.map_err(|error| wrong(path, &error))?;
         Ok((file, rotation, done))
     }
 }

@@ -8,6 +8,7 @@ mod emqx4;
 pub(super) mod found;
 mod passwords;
 mod plain;
+mod table;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -81,6 +82,9 @@ impl Import {
     pub(super) async fn run(self, session: &mut Session<'_>) -> Result<(), Failure> {
         let text = files::read_text(&self.file, LARGEST, Others::ReadAndWrite);
         let text = text.map_err(|why| Failure::Usage(format!("`{}` {why}", self.file.display())))?;
+        if files::lines(&text).next().is_none() {
+            return Err(Failure::Usage(format!("`{}` contains no users", self.file.display())));
+        }
         let mut found = self.read(&text);
         for one in &mut found.users {
             let about = one.row.about.get_or_insert_default();
@@ -137,8 +141,11 @@ impl Import {
             emqx4::read(text, self.superusers.as_deref())
         } else if start.starts_with('{') {
             dynsec::read(text)
-        } else if start.starts_with('[') || text.lines().take(10).any(|line| line.contains(emqx::USER)) {
+        } else if start.starts_with('[') || table::Table::find(text).is_some() {
             emqx::read(text, self.hash.as_deref(), self.superusers.as_deref())
+        } else if table::has_columns(text) {
+            let why = "the table has no header with a column `user_id`: begin it with the line `user_id,password`";
+            Found { mistakes: vec![why.to_owned()], ..Found::default() }
         } else {
             passwords::read(text)
         }

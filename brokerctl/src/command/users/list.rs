@@ -27,7 +27,7 @@ pub(crate) struct List {
     /// Show only users with a secret or password that expires within this time
     #[arg(long = "expires-within", alias = "ends-within", value_name = "TIME", value_parser = lasting)]
     pub(super) ends_within: Option<Duration>,
-    /// Show only users of this tenant
+    /// Show the users of this tenant, instead of those without a tenant
     #[arg(long, default_value = "", hide_default_value = true)]
     pub(super) tenant: String,
 }
@@ -168,8 +168,11 @@ impl List {
         let columns = ["NAME", "GROUPS", "CREDENTIALS", "STATE", "LABEL"];
         let (mut shown, mut after) = (0, String::new());
         loop {
+            let is_first_page = after.is_empty();
             let page = self.page(&mut api, after).await?;
-            let layout = Layout { has_header: !session.global.no_headers && shown == 0, ..session.layout() };
+            // A table without rows has no header, but CSV has.
+            let is_first = if session.global.csv { is_first_page } else { shown == 0 };
+            let layout = Layout { has_header: !session.global.no_headers && is_first, ..session.layout() };
             let mut table = table::Writer::new(session.out, &columns, layout);
             let mut lines = Vec::new();
             for one in &page.rows {

@@ -244,7 +244,7 @@ async fn tls_reload_names_failed_node() {
     assert_eq!(ran.json()[0]["expires"], "2000-03-01T00:00:00.000Z");
     let ran = cluster.run("tls reload").await;
     assert_code(&ran, 1);
-    assert!(ran.err.contains("b keeps its certificates") && ran.err.contains("is another's"), "{ran:?}");
+    assert!(ran.err.contains("b keeps the old contents of a file") && ran.err.contains("is another's"), "{ran:?}");
     assert_eq!(cluster.run("-o json tls list").await.json().as_array().map(Vec::len), Some(2));
     let keys = cluster.run("-o json tls tickets --node b").await.json();
     assert_eq!((&keys[0]["owner"], &keys[0]["used"]), (&"b".into(), &true.into()), "{keys}");
@@ -274,7 +274,7 @@ async fn keygen_needs_no_broker_and_never_repeats() {
 
 #[tokio::test]
 async fn usage_is_2() {
-    for line in ["", "clients", "nosuch", "clients list --limit x", "-o xml status", "clients show"] {
+    for line in ["", "data", "nosuch", "clients list --limit x", "-o xml status", "clients show"] {
         let ran = run_at("unix:/nonexistent", line, false).await;
         assert_code(&ran, 2);
         assert!(ran.out.is_empty() && !ran.err.is_empty(), "{ran:?}");

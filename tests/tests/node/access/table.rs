@@ -173,7 +173,7 @@ async fn group_rotation_resumes_from_its_file() {
     assert_eq!(node.ctl().run(&rotate).await.code, 0);
     assert_eq!(path.metadata().unwrap().permissions().mode() & 0o777, 0o600);
     let lines = || -> Vec<Value> {
-        std::fs::read_to_string(&path).unwrap().lines().filter_map(|line| serde_json::from_str(line).ok()).collect()
+        std::fs::read_to_string(&path).unwrap().lines().map(|line| serde_json::from_str(line).unwrap()).collect()
     };
     assert_eq!(lines().len(), 5);
     assert_eq!(node.ctl().run(&rotate).await.code, 2, "the file of another rotation is not written over");

@@ -6,9 +6,8 @@ use proto::admin::{IdentityAbout, ImportedIdentity};
 use serde_json::Value;
 
 use super::found::{Found, One};
+use super::table::Table;
 
-/// The first column.
-pub(super) const USER: &str = "user_id";
 const NO_ALGORITHM: &str = "the file does not name the hash algorithm: give it with --hash, as in --hash \
                             sha256:prefix, EMQX's default (`password_hash_algorithm` in its configuration)";
 
@@ -32,7 +31,7 @@ impl User {
         let mut user = Self::default();
         for (name, value) in fields.into_iter().filter(|(_, value)| !value.is_null() && value != "") {
             let field = match &*name.to_ascii_lowercase() {
-                USER => &mut user.user_id,
+                "user_id" => &mut user.user_id,
                 "password" => &mut user.password,
                 "password_hash" => &mut user.password_hash,
                 "salt" => &mut user.salt,
@@ -51,7 +50,10 @@ impl User {
 
 pub(super) fn read(text: &str, hash: Option<&str>, superusers: Option<&str>) -> Found {
     let mut found = Found::default();
-    let users = if text.trim_start().starts_with('[') { json(text) } else { csv(text) };
+    let users = match Table::find(text).filter(|_| !text.trim_start().starts_with('[')) {
+        Some(table) => table.rows(&mut found).into_iter().map(|(place, row)| (place, User::new(row))).collect(),
+        None => json(text),
+    };
     for (place, user) in users {
         match user.and_then(|user| identity(user, hash, superusers)) {
             Ok((row, password)) => found.users.push(One { place, row, password }),
@@ -75,36 +77,6 @@ fn json(text: &str) -> Read {
         }
         Err(error) => vec![(format!("line {}", error.line()), Err("is not valid JSON".into()))],
     }
-}
-
-/// The delimiter of spreadsheets depends on the language of the machine. There may be titles above the header.
-fn csv(text: &str) -> Read {
-    let above = text.lines().take_while(|line| !line.contains(USER)).count();
-    let start: usize = text.split_inclusive('\n').take(above).map(str::len).sum();
-    let table = text.get(start..).unwrap_or_default();
-    let names = table.lines().next().unwrap_or_default();
-    let parted = [b',', b';', b'\t'].into_iter().max_by_key(|mark| names.bytes().filter(|byte| byte == mark).count());
-    let mut reader = csv::ReaderBuilder::new();
-    let mut reader = reader.delimiter(parted.unwrap_or(b',')).trim(csv::Trim::Headers).from_reader(table.as_bytes());
-    let Ok(names) = reader.headers().cloned() else { return vec![("line 1".into(), Err("is not valid CSV".into()))] };
-    let mut users = Vec::new();
-    for record in reader.records() {
-        let Ok(record) = record else {
-            let line = record.err().and_then(|error| Some(error.position()?.line())).unwrap_or(1);
-            let why = "has more or fewer columns than the header, or is not text".to_owned();
-            users.push((format!("line {}", line + above as u64), Err(why)));
-            continue;
-        };
-        let line = record.position().map_or(0, csv::Position::line) + above as u64;
-        if record.iter().any(|field| !field.trim().is_empty()) {
-            // A password may begin or end with a space.
-            let is_password = |name: &str| name.eq_ignore_ascii_case("password");
-            let value = |name, field: &str| Value::from(if is_password(name) { field } else { field.trim() });
-            let fields = names.iter().zip(&record).map(|(name, field)| (name.to_owned(), value(name, field)));
-            users.push((format!("line {line}"), User::new(fields)));
-        }
-    }
-    users
 }
 
 /// The row, and the password if it is in plain text.
@@ -144,8 +116,8 @@ pub(super) fn groups(is_superuser: &Value, superusers: Option<&str>) -> Result<V
     let is_superuser = match is_superuser {
         Value::Null | Value::Bool(false) => false,
         Value::Bool(true) => true,
-        Value::String(text) if text.is_empty() || text.eq_ignore_ascii_case("false") => false,
-        Value::String(text) if text.eq_ignore_ascii_case("true") => true,
+        Value::String(text) if ["", "false", "no", "0"].contains(&&*text.to_lowercase()) => false,
+        Value::String(text) if ["true", "yes", "1"].contains(&&*text.to_lowercase()) => true,
         _ => return Err("is_superuser is neither true nor false".into()),
     };
     match (is_superuser, superusers) {
@@ -206,6 +178,14 @@ mod tests {
         };
         let table = "user_id,password,is_superuser\nann, a b ,false\n\"bob, b\",\"c,\"\"d\",\n";
         assert_eq!(passwords(table, None), [" a b ", "c,\"d"]);
+        assert!(read(table, None, None).notes[0].starts_with("line 2: a password begins or ends with a space"));
+        for typed in [
+            "USER_ID,PASSWORD\nann,pw\n  \n\nbob,a b\n",
+            "User Name; Password; Superuser\nann; pw; no\nbob; a b; 0\n",
+            "sep=,\nRemarks,login,pwd,\nhall 7,ann,pw,\n,bob,a b,\n",
+        ] {
+            assert_eq!(passwords(typed, None), ["pw", "a b"], "{typed}");
+        }
         let list = r#"[{"user_id": "ann", "password": "pw", "is_superuser": false, "salt": null}]"#;
         assert_eq!(passwords(list, Some("sha256:prefix")), ["pw"]);
         let kept = "user_id,password_hash,salt\nann,pw,\nbob,s1pw,s1\neve,pws2,s2\n";
@@ -221,7 +201,11 @@ mod tests {
             ("user_id,password_hash\nhunter2\n", Some("sha256:prefix"), "line 2: has more or fewer columns"),
             ("user_id,password_hash\n,hunter2\n", Some("sha256:prefix"), "line 2: has no user_id"),
             ("user_id,password,password_hash\nann,hunter2,x\n", None, "line 2: has both"),
-            ("user_id,password,namespace\nann,hunter2,acme\n", None, "line 2: has `namespace`, which is unknown"),
+            ("user_id,password,namespace\nann,hunter2,acme\n", None, "line 1: the column `namespace` is unknown"),
+            ("name,username,password\nAnn,ann,hunter2\n", None, "line 1: the column `name` is unknown"),
+            ("user,password,\nann,x,hunter2\n", None, "line 1: the column number 3 is unknown"),
+            ("user_id,secret\nann,hunter2\n", None, "line 1: has no column `password`"),
+            ("user_id, password\r\n\r\nann, \"hunter2\"\r\n", None, "line 3: has a space before a quote"),
             ("user_id,password_hash,salt\nann,hunter2,s1\n", Some("plain"), "line 2: its password_hash is not"),
             (
                 "[{\"user_id\": 7, \"password_hash\": \"hunter2\"}]",

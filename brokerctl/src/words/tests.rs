@@ -162,7 +162,7 @@ fn every_emqx_command_works_or_is_answered() {
 
 #[test]
 fn answers_name_existing_commands() {
-    let words = WORDS.iter().map(|(word, answer)| (format!("{word} list"), *answer));
+    let words = WORDS.iter().chain(GUESSES).map(|(word, answer)| (format!("{word} list"), *answer));
     for (line, answer) in words.chain(arguments::answers()) {
         let told = said(&format!("brokerctl --timeout 1s {line}"));
         assert!(told.is_some_and(|told| told.ends_with(answer)), "`{line}` is not answered");
@@ -174,9 +174,13 @@ fn answers_name_existing_commands() {
 
 #[test]
 fn other_mistakes_are_left_to_clap() {
-    for line in
-        ["brokerctl nosuch", "brokerctl clients vm2", "brokerctl rebalance start --nosuch", "brokerctl status x"]
-    {
+    for line in [
+        "brokerctl nosuch",
+        "brokerctl clients vm2",
+        "brokerctl clients reload",
+        "brokerctl rebalance start --nosuch",
+        "brokerctl status x",
+    ] {
         assert_eq!(said(line), None, "{line}");
     }
 }

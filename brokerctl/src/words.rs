@@ -1,9 +1,10 @@
-//! Commands of `emqx_ctl` that do not exist here: what to use instead, or why there is no replacement.
+//! Commands of `emqx_ctl` and usual guesses that do not exist here: what to use instead, or why there is no replacement.
 
 mod arguments;
 
 use std::ffi::OsString;
 
+use clap::CommandFactory;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 
 const ERLANG: &str = "is for Erlang, which brokerd does not use: see `brokerctl top` and `brokerctl broker stats`";
@@ -17,7 +18,7 @@ const TOKENS: &str = "is called `brokerctl admins list`: its tokens are also API
 
 const WORDS: &[(&str, &str)] = &[
     ("a2a_registry", NOT_HERE),
-    ("acl", "is called `brokerctl auth reload`: rules apply to every client at once, without a cache"),
+    ("acl", "is called `brokerctl authz`: see `brokerctl authz rules list` and `brokerctl authz cache-clean`"),
     ("admins mfa", "does not exist here: a login has one password, or a link of `brokerctl dashboard`"),
     ("api_keys", TOKENS),
     ("backup_sync", "is not needed: `brokerctl data export` makes backups while nodes run"),
@@ -59,6 +60,23 @@ const WORDS: &[(&str, &str)] = &[
     ("vm", ERLANG),
 ];
 
+const EDIT: &str = "edit the node's configuration file, and apply it with `brokerctl conf reload`";
+
+/// What newcomers type, although neither program has it.
+const GUESSES: &[(&str, &str)] = &[
+    ("backup", "run `brokerctl data export FILE`"),
+    ("bridges add", EDIT),
+    ("conf set", EDIT),
+    ("listeners add", EDIT),
+    ("publish", "use an MQTT client such as mosquitto_pub, or POST /api/v5/publish of the HTTP API"),
+    ("reload", "run `brokerctl conf reload`"),
+    ("restore", "run `brokerctl data import FILE`"),
+    ("rules create", "run `brokerctl rules add`"),
+    ("subscribe", "run `brokerctl topics watch FILTER`, or an MQTT client such as mosquitto_sub"),
+    ("tenants", "a tenant is set on its listeners, and `brokerctl users list --tenant NAME` shows its users"),
+    ("version", "`brokerctl broker` shows the version of a node, and --version that of this program"),
+];
+
 pub(crate) fn instead(error: &clap::Error, args: &[OsString]) -> Option<String> {
     let what = match error.kind() {
         ErrorKind::InvalidSubcommand => ContextKind::InvalidSubcommand,
@@ -73,6 +91,12 @@ pub(crate) fn instead(error: &clap::Error, args: &[OsString]) -> Option<String> 
     }
     let parent = before.last().copied().unwrap_or_default();
     let is_meant = |word: &str| word == unknown || word.split_once(' ') == Some((parent, unknown));
+    let command = crate::command::Args::command();
+    let noun = before.iter().find(|word| command.find_subcommand(word).is_some());
+    let typed = noun.map_or_else(|| unknown.clone(), |noun| format!("{noun} {unknown}"));
+    if let Some((word, said)) = GUESSES.iter().find(|(word, _)| *word == typed) {
+        return Some(format!("there is no command `{word}`: {said}"));
+    }
     let (word, said) = WORDS.iter().find(|(word, _)| is_meant(word))?;
     Some(format!("`{word}` of emqx_ctl {said}"))
 }

@@ -1,0 +1,144 @@
+//! A table of users, as a spreadsheet saves it or a person types it. Messages never contain a value of a row, which may
+//! be a password.
+
+use serde_json::Value;
+
+use super::found::Found;
+
+/// Each field of EMQX's format with its usual synonyms. If a header has several of them, the earliest here counts.
+const FIELDS: [&[&str]; 5] = [
+    &["user_id", "userid", "username", "user_name", "user", "login", "name"],
+    &["password", "passwd", "pass", "pwd"],
+    &["password_hash", "hash"],
+    &["salt"],
+    &["is_superuser", "superuser"],
+];
+/// Columns that cannot restrict a user.
+const REMARKS: [&str; 7] = ["comment", "comments", "description", "note", "notes", "remark", "remarks"];
+/// Spreadsheets choose the delimiter by the language of the machine.
+const DELIMITERS: [char; 3] = [',', ';', '\t'];
+/// There may be titles above the header.
+const MAX_TITLES: usize = 10;
+
+/// The place of a row, and its values under the names of EMQX.
+pub(super) type Row = (String, Vec<(String, Value)>);
+
+pub(super) struct Table<'a> {
+    /// From the header on.
+    text: &'a str,
+    /// The number of lines above the header.
+    above: u64,
+    delimiter: char,
+}
+
+fn normalized(name: &str) -> String {
+    name.trim().trim_matches('"').to_lowercase().replace([' ', '-'], "_")
+}
+
+/// Whether a text begins like a table, with or without a header. A password file has a colon first.
+pub(super) fn has_columns(text: &str) -> bool {
+    let first = files::lines(text).next().map_or("", |(_, line)| line);
+    first.split(':').next().is_some_and(|start| start.contains(DELIMITERS))
+}
+
+impl<'a> Table<'a> {
+    /// `None` if no header has a column with user names.
+    pub(super) fn find(text: &'a str) -> Option<Self> {
+        let mut start = 0;
+        for (line, above) in text.split_inclusive('\n').take(MAX_TITLES).zip(0..) {
+            let delimiter = DELIMITERS.into_iter().max_by_key(|mark| line.matches(*mark).count())?;
+            let names: Vec<String> = line.split(delimiter).map(normalized).collect();
+            if names.iter().any(|name| FIELDS[0].contains(&&**name))
+                && names.iter().filter(|it| !it.is_empty()).count() > 1
+            {
+                return Some(Self { text: text.get(start..)?, above, delimiter });
+            }
+            start += line.len();
+        }
+        None
+    }
+
+    /// Adds notes and the mistakes of the table to `found`.
+    pub(super) fn rows(&self, found: &mut Found) -> Vec<Row> {
+        let mut builder = csv::ReaderBuilder::new();
+        let builder = builder.delimiter(self.delimiter as u8).has_headers(false).flexible(true);
+        let mut records = builder.from_reader(self.text.as_bytes()).into_records().map_while(Result::ok);
+        let header = records.next().unwrap_or_default();
+        let fields = fields_of(&header);
+        let has = |field: usize| fields.contains(&Some(FIELDS[field][0]));
+        if !has(1) && !has(2) {
+            found.mistakes.push(format!("line {}: has no column `password` or `password_hash`", self.above + 1));
+            return Vec::new();
+        }
+        // Otherwise a space belongs to the password.
+        let is_spaced = header.iter().skip(1).all(|name| name.starts_with(' '));
+        let (mut rows, mut is_filled, mut padded) = (Vec::new(), vec![false; fields.len()], None);
+        for record in records.filter(|record| record.iter().any(|value| !value.trim().is_empty())) {
+            let place = format!("line {}", self.line_of(&record));
+            if record.len() != header.len() {
+                found.mistakes.push(format!("{place}: has more or fewer columns than the header"));
+                continue;
+            }
+            if is_spaced && record.iter().any(|value| value.starts_with(" \"")) {
+                found
+                    .mistakes
+                    .push(format!("{place}: has a space before a quote: remove the spaces between the columns"));
+                continue;
+            }
+            let mut values = Vec::new();
+            for ((field, value), is_filled) in fields.iter().zip(&record).zip(&mut is_filled) {
+                *is_filled |= !value.trim().is_empty();
+                let value = match *field {
+                    Some("password") if is_spaced => value.trim_start(),
+                    Some("password") => value,
+                    _ => value.trim(),
+                };
+                if value != value.trim() {
+                    padded.get_or_insert_with(|| place.clone());
+                }
+                values.extend(field.map(|field| (field.to_owned(), value.into())));
+            }
+            rows.push((place, values));
+        }
+        let kept = "a password begins or ends with a space, which is part of it. Later lines are not listed";
+        found.notes.extend(padded.map(|place| format!("{place}: {kept}")));
+        let others = header.iter().enumerate().filter(|(at, _)| fields[*at].is_none() && is_filled[*at]);
+        self.report_columns(others, found);
+        rows
+    }
+
+    /// The parser counts the empty lines before a row as its beginning.
+    fn line_of(&self, record: &csv::StringRecord) -> u64 {
+        let Some(position) = record.position() else { return self.above };
+        let rest = self.text.bytes().skip(usize::try_from(position.byte()).unwrap_or(usize::MAX));
+        let empty = rest.take_while(|byte| b"\r\n".contains(byte)).filter(|byte| *byte == b'\n').count();
+        self.above + position.line() + empty as u64
+    }
+
+    /// An unknown column may restrict a user, as an expiry date or a namespace does.
+    fn report_columns<'n>(&self, columns: impl Iterator<Item = (usize, &'n str)>, found: &mut Found) {
+        let mut unknown = Vec::new();
+        for (at, name) in columns {
+            if REMARKS.contains(&&*normalized(name)) {
+                found.notes.push(format!("the column `{}` was ignored", name.trim()));
+            } else {
+                let name =
+                    if name.trim().is_empty() { format!("number {}", at + 1) } else { format!("`{}`", name.trim()) };
+                let why = "is unknown, and may restrict the users: delete it from the file";
+                unknown.push(format!("line {}: the column {name} {why}", self.above + 1));
+            }
+        }
+        found.mistakes.splice(..0, unknown);
+    }
+}
+
+/// The field of each column.
+fn fields_of(header: &csv::StringRecord) -> Vec<Option<&'static str>> {
+    let (names, mut fields) = (Vec::from_iter(header.iter().map(normalized)), vec![None; header.len()]);
+    for synonyms in FIELDS {
+        if let Some(at) = synonyms.iter().find_map(|synonym| names.iter().position(|name| name == synonym)) {
+            fields[at] = Some(synonyms[0]);
+        }
+    }
+    fields
+}
