@@ -12,7 +12,7 @@ use rustix::fs::Mode;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
-use self::triggers::{Triggers, WatchedFile};
+use self::triggers::{Triggers, WatchedFiles};
 use crate::broker::{self, Broker, Given, Origin, Reread};
 use crate::cli::Cli;
 use crate::config::{Config, Machine, Running};
@@ -31,14 +31,17 @@ pub fn run() -> ExitCode {
     // Only this user may read files that the node creates, even in a directory open to others.
     rustix::process::umask(Mode::RWXG | Mode::RWXO);
     let environment = std::env::vars_os().collect();
-    let file = cli.config.clone().map(WatchedFile::new); // before it is read, so that no change is missed
+    let files = WatchedFiles::new(cli.config.clone());
     let running = match cli.start(environment, Machine::here(), &mut stdout(), &mut stderr()) {
         ControlFlow::Continue(running) => running,
         ControlFlow::Break(code) => return ExitCode::from(code),
     };
     let ended = match archive {
         Some(archive) => restore(&cli, running.config(), &archive),
-        None => run_node(&cli, &running, file.filter(|_| running.config().node.reload_on_change)),
+        None => {
+            let files = running.config().node.reload_on_change.then(|| files.with(running.reloaded_files()));
+            run_node(&cli, &running, files)
+        }
     };
     if let Err(error) = &ended {
         telemetry::say_why(error);
@@ -55,7 +58,7 @@ fn restore(cli: &Cli, config: &Config, archive: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn run_node(cli: &Cli, running: &Running, file: Option<WatchedFile>) -> anyhow::Result<()> {
+fn run_node(cli: &Cli, running: &Running, files: Option<WatchedFiles>) -> anyhow::Result<()> {
     let config = running.config();
     telemetry::open(&config.log.filter, cli.verbose, config.log.format)?;
     warn(config);
@@ -68,7 +71,7 @@ fn run_node(cli: &Cli, running: &Running, file: Option<WatchedFile>) -> anyhow::
         let hangups = signal(SignalKind::hangup())?; // install early: otherwise an early SIGHUP would end the process
         tokio::select! {
             () = signals.obey(stop.clone()) => Ok(()),
-            served = serve(cli, running, Triggers { hangups, file }, &stop) => served,
+            served = serve(cli, running, Triggers { hangups, files }, &stop) => served,
         }
     })
 }
@@ -88,7 +91,7 @@ async fn serve(cli: &Cli, running: &Running, triggers: Triggers, stop: &Cancella
     let read = Box::new(move || again.sources_again(std::env::vars_os().collect(), Machine::here()));
     let origin = Some(Origin { running: running.clone(), read });
     let given = Given { reread: Some(reread), origin, ..Given::default() };
-    let manager = Manager::here();
+    let (manager, secrets) = (Manager::here(), WatchedFiles::new(None).with(running.secret_files()));
     let starting = Broker::start_with(config, given, |broker| {
         announce(config, broker);
         manager.status("joining the cluster");
@@ -109,6 +112,7 @@ async fn serve(cli: &Cli, running: &Running, triggers: Triggers, stop: &Cancella
         () = stop.cancelled() => None,
         why = broker.failed() => Some(why),
         () = reload_when_asked(&broker, triggers, &manager) => None,
+        () = follow_secrets(&broker, secrets) => None,
         () = manager.watch(async || broker.workers().answer().await) => None,
     };
     manager.stopping();
@@ -126,7 +130,7 @@ async fn serve(cli: &Cli, running: &Running, triggers: Triggers, stop: &Cancella
 async fn reload_when_asked(broker: &Broker, mut triggers: Triggers, manager: &Manager) {
     let mut failures = 0_u32;
     loop {
-        triggers.next(failures).await;
+        triggers.next(failures, || broker.running().map(|it| it.reloaded_files()).unwrap_or_default()).await;
         manager.reloading();
         let is_reloaded = broker.reload().await.is_ok();
         failures = if is_reloaded { 0 } else { failures.saturating_add(1) };
@@ -134,6 +138,13 @@ async fn reload_when_asked(broker: &Broker, mut triggers: Triggers, manager: &Ma
             reload_files(broker).await;
         }
         manager.ready(if is_reloaded { SERVING } else { NOT_RELOADED });
+    }
+}
+
+async fn follow_secrets(broker: &Broker, mut files: WatchedFiles) {
+    loop {
+        files.changed(|| broker.running().map(|it| it.secret_files()).unwrap_or_default()).await;
+        broker.reload_secret_files().await;
     }
 }
 

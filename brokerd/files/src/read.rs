@@ -45,7 +45,9 @@ pub fn read(path: &Path, largest: u64, others: Others) -> Result<Vec<u8>, String
     let mode = file.metadata().map_err(unreadable)?.mode() & 0o777;
     let (forbidden, may, mend) = others.forbidden();
     if mode & forbidden != 0 {
-        return Err(format!("every user of this machine can {may} it (mode {mode:04o}): run `chmod {mend}` on it"));
+        return Err(format!(
+            "is not private: every user of this machine can {may} it (mode {mode:04o}): run `chmod {mend}` on it"
+        ));
     }
     read_from(file, largest)
 }

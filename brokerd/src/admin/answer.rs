@@ -45,8 +45,7 @@ pub struct NodeInfo {
     pub started_at: u64,
 }
 
-const NO_DASHBOARD: &str =
-    "this node has no dashboard: start it with http.listen, as in --set http.listen=127.0.0.1:18083";
+const NO_DASHBOARD: &str = "this node has no dashboard: set http.listen = \"127.0.0.1:18083\" in its configuration, and run `brokerctl conf reload`";
 
 pub struct ThisNode {
     info: NodeInfo,

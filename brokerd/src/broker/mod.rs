@@ -26,7 +26,7 @@ mod upkeep;
 mod watch;
 
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use store::Store;
@@ -87,7 +87,8 @@ pub struct Broker {
     upkeep: CancellationToken,
     drain: Drain,
     health: Option<Health>,
-    http: Option<Http>,
+    /// A reload may turn it on.
+    http: Arc<OnceLock<Http>>,
     reread: Option<Reread>,
     reload_lock: ReloadLock,
     reloader: Option<Arc<Reloader>>,
@@ -171,13 +172,13 @@ impl Broker {
 
     async fn build(config: &Config, mut given: Given, waiting: Box<dyn FnOnce(&Self) + '_>) -> anyhow::Result<Self> {
         let health = bind_health(config)?;
-        let http = Http::start(config).map_err(anyhow::Error::msg)?;
+        let http = Arc::new(Http::start(config).map_err(anyhow::Error::msg)?.map(OnceLock::from).unwrap_or_default());
         let taken = given.memory.take().unwrap_or_else(|| Box::new(limits::resident));
         let (settings, origin) = (std::mem::take(&mut given.settings), given.origin.take());
         let mut base = Foundation::build(config, given, health.as_ref().map(Health::sign).unwrap_or_default())?;
         let listeners = glue::listeners(config, &base)?;
         let admin_tls = config.admin.tls.as_ref().map(Service::of_admin).transpose().map_err(anyhow::Error::msg)?;
-        listeners.look_after(http.as_ref().and_then(Http::certificate).into_iter().chain(&admin_tls).cloned());
+        listeners.look_after(http.get().and_then(Http::certificate).into_iter().chain(&admin_tls).cloned());
         try_addresses(config).await?;
         base.open_store(config).await?;
         let unfinished_import = import::at_start::Unfinished::begin(config, &base).await?;
@@ -222,7 +223,7 @@ impl Broker {
             listeners: listeners.clone(),
             cluster: cluster.clone(),
             drain: drain.clone(),
-            http: http.as_ref().map(Http::reloadable),
+            http: http.clone(),
             stop: upkeep.clone(),
         };
         let reloader = origin.map(|origin| Reloader::new(origin, &base, reached));
@@ -310,10 +311,12 @@ impl Broker {
         broker.bridges.watch(&broker.tasks, alarms, broker.upkeep.clone());
         broker.listeners.open().await?;
         importer.open();
-        if let Some(http) = &broker.http {
-            http.serves(asker, watched.clone(), broker.workers.clone());
+        if let Some(http) = broker.http.get() {
+            http.serves(asker.clone(), watched.clone(), broker.workers.clone());
         }
-        broker.reloader.iter().for_each(|reloader| reloader.start());
+        if let Some(reloader) = &broker.reloader {
+            reloader.start(asker, watched.clone());
+        }
         if let Some(health) = &broker.health {
             health.serves(watched);
         }
@@ -377,12 +380,12 @@ impl Broker {
 
     #[must_use]
     pub fn http_address(&self) -> Option<std::net::SocketAddr> {
-        self.http.as_ref().map(Http::address)
+        self.http.get().map(Http::address)
     }
 
     /// Both addresses as printed at the start, with the second one of `localhost`.
     pub(crate) fn doors(&self) -> [Option<config::Listen>; 2] {
-        [self.health.as_ref().map(Health::bound), self.http.as_ref().map(Http::bound)]
+        [self.health.as_ref().map(Health::bound), self.http.get().map(Http::bound)]
     }
 
     fn set_not_ready(&self, why: &'static str) {
@@ -413,12 +416,24 @@ impl Broker {
         reloader.reload(ReloadMode::Apply).await
     }
 
+    /// The configuration in force, if the node can reload it.
+    pub(crate) fn running(&self) -> Option<Arc<config::Running>> {
+        self.reloader.as_ref().map(|reloader| reloader.running())
+    }
+
+    /// Reads the files of [`config::Running::secret_files`] again, and reports the result.
+    pub(crate) async fn reload_secret_files(&self) {
+        if let Some(reloader) = &self.reloader {
+            reloader.reload_secrets().await;
+        }
+    }
+
     /// Reloads users and rules, and ends what they no longer allow.
     ///
     /// # Errors
     /// If a file is invalid. The others are in force then.
     pub async fn reload_access(&self) -> Result<Vec<(&'static str, u64)>, String> {
-        let of_dashboard = self.http.as_ref().map_or(Ok(()), Http::reload);
+        let of_dashboard = self.http.get().map_or(Ok(()), Http::reload);
         of_dashboard.and(glue::reload_access(self.access.clone(), self.workers.clone(), self.reload_lock.clone()).await)
     }
 

@@ -101,7 +101,8 @@ async fn redis(redis: &config::Redis, sign: &Sign) -> anyhow::Result<Arc<dyn Bac
         timeout: redis.timeout,
         authorities: redis.tls_ca.as_ref().map(read).transpose()?,
     };
-    let opened = until_it_answers(sign, async || store::redis(&settings).await).await;
+    let opened =
+        until_it_answers(sign, async || store::redis_with(&settings, redis.password_file.as_deref()).await).await;
     opened.map_err(|error| anyhow::anyhow!("persistence.redis.address: {error}"))
 }
 
@@ -113,7 +114,8 @@ async fn redis(_: &config::Redis, _: &Sign) -> anyhow::Result<Arc<dyn Backend>> 
 #[cfg(feature = "postgres")]
 async fn postgres(server: &config::SqlServer, sign: &Sign) -> anyhow::Result<Arc<dyn Backend>> {
     let settings = sql(server);
-    let opened = until_it_answers(sign, async || store::postgres(&settings).await).await;
+    let opened =
+        until_it_answers(sign, async || store::postgres_with(&settings, server.password_file.as_deref()).await).await;
     opened.map_err(|error| anyhow::anyhow!("persistence.postgres.address: {error}"))
 }
 
@@ -125,7 +127,8 @@ async fn postgres(_: &config::SqlServer, _: &Sign) -> anyhow::Result<Arc<dyn Bac
 #[cfg(feature = "mysql")]
 async fn mysql(server: &config::SqlServer, sign: &Sign) -> anyhow::Result<Arc<dyn Backend>> {
     let settings = sql(server);
-    let opened = until_it_answers(sign, async || store::mysql(&settings).await).await;
+    let opened =
+        until_it_answers(sign, async || store::mysql_with(&settings, server.password_file.as_deref()).await).await;
     opened.map_err(|error| anyhow::anyhow!("persistence.mysql.address: {error}"))
 }
 

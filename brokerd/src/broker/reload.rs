@@ -1,8 +1,7 @@
 //! Applies a changed configuration to the running node: all changes that need no restart, or none. `prepare` does what
 //! can fail, and `commit` the rest.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -10,12 +9,13 @@ use tokio_util::sync::CancellationToken;
 
 use super::{Foundation, glue, log_certificates, retained_limits};
 use crate::access::{Access, AccessError, NewRules};
-use crate::admin::{ReloadMode, Reloaded, Reloading, Take};
+use crate::admin::{Asker, ReloadMode, Reloaded, Reloading, Take};
 use crate::alarms::{Board, Description, Found};
 use crate::bridges::Bridges;
 use crate::cluster::Cluster;
 use crate::config::{Change, Effect, Plan, Problem, Running, Setting, Sources};
 use crate::drain::Drain;
+use crate::health::Subject;
 use crate::http::{self, Http};
 use crate::listener::{BindError, Listeners, NewListeners, Service};
 use crate::registry::Boxed;
@@ -58,7 +58,8 @@ pub(super) struct Reached {
     pub(super) listeners: Arc<Listeners>,
     pub(super) cluster: Option<Cluster>,
     pub(super) drain: Drain,
-    pub(super) http: Option<http::Reloadable>,
+    /// Empty until `http.listen` is set.
+    pub(super) http: Arc<OnceLock<Http>>,
     /// Cancelled when the node stops.
     pub(super) stop: CancellationToken,
 }
@@ -67,7 +68,8 @@ pub(super) struct Reloader {
     read: Box<dyn Fn() -> Result<Sources, Problem> + Send + Sync>,
     running: Mutex<Arc<Running>>,
     lock: ReloadLock,
-    has_started: AtomicBool,
+    /// What the HTTP API serves. Empty until the node has started.
+    served: OnceLock<(Asker, Arc<dyn Subject>)>,
     access: Access,
     workers: Workers,
     retained: Arc<Retained>,
@@ -80,6 +82,8 @@ struct Prepared {
     plan: Plan,
     rules: NewRules,
     http: Option<Take>,
+    /// If the reload turns the HTTP API on.
+    new_http: Option<http::Bound>,
 }
 
 impl Reloader {
@@ -88,7 +92,7 @@ impl Reloader {
             read,
             running: Mutex::new(Arc::new(running)),
             lock: base.reload_lock.clone(),
-            has_started: AtomicBool::new(false),
+            served: OnceLock::new(),
             access: base.access.clone(),
             workers: base.workers.clone(),
             retained: base.retained.clone(),
@@ -98,11 +102,11 @@ impl Reloader {
     }
 
     /// Allows reloads. Earlier ones would open listeners before the node is ready.
-    pub(super) fn start(&self) {
-        self.has_started.store(true, Ordering::Relaxed);
+    pub(super) fn start(&self, asker: Asker, subject: Arc<dyn Subject>) {
+        self.served.get_or_init(|| (asker, subject));
     }
 
-    fn running(&self) -> Arc<Running> {
+    pub(super) fn running(&self) -> Arc<Running> {
         self.running.lock().clone()
     }
 
@@ -110,7 +114,7 @@ impl Reloader {
         let _one_at_a_time = self.lock.lock().await;
         let this = self.clone();
         let prepared = crate::blocking(move || this.prepare()).await.map_err(|_| ReloadError::Aborted)??;
-        if !self.has_started.load(Ordering::Relaxed) || self.reached.stop.is_cancelled() {
+        if self.served.get().is_none() || self.reached.stop.is_cancelled() {
             return Err(ReloadError::NotServing);
         }
         let plan = &prepared.plan;
@@ -140,13 +144,19 @@ impl Reloader {
             return Err(ReloadError::Unusable(problems.join("; ")));
         }
         let rules = self.access.prepare(&next.auth)?;
-        let http = self.reached.http.as_ref().map(|http| http.prepare(next)).transpose();
-        Ok(Prepared { http: http.map_err(ReloadError::Unusable)?, rules, plan })
+        let (http, new_http) = match self.reached.http.get() {
+            Some(http) => (Some(http.reloadable().prepare(next).map_err(ReloadError::Unusable)?), None),
+            None => (None, Http::bind(next).map_err(ReloadError::Unusable)?),
+        };
+        Ok(Prepared { plan, rules, http, new_http })
     }
 
     /// Old addresses close before the login sources change, and new ones open afterwards. So no address is ever open
     /// with the logins that were meant for another one.
-    async fn commit(&self, Prepared { plan, rules, http }: Prepared, new: NewListeners) -> Result<(), BindError> {
+    async fn commit(&self, prepared: Prepared, new: NewListeners) -> Result<(), ReloadError> {
+        let Prepared { plan, rules, http, new_http } = prepared;
+        let new_http = new_http.map(|bound| Http::open(bound, plan.next.config())).transpose();
+        let new_http = new_http.map_err(ReloadError::Unusable)?;
         let rebound = new.rebind().await?; // the last step that can fail
         let Reached { bridges, listeners, cluster, drain, .. } = &self.reached;
         let next = Arc::new(plan.next);
@@ -164,6 +174,12 @@ impl Reloader {
             drain.close_new_listeners().await;
         }
         bridges.reconfigure(config).await;
+        if let Some((http, (asker, subject))) = new_http.zip(self.served.get()) {
+            listeners.look_after(http.certificate().cloned());
+            http.serves(asker.clone(), subject.clone(), self.workers.clone());
+            tracing::info!(address = http.bound().in_full(), "the HTTP API and the dashboard are on");
+            self.reached.http.get_or_init(|| http);
+        }
         let anonymous = self.workers.follow_listeners().await;
         let mut reviewed = self.workers.review().await;
         reviewed.closed += anonymous;
@@ -174,6 +190,28 @@ impl Reloader {
             let _ = glue::exchange_secrets(cluster, config); // needs a secret, which the plan keeps for a clustered node
         }
         Ok(())
+    }
+
+    /// Reads the files of [`Running::secret_files`] again. An invalid one keeps its old contents.
+    pub(super) async fn reload_secrets(&self) {
+        let _one_at_a_time = self.lock.lock().await;
+        let (access, http) = (self.access.clone(), self.reached.http.clone());
+        let read = crate::blocking(move || {
+            let keys = http.get().map_or(Ok(()), Http::reload_keys);
+            access.reload_secrets().map_err(|error| error.to_string()).and(keys)
+        });
+        let error = read.await.map_err(|error| error.to_string()).flatten().err();
+        self.workers.review().await;
+        match &error {
+            Some(why) => tracing::error!(why, "cannot read a changed secret: keeping the old one"),
+            None => tracing::info!("read the files with secrets again"),
+        }
+        let alarm = error.map(|why| {
+            let remedy = "The old secret stays in force, but a restart would fail. Correct the file.";
+            let what = Description::new(format!("a changed secret is not in force: {why}"), remedy);
+            Found::warning("reload_failed", "secrets", what, "brokerctl conf reload --dry-run")
+        });
+        self.alarms.report("secret_failure", alarm.into_iter().collect(), Instant::now());
     }
 
     /// Nobody waits for the result of a reload that a changed file has caused, so it needs an alarm.

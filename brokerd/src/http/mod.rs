@@ -70,28 +70,47 @@ pub struct Http {
     stop: CancellationToken,
 }
 
+/// The sockets and files of an API that does not answer yet.
+pub(crate) struct Bound {
+    gate: Gate,
+    tls: Option<Arc<Service>>,
+    listeners: Vec<TcpListener>,
+    bound: Listen,
+}
+
+fn unavailable(listen: Listen, error: &io::Error) -> String {
+    format!("cannot bind `http.listen` = `{listen}`: {}", config::unavailable("http.listen", listen.address(), error))
+}
+
 impl Http {
     /// Loads keys and users, binds `http.listen`, and reports that the node is starting. `None` if the key is not set.
     ///
     /// # Errors
     /// If a resource is unavailable. The message names its key.
     pub fn start(all: &config::Config) -> Result<Option<Self>, String> {
+        Self::bind(all)?.map(|bound| Self::open(bound, all)).transpose()
+    }
+
+    /// The part of a start that a dry run can try.
+    pub(crate) fn bind(all: &config::Config) -> Result<Option<Bound>, String> {
         let (config, secret) = (&all.http, all.cluster.secret.as_ref());
         let Some(listen) = config.listen else { return Ok(None) };
         let gate = Gate::new(config, secret.map(config::Secret::expose))?;
         let tls = certificate(config)?;
-        let unavailable = |error: io::Error| {
-            let why = config::unavailable("http.listen", listen.address(), &error);
-            format!("cannot bind `http.listen` = `{listen}`: {why}")
-        };
-        let (listeners, bound) = sockets::std_listeners("http.listen", listen).map_err(unavailable)?;
+        let (listeners, bound) =
+            sockets::std_listeners("http.listen", listen).map_err(|it| unavailable(listen, &it))?;
+        Ok(Some(Bound { gate, tls, listeners, bound }))
+    }
+
+    pub(crate) fn open(Bound { gate, tls, listeners, bound }: Bound, all: &config::Config) -> Result<Self, String> {
+        let unavailable = |error| unavailable(bound, &error);
         let (stage, stop) = (Arc::new(Stage { node: OnceLock::new() }), CancellationToken::new());
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(unavailable)?;
         let (handle, directory) = (runtime.handle().clone(), Entry::History.path(&all.node.data_dir));
         let serving = run(runtime, listeners, tls.clone(), stage.clone(), stop.clone());
         std::thread::Builder::new().name("http".into()).spawn(serving).map_err(unavailable)?;
         let has_identities = all.auth.identities;
-        Ok(Some(Self {
+        Ok(Self {
             bound,
             stage,
             gate: Mutex::new(Some(gate)),
@@ -101,7 +120,7 @@ impl Http {
             runtime: handle,
             tls,
             stop,
-        }))
+        })
     }
 
     #[must_use]
@@ -136,6 +155,10 @@ impl Http {
 
     pub(crate) fn reload(&self) -> Result<(), String> {
         reload(self.stage.node.get().cloned())
+    }
+
+    pub(crate) fn reload_keys(&self) -> Result<(), String> {
+        self.stage.node.get().map_or(Ok(()), |node| read_keys(node.clone()).map(|take| take()))
     }
 
     #[must_use]

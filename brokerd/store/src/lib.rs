@@ -20,6 +20,8 @@ mod metered;
 mod mysql;
 mod note;
 mod op;
+#[cfg(any(feature = "mysql", feature = "postgres", feature = "redis"))]
+mod password;
 #[cfg(feature = "postgres")]
 mod postgres;
 mod record;
@@ -35,7 +37,7 @@ mod stream;
 pub mod contract;
 
 #[cfg(feature = "redis")]
-pub use self::redis::{RedisSettings, redis};
+pub use self::redis::{RedisSettings, redis, redis_with};
 pub use backend::{
     Backend, Caps, Claim, Claimed, Delayed, Expired, Opening, Page, Retained, SessionHead, Stored, Survives, Waiting,
 };
@@ -45,11 +47,11 @@ pub use embedded::{copied_memory, memory, shared_memory};
 pub use error::{State, StoreError};
 pub use front::{Batch, Coming, Commit, Done, Settings, Store};
 #[cfg(feature = "mysql")]
-pub use mysql::mysql;
+pub use mysql::{mysql, mysql_with};
 pub use note::{Groups, Label, Missed, Note, NoteKey, Receipts, Receiver, Unsettled};
 pub use op::{Body, Entry, Op, Outcome};
 #[cfg(feature = "postgres")]
-pub use postgres::{Insertion, Login, NotInserted, postgres};
+pub use postgres::{Insertion, Login, NotInserted, postgres, postgres_with};
 pub use record::{SessionRecord, Sid, Stamp, UnixMillis};
 #[cfg(feature = "sql")]
 pub use sql::{ServerSettings, Tls};

@@ -35,9 +35,12 @@ pub(crate) async fn tcp(address: impl ToSocketAddrs) -> io::Result<TcpStream> {
     }
 }
 
-/// Reads the file of `tls_ca`.
+/// Reads the file of `tls_ca`. An empty path accepts any certificate.
 #[cfg(any(feature = "mysql", feature = "postgres"))]
 pub(crate) fn trust(path: &std::path::Path) -> Result<Arc<ClientConfig>, String> {
+    if path.as_os_str().is_empty() {
+        return files::tls::unverified_client(None).map(Arc::new);
+    }
     let config = files::pem::certificates(path).and_then(files::tls::trusting);
     config.map(Arc::new).map_err(|why| format!("tls_ca = `{}`: {why}", path.display()))
 }

@@ -48,6 +48,16 @@ impl Logins {
 impl Rules {
     /// Reads all files of `config`. An unchanged source keeps its connections and caches, which bridge an outage.
     pub(super) fn read(&self, config: &config::Auth, bad: &mut BadFiles) -> Result<NewRules, AccessError> {
+        self.read_sources(config, bad, |files, bad| files.reload(self, bad))
+    }
+
+    /// `read_files` returns the users and the ACL file.
+    fn read_sources(
+        &self,
+        config: &config::Auth,
+        bad: &mut BadFiles,
+        read_files: impl FnOnce(&Sources, &mut BadFiles) -> Result<Self, AccessError>,
+    ) -> Result<NewRules, AccessError> {
         let former = &self.logins;
         let (jwt, keys) = match (&former.jwt, &config.jwt) {
             (Some(jwt), _) if config.jwt == former.config.jwt => {
@@ -63,7 +73,7 @@ impl Rules {
         let permissions = self.permissions.read(config, bad)?;
         let (has_mechanisms, has_outsiders) = (former.has_mechanisms, jwt.is_some() || !backends.is_empty());
         let files = Sources::of(config, has_mechanisms);
-        let mut of_files = files.reload(self, bad)?;
+        let mut of_files = read_files(&files, bad)?;
         // Beside other sources, an ACL file may well have been empty all along.
         let is_only_source = self.table.is_none() && !files.has_other_permissions;
         let is_missed = is_only_source || self.has_lost_acl || self.loaded().rules > 0;
@@ -128,5 +138,16 @@ impl Access {
         let (former, mut bad) = (self.rules(), BadFiles::Skip(None));
         let loaded = self.commit(former.read(&former.logins.config, &mut bad)?);
         if let BadFiles::Skip(Some(error)) = bad { Err(error) } else { Ok(loaded) }
+    }
+
+    /// Like [`Self::reload`], but only for the files of backends and tokens. Users and rules may be half edited.
+    #[doc(hidden)]
+    pub fn reload_secrets(&self) -> Result<(), AccessError> {
+        let _one_at_a_time = self.0.reloading.lock();
+        let (former, mut bad) = (self.rules(), BadFiles::Skip(None));
+        let (users, acl, has_presence) = (former.users.clone(), former.acl.clone(), former.has_presence);
+        let unchanged = Rules { users, acl, has_presence, ..Rules::default() };
+        self.commit(former.read_sources(&former.logins.config, &mut bad, |_, _| Ok(unchanged))?);
+        if let BadFiles::Skip(Some(error)) = bad { Err(error) } else { Ok(()) }
     }
 }

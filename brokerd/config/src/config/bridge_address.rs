@@ -52,7 +52,9 @@ pub(super) fn parse(text: &str) -> Result<Address, String> {
     let (scheme, rest) = text.split_once("://").ok_or_else(unknown)?;
     let (place, path) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));
     if place.contains('@') {
-        return Err("contains a user or a password: set remote_username and remote_password_file".into());
+        let keys =
+            if is_postgres(text) { "user and password_file" } else { "remote_username and remote_password_file" };
+        return Err(format!("contains a user or a password: set {keys}"));
     }
     if !path.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'#') {
         return Err("contains `#`, a space or a character that is not ASCII: encode it, as in %20".into());
@@ -78,6 +80,10 @@ pub(super) fn parse(text: &str) -> Result<Address, String> {
         "kafkas" => at(kafka(path)?, true, 9093),
         _ => Err(unknown()),
     }
+}
+
+pub(super) fn is_postgres(text: &str) -> bool {
+    text.starts_with("postgres://") || text.starts_with("postgresql://")
 }
 
 /// Understands a small part of libpq's connection URIs.
@@ -214,7 +220,7 @@ mod tests {
             ("https://hub/a b", "encode it"),
             ("https://hub/a#b", "encode it"),
             ("https://ann:hunter2@hub/a", "set remote_username"),
-            ("postgres://ann:hunter2@db/m", "set remote_username"),
+            ("postgres://ann:hunter2@db/m", "set user and password_file"),
             ("postgres://db", "expected postgres://HOST/DATABASE"),
             ("postgres:///m", "has no valid host"),
             ("postgres://db/m?password=hunter2", "unknown option"),

@@ -4,12 +4,13 @@ use mqtt::Qos;
 use mqtt::bridge_topic::covers;
 use rules::Format;
 
+use super::bridges::login_keys;
 use super::reader::Reader;
 use super::{Bridge, Config, Target};
 
 /// Sets the client ids that depend on other keys, and checks those that do not fit together.
 pub(super) fn check(r: &mut Reader, config: &mut Config) {
-    for bridge in &mut config.bridges {
+    for bridge in config.bridges.iter_mut().filter(|bridge| bridge.addresses.iter().all(|it| it.is_valid())) {
         check_kind(r, bridge);
         let key = |key: &str| format!("bridges.{}.{key}", bridge.name);
         if bridge.target != Target::Mqtt {
@@ -24,9 +25,7 @@ pub(super) fn check(r: &mut Reader, config: &mut Config) {
             }
             bridge.client_id = format!("{}.{}", config.node.name, bridge.name);
         }
-        if bridge.password_file.is_some() && bridge.username.is_none() && !r.is_set(&key("remote_username")) {
-            r.refuse(&key("remote_password_file"), format!("has no user: set {}", key("remote_username")));
-        }
+        require_user(r, bridge);
         check_certificates(r, bridge, "write mqtts://");
     }
     for (sending, fetching) in
@@ -81,10 +80,17 @@ fn check_kind(r: &mut Reader, bridge: &Bridge) {
         (&["proxy", "tls_server_name", "tls_alpn"], is_mqtt || is_http, "other MQTT brokers and webhooks"),
     ] {
         for key in names.iter().map(|name| format!("bridges.{}.{name}", bridge.name)) {
-            if !is_used && r.is_set(&key) && !bridge.host.is_empty() {
+            if !is_used && r.is_set(&key) {
                 r.refuse(&key, format!("is only for {whom}: remove it"));
             }
         }
+    }
+}
+
+fn require_user(r: &mut Reader, bridge: &Bridge) {
+    let [user, password_file] = login_keys(r, &format!("bridges.{}", bridge.name));
+    if bridge.password_file.is_some() && !r.is_set(&user) {
+        r.refuse(&password_file, format!("has no user: set {user}"));
     }
 }
 
@@ -92,7 +98,7 @@ fn check_certificates(r: &mut Reader, bridge: &Bridge, remedy: &str) {
     let key = |key: &str| format!("bridges.{}.{key}", bridge.name);
     let has_certificate = ["tls_ca", "tls_server_name", "tls_alpn"].iter().any(|name| r.is_set(&key(name)));
     let has_tls = bridge.addresses.iter().any(|address| address.has_tls);
-    if (has_certificate || bridge.tls_own.is_some()) && !has_tls && !bridge.host.is_empty() {
+    if (has_certificate || bridge.tls_own.is_some()) && !has_tls {
         r.refuse(&key("address"), format!("has no TLS, but certificates are set: {remedy}"));
     }
 }
@@ -109,12 +115,13 @@ fn check_sink(r: &mut Reader, bridge: &Bridge) {
             r.refuse(&key("topic"), why);
         }
     }
-    if matches!(bridge.target, Target::Kafka { .. }) && bridge.password_file.is_some() && bridge.username.is_none() {
-        r.refuse(&key("remote_password_file"), format!("has no user: set {}", key("remote_username")));
+    if matches!(bridge.target, Target::Kafka { .. }) {
+        require_user(r, bridge);
     }
     let has_colon = bridge.username.as_ref().is_some_and(|name| name.contains(':'));
     if has_colon && matches!(bridge.target, Target::Http { .. }) {
-        r.refuse(&key("remote_username"), "contains a colon, which HTTP does not allow in a user name");
+        let [user, _] = login_keys(r, &format!("bridges.{}", bridge.name));
+        r.refuse(&user, "contains a colon, which HTTP does not allow in a user name");
     }
     if bridge.method == "GET" && (bridge.sink.shape.format != Format::Single || r.is_set(&key("body"))) {
         r.refuse(

@@ -15,6 +15,7 @@ use super::reader::Reader;
 use super::value::Value;
 
 const CLIENT_ID: &str = "a text of 1 to 23 bytes, or more if the other broker allows it";
+const USER: &str = "a text of at most 65535 bytes, without NUL";
 const STATEMENT: &str = "an SQL statement with $1, which is a JSON array of messages";
 const TOPIC: &str =
     "a list of lines PATTERN [out|in|both [QOS [LOCAL-PREFIX REMOTE-PREFIX]]], as in [\"sensors/# out\"]";
@@ -91,6 +92,11 @@ pub struct Bridge {
 }
 
 impl Address {
+    /// Without a valid address, the kind of a bridge is unknown. Errors that depend on it would mislead.
+    pub(super) const fn is_valid(&self) -> bool {
+        !self.host.is_empty()
+    }
+
     #[must_use]
     pub fn bracketed_host(&self) -> String {
         bracketed(&self.host)
@@ -199,6 +205,7 @@ fn bridge(r: &mut Reader, name: String) -> Bridge {
     let key = |key: &str| format!("{section}.{key}");
     let mut addresses = addresses(r, &key("address"));
     add_statement(r, &key("statement"), &mut addresses);
+    let [user, password_file] = login_keys(r, &section);
     let Address { target, has_tls, host, port, .. } = addresses[0].clone();
     let version = |text: &str| match text {
         "5.0" => Some(true),
@@ -213,11 +220,11 @@ fn bridge(r: &mut Reader, name: String) -> Bridge {
     let topic_name = |it: &str| mqtt::topic::valid_name(it).then(|| it.to_owned());
     let seconds = Duration::from_secs;
     let headers = r.list(&key("headers"), HEADERS, header);
-    let (sink, method) = (sink(r, &section, &target, &headers), |it: &str| {
+    let (sink, method) = (sink(r, &section, &addresses[0], &headers), |it: &str| {
         METHODS.into_iter().find(|known| known.eq_ignore_ascii_case(it))
     });
     Bridge {
-        topics: topics(r, &key("topic"), target == Target::Mqtt && !host.is_empty()),
+        topics: topics(r, &key("topic"), target == Target::Mqtt && addresses[0].is_valid()),
         sink,
         method: r.text(&key("method"), "POST, PUT, PATCH, GET or DELETE", method).unwrap_or(METHODS[0]),
         requests: r.integer(&key("requests"), 8, 1..=64),
@@ -227,8 +234,8 @@ fn bridge(r: &mut Reader, name: String) -> Bridge {
         has_tls,
         is_v5,
         client_id: r.text(&key("remote_clientid"), CLIENT_ID, id).unwrap_or_default(),
-        username: r.text(&key("remote_username"), "a text of at most 65535 bytes, without NUL", text),
-        password_file: r.path(&key("remote_password_file")),
+        username: r.text(&user, USER, text),
+        password_file: r.path(&password_file),
         tls_ca: r.path(&key("tls_ca")).unwrap_or_else(|| SYSTEM_CA.into()),
         tls_own: own_certificate(r, &section),
         queue_bytes: r.size(&key("queue_bytes"), DEFAULT_BRIDGE_QUEUE, client_queues::BYTES),
@@ -253,8 +260,22 @@ fn bridge(r: &mut Reader, name: String) -> Bridge {
     }
 }
 
-fn sink(r: &mut Reader, section: &str, target: &Target, headers: &[(String, String)]) -> Sink {
-    let kind = match target {
+/// The keys of the login. Each has the name that mosquitto uses, and the name that the sections of databases use.
+pub(super) fn login_keys(r: &mut Reader, section: &str) -> [String; 2] {
+    [("user", "remote_username", USER), ("password_file", "remote_password_file", "a path")].map(
+        |(one, other, allowed)| {
+            let [one, other] = [one, other].map(|name| format!("{section}.{name}"));
+            let (used, unused) = if r.is_set(&one) { (one, other) } else { (other, one) };
+            if !r.is_known(&unused) && r.read(&unused, allowed, |_| Some(())).is_some() {
+                r.refuse(&unused, format!("means the same as {used}, which is set too: remove one of the two"));
+            }
+            used
+        },
+    )
+}
+
+fn sink(r: &mut Reader, section: &str, address: &Address, headers: &[(String, String)]) -> Sink {
+    let kind = match address.target {
         Target::Http { .. } => SinkKind::Http,
         Target::Postgres { .. } => SinkKind::Postgres,
         Target::Kafka { .. } => SinkKind::Kafka,
@@ -272,7 +293,9 @@ fn sink(r: &mut Reader, section: &str, target: &Target, headers: &[(String, Stri
     let has_messages = r.is_set(&format!("{section}.topic"));
     let shape = Shape::new(kind, text)
         .and_then(|shape| if has_messages { shape.check_for_messages().map(|()| shape) } else { Ok(shape) });
-    let shape = shape.map_err(|mistake| r.refuse(&format!("{section}.{}", mistake.key), mistake.why));
+    if let (Err(mistake), true) = (&shape, address.is_valid()) {
+        r.refuse(&format!("{section}.{}", mistake.key), mistake.why.clone());
+    }
     Sink { kind, shape: Arc::new(shape.unwrap_or_default()) }
 }
 
@@ -308,7 +331,7 @@ fn addresses(r: &mut Reader, key: &str) -> Vec<Address> {
 fn add_statement(r: &mut Reader, key: &str, addresses: &mut [Address]) {
     let fits = |text: &str| (text.contains("$1") && !text.contains('\0')).then(|| text.to_owned());
     let text = r.text(key, STATEMENT, fits).unwrap_or_default();
-    let mut is_needed = false;
+    let (mut is_needed, is_valid) = (false, addresses.iter().all(Address::is_valid));
     for address in addresses {
         if let Target::Postgres { statement, .. } = &mut address.target {
             (*statement, is_needed) = (text.clone(), true);
@@ -316,7 +339,7 @@ fn add_statement(r: &mut Reader, key: &str, addresses: &mut [Address]) {
     }
     if is_needed && !r.is_set(key) {
         r.refuse(key, format!("is missing: expected {STATEMENT}"));
-    } else if !is_needed && r.is_set(key) {
+    } else if !is_needed && is_valid && r.is_set(key) {
         r.refuse(key, "is only for PostgreSQL: remove it, or write postgres://HOST/DATABASE as the address");
     }
 }
@@ -397,7 +420,8 @@ pub(super) fn translate(word: &str) -> Option<&'static str> {
         "bridge_protocol_version" => "this key is called protocol, as in protocol = \"3.1.1\"",
         "clientid" => "this key is called remote_clientid",
         "username" => "this key is called remote_username",
-        "remote_password" | "password" => "write the password into a file, and set remote_password_file",
+        "remote_password" => "write the password into a file, and set remote_password_file",
+        "password" => "write the password into a file, and set password_file",
         "bridge_insecure" => "brokerd always checks the certificate: set tls_server_name to the name in it",
         "bridge_alpn" => "this key is called tls_alpn, and is a list",
         "bridge_outgoing_retain" => "this key is called outgoing_retain",

@@ -22,7 +22,8 @@ pub(super) fn read(r: &mut Reader, bridges: &[Bridge]) -> Vec<Definition> {
         r.refuse_part(&format!("rules.{name}"), |key| key.starts_with("rules."), why);
         return Vec::new();
     }
-    names.into_iter().map(|name| rule(r, name, &sinks)).collect()
+    let knows_sinks = bridges.iter().flat_map(|bridge| &bridge.addresses).all(|address| address.is_valid());
+    names.into_iter().map(|name| rule(r, name, &sinks, knows_sinks)).collect()
 }
 
 /// The bridges, as far as rules need them.
@@ -31,7 +32,7 @@ pub fn sinks(bridges: &[Bridge]) -> Sinks {
     bridges.iter().map(|bridge| (bridge.name.clone(), bridge.sink.clone())).collect()
 }
 
-fn rule(r: &mut Reader, id: String, sinks: &Sinks) -> Definition {
+fn rule(r: &mut Reader, id: String, sinks: &Sinks, knows_sinks: bool) -> Definition {
     let section = format!("rules.{id}");
     r.section(&section);
     let key = |key: &str| format!("{section}.{key}");
@@ -57,7 +58,9 @@ fn rule(r: &mut Reader, id: String, sinks: &Sinks) -> Definition {
     if !r.is_set(&key("sql")) {
         r.refuse(&key("sql"), format!("is missing: expected {SQL}"));
     } else if let Err(mistake) = Rule::compile(definition.clone(), sinks) {
-        r.refuse(&if mistake.key == "id" { section.clone() } else { key(mistake.key) }, mistake.why);
+        if knows_sinks || mistake.key != "actions" {
+            r.refuse(&if mistake.key == "id" { section.clone() } else { key(mistake.key) }, mistake.why);
+        }
     } else if definition.actions.is_empty() {
         r.warn(&key("sql"), &format!("has no effect but its metrics: set {}", key("actions")));
     }

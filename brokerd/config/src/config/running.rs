@@ -1,6 +1,7 @@
 //! The configuration in force, and its difference from a changed file. Applies nothing.
 
 use std::collections::BTreeSet;
+use std::path::PathBuf;
 
 use super::effect::{self, Effect};
 use super::layers::{self, Entries};
@@ -54,6 +55,30 @@ impl Running {
         settings::of(self.entries.clone())
     }
 
+    /// The files with secrets that a node reads again when they change: those of backends, tokens and API keys. Bridges
+    /// and the store read theirs for each connection.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn secret_files(&self) -> Vec<PathBuf> {
+        const ENDINGS: [&str; 5] = ["_file", ".tls_ca", ".tls_certificate", ".tls_key", ".jwt.keys"];
+        let is_of_source = |key: &str| key.starts_with("auth") && key.matches('.').count() == 2;
+        self.paths(|key| key == "http.api_key_file" || is_of_source(key) && ENDINGS.iter().any(|it| key.ends_with(it)))
+    }
+
+    /// The other files that only a reload reads.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn reloaded_files(&self) -> Vec<PathBuf> {
+        self.paths(|key| {
+            matches!(key, "auth.password_file" | "auth.acl_file" | "cluster.secret_file" | "http.users_file")
+        })
+    }
+
+    fn paths(&self, is_wanted: impl Fn(&str) -> bool) -> Vec<PathBuf> {
+        let texts = self.entries.iter().filter(|(key, _)| is_wanted(key)).filter_map(|(_, entry)| entry.text());
+        texts.filter(|text| !text.contains("://")).map(PathBuf::from).collect()
+    }
+
     /// Compares the sources with the running values. Reads the files of secrets.
     ///
     /// # Errors
@@ -62,7 +87,9 @@ impl Running {
         let after_restart = super::load(sources).map_err(without_webhook_paths)?;
         let given = layers::merge(sources, &mut Vec::new());
         let toggles_cluster = self.config.cluster.secret.is_some() != after_restart.cluster.secret.is_some();
+        let starts_http = self.config.http.listen.is_none() && after_restart.http.listen.is_some();
         let effect_of = |key: &str| match effect::of(key) {
+            _ if starts_http && key.starts_with("http.") => Effect::Live,
             Some(Effect::Live) if !(toggles_cluster && effect::SECRETS.contains(&key)) => Effect::Live,
             _ => Effect::Restart,
         };
@@ -112,7 +139,7 @@ impl Running {
 
     fn resolve_next(&self, entries: Entries, sources: &Sources) -> Result<Config, Vec<Problem>> {
         let (mut config, reader) = resolve_entries(entries, Vec::new(), sources);
-        // The store keeps the password that it has read at the start, even if that file is gone.
+        // The store keeps its last password, even if that file is gone.
         let (next, running) = (&mut config.persistence, &self.config.persistence);
         next.redis.clone_from(&running.redis);
         next.postgres.clone_from(&running.postgres);
@@ -126,7 +153,7 @@ impl Running {
         if problems.is_empty() { Ok(config) } else { Err(without_webhook_paths(problems)) }
     }
 
-    /// Changes that no line shows: listeners with a default address, and the contents of the store's password file.
+    /// Changes that no line shows: listeners with a default address.
     fn unnamed_changes(&self, new: &Config) -> Vec<Change> {
         let (old, mut changes) = (&self.config, Vec::new());
         for (section, listener) in old.listeners.iter().chain(new.listeners.iter()) {
@@ -135,16 +162,6 @@ impl Running {
             if listener.kind != super::Kind::Unix && old.is_some() != new.is_some() {
                 changes.push(Change { key: format!("{section}.bind"), old, new, effect: Effect::Live });
             }
-        }
-        let (old, new) = (&old.persistence, &new.persistence);
-        let passwords = [
-            ("redis", &new.redis.password_file, old.redis.password != new.redis.password),
-            ("postgres", &new.postgres.password_file, old.postgres.password != new.postgres.password),
-            ("mysql", &new.mysql.password_file, old.mysql.password != new.mysql.password),
-        ];
-        for (store, _, _) in passwords.into_iter().filter(|(_, file, differs)| file.is_some() && *differs) {
-            let (key, hidden) = (format!("persistence.{store}.password_file"), Some("(not shown)".to_owned()));
-            changes.push(Change { key, old: hidden.clone(), new: hidden, effect: Effect::Restart });
         }
         changes
     }

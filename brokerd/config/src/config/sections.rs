@@ -101,7 +101,7 @@ fn node(r: &mut Reader, sources: &Sources) -> Node {
     });
     let max_memory = r.size("node.max_memory", 0, 0..=TIB as u64);
     Node {
-        is_named_by_host: !r.is_set("node.name"),
+        is_named_by_host: !r.is_set("node.name") && !r.is_set("node.data_dir"),
         name,
         data_dir: data_dir.unwrap_or_default(),
         workers: r.integer("node.workers", 0, 0..=1024),

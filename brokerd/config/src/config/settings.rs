@@ -40,6 +40,14 @@ pub(super) fn of(given: Entries) -> Vec<Setting> {
     if given.keys().any(is_listener) {
         all.retain(|key, _| !is_listener(key));
     }
+    // A URL has these values itself.
+    if given
+        .get("persistence.postgres.address")
+        .and_then(|it| it.text())
+        .is_some_and(super::bridge_address::is_postgres)
+    {
+        all.retain(|key, _| !matches!(key.as_str(), "persistence.postgres.database" | "persistence.postgres.tls"));
+    }
     all.extend(given);
     for (old, new) in proto::renamed::KEYS {
         if let Some(entry) = all.get(new).cloned() {

@@ -6,9 +6,11 @@ use std::time::Duration;
 
 use super::notation::{is_path, secret};
 use super::reader::Reader;
-use super::{Persistence, Secret, SqlServer, SqlTls};
+use super::{BridgeAddress, Persistence, Secret, SqlServer, SqlTls, Target, bridge_address};
 
 const ADDRESS: &str = "HOST:PORT, or the path of a Unix socket";
+const POSTGRES_ADDRESS: &str = "postgres://HOST/DATABASE, HOST:PORT, or the path of a Unix socket";
+const SYSTEM_CA: &str = "/etc/ssl/certs/ca-certificates.crt";
 const NAME: &str = "1 to 63 printable ASCII characters";
 const TLS: &str = "auto, on or off";
 
@@ -27,7 +29,10 @@ pub(super) fn read(r: &mut Reader, section: &'static str, port: u16) -> SqlServe
 /// Reads the keys for the address and the login.
 pub(super) fn server(r: &mut Reader, section: &str, port: u16) -> SqlServer {
     let key = |name: &str| format!("{section}.{name}");
-    let address = |text: &str| is_address(text).then(|| text.to_owned());
+    let takes_url = section.ends_with(".postgres");
+    let is_url = |text: &str| takes_url && bridge_address::is_postgres(text);
+    let address = |text: &str| (is_address(text) || is_url(text)).then(|| text.to_owned());
+    let allowed = if takes_url { POSTGRES_ADDRESS } else { ADDRESS };
     let is_name = |text: &str| (1..=63).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_graphic());
     let name = |text: &str| is_name(text).then(|| text.to_owned());
     let tls = |text: &str| match text {
@@ -36,17 +41,47 @@ pub(super) fn server(r: &mut Reader, section: &str, port: u16) -> SqlServer {
         "off" => Some(SqlTls::Off),
         _ => None,
     };
-    SqlServer {
-        address: r.text(&key("address"), ADDRESS, address).unwrap_or_else(|| format!("127.0.0.1:{port}")),
+    let server = SqlServer {
+        address: r.text(&key("address"), allowed, address).unwrap_or_else(|| format!("127.0.0.1:{port}")),
         database: r.text(&key("database"), NAME, name).unwrap_or_else(|| "brokerd".into()),
         user: r.text(&key("user"), NAME, name).unwrap_or_else(|| "brokerd".into()),
         password: r.text(&key("password"), "a text", secret),
         password_file: r.path(&key("password_file")),
         tls: r.text(&key("tls"), TLS, tls).unwrap_or(SqlTls::Auto),
-        tls_ca: r.path(&key("tls_ca")).unwrap_or_else(|| "/etc/ssl/certs/ca-certificates.crt".into()),
+        tls_ca: r.path(&key("tls_ca")).unwrap_or_else(|| SYSTEM_CA.into()),
         readers: 3,
         timeout: Duration::from_secs(5),
+    };
+    if is_url(&server.address) { from_url(r, section, server) } else { server }
+}
+
+/// Takes the database and the encryption from an address that is written as for a bridge.
+fn from_url(r: &mut Reader, section: &str, mut server: SqlServer) -> SqlServer {
+    let url = std::mem::take(&mut server.address);
+    let parsed = bridge_address::parse(&url).map_err(|why| r.refuse(&format!("{section}.address"), why));
+    let Ok(address @ BridgeAddress { target: Target::Postgres { database, .. }, host, port, .. }) = &parsed else {
+        return server;
+    };
+    let has_mode = url.contains("sslmode=");
+    for (name, is_in_url) in [("database", true), ("tls", has_mode)] {
+        let key = format!("{section}.{name}");
+        if is_in_url && r.is_set(&key) {
+            r.refuse(&key, format!("is also in the URL of {section}.address: remove this key"));
+        }
     }
+    server.database.clone_from(database);
+    if host.starts_with('/') {
+        server.address = format!("{host}/.s.PGSQL.{port}");
+        return server;
+    }
+    server.address = format!("{}:{port}", address.bracketed_host());
+    if has_mode {
+        server.tls = if address.has_tls { SqlTls::On } else { SqlTls::Off };
+    }
+    if address.is_unverified && server.tls_ca.as_os_str() == SYSTEM_CA {
+        server.tls_ca.clear();
+    }
+    server
 }
 
 /// The address is shown in messages, so it must not contain a user and a password.

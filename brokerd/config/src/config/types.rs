@@ -38,7 +38,7 @@ pub struct Node {
     /// The name in the cluster, which must be stable and unique. The default is the host name.
     pub name: String,
     pub data_dir: PathBuf,
-    /// Whether the name is only the default, the host name.
+    /// Whether the name and the directory are both the defaults, which follow the host name.
     pub is_named_by_host: bool,
     /// Worker threads; 0 is one per core.
     pub workers: usize,
@@ -279,6 +279,7 @@ pub struct SqlServer {
     pub password: Option<Secret>,
     pub password_file: Option<PathBuf>,
     pub tls: SqlTls,
+    /// Empty if any certificate is accepted.
     pub tls_ca: PathBuf,
     pub readers: usize,
     pub timeout: Duration,

@@ -98,10 +98,13 @@ fn certificate(error: &CertificateError, Keys { ca, has_server_name, .. }: Keys)
         CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. } => {
             "is not meant for servers: issue it with the extended key usage serverAuth".to_owned()
         }
-        // rustls has no variant for this error of webpki.
+        // rustls has no variants for these errors of webpki.
         CertificateError::Other(other) if format!("{other:?}").contains("CaUsedAsEndEntity") => {
             format!("is self-signed or belongs to a CA: put the certificate itself into {ca}")
         }
+        CertificateError::Other(other) if format!("{other:?}").contains("UnsupportedCertVersion") => format!(
+            "has version 1, and so no names: issue it with a subjectAltName, or put the certificate itself into {ca}"
+        ),
         other => format!("cannot be verified ({}): issue a new one, or put it into {ca}", shown(&other.to_string())),
     };
     format!("the server's certificate {why}")

@@ -5,6 +5,7 @@ pub(crate) mod lookup;
 mod tunnel;
 mod words;
 
+use std::path::Path;
 use std::sync::Arc;
 
 use async_trait::async_trait;
@@ -13,6 +14,7 @@ use mysql_async::{Conn, Opts, OptsBuilder};
 use crate::backend::{Backend, Opening};
 use crate::backoff::Backoff;
 use crate::error::StoreError;
+use crate::password::Password;
 use crate::sql::server::{Fault, Server};
 use crate::sql::{ServerSettings, Sql, Tls};
 use crate::stream;
@@ -25,17 +27,29 @@ const PORT: u16 = 3306;
 /// # Errors
 /// The server does not answer, refuses the login, or has tables of another version.
 pub fn mysql(settings: &ServerSettings) -> Opening<'_> {
-    Box::pin(open(settings))
+    mysql_with(settings, None)
 }
 
-async fn open(settings: &ServerSettings) -> Result<Arc<dyn Backend>, StoreError> {
+/// Like [`mysql()`], but each connection reads the password from this file.
+///
+/// # Errors
+/// Like [`mysql()`].
+#[doc(hidden)]
+pub fn mysql_with<'a>(settings: &'a ServerSettings, password_file: Option<&'a Path>) -> Opening<'a> {
+    Box::pin(open(settings, password_file))
+}
+
+async fn open(settings: &ServerSettings, password_file: Option<&Path>) -> Result<Arc<dyn Backend>, StoreError> {
     let server = Mysql::new(settings).map_err(|why| StoreError::Open(settings.address.clone(), why))?;
+    let server = Mysql { password: Password::new(None, password_file), ..server };
     let opened = Sql::open(server, settings).await;
     Ok(Arc::new(opened.map_err(|fault| fault.at_start(Mysql::NAME, &settings.address))?))
 }
 
 pub(crate) struct Mysql {
     options: Opts,
+    /// Replaces the password in `options`.
+    password: Password,
     tls: Tls,
     /// Only for TLS, because the store has its own, shorter pauses.
     backoff: Backoff,
@@ -73,7 +87,12 @@ impl Mysql {
         if let Tls::Verified(authorities) = &settings.tls {
             stream::trust(authorities)?; // a wrong file prevents the start, but later only delays connections
         }
-        Ok(Self { options: options.into(), tls: settings.tls.clone(), backoff: Backoff::new() })
+        Ok(Self {
+            options: options.into(),
+            password: Password::new(None, None),
+            tls: settings.tls.clone(),
+            backoff: Backoff::new(),
+        })
     }
 
     /// Reads the certificate authorities again for every connection, so that replacing them needs no restart.
@@ -132,7 +151,11 @@ impl Server for Mysql {
     async fn connect(&self) -> Result<MysqlLink, Fault> {
         let attempt =
             if self.tls == Tls::Off { None } else { Some(self.backoff.attempt().await.map_err(Fault::Lost)?) };
-        let opened = self.open(self.options.clone()).await;
+        let options = match self.password.current() {
+            Some(password) => OptsBuilder::from_opts(self.options.clone()).pass(Some(password)).into(),
+            None => self.options.clone(),
+        };
+        let opened = self.open(options).await;
         match (attempt, &opened) {
             (Some(attempt), Err(error)) if let Some(pause) = tunnel::max_pause(error) => {
                 attempt.fail(&link::cause(error), Some(pause));

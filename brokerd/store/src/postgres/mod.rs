@@ -9,6 +9,7 @@ pub(crate) mod lookup;
 mod tls;
 mod words;
 
+use std::path::Path;
 use std::sync::Arc;
 
 use async_trait::async_trait;
@@ -17,6 +18,7 @@ use tokio_postgres::{Config, NoTls};
 
 use crate::backend::{Backend, Opening};
 use crate::error::StoreError;
+use crate::password::Password;
 use crate::sql::server::{Fault, Server};
 use crate::sql::{ServerSettings, Sql, Tls};
 use link::PostgresLink;
@@ -31,18 +33,30 @@ const PORT: u16 = 5432;
 /// # Errors
 /// The server does not answer, refuses the login, or has tables of another version.
 pub fn postgres(settings: &ServerSettings) -> Opening<'_> {
-    Box::pin(open(settings))
+    postgres_with(settings, None)
 }
 
-async fn open(settings: &ServerSettings) -> Result<Arc<dyn Backend>, StoreError> {
+/// Like [`postgres()`], but each connection reads the password from this file.
+///
+/// # Errors
+/// Like [`postgres()`].
+#[doc(hidden)]
+pub fn postgres_with<'a>(settings: &'a ServerSettings, password_file: Option<&'a Path>) -> Opening<'a> {
+    Box::pin(open(settings, password_file))
+}
+
+async fn open(settings: &ServerSettings, password_file: Option<&Path>) -> Result<Arc<dyn Backend>, StoreError> {
     let refused = |reason: String| StoreError::Open(settings.address.clone(), reason);
-    let server = Postgres::new(settings).map_err(refused)?;
+    let password = Password::new(None, password_file);
+    let server = Postgres { password, ..Postgres::new(settings).map_err(refused)? };
     let opened = Sql::open(server, settings).await;
     Ok(Arc::new(opened.map_err(|fault| fault.at_start(Postgres::NAME, &settings.address))?))
 }
 
 pub(crate) struct Postgres {
     config: Config,
+    /// Replaces the password in `config`.
+    password: Password,
     tls: Option<Connector>,
     session: String,
 }
@@ -80,7 +94,7 @@ impl Postgres {
             Tls::Verified(authorities) => Some(Connector::new(authorities)?),
         };
         config.ssl_mode(if tls.is_some() { SslMode::Require } else { SslMode::Disable });
-        Ok(Self { config, tls, session })
+        Ok(Self { config, password: Password::new(None, None), tls, session })
     }
 }
 
@@ -124,13 +138,17 @@ impl Server for Postgres {
 
     async fn connect(&self) -> Result<PostgresLink, Fault> {
         let failed = |error| link::fault(&error);
+        let mut config = self.config.clone();
+        if let Some(password) = self.password.current() {
+            config.password(password);
+        }
         let link = match &self.tls {
             None => {
-                let (client, connection) = self.config.connect(NoTls).await.map_err(failed)?;
+                let (client, connection) = config.connect(NoTls).await.map_err(failed)?;
                 PostgresLink::new(client, connection)
             }
             Some(tls) => {
-                let (client, connection) = self.config.connect(tls.clone()).await.map_err(failed)?;
+                let (client, connection) = config.connect(tls.clone()).await.map_err(failed)?;
                 PostgresLink::new(client, connection)
             }
         };

@@ -2,6 +2,7 @@
 //! requests.
 
 use std::io;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
@@ -21,6 +22,7 @@ use super::scripts::Script;
 use super::{RedisSettings, promises};
 use crate::error::StoreError;
 use crate::metered::Meter;
+use crate::password::Password;
 use crate::stream::{self, Stream};
 
 const WRITE_BUFFER: usize = 64 << 10;
@@ -33,9 +35,9 @@ pub(super) struct Link {
     prefix: String,
     info: ConnectionInfo,
     trust: Option<Arc<ClientConfig>>,
-    /// The first commands of a connection: login and database. The client library would hide the server's reason for
-    /// refusing them.
-    greeting: Vec<Cmd>,
+    user: Option<String>,
+    password: Password,
+    database: u32,
     timeout: Duration,
     open: Mutex<Option<Open>>,
     opened: AtomicU64,
@@ -85,20 +87,9 @@ impl From<Refusal> for StoreError {
 }
 
 impl Link {
-    pub(super) fn new(settings: &RedisSettings) -> Result<Self, StoreError> {
+    pub(super) fn new(settings: &RedisSettings, password_file: Option<&Path>) -> Result<Self, StoreError> {
         let failed = |error: RedisError| StoreError::Open(settings.address.clone(), error.to_string());
         let info = settings.address.as_str().into_connection_info().map_err(failed)?;
-        let mut greeting = Vec::new();
-        if settings.user.is_some() || settings.password.is_some() {
-            let mut login = redis::cmd("AUTH");
-            login.arg(settings.user.as_deref()).arg(settings.password.as_deref().unwrap_or_default());
-            greeting.push(login);
-        }
-        if settings.database != 0 {
-            let mut choice = redis::cmd("SELECT");
-            choice.arg(settings.database);
-            greeting.push(choice);
-        }
         let trust = match &settings.authorities {
             _ if !matches!(info.addr(), ConnectionAddr::TcpTls { .. }) => {
                 settings.authorities.as_ref().map(|_| Err("tls_ca needs an address with rediss://".to_owned()))
@@ -117,7 +108,9 @@ impl Link {
             prefix: settings.prefix.clone(),
             info,
             trust: trust.map(Arc::new),
-            greeting,
+            user: settings.user.clone(),
+            password: Password::new(settings.password.as_deref(), password_file),
+            database: settings.database,
             timeout: settings.timeout,
             open: Mutex::new(None),
             opened: AtomicU64::new(0),
@@ -158,8 +151,14 @@ impl Link {
             tokio::time::timeout(self.timeout, opening).await.map_err(io::Error::from)??;
         let mut driver = JoinSet::new();
         driver.spawn(driving);
-        for command in &self.greeting {
-            command.exec_async(&mut connection).await?;
+        // The client library would hide the server's reason for refusing these.
+        let password = self.password.current();
+        if self.user.is_some() || password.is_some() {
+            let mut login = redis::cmd("AUTH");
+            login.arg(self.user.as_deref()).arg(password.unwrap_or_default()).exec_async(&mut connection).await?;
+        }
+        if self.database != 0 {
+            redis::cmd("SELECT").arg(self.database).exec_async(&mut connection).await?;
         }
         Ok((connection, Arc::new(driver)))
     }

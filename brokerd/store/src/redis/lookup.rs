@@ -33,7 +33,7 @@ impl Server {
             authorities: database.tls_ca.as_ref().map(read).transpose()?,
             ..RedisSettings::new(database.address.clone())
         };
-        Link::new(&settings).map(Self).map_err(|error| error.to_string())
+        Link::new(&settings, None).map(Self).map_err(|error| error.to_string())
     }
 }
 

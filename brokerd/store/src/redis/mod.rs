@@ -17,6 +17,7 @@ mod rows;
 mod scripts;
 
 use std::future::Future;
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -106,16 +107,25 @@ struct Process {
 /// # Errors
 /// The server does not answer, refuses the login, or is not supported.
 pub fn redis(settings: &RedisSettings) -> Opening<'_> {
-    Box::pin(open(settings))
+    redis_with(settings, None)
 }
 
-async fn open(settings: &RedisSettings) -> Result<Arc<dyn Backend>, StoreError> {
+/// Like [`redis()`], but each connection reads the password from this file.
+///
+/// # Errors
+/// Like [`redis()`].
+#[doc(hidden)]
+pub fn redis_with<'a>(settings: &'a RedisSettings, password_file: Option<&'a Path>) -> Opening<'a> {
+    Box::pin(open(settings, password_file))
+}
+
+async fn open(settings: &RedisSettings, password_file: Option<&Path>) -> Result<Arc<dyn Backend>, StoreError> {
     let server = Server {
         address: settings.address.clone(),
         prefix: settings.prefix.clone(),
         timeout: settings.timeout,
-        changes: Link::new(settings)?,
-        reads: Link::new(settings)?,
+        changes: Link::new(settings, password_file)?,
+        reads: Link::new(settings, password_file)?,
         writer: format!("{:016x}", platform::random()),
         calls: AtomicU64::new(0),
         answered: AtomicU64::new(0),

@@ -18,7 +18,11 @@ fn example(page: &'static str, section: &str, address: &str) -> String {
     let block = blocks(page, "toml").into_iter().find(|block| block.starts_with(section)).expect(section);
     let line =
         |line: &str| if line.starts_with("address") { format!("address = '{address}'\n") } else { format!("{line}\n") };
-    block.lines().filter(|line| !line.starts_with("remote_")).map(line).collect()
+    block
+        .lines()
+        .filter(|line| !["remote_", "user ", "password_file"].iter().any(|key| line.starts_with(key)))
+        .map(line)
+        .collect()
 }
 
 #[test]
@@ -26,9 +30,11 @@ fn every_example_is_a_valid_configuration() {
     let (file, password) = (tempfile::NamedTempFile::new().unwrap(), tempfile::NamedTempFile::new().unwrap());
     std::fs::write(&password, "secret\n").unwrap();
     let all = [blocks(BRIDGES, "toml"), blocks(PRESENCE, "toml")].concat().concat();
-    let own = format!("remote_password_file = '{}'", password.path().display());
-    let lines: Vec<_> =
-        all.lines().map(|line| if line.starts_with("remote_password_file") { &own } else { line }).collect();
+    let with_own_file = |line: &str| match line.split_once(" = ") {
+        Some((key, _)) if key.ends_with("password_file") => format!("{key} = '{}'", password.path().display()),
+        _ => line.to_owned(),
+    };
+    let lines: Vec<_> = all.lines().map(with_own_file).collect();
     std::fs::write(&file, lines.join("\n")).unwrap();
     let mut command = std::process::Command::new(tests::binaries::brokerd());
     let output = command.args(["--check-config", "--config"]).arg(file.path()).output().unwrap();

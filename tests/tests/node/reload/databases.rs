@@ -35,7 +35,10 @@ async fn try_sql(kind: Kind, heading: &str, (database, prefix): (&str, &str)) {
     }
     assert!(server.ask(&format!("{prefix}{}", example(heading, "sql"))));
     let line = |line: &str| match line.split_once(" = ") {
-        Some(("address", _)) => format!("address = '{}'\ndatabase = '{database}'\n", server.address()),
+        Some(("address", _)) if kind == Kind::Postgres => {
+            format!("address = 'postgres:///{database}?host={}'\n", server.address())
+        }
+        Some(("address", _)) => format!("address = '{}'\n", server.address()),
         Some(("password_file", _)) => format!("password_file = '{}'\n", password.path().display()),
         _ => format!("{line}\n"),
     };

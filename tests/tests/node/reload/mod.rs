@@ -2,6 +2,7 @@
 
 mod backends;
 mod bridges;
+mod dashboard;
 mod databases;
 mod limits;
 mod listeners;
@@ -10,6 +11,7 @@ mod logins;
 mod on_change;
 mod permissions;
 mod revocation;
+mod secrets;
 mod unreachable;
 mod whole;
 mod withdrawal;

@@ -71,6 +71,18 @@ async fn error_on_one_node_changes_no_node() {
 }
 
 #[tokio::test]
+async fn equal_errors_and_changes_are_printed_once() {
+    let [first, second] = Configured::pair("").await;
+    second.write("\nmqtt.max_inflight = 0");
+    let said = first.try_reload("mqtt.max_inflight = 0").await.stderr;
+    assert!(said.starts_with("n1, n2: mqtt.max_inflight = 0 (") && said.lines().count() == 2, "{said}");
+    first.write("mqtt.max_inflight = 7");
+    second.write("mqtt.max_inflight = 7");
+    let said = first.node.ctl().table(&["conf", "reload"]).await.stdout;
+    assert_eq!(said, "n1, n2: reloaded; changed 1 key\n  mqtt.max_inflight: 100 -> 7\n");
+}
+
+#[tokio::test]
 async fn sighup_applies_the_log_settings() {
     let it = Configured::start("").await;
     it.write("log.format = 'json'\nlog.filter = 'info,brokerd::sys=debug'");

@@ -21,9 +21,12 @@ async fn hot_readings_fill_columns_of_postgres() {
     let server = tokio::task::spawn_blocking(|| Server::start(Kind::Postgres)).await.unwrap();
     server.tell(example("Readings above", "sql")).unwrap();
     let address = format!("postgres:///postgres?host={}", server.address());
-    let broker =
-        Configured::with(&example("Readings above", "toml").replace("postgres://db.example.com/metrics", &address))
-            .await;
+    let password = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&password, "word").unwrap();
+    let text = example("Readings above", "toml")
+        .replace("postgres://db.example.com/metrics", &address)
+        .replace("/etc/brokerd/history.password", password.path().to_str().unwrap());
+    let broker = Configured::with(&text).await;
     let mut device = broker.client("device").await;
     for (room, celsius) in [("cellar", "12"), ("hall", "null"), ("x'); DROP TABLE hot; --", "30.5")] {
         device.publish(&format!("sensors/{room}/air"), format!("{{\"celsius\": {celsius}}}").as_bytes(), 1).await;

@@ -109,7 +109,11 @@ async fn certificate_reload_is_all_or_nothing() {
     assert_eq!(reloaded.as_array().map(Vec::len), Some(2), "{reloaded}");
     mosquitto::publish(broker, &["--cafile", &ca, "-t", "new", "-m", "1"]).await;
     std::fs::write(directory.path().join("server.key"), "no key").unwrap();
-    says(&node.ctl().run(&["tls", "reload"]).await, 1, "n1 keeps its certificates: `listeners.tls.default.key`");
+    says(
+        &node.ctl().run(&["tls", "reload"]).await,
+        1,
+        "n1 keeps the old contents of a file: `listeners.tls.default.key`",
+    );
     mosquitto::publish(broker, &["--cafile", &ca, "-t", "kept", "-m", "2"]).await;
     issue(directory.path());
     kill_process(Pid::from_raw(i32::try_from(node.pid()).unwrap()).unwrap(), Signal::HUP).unwrap();

@@ -97,3 +97,43 @@ fn clients_can_have_queues_like_bridges() {
     let many: String = (0..129).map(|number| format!("[[queue]]\nclientid = 'c{number}'\n")).collect();
     assert!(refused(&with_file(&many)).contains("has 129 tables; at most 128 are allowed"));
 }
+
+#[test]
+fn postgres_is_written_the_same_way_in_all_sections() {
+    let server = "address = 'postgres://db:6000/m?sslmode=require'\nuser = 'ann'\n";
+    let config = accepted(&with_file(&format!(
+        "[persistence.postgres]\n{server}[auth.postgres]\n{server}query = 'SELECT ${{username}}'\n\
+         [bridges.b]\n{server}password_file = '/run/x'\nstatement = 'SELECT $1'"
+    )));
+    let (bridge, store) = (&config.bridges[0], &config.persistence.postgres);
+    assert_eq!((bridge.username.as_deref(), bridge.password_file.as_deref()), (Some("ann"), Some("/run/x".as_ref())));
+    assert_eq!((&*store.address, &*store.database, &*store.user), ("db:6000", "m", "ann"));
+    assert!(store.is_encrypted() && store.tls_ca.as_os_str().is_empty());
+    let login = &config.auth.postgres.as_ref().unwrap().backend.target;
+    assert!(matches!(login, crate::config::AuthTarget::Sql { server, .. } if **server == *store));
+
+    let socket = accepted(&with_set(&["persistence.postgres.address=postgres://:5433/m?host=/run/postgresql"]));
+    assert_eq!(socket.persistence.postgres.address, "/run/postgresql/.s.PGSQL.5433");
+    for (lines, wanted) in [
+        (format!("[persistence.postgres]\n{server}database = 'n'"), "database = \"n\""),
+        (format!("[persistence.postgres]\n{server}tls = 'off'"), "is also in the URL"),
+        (format!("[persistence.mysql]\n{server}"), "expected HOST:PORT"),
+        (
+            format!("[bridges.b]\n{server}remote_username = 'bob'\nstatement = 'SELECT $1'"),
+            "means the same as bridges.b.user",
+        ),
+    ] {
+        let told = refused(&with_file(&lines));
+        assert!(told.contains(wanted) && told.lines().count() == 1, "{lines}: {told}");
+    }
+}
+
+#[test]
+fn invalid_address_causes_no_further_errors() {
+    let rule = "[rules.r]\nsql = 'SELECT * FROM \"a\"'\nactions = ['postgres:b']\n";
+    for address in ["postgres://ann:hunter2@db/m", "db:5432"] {
+        let bridge = format!("[bridges.b]\naddress = '{address}'\nstatement = 'SELECT $1'\nbody = '{{}}'");
+        let told = refused(&with_file(&format!("{CLUSTER}{rule}{bridge}")));
+        assert!(told.starts_with("bridges.b.address") && told.lines().count() == 1, "{told}");
+    }
+}

@@ -72,7 +72,7 @@ fn implicit_listener_is_named_when_it_goes() {
 }
 
 #[test]
-fn new_password_in_the_file_of_the_store_needs_a_restart() {
+fn new_password_in_the_file_of_the_store_needs_no_restart() {
     use std::os::unix::fs::PermissionsExt;
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("password");
@@ -81,6 +81,12 @@ fn new_password_in_the_file_of_the_store_needs_a_restart() {
     let text = format!("persistence.backend = 'redis'\npersistence.redis.password_file = '{}'", path.display());
     let old = running(&text);
     std::fs::write(&path, "two").unwrap();
-    let wanted = ["persistence.redis.password_file (not shown) (not shown) Restart"];
-    assert_eq!(changes(&plan(&plan(&old, &text).next, &text)), wanted, "it stays pending");
+    assert!(plan(&old, &text).changes.is_empty());
+}
+
+#[test]
+fn only_turning_the_dashboard_on_is_live() {
+    let on = plan(&running(""), "http.listen = '127.0.0.1:1'\nhttp.behind_proxy = true");
+    assert_eq!(changes(&on), ["http.behind_proxy false true Live", "http.listen - \"127.0.0.1:1\" Live"]);
+    assert!(plan(&on.next, "").changes.iter().all(|change| change.effect == Effect::Restart));
 }

@@ -70,15 +70,25 @@ fn json(text: &str) -> Rows {
 }
 
 fn csv(text: &str) -> Rows {
-    let mut reader = csv::ReaderBuilder::new().trim(csv::Trim::Headers).from_reader(text.as_bytes());
+    let mut reader = csv::ReaderBuilder::new().flexible(true).from_reader(text.as_bytes());
     let names = reader.headers().map_err(|_| "the first line is not a header in CSV")?.clone();
+    // Otherwise a space belongs to the password.
+    let is_spaced = names.iter().skip(1).all(|name| name.starts_with(' '));
     let mut rows = Vec::new();
     for record in reader.records() {
-        let record = record.map_err(|error| {
-            let line = error.position().map_or(1, csv::Position::line);
-            format!("line {line} has more or fewer columns than the header")
-        })?;
-        rows.push(names.iter().zip(&record).map(|(name, value)| (name.to_owned(), value.into())).collect());
+        let record = record.map_err(|_| "the file is not CSV")?;
+        if record.iter().all(|field| field.trim().is_empty()) {
+            continue;
+        }
+        let line = record.position().map_or(1, csv::Position::line);
+        if record.len() != names.len() {
+            return Err(format!("line {line} has more or fewer columns than the header"));
+        }
+        if is_spaced && record.iter().any(|field| field.starts_with(" \"")) {
+            return Err(format!("line {line} has a space before a quote: remove the spaces after the commas"));
+        }
+        let value = |field: &str| Value::from(if is_spaced { field.trim_start() } else { field });
+        rows.push(names.iter().zip(&record).map(|(name, field)| (name.trim().to_lowercase(), value(field))).collect());
     }
     Ok(rows)
 }
@@ -97,7 +107,7 @@ mod tests {
     #[test]
     fn a_list_and_a_table_are_the_same() {
         let json = r#"[{"user_id": "ann", "password": "a,b", "is_superuser": false}, {"user_id": "bob", "salt": "s"}]"#;
-        let csv = "user_id, password, salt, is_superuser\r\nann,\"a,b\",,false\r\nbob,,s,\r\n";
+        let csv = "User_ID, password, salt, is_superuser\r\nann,\"a,b\",, false\r\n \r\nbob, , s,\r\n";
         let form = |text| {
             let head =
                 "Content-Disposition: form-data; name=\"filename\"; filename=\"users\"\r\nContent-Type: text/csv";
