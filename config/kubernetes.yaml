@@ -22,8 +22,8 @@ metadata:
     app.kubernetes.io/instance: "brokerd"
 spec:
   maxUnavailable: 1
-  # A pod that is broken already must not block the upgrade of its machine.
-  unhealthyPodEvictionPolicy: AlwaysAllow
+  # An overloaded node is not ready, but still has clients and sessions. So it may go only while all others are ready.
+  unhealthyPodEvictionPolicy: IfHealthyBudget
   selector:
     matchLabels:
       app: "brokerd"
@@ -170,6 +170,16 @@ spec:
         runAsUser: 65532
         seccompProfile:
           type: RuntimeDefault
+      # The scheduler ignores both preferred constraints below on a machine without a zone. This still keeps the pods apart.
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+          - podAffinityTerm:
+              labelSelector:
+                matchLabels:
+                  app: brokerd
+              topologyKey: kubernetes.io/hostname
+            weight: 100
       topologySpreadConstraints:
         - topologyKey: topology.kubernetes.io/zone
           maxSkew: 1
@@ -216,13 +226,17 @@ spec:
           readinessProbe: { httpGet: { path: /readyz, port: health }, periodSeconds: 2, failureThreshold: 1 }
           volumeMounts:
             - { name: data, mountPath: /var/lib/brokerd }
-            - { name: run, mountPath: /run/brokerd }
+            - { name: run, mountPath: /run }
+            - { name: tmp, mountPath: /tmp }
             - { name: config, mountPath: /etc/brokerd, readOnly: true }
             - { name: tls, mountPath: /etc/brokerd-tls, readOnly: true }
       volumes:
-        # The socket for brokerctl.
+        # Every user can write to an emptyDir, so the node makes a directory of its own in it, for the socket of brokerctl.
         - name: run
           emptyDir: { medium: Memory, sizeLimit: 1Mi }
+        # brokerctl sorts long lists here. With a size limit, such a list would get the pod evicted.
+        - name: tmp
+          emptyDir: {}
         # Kubernetes replaces all files of a volume together, so a change of any of them causes one reload.
         - name: config
           projected:

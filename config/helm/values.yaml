@@ -101,6 +101,7 @@ spread: ScheduleAnyway
 
 nodeSelector: {}
 tolerations: []
+# It is merged with a podAntiAffinity that prefers a machine for each pod.
 affinity: {}
 priorityClassName: ""
 podAnnotations: {}

@@ -1,11 +1,12 @@
-"""Writes an OCI image of the two programs and the shared libraries that they need, which `docker load` and `podman load`
-take. It has no base image, no shell and no registry: what is in it is listed here."""
+"""Writes an image of the two programs and the shared libraries that they need, in the format of `docker save`. It has no base
+image, no shell and no registry: what is in it is listed here."""
 
 import gzip
 import hashlib
 import io
 import json
 import os
+import re
 import subprocess
 import sys
 import tarfile
@@ -23,12 +24,12 @@ ENVIRONMENT = [
     "PATH=/usr/bin",
     "XDG_STATE_HOME=/var/lib",
     "XDG_RUNTIME_DIR=/run",
+    # brokerctl does not trust a default socket in a directory that all can write to, such as an emptyDir of Kubernetes.
+    "BROKERCTL_ENDPOINT=unix:/run/brokerd/admin.sock",
     "RUST_BACKTRACE=1",
     "RUST_LIB_BACKTRACE=0",
 ]
 SECOND = 1_000_000_000
-# The types of OCI know no health check: podman would drop it.
-DOCKER = "application/vnd.docker"
 
 
 class Layer:
@@ -58,13 +59,34 @@ def libraries(program: Path) -> set[Path]:
     return {Path(word) for line in lines for word in line.split() if word.startswith("/")}
 
 
+def package_of(library: Path) -> str:
+    """Debian registers some libraries below /lib, and others below /usr/lib, which is the same directory."""
+    real = str(library.resolve())
+    found = subprocess.run(["dpkg-query", "--search", real, real.removeprefix("/usr")], capture_output=True, text=True).stdout
+    if not found:
+        sys.exit(f"{library} belongs to no package, so its licence is unknown: build with the libraries of the distribution")
+    return found.split(": ")[0]
+
+
+def notices(package: str) -> dict[str, bytes]:
+    """The licences of a package, and its record. That names the version of its source, and scanners of images read it."""
+    name = package.split(":")[0]
+    notice = Path("/usr/share/doc", name, "copyright")
+    named = re.findall(r"/usr/share/common-licenses/[\w.+-]*\w", notice.read_text(errors="replace"))
+    files = {str(path)[1:]: path.read_bytes() for path in [notice, *map(Path, named)] if path.is_file()}
+    return files | {f"var/lib/dpkg/status.d/{name}": subprocess.check_output(["dpkg-query", "--status", package])}
+
+
 def file_system(files: Path, time: int) -> bytes:
     """Everything that is in the image."""
     layer = Layer(time)
     programs = [files / "usr/bin" / name for name in ("brokerd", "brokerctl")]
     content = {str(program.relative_to(files)): (program.read_bytes(), 0o755) for program in programs}
-    for library in set().union(*map(libraries, programs)):
+    shared = set().union(*map(libraries, programs))
+    for library in shared:
         content[str(library)[1:]] = (library.read_bytes(), 0o755)
+    for package in {"ca-certificates", *map(package_of, shared)}:
+        content |= {path: (data, 0o644) for path, data in notices(package).items()}
     authorities = b"".join(path.read_bytes() for path in sorted(CERTIFICATES.glob("*.crt")))
     content["etc/ssl/certs/ca-certificates.crt"] = (authorities, 0o644)
     for path in ("etc/brokerd/brokerd.toml", "usr/share/doc/brokerd/licenses"):
@@ -81,25 +103,29 @@ def file_system(files: Path, time: int) -> bytes:
     return layer.close()
 
 
-def archive(files: Path, version: str, architecture: str, out: Path) -> None:
-    """The layout of OCI, and beside it the manifest.json of Docker: each tool reads what it knows."""
-    time = int(os.environ["SOURCE_DATE_EPOCH"])
-    name = f"brokerd:{version}"
+def pack(root: bytes, name: str, settings: dict[str, object], architecture: str, time: int) -> bytes:
+    """containerd completes a short name only in this format. From a layout of OCI, it would store a name that nothing finds."""
     image = Layer(time)
-    folders = ("blobs", "blobs/sha256")
-    for folder in folders:
+    for folder in ("blobs", "blobs/sha256"):
         image.add(folder, None, 0o755)
 
-    def blob(data: bytes, media_type: str) -> dict[str, object]:
-        digest = hashlib.sha256(data).hexdigest()
-        image.add(f"blobs/sha256/{digest}", data, 0o644)
-        return {"mediaType": media_type, "digest": f"sha256:{digest}", "size": len(data)}
+    def blob(data: bytes) -> str:
+        path = f"blobs/sha256/{hashlib.sha256(data).hexdigest()}"
+        image.add(path, data, 0o644)
+        return path
 
     def document(content: object) -> bytes:
         return json.dumps(content, sort_keys=True).encode()
 
-    root = file_system(files, time)
-    layer = blob(gzip.compress(root, compresslevel=6, mtime=0), f"{DOCKER}.image.rootfs.diff.tar.gzip")
+    layer = blob(gzip.compress(root, compresslevel=6, mtime=0))
+    rootfs = {"type": "layers", "diff_ids": [f"sha256:{hashlib.sha256(root).hexdigest()}"]}
+    config = blob(document({"architecture": architecture, "os": "linux", "config": settings, "rootfs": rootfs}))
+    image.add("manifest.json", document([{"Config": config, "RepoTags": [name], "Layers": [layer]}]), 0o644)
+    return image.close()
+
+
+def archive(files: Path, version: str, architecture: str, out: Path) -> None:
+    time = int(os.environ["SOURCE_DATE_EPOCH"])
     settings = {
         "User": f"{USER}:{USER}",
         "Entrypoint": ["/usr/bin/brokerd", "--config", "/etc/brokerd/brokerd.toml"],
@@ -114,28 +140,7 @@ def archive(files: Path, version: str, architecture: str, out: Path) -> None:
         },
         "Labels": {"org.opencontainers.image.version": version, "org.opencontainers.image.licenses": "Apache-2.0"},
     }
-    diff_ids = [f"sha256:{hashlib.sha256(root).hexdigest()}"]
-    described = {
-        "architecture": architecture,
-        "os": "linux",
-        "config": settings,
-        "rootfs": {"type": "layers", "diff_ids": diff_ids},
-    }
-    config = blob(document(described), f"{DOCKER}.container.image.v1+json")
-    media_type = f"{DOCKER}.distribution.manifest.v2+json"
-    manifest = blob(
-        document({"schemaVersion": 2, "mediaType": media_type, "config": config, "layers": [layer]}), media_type
-    )
-    manifest["annotations"] = {"org.opencontainers.image.ref.name": name, "io.containerd.image.name": name}
-    image.add("oci-layout", document({"imageLayoutVersion": "1.0.0"}), 0o644)
-    image.add("index.json", document({"schemaVersion": 2, "manifests": [manifest]}), 0o644)
-
-    def path(of: dict[str, object]) -> str:
-        return "blobs/sha256/" + str(of["digest"]).removeprefix("sha256:")
-
-    docker = [{"Config": path(config), "RepoTags": [name], "Layers": [path(layer)]}]
-    image.add("manifest.json", document(docker), 0o644)
-    out.write_bytes(image.close())
+    out.write_bytes(pack(file_system(files, time), f"brokerd:{version}", settings, architecture, time))
 
 
 if __name__ == "__main__":

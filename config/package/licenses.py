@@ -30,11 +30,11 @@ def main() -> None:
     for package in compiled_in(json.load(sys.stdin)):
         name = f"{package['name']} {package['version']} ({package['license']})"
         folder = Path(package["manifest_path"]).parent
-        files = [path for path in folder.iterdir() if path.is_file() and path.name.upper().startswith(NOTICES)]
-        # rdkafka-sys contains a C library, which has notices of its own.
-        files += folder.glob("librdkafka/LICENSES.txt")
+        # Such a crate contains a C library, which has notices of its own.
+        paths = folder.rglob("*") if package["links"] else folder.iterdir()
+        files = [path for path in paths if path.is_file() and path.name.upper().startswith(NOTICES)]
         texts = {path.read_text(errors="replace").strip() for path in files}
-        for text in texts or {"by " + (", ".join(package["authors"]) or "its authors")}:
+        for text in sorted(texts) or {"by " + (", ".join(package["authors"]) or "its authors")}:
             users.setdefault(text, []).append(name)
     for text, names in users.items():
         print("\n".join(names), "\n\n", text, "\n\n", "-" * 80, "\n", sep="")

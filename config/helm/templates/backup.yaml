@@ -21,39 +21,20 @@ spec:
       activeDeadlineSeconds: 21600
       template:
         spec:
-          restartPolicy: Never
-          serviceAccountName: {{ $name }}-backup
-          automountServiceAccountToken: true
-          securityContext:
-            {{- toYaml .Values.podSecurityContext | nindent 12 }}
-          {{- range $key := list "imagePullSecrets" "nodeSelector" "tolerations" }}
-          {{- with get $.Values $key }}
-          {{ $key }}: {{ toJson . }}
-          {{- end }}
-          {{- end }}
-          containers:
-            - name: backup
-              image: {{ quote $backup.image }}
-              command:
-                - sh
-                - -c
-                - |
-                  {{- .Files.Get "files/backup.sh" | trim | nindent 18 }}
-              args: [backup.sh, {{ quote $name }}, /backup, {{ int $backup.keep | quote }}]
-              env:
-                - { name: HOME, value: /tmp }
-              resources:
-                {{- toYaml $backup.resources | nindent 16 }}
-              securityContext:
-                {{- include "brokerd.containerSecurity" . | nindent 16 }}
-              volumeMounts:
-                - { name: backup, mountPath: /backup }
-                - { name: tmp, mountPath: /tmp }
-          volumes:
-            - name: backup
-              persistentVolumeClaim: { claimName: {{ $backup.existingClaim | default (printf "%s-backup" $name) | quote }} }
-            - name: tmp
-              emptyDir: { sizeLimit: 64Mi }
+          {{- include "brokerd.backupPod" (list . (.Files.Get "files/backup.sh" | trim)) | nindent 10 }}
+---
+# Most storage classes bind a claim only when a pod uses it. Without this job, `helm --wait` would wait for the first backup.
+{{- $check := include "brokerd.backupPod" (list . "test -w /backup") }}
+apiVersion: batch/v1
+kind: Job
+metadata:
+  {{- /* The pod of a job cannot be changed, so another pod needs another name. */}}
+  {{- include "brokerd.metadata" (list . (printf "-volume-%s" (sha256sum $check | trunc 8))) | nindent 2 }}
+spec:
+  backoffLimit: 3
+  template:
+    spec:
+      {{- $check | nindent 6 }}
 {{- if not $backup.existingClaim }}
 ---
 apiVersion: v1

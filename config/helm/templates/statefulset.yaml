@@ -27,11 +27,16 @@ spec:
       enableServiceLinks: false
       securityContext:
         {{- toYaml .Values.podSecurityContext | nindent 8 }}
-      {{- range $key := list "imagePullSecrets" "nodeSelector" "tolerations" "affinity" "priorityClassName" }}
+      {{- range $key := list "imagePullSecrets" "nodeSelector" "tolerations" "priorityClassName" }}
       {{- with get $.Values $key }}
       {{ $key }}: {{ toJson . }}
       {{- end }}
       {{- end }}
+      # The scheduler ignores both preferred constraints below on a machine without a zone. This still keeps the pods apart.
+      {{- $term := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" (dict "matchLabels" (dict "app" $name)) }}
+      {{- $apart := dict "preferredDuringSchedulingIgnoredDuringExecution" (list (dict "weight" 100 "podAffinityTerm" $term)) }}
+      affinity:
+        {{- toYaml (mergeOverwrite (dict "podAntiAffinity" $apart) (.Values.affinity | default dict)) | nindent 8 }}
       topologySpreadConstraints:
         {{- range list "topology.kubernetes.io/zone" "kubernetes.io/hostname" }}
         - topologyKey: {{ . }}
@@ -69,16 +74,20 @@ spec:
           readinessProbe: { httpGet: { path: /readyz, port: health }, periodSeconds: 2, failureThreshold: 1 }
           volumeMounts:
             - { name: data, mountPath: /var/lib/brokerd }
-            - { name: run, mountPath: /run/brokerd }
+            - { name: run, mountPath: /run }
+            - { name: tmp, mountPath: /tmp }
             - { name: config, mountPath: /etc/brokerd, readOnly: true }
             - { name: tls, mountPath: /etc/brokerd-tls, readOnly: true }
             {{- range $number, $secret := .Values.extraSecrets }}
             - { name: extra-{{ $number }}, mountPath: /etc/brokerd-secrets/{{ $secret }}, readOnly: true }
             {{- end }}
       volumes:
-        # The socket for brokerctl.
+        # Every user can write to an emptyDir, so the node makes a directory of its own in it, for the socket of brokerctl.
         - name: run
           emptyDir: { medium: Memory, sizeLimit: 1Mi }
+        # brokerctl sorts long lists here. With a size limit, such a list would get the pod evicted.
+        - name: tmp
+          emptyDir: {}
         # Kubernetes replaces all files of a volume together, so a change of any of them causes one reload.
         - name: config
           projected:
@@ -112,8 +121,8 @@ metadata:
   {{- include "brokerd.metadata" (list . "") | nindent 2 }}
 spec:
   maxUnavailable: 1
-  # A pod that is broken already must not block the upgrade of its machine.
-  unhealthyPodEvictionPolicy: AlwaysAllow
+  # An overloaded node is not ready, but still has clients and sessions. So it may go only while all others are ready.
+  unhealthyPodEvictionPolicy: IfHealthyBudget
   selector:
     matchLabels:
       {{- include "brokerd.selector" . | nindent 6 }}
