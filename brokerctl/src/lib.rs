@@ -66,7 +66,8 @@ async fn run_command(args: Vec<OsString>, streams: &mut Streams<'_>) -> u8 {
             }
             guesses::keep_similar(&mut error);
             let (to, code) = if error.use_stderr() { (&mut *streams.err, 2) } else { (&mut *streams.out, 0) };
-            let _ = write!(to, "{}", error.render()).and_then(|()| to.flush());
+            let verbs = words::verbs(&error, &args).map(|verbs| verbs + "\n").unwrap_or_default();
+            let _ = write!(to, "{}{verbs}", error.render()).and_then(|()| to.flush());
             return code;
         }
     };

@@ -64,9 +64,14 @@ const EDIT: &str = "edit the node's configuration file, and apply it with `broke
 
 /// What newcomers type, although neither program has it.
 const GUESSES: &[(&str, &str)] = &[
+    ("authz list", "run `brokerctl authz rules list`"),
     ("backup", "run `brokerctl data export FILE`"),
+    ("bans", "run `brokerctl banned list`"),
     ("bridges add", EDIT),
+    ("conf check", "run `brokerctl conf reload --dry-run`"),
     ("conf set", EDIT),
+    ("config", "run `brokerctl conf show` or `brokerctl conf reload`"),
+    ("kick", "run `brokerctl clients kick ID`"),
     ("listeners add", EDIT),
     ("publish", "use an MQTT client such as mosquitto_pub, or POST /api/v5/publish of the HTTP API"),
     ("reload", "run `brokerctl conf reload`"),
@@ -99,6 +104,16 @@ pub(crate) fn instead(error: &clap::Error, args: &[OsString]) -> Option<String> 
     }
     let (word, said) = WORDS.iter().find(|(word, _)| is_meant(word))?;
     Some(format!("`{word}` of emqx_ctl {said}"))
+}
+
+/// Lists the verbs of the noun, for a verb that it does not have.
+pub(crate) fn verbs(error: &clap::Error, args: &[OsString]) -> Option<String> {
+    let all = crate::command::Args::command();
+    let noun = args.iter().skip(1).fold(&all, |command, word| command.find_subcommand(word).unwrap_or(command));
+    let verbs: Vec<&str> =
+        noun.get_subcommands().filter(|verb| !verb.is_hide_set()).map(clap::Command::get_name).collect();
+    let is_wanted = error.kind() == ErrorKind::InvalidSubcommand && !verbs.is_empty() && !std::ptr::eq(noun, &all);
+    is_wanted.then(|| format!("The commands of `{}` are: {}", noun.get_name(), verbs.join(", ")))
 }
 
 #[cfg(test)]

@@ -31,7 +31,7 @@ pub fn run() -> ExitCode {
     // Only this user may read files that the node creates, even in a directory open to others.
     rustix::process::umask(Mode::RWXG | Mode::RWXO);
     let environment = std::env::vars_os().collect();
-    let files = WatchedFiles::new(cli.config.clone());
+    let files = WatchedFiles::of_configuration(cli.config.clone());
     let running = match cli.start(environment, Machine::here(), &mut stdout(), &mut stderr()) {
         ControlFlow::Continue(running) => running,
         ControlFlow::Break(code) => return ExitCode::from(code),
@@ -91,7 +91,7 @@ async fn serve(cli: &Cli, running: &Running, triggers: Triggers, stop: &Cancella
     let read = Box::new(move || again.sources_again(std::env::vars_os().collect(), Machine::here()));
     let origin = Some(Origin { running: running.clone(), read });
     let given = Given { reread: Some(reread), origin, ..Given::default() };
-    let (manager, secrets) = (Manager::here(), WatchedFiles::new(None).with(running.secret_files()));
+    let (manager, secrets) = (Manager::here(), WatchedFiles::of_secrets(running.secret_files()));
     let starting = Broker::start_with(config, given, |broker| {
         announce(config, broker);
         manager.status("joining the cluster");

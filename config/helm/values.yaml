@@ -84,6 +84,7 @@ persistence:
   storageClass: ""
 
 # Size the memory for your clients: brokerd keeps to four fifths of the limit. A limit on CPU would only delay messages.
+# Change the request with the limit, because Kubernetes refuses a request above it.
 resources:
   requests: { cpu: "1", memory: 2Gi }
   limits: { memory: 2Gi }

@@ -184,3 +184,10 @@ fn other_mistakes_are_left_to_clap() {
         assert_eq!(said(line), None, "{line}");
     }
 }
+
+#[test]
+fn unknown_verb_gets_the_known_ones() {
+    let verbs_for = |line: &str| verbs(&parsed(line).err()?, &line.split(' ').map(Into::into).collect::<Vec<_>>());
+    assert!(verbs_for("brokerctl -o json users remove ann").is_some_and(|said| said.contains("delete")));
+    assert_eq!(verbs_for("brokerctl nosuch"), None);
+}

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use tokio::signal::unix::Signal;
 
@@ -31,19 +31,34 @@ impl Triggers {
     }
 }
 
-/// Inode, size and time of a file.
-type Version = Option<(u64, u64, i64, i64)>;
+#[derive(Clone, Copy, PartialEq)]
+struct Version {
+    /// The inode and its creation, because a new file often gets the number of a deleted one.
+    identity: (u64, Option<SystemTime>),
+    size: u64,
+    changed: (i64, i64),
+}
+
+/// `None` for a missing file.
+type Versions = BTreeMap<PathBuf, Option<Version>>;
 
 pub(super) struct WatchedFiles {
     /// The configuration, which names the other files.
     main: Option<PathBuf>,
-    loaded: BTreeMap<PathBuf, Version>,
+    /// A part of a file of users or rules is valid, and would end the sessions of the others. So such a file counts only
+    /// when another one has taken its place.
+    needs_replacement: bool,
+    loaded: Versions,
 }
 
 impl WatchedFiles {
-    /// Call this and [`Self::with`] before the files are read, so that no change is missed.
-    pub(super) fn new(main: Option<PathBuf>) -> Self {
-        Self { loaded: versions(main.clone()), main }
+    /// Call the constructors and [`Self::with`] before the files are read, so that no change is missed.
+    pub(super) fn of_configuration(main: Option<PathBuf>) -> Self {
+        Self { loaded: versions(main.clone()), main, needs_replacement: true }
+    }
+
+    pub(super) fn of_secrets(named: Vec<PathBuf>) -> Self {
+        Self { loaded: versions(named), main: None, needs_replacement: false }
     }
 
     pub(super) fn with(mut self, named: Vec<PathBuf>) -> Self {
@@ -52,7 +67,7 @@ impl WatchedFiles {
     }
 
     /// Waits until a file has changed and then stayed the same for a poll, because a program may write it in pieces.
-    /// A shell empties a file long before a slow program fills it. A newly named file counts as changed.
+    /// A newly named file counts as changed.
     pub(super) async fn changed(&mut self, named: impl Fn() -> Vec<PathBuf>) {
         let mut seen = self.loaded.clone();
         loop {
@@ -70,19 +85,34 @@ impl WatchedFiles {
         }
     }
 
-    fn differs(&self, now: &BTreeMap<PathBuf, Version>) -> bool {
-        let is_empty = |path: &PathBuf| matches!(now.get(path), Some(Some((_, 0, ..))));
-        let has_changed = |path: &PathBuf| now.get(path) != self.loaded.get(path) && !is_empty(path);
-        now.keys().chain(self.loaded.keys()).any(has_changed) && !self.main.as_ref().is_some_and(is_empty)
+    fn differs(&self, now: &Versions) -> bool {
+        // A shell empties a file long before a slow program fills it.
+        if self.main.as_ref().and_then(|main| *now.get(main)?).is_some_and(|main| main.size == 0) {
+            return false;
+        }
+        now.iter().any(|(path, now)| match (self.loaded.get(path), now) {
+            // An empty file has locked all clients out, so its first contents count.
+            (Some(Some(old)), Some(now))
+                if self.needs_replacement && self.main.as_ref() != Some(path) && old.size > 0 =>
+            {
+                old.identity != now.identity
+            }
+            (old, now) => old != Some(now),
+        })
     }
 }
 
-fn versions(paths: impl IntoIterator<Item = PathBuf>) -> BTreeMap<PathBuf, Version> {
+fn versions(paths: impl IntoIterator<Item = PathBuf>) -> Versions {
     paths.into_iter().map(|path| (path.clone(), version(&path))).collect()
 }
 
-fn version(path: &Path) -> Version {
-    path.metadata().ok().map(|file| (file.ino(), file.len(), file.ctime(), file.ctime_nsec()))
+fn version(path: &Path) -> Option<Version> {
+    let file = path.metadata().ok()?;
+    Some(Version {
+        identity: (file.ino(), file.created().ok()),
+        size: file.len(),
+        changed: (file.ctime(), file.ctime_nsec()),
+    })
 }
 
 #[cfg(test)]
@@ -90,22 +120,50 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
 
+    fn write(path: &Path, text: &str) {
+        std::fs::write(path, text).unwrap();
+    }
+
+    fn replace(path: &Path, text: &str) {
+        write(&path.with_extension("new"), text);
+        std::fs::rename(path.with_extension("new"), path).unwrap();
+    }
+
+    async fn has_changed(watched: &mut WatchedFiles, named: &Path) -> bool {
+        tokio::time::timeout(10 * POLL_INTERVAL, watched.changed(|| vec![named.to_owned()])).await.is_ok()
+    }
+
     #[tokio::test(start_paused = true)]
-    async fn empty_file_is_not_a_change() {
-        let [main, named] = [(); 2].map(|()| tempfile::NamedTempFile::new().unwrap());
-        std::fs::write(&main, "old").unwrap();
-        std::fs::write(&named, "old").unwrap();
-        let paths = || vec![named.path().to_owned()];
-        let mut watched = WatchedFiles::new(Some(main.path().into())).with(paths());
-        for (file, text, is_change) in [
-            (&named, "", false),
-            (&named, "newer", true),
-            (&main, "", false),
-            (&named, "newest", false),
-            (&main, "newer", true),
+    async fn files_that_may_be_half_written_are_not_a_change() {
+        let directory = tempfile::tempdir().unwrap();
+        let [main, users] = ["main", "users"].map(|name| directory.path().join(name));
+        write(&main, "old");
+        write(&users, "old");
+        let mut watched = WatchedFiles::of_configuration(Some(main.clone())).with(vec![users.clone()]);
+        for (change, file, text, is_change) in [
+            (write as fn(&Path, &str), &users, "", false),
+            (write, &users, "half", false),
+            (replace, &users, "", true),
+            (write, &users, "first", true),
+            (write, &main, "", false),
+            (replace, &users, "whole", false),
+            (write, &main, "newer", true),
+            (write, &main, "newest", true),
         ] {
-            std::fs::write(file, text).unwrap();
-            assert_eq!(tokio::time::timeout(10 * POLL_INTERVAL, watched.changed(paths)).await.is_ok(), is_change);
+            change(file, text);
+            assert_eq!(has_changed(&mut watched, &users).await, is_change, "{} = {text:?}", file.display());
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn every_change_of_a_secret_counts() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        write(file.path(), "old");
+        let mut watched = WatchedFiles::of_secrets(vec![file.path().to_owned()]);
+        assert!(!has_changed(&mut watched, file.path()).await);
+        for text in ["newer", ""] {
+            write(file.path(), text);
+            assert!(has_changed(&mut watched, file.path()).await, "{text:?}");
         }
     }
 }

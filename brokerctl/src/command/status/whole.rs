@@ -97,7 +97,8 @@ impl Whole {
             let seen = if nodes.is_empty() { String::new() } else { format!(", on {}", nodes.join(", ")) };
             let ago = time::span(now.saturating_sub(*since) / 1000);
             let since = time::rfc3339(*since);
-            let line = format!("{}: {name} {subject}, since {since} ({ago}){seen}", severity.to_uppercase());
+            let space = if subject.is_empty() { "" } else { " " };
+            let line = format!("{}: {name}{space}{subject}, since {since} ({ago}){seen}", severity.to_uppercase());
             paragraph(out, &line)?;
             let fields = fields.iter().map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join(" ");
             for part in [statement, &fields, remedy].into_iter().filter(|part| !part.is_empty()) {

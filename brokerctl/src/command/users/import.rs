@@ -80,6 +80,9 @@ struct Document {
 
 impl Import {
     pub(super) async fn run(self, session: &mut Session<'_>) -> Result<(), Failure> {
+        if self.file.extension().is_some_and(|it| ["xls", "xlsx", "ods"].iter().any(|kind| it == *kind)) {
+            return Err(Failure::Usage(format!("`{}` is a workbook: save it as CSV", self.file.display())));
+        }
         let text = files::read_text(&self.file, LARGEST, Others::ReadAndWrite);
         let text = text.map_err(|why| Failure::Usage(format!("`{}` {why}", self.file.display())))?;
         if files::lines(&text).next().is_none() {
@@ -127,9 +130,9 @@ impl Import {
         }
         self.report(session, &found, kept)?;
         if without_rights > 0 {
-            let what =
-                "users have no group: only rules for their names or for all clients apply. Import with --group, or run";
-            writeln!(session.err, "{without_rights} {what}: brokerctl users edit --group GROUP NAME")?;
+            let who = if without_rights == 1 { "user has" } else { "users have" };
+            let what = "no group: only rules for their names or for all clients apply. Import with --group, or run";
+            writeln!(session.err, "{without_rights} {who} {what}: brokerctl users edit --group GROUP NAME")?;
         }
         let nodes: Vec<Told> = nodes.into_values().collect();
         changes::complete(&IdentitiesChanged { rows: Vec::new(), nodes })

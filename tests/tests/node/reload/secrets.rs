@@ -61,10 +61,11 @@ async fn store_follows_its_password() {
 }
 
 #[tokio::test]
-async fn reload_on_change_follows_the_user_file() {
+async fn reload_on_change_follows_a_replaced_user_file() {
     let files = Files::new(&["ann"], "allow all all #");
     let options = NodeOptions::alone("n1").set("node.reload_on_change", "true");
     let it = Configured::start_with(options, &format!("auth.password_file = {:?}", files.passwords())).await;
-    files.write_users(&["bob"]);
+    let other = Files::new(&["bob"], "");
+    std::fs::rename(other.passwords(), files.passwords()).unwrap();
     await_login(&it, "bob").await;
 }

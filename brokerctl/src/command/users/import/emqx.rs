@@ -93,6 +93,10 @@ fn identity(
         _ if !password.is_empty() && !password_hash.is_empty() => {
             return Err("has both password and password_hash: leave out one of the columns".into());
         }
+        _ if looks_hashed(&password, hash) => {
+            let remedy = "name its column password_hash, or give --hash plain if it is not one";
+            return Err(format!("its password looks like a hash: {remedy}"));
+        }
         _ if !password.is_empty() => (String::new(), Some(password)),
         Some(PLAIN) => (String::new(), Some(without_salt(&password_hash, &salt)?)),
         _ if password_hash.starts_with("$2") => (password_hash, None),
@@ -103,6 +107,13 @@ fn identity(
     let groups = groups(&is_superuser, superusers)?;
     let about = Some(IdentityAbout { groups, ..IdentityAbout::default() });
     Ok((ImportedIdentity { name, hash, about, ..ImportedIdentity::default() }, password))
+}
+
+/// Databases often have hashes in a column `password`. Imported as plain text, the hash itself would log in.
+fn looks_hashed(password: &str, hash: Option<&str>) -> bool {
+    let is_digest = password.len() >= 32 && password.bytes().all(|byte| byte.is_ascii_hexdigit());
+    let is_bcrypt = password.len() == 60 && password.starts_with("$2");
+    hash != Some(PLAIN) && (is_bcrypt || is_digest && hash.is_some())
 }
 
 /// EMQX adds the salt before or after the password even in plain text.
@@ -198,6 +209,13 @@ mod tests {
             (CLEAN, None, "line 2: the file does not name the hash algorithm: give it with --hash"),
             (CLEAN, Some("sha256:prefix"), "line 3: is a superuser"),
             (CLEAN, Some("bcrypt"), "line 2: its hash is not a bcrypt hash"),
+            (
+                "login,password\nann,00112233445566778899aabbccddeeff\n",
+                Some("sha256:prefix"),
+                "line 2: its password looks",
+            ),
+            ("user_id,password\nann,\"hunter2\nbob,b\n", None, "line 2: has a quote that does not end"),
+            ("user_id,password\n\nann,\"hunter\"2\n", None, "line 3: has a quote that does not end"),
             ("user_id,password_hash\nhunter2\n", Some("sha256:prefix"), "line 2: has more or fewer columns"),
             ("user_id,password_hash\n,hunter2\n", Some("sha256:prefix"), "line 2: has no user_id"),
             ("user_id,password,password_hash\nann,hunter2,x\n", None, "line 2: has both"),

@@ -14,7 +14,7 @@ const FIELDS: [&[&str]; 5] = [
     &["is_superuser", "superuser"],
 ];
 /// Columns that cannot restrict a user.
-const REMARKS: [&str; 7] = ["comment", "comments", "description", "note", "notes", "remark", "remarks"];
+const REMARKS: [&str; 8] = ["comment", "comments", "description", "name", "note", "notes", "remark", "remarks"];
 /// Spreadsheets choose the delimiter by the language of the machine.
 const DELIMITERS: [char; 3] = [',', ';', '\t'];
 /// There may be titles above the header.
@@ -75,6 +75,12 @@ impl<'a> Table<'a> {
         let (mut rows, mut is_filled, mut padded) = (Vec::new(), vec![false; fields.len()], None);
         for record in records.filter(|record| record.iter().any(|value| !value.trim().is_empty())) {
             let place = format!("line {}", self.line_of(&record));
+            if !self.is_well_quoted(&record) {
+                found
+                    .mistakes
+                    .push(format!("{place}: has a quote that does not end with its value: write \"a\"\"b\" for a\"b"));
+                continue;
+            }
             if record.len() != header.len() {
                 found.mistakes.push(format!("{place}: has more or fewer columns than the header"));
                 continue;
@@ -89,12 +95,15 @@ impl<'a> Table<'a> {
             for ((field, value), is_filled) in fields.iter().zip(&record).zip(&mut is_filled) {
                 *is_filled |= !value.trim().is_empty();
                 let value = match *field {
-                    Some("password") if is_spaced => value.trim_start(),
+                    Some("password") if is_spaced => value.strip_prefix(' ').unwrap_or(value),
                     Some("password") => value,
                     _ => value.trim(),
                 };
                 if value != value.trim() {
                     padded.get_or_insert_with(|| place.clone());
+                }
+                if value.contains('\n') {
+                    found.notes.push(format!("{place}: a value in quotes goes on in the next line"));
                 }
                 values.extend(field.map(|field| (field.to_owned(), value.into())));
             }
@@ -107,10 +116,26 @@ impl<'a> Table<'a> {
         rows
     }
 
+    /// The parser accepts any quotes. A stray one would change a password, or take the following rows into it.
+    fn is_well_quoted(&self, record: &csv::StringRecord) -> bool {
+        let mut rest = self.text_from(record).trim_start_matches(['\r', '\n']);
+        record.iter().all(|value| {
+            let written = if rest.starts_with('"') { &format!("\"{}\"", value.replace('"', "\"\"")) } else { value };
+            let after = rest.strip_prefix(written);
+            rest = after.map_or("", |after| after.strip_prefix(self.delimiter).unwrap_or(after));
+            after.is_some()
+        })
+    }
+
+    fn text_from(&self, record: &csv::StringRecord) -> &'a str {
+        let start = record.position().and_then(|position| usize::try_from(position.byte()).ok());
+        start.and_then(|start| self.text.get(start..)).unwrap_or_default()
+    }
+
     /// The parser counts the empty lines before a row as its beginning.
     fn line_of(&self, record: &csv::StringRecord) -> u64 {
         let Some(position) = record.position() else { return self.above };
-        let rest = self.text.bytes().skip(usize::try_from(position.byte()).unwrap_or(usize::MAX));
+        let rest = self.text_from(record).bytes();
         let empty = rest.take_while(|byte| b"\r\n".contains(byte)).filter(|byte| *byte == b'\n').count();
         self.above + position.line() + empty as u64
     }
