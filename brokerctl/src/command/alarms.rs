@@ -48,8 +48,8 @@ enum What {
     /// - `descriptors`: too many files and connections are open
     /// - `certificate`: clients reject a certificate, or soon will
     /// - `made_twice`: both sides of a network partition created the same user
-    /// - `authenticator`: an authentication service is not responding
-    /// - `authorizer`: a source of permissions is not responding
+    /// - `authenticator`: a login service is not responding, or the password file is empty
+    /// - `authorizer`: a source of permissions is not responding, or the ACL file is empty
     /// - `otel`: the OpenTelemetry collector does not accept data
     /// - `bridge_down`: a bridge has no connection, lacks a subscription, or its
     ///   messages do not move

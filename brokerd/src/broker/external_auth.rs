@@ -37,9 +37,12 @@ pub(super) async fn run(access: Access, workers: Workers, alarms: Arc<Board>, st
 
 fn alarm(silent: &Silent) -> Found {
     let Silent { key, place, why } = silent;
-    let (name, what) = if key.starts_with("authz.") {
+    let (name, what) = if key.starts_with("authz.") || *key == "auth.acl_file" {
         let statement = format!("permissions cannot be checked with `{key}`: {why}");
-        ("authorizer", Description::new(statement, "Clients may be denied access. Check the service or the database."))
+        (
+            "authorizer",
+            Description::new(statement, "Clients may be denied access. Check the file, the service or the database."),
+        )
     } else {
         let statement = format!("logins cannot be checked with `{key}`: {why}");
         ("authenticator", Description::new(statement, "Clients may be refused. Check the file or the service."))

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use super::acl::Acl;
 use super::file::{self, AccessError, BadFiles};
 use super::users::Users;
-use super::{Rules, config};
+use super::{Rules, Silent, config};
 
 #[derive(Debug, Default)]
 pub(super) struct Sources {
@@ -105,6 +105,19 @@ impl Sources {
             rules.acl.as_deref().filter(|acl| acl.len() > 0 || !self.has_other_permissions).and_then(vain),
         ];
         whose.into_iter().chain([in_vain, self.unknown_users(rules)]).chain(empty).flatten().collect()
+    }
+
+    /// The files that lock clients out by being empty. A program may have written them while nobody reads the log.
+    pub(super) fn empty(&self, rules: &Rules) -> impl Iterator<Item = Silent> {
+        let has_nobody = !self.has_mechanisms && self.nobody(rules).is_some();
+        let files = [
+            ("auth.password_file", &self.passwords, has_nobody, "the file has no users"),
+            ("auth.acl_file", &self.acl, rules.has_lost_acl, "the file is empty"),
+        ];
+        files.into_iter().filter_map(|(key, path, is_empty, why)| {
+            let place = config::printable(&path.as_ref().filter(|_| is_empty)?.to_string_lossy());
+            Some(Silent { key, place, why: why.into() })
+        })
     }
 
     fn nobody(&self, rules: &Rules) -> Option<String> {

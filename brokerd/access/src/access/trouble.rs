@@ -43,6 +43,6 @@ impl Access {
             Some(Silent { key: settings.kind.key(settings.role), place: settings.place(), why })
         };
         let backends = rules.logins.backends.iter().map(|login| &login.backend).chain(rules.permissions.backends());
-        of_jwt.into_iter().chain(backends.filter_map(of_backend)).collect()
+        of_jwt.into_iter().chain(backends.filter_map(of_backend)).chain(rules.logins.files.empty(&rules)).collect()
     }
 }

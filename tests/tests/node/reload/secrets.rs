@@ -69,3 +69,17 @@ async fn reload_on_change_follows_a_replaced_user_file() {
     std::fs::rename(other.passwords(), files.passwords()).unwrap();
     await_login(&it, "bob").await;
 }
+
+#[tokio::test]
+async fn empty_files_raise_alarms() {
+    let files = Files::new(&["ann"], "allow all all #");
+    let keys = format!("auth.password_file = {:?}\nauth.acl_file = {:?}", files.passwords(), files.rules());
+    let it = Configured::start(&keys).await;
+    for (users, acl) in [(&[][..], ""), (&["ann"], "allow all all #")] {
+        files.write_users(users);
+        files.write_rules(acl);
+        it.reload(&keys).await;
+        it.wait_for_alarm("authenticator", users.is_empty()).await;
+        it.wait_for_alarm("authorizer", users.is_empty()).await;
+    }
+}

@@ -220,7 +220,7 @@ mod tests {
             ("user_id,password_hash\n,hunter2\n", Some("sha256:prefix"), "line 2: has no user_id"),
             ("user_id,password,password_hash\nann,hunter2,x\n", None, "line 2: has both"),
             ("user_id,password,namespace\nann,hunter2,acme\n", None, "line 1: the column `namespace` is unknown"),
-            ("name,username,password\nAnn,ann,hunter2\n", None, "line 1: the column `name` is unknown"),
+            ("login,username,password\nAnn,ann,hunter2\n", None, "line 1: the column `login` is unknown"),
             ("user,password,\nann,x,hunter2\n", None, "line 1: the column number 3 is unknown"),
             ("user_id,secret\nann,hunter2\n", None, "line 1: has no column `password`"),
             ("user_id, password\r\n\r\nann, \"hunter2\"\r\n", None, "line 3: has a space before a quote"),
