@@ -132,8 +132,13 @@ def check_restart(release):
     run("kubectl", "create", "secret", "generic", "tokens", f"--from-literal=key={'1' * 32}")
     jwt = {"secret_file": "/etc/brokerd-secrets/tokens/key", "issuer": "test", "audience": "test"}
     config, before = {"node": {"workers": 1}, "auth": {"jwt": jwt}}, containers()
+    ends = '--output=jsonpath={.metadata.name}={.status.containerStatuses[0].state.terminated.exitCode}{"\\n"}'
+    watch = daemon(FOLDER / "ends", "kubectl", "get", "pods", "--watch", ends)
     release.upgrade(config=config, extraSecrets=["tokens"], tls={"existingSecret": "own"}, listeners={"tls": {"enabled": True}})
     wait_for_cluster(3)
+    watch.terminate()
+    codes = set(re.findall(r"\S+=\d+", (FOLDER / "ends.log").read_text()))
+    assert codes == {f"brokerd-{number}=0" for number in range(3)}, codes
     assert not containers() & before
     run(*release.client("mosquitto_pub", "-p", "8883", "--cafile", FOLDER / "tls.crt", "--insecure", "-t", "sensors/a", "-n"))
 
@@ -163,6 +168,7 @@ def check_rotation(release):
         return {node["secrets"] for node in brokerctl("cluster", "status")["nodes"]}
 
     old = base64.b64decode(get("secret", "brokerd-cluster")["data"]["cluster"]).decode()
+    assert len(old) == 48
     new = run("brokerctl", "cluster", "keygen").strip()
     for lines in [[old, new], [new, old], [new]]:
         earlier = ids()

@@ -3,11 +3,13 @@
 
 pub mod durations;
 pub mod pem;
+mod quotes;
 mod read;
 mod secrets;
 mod text;
 pub mod tls;
 
+pub use quotes::is_well_quoted;
 pub use read::{Others, read, read_from, read_text, stranger};
 pub use secrets::{is_unfilled, read_secret, read_secrets, secrets};
 pub use text::{decode, hidden, is_hidden, lines};

@@ -35,10 +35,10 @@ pub(crate) async fn tcp(address: impl ToSocketAddrs) -> io::Result<TcpStream> {
     }
 }
 
-/// Reads the file of `tls_ca`. An empty path accepts any certificate.
+/// Reads the file of `tls_ca`.
 #[cfg(any(feature = "mysql", feature = "postgres"))]
 pub(crate) fn trust(path: &std::path::Path) -> Result<Arc<ClientConfig>, String> {
-    if path.as_os_str().is_empty() {
+    if path.as_os_str() == files::tls::ANY_CERTIFICATE {
         return files::tls::unverified_client(None).map(Arc::new);
     }
     let config = files::pem::certificates(path).and_then(files::tls::trusting);
@@ -49,4 +49,11 @@ pub(crate) async fn encrypt<S: Stream>(stream: S, trust: Arc<ClientConfig>, host
     let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
     let encrypted = Box::pin(TlsConnector::from(trust).connect(name, stream)).await;
     encrypted.map_err(|error| io::Error::new(error.kind(), Keys::TLS_CA.describe(&error)))
+}
+
+#[cfg(all(test, feature = "postgres"))]
+#[test]
+fn empty_path_does_not_turn_the_verification_off() {
+    assert!(trust("".as_ref()).is_err());
+    assert!(trust(files::tls::ANY_CERTIFICATE.as_ref()).is_ok());
 }

@@ -79,7 +79,7 @@ fn from_url(r: &mut Reader, section: &str, mut server: SqlServer) -> SqlServer {
         server.tls = if address.has_tls { SqlTls::On } else { SqlTls::Off };
     }
     if address.is_unverified && server.tls_ca.as_os_str() == SYSTEM_CA {
-        server.tls_ca.clear();
+        server.tls_ca = files::tls::ANY_CERTIFICATE.into();
     }
     server
 }

@@ -279,7 +279,7 @@ pub struct SqlServer {
     pub password: Option<Secret>,
     pub password_file: Option<PathBuf>,
     pub tls: SqlTls,
-    /// Empty if any certificate is accepted.
+    /// Names no file if the URL has `sslmode=require`, which accepts any certificate.
     pub tls_ca: PathBuf,
     pub readers: usize,
     pub timeout: Duration,

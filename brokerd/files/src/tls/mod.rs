@@ -22,6 +22,11 @@ pub fn client(ca: &Path, own: Option<(&Path, &Path)>) -> Result<ClientConfig, St
     presenting(pem::certificates(ca).and_then(trusting).map_err(named(ca))?, own)
 }
 
+/// Stands in the place of a CA file, and asks for [`unverified_client`]. The settings of the store are released, and have
+/// only a path for this.
+#[doc(hidden)]
+pub const ANY_CERTIFICATE: &str = "(any certificate)";
+
 /// Like [`client`], but accepts any server, as PostgreSQL's `sslmode=require` does.
 ///
 /// # Errors

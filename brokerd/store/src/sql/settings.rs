@@ -6,7 +6,6 @@ use std::time::Duration;
 pub enum Tls {
     Off,
     /// Encrypted. The server's certificate must contain its name and come from one of these authorities (a PEM file).
-    /// An empty path accepts any certificate, as PostgreSQL's `sslmode=require` does.
     Verified(PathBuf),
 }
 

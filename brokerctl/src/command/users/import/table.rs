@@ -75,7 +75,7 @@ impl<'a> Table<'a> {
         let (mut rows, mut is_filled, mut padded) = (Vec::new(), vec![false; fields.len()], None);
         for record in records.filter(|record| record.iter().any(|value| !value.trim().is_empty())) {
             let place = format!("line {}", self.line_of(&record));
-            if !self.is_well_quoted(&record) {
+            if !files::is_well_quoted(self.text_from(&record), &record, self.delimiter) {
                 found
                     .mistakes
                     .push(format!("{place}: has a quote that does not end with its value: write \"a\"\"b\" for a\"b"));
@@ -114,17 +114,6 @@ impl<'a> Table<'a> {
         let others = header.iter().enumerate().filter(|(at, _)| fields[*at].is_none() && is_filled[*at]);
         self.report_columns(others, found);
         rows
-    }
-
-    /// The parser accepts any quotes. A stray one would change a password, or take the following rows into it.
-    fn is_well_quoted(&self, record: &csv::StringRecord) -> bool {
-        let mut rest = self.text_from(record).trim_start_matches(['\r', '\n']);
-        record.iter().all(|value| {
-            let written = if rest.starts_with('"') { &format!("\"{}\"", value.replace('"', "\"\"")) } else { value };
-            let after = rest.strip_prefix(written);
-            rest = after.map_or("", |after| after.strip_prefix(self.delimiter).unwrap_or(after));
-            after.is_some()
-        })
     }
 
     fn text_from(&self, record: &csv::StringRecord) -> &'a str {

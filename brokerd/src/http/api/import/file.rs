@@ -81,13 +81,17 @@ fn csv(text: &str) -> Rows {
             continue;
         }
         let line = record.position().map_or(1, csv::Position::line);
+        let start = record.position().and_then(|position| usize::try_from(position.byte()).ok());
+        if !files::is_well_quoted(start.and_then(|start| text.get(start..)).unwrap_or_default(), &record, ',') {
+            return Err(format!("line {line} has a quote that does not end with its value"));
+        }
         if record.len() != names.len() {
             return Err(format!("line {line} has more or fewer columns than the header"));
         }
         if is_spaced && record.iter().any(|field| field.starts_with(" \"")) {
             return Err(format!("line {line} has a space before a quote: remove the spaces after the commas"));
         }
-        let value = |field: &str| Value::from(if is_spaced { field.trim_start() } else { field });
+        let value = |field: &str| Value::from(field.strip_prefix(' ').filter(|_| is_spaced).unwrap_or(field));
         rows.push(names.iter().zip(&record).map(|(name, field)| (name.trim().to_lowercase(), value(field))).collect());
     }
     Ok(rows)
@@ -128,6 +132,7 @@ mod tests {
             ("application/json", r#"[{"user_id": "a", "expires": "1234"}]"#, "user 1 has the unknown field `expires`"),
             ("application/json", r#"[{"user_id": "a", "is_superuser": true}]"#, "user 1 is a superuser"),
             ("application/json", r#"{"password": "1234"}"#, "line 1 is not a list"),
+            ("text/csv", "user_id,password\na,\"1234\nb,c\n", "line 2 has a quote that does not end"),
             ("text/csv", "user_id,password\na,b,1234\n", "line 2 has more or fewer columns"),
             ("multipart/form-data; boundary=x", "--x\r\n; name=\"other\"\r\n\r\n1234\r\n--x--", "the field `filename`"),
         ] {

@@ -1,0 +1,13 @@
+//! The quotes of CSV. The parser accepts any, so a stray one would change a password, or take the following rows into it.
+
+/// Whether `text` begins with these values as RFC 4180 writes them. Empty lines may come first.
+#[doc(hidden)]
+pub fn is_well_quoted<'a>(text: &str, values: impl IntoIterator<Item = &'a str>, delimiter: char) -> bool {
+    let mut rest = text.trim_start_matches(['\r', '\n']);
+    values.into_iter().all(|value| {
+        let written = if rest.starts_with('"') { &format!("\"{}\"", value.replace('"', "\"\"")) } else { value };
+        let after = rest.strip_prefix(written);
+        rest = after.map_or("", |after| after.strip_prefix(delimiter).unwrap_or(after));
+        after.is_some()
+    })
+}
