@@ -5,14 +5,13 @@ use std::io::Write;
 use std::ops::ControlFlow;
 use std::path::PathBuf;
 
+use brokerd_access::auth::Access;
+use brokerd_config::{self as config, Config, FileText, Machine, Problem, Running, Setting, Source, Sources};
+use brokerd_connectors::Bridges;
+use brokerd_engine::listener::{Listeners, Service};
+use brokerd_http::Http;
 use clap::error::{ContextKind, ContextValue};
 use clap::{Arg, ArgAction, CommandFactory, FromArgMatches, Parser};
-
-use crate::access::Access;
-use crate::bridges::Bridges;
-use crate::config::{self, Config, FileText, Machine, Problem, Running, Setting, Source, Sources};
-use crate::http::Http;
-use crate::listener::{Listeners, Service};
 
 const EXAMPLES: &str = "\
 Examples:

@@ -8,6 +8,11 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
 
+use brokerd_base::limits;
+use brokerd_base::notify::Manager;
+use brokerd_base::shutdown::Signals;
+use brokerd_base::telemetry::{self, say};
+use brokerd_config::{Config, Machine, Running};
 use rustix::fs::Mode;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
@@ -15,11 +20,6 @@ use tokio_util::sync::CancellationToken;
 use self::triggers::{Triggers, WatchedFiles};
 use crate::broker::{self, Broker, Given, Origin, Reread};
 use crate::cli::Cli;
-use crate::config::{Config, Machine, Running};
-use crate::limits;
-use crate::notify::Manager;
-use crate::shutdown::Signals;
-use crate::telemetry::{self, say};
 
 /// Status texts for the service manager.
 const SERVING: &str = "serving clients";

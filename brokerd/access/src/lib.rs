@@ -1,8 +1,7 @@
 //! Authenticates clients, and decides what they may do.
 
-pub mod access;
+pub mod auth;
+mod compat;
 pub mod identities;
 
-use brokerd_base::{
-    BackgroundThread, alarms, blocking, boxed, config, http_client, lower_priority, registry, retain, time,
-};
+pub use compat::*;

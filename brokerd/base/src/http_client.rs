@@ -15,15 +15,14 @@ use http_body_util::Full;
 use hyper::body::Bytes;
 use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
 use hyper::{Method, Request, StatusCode, Uri};
+pub use kept::Kept;
+use kept::Open;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use serde_json::Value;
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio_rustls::TlsConnector;
-
-pub use kept::Kept;
-use kept::Open;
 
 /// The error for an answer beyond [`Question::largest`].
 pub const TOO_LARGE: &str = "its answer: length limit exceeded";

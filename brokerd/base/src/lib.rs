@@ -4,6 +4,7 @@
 pub mod alarms;
 pub mod audit;
 mod background;
+mod compat;
 pub mod datadir;
 pub mod http_client;
 pub mod limits;
@@ -23,5 +24,5 @@ pub mod time;
 pub mod trace;
 
 pub use background::{BackgroundThread, lower_priority};
-pub use brokerd_config::config;
+pub use compat::*;
 pub use tasks::{Aborted, blocking, boxed};

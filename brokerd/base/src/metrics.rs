@@ -8,9 +8,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use parking_lot::Mutex;
-
 pub use figures::{figures, help};
+use parking_lot::Mutex;
 use spans::Spans;
 pub use spans::{COMMIT, Histogram, Span, spans};
 

@@ -6,9 +6,8 @@ use std::io::{self, ErrorKind};
 use std::net::{SocketAddr, TcpListener as StdListener};
 use std::task::{Context, Poll};
 
+use brokerd_config::Listen;
 use tokio::net::{TcpListener, TcpStream};
-
-use crate::config::Listen;
 
 /// How often to try another port, if the kernel chose one that is in use on the second address.
 const TRIES: usize = 16;
@@ -34,7 +33,7 @@ pub fn bind<S>(
                 if error.kind() == ErrorKind::AddrInUse && listen.address().port() == 0 && tries.next().is_some() => {}
             Err(error) => {
                 if error.kind() == ErrorKind::AddrInUse {
-                    let why = crate::config::unavailable(key, second, &error);
+                    let why = brokerd_config::unavailable(key, second, &error);
                     tracing::warn!("`{key}` = `{listen}` listens only on {address}, not on {second}: {why}");
                 }
                 return Ok((vec![first], bound.alone()));
@@ -86,9 +85,9 @@ mod tests {
 
     fn localhost() -> Listen {
         let set = vec!["health.listen=localhost:0".to_owned(), "node.data_dir=/nowhere".to_owned()];
-        let machine = crate::config::Machine { host_name: "n1".into(), root: false };
-        let sources = crate::config::Sources { set, machine, ..Default::default() };
-        crate::config::load(&sources).unwrap().health.listen.unwrap()
+        let machine = brokerd_config::Machine { host_name: "n1".into(), root: false };
+        let sources = brokerd_config::Sources { set, machine, ..Default::default() };
+        brokerd_config::load(&sources).unwrap().health.listen.unwrap()
     }
 
     /// Binds texts instead of sockets, on a machine where `refuses` returns the errors.

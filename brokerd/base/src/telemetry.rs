@@ -3,8 +3,8 @@
 
 mod json;
 mod lines;
+mod modules;
 mod raised;
-mod rooms;
 mod text;
 
 use std::backtrace::{Backtrace, BacktraceStatus};
@@ -15,6 +15,7 @@ use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::sync::{LazyLock, OnceLock};
 use std::time::{Duration, Instant};
 
+use brokerd_config::{self as config, LogFormat};
 use parking_lot::Mutex;
 use tracing::{Event, Level, Metadata};
 use tracing_subscriber::fmt::format::{DefaultFields, Writer};
@@ -24,7 +25,6 @@ use tracing_subscriber::{EnvFilter, Registry};
 use self::lines::Lines;
 use self::raised::Filters;
 pub use self::raised::Raised;
-use crate::config::{self, LogFormat};
 
 static OUTPUT: LazyLock<Lines> = LazyLock::new(|| Lines::to(std::io::stdout()));
 static LOG: LazyLock<Lines> = LazyLock::new(|| Lines::to(std::io::stderr()));
@@ -56,7 +56,7 @@ pub fn init(filter: &str, verbose: u8) -> Result<(), Error> {
 /// Like [`init`], in the `format` of `log.format`.
 pub fn open(filter: &str, verbose: u8, format: LogFormat) -> Result<(), Error> {
     let own = directives(&quiet(filter), verbose);
-    let filter = EnvFilter::try_new(rooms::compiled(&own))?;
+    let filter = EnvFilter::try_new(modules::to_paths(&own))?;
     let ansi = colours(std::io::stderr().is_terminal(), std::env::var_os("NO_COLOR").as_deref());
     let subscriber = tracing_subscriber::fmt()
         .with_env_filter(filter)
@@ -110,7 +110,7 @@ fn begin(subscriber: SubscriberBuilder<DefaultFields, CurrentFormat, EnvFilter, 
     tracing::subscriber::set_global_default(subscriber.finish()).map_err(|_| Error::Twice)?;
     let exchange = move |new: Option<EnvFilter>| {
         new.map_or(Ok(()), |new| handle.reload(new)).ok()?;
-        handle.with_current(|filter| rooms::named(&filter.to_string()).into_owned()).ok()
+        handle.with_current(|filter| modules::to_log_names(&filter.to_string()).into_owned()).ok()
     };
     EXCHANGE.set(Box::new(exchange)).map_err(|_| Error::Twice)
 }
@@ -183,7 +183,7 @@ pub fn log_by(filter: &str) -> Result<String, String> {
 /// Raises the log level of a room for a while: of `cluster`, or of a target as in the log. The caller must call
 /// [`settle`] when the time is over.
 pub fn raise(room: &str, level: &str, lasts: Duration) -> Result<String, String> {
-    let target = rooms::target(room)?;
+    let target = modules::target(room)?;
     if !config::is_log_filter(&format!("{target}={level}")) || !config::is_log_filter(level) {
         return Err(format!("`{level}` is not a valid level: use error, warn, info, debug or trace"));
     }
@@ -208,7 +208,7 @@ pub fn raised() -> Vec<Raised> {
 }
 
 fn put_in_force(filters: &Filters) -> Result<String, String> {
-    exchange(Some(EnvFilter::try_new(rooms::compiled(&filters.text())).map_err(|error| error.to_string())?))
+    exchange(Some(EnvFilter::try_new(modules::to_paths(&filters.text())).map_err(|error| error.to_string())?))
 }
 
 fn exchange(new: Option<EnvFilter>) -> Result<String, String> {

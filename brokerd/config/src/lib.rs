@@ -1,3 +1,110 @@
-//! The configuration has its own crate because no message passes it. A build from source optimizes it less.
+//! The configuration: every key with its default and its check. The only other files that it reads are those of
+//! `cluster.secret_file` and `password_file`.
+//!
+//! Default < file < environment < `--set` < `--node-name`, `--seed`. The later layer wins for each key.
 
-pub mod config;
+mod authenticators;
+mod authz;
+mod backends;
+mod bridge_address;
+mod bridge_rules;
+mod bridges;
+mod client_queues;
+mod compat;
+mod discovery;
+mod effect;
+mod external_auth;
+mod http;
+mod layers;
+mod listen;
+mod listeners;
+mod log;
+mod network;
+mod notation;
+mod otel;
+mod own_tls;
+mod problem;
+mod reader;
+mod redis;
+mod rows;
+mod rule_sections;
+mod rules;
+mod running;
+mod sections;
+mod settings;
+mod sizes;
+mod slips;
+mod sources;
+mod sql;
+mod syntax;
+mod types;
+mod unavailable;
+mod value;
+
+#[cfg(test)]
+mod tests;
+
+pub use authenticators::Authenticator;
+pub use authz::{Authorizer, Authz, NoMatch};
+pub use backends::{AuthBackend, AuthBody, AuthService, AuthTarget, BackendKind, Role as BackendRole};
+pub use bridge_address::{Address as BridgeAddress, Sasl, Target};
+pub use bridges::{Bridge, DEFAULT_BRIDGE_QUEUE, EVENT_BRIDGE, HIDDEN_EVENTS, header as bridge_header, read_headers};
+pub use client_queues::ClientQueue;
+pub use compat::*;
+pub use discovery::{Discovery, Dns, DnsRecord, Etcd, Kubernetes};
+pub use effect::Effect;
+pub use external_auth::{AuthHttp, AuthLogin, HashDigest, Jwt, Keys, OnDown, PasswordHash, Url};
+pub use http::Http;
+pub use listen::Listen;
+pub use listeners::{Bind, Kind, Listener, Listeners, Rates, Tls};
+pub use log::{LOG_FILTERS, is_log_filter};
+pub use mqtt::bridge_topic::{BridgeTopic, Side};
+pub use network::Network;
+pub use notation::has_foreign_value;
+pub use otel::{Collector, Otel, Protocol};
+pub use own_tls::OwnTls;
+pub use problem::{Problem, Source, printable};
+use reader::Reader;
+pub use rule_sections::sinks;
+pub use running::{Change, Plan, Running};
+pub use settings::{Setting, settings};
+pub use sources::{FileText, Machine, Sources};
+pub use types::{
+    Admin, Auth, AutoSubscribe, Backend, Cluster, Commit, Config, DefaultPriority, DenyAction, Disk, Endpoint,
+    FlappingDetect, Health, Log, LogFormat, Mqtt, Node, Persistence, QueuePriority, Redis, Rewrite, RewriteAction,
+    Secret, SharedStrategy, SqlServer, SqlTls, Sys, WhenFull,
+};
+pub use unavailable::unavailable;
+
+/// Resolves the configuration, or returns all its problems in the order of the sources. Each key that is unknown, of a
+/// wrong type, out of range or in conflict with another key has one problem.
+pub fn load(sources: &Sources) -> Result<Config, Vec<Problem>> {
+    let (config, reader) = resolve(sources);
+    checked(config, reader)
+}
+
+fn checked(config: Config, reader: Reader) -> Result<Config, Vec<Problem>> {
+    let mut problems = reader.into_problems();
+    if problems.is_empty() {
+        return Ok(config);
+    }
+    problems.sort_by(|a, b| a.source.cmp(&b.source));
+    Err(problems)
+}
+
+fn resolve(sources: &Sources) -> (Config, Reader) {
+    let mut problems = Vec::new();
+    let entries = layers::merge(sources, &mut problems);
+    resolve_entries(entries, problems, sources)
+}
+
+fn resolve_entries(entries: layers::Entries, problems: Vec<Problem>, sources: &Sources) -> (Config, Reader) {
+    let mut reader = Reader::new(entries, problems);
+    let mut config = sections::read(&mut reader, sources);
+    rules::check(&mut reader, &mut config);
+    reader.warn_of_strangers();
+    reader.warn_of_comments();
+    config.warnings = reader.take_warnings();
+    reader.refuse_unknown(&sources.environment, sections::reserved);
+    (config, reader)
+}

@@ -1,7 +1,38 @@
-//! Each persistent session is in one store, each store has at most one owner, and only a majority changes that.
-//! `docs/contributing/failover.md` explains the design. This crate opens no socket and no file: see [`handoff::Host`] and
-//! [`handoff::Network`].
+//! Agrees on views, replicates this node's store, and fails over the stores of other nodes. A failover can be read in
+//! `view`, `controller`, `coordinator`, `failover` and `load`.
 
-pub mod handoff;
+mod alarms;
+mod compat;
+mod controller;
+mod coordinator;
+mod failover;
+mod import;
+mod in_doubt;
+mod load;
+mod node;
+mod paxos;
+mod pipeline;
+mod ports;
+mod raft;
+mod receiver;
+mod replay;
+mod requests;
+mod returning;
+mod saved;
+mod seal;
+mod sender;
+mod start;
+mod stopping;
+#[cfg(test)]
+mod tests;
+mod timeouts;
+mod view;
+mod wire;
 
-use brokerd_base::{alarms, blocking, boxed, metrics, registry, router, time};
+pub use compat::*;
+pub use node::Handoff;
+pub use ports::{Contact, Host, Network, Parts};
+pub use receiver::Opened;
+pub use start::StartError;
+pub use timeouts::Timeouts;
+pub use view::{Departure, Former, Member, Replica, StoreEntry, View};

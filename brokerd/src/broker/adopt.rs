@@ -5,15 +5,15 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use brokerd_base::registry::{Clock, delaying};
+use brokerd_cluster::{Cluster, MemberState};
+use brokerd_engine::worker::Workers;
 use store::{SessionHead, Store, StoreError};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use super::heartbeats::{self, Heartbeats};
 use super::keep;
-use crate::cluster::{Cluster, MemberState};
-use crate::registry::{Clock, delaying};
-use crate::worker::Workers;
 
 const PAGE: usize = 1000;
 const AT_A_TIME: usize = 64;
@@ -100,7 +100,7 @@ impl Adopter {
                     continue;
                 }
                 let workers = self.workers.clone();
-                taking.spawn(crate::boxed(async move { workers.adopt(head).await }));
+                taking.spawn(brokerd_base::boxed(async move { workers.adopt(head).await }));
                 count += 1;
                 if taking.len() >= AT_A_TIME {
                     are_settled &= matches!(taking.join_next().await, Some(Ok(true)));

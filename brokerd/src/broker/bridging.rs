@@ -1,22 +1,19 @@
 //! The node that runs a bridge, and the state of the bridges for brokerctl and Prometheus.
 
 mod orphans;
-mod rejected;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use proto::admin as wire;
+use brokerd_admin::drain::{self, Drain};
+use brokerd_admin::health::Named;
+use brokerd_base::registry::Service;
+use brokerd_base::time::wall_millis;
+use brokerd_cluster::Cluster;
+use brokerd_connectors::{Bridges, IsHere, Phase, State};
+use brokerd_engine::worker::Workers;
 
 pub(super) use self::orphans::Orphans;
-use crate::admin::Bridging;
-use crate::bridges::{Bridges, IsHere, Phase, State};
-use crate::cluster::Cluster;
-use crate::drain::{self, Drain};
-use crate::health::Named;
-use crate::registry::{Boxed, Service};
-use crate::time::wall_millis;
-use crate::worker::Workers;
 
 /// The node with the session runs the bridge. If no node has it, the registrar begins it. A session that leaves a
 /// draining node must not be fetched back. If that node lacks the section of the bridge, [`Orphans`] chooses another.
@@ -48,54 +45,6 @@ fn may_be_fenced(cluster: &Cluster, survived_pause: &AtomicU64) -> bool {
         survived_pause.store(pause, Ordering::Relaxed);
     }
     pause != survived_pause.load(Ordering::Relaxed)
-}
-
-impl Bridging for Bridges {
-    fn rows(&self) -> Vec<wire::Bridge> {
-        let row = |(name, address, state): (String, String, State)| wire::Bridge {
-            name,
-            address,
-            state: match state.phase {
-                Phase::Elsewhere => "elsewhere",
-                Phase::Down => "down",
-                Phase::Up => "up",
-            }
-            .to_owned(),
-            since: state.since,
-            why: state.why,
-            waiting: state.waiting,
-            sent: state.sent,
-            received: state.received,
-            refused: state.refused,
-            dropped: state.dropped,
-            oldest: state.oldest,
-            rejected: state.rejected,
-        };
-        self.states().map(row).collect()
-    }
-
-    fn count_waiting(&self) -> Boxed<'_, ()> {
-        Box::pin(Self::count_waiting(self))
-    }
-
-    fn skip<'a>(&'a self, name: &'a str) -> Boxed<'a, Option<Result<(), &'static str>>> {
-        Box::pin(Self::skip(self, name))
-    }
-
-    fn rejected(&self, order: wire::RejectedOrder) -> Boxed<'_, wire::RejectedMessages> {
-        Box::pin(async move {
-            let name = order.name.clone();
-            match self.order(&name, move |machine| rejected::obey(machine, &order)).await {
-                Some(Ok(answer)) => answer,
-                Some(Err(why)) => wire::RejectedMessages { is_found: true, why: why.to_owned(), ..<_>::default() },
-                None => wire::RejectedMessages::default(),
-            }
-        })
-    }
-
-    fn test<'a>(&'a self, name: &'a str) -> Boxed<'a, Option<Result<(), String>>> {
-        Box::pin(Self::test(self, name))
-    }
 }
 
 type Read = fn(&State) -> u64;

@@ -3,15 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use brokerd_access::auth::Access;
+use brokerd_admin::doctor::{self, Finding, Machine, Mate, Needs, Report};
+use brokerd_base::alarms::{Alarm, Board};
+use brokerd_base::limits;
+use brokerd_cluster::{Cluster, MemberState};
+use brokerd_config::{Backend, Config};
 use store::{Commit, State, Store};
 
 use super::Foundation;
-use crate::access::Access;
-use crate::alarms::{Alarm, Board};
-use crate::cluster::{Cluster, MemberState};
-use crate::config::{Backend, Config};
-use crate::doctor::{self, Finding, Machine, Mate, Needs, Report};
-use crate::limits;
 
 /// Shorter than the time for which brokerctl waits by default.
 const SERVER_TIMEOUT: Duration = Duration::from_secs(2);

@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
+use brokerd_base::datadir::{self, DataDir};
+use brokerd_base::time::wall_nanos;
+use brokerd_cluster::{Cluster, Inputs, RetainedParts, StartError};
+use brokerd_config::Config;
+
 use super::{Foundation, VERSION};
-use crate::cluster::{Cluster, Inputs, RetainedParts, StartError};
-use crate::config::Config;
-use crate::datadir::{self, DataDir};
-use crate::time::wall_nanos;
 
 /// Starts the cluster of a node with a secret. `has_retained` means that retained messages were restored from an
 /// earlier run.

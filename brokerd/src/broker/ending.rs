@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use brokerd_base::registry::Elsewhere;
+
 use super::{Broker, STOP_DEADLINE, keep};
-use crate::registry::Elsewhere;
 
 impl Broker {
     /// Drains clients and their sessions to other nodes, if there are any. It takes longer than `limit` only while sessions

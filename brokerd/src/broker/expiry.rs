@@ -4,12 +4,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use brokerd_base::metrics::{Counters, Metric};
+use brokerd_base::time;
+use brokerd_cluster::Cluster;
 use store::{Store, StoreError};
 use tokio_util::sync::CancellationToken;
-
-use crate::cluster::Cluster;
-use crate::metrics::{Counters, Metric};
-use crate::time;
 
 const PERIOD: Duration = Duration::from_secs(5);
 /// Nodes remove their own expired sessions. After this additional time, a session has no owner.
@@ -57,10 +56,10 @@ impl Expirer {
 #[cfg(test)]
 pub(super) mod tests {
     #![allow(clippy::unwrap_used)]
+    use brokerd_base::metrics::Metrics;
     use store::{Batch, Claim, Op, SessionRecord};
 
     use super::*;
-    use crate::metrics::Metrics;
 
     /// A session of a node that never returns. `gone_for` is the time in seconds since its client disconnected.
     pub(in crate::broker) async fn leave(store: &Store, client_id: &str, expiry: u32, gone_for: u64) {

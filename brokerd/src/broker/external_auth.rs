@@ -4,12 +4,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use brokerd_access::auth::{Access, Silent};
+use brokerd_base::alarms::{Board, Description, Found, named};
+use brokerd_engine::worker::Workers;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-
-use crate::access::{Access, Silent};
-use crate::alarms::{Board, Description, Found, named};
-use crate::worker::Workers;
 
 const TELL: Duration = Duration::from_secs(1);
 

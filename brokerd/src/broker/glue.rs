@@ -4,23 +4,23 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use brokerd_access::auth::{Access, Loaded};
+use brokerd_admin::drain::{Drain, DrainParts, HandOver};
+use brokerd_admin::grpc::{self, LocalParts, NodeInfo, Nodes, Outside, StoredData, ThisNode};
+use brokerd_base::limits;
+use brokerd_base::registry::Boxed;
+use brokerd_cluster::{AskError, Cluster, JoinError, Member};
+use brokerd_config::Config;
+use brokerd_engine::listener::{Listener, Listeners, State};
+use brokerd_engine::worker::{Reviewed, Workers};
+use brokerd_handoff::{Departure, Handoff, View};
 use bytes::Bytes;
 
 use super::checkup::Checkup;
 use super::import::Importer;
 use super::reload::ReloadLock;
 use super::{Foundation, Reread, VERSION};
-use crate::access::{Access, Loaded};
-use crate::admin::{self, LocalParts, NodeInfo, Nodes, Outside, StoredData, ThisNode};
-use crate::cluster::{AskError, Cluster, JoinError, Member};
-use crate::config::Config;
-use crate::drain::{Drain, DrainParts, HandOver};
-use crate::handoff::{Departure, Handoff, View};
-use crate::limits;
-use crate::listener::{Listener, Listeners, State};
-use crate::registry::Boxed;
 use crate::sys::{Figures, Sources, Sys, heap};
-use crate::worker::{Reviewed, Workers};
 
 pub(super) struct Membership {
     pub(super) cluster: Cluster,
@@ -61,28 +61,6 @@ impl Nodes for Membership {
     }
 }
 
-/// For programs that serve the management API for a cluster without replicas.
-impl Nodes for Cluster {
-    fn members(&self) -> Vec<Member> {
-        Self::members(self)
-    }
-
-    fn ask<'a>(&'a self, node: &'a str, question: Bytes, timeout: Duration) -> Boxed<'a, Result<Bytes, AskError>> {
-        Box::pin(Self::ask(self, node, question, timeout))
-    }
-
-    fn join<'a>(&'a self, seed: &'a str) -> Boxed<'a, Result<(), JoinError>> {
-        Box::pin(Self::join(self, seed))
-    }
-
-    fn leave(&self) -> Boxed<'_, Result<(), String>> {
-        Box::pin(async {
-            Self::leave(self).await;
-            Ok(())
-        })
-    }
-}
-
 pub(super) fn listeners(config: &Config, base: &Foundation) -> anyhow::Result<Arc<Listeners>> {
     let listeners = Listeners::bind(&config.listeners, Arc::new(base.workers.clone()), base.tickets.clone())?;
     let listeners = Arc::new(listeners.with_data_dir(base.data.path()));
@@ -108,7 +86,7 @@ pub(super) async fn reload_access(
 ) -> Result<Vec<(&'static str, u64)>, String> {
     let one_at_a_time = lock.lock_owned().await;
     // The thread holds the lock, because it goes on even if the caller stops waiting.
-    let reload = crate::blocking(move || {
+    let reload = brokerd_base::blocking(move || {
         let _one_at_a_time = one_at_a_time;
         access.reload()
     });
@@ -139,7 +117,7 @@ pub(super) async fn reload_secrets(
     let _one_at_a_time = lock.lock().await;
     let cluster = cluster.ok_or("the node was started without `cluster.secret`")?;
     let reread = reread.ok_or("the node has no configuration to reload")?;
-    let reading = crate::blocking(move || reread());
+    let reading = brokerd_base::blocking(move || reread());
     let config = reading.await.map_err(|error| error.to_string())?.map_err(|problems| {
         let problems: Vec<String> = problems.iter().map(ToString::to_string).collect();
         problems.join("; ")
@@ -157,7 +135,7 @@ pub(super) fn local(base: &Foundation, listeners: &Arc<Listeners>) -> LocalParts
     let (access, workers, lock) = (base.access.clone(), base.workers.clone(), base.reload_lock.clone());
     let (control, retained, delaying) = (listeners.clone(), base.retained.clone(), base.workers.clone());
     let (index, deletions, forgotten) = (base.index.clone(), base.retained.clone(), base.retained.clone());
-    let view = |listener: Arc<Listener>| admin::Listener {
+    let view = |listener: Arc<Listener>| grpc::Listener {
         kind: listener.config.kind.name().to_owned(),
         name: listener.config.name.clone(),
         listen_on: listener.config.bind.to_string(),
@@ -197,7 +175,7 @@ pub(super) fn stored_data(base: &Foundation, import: Arc<Importer>) -> StoredDat
         store: base.store.clone(),
         time: base.time,
         node: base.name.clone(),
-        rest: admin::Rest::default(),
+        rest: grpc::Rest::default(),
         import,
     }
 }
@@ -214,7 +192,7 @@ impl HandOver for Peers {
     }
     fn is_paused(&self) -> bool {
         // Without a link to another member, the end of the pause would not help.
-        self.cluster.service() == crate::registry::Service::Paused && self.cluster.reaches_member()
+        self.cluster.service() == brokerd_base::registry::Service::Paused && self.cluster.reaches_member()
     }
     fn set_draining(&self, is_draining: bool) {
         self.cluster.set_draining(is_draining);
@@ -256,7 +234,7 @@ pub(super) fn outside(
     let (ours, reread, lock) = (cluster.cloned(), base.reread.clone(), base.reload_lock.clone());
     let checkup = Arc::new(Checkup::new(config, base, cluster));
     let look = checkup.clone();
-    drop(crate::blocking(move || checkup.warn()));
+    drop(brokerd_base::blocking(move || checkup.warn()));
     Outside {
         drain: drain.clone(),
         alarms: base.alarms.clone(),
@@ -268,7 +246,7 @@ pub(super) fn outside(
         server_reference: config.node.server_reference.clone().unwrap_or_default(),
         node: base.name.clone(),
         reload_secrets: Box::new(move || Box::pin(reload_secrets(ours.clone(), reread.clone(), lock.clone()))),
-        listing: admin::Listing::default(),
+        listing: grpc::Listing::default(),
         doctor: Box::new(move || Box::pin(look.clone().look())),
     }
 }
@@ -306,5 +284,5 @@ pub(super) fn sys(base: &Foundation, this_node: Arc<ThisNode>, listeners: &Arc<L
 pub(super) fn origin(name: &str, generation: u64) -> u64 {
     let digest = ring::digest::digest(&ring::digest::SHA256, format!("{name}\0{generation}").as_bytes());
     let process = digest.as_ref().iter().take(4).fold(0, |process, byte| process << 8 | u32::from(*byte));
-    crate::router::NodeTag::of_name(name).origin(process)
+    brokerd_base::router::NodeTag::of_name(name).origin(process)
 }

@@ -4,10 +4,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use brokerd_base::registry::Clock;
 use store::{Batch, Op, Retained, Stamp, Store, StoreError};
 use tokio::time::{Instant, MissedTickBehavior};
-
-use crate::registry::Clock;
 
 const BEAT: Duration = Duration::from_secs(1);
 /// A node without a new heartbeat for this time no longer writes.

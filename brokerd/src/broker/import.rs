@@ -12,6 +12,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use brokerd_access::auth::Principal;
+use brokerd_admin::grpc::{Import, Imported, Spool};
+use brokerd_base::registry::{Boxed, Clock, Owners};
+use brokerd_base::retain::Retained;
+use brokerd_base::time::NodeClock;
+use brokerd_cluster::{Cluster, MemberState};
+use brokerd_config::{Bridge, Config};
+use brokerd_engine::worker::{Restored, Workers};
 use parking_lot::Mutex;
 use platform::hash::HashSet;
 use store::archive::{Applied, ArchiveError, Checked, Contents, Skipped, apply_except, check};
@@ -22,14 +30,6 @@ use tokio_util::sync::CancellationToken;
 
 use super::restore::{Restore, Tables, count_rules};
 use super::{Foundation, keep};
-use crate::access::Principal;
-use crate::admin::{Import, Imported, Spool};
-use crate::cluster::{Cluster, MemberState};
-use crate::config::{Bridge, Config};
-use crate::registry::{Boxed, Clock, Owners};
-use crate::retain::Retained;
-use crate::time::NodeClock;
-use crate::worker::{Restored, Workers};
 
 /// An archive that is being uploaded.
 const PARTIAL: &str = "import.partial";
@@ -359,5 +359,5 @@ async fn commit(workers: &Workers) -> Result<(), ArchiveError> {
 pub(super) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, ArchiveError> + Send + 'static,
 ) -> Result<T, ArchiveError> {
-    crate::blocking(work).await.map_err(io::Error::other)?
+    brokerd_base::blocking(work).await.map_err(io::Error::other)?
 }

@@ -3,16 +3,16 @@
 
 use std::sync::Arc;
 
+use brokerd_base::registry::delaying;
+use brokerd_base::retain::{self, Change, Keeper, Retained, What};
+use brokerd_base::time::{NodeClock, Reading};
+use brokerd_engine::worker::Restored;
+use brokerd_handoff::Handoff;
 use store::{Batch, Op, SessionHead, Stamp, Store, StoreError, Survives};
 use tokio::time::Instant;
 
 use super::Foundation;
 use super::opening::until_it_answers;
-use crate::handoff::Handoff;
-use crate::registry::delaying;
-use crate::retain::{self, Change, Keeper, Retained, What};
-use crate::time::{NodeClock, Reading};
-use crate::worker::Restored;
 
 const PAGE: usize = 1000;
 pub(super) async fn restore(base: &Foundation, has_replicas: bool) -> anyhow::Result<Vec<Restored>> {

@@ -4,12 +4,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use brokerd_base::retain::{Keeper, Retained};
+use brokerd_base::time::Gap;
+use brokerd_engine::worker::{CameBack, Restored, Workers};
 use tokio_util::sync::CancellationToken;
 
 use super::Foundation;
-use crate::retain::{Keeper, Retained};
-use crate::time::Gap;
-use crate::worker::{CameBack, Restored, Workers};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// After this time, the clock counts as correct, and must have been ahead before.

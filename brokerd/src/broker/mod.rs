@@ -29,44 +29,43 @@ use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use store::Store;
-use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
-
-use self::late_clock::LateClock;
-use self::reload::{Reached, ReloadLock, Reloader};
-use crate::access::{Access, Mechanism};
-use crate::admin::{
+pub use bridging::bridge_metrics;
+use brokerd_access::auth::{Access, Mechanism};
+use brokerd_access::identities::Identities;
+use brokerd_admin::drain::Drain;
+use brokerd_admin::grpc::{
     Admin, AdminParts, AlarmHistory, Asker, Bridging, Nodes, ReloadMode, Reloaded, Reloading, ThisNode,
 };
-use crate::alarms::{Board, Repeats};
-use crate::audit::Audit;
-use crate::bridges::Bridges;
-use crate::cluster::Cluster;
-use crate::config::{self, Config};
-use crate::datadir::{self, DataDir, Entry};
-use crate::drain::Drain;
-use crate::handoff::Handoff;
-use crate::health::{Health, Sign, Subject};
-use crate::http::Http;
-use crate::identities::Identities;
-use crate::limits;
-use crate::listener::{Listeners, Service};
-use crate::metrics::Metrics;
-use crate::overload::Overload;
-use crate::registry::{Clock, Elsewhere, OnlyHere};
-use crate::retain::{self, Retained};
-use crate::router::{self, Alone, Forward, Index};
-use crate::sys::{self, Sys};
-use crate::tickets::Tickets;
-use crate::time::{self, Gap, NodeClock, wall_nanos};
-use crate::worker::{Parts, Restored, Workers};
-pub use bridging::bridge_metrics;
+use brokerd_admin::health::{Health, Sign, Subject};
+use brokerd_base::alarms::{Board, Repeats};
+use brokerd_base::audit::Audit;
+use brokerd_base::datadir::{self, DataDir, Entry};
+use brokerd_base::limits;
+use brokerd_base::metrics::Metrics;
+use brokerd_base::overload::Overload;
+use brokerd_base::registry::{Clock, Elsewhere, OnlyHere};
+use brokerd_base::retain::{self, Retained};
+use brokerd_base::router::{self, Alone, Forward, Index};
+use brokerd_base::tickets::Tickets;
+use brokerd_base::time::{self, Gap, NodeClock, wall_nanos};
+use brokerd_cluster::Cluster;
+use brokerd_config::{self as config, Config};
+use brokerd_connectors::Bridges;
+use brokerd_engine::listener::{Listeners, Service};
+use brokerd_engine::worker::{Parts, Restored, Workers};
+use brokerd_handoff::Handoff;
+use brokerd_http::Http;
 pub(crate) use import::at_start::prepare_restore;
 pub use reload::Origin;
 pub use ruling::rule_metrics;
-use tokio_util::sync::DropGuard;
+use store::Store;
+use tokio_util::sync::{CancellationToken, DropGuard};
+use tokio_util::task::TaskTracker;
 pub use watch::Gauge;
+
+use self::late_clock::LateClock;
+use self::reload::{Reached, ReloadLock, Reloader};
+use crate::sys::{self, Sys};
 
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// How long a stop waits for clients and peers before the process ends anyway.
@@ -202,7 +201,9 @@ impl Broker {
         let late_clock = base.gap.clone().map(|gap| LateClock::new(&base, gap, &restored, serial));
         base.start_workers(config, cluster.as_ref(), restored).await?;
         let handoff_stop = CancellationToken::new();
-        handoff.iter().for_each(|handoff| drop(tokio::spawn(crate::boxed(handoff.clone().run(handoff_stop.clone())))));
+        handoff
+            .iter()
+            .for_each(|handoff| drop(tokio::spawn(brokerd_base::boxed(handoff.clone().run(handoff_stop.clone())))));
         let handoff_stop = handoff_stop.drop_guard();
         let this_node = ThisNode::new(glue::info(&base), Arc::new(glue::local(&base, &listeners))).configured(settings);
         let drain = glue::drain(config, &base, cluster.as_ref(), &listeners);
@@ -248,21 +249,26 @@ impl Broker {
         if let Some(identities) = base.identities.clone() {
             table::serve(&identities, &base.workers).await;
             let work = table::run(identities.clone(), peers, base.alarms.clone(), upkeep.clone());
-            tasks.spawn(crate::boxed(async move { drop(identities.spawn(work).await) }));
+            tasks.spawn(brokerd_base::boxed(async move { drop(identities.spawn(work).await) }));
         }
         if cluster.is_some() {
-            tasks.spawn(crate::boxed(rules.clone().keep_in_step(upkeep.clone())));
-            tasks.spawn(crate::boxed(orphans.watch(bridges.clone(), asker.clone(), upkeep.clone())));
+            tasks.spawn(brokerd_base::boxed(rules.clone().keep_in_step(upkeep.clone())));
+            tasks.spawn(brokerd_base::boxed(orphans.watch(bridges.clone(), asker.clone(), upkeep.clone())));
             let rulebook = base.workers.rulebook().clone();
-            tasks.spawn(crate::boxed(ruling::watch(rulebook, asker.clone(), base.alarms.clone(), upkeep.clone())));
+            tasks.spawn(brokerd_base::boxed(ruling::watch(
+                rulebook,
+                asker.clone(),
+                base.alarms.clone(),
+                upkeep.clone(),
+            )));
         }
         if let config::Discovery::Kubernetes(settings) = &config.cluster.discovery {
-            tasks.spawn(crate::boxed(scale_in::run(settings.clone(), asker.clone(), upkeep.clone())));
+            tasks.spawn(brokerd_base::boxed(scale_in::run(settings.clone(), asker.clone(), upkeep.clone())));
         }
         tasks::begin(&tasks, &upkeep, config, &base, cluster.as_ref());
 
         if let Some(late_clock) = late_clock {
-            tasks.spawn(crate::boxed(late_clock.run(upkeep.clone())));
+            tasks.spawn(brokerd_base::boxed(late_clock.run(upkeep.clone())));
         }
         tasks::watch(&tasks, &upkeep, config, &base, &listeners, &watched, taken);
         let Foundation { access, workers, metrics, store, reread, reload_lock, begins, identities, alarms, .. } = base;
@@ -343,7 +349,7 @@ impl Broker {
     async fn publish_sys(&self, mut sys: Sys, interval: Duration) {
         if !interval.is_zero() {
             sys.publish().await;
-            self.tasks.spawn(crate::boxed(sys.run(interval, self.upkeep.clone())));
+            self.tasks.spawn(brokerd_base::boxed(sys.run(interval, self.upkeep.clone())));
         }
     }
 
@@ -588,7 +594,7 @@ impl Foundation {
             nodes,
             counters: self.metrics.block(),
         };
-        Ok(crate::admin::serve_with(parts, tls).await?)
+        Ok(brokerd_admin::grpc::serve_with(parts, tls).await?)
     }
 }
 
@@ -608,9 +614,9 @@ fn bind_health(config: &Config) -> anyhow::Result<Option<Health>> {
 /// once.
 async fn try_addresses(config: &Config) -> anyhow::Result<()> {
     if config.cluster.secret.is_some() {
-        crate::cluster::try_bind(config.cluster.bind).await?;
+        brokerd_cluster::try_bind(config.cluster.bind).await?;
     }
-    Ok(crate::admin::try_bind(&config.admin.listen, &proto::endpoint::runtime_dir()).await?)
+    Ok(brokerd_admin::grpc::try_bind(&config.admin.listen, &proto::endpoint::runtime_dir()).await?)
 }
 
 /// Four fifths of the memory. No limit if its size is unknown.

@@ -4,12 +4,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use brokerd_admin::health::Sign;
+use brokerd_base::limits;
+use brokerd_config::{self as config, Config};
 use store::{Backend, Commit, DiskSettings, Settings, Store, StoreError};
 use tokio::runtime::Handle;
-
-use crate::config::{self, Config};
-use crate::health::Sign;
-use crate::limits;
 
 /// The pause after the first attempt. It doubles up to [`MAX_PAUSE`].
 const FIRST_PAUSE: Duration = Duration::from_millis(100);

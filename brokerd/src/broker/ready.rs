@@ -4,6 +4,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use brokerd_admin::drain::Drain;
+use brokerd_admin::grpc::ThisNode;
+use brokerd_admin::health::{Figure, Named, Subject};
+use brokerd_base::metrics;
+use brokerd_base::overload::Overload;
+use brokerd_base::registry::{Boxed, Elsewhere};
+use brokerd_base::rulebook::Rulebook;
+use brokerd_cluster::{Cluster, MemberState};
+use brokerd_connectors::Bridges;
+use brokerd_handoff::Handoff;
 use store::{State, Store};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -11,16 +21,6 @@ use tokio_util::sync::CancellationToken;
 use super::import::Importer;
 use super::watch::POLL_INTERVAL;
 use super::{Foundation, bridging, ruling};
-use crate::admin::ThisNode;
-use crate::bridges::Bridges;
-use crate::cluster::{Cluster, MemberState};
-use crate::drain::Drain;
-use crate::handoff::Handoff;
-use crate::health::{Figure, Named, Subject};
-use crate::metrics;
-use crate::overload::Overload;
-use crate::registry::{Boxed, Elsewhere};
-use crate::rulebook::Rulebook;
 
 /// A node becomes ready after this time even if its sessions have no copy yet.
 const MAX_COPY: Duration = Duration::from_secs(300);

@@ -3,25 +3,25 @@
 
 use std::sync::{Arc, OnceLock};
 
+use brokerd_access::auth::{Access, AccessError, NewRules};
+use brokerd_admin::drain::Drain;
+use brokerd_admin::grpc::{Asker, ReloadMode, Reloaded, Reloading, Take};
+use brokerd_admin::health::Subject;
+use brokerd_base::alarms::{Board, Description, Found};
+use brokerd_base::registry::Boxed;
+use brokerd_base::retain::Retained;
+use brokerd_base::telemetry;
+use brokerd_cluster::Cluster;
+use brokerd_config::{Change, Effect, Plan, Problem, Running, Setting, Sources};
+use brokerd_connectors::Bridges;
+use brokerd_engine::listener::{BindError, Listeners, NewListeners, Service};
+use brokerd_engine::worker::Workers;
+use brokerd_http::{self as http, Http};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::{Foundation, glue, log_certificates, retained_limits};
-use crate::access::{Access, AccessError, NewRules};
-use crate::admin::{Asker, ReloadMode, Reloaded, Reloading, Take};
-use crate::alarms::{Board, Description, Found};
-use crate::bridges::Bridges;
-use crate::cluster::Cluster;
-use crate::config::{Change, Effect, Plan, Problem, Running, Setting, Sources};
-use crate::drain::Drain;
-use crate::health::Subject;
-use crate::http::{self, Http};
-use crate::listener::{BindError, Listeners, NewListeners, Service};
-use crate::registry::Boxed;
-use crate::retain::Retained;
-use crate::telemetry;
-use crate::worker::Workers;
 
 /// Held by every kind of reload, so that the files read last are in force.
 pub(super) type ReloadLock = Arc<tokio::sync::Mutex<()>>;
@@ -113,7 +113,7 @@ impl Reloader {
     async fn run(self: Arc<Self>, mode: ReloadMode) -> Result<Reloaded, ReloadError> {
         let _one_at_a_time = self.lock.lock().await;
         let this = self.clone();
-        let prepared = crate::blocking(move || this.prepare()).await.map_err(|_| ReloadError::Aborted)??;
+        let prepared = brokerd_base::blocking(move || this.prepare()).await.map_err(|_| ReloadError::Aborted)??;
         if self.served.get().is_none() || self.reached.stop.is_cancelled() {
             return Err(ReloadError::NotServing);
         }
@@ -196,7 +196,7 @@ impl Reloader {
     pub(super) async fn reload_secrets(&self) {
         let _one_at_a_time = self.lock.lock().await;
         let (access, http) = (self.access.clone(), self.reached.http.clone());
-        let read = crate::blocking(move || {
+        let read = brokerd_base::blocking(move || {
             let keys = http.get().map_or(Ok(()), Http::reload_keys);
             access.reload_secrets().map_err(|error| error.to_string()).and(keys)
         });
@@ -261,7 +261,7 @@ impl Reloading for Reloader {
 
     fn reload(self: Arc<Self>, mode: ReloadMode) -> Boxed<'static, Result<Reloaded, String>> {
         // A task of its own, because a caller that times out must not leave half of the changes applied.
-        let task = tokio::spawn(crate::boxed(async move {
+        let task = tokio::spawn(brokerd_base::boxed(async move {
             let reloaded = Box::pin(self.clone().run(mode)).await;
             if mode == ReloadMode::Apply {
                 self.report_failure(reloaded.as_ref().err());

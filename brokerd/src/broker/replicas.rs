@@ -4,20 +4,20 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use brokerd_base::datadir::{self, DataDir, Entry};
+use brokerd_base::limits;
+use brokerd_base::registry::{Boxed, Candidate, Owners, Replayed, Service};
+use brokerd_base::router::{Outbound, Outcome, Ticket};
+use brokerd_cluster::{self as cluster, Answer, Cluster, Process};
+use brokerd_config::{Backend, Commit, Config, Discovery};
+use brokerd_engine::worker::Workers;
+use brokerd_handoff::{Contact, Departure, Former, Handoff, Host, Member, Network, Opened, Parts, Timeouts};
 use bytes::Bytes;
 use mqtt::message::SharedMessage;
 use platform::watch;
 use store::{Delayed, DiskReplicas, DiskSettings, Op, Receipts, SessionHead};
 
 use super::Foundation;
-use crate::cluster::{self, Answer, Cluster, Process};
-use crate::config::{Backend, Commit, Config, Discovery};
-use crate::datadir::{self, DataDir, Entry};
-use crate::handoff::{Contact, Departure, Former, Handoff, Host, Member, Network, Opened, Parts, Timeouts};
-use crate::limits;
-use crate::registry::{Boxed, Candidate, Owners, Replayed, Service};
-use crate::router::{Outbound, Outcome, Ticket};
-use crate::worker::Workers;
 
 /// A node without any address waits so long for former peers, which dial it once a second.
 const REDIAL_TIME: Duration = Duration::from_millis(1500);

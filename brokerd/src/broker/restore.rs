@@ -3,11 +3,11 @@
 
 use std::path::Path;
 
+use brokerd_access::identities::rules::is_rule;
+use brokerd_access::identities::{Identities, Kept, Restoring, is_key};
 use store::archive::{ArchiveError, identities};
 
 use super::import::blocking;
-use crate::identities::rules::is_rule;
-use crate::identities::{Identities, Kept, Restoring, is_key};
 
 const PAGE: usize = 1000;
 

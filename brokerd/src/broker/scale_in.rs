@@ -1,15 +1,14 @@
 //! Removes the former pods of a StatefulSet from the cluster after it was scaled in. The remaining nodes do this, so it also
 //! works for a pod that has crashed.
 
+use brokerd_admin::grpc::Asker;
+use brokerd_cluster::discovery::statefulset_replicas;
+use brokerd_config as config;
 use proto::admin::ask_part::Part;
 use proto::admin::node_answer::Answer;
 use proto::admin::node_question::Question;
 use proto::admin::{AskRequest, ForgetQuestion, Members, NodeQuestion, Nothing};
 use tokio_util::sync::CancellationToken;
-
-use crate::admin::Asker;
-use crate::cluster::discovery::statefulset_replicas;
-use crate::config;
 
 pub(super) async fn run(settings: config::Kubernetes, asker: Asker, stop: CancellationToken) {
     let Some(statefulset) = &settings.statefulset else { return };

@@ -7,16 +7,15 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use brokerd_access::identities::{self, Identities, Peers, Review};
+use brokerd_base::alarms::{Board, Description, Found, named};
+use brokerd_base::datadir::Entry;
+use brokerd_base::registry::Boxed;
+use brokerd_cluster::{Answer, Cluster, Member, MemberState};
+use brokerd_engine::worker::Workers;
 use bytes::Bytes;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-
-use crate::alarms::{Board, Description, Found, named};
-use crate::cluster::{Answer, Cluster, Member, MemberState};
-use crate::datadir::Entry;
-use crate::identities::{self, Identities, Peers, Review};
-use crate::registry::Boxed;
-use crate::worker::Workers;
 
 const TELL: Duration = Duration::from_secs(5);
 

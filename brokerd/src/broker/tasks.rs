@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
+use brokerd_cluster::Cluster;
+use brokerd_config::Config;
+use brokerd_engine::listener::Listeners;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::{Foundation, Gauge, adopt, expiry, external_auth, ready, upkeep, watch};
-use crate::cluster::Cluster;
-use crate::config::Config;
-use crate::listener::Listeners;
 use crate::otel;
 
 /// Starts the tasks that maintain stored data.
@@ -19,18 +19,18 @@ pub(super) fn begin(
     base: &Foundation,
     cluster: Option<&Cluster>,
 ) {
-    tasks.spawn(crate::boxed(upkeep::run(upkeep::Upkeep::new(base, cluster.cloned()), stop.clone())));
+    tasks.spawn(brokerd_base::boxed(upkeep::run(upkeep::Upkeep::new(base, cluster.cloned()), stop.clone())));
     // This runs without external login sources too, because a reload may add one.
     let (access, workers, alarms) = (base.access.clone(), base.workers.clone(), base.alarms.clone());
-    tasks.spawn(crate::boxed(external_auth::run(access, workers, alarms, stop.clone())));
+    tasks.spawn(brokerd_base::boxed(external_auth::run(access, workers, alarms, stop.clone())));
     if let Some(store) = base.store.clone().filter(|store| store.caps().is_shared) {
         let (cluster, node, counters) = (cluster.cloned(), base.name.clone(), base.metrics.block());
-        tasks.spawn(crate::boxed(expiry::Expirer { store, cluster, node, counters }.run(stop.clone())));
+        tasks.spawn(brokerd_base::boxed(expiry::Expirer { store, cluster, node, counters }.run(stop.clone())));
     }
     if let (Some(cluster), Some(store)) = (cluster, base.store.clone().filter(|store| store.caps().is_shared)) {
         let (cluster, workers, clock) = (cluster.clone(), base.workers.clone(), base.clock.clone());
         let adopter = adopt::Adopter { store, cluster, workers, clock, patience: config.cluster.down_after };
-        tasks.spawn(crate::boxed(adopter.run(stop.clone())));
+        tasks.spawn(brokerd_base::boxed(adopter.run(stop.clone())));
     }
 }
 
@@ -44,15 +44,21 @@ pub(super) fn watch(
     watched: &Arc<ready::Watched>,
     taken: Gauge,
 ) {
-    tasks.spawn(crate::boxed(watch::memory(base.overload.clone(), taken, base.alarms.clone(), stop.clone())));
+    tasks.spawn(brokerd_base::boxed(watch::memory(base.overload.clone(), taken, base.alarms.clone(), stop.clone())));
     let (counters, name) = (base.metrics.block(), base.name.clone());
-    tasks.spawn(crate::boxed(watch::descriptors(listeners.clone(), counters, base.alarms.clone(), name, stop.clone())));
-    tasks.spawn(crate::boxed(watch::clients(base.repeats.clone(), base.alarms.clone(), stop.clone())));
-    tasks.spawn(crate::boxed(watch::certificates(listeners.clone(), base.alarms.clone(), stop.clone())));
-    tasks.spawn(crate::boxed(watch::queues(base.workers.clone(), base.alarms.clone(), stop.clone())));
-    tasks.spawn(crate::boxed(watch::log(base.metrics.block(), stop.clone())));
-    tasks.spawn(crate::boxed(watch::passwords(base.access.clone(), stop.clone())));
-    tasks.spawn(crate::boxed(base.alarm_history.clone().keep(stop.clone())));
+    tasks.spawn(brokerd_base::boxed(watch::descriptors(
+        listeners.clone(),
+        counters,
+        base.alarms.clone(),
+        name,
+        stop.clone(),
+    )));
+    tasks.spawn(brokerd_base::boxed(watch::clients(base.repeats.clone(), base.alarms.clone(), stop.clone())));
+    tasks.spawn(brokerd_base::boxed(watch::certificates(listeners.clone(), base.alarms.clone(), stop.clone())));
+    tasks.spawn(brokerd_base::boxed(watch::queues(base.workers.clone(), base.alarms.clone(), stop.clone())));
+    tasks.spawn(brokerd_base::boxed(watch::log(base.metrics.block(), stop.clone())));
+    tasks.spawn(brokerd_base::boxed(watch::passwords(base.access.clone(), stop.clone())));
+    tasks.spawn(brokerd_base::boxed(base.alarm_history.clone().keep(stop.clone())));
     let telling = otel::Parts {
         settings: config.otel.clone(),
         node: base.name.clone(),
@@ -61,12 +67,12 @@ pub(super) fn watch(
         alarms: base.alarms.clone(),
         counters: base.metrics.block(),
     };
-    tasks.spawn(crate::boxed(otel::run(telling, stop.clone())));
+    tasks.spawn(brokerd_base::boxed(otel::run(telling, stop.clone())));
     if let Some(store) = base.store.clone() {
         let place = base.data.path().to_owned();
         if !store.caps().is_shared {
-            tasks.spawn(crate::boxed(watched.clone().look_for_room(store.clone(), stop.clone())));
+            tasks.spawn(brokerd_base::boxed(watched.clone().look_for_room(store.clone(), stop.clone())));
         }
-        tasks.spawn(crate::boxed(watch::store(store, place, base.alarms.clone(), stop.clone())));
+        tasks.spawn(brokerd_base::boxed(watch::store(store, place, base.alarms.clone(), stop.clone())));
     }
 }

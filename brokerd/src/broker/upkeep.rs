@@ -4,14 +4,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use brokerd_base::datadir::{self, DataDir};
+use brokerd_base::registry::Clock;
+use brokerd_base::retain::{Change, Keeper, Retained};
+use brokerd_base::time::{self, Gap, NodeClock};
+use brokerd_cluster::Cluster;
 use tokio_util::sync::CancellationToken;
 
 use super::Foundation;
-use crate::cluster::Cluster;
-use crate::datadir::{self, DataDir};
-use crate::registry::Clock;
-use crate::retain::{Change, Keeper, Retained};
-use crate::time::{self, Gap, NodeClock};
 
 const PERIOD: Duration = Duration::from_secs(5);
 
@@ -85,7 +85,7 @@ pub(super) async fn run(upkeep: Upkeep, stop: CancellationToken) {
             () = tokio::time::sleep(PERIOD) => {}
         }
         let upkeep = upkeep.clone();
-        match crate::blocking(move || upkeep.round()).await {
+        match brokerd_base::blocking(move || upkeep.round()).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => tracing::error!(%error, "cannot save the node's clock"),
             Err(error) => tracing::error!(%error, "upkeep failed"),

@@ -4,18 +4,16 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use brokerd_access::auth::Access;
+use brokerd_base::alarms::{Board, Description, Found, Repeats, named};
+use brokerd_base::metrics::{Counters, Metric};
+use brokerd_base::overload::Overload;
+use brokerd_base::{limits, telemetry};
+use brokerd_engine::listener::Listeners;
+use brokerd_engine::worker::Workers;
 use store::{State, Store};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-
-use crate::access::Access;
-use crate::alarms::{Board, Description, Found, Repeats, named};
-use crate::limits;
-use crate::listener::Listeners;
-use crate::metrics::{Counters, Metric};
-use crate::overload::Overload;
-use crate::telemetry;
-use crate::worker::Workers;
 
 pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -121,7 +119,7 @@ pub(super) async fn queues(workers: Workers, alarms: Arc<Board>, stop: Cancellat
     while tokio::time::timeout(POLL_INTERVAL, stop.cancelled()).await.is_err() {
         let full = workers.full_queues().into_iter().map(full_queue).collect();
         alarms.report("full queues", full, Instant::now());
-        alarms.report("rules", workers.rulebook().alarms(crate::time::wall_millis()), Instant::now());
+        alarms.report("rules", workers.rulebook().alarms(brokerd_base::time::wall_millis()), Instant::now());
         let alarm = |session: String| {
             let name = session.trim_start_matches("$bridge/");
             let what = Description::new(

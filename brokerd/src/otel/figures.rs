@@ -1,5 +1,7 @@
 //! Converts metrics to OTLP. If a collector passes them on to Prometheus, they have the same names as at `/metrics`.
 
+use brokerd_admin::health::Figure;
+use brokerd_base::metrics;
 use proto::otlp::metric::Data;
 use proto::otlp::{
     AggregationTemporality, ExportMetricsServiceRequest, Gauge, Histogram, HistogramDataPoint, Metric, NumberDataPoint,
@@ -7,8 +9,6 @@ use proto::otlp::{
 };
 
 use super::scope;
-use crate::health::Figure;
-use crate::metrics;
 
 const SINCE_THE_START: i32 = AggregationTemporality::Cumulative as i32;
 

@@ -8,18 +8,17 @@ mod steps;
 use std::sync::Arc;
 use std::time::Duration;
 
+use brokerd_admin::health::Subject;
+use brokerd_base::alarms::{Board, Description, Found, named};
+use brokerd_base::http_client::shown;
+use brokerd_base::metrics::{Counters, Metric};
+use brokerd_base::time::wall_nanos;
+use brokerd_base::trace::Ways;
+use brokerd_config::{self as config, Collector, Protocol};
 use prost::Message;
 use proto::otlp::{AnyValue, InstrumentationScope, KeyValue, PartialSuccess, Resource, any_value};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-
-use crate::alarms::{Board, Description, Found, named};
-use crate::config::{self, Collector, Protocol};
-use crate::health::Subject;
-use crate::http_client::shown;
-use crate::metrics::{Counters, Metric};
-use crate::time::wall_nanos;
-use crate::trace::Ways;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 

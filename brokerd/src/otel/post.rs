@@ -1,6 +1,8 @@
 //! Sends one report to a collector, by HTTP/1.1 or gRPC. Each report has its own connection, because they are seconds
 //! apart. Limits the time and the size of the answer.
 
+use brokerd_base::http_client::shown;
+use brokerd_config::{Collector, Protocol};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Bytes;
 use hyper::client::conn::http1;
@@ -16,9 +18,6 @@ use tonic::client::Grpc;
 use tonic::metadata::{AsciiMetadataKey, AsciiMetadataValue};
 use tonic::transport::Endpoint;
 use tonic_prost::ProstCodec;
-
-use crate::config::{Collector, Protocol};
-use crate::http_client::shown;
 
 const LARGEST_ANSWER: usize = 64 * 1024;
 
@@ -53,7 +52,7 @@ async fn by_http(to: &Collector, body: Vec<u8>) -> Result<PartialSuccess, String
     let broken = |error: hyper::Error| format!("the connection broke: {error}");
     let (mut sender, connection) = http1::handshake(stream).await.map_err(broken)?;
     let mut driver = JoinSet::new(); // ends with this request
-    driver.spawn(crate::boxed(connection));
+    driver.spawn(brokerd_base::boxed(connection));
     let response = sender.send_request(request).await.map_err(broken)?;
     let status = response.status();
     // Always read the answer, so that the collector is not cut off while sending it.
@@ -97,6 +96,7 @@ mod tests {
     use std::convert::Infallible;
     use std::time::Duration;
 
+    use brokerd_config::Secret;
     use hyper::body::Incoming;
     use hyper::header::{HeaderMap, HeaderValue};
     use hyper::server::conn::{http1, http2};
@@ -107,7 +107,6 @@ mod tests {
     use tokio::net::TcpListener;
 
     use super::*;
-    use crate::config::Secret;
 
     const SERVICE: &str = "/opentelemetry.proto.collector.metrics.v1.MetricsService/Export";
 

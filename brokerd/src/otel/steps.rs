@@ -1,10 +1,10 @@
 //! Converts steps of messages to OTLP spans.
 
+use brokerd_base::trace::{Step, Value, What};
 use proto::otlp::any_value::Value as Any;
 use proto::otlp::{ExportTraceServiceRequest, Resource, ResourceSpans, ScopeSpans, Span, SpanKind};
 
 use super::{attribute, scope, text};
-use crate::trace::{Step, Value, What};
 
 pub(super) fn request(resource: Resource, steps: Vec<Step>) -> ExportTraceServiceRequest {
     let spans = steps.into_iter().map(span).collect();

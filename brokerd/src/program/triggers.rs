@@ -76,7 +76,7 @@ impl WatchedFiles {
             if paths.is_empty() && self.loaded.is_empty() {
                 continue;
             }
-            let Ok(now) = crate::blocking(move || versions(paths)).await else { continue };
+            let Ok(now) = brokerd_base::blocking(move || versions(paths)).await else { continue };
             if now == seen && self.differs(&now) {
                 self.loaded = now;
                 return;

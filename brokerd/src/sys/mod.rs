@@ -14,15 +14,14 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mqtt::Message;
-use tokio_util::sync::CancellationToken;
-
-use crate::metrics::{Counters, Metric, Metrics};
-use crate::retain::{Limits, Retained};
-use crate::router::{Delivery, Index, Mailboxes, Matches};
-use crate::time::{self, NodeClock};
+use brokerd_base::metrics::{Counters, Metric, Metrics};
+use brokerd_base::retain::{Limits, Retained};
+use brokerd_base::router::{Delivery, Index, Mailboxes, Matches};
+use brokerd_base::time::{self, NodeClock};
 pub use heap::{Heap, heap};
 use load::Loads;
+use mqtt::Message;
+use tokio_util::sync::CancellationToken;
 use tree::Snapshot;
 
 /// More topics than the tree will ever have.

@@ -74,6 +74,6 @@ fn steady_rate_becomes_the_load() {
 
 #[test]
 fn the_store_has_room_for_every_counter_several_times() {
-    let topics = crate::metrics::NAMES.len() + 64;
+    let topics = brokerd_base::metrics::NAMES.len() + 64;
     assert!(topics * 4 < LIMITS.max_messages && LIMITS.max_messages * 512 <= LIMITS.max_bytes);
 }

@@ -3,13 +3,13 @@
 
 use std::sync::atomic::Ordering;
 
+use brokerd_base::retain::Buckets;
 use store::StoreError;
 
 use super::changes::TURN;
 use super::peers::BYTES;
 use super::table::Ready;
 use super::{Identities, Key, Kind, disk};
-use crate::retain::Buckets;
 
 /// The key of a row, and the row, in stored form.
 pub type Kept = (Box<str>, Vec<u8>);

@@ -3,8 +3,9 @@
 use std::fmt;
 use std::net::IpAddr;
 
+use brokerd_config::Network;
+
 use super::{BadName, Key, Kind};
-use crate::config::Network;
 
 const NO_NETWORK: &str = "is not an address or network, as in 203.0.113.7 or 203.0.113.0/24 (the host bits must be 0)";
 

@@ -4,12 +4,12 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use brokerd_config::Network;
 use hashbrown::HashMap;
 use proto::identities::{About, Row, Stamp};
 
 use super::banned::Banned;
 use super::{Identities, Key, Kind, Refusal, VERSION, is_there};
-use crate::config::Network;
 
 /// How long an ended ban is remembered, in microseconds. A node that was away for less does not bring the ban back.
 const REMEMBERED: u64 = 30 * 24 * 3600 * 1_000_000;
@@ -217,6 +217,6 @@ mod tests {
             !table.take(key, ready(), HOUR + REMEMBERED),
             "a node that has not forgotten it yet teaches it to nobody"
         );
-        assert_eq!(table.sums, crate::retain::Digests::default());
+        assert_eq!(table.sums, brokerd_base::retain::Digests::default());
     }
 }

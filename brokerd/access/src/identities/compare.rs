@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use brokerd_base::retain::{BUCKETS, Buckets};
 use proto::identities::{Entries, List, answer, ask};
 use tokio::time::Instant;
 
 use super::Identities;
 use super::peers::{Peers, put};
-use crate::retain::{BUCKETS, Buckets};
 
 /// The interval between comparisons with a node, if all is well.
 const PERIOD: Duration = Duration::from_secs(10);

@@ -31,7 +31,7 @@ impl Identities {
                     None => Ok(None),
                 }
             };
-            let decoding = crate::blocking(move || rows.into_iter().filter_map(decoded).collect());
+            let decoding = brokerd_base::blocking(move || rows.into_iter().filter_map(decoded).collect());
             let (next, decoded, ()) = tokio::join!(reading, decoding, async { self.read(ready) });
             ready = decoded.map_err(|error| StoreError::Down(error.to_string()))?;
             match next? {
@@ -71,7 +71,7 @@ impl Identities {
             let _one_at_a_time = self.0.opening.lock().await;
             if self.0.store.get().is_none() {
                 let directory = directory.clone();
-                let created = crate::blocking(move || create_store(&directory)).await;
+                let created = brokerd_base::blocking(move || create_store(&directory)).await;
                 let _ = self.0.store.set(created.map_err(|error| StoreError::Down(error.to_string()))??);
             }
         }

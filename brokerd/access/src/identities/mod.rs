@@ -62,24 +62,22 @@ mod uses;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 
-use parking_lot::RwLock;
-use store::Store;
-use tokio::sync::Notify;
-
 pub use backup::{Kept, Restoring, is_key};
 pub use banned::Banned;
 pub use bound::{bound, groups, is_bound};
+use brokerd_base::registry::Clock;
 pub use certificate::{Fingerprints, LENGTH as FINGERPRINT};
 pub use key::{BadName, EVERYBODY, Key, Kind, LONGEST, known_as, plain};
 pub use orders::{New, Overlap, Refusal};
+use parking_lot::RwLock;
 pub use peers::{Peers, off};
 pub use proto::identities::{About, Credential, Row, Stamp, credential};
 pub use review::Review;
 pub use secret::{Secret, id_of, new_id};
 pub use standing::{end, is_disabled, is_there, opened_by, stands};
-
-use crate::registry::Clock;
+use store::Store;
 use table::Table;
+use tokio::sync::Notify;
 use uses::Uses;
 
 pub const VERSION: u32 = 1;
@@ -102,7 +100,7 @@ struct Shared {
     opening: tokio::sync::Mutex<()>,
     /// See [`Identities::wait_until_used`].
     used: Notify,
-    thread: OnceLock<crate::BackgroundThread>,
+    thread: OnceLock<brokerd_base::BackgroundThread>,
     uses: Uses,
     soon: soon::QueuedBans,
     peers: OnceLock<Arc<dyn Peers>>,

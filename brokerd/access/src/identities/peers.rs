@@ -5,6 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use brokerd_base::registry::Boxed;
+use brokerd_base::retain::Buckets;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use prost::Message;
@@ -14,8 +16,6 @@ use tokio::task::JoinSet;
 use super::changes::TURN;
 use super::table::Ready;
 use super::{Heard, Identities, Told};
-use crate::registry::Boxed;
-use crate::retain::Buckets;
 
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// The bytes of rows in a question or an answer.
@@ -54,7 +54,7 @@ impl Identities {
         let mut asking = JoinSet::new();
         for node in peers.up() {
             let (table, peers, keys) = (self.clone(), peers.clone(), keys.to_vec());
-            asking.spawn(crate::boxed(async move { table.send(&*peers, node, keys).await }));
+            asking.spawn(brokerd_base::boxed(async move { table.send(&*peers, node, keys).await }));
         }
         let mut told = Told::new();
         while let Some(heard) = asking.join_next().await {

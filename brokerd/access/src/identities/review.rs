@@ -4,8 +4,9 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use brokerd_base::registry::Boxed;
+
 use super::{Identities, Key, Kind, known_as, tokens};
-use crate::registry::Boxed;
 
 /// The interval between checks for ended credentials.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);

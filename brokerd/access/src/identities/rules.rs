@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use brokerd_base::retain::Buckets;
 use bytes::Bytes;
 use prost::Message;
 use proto::identities::{Ask, ask};
@@ -14,7 +15,6 @@ use tokio::task::JoinSet;
 
 use super::compare::RETRY;
 use super::{Identities, Key, Kind, Peers, is_there, table};
-use crate::retain::Buckets;
 
 /// Whether a row of a backup belongs to the table of rules.
 #[must_use]
@@ -89,7 +89,9 @@ impl Identities {
         let mut comparing = JoinSet::new();
         for node in peers.up() {
             let (table, peers) = (self.clone(), peers.clone());
-            comparing.spawn(crate::boxed(async move { table.compare(&*peers, &node, &Buckets::all()).await.is_ok() }));
+            comparing.spawn(brokerd_base::boxed(async move {
+                table.compare(&*peers, &node, &Buckets::all()).await.is_ok()
+            }));
         }
         let mut is_done = comparing.is_empty();
         while let Some(has_answered) = comparing.join_next().await {

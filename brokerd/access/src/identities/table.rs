@@ -3,18 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
+use brokerd_base::retain::{Buckets, Digests};
 use prost::Message;
 use proto::identities::{Entry, Row};
 
-use super::VERSION;
 use super::bans::{self, Bans};
 use super::certificate::checks;
 use super::join::{join, order, tidy};
 use super::key::Kind;
 use super::orders::next_end;
 use super::standing::{is_there, takes_away};
-use super::tokens;
-use crate::retain::{Buckets, Digests};
+use super::{VERSION, tokens};
 
 /// The number of rows to read while the lock is held.
 pub(super) const STEPS: usize = 2048;

@@ -4,6 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use brokerd_base::registry::Boxed;
+use brokerd_base::retain::Buckets;
 use bytes::Bytes;
 use proptest::prelude::*;
 use prost::Message as _;
@@ -14,8 +16,6 @@ use super::join::join;
 use super::orders::{self, add, adopt, delete, disable, edit, enable, make, rehash, replace, revoke, roll_back};
 use super::table::Ready;
 use super::*;
-use crate::registry::Boxed;
-use crate::retain::Buckets;
 
 const HOUR: u64 = 3_600_000_000;
 

@@ -3,10 +3,10 @@
 
 use std::io;
 
+use brokerd_base::BackgroundThread;
 use tokio::task::JoinHandle;
 
 use super::Identities;
-use crate::BackgroundThread;
 
 impl Identities {
     /// Starts the thread. Call this once, before anything else.
@@ -18,7 +18,7 @@ impl Identities {
     /// Runs work on the table's thread, or on the current runtime if there is none. The work finishes even if nobody
     /// waits for it.
     pub fn spawn<T: Send + 'static>(&self, work: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
-        let work = crate::boxed(work);
+        let work = brokerd_base::boxed(work);
         match self.0.thread.get() {
             Some(thread) => thread.runtime().spawn(work),
             None => tokio::spawn(work),

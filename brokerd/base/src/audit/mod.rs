@@ -12,10 +12,10 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+pub use files::Page;
 use serde::{Deserialize, Serialize};
 
 use crate::metrics::{Metric, Metrics};
-pub use files::Page;
 
 /// The most changes that wait for the disk. Further ones are lost, and counted.
 const QUEUE: usize = 1024;

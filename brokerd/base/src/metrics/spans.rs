@@ -1,6 +1,7 @@
 //! Histograms of durations. Each thread counts in a block of its own, as for other metrics.
 
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 /// The upper bounds of the buckets, in microseconds. One more bucket counts everything above.

@@ -17,16 +17,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+pub use digest::{BUCKETS, Buckets, Digests, digest};
+use inner::Inner;
+pub use level::Level;
 use mqtt::Time;
 use mqtt::message::SharedMessage;
-use parking_lot::RwLock;
-
-pub use digest::{BUCKETS, Buckets, Digests, digest};
-pub use level::Level;
-pub use replica::{Head, List};
-
-use inner::Inner;
 use order::{Kept, Probe, Topic};
+use parking_lot::RwLock;
+pub use replica::{Head, List};
 use seek::{Seeker, Verdict};
 use tombstones::Tombstones;
 

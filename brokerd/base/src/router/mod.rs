@@ -8,15 +8,14 @@ mod partition_log;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+pub use groups::{Chosen, Groups, Presence, Strategy, Target, Terms, Weight, publisher_key};
+pub use index::{Counts, Fingerprint, Index, full_queue_filter, is_of_full_queues};
 use mqtt::message::SharedMessage;
 use parking_lot::Mutex;
+pub use partition_log::{LogEntry, LogRead, NodeTag};
 use smallvec::SmallVec;
 
 use crate::registry::{Boxed, Service};
-
-pub use groups::{Chosen, Groups, Presence, Strategy, Target, Terms, Weight, publisher_key};
-pub use index::{Counts, Fingerprint, Index, full_queue_filter, is_of_full_queues};
-pub use partition_log::{LogEntry, LogRead, NodeTag};
 
 /// Another node of the cluster, numbered by this process. There are at most [`PeerSet::CAPACITY`] at a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

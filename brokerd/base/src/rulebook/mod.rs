@@ -7,13 +7,13 @@ mod trial;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use brokerd_config::{self as config, Config};
 use parking_lot::Mutex;
 use rules::{Definition, MAX_RULES, Mistake, Rule, RuleSet, Sinks};
-
-use crate::alarms::{Description, Found};
-use crate::config::{self, Config};
 pub use stats::{Counts, LastError, Stats};
 pub use trial::{Sample, Trial, Tried};
+
+use crate::alarms::{Description, Found};
 
 const MAX_TRIALS: usize = 4;
 

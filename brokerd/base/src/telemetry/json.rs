@@ -10,7 +10,7 @@ use tracing_subscriber::fmt::time::{FormatTime, SystemTime};
 use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
 use tracing_subscriber::registry::LookupSpan;
 
-use super::rooms::named;
+use super::modules::to_log_names;
 
 pub(super) struct Json;
 
@@ -72,7 +72,7 @@ where
 {
     fn format_event(&self, _: &FmtContext<'_, S, N>, mut writer: Writer<'_>, event: &Event<'_>) -> fmt::Result {
         let about = event.metadata();
-        let mut fields = begin(about.level().as_str(), &named(about.target()));
+        let mut fields = begin(about.level().as_str(), &to_log_names(about.target()));
         event.record(&mut fields);
         writer.write_str(&fields.line())
     }

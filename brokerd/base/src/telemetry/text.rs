@@ -8,7 +8,7 @@ use tracing_subscriber::fmt::time::{FormatTime, SystemTime};
 use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
 use tracing_subscriber::registry::LookupSpan;
 
-use super::rooms::named;
+use super::modules::to_log_names;
 
 pub(super) struct Text;
 
@@ -31,7 +31,7 @@ where
 {
     fn format_event(&self, context: &FmtContext<'_, S, N>, mut writer: Writer<'_>, event: &Event<'_>) -> fmt::Result {
         let about = event.metadata();
-        let (level, target) = (*about.level(), named(about.target()));
+        let (level, target) = (*about.level(), to_log_names(about.target()));
         let (dim, colour, end) = if writer.has_ansi_escapes() { (DIM, colour(level), END) } else { ("", "", "") };
         writer.write_str(dim)?;
         SystemTime.format_time(&mut writer)?;

@@ -11,21 +11,19 @@ mod subject;
 
 use std::net::IpAddr;
 use std::num::NonZeroU64;
-use std::sync::Arc;
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
-
-use mqtt::MessageId;
-use parking_lot::RwLock;
-use tokio::time::Instant;
 
 pub use fields::{Fields, LOG, Line, Value};
 pub use kept::{Page, Trace};
 pub use message_trace::{Step, Way, Ways, What};
+use mqtt::MessageId;
+use parking_lot::RwLock;
 pub use received::{connect, ended, received};
 pub use sent::{Sent, sent};
 pub use subject::Subject;
+use tokio::time::Instant;
 
 /// The most traces of a node, including ended ones.
 const LIMIT: usize = 32;

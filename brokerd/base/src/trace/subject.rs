@@ -1,5 +1,6 @@
+use brokerd_config::Network;
+
 use super::About;
-use crate::config::Network;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Subject {

@@ -8,12 +8,12 @@ use std::sync::atomic::Ordering;
 use std::task::Poll;
 use std::time::Duration;
 
+use brokerd_base::limits;
 use tokio::time::Instant;
 
 use super::bind::Listening;
 use super::full::Full;
 use super::{Clients, Connected, Listener, rate};
-use crate::limits;
 
 /// Connections accepted before the task yields, because the worker also serves its own clients.
 const AT_ONCE: usize = 16;

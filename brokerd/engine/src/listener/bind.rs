@@ -10,11 +10,11 @@ use std::path::{Path, PathBuf};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use brokerd_base::sockets;
+use brokerd_config::{self as config, Bind, Kind};
 use mio::net::{TcpListener, UnixListener};
 use socket2::{Domain, Protocol, SockAddr, SockRef, Socket, TcpKeepalive, Type};
 
-use crate::config::{self, Bind, Kind};
-use crate::sockets;
 use crate::transport::{StdSocket, Waits};
 
 /// Closes the connections of vanished clients that use no MQTT Keep Alive, after 15 minutes.

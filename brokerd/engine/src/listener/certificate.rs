@@ -5,6 +5,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::SystemTime;
 
+use brokerd_base::tickets::Tickets;
+use brokerd_config::{self as config, Kind};
 use files::pem::Facts;
 use rustls::crypto::ring;
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
@@ -15,8 +17,6 @@ use super::contents::{self, Contents, Problem, named};
 use super::expiry;
 use super::resumption::WhileInForce;
 use super::verifier::Explaining;
-use crate::config::{self, Kind};
-use crate::tickets::Tickets;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Certificate {
@@ -69,7 +69,7 @@ impl Loaded {
 }
 
 fn now() -> i64 {
-    i64::try_from(crate::time::wall().as_secs()).unwrap_or(i64::MAX)
+    i64::try_from(brokerd_base::time::wall().as_secs()).unwrap_or(i64::MAX)
 }
 
 /// Reads the files of a listener. With `former`, the result lists unusable files instead of failing.

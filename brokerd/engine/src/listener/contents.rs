@@ -3,12 +3,11 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use brokerd_config as config;
 use files::pem::{self, CrlError, Facts, Revocations};
 use rustls::RootCertStore;
 use rustls::pki_types::CertificateDer;
 use rustls::sign::CertifiedKey;
-
-use crate::config;
 
 /// The configuration key, the file, and what is wrong with it.
 pub(super) type Problem = (&'static str, PathBuf, String);

@@ -7,6 +7,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use brokerd_base::tickets::Tickets;
+use brokerd_config as config;
 use parking_lot::{Mutex as Lock, RwLock};
 use tokio::sync::{Mutex, oneshot};
 use tokio::time::Instant;
@@ -18,8 +20,6 @@ use super::certificate::{self, Certificate, Loaded};
 use super::contents::{Contents, Problem};
 use super::saved_lists::SavedLists;
 use super::{Clients, Listener, Service, State, accept};
-use crate::config;
-use crate::tickets::Tickets;
 
 /// Interval between checks of certificate files and ticket keys.
 const POLL_INTERVAL: Duration = Duration::from_secs(60);
@@ -137,7 +137,7 @@ impl Listeners {
             self.listen(managed).map_err(|error| refused(&managed.listener.config, &error))?;
         }
         let (this, ending) = (self.clone(), self.ending.clone());
-        self.tasks.spawn(crate::boxed(async move {
+        self.tasks.spawn(brokerd_base::boxed(async move {
             while tokio::time::timeout(POLL_INTERVAL, ending.cancelled()).await.is_err() {
                 this.reload_changed().await;
                 this.tickets.turn(Instant::now());
@@ -171,7 +171,7 @@ impl Listeners {
         let (stop, clients, listening) = (self.ending.child_token(), self.clients.clone(), Arc::new(listening));
         listener.set_state(State::Running);
         let (stopped, (over, is_over), socket) = (stop.clone(), oneshot::channel(), Arc::downgrade(&listening));
-        self.clients.run(crate::boxed(async move {
+        self.clients.run(brokerd_base::boxed(async move {
             tokio::select! {
                 biased;
                 () = stopped.cancelled() => {}
@@ -281,7 +281,7 @@ impl Listeners {
     /// Applies the current revocation lists to open connections, and saves them.
     pub(super) async fn apply_revocations(&self) {
         let (saved, listeners) = (self.saved.clone(), self.iter());
-        let saving = saved.map(|saved| crate::blocking(move || saved.lock().write(listeners)));
+        let saving = saved.map(|saved| brokerd_base::blocking(move || saved.lock().write(listeners)));
         self.close_revoked().await;
         if let Some(saving) = saving {
             let _ = saving.await; // fails only if the node is stopping
@@ -294,7 +294,7 @@ impl Listeners {
         }
         let clients = self.clients.clone();
         // A task finishes the work even if the operator's command is cancelled.
-        let closing = self.tasks.spawn(crate::boxed(async move {
+        let closing = self.tasks.spawn(brokerd_base::boxed(async move {
             let closed = clients.close_revoked().await;
             tracing::info!(closed, "applied the revocation lists to open connections");
         }));
@@ -421,8 +421,9 @@ pub(super) async fn hang_up(socket: &mut Socket) -> bool {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used, clippy::expect_used)]
+    use brokerd_config::{Machine, Sources};
+
     use super::*;
-    use crate::config::{Machine, Sources};
 
     fn issue(directory: &Path) {
         let made = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).unwrap();

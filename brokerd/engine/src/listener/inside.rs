@@ -4,8 +4,9 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use brokerd_config::{self as config, Authenticator, Bind, Kind, Rates};
+
 use super::{Connected, Listener};
-use crate::config::{self, Authenticator, Bind, Kind, Rates};
 
 impl Listener {
     /// Creates a listener for WebSocket clients at `path`. It refuses clients above `most`.

@@ -21,6 +21,7 @@ use std::pin::Pin;
 use std::sync::atomic::{AtomicU8, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 
+use brokerd_config::{self as config, Bind};
 use parking_lot::{Mutex, RwLock};
 use rustls::ServerConfig;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, TryAcquireError};
@@ -32,7 +33,6 @@ pub use self::control::{ControlError, Listeners};
 pub use self::rate::{Pace, Pause, Sent};
 pub use self::reload::{NewListeners, Rebound};
 pub use self::service::Service;
-use crate::config::{self, Bind};
 use crate::transport::{Pages, StdSocket, Transport};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

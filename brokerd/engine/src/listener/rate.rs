@@ -4,7 +4,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use crate::config::{self, Rates};
+use brokerd_config::{self as config, Rates};
 
 const SECOND: u64 = 1_000_000_000;
 /// Assumed size of a small message, for limits on messages only.
@@ -97,8 +97,9 @@ impl Pace {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
+    use brokerd_config::{Machine, Sources};
+
     use super::*;
-    use crate::config::{Machine, Sources};
 
     const fn ms(millis: u64) -> Duration {
         Duration::from_millis(millis)

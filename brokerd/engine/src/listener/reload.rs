@@ -5,13 +5,13 @@ use std::io::{self, ErrorKind};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use brokerd_config::{self as config, Bind};
 use tokio::sync::OwnedMutexGuard;
 
 use super::bind::{BindError, Listening, bind};
 use super::certificate::Loaded;
 use super::control::{Managed, Socket, hang_up, key, loaded, refused, wrong};
 use super::{Listener, Listeners, Service, State};
-use crate::config::{self, Bind};
 
 /// Checked listeners with their certificates and sockets. Other commands for listeners wait until this is dropped.
 pub struct NewListeners {

@@ -3,10 +3,9 @@
 
 use std::sync::Arc;
 
+use brokerd_base::time;
 use files::pem::{Facts, Revocations};
 use rustls::server::ProducesTickets;
-
-use crate::time;
 
 #[derive(Debug)]
 pub(super) struct WhileInForce {
@@ -49,6 +48,8 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use std::path::Path;
 
+    use brokerd_base::tickets::Tickets;
+    use brokerd_config::{self as config, Kind};
     use rustls::pki_types::UnixTime;
     use rustls::sign::SingleCertAndKey;
     use rustls::time_provider::TimeProvider;
@@ -56,8 +57,6 @@ mod tests {
 
     use super::super::certificate;
     use super::*;
-    use crate::config::{self, Kind};
-    use crate::tickets::Tickets;
 
     #[derive(Debug)]
     struct LongAgo;

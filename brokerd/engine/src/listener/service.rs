@@ -3,11 +3,11 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use brokerd_config as config;
 use parking_lot::RwLock;
 use rustls::ServerConfig;
 
 use super::certificate::{self, Certificate, Loaded};
-use crate::config;
 
 #[derive(Debug)]
 pub struct Service {
@@ -73,7 +73,7 @@ impl Service {
 }
 
 fn shown(name: &str, key: &str, file: &std::path::Path) -> String {
-    format!("`{name}.tls.{key}` = `{}`", crate::config::printable(&file.to_string_lossy()))
+    format!("`{name}.tls.{key}` = `{}`", brokerd_config::printable(&file.to_string_lossy()))
 }
 
 fn read(name: &str, [certificate, key]: &[PathBuf; 2], protocols: &[&[u8]]) -> Result<Loaded, String> {

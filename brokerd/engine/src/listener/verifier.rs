@@ -142,17 +142,15 @@ mod tests {
     use std::path::Path;
     use std::process::Stdio;
 
+    use brokerd_base::tickets::Tickets;
+    use brokerd_config::{self as config, Kind};
     use rustls::ServerConfig;
     use tokio::net::TcpListener;
 
-    use crate::transport::epoll::telling;
-
     use super::super::certificate;
-    use crate::config::{self, Kind};
-    use crate::tickets::Tickets;
-    use crate::transport::{StdSocket, Transport};
-
     use super::*;
+    use crate::transport::epoll::telling;
+    use crate::transport::{StdSocket, Transport};
 
     /// A certificate `own` signed by `ca`, and variants that the server must refuse.
     const CERTIFICATES: &str = r"

@@ -5,16 +5,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use brokerd_admin::grpc::Asker;
+use brokerd_base::registry::Holder;
+use brokerd_connectors::{Bridges, Phase};
 use parking_lot::Mutex;
 use proto::admin::ask_part::Part;
 use proto::admin::node_answer::Answer;
 use proto::admin::node_question::Question;
 use proto::admin::{AskPart, AskRequest, NodeAnswer, NodeQuestion, Nothing};
 use tokio_util::sync::CancellationToken;
-
-use crate::admin::Asker;
-use crate::bridges::{Bridges, Phase};
-use crate::registry::Holder;
 
 /// Longer than a node needs to start a bridge whose session has arrived.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);

@@ -6,15 +6,15 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::anyhow;
+use brokerd_admin::grpc::Imported;
+use brokerd_base::alarms::{Board, Description, Found};
+use brokerd_base::metrics::Metrics;
+use brokerd_config::Config;
 use store::archive::{ArchiveError, Skipped, check};
 use tokio::time::Instant;
 
 use super::{CHECKED, Importer, PAGE, PARTIAL, Written, blocking, not_empty};
-use crate::admin::Imported;
-use crate::alarms::{Board, Description, Found};
 use crate::broker::{Foundation, Given, keep};
-use crate::config::Config;
-use crate::metrics::Metrics;
 
 /// An archive that could not be finished at a start.
 const FAILED: &str = "import.failed";

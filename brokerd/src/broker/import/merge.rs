@@ -1,11 +1,11 @@
 //! Merges archived sessions into those that bridges and early clients have begun on this node. The new session stays, because
 //! its client has dropped the packet identifiers of the old one.
 
+use brokerd_admin::grpc::Imported;
+use brokerd_engine::worker::Workers;
 use store::archive::{ArchiveError, Skipped, SkippedPart};
 
 use super::{blocking, commit, is_of_bridge};
-use crate::admin::Imported;
-use crate::worker::Workers;
 
 pub(super) async fn merge(
     workers: &Workers,

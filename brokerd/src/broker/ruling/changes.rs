@@ -1,14 +1,14 @@
 //! Checks a change of a stored rule, and makes it on all nodes.
 
+use brokerd_access::identities::{About, Heard, Key, Kind, Row, Stamp, orders};
+use brokerd_base::rulebook::Origin;
+use brokerd_config::printable;
 use proto::admin::rule_order::What;
 use proto::admin::{self as wire, RuleChanged, RuleOrder};
 use rules::{Definition, MAX_RULES};
 
 use super::table::is_older;
 use super::{Rules, json, merged, state};
-use crate::config::printable;
-use crate::identities::{About, Heard, Key, Kind, Row, Stamp, orders};
-use crate::rulebook::Origin;
 
 /// Why nothing was changed.
 #[derive(Debug, thiserror::Error)]

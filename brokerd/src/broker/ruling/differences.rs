@@ -3,6 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use brokerd_admin::grpc::Asker;
+use brokerd_base::alarms::{Board, Description, Found};
+use brokerd_base::rulebook::{Origin, Rulebook};
 use proto::admin::ask_part::Part;
 use proto::admin::node_answer::Answer;
 use proto::admin::node_question::Question;
@@ -12,9 +15,6 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::json;
-use crate::admin::Asker;
-use crate::alarms::{Board, Description, Found};
-use crate::rulebook::{Origin, Rulebook};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
 

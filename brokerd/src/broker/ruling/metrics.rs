@@ -1,7 +1,7 @@
 //! The metrics of each rule, for Prometheus.
 
-use crate::health::Named;
-use crate::rulebook::{Counts, Rulebook};
+use brokerd_admin::health::Named;
+use brokerd_base::rulebook::{Counts, Rulebook};
 
 type Read = fn(&Counts) -> u64;
 

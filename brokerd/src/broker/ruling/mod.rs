@@ -9,6 +9,11 @@ mod trials;
 
 use std::sync::Arc;
 
+use brokerd_access::identities::Identities;
+use brokerd_base::registry::Boxed;
+use brokerd_base::rulebook::{Counts, LastError, Listed, Origin, Rulebook};
+use brokerd_cluster::Cluster;
+use brokerd_connectors::Bridges;
 use prost::Message;
 use proto::admin::node_answer::Answer;
 use proto::admin::node_question::Question;
@@ -21,11 +26,6 @@ pub(super) use self::metrics::figures;
 pub use self::metrics::rule_metrics;
 pub(super) use self::table::{load, open, share};
 use super::Foundation;
-use crate::bridges::Bridges;
-use crate::cluster::Cluster;
-use crate::identities::Identities;
-use crate::registry::Boxed;
-use crate::rulebook::{Counts, LastError, Listed, Origin, Rulebook};
 
 /// The bytes of rules in one answer.
 const PAGE: usize = 256 << 10;
@@ -83,9 +83,9 @@ impl Rules {
     }
 }
 
-impl crate::admin::Ruling for Rules {
+impl brokerd_admin::grpc::Ruling for Rules {
     fn reply(self: Arc<Self>, question: Question) -> Boxed<'static, NodeAnswer> {
-        let task = tokio::spawn(crate::boxed(self.answer(question)));
+        let task = tokio::spawn(brokerd_base::boxed(self.answer(question)));
         let aborted = |_| answer(Answer::Error("an internal error ended the request: see the log".into()));
         Box::pin(async move { task.await.unwrap_or_else(aborted) })
     }

@@ -5,16 +5,16 @@ use std::path::Path;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use brokerd_access::identities::{self, Identities, Peers, Review};
+use brokerd_base::datadir::Entry;
+use brokerd_base::registry::Boxed;
+use brokerd_base::rulebook::Rulebook;
+use brokerd_cluster::{Cluster, Member, MemberState};
 use bytes::Bytes;
 use rules::Definition;
 use tokio_util::sync::CancellationToken;
 
 use super::Rules;
-use crate::cluster::{Cluster, Member, MemberState};
-use crate::datadir::Entry;
-use crate::identities::{self, Identities, Peers, Review};
-use crate::registry::Boxed;
-use crate::rulebook::Rulebook;
 
 /// The first version with stored rules.
 const SINCE: (u64, u64) = (0, 3);
@@ -48,7 +48,7 @@ pub(crate) async fn load(table: &Identities, rulebook: &Arc<Rulebook>) {
         ..serde_json::from_str(&json).unwrap_or_default()
     };
     let compile = move || rulebook.set_stored(table.rules().into_iter().map(definition).collect());
-    let _ = crate::blocking(compile).await; // a panic there is already in the log
+    let _ = brokerd_base::blocking(compile).await; // a panic there is already in the log
 }
 
 struct Others(Cluster);

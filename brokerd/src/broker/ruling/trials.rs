@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use brokerd_base::rulebook::{Sample, Trial};
+use brokerd_base::time::wall_millis;
 use parking_lot::Mutex;
 use proto::admin::trial_order::What;
 use proto::admin::{TrialOrder, TrialResult, TrialSample};
@@ -12,8 +14,6 @@ use rules::Definition;
 use tokio_util::sync::CancellationToken;
 
 use super::{Rules, counts, json, merged};
-use crate::rulebook::{Sample, Trial};
-use crate::time::wall_millis;
 
 /// How long the results of an ended trial wait for their caller.
 const RETENTION: Duration = Duration::from_secs(30);
@@ -72,7 +72,7 @@ impl Rules {
             tokio::time::sleep(RETENTION).await;
             rules.upgrade().map(|rules| rules.trials.lock().remove(&number))
         };
-        tokio::spawn(crate::boxed(async move { drop(ended.run_until_cancelled(timer).await) }));
+        tokio::spawn(brokerd_base::boxed(async move { drop(ended.run_until_cancelled(timer).await) }));
         self.bridges.follow_rules().await;
         Ok(())
     }
@@ -81,7 +81,7 @@ impl Rules {
     async fn end_trial(&self, trial: &Arc<Trial>) {
         self.rulebook.end_trial(trial);
         let bridges = self.bridges.clone();
-        let _ = tokio::spawn(crate::boxed(async move { bridges.follow_rules().await })).await; // a panic is in the log
+        let _ = tokio::spawn(brokerd_base::boxed(async move { bridges.follow_rules().await })).await; // a panic is in the log
     }
 }
 

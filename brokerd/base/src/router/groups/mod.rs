@@ -13,13 +13,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use foldhash::fast::FixedState;
+use group::Group;
 use mqtt::topic::parse_share;
 use mqtt::trie::Trie;
 use parking_lot::{RwLock, RwLockReadGuard};
 use platform::hash::RandomState;
 
 use super::{PeerSet, PeerSlot, Subscriber};
-use group::Group;
 
 /// The number of shards, without the one for filters that begin with a wildcard.
 const SHARDS: usize = 16;

@@ -17,16 +17,16 @@ mod tests;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use mqtt::topic::is_shared;
-use mqtt::trie::Trie;
-
-use super::{Groups, Matches, PeerSet, Subscriber};
 use exact::Exact;
 pub use fingerprints::Fingerprint;
 pub use full_queues::{full_queue_filter, is_of_full_queues};
 use key::Key;
+use mqtt::topic::is_shared;
+use mqtt::trie::Trie;
 use row::Row;
 use shard::Shard;
+
+use super::{Groups, Matches, PeerSet, Subscriber};
 
 /// The number of shards of each kind. Workers seldom meet in one, and an empty index is small.
 const SHARDS: usize = 64;

@@ -1,9 +1,9 @@
 //! Timeouts of a session: keep alive, authentication, will delay and session expiry.
 
+use brokerd_base::metrics::Metric;
 use mqtt::ReasonCode;
 use mqtt::session::{Closing, Due};
 
-use crate::metrics::Metric;
 use crate::worker::shard::{Entry, Shard};
 
 /// Minimum bytes per second of an unfinished packet for its client to count as alive. Even the slowest modems exceed

@@ -3,12 +3,12 @@
 
 use std::sync::Arc;
 
+use brokerd_base::metrics::Metric;
 use mqtt::codec::{self, Framed};
 use mqtt::packet::{Packet, Publish};
 use mqtt::session::{Closing, Event, Outputs};
 use mqtt::{Qos, ReasonCode};
 
-use crate::metrics::Metric;
 use crate::worker::deliver::undecided;
 use crate::worker::sessions::connection::Conn;
 use crate::worker::shard::Shard;

@@ -5,12 +5,12 @@ mod last_messages;
 pub(super) mod parting;
 pub(super) mod refusal;
 
+use brokerd_base::metrics::Metric;
+use brokerd_base::time::wall_millis;
 use mqtt::session::{Closing, Granted};
 use mqtt::{ReasonCode, Version, codec};
 
 use self::refusal::Refusal;
-use crate::metrics::Metric;
-use crate::time::wall_millis;
 use crate::worker::shard::Shard;
 
 impl Shard {

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use brokerd_base::metrics::Metric;
 use mqtt::ReasonCode;
 use mqtt::session::Negotiated;
 use tokio::time::{Instant, sleep_until};
 
 use crate::listener::Connected;
-use crate::metrics::Metric;
 use crate::worker::close::refusal::Refusal;
 use crate::worker::deliver::with_rules::RULE;
 use crate::worker::shard::handle::Handle;

@@ -4,6 +4,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use brokerd_access::auth::Identity;
+use brokerd_base::metrics::Metric;
+use brokerd_base::registry::{Claim, Epoch, Grant, Loss, Refusal, Service};
+use brokerd_base::time::wall_millis;
 use mqtt::session::{Closing, Negotiated};
 use mqtt::{ReasonCode, codec};
 use store::{Sid, State, StoreError};
@@ -11,11 +15,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep_until};
 
 use super::refuse::refuse;
-use crate::access::Identity;
 use crate::listener::Connected;
-use crate::metrics::Metric;
-use crate::registry::{Claim, Epoch, Grant, Loss, Refusal, Service};
-use crate::time::wall_millis;
 use crate::transport::Transport;
 use crate::worker::deliver::undecided;
 use crate::worker::sessions::connection::Conn;

@@ -3,6 +3,9 @@
 
 use std::sync::Arc;
 
+use brokerd_access::auth::{Credentials, Mechanism, Proven, Step};
+use brokerd_base::metrics::Metric;
+use brokerd_config::Authenticator;
 use mqtt::codec::{self, Limits, Violation};
 use mqtt::packet::Packet;
 use mqtt::session::{Authentication, Negotiated};
@@ -12,10 +15,7 @@ use tokio::time::{Instant, timeout_at};
 use super::admission;
 use super::greet::is_servable;
 use super::greeting::{Greeting, Unread};
-use crate::access::{Credentials, Mechanism, Proven, Step};
-use crate::config::Authenticator;
 use crate::listener::Connected;
-use crate::metrics::Metric;
 use crate::transport::Transport;
 use crate::worker::close::refusal::Refusal;
 use crate::worker::shard::Shard;

@@ -1,10 +1,10 @@
 //! Bridges of other brokers publish their status to `$SYS`, where only this broker may publish. Their wills for such
 //! topics are dropped, so that the bridges can still connect.
 
+use brokerd_base::metrics::Metric;
 use mqtt::session::Negotiated;
 
 use crate::listener::Connected;
-use crate::metrics::Metric;
 use crate::worker::deliver::route::is_notice;
 use crate::worker::shard::Shard;
 use crate::worker::shard::refusals::Caller;

@@ -3,6 +3,10 @@
 
 use std::sync::Arc;
 
+use brokerd_access::auth::{
+    Action, Check, Credentials, Denied, Identity, Known, Mechanism, Principal, Proven, Rules, Verdict,
+};
+use brokerd_base::metrics::Metric;
 use mqtt::ReasonCode;
 use mqtt::codec::{self, Limits, Recipient, Violation};
 use mqtt::session::{Negotiated, Will, negotiate};
@@ -11,11 +15,7 @@ use tokio::time::{Instant, timeout_at};
 use super::authenticate::{self, Applicant};
 use super::refuse::refuse;
 use super::transport_layers::set_up_layers;
-use crate::access::{
-    Action, Check, Credentials, Denied, Identity, Known, Mechanism, Principal, Proven, Rules, Verdict,
-};
 use crate::listener::Connected;
-use crate::metrics::Metric;
 use crate::transport::Transport;
 use crate::worker::close::refusal::Refusal;
 use crate::worker::receive::partials::PreConnectMemory;

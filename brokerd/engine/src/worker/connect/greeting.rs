@@ -2,11 +2,11 @@
 
 use std::io::{self, ErrorKind};
 
+use brokerd_base::metrics::Metric;
 use bytes::{Buf, BytesMut};
 use mqtt::Version;
 use mqtt::codec::{self, Framed, Limits, Violation};
 
-use crate::metrics::Metric;
 use crate::transport::Transport;
 use crate::worker::receive::partials::PreConnectMemory;
 use crate::worker::shard::handle::Handle;

@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
+use brokerd_access::auth::{Identity, Standing};
+use brokerd_base::metrics::Metric;
+use brokerd_base::overload::Step;
+use brokerd_base::registry::Epoch;
 use mqtt::ReasonCode;
 
-use crate::access::{Identity, Standing};
 use crate::listener::{Connected, State};
-use crate::metrics::Metric;
-use crate::overload::Step;
-use crate::registry::Epoch;
 use crate::worker::shard::Shard;
 use crate::worker::shard::refusals::ANOTHERS;
 

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use brokerd_base::metrics::Metric;
 use mqtt::ReasonCode;
 use mqtt::codec::{self, ConnAck, Recipient};
 use tokio::time::timeout;
 
-use crate::metrics::Metric;
 use crate::transport::Transport;
 use crate::worker::close::parting::close_without_session;
 use crate::worker::close::refusal::Refusal;

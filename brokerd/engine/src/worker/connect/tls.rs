@@ -3,8 +3,9 @@
 
 use std::io::{self, ErrorKind};
 
+use brokerd_base::metrics::Metric;
+
 use crate::listener::Listener;
-use crate::metrics::Metric;
 use crate::transport::Transport;
 use crate::worker::receive::partials::PreConnectMemory;
 use crate::worker::shard::handle::Handle;

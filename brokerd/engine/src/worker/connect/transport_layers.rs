@@ -2,13 +2,13 @@
 
 use std::io::ErrorKind;
 
+use brokerd_base::metrics::Metric;
 use mqtt::codec;
 
 use super::greet::limits_before_connack;
 use super::greeting::{Greeting, Unread};
 use super::tls::shake_hands;
 use crate::listener::Connected;
-use crate::metrics::Metric;
 use crate::transport::proxy::{self, Header};
 use crate::transport::{NoUpgrade, StdSocket, Transport};
 use crate::worker::close::parting::close_without_session;

@@ -4,8 +4,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::registry::{ClientEvent, Epoch};
-use crate::time::wall_millis;
+use brokerd_base::registry::{ClientEvent, Epoch};
+use brokerd_base::time::wall_millis;
+
 use crate::worker::deliver::presence::{NODE_FAILED, RETURN};
 use crate::worker::shard::Shard;
 

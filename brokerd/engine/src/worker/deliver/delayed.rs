@@ -3,16 +3,16 @@
 
 use std::sync::Arc;
 
+use brokerd_access::auth::Identity;
+use brokerd_base::metrics::Metric;
+use brokerd_base::registry::{Service, delayed_id, is_delayed, is_sent_once, is_will};
+use brokerd_base::router::Outcome;
+use brokerd_base::time::wall_millis;
 use mqtt::{Message, MessageId, Qos, ReasonCode, Time, topic};
 use store::Op;
 
 use super::undecided;
 use super::with_rules::RULE;
-use crate::access::Identity;
-use crate::metrics::Metric;
-use crate::registry::{Service, delayed_id, is_delayed, is_sent_once, is_will};
-use crate::router::Outcome;
-use crate::time::wall_millis;
 use crate::worker::journal::records;
 use crate::worker::shard::Shard;
 use crate::worker::shard::delayed::Held;
@@ -179,7 +179,7 @@ impl Shard {
         let service = self.shared.forward.service();
         let is_over = service.is_replicated() && service != Service::Refusing;
         if let Some(client_id) = self.claims.wills.client_of(id).filter(|_| is_over) {
-            self.shared.elsewhere.withdraw(client_id, crate::registry::Epoch(id.sequence));
+            self.shared.elsewhere.withdraw(client_id, brokerd_base::registry::Epoch(id.sequence));
         }
         self.forget_delayed(id);
     }

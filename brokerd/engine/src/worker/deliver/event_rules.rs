@@ -3,6 +3,9 @@
 
 use std::collections::VecDeque;
 
+use brokerd_base::registry::ClientEvent;
+use brokerd_base::router::Outcome;
+use brokerd_base::time::wall_millis;
 use mqtt::ReasonCode;
 use rules::{Context, Event, Input, MAX_STEPS};
 use serde_json::{Value, json};
@@ -10,9 +13,6 @@ use tokio::sync::oneshot;
 
 use super::presence::NODE_FAILED;
 use super::route::Routed;
-use crate::registry::ClientEvent;
-use crate::router::Outcome;
-use crate::time::wall_millis;
 use crate::worker::shard::Shard;
 use crate::worker::shard::turn::Waiting;
 use crate::worker::shard::workers::Workers;

@@ -2,9 +2,9 @@
 
 use std::collections::VecDeque;
 
+use brokerd_base::metrics::Span;
 use tokio::sync::oneshot;
 
-use crate::metrics::Span;
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;
 

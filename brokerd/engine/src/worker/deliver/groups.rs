@@ -4,15 +4,15 @@
 use std::num::NonZeroU32;
 use std::sync::Arc;
 
+use brokerd_base::metrics::Metric;
+use brokerd_base::router::{
+    self, Chosen, ForGroup, Mailboxes, OnDelivered, Outbound, PeerSet, PeerSlot, Presence, Share, Subscriber, Target,
+    Terms, Ticket, publisher_key,
+};
 use mqtt::Qos;
 use mqtt::message::SharedMessage;
 use mqtt::session::Delivery;
 
-use crate::metrics::Metric;
-use crate::router::{
-    self, Chosen, ForGroup, Mailboxes, OnDelivered, Outbound, PeerSet, PeerSlot, Presence, Share, Subscriber, Target,
-    Terms, Ticket, publisher_key,
-};
 use crate::worker::shard::Shard;
 use crate::worker::shard::turn::Waiting;
 

@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
+use brokerd_base::metrics::Metric;
+use brokerd_base::registry::is_will;
+use brokerd_base::router::{self, OnDelivered, Subscriber, publisher_key};
+use brokerd_base::time::wall_millis;
 use mqtt::Receipt;
 use mqtt::message::SharedMessage;
 use mqtt::session::{Delivery, Session};
 
-use crate::metrics::Metric;
-use crate::registry::is_will;
-use crate::router::{self, OnDelivered, Subscriber, publisher_key};
-use crate::time::wall_millis;
 use crate::worker::journal::transaction::Transaction;
 use crate::worker::shard::Shard;
 use crate::worker::shard::own_queues::NEEDS_RECEIPT;

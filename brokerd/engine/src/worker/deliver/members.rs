@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
+use brokerd_base::router::Presence;
 use mqtt::session::Granted;
 
-use crate::router::Presence;
 use crate::worker::sessions::entry::Stay;
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;

@@ -1,11 +1,11 @@
 //! Records the steps of sampled messages for OpenTelemetry. While sampling is off, each publication and delivery costs
 //! one check.
 
+use brokerd_base::router::{Matches, PeerSet};
+use brokerd_base::time::wall_nanos;
+use brokerd_base::trace::{Value, Way};
 use mqtt::Message;
 
-use crate::router::{Matches, PeerSet};
-use crate::time::wall_nanos;
-use crate::trace::{Value, Way};
 use crate::worker::shard::Shard;
 
 type Field = (&'static str, Value);

@@ -7,14 +7,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use brokerd_base::metrics::Metric;
+use brokerd_base::registry::{
+    Audience, Replayed, Service, group_hash, is_delayed, is_from_outbox, is_sent_once, outbox_id,
+};
+use brokerd_base::router::{Chosen, ForGroup, Mailboxes, OnDelivered, Outcome, Ticket};
 use mqtt::message::SharedMessage;
 use mqtt::{MessageId, Qos};
 use store::{Groups, Missed, Note, NoteKey, Op, Unsettled};
 
 use super::route::Routed;
-use crate::metrics::Metric;
-use crate::registry::{Audience, Replayed, Service, group_hash, is_delayed, is_from_outbox, is_sent_once, outbox_id};
-use crate::router::{Chosen, ForGroup, Mailboxes, OnDelivered, Outcome, Ticket};
 use crate::worker::journal::records;
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;
@@ -34,8 +36,8 @@ fn needs_commit(message: &SharedMessage) -> bool {
 
 /// A row is routed in a later turn, which cannot pause its publisher any more.
 #[cold]
-fn full_peers(shard: &Shard, topic: &str) -> Option<crate::router::PeerSet> {
-    let mut matches = crate::router::Matches::default();
+fn full_peers(shard: &Shard, topic: &str) -> Option<brokerd_base::router::PeerSet> {
+    let mut matches = brokerd_base::router::Matches::default();
     shard.shared.index.matches(topic, &mut matches);
     let peers = matches.remote.union(shard.shared.index.groups().sole_peers(topic, shard.turn.living));
     shard.shared.forward.is_any_congested(peers).then_some(peers)
@@ -264,9 +266,9 @@ impl Shard {
 
     pub(super) fn may_concern_offline_store(&self, topic: &str) -> bool {
         let Some(offline) = self.shared.forward.offline() else { return true };
-        let (mut matches, groups) = (crate::router::Matches::default(), self.shared.index.groups());
+        let (mut matches, groups) = (brokerd_base::router::Matches::default(), self.shared.index.groups());
         self.shared.index.matches(topic, &mut matches);
-        let terms = |peers, here| crate::router::Terms { topic, key: 0, peers, here };
+        let terms = |peers, here| brokerd_base::router::Terms { topic, key: 0, peers, here };
         groups.choose(&terms(offline, false), &mut matches.shared);
         let has_no_other = |chosen: &Chosen| groups.choose_in(&chosen.group, &terms(self.turn.living, true)).is_none();
         !matches.remote.intersection(offline).is_empty() || matches.shared.iter().any(has_no_other)

@@ -1,10 +1,10 @@
 //! Keeps a message for the sessions that move during a network partition, out of this node's sight.
 
+use brokerd_base::registry::{event_order, is_sent_once};
+use brokerd_base::router::{Chosen, ForGroup, LogEntry, Matches, Target};
 use mqtt::MessageId;
 use mqtt::message::SharedMessage;
 
-use crate::registry::{event_order, is_sent_once};
-use crate::router::{Chosen, ForGroup, LogEntry, Matches, Target};
 use crate::worker::shard::Shard;
 
 #[cold]

@@ -3,11 +3,11 @@
 
 use std::sync::Arc;
 
+use brokerd_base::router::{ForGroup, OnDelivered, Outcome};
 use mqtt::message::SharedMessage;
 use mqtt::session::{Change, Granted};
 use store::Sid;
 
-use crate::router::{ForGroup, OnDelivered, Outcome};
 use crate::worker::shard::mailbox::Mail;
 use crate::worker::shard::{Entry, Shard};
 

@@ -3,14 +3,14 @@
 
 use std::sync::Arc;
 
+use brokerd_base::metrics::Metric;
+use brokerd_base::registry::{ClientEvent, Epoch, EventDetails, LastWill, Service, event_id, held_event, order_text};
+use brokerd_base::router::OnDelivered;
+use brokerd_base::time::wall_millis;
+use brokerd_config::HIDDEN_EVENTS;
 use mqtt::session::{Closing, Will};
 use mqtt::{Message, Qos, ReasonCode, Version};
 
-use crate::config::HIDDEN_EVENTS;
-use crate::metrics::Metric;
-use crate::registry::{ClientEvent, Epoch, EventDetails, LastWill, Service, event_id, held_event, order_text};
-use crate::router::OnDelivered;
-use crate::time::wall_millis;
 use crate::worker::shard::story::ending;
 use crate::worker::shard::turn::Waiting;
 use crate::worker::shard::workers::Workers;

@@ -4,13 +4,13 @@
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
+use brokerd_access::auth::{Identity, Principal};
+use brokerd_base::router::Outcome;
 use mqtt::{Message, MessageId, Qos, ReasonCode, topic};
 use tokio::sync::oneshot;
 
 use super::delayed::OPERATOR;
 use super::with_rules::Sender;
-use crate::access::{Identity, Principal};
-use crate::router::Outcome;
 use crate::worker::shard::Shard;
 use crate::worker::shard::turn::Waiting;
 use crate::worker::shard::workers::Workers;
@@ -117,7 +117,7 @@ impl Shard {
     }
 
     fn has_subscribers(&self, topic: &str) -> bool {
-        let mut matches = crate::router::Matches::default();
+        let mut matches = brokerd_base::router::Matches::default();
         self.shared.index.matches(topic, &mut matches);
         let elsewhere = matches.remote.intersection(self.turn.up).union(self.turn.flood);
         !matches.local.is_empty() || !matches.shared.is_empty() || !elsewhere.is_empty()

@@ -4,9 +4,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use brokerd_base::router::Presence;
+
 use super::members::CHECK_INTERVAL;
 use super::passing::Left;
-use crate::router::Presence;
 use crate::worker::shard::mailbox::Mail;
 use crate::worker::shard::{Entry, Shard};
 

@@ -1,10 +1,10 @@
 //! Sends queued and retained messages to a client as fast as it takes them. A replay of retained messages keeps only a
 //! position in the store, not copies.
 
+use brokerd_base::time::wall_millis;
 use mqtt::Receipt;
 use mqtt::session::Delivery;
 
-use crate::time::wall_millis;
 use crate::worker::shard::Shard;
 
 pub(crate) const PAGE: usize = 64;

@@ -3,6 +3,15 @@
 
 use std::sync::Arc;
 
+use brokerd_access::auth::{Identity, Known, Recheck};
+use brokerd_base::metrics::Metric;
+use brokerd_base::registry::{Service, is_will};
+use brokerd_base::retain::Full;
+use brokerd_base::router::{
+    self, Chosen, ForGroup, Mailboxes, Matches, Outbound, PeerSet, PeerSlot, Share, Subscriber, Target, Ticket,
+    publisher_key,
+};
+use brokerd_base::time::wall_nanos;
 use mqtt::message::SharedMessage;
 use mqtt::publisher::Publisher;
 use mqtt::{Message, Qos, topic};
@@ -10,15 +19,6 @@ use mqtt::{Message, Qos, topic};
 use super::delayed::OPERATOR;
 use super::groups::share;
 use super::with_rules::{RULE, Sender};
-use crate::access::{Identity, Known, Recheck};
-use crate::metrics::Metric;
-use crate::registry::{Service, is_will};
-use crate::retain::Full;
-use crate::router::{
-    self, Chosen, ForGroup, Mailboxes, Matches, Outbound, PeerSet, PeerSlot, Share, Subscriber, Target, Ticket,
-    publisher_key,
-};
-use crate::time::wall_nanos;
 use crate::worker::shard::{Shard, limit_texts};
 
 #[derive(Default)]

@@ -1,11 +1,11 @@
 //! Traces the routing and delivery of messages. These functions run only while a trace is active. Otherwise, each
 //! packet costs one check.
 
+use brokerd_base::router::{Matches, PeerSet, Subscriber, Target};
+use brokerd_base::trace::{self, About, Fields};
 use mqtt::message::SharedMessage;
 use mqtt::session::Tally;
 
-use crate::router::{Matches, PeerSet, Subscriber, Target};
-use crate::trace::{self, About, Fields};
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;
 use crate::worker::shard::traced::{Place, Shown};

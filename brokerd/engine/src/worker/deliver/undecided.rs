@@ -6,12 +6,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use brokerd_access::auth::{Action, Check, Decisions, Identity, Known, Question, Recheck};
+use brokerd_base::metrics::Metric;
+use brokerd_base::registry::{delayed_id, is_sent_once};
 use mqtt::Message;
 use platform::hash::HashSet;
 
-use crate::access::{Action, Check, Decisions, Identity, Known, Question, Recheck};
-use crate::metrics::Metric;
-use crate::registry::{delayed_id, is_sent_once};
 use crate::worker::shard::Shard;
 use crate::worker::shard::delayed::Held;
 use crate::worker::shard::permissions::ask;

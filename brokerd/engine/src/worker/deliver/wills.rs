@@ -4,6 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use brokerd_access::auth::{Identity, Principal};
+use brokerd_base::registry::{Epoch, LastWill, WillPage, delayed_id, is_will, kept_will_id, will_id};
 use mqtt::session::{Negotiated, Will};
 use mqtt::{Message, MessageId};
 use store::{Op, State, Store};
@@ -11,8 +13,6 @@ use tokio::sync::oneshot;
 
 use super::undecided;
 use super::with_rules::Sender;
-use crate::access::{Identity, Principal};
-use crate::registry::{Epoch, LastWill, WillPage, delayed_id, is_will, kept_will_id, will_id};
 use crate::worker::journal::records;
 use crate::worker::shard::mailbox::{Boxes, Mail};
 use crate::worker::shard::turn::Waiting;
@@ -36,7 +36,7 @@ pub(crate) fn repeat_for_recovered(boxes: &Boxes, will: &mqtt::message::SharedMe
         let will = will.clone();
         mailbox.post(Mail::Ask(Box::new(move |shard: &mut Shard| {
             shard.begin_turn();
-            let mut matches = crate::router::Matches::default();
+            let mut matches = brokerd_base::router::Matches::default();
             shard.shared.index.matches(will.topic(), &mut matches);
             let is_recent = |slot| shard.sessions.handle(slot).is_some_and(|it| shard.recovered.is_recent(it));
             matches.local.retain(|one| one.worker == shard.worker && is_recent(one.session));
@@ -145,7 +145,7 @@ impl Shard {
         self.claims.wills.doubted.insert(client_id.clone(), (identity.clone(), epoch, will));
         let (elsewhere, boxes, worker) = (self.shared.elsewhere.clone(), self.shared.boxes.clone(), self.worker);
         let client_id = client_id.clone();
-        drop(self.runtime.spawn(crate::boxed(async move {
+        drop(self.runtime.spawn(brokerd_base::boxed(async move {
             let is_back = elsewhere.is_back(&client_id, epoch).await;
             let decide = move |shard: &mut Self| {
                 shard.begin_turn();

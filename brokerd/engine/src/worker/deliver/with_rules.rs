@@ -3,18 +3,18 @@
 
 use std::sync::Arc;
 
+use brokerd_access::auth::{Identity, Principal};
+use brokerd_base::metrics::Metric;
+use brokerd_base::router::{Mailboxes, Ticket};
+use brokerd_base::rulebook::Active;
+use brokerd_base::time::wall_millis;
+use brokerd_base::trace::About;
 use mqtt::message::SharedMessage;
 use mqtt::publisher::Publisher;
 use mqtt::{Message, Qos, ReasonCode, Receipt, topic};
 use rules::{Destination, Input, Limits, Outcome, Output, Publication, Verdict};
 
 use super::route::Routed;
-use crate::access::{Identity, Principal};
-use crate::metrics::Metric;
-use crate::router::{Mailboxes, Ticket};
-use crate::rulebook::Active;
-use crate::time::wall_millis;
-use crate::trace::About;
 use crate::worker::shard::Shard;
 use crate::worker::shard::turn::Waiting;
 
@@ -239,7 +239,7 @@ impl Shard {
         if self.shared.store.is_some() {
             self.confirm_with_batch(Some(ticket));
         } else if routed.ticket.is_some() {
-            self.shared.boxes.settled(self.worker, vec![(ticket.token, crate::router::Outcome::Done)]);
+            self.shared.boxes.settled(self.worker, vec![(ticket.token, brokerd_base::router::Outcome::Done)]);
         } else {
             self.turn.give_up(ticket);
             return routed;

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
+use brokerd_base::router::{OnDelivered, Ticket};
 use mqtt::{MessageId, Qos};
 use platform::hash::HashMap;
 use store::{Batch, Body, Entry, Op, Outcome, StoreError};
 
 use super::transaction::Transaction;
-use crate::router::{OnDelivered, Ticket};
 
 /// Minimum payload for storing a body once for several sessions. Smaller messages are stored inline, because a separate
 /// record costs more.

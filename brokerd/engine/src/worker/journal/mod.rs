@@ -12,6 +12,7 @@ pub(super) mod transactions;
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
 
+use brokerd_base::router::OnDelivered;
 use platform::hash::HashSet;
 use store::Op;
 use tokio::sync::oneshot;
@@ -21,7 +22,6 @@ use self::delay::WriteDelay;
 use self::moves::Moves;
 use self::transaction::Transaction;
 use self::transactions::Transactions;
-use crate::router::OnDelivered;
 use crate::worker::sessions::table::SessionHandle;
 
 /// The changes of this turn, and everything that waits for earlier ones.

@@ -4,13 +4,13 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use brokerd_base::router::OnDelivered;
 use mqtt::ReasonCode;
 use platform::hash::HashMap;
 use store::{Op, Sid};
 use tokio::sync::oneshot;
 
 use super::transaction::Transaction;
-use crate::router::OnDelivered;
 
 /// The store's answer to a batch, while messages refused by it are still on their way.
 pub(crate) struct Answer {

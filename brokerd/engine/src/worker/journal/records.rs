@@ -3,12 +3,12 @@
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
+use brokerd_access::auth::{Identity, Principal};
+use brokerd_base::time::Reading;
 use mqtt::Message;
 use mqtt::session::{Delivery, Kept};
 use store::{Body, Op, SessionRecord, Stored, UnixMillis};
 
-use crate::access::{Identity, Principal};
-use crate::time::Reading;
 use crate::worker::sessions::entry::Entry;
 
 /// Converts a queued message. The body may later be moved to a shared record. Only a message that expires needs the clock.

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
+use brokerd_base::router::Outcome;
 use mqtt::session::Delivery;
 use mqtt::{Message, PacketId, Qos, ReasonCode, Receipt};
 use tokio::sync::oneshot;
 
-use crate::router::Outcome;
 use crate::worker::journal::records;
 use crate::worker::shard::Shard;
 use crate::worker::shard::intake::EchoCheck;

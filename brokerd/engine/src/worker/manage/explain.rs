@@ -2,7 +2,8 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
-use crate::access::{Action, Check, Explained, Identity, Verdict};
+use brokerd_access::auth::{Action, Check, Explained, Identity, Verdict};
+
 use crate::worker::sessions::history::RefusedRequest;
 use crate::worker::shard::rewrite::Who;
 use crate::worker::shard::workers::Workers;

@@ -4,11 +4,11 @@ use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::time::Duration;
 
+use brokerd_base::metrics::Metric;
 use mqtt::session::{Delivery, Granted, Session};
 use mqtt::topic;
 use store::{SessionRecord, Stored};
 
-use crate::metrics::Metric;
 use crate::worker::deliver::after_crash::AT_ONCE;
 use crate::worker::journal::records;
 use crate::worker::shard::workers::Workers;

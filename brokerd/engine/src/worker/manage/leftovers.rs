@@ -3,10 +3,10 @@
 
 use std::sync::Arc;
 
+use brokerd_access::auth::{Identity, Rules};
+use brokerd_base::metrics::Metric;
 use platform::hash::HashMap;
 
-use crate::access::{Identity, Rules};
-use crate::metrics::Metric;
 use crate::worker::shard::Shard;
 
 pub(super) fn drop_will(shard: &mut Shard, slot: u32) {

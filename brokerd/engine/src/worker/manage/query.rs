@@ -3,12 +3,12 @@
 
 use std::sync::Arc;
 
+use brokerd_base::metrics::Metric;
+use brokerd_base::registry::{Epoch, Holder, Owned, OwnedPage};
 use mqtt::Version;
 
 use super::view::{ClientView, Count, SubscriptionView};
 use crate::listener::Connected;
-use crate::metrics::Metric;
-use crate::registry::{Epoch, Holder, Owned, OwnedPage};
 use crate::worker::sessions::history::{History, Last};
 use crate::worker::shard::claims::holder_of;
 use crate::worker::shard::own_queues::DEAD_LETTERS;

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
+use brokerd_config::Config;
 use mqtt::ReasonCode;
 
-use crate::config::Config;
 use crate::worker::shard::rewrite::{Automatic, Rewrite};
 use crate::worker::shard::settings::settings;
 use crate::worker::shard::workers::Workers;
@@ -34,7 +34,7 @@ impl Workers {
             former.push(self.ask(worker, exchange).await);
         }
         // Freeing the rules of a million users takes a while, so a separate thread does it.
-        drop(crate::blocking(move || drop(former)));
+        drop(brokerd_base::blocking(move || drop(former)));
     }
 
     /// Gives connected clients the current limits of their listeners. Disconnects anonymous clients that need a login

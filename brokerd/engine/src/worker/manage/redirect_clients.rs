@@ -3,10 +3,10 @@
 
 use std::sync::Arc;
 
+use brokerd_base::metrics::Metric;
 use mqtt::session::Closing;
 use mqtt::{ReasonCode, Version, codec};
 
-use crate::metrics::Metric;
 use crate::worker::shard::Shard;
 use crate::worker::shard::workers::Workers;
 

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
+use brokerd_base::retain::What;
 use mqtt::Message;
 use store::{Batch, Op, Outcome, Stamp, Store, StoreError};
 use tokio::sync::oneshot;
 
-use crate::retain::What;
 use crate::worker::shard::Shard;
 use crate::worker::shard::workers::Workers;
 use crate::worker::takeover::restore::Restored;

@@ -3,12 +3,12 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
+use brokerd_access::auth::{Identity, Principal, Rules, Standing};
+use brokerd_base::metrics::Metric;
 use mqtt::ReasonCode;
 use tokio::task::JoinSet;
 
 use super::leftovers;
-use crate::access::{Identity, Principal, Rules, Standing};
-use crate::metrics::Metric;
 use crate::worker::journal::records;
 use crate::worker::shard::Shard;
 use crate::worker::shard::workers::Workers;
@@ -56,7 +56,7 @@ impl Workers {
             }
         }
         // Freeing the rules of a million users takes a while, so a separate thread does it.
-        drop(crate::blocking(move || drop(former)));
+        drop(brokerd_base::blocking(move || drop(former)));
         sum
     }
 
@@ -90,7 +90,7 @@ impl Workers {
         for worker in 0..self.boxes.iter().len() {
             let (workers, is_meant) = (self.clone(), is_meant.clone());
             let worker = u16::try_from(worker).unwrap_or(0);
-            looking.spawn(crate::boxed(async move {
+            looking.spawn(brokerd_base::boxed(async move {
                 let (mut of_worker, mut place) = (Reviewed::default(), Some(0));
                 while let Some(from) = place {
                     let is_meant = is_meant.clone();

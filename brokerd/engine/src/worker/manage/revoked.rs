@@ -1,9 +1,9 @@
 //! Closes the connections whose client certificates are in the revocation lists of their listeners.
 
+use brokerd_base::metrics::Metric;
 use mqtt::ReasonCode;
 
 use super::leftovers;
-use crate::metrics::Metric;
 use crate::worker::shard::Shard;
 use crate::worker::shard::refusals::REVOKED;
 use crate::worker::shard::workers::Workers;

@@ -1,11 +1,11 @@
 //! Subscriptions that operators make for a client. They are authorized, counted and stored like the client's own, and
 //! its UNSUBSCRIBE ends them.
 
+use brokerd_access::auth::{Action, Check, Known, Recheck};
 use mqtt::packet::{Subscription, SubscriptionOptions};
 use mqtt::session::Granted;
 use mqtt::{Qos, topic};
 
-use crate::access::{Action, Check, Known, Recheck};
 use crate::worker::shard::Shard;
 use crate::worker::shard::workers::Workers;
 use crate::worker::subscribe::review;

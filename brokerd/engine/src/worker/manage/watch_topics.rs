@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use crate::trace::sampler::{Samples, TooManyWatches};
+use brokerd_base::trace::sampler::{Samples, TooManyWatches};
+
 use crate::worker::shard::Shard;
 use crate::worker::shard::workers::Workers;
 

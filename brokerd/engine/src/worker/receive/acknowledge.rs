@@ -2,12 +2,12 @@
 //! committed. If a commit fails, the connections are closed instead. Batches are never undone, because their result may
 //! be unknown.
 
+use brokerd_base::metrics::Span;
+use brokerd_base::router::Outcome;
 use mqtt::packet::AckKind;
 use mqtt::session::Closing;
 use mqtt::{ReasonCode, Version};
 
-use crate::metrics::Span;
-use crate::router::Outcome;
 use crate::worker::journal::moves::Answer;
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;

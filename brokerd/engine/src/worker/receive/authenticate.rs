@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use brokerd_access::auth::{Conversation, Credentials, Identity, Standing, Step};
+use brokerd_base::metrics::Metric;
+use brokerd_base::registry::Epoch;
 use mqtt::session::Verdict;
 use tokio::time::timeout;
 
-use crate::access::{Conversation, Credentials, Identity, Standing, Step};
-use crate::metrics::Metric;
-use crate::registry::Epoch;
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;
 use crate::worker::shard::mailbox::Mail;
@@ -41,7 +41,7 @@ impl Shard {
             shared.boxes.of(worker).post(Mail::Ask(Box::new(tell)));
         };
         // Only one task per connection, because a further AUTH before the answer is a protocol error.
-        drop(self.runtime.spawn(crate::boxed(asking)));
+        drop(self.runtime.spawn(brokerd_base::boxed(asking)));
         self.arm(slot);
     }
 

@@ -3,8 +3,9 @@
 
 use std::time::Duration;
 
-use crate::metrics::Metric;
-use crate::overload::{Overload, Step};
+use brokerd_base::metrics::Metric;
+use brokerd_base::overload::{Overload, Step};
+
 use crate::worker::sessions::connection::Conn;
 use crate::worker::shard::Shard;
 

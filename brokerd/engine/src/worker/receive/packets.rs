@@ -1,9 +1,9 @@
 //! Passes packets to their session, and performs what the session requests.
 
+use brokerd_base::metrics::Metric;
 use mqtt::packet::{AckKind, Packet};
 use mqtt::session::{Closing, Event};
 
-use crate::metrics::Metric;
 use crate::worker::shard::Shard;
 use crate::worker::shard::rewrite::Who;
 

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
+use brokerd_base::metrics::Metric;
 use mqtt::ReasonCode;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use crate::metrics::Metric;
 use crate::worker::sessions::partials::{Holder, Partials, Ticket};
 use crate::worker::shard::Shard;
 

@@ -1,8 +1,8 @@
 //! Holds a PUBLISH or SUBSCRIBE back until external sources have answered about its topics.
 
+use brokerd_access::auth::{Action, Known, Verdict};
 use mqtt::packet::{Packet, Publish};
 
-use crate::access::{Action, Known, Verdict};
 use crate::worker::shard::Shard;
 use crate::worker::shard::rewrite::Who;
 

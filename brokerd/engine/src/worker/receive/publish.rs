@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
+use brokerd_access::auth::{Action, Verdict};
+use brokerd_base::metrics::Metric;
+use brokerd_base::router::Outcome;
 use mqtt::message::SharedMessage;
 use mqtt::session::Closing;
 use mqtt::{Message, Qos, ReasonCode, Version, topic};
 use tokio::time::Instant;
 
-use crate::access::{Action, Verdict};
-use crate::metrics::Metric;
-use crate::router::Outcome;
 use crate::worker::deliver::route::{Routed, is_notice};
 use crate::worker::deliver::with_rules::{Ruled, Sender};
 use crate::worker::sessions::table::SessionHandle;

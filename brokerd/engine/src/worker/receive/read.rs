@@ -2,11 +2,11 @@
 
 use std::io::{self, ErrorKind};
 
+use brokerd_base::metrics::Metric;
 use mqtt::codec::{self, Framed, Limits, Violation};
 use mqtt::session::Closing;
 
 use super::pace::at_once;
-use crate::metrics::Metric;
 use crate::transport::{Ready, Taken};
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::{Shard, limit_texts};

@@ -2,10 +2,10 @@
 
 use std::sync::Weak;
 
+use brokerd_base::metrics::Metric;
 use mqtt::ReasonCode;
 use mqtt::session::Closing;
 
-use crate::metrics::Metric;
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;
 use crate::worker::shard::turn::Waiting;

@@ -1,10 +1,10 @@
 //! Closes all connections after this node was suspended. Their clients may have repeated their unacknowledged messages
 //! on other nodes, and sent later ones. Whatever waits in the sockets would overwrite those.
 
+use brokerd_base::metrics::Metric;
 use mqtt::ReasonCode;
 use mqtt::session::Closing;
 
-use crate::metrics::Metric;
 use crate::worker::shard::Shard;
 
 impl Shard {

@@ -1,10 +1,10 @@
 //! What a connection keeps for re-authentication and for external sources of permissions. Most connections have none of it.
 
+use brokerd_access::auth::{Connection, Conversation, Decisions};
 use mqtt::Version;
 use mqtt::packet::SubscriptionOptions;
 use mqtt::session::Granted;
 
-use crate::access::{Connection, Conversation, Decisions};
 use crate::listener::Connected;
 use crate::transport::Transport;
 

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use brokerd_base::registry::is_sent_once;
+use brokerd_base::router::NodeTag;
 use mqtt::MessageId;
 use mqtt::session::CopyId;
 use platform::hash::HashMap;
@@ -10,8 +12,6 @@ use super::gaps::{Gaps, MAX_RECEIVED};
 use super::seen::{Noted, Seen};
 use super::table::SessionHandle;
 use super::watermarks::Watermarks;
-use crate::registry::is_sent_once;
-use crate::router::NodeTag;
 
 /// The single ids that move with a session.
 const MAX_MOVING_IDS: usize = 8_192;

@@ -1,5 +1,7 @@
 //! A session with its connection and the data around it.
 
+use brokerd_access::auth::{Action, Check, Credentials, Decisions, Identity, Rules};
+use brokerd_base::registry::Epoch;
 use mqtt::packet::SubscriptionOptions;
 use mqtt::session::Session;
 use mqtt::{Qos, Time};
@@ -10,8 +12,6 @@ use super::connection::Conn;
 use super::history::History;
 use super::replays::Replays;
 use super::table::SessionHandle;
-use crate::access::{Action, Check, Credentials, Decisions, Identity, Rules};
-use crate::registry::Epoch;
 
 pub(crate) struct Entry {
     pub(crate) session: Session,

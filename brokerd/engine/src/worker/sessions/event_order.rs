@@ -1,10 +1,9 @@
 //! Keeps the events about a client in order. The node drops late events when they come in, but two threads can pass that
 //! check in one order and reach a worker in the other.
 
+use brokerd_base::metrics::{Counters, Metric};
+use brokerd_base::registry::{Epoch, Recent, event_order};
 use mqtt::MessageId;
-
-use crate::metrics::{Counters, Metric};
-use crate::registry::{Epoch, Recent, event_order};
 
 /// For the hash of each client id, the latest connection of which this worker has delivered an event.
 #[derive(Default)]
@@ -29,12 +28,13 @@ impl EventOrder {
 
 #[cfg(test)]
 mod tests {
+    use brokerd_base::registry::{event_id, will_id};
+
     use super::*;
-    use crate::registry::{event_id, will_id};
 
     #[test]
     fn only_events_of_an_earlier_connection_are_dropped() {
-        let (mut order, counters) = (EventOrder::default(), crate::metrics::Metrics::default().block());
+        let (mut order, counters) = (EventOrder::default(), brokerd_base::metrics::Metrics::default().block());
         let events = [("a", 1, Some(1)), ("a", 2, Some(2)), ("a", 1, None), ("b", 1, None), ("a", 2, None)];
         let admitted =
             events.map(|(client, epoch, number)| order.admits(event_id(client, Epoch(epoch), number), &counters));

@@ -6,6 +6,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use brokerd_base::registry::{event_order, is_sent_once};
+use brokerd_base::router::{NodeTag, OnDelivered, PeerSet};
 use mqtt::message::SharedMessage;
 use mqtt::{MessageId, Qos};
 use platform::hash::{HashMap, HashSet};
@@ -13,8 +15,6 @@ use tokio::time::Instant;
 
 use super::table::SessionHandle;
 use super::watermarks::Watermarks;
-use crate::registry::{event_order, is_sent_once};
-use crate::router::{NodeTag, OnDelivered, PeerSet};
 
 const MAX_GAPS: usize = 1 << 20;
 /// Several times the messages that fit into the default `cluster.offline_queue`.

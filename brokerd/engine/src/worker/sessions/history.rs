@@ -3,8 +3,9 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use brokerd_access::auth::Principal;
+
 use super::promptness::Promptness;
-use crate::access::Principal;
 use crate::listener::{Connected, Listener};
 
 /// Milliseconds since 1970, stored in six bytes to save memory. They last until the year 10889.
@@ -121,7 +122,7 @@ impl History {
         let same = all.iter().position(|it| (it.action, &*it.topic, it.result) == (action, topic, result));
         let count = 1 + same.map_or(0, |place| all.remove(place).count);
         all.drain(..all.len().saturating_sub(MAX_REFUSALS - 1));
-        let at = crate::time::wall_millis();
+        let at = brokerd_base::time::wall_millis();
         all.push(RefusedRequest { at, count, action, topic: topic.into(), result, cause: cause.into() });
         rare.refusals = all.into();
     }

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use brokerd_access::auth::Identity;
+use brokerd_base::registry::Epoch;
 use mqtt::session::Session;
 use platform::hash::HashMap;
 use slab::Slab;
@@ -11,8 +13,6 @@ use super::entry::{Entry, NEVER};
 use super::history::History;
 use super::ids::Ids;
 use super::replays::Replays;
-use crate::access::Identity;
-use crate::registry::Epoch;
 
 /// Identifies a session beyond the current step, when another session may have its slot. Within a step, `slot` is
 /// enough.

@@ -1,10 +1,9 @@
 //! The highest message number that this worker has received from each worker of each node. Messages of a worker arrive
 //! in order, so one number per worker shows what a session had received before it moved.
 
+use brokerd_base::registry::is_sent_once;
 use mqtt::MessageId;
 use platform::hash::HashMap;
-
-use crate::registry::is_sent_once;
 
 /// Every restart of a node adds entries. At the limit, the worker that has been silent longest gives way. Its process
 /// has ended, unless the cluster has more workers than this.

@@ -1,13 +1,13 @@
 //! Filters duplicates for sessions that have moved here from another node, because messages may reach them by two
 //! paths.
 
+use brokerd_base::metrics::Metric;
+use brokerd_base::registry::is_from_outbox;
+use brokerd_base::router;
 use mqtt::MessageId;
 use mqtt::session::{CopyId, Delivery};
 
 use super::Shard;
-use crate::metrics::Metric;
-use crate::registry::is_from_outbox;
-use crate::router;
 use crate::worker::sessions::arrival::Arrival;
 use crate::worker::sessions::seen::Noted;
 

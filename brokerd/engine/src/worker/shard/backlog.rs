@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use brokerd_base::router::{OnDelivered, Ticket};
 use mqtt::Time;
 use parking_lot::Mutex;
 use platform::hash::HashMap;
 
-use crate::router::{OnDelivered, Ticket};
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::sessions::timers::Timers;
 

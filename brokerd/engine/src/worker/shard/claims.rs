@@ -4,14 +4,14 @@
 use std::collections::VecDeque;
 use std::sync::{Arc, LazyLock};
 
+use brokerd_access::auth::{Identity, Principal};
+use brokerd_base::registry::{Claim, Epoch, Holder, Owned};
 use mqtt::session::Negotiated;
 use platform::hash::HashMap;
 
 use super::Shard;
 use super::sent_wills::SentWills;
 use super::takeovers::Takeovers;
-use crate::access::{Identity, Principal};
-use crate::registry::{Claim, Epoch, Holder, Owned};
 
 #[derive(Debug, Default)]
 pub(crate) struct PendingClaims {

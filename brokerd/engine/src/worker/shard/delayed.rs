@@ -6,10 +6,9 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 
+use brokerd_access::auth::Identity;
 use mqtt::{Message, MessageId, Time};
 use platform::hash::HashSet;
-
-use crate::access::Identity;
 
 /// The delayed messages of all workers together.
 #[derive(Debug, Default)]

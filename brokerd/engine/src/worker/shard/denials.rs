@@ -1,9 +1,9 @@
 //! Tells operators about a request without permission: in the log, in a trace, and in `brokerctl clients show`.
 
+use brokerd_access::auth::{Action, Known, Verdict};
 use mqtt::Qos;
 
 use super::Shard;
-use crate::access::{Action, Known, Verdict};
 
 #[cold]
 pub(crate) fn note(shard: &mut Shard, slot: u32, action: Action<'_>, (qos, retain): (Qos, bool), verdict: Verdict) {

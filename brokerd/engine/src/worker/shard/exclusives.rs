@@ -3,11 +3,10 @@
 
 use std::sync::Arc;
 
+use brokerd_base::registry::{Epoch, Holder, Owned};
 use parking_lot::Mutex;
 use platform::hash::HashMap;
 use slab::Slab;
-
-use crate::registry::{Epoch, Holder, Owned};
 
 /// By key, see `registry::exclusive_key`.
 #[derive(Default)]

@@ -3,10 +3,10 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use brokerd_base::registry::Epoch;
 use mqtt::session::{Ended, Granted, Long, Requested};
 use mqtt::{PacketId, ReasonCode};
 
-use crate::registry::Epoch;
 use crate::worker::sessions::table::SessionHandle;
 
 /// Maximum number of changes per turn, which take about a millisecond.

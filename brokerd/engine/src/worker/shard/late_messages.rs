@@ -3,10 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use brokerd_base::registry::Unfetched;
 use platform::hash::HashMap;
 use tokio::time::Instant;
-
-use crate::registry::Unfetched;
 
 /// The most sessions of a worker that are remembered. Others miss those messages.
 pub(crate) const MAX_SESSIONS: usize = 100_000;

@@ -1,13 +1,13 @@
 //! Describes which configured limit a client has reached: the actual value, the key and the limit. Runs only after a
 //! refusal.
 
+use brokerd_base::retain::Retained;
 use mqtt::codec::{self, Framed, Limits, Violation};
 use mqtt::packet::{Connect, Packet};
 use mqtt::{ReasonCode, Version, topic};
 
 use super::{Settings, Shard};
 use crate::listener::Listener;
-use crate::retain::Retained;
 
 /// For decoding a packet that was refused because of a limit.
 const BOUNDLESS: Limits = Limits {

@@ -5,6 +5,8 @@ use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
+use brokerd_base::registry::{Boxed, Fetch, Fetched, Loss, Owned};
+use brokerd_base::router::{Delivery, Mailboxes, OnDelivered, Outcome, Ticket};
 use mqtt::message::SharedMessage;
 use parking_lot::Mutex;
 use store::SessionHead;
@@ -14,8 +16,6 @@ use super::Shard;
 use super::alarm::Alarm;
 use super::handle::Lent;
 use super::new_connections::{Accepted, Handover};
-use crate::registry::{Boxed, Fetch, Fetched, Loss, Owned};
-use crate::router::{Delivery, Mailboxes, OnDelivered, Outcome, Ticket};
 use crate::worker::journal::batches::Kept;
 use crate::worker::journal::transaction::Transaction;
 use crate::worker::sessions::table::SessionHandle;

@@ -43,6 +43,16 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
+use brokerd_access::auth::{Access, Identity, Rules};
+use brokerd_base::BackgroundThread;
+use brokerd_base::alarms::Repeats;
+use brokerd_base::metrics::{Counters, Metric};
+use brokerd_base::overload::Overload;
+use brokerd_base::registry::{Clock, Elsewhere};
+use brokerd_base::retain::Retained;
+use brokerd_base::router::{Forward, Index, PeerSet};
+use brokerd_base::time::{NodeClock, Reading};
+use brokerd_base::trace::Traces;
 use mio::Registry;
 use mqtt::codec::Limits;
 use mqtt::session::{Outputs, ServerLimits, Session, SessionLimits};
@@ -64,16 +74,6 @@ use self::traced::Watching;
 use self::turn::Turn;
 use self::wakeup::Wakeup;
 use super::journal::Journal;
-use crate::BackgroundThread;
-use crate::access::{Access, Identity, Rules};
-use crate::alarms::Repeats;
-use crate::metrics::{Counters, Metric};
-use crate::overload::Overload;
-use crate::registry::{Clock, Elsewhere};
-use crate::retain::Retained;
-use crate::router::{Forward, Index, PeerSet};
-use crate::time::{NodeClock, Reading};
-use crate::trace::Traces;
 use crate::worker::journal::passing::Passing;
 use crate::worker::journal::transactions::Transactions;
 use crate::worker::sessions::arrival::Arrivals;
@@ -117,7 +117,7 @@ pub(crate) struct Shared {
     pub(super) connected: Arc<ConnectedClients>,
     pub(super) refusals: Arc<Refusals>,
     pub(super) traces: Arc<Traces>,
-    pub(super) rulebook: Arc<crate::rulebook::Rulebook>,
+    pub(super) rulebook: Arc<brokerd_base::rulebook::Rulebook>,
     pub(super) settings: Settings,
     pub(super) rewrite: Rewrite,
     pub(super) automatic: Vec<Automatic>,
@@ -293,7 +293,7 @@ impl Shard {
 
     pub(super) fn later(&self, after: Duration, act: impl FnOnce(&mut Self) + Send + 'static) {
         let (boxes, worker) = (self.shared.boxes.clone(), self.worker);
-        drop(self.runtime.spawn(crate::boxed(async move {
+        drop(self.runtime.spawn(brokerd_base::boxed(async move {
             tokio::time::sleep(after).await;
             boxes.of(worker).post(Mail::Ask(Box::new(act)));
         })));

@@ -1,8 +1,8 @@
 //! Connections that have no session yet.
 
+use brokerd_access::auth::Identity;
 use mqtt::session::Negotiated;
 
-use crate::access::Identity;
 use crate::listener::{Connected, Place};
 use crate::transport::{Detached, StdSocket};
 

@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+use brokerd_base::registry::Replayed;
+use brokerd_base::router::{ForGroup, Ticket};
 use mqtt::message::SharedMessage;
 
 use super::proofs::Proofs;
-use crate::registry::Replayed;
-use crate::router::{ForGroup, Ticket};
 use crate::worker::sessions::table::SessionHandle;
 
 /// The limit for waiting messages, and the one for messages that offline stores have missed.

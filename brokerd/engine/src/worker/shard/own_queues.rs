@@ -4,13 +4,12 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use brokerd_access::auth::Identity;
+use brokerd_config::{Config, DEFAULT_BRIDGE_QUEUE};
 use mqtt::session::{Capabilities, QueueLimits, SessionLimits, WhenFull};
 use parking_lot::Mutex;
 
-use crate::access::Identity;
-use crate::config::{Config, DEFAULT_BRIDGE_QUEUE};
-
-/// A flag of a [`crate::router::Subscriber`]: a bridge that needs an id and a time for each message, instead of its
+/// A flag of a [`brokerd_base::router::Subscriber`]: a bridge that needs an id and a time for each message, instead of its
 /// subscriptions. The router does not use it.
 pub(crate) const NEEDS_RECEIPT: u8 = 1 << 7;
 
@@ -60,7 +59,7 @@ impl OwnQueues {
             let limits = SessionLimits { queue, capabilities, forward_control_characters: true, ..of_clients.clone() };
             SessionLimits { gets_publishers: true, max_subscriptions: 0, ..limits }
         };
-        let events = crate::config::Bridge::of_events(config.mqtt.presence);
+        let events = brokerd_config::Bridge::of_events(config.mqtt.presence);
         let bridges = config.bridges.iter().chain([&events]);
         let bridges = bridges.map(|bridge| (bridge.session(), of_bridge(bridge.queue_bytes, bridge.refuses)));
         let mut unknown = of_bridge(DEFAULT_BRIDGE_QUEUE, false);

@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
+use brokerd_access::auth::{Answers, Credentials, Decisions, Question, Verdict};
+use brokerd_base::metrics::Metric;
 use platform::hash::HashMap;
 
 use super::Shard;
 use super::mailbox::Mail;
 use super::reviews::Reviews;
 use super::undecided::Undecided;
-use crate::access::{Answers, Credentials, Decisions, Question, Verdict};
-use crate::metrics::Metric;
 
 #[derive(Default)]
 pub(crate) struct Permissions {
@@ -35,7 +35,7 @@ pub(crate) fn ask(
 ) {
     shard.counters.add(Metric::AuthorizationAsked, questions.len() as u64);
     let (rules, shared, worker) = (shard.rules.clone(), shard.shared.clone(), shard.worker);
-    shard.runtime.spawn(crate::boxed(async move {
+    shard.runtime.spawn(brokerd_base::boxed(async move {
         let answers = rules.ask(client.into(), questions).await;
         let tell = move |shard: &mut Shard| {
             shard.begin_turn();

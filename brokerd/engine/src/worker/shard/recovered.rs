@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
+use brokerd_base::registry::{Audience, Epoch, is_from_outbox};
 use mqtt::MessageId;
 use platform::hash::HashMap;
 use store::{Delayed, Receipts};
 
 use super::mailbox::worker_among;
-use crate::registry::{Audience, Epoch, is_from_outbox};
 use crate::worker::sessions::seen::{Noted, Seen};
 use crate::worker::sessions::table::SessionHandle;
 

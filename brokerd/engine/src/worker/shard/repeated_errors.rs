@@ -3,11 +3,11 @@
 
 use std::fmt::Display;
 
+use brokerd_access::auth::{Action, Known, Remedy};
+use brokerd_base::alarms::{Description, Repeated, named};
 use tokio::time::Instant;
 
 use super::Shard;
-use crate::access::{Action, Known, Remedy};
-use crate::alarms::{Description, Repeated, named};
 use crate::listener::Connected;
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::refusals::{ANOTHERS, Caller, WILL_DENIED};

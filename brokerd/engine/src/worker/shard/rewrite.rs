@@ -3,12 +3,11 @@
 
 use std::borrow::Cow;
 
+use brokerd_config::{self as config, RewriteAction};
 use mqtt::codec::Limits;
 use mqtt::packet::SubscriptionOptions;
 use mqtt::{Qos, RetainHandling, topic};
 use regex::Regex;
-
-use crate::config::{self, RewriteAction};
 
 #[derive(Clone)]
 struct Rule {

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
+use brokerd_base::rulebook::Active;
 use mqtt::Time;
 
-use crate::rulebook::Active;
 use crate::worker::sessions::table::SessionHandle;
 
 /// Well below the steps of a rule, so that two expensive messages never share a turn.

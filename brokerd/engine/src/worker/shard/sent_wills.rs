@@ -3,12 +3,11 @@
 
 use std::sync::Arc;
 
+use brokerd_access::auth::Identity;
+use brokerd_base::registry::Epoch;
 use mqtt::{Message, MessageId};
 use platform::hash::HashMap;
 use tokio::sync::oneshot;
-
-use crate::access::Identity;
-use crate::registry::Epoch;
 
 #[derive(Default)]
 pub(crate) struct SentWills {

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use brokerd_config::{self as config, Config};
 use mqtt::codec::Limits;
 use mqtt::session::{Capabilities, Priorities, QueueLimits, ServerLimits, SessionLimits, WhenFull};
 
 use super::delayed::DelayLimits;
 use super::own_queues::QueueTroubles;
 use super::{OwnQueues, Settings};
-use crate::config::{self, Config};
 
 /// How long duplicates are filtered after a session has arrived.
 const ARRIVAL: Duration = Duration::from_secs(30);

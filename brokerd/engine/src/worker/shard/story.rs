@@ -3,14 +3,14 @@
 
 use std::fmt::Display;
 
+use brokerd_base::time::wall_millis;
+use brokerd_base::trace::{self, About};
 use mqtt::packet::Connect;
 use mqtt::session::Closing;
 use tracing::Level;
 
 use super::Shard;
 use crate::listener::Connected;
-use crate::time::wall_millis;
-use crate::trace::{self, About};
 use crate::worker::shard::refusals::Caller;
 
 /// The log target for normal connections and disconnections: `log.filter = "info,brokerd::clients=debug"`.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use brokerd_base::registry::{Epoch, Fetch};
 use bytes::Bytes;
 use mqtt::Time;
 use platform::hash::HashMap;
@@ -10,7 +11,6 @@ use tokio::time::Instant;
 
 use super::connect_queue::ConnectQueue;
 use super::late_messages::LateMessages;
-use crate::registry::{Epoch, Fetch};
 use crate::worker::sessions::table::SessionHandle;
 
 /// A session that changes owners faster than they can fetch it has few of them.

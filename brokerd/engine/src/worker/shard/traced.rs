@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
+use brokerd_base::trace::sampler::Sampler;
+use brokerd_base::trace::{self, About, Fields, Traces, Ways};
 use mqtt::packet::Packet;
 use platform::hash::HashMap;
 
 use super::Shard;
-use crate::trace::sampler::Sampler;
-use crate::trace::{self, About, Fields, Traces, Ways};
 use crate::worker::sessions::table::SessionHandle;
 
 impl Shard {

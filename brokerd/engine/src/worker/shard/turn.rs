@@ -4,12 +4,12 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
+use brokerd_base::registry::Service;
+use brokerd_base::router::{self, Matches, OnDelivered, Outbound, Outcome, PeerSet, PeerSlot, Ticket};
 use mqtt::{MessageId, Time};
 use platform::hash::{HashMap, HashSet};
 use tokio::time::Instant;
 
-use crate::registry::Service;
-use crate::router::{self, Matches, OnDelivered, Outbound, Outcome, PeerSet, PeerSlot, Ticket};
 use crate::worker::sessions::table::SessionHandle;
 
 pub(crate) struct Turn {
@@ -31,7 +31,7 @@ pub(crate) struct Turn {
     pub(crate) living: PeerSet,
     /// Peers that are down and may return.
     pub(crate) away: PeerSet,
-    /// See [`crate::router::Forward::is_logging`].
+    /// See [`brokerd_base::router::Forward::is_logging`].
     pub(crate) is_logging: bool,
     pub(crate) flood: PeerSet,
     pub(crate) service: Service,

@@ -4,10 +4,9 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+use brokerd_access::auth::Identity;
+use brokerd_base::registry::Epoch;
 use mqtt::{Message, Time};
-
-use crate::access::Identity;
-use crate::registry::Epoch;
 
 /// The clients that a worker asks about at a time.
 const MAX_RUNNING: usize = 256;

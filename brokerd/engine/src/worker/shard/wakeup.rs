@@ -2,9 +2,8 @@
 
 use std::sync::Arc;
 
+use brokerd_base::registry::Epoch;
 use mqtt::Time;
-
-use crate::registry::Epoch;
 
 pub(crate) struct Wakeup {
     pub(crate) until: Time,

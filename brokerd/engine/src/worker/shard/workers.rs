@@ -4,6 +4,10 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::thread::JoinHandle;
 
+use brokerd_base::router::Mailboxes;
+use brokerd_base::rulebook::Rulebook;
+use brokerd_base::trace::Traces;
+use brokerd_config as config;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
@@ -12,10 +16,6 @@ use super::delayed::Budget;
 use super::exclusives::Exclusives;
 use super::mailbox::{Boxes, Mail};
 use super::own_queues::QueueTroubles;
-use crate::config;
-use crate::router::Mailboxes;
-use crate::rulebook::Rulebook;
-use crate::trace::Traces;
 use crate::worker::sessions::connected::ConnectedClients;
 
 /// A page of rows, and the start of the next one. Each worker answers from one of its turns, in no particular order.

@@ -8,6 +8,19 @@ use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use brokerd_access::auth::Access;
+use brokerd_base::BackgroundThread;
+use brokerd_base::alarms::Repeats;
+use brokerd_base::metrics::{Counters, Metrics};
+use brokerd_base::overload::Overload;
+use brokerd_base::registry::{
+    Boxed, Clock, Deletion, Elsewhere, Epoch, Fetch, Fetched, Holder, LastWill, Loss, Owned, OwnedPage, Owners,
+    Reception, Relayed, WillPage, exclusive_filter,
+};
+use brokerd_base::retain::Retained;
+use brokerd_base::router::{Forward, Index};
+use brokerd_base::time::NodeClock;
+use brokerd_config::Config;
 use mqtt::message::SharedMessage;
 use platform::simulation;
 use store::Store;
@@ -15,20 +28,7 @@ use tokio::sync::{Notify, oneshot};
 use tokio_util::sync::CancellationToken;
 
 use super::shard::{Shard, Shared};
-use crate::BackgroundThread;
-use crate::access::Access;
-use crate::alarms::Repeats;
-use crate::config::Config;
 use crate::listener::{Clients, Connected, Place};
-use crate::metrics::{Counters, Metrics};
-use crate::overload::Overload;
-use crate::registry::{
-    Boxed, Clock, Deletion, Elsewhere, Epoch, Fetch, Fetched, Holder, LastWill, Loss, Owned, OwnedPage, Owners,
-    Reception, Relayed, WillPage, exclusive_filter,
-};
-use crate::retain::Retained;
-use crate::router::{Forward, Index};
-use crate::time::NodeClock;
 use crate::transport::{SharedThread, Sockets, StdSocket};
 use crate::worker::close::parting;
 use crate::worker::connect::{attach, greet};
@@ -262,7 +262,7 @@ impl Owners for Workers {
     fn owned_among(&self, ids: Vec<Arc<str>>) -> Boxed<'_, Vec<Owned>> {
         Box::pin(self.find_owned(ids))
     }
-    fn batches(&self) -> Option<&dyn crate::registry::batch::Sessions> {
+    fn batches(&self) -> Option<&dyn brokerd_base::registry::batch::Sessions> {
         Some(self)
     }
     fn has_later(&self, client_id: &Arc<str>, epoch: Epoch) -> Boxed<'_, Option<bool>> {

@@ -1,7 +1,8 @@
 //! Removes expired messages from queues, a limited number at a time, and frees unused memory. Messages in flight stay
 //! until their exchange is complete.
 
-use crate::overload::Step;
+use brokerd_base::overload::Step;
+
 use crate::worker::shard::Shard;
 
 /// Milliseconds between two runs.

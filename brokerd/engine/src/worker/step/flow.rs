@@ -6,8 +6,9 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use crate::metrics::Metric;
-use crate::router::{Mailboxes, Matches, OnDelivered, Outcome, Subscriber, Target, Ticket};
+use brokerd_base::metrics::Metric;
+use brokerd_base::router::{Mailboxes, Matches, OnDelivered, Outcome, Subscriber, Target, Ticket};
+
 use crate::worker::shard::Shard;
 use crate::worker::shard::backlog::{Flow, WaitingPublishers};
 

@@ -3,11 +3,11 @@
 
 use std::sync::Arc;
 
+use brokerd_base::metrics::Metric;
+use brokerd_base::router::{Subscriber, full_queue_filter};
 use mqtt::session::Granted;
 use mqtt::{Qos, topic};
 
-use crate::metrics::Metric;
-use crate::router::{Subscriber, full_queue_filter};
 use crate::worker::shard::Shard;
 
 impl Shard {

@@ -6,10 +6,10 @@ pub(super) mod note;
 pub(super) mod submit;
 pub(super) mod write;
 
+use brokerd_base::metrics::Metric;
 use mqtt::Time;
 use mqtt::session::{Outputs, Session, SessionLimits, Tally};
 
-use crate::metrics::Metric;
 use crate::worker::shard::Shard;
 
 impl Shard {

@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
+use brokerd_base::metrics::Metric;
+use brokerd_base::retain::{self, What};
+use brokerd_base::router::{OnDelivered, Ticket};
 use mqtt::Qos;
 use mqtt::message::SharedMessage;
 use mqtt::session::Change;
 use store::{Op, Stamp};
 
-use crate::metrics::Metric;
-use crate::retain::{self, What};
-use crate::router::{OnDelivered, Ticket};
 use crate::worker::journal::{Journal, records};
 use crate::worker::shard::Shard;
 

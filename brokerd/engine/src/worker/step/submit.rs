@@ -4,11 +4,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use brokerd_base::registry::Service;
+use brokerd_base::router::OnDelivered;
 use mqtt::ReasonCode;
 use store::{Batch, Done, Op, Outcome, State, Store, StoreError};
 
-use crate::registry::Service;
-use crate::router::OnDelivered;
 use crate::worker::journal::batches::{Changes, Kept, Ready, Undecided, are_plain_messages, share_bodies};
 use crate::worker::journal::records;
 use crate::worker::journal::transaction::Transaction;

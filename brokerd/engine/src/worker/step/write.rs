@@ -2,7 +2,8 @@
 
 use std::io::ErrorKind;
 
-use crate::metrics::Metric;
+use brokerd_base::metrics::Metric;
+
 use crate::worker::sessions::connection::Conn;
 use crate::worker::shard::Shard;
 

@@ -1,13 +1,13 @@
 //! Automatic subscriptions for each connecting client, from `[[auto_subscribe]]`. They are authorized, counted and
 //! stored like the client's own, and its UNSUBSCRIBE ends them.
 
+use brokerd_access::auth::{Action, Recheck, Verdict};
 use mqtt::packet::{Subscription, SubscriptionOptions};
 use mqtt::{Qos, topic};
 
 use super::permissions::Then;
 use super::review;
 use super::revoke::{Findings, known};
-use crate::access::{Action, Recheck, Verdict};
 use crate::worker::shard::rewrite::{Who, fill};
 use crate::worker::shard::{Entry, Shard};
 

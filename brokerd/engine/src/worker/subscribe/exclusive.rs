@@ -4,14 +4,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use brokerd_access::auth::Verdict;
+use brokerd_base::metrics::Metric;
+use brokerd_base::registry::{Claim, Epoch, Holder, Service, exclusive_key};
 use mqtt::session::{Granted, Requested};
 use mqtt::{PacketId, ReasonCode};
 use platform::hash::HashSet;
 use tokio::time::Instant;
 
-use crate::access::Verdict;
-use crate::metrics::Metric;
-use crate::registry::{Claim, Epoch, Holder, Service, exclusive_key};
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;
 use crate::worker::shard::exclusives::Reserved;
@@ -53,7 +53,7 @@ impl Shard {
         let client_id = self.sessions.client_id(slot);
         let claiming = Claiming { session, epoch, packet_id, requested, allowed, keys };
         let (shared, worker) = (self.shared.clone(), self.worker);
-        self.runtime.spawn(crate::boxed(async move {
+        self.runtime.spawn(brokerd_base::boxed(async move {
             let (until, mut outcomes) = (Instant::now() + TIMEOUT, Vec::new());
             for key in &claiming.keys {
                 while shared.forward.service() == Service::Paused && Instant::now() < until {
@@ -98,7 +98,7 @@ impl Shard {
             }
             let claim = claim(&key, &client_id);
             let (shared, worker, client_id) = (self.shared.clone(), self.worker, client_id.clone());
-            self.runtime.spawn(crate::boxed(async move {
+            self.runtime.spawn(brokerd_base::boxed(async move {
                 let granted = shared.elsewhere.claim(claim).await.ok().map(|grant| grant.epoch);
                 let settle = move |shard: &mut Self| {
                     if shard.shared.exclusives.settle(&key, granted) {

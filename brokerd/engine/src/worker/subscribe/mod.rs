@@ -9,19 +9,18 @@ pub(super) mod revoke;
 
 use std::sync::Arc;
 
+use brokerd_access::auth::{Action, Verdict};
+use brokerd_base::metrics::Metric;
+use brokerd_base::overload::Step;
+use brokerd_base::registry::Epoch;
+use brokerd_base::router::{Subscriber, is_of_full_queues};
 use mqtt::packet::SubscriptionOptions;
 use mqtt::session::{Granted, Long, Requested};
 use mqtt::topic::{abbreviate_queue, is_shared, parse_exclusive};
 use mqtt::{PacketId, ReasonCode, RetainHandling};
-
 use platform::hash::HashSet;
 
 use super::shard::{Entry, Shard, denials};
-use crate::access::{Action, Verdict};
-use crate::metrics::Metric;
-use crate::overload::Step;
-use crate::registry::Epoch;
-use crate::router::{Subscriber, is_of_full_queues};
 use crate::worker::deliver::retained::PAGE;
 use crate::worker::sessions::replays::Replay;
 use crate::worker::sessions::table::SessionHandle;

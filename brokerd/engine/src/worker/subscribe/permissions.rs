@@ -1,10 +1,10 @@
 //! Checks the permissions of clients, and asks external sources for them. The worker never waits: a task asks, and posts
 //! the answers. Meanwhile, the packets of that client stay unread, so its session has nothing to undo.
 
+use brokerd_access::auth::{Action, Answers, Known, Question, Verdict};
 use mqtt::Qos;
 use platform::hash::HashSet;
 
-use crate::access::{Action, Answers, Known, Question, Verdict};
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::permissions::ask;
 use crate::worker::shard::{Entry, Shard};

@@ -3,10 +3,11 @@
 
 use std::time::Duration;
 
+use brokerd_access::auth::{Action, Decisions, Recheck};
+use brokerd_base::metrics::Metric;
+
 use super::automatic;
 use super::revoke::{self, Findings};
-use crate::access::{Action, Decisions, Recheck};
-use crate::metrics::Metric;
 use crate::worker::shard::permissions::ask;
 use crate::worker::shard::reviews::Priority;
 use crate::worker::shard::{Entry, Shard};

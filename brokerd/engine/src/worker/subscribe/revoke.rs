@@ -1,14 +1,13 @@
 //! Applies the known permissions to a session: ends denied subscriptions, and drops denied messages from its queue.
 
-use mqtt::Qos;
+use brokerd_access::auth::{Action, Decisions, Known, Question, Recheck};
+use brokerd_base::metrics::Metric;
 use mqtt::session::Granted;
-use mqtt::topic;
 use mqtt::trie::Trie;
+use mqtt::{Qos, topic};
 use platform::hash::HashSet;
 
 use super::permissions::MAX_FILTERS;
-use crate::access::{Action, Decisions, Known, Question, Recheck};
-use crate::metrics::Metric;
 use crate::worker::shard::{Entry, Shard};
 
 #[derive(Default)]

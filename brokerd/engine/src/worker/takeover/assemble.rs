@@ -3,15 +3,15 @@
 
 use std::sync::Arc;
 
+use brokerd_access::auth::Identity;
+use brokerd_base::registry::{Epoch, Fetch, MovingMessage, MovingPage, Service, Unfetched, is_sent_once};
+use brokerd_base::time::Reading;
 use mqtt::session::{KeptMessage, Session, Stage};
 use mqtt::{MessageId, PacketId};
 use store::{Batch, Body, Coming, Entry, Op, SessionRecord, Sid, Store};
 use tokio::sync::oneshot;
 
 use super::resume;
-use crate::access::Identity;
-use crate::registry::{Epoch, Fetch, MovingMessage, MovingPage, Service, Unfetched, is_sent_once};
-use crate::time::Reading;
 use crate::worker::journal::records;
 use crate::worker::sessions::arrival::watermarks_among;
 use crate::worker::sessions::entry::Stay;

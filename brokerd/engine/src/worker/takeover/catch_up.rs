@@ -6,15 +6,15 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use brokerd_base::metrics::Metric;
+use brokerd_base::registry::is_sent_once;
+use brokerd_base::router::{LogEntry, LogRead, Matches, NodeTag, OnDelivered, Subscriber};
 use mqtt::MessageId;
 use mqtt::topic::is_shared;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::fetch::{GAP, MAX_DURATION};
-use crate::metrics::Metric;
-use crate::registry::is_sent_once;
-use crate::router::{LogEntry, LogRead, Matches, NodeTag, OnDelivered, Subscriber};
 use crate::worker::sessions::arrival::Arrival;
 use crate::worker::sessions::gaps::Source;
 use crate::worker::sessions::table::SessionHandle;

@@ -3,12 +3,12 @@
 
 use std::sync::Arc;
 
+use brokerd_base::registry::{Claim, Epoch, Grant, Holder, Loss, Owned, Refusal};
 use store::StoreError;
 use tokio::time::Instant;
 
 use super::fetch::{MAX_DURATION, Taking};
 use super::locate::Transfer;
-use crate::registry::{Claim, Epoch, Grant, Holder, Loss, Owned, Refusal};
 use crate::worker::shard::handle::Handle;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
+use brokerd_base::registry::{Claim, Holder, Owned};
 use tokio::sync::oneshot;
 
 use super::claiming::{By, Claiming};
 use super::fetch::Taking;
-use crate::registry::{Claim, Holder, Owned};
 use crate::worker::journal::records;
 use crate::worker::shard::claims::holder_of;
 use crate::worker::shard::handle::Handle;
@@ -123,7 +123,7 @@ impl Workers {
         self.page(from, limit, row).await
     }
 
-    /// See [`crate::registry::Owners::taken`] .
+    /// See [`brokerd_base::registry::Owners::taken`] .
     pub(crate) async fn take_given(&self, owned: Owned, session_expiry: u32, from: String) -> bool {
         let worker = self.boxes.worker_of(&owned.client_id);
         let (done, is_done) = oneshot::channel();

@@ -3,15 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use brokerd_base::registry::{Epoch, Fetch, Fetched, MovingPage};
 use store::Store;
-
 use tokio::time::{Instant, sleep};
 
 use super::assemble::Building;
-
 use super::rejoin::rejoin;
 use super::shared_store::known_everywhere;
-use crate::registry::{Epoch, Fetch, Fetched, MovingPage};
 use crate::worker::shard::Shard;
 use crate::worker::shard::handle::Handle;
 

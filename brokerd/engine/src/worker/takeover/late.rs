@@ -1,15 +1,15 @@
 //! Collects messages for a session that has moved here, but that reached its previous node. Then that node deletes the
 //! session.
 
+use brokerd_base::metrics::Metric;
+use brokerd_base::registry::{Fetch, MovingPage};
+use brokerd_base::time::Reading;
 use mqtt::session::Delivery;
 use tokio::time::{Instant, sleep};
 
 use super::fetch::{GAP, Taking, TransferResult};
 use super::serve::settled;
 use super::{catch_up, relay};
-use crate::metrics::Metric;
-use crate::registry::{Fetch, MovingPage};
-use crate::time::Reading;
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;
 

@@ -3,17 +3,16 @@
 
 use std::sync::Arc;
 
+use brokerd_base::metrics::Metric;
+use brokerd_base::registry::{Epoch, Fetch, Fetched, Grant};
 use mqtt::session::Negotiated;
 use store::{Sid, Store, StoreError};
+use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use super::fetch::{GAP, MAX_DURATION, Taking, TransferResult};
 use super::resume;
-use crate::metrics::Metric;
-use crate::registry::{Epoch, Fetch, Fetched, Grant};
 use crate::worker::shard::handle::Handle;
-use tokio::task::JoinSet;
-
 use crate::worker::shard::takeovers::Unfinished;
 
 /// How often all nodes are asked, if the node that had the session does not deliver it.

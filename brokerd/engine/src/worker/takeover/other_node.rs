@@ -5,14 +5,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use brokerd_base::metrics::Metric;
+use brokerd_base::registry::{Boxed, Epoch, Loss, exclusive_filter};
 use mqtt::Time;
 use mqtt::session::Granted;
 use tokio::sync::oneshot;
 
 use super::fetch::TransferResult;
 use super::serve::ROUTING;
-use crate::metrics::Metric;
-use crate::registry::{Boxed, Epoch, Loss, exclusive_filter};
 use crate::worker::sessions::entry::Stay;
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;

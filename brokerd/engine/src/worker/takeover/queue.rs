@@ -4,10 +4,10 @@
 
 use std::time::Duration;
 
+use brokerd_base::metrics::Metric;
+use brokerd_base::registry::Service;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use crate::metrics::Metric;
-use crate::registry::Service;
 use crate::worker::shard::connect_queue::Attempt;
 use crate::worker::shard::handle::Handle;
 use crate::worker::shard::refusals::OUT_OF_REACH;

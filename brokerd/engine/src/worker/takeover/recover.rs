@@ -4,14 +4,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use brokerd_base::metrics::Metric;
+use brokerd_base::registry::{Audience, Candidate, Epoch, Replayed, Service, is_sent_once, outbox_id};
+use brokerd_base::router::{ForGroup, Mailboxes, Matches, Outcome, Subscriber, Terms, Ticket};
 use mqtt::message::SharedMessage;
 use mqtt::{MessageId, ReasonCode};
 use store::{Op, Receipts, SessionHead};
 use tokio::sync::oneshot;
 
-use crate::metrics::Metric;
-use crate::registry::{Audience, Candidate, Epoch, Replayed, Service, is_sent_once, outbox_id};
-use crate::router::{ForGroup, Mailboxes, Matches, Outcome, Subscriber, Terms, Ticket};
 use crate::worker::sessions::entry::{Entry, Stay};
 use crate::worker::shard::Shard;
 use crate::worker::shard::outbox::Receivers;

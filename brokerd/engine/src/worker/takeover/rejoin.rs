@@ -4,12 +4,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use brokerd_base::metrics::Metric;
+use brokerd_base::registry::Epoch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use super::fetch::{MAX_DURATION, Taking};
-use crate::metrics::Metric;
-use crate::registry::Epoch;
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;
 use crate::worker::shard::handle::Handle;

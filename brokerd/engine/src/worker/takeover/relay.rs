@@ -4,6 +4,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use brokerd_base::metrics::Metric;
+use brokerd_base::registry::{Reception, Relayed, Service};
+use brokerd_base::router::{Matches, OnDelivered, Outcome, Subscriber};
+use brokerd_base::time::Reading;
 use bytes::Bytes;
 use mqtt::ReasonCode;
 use mqtt::message::SharedMessage;
@@ -12,10 +16,6 @@ use platform::hash::HashMap;
 use store::{Body, Sid, Store, StoreError};
 use tokio::sync::oneshot;
 
-use crate::metrics::Metric;
-use crate::registry::{Reception, Relayed, Service};
-use crate::router::{Matches, OnDelivered, Outcome, Subscriber};
-use crate::time::Reading;
 use crate::worker::journal::batches::Kept;
 use crate::worker::journal::moves::Answer;
 use crate::worker::journal::records;
@@ -59,7 +59,7 @@ impl Shard {
 
     fn relay(&self, batch: u64, relayed: Relayed) {
         let (shared, worker) = (self.shared.clone(), self.worker);
-        drop(self.runtime.spawn(crate::boxed(async move {
+        drop(self.runtime.spawn(brokerd_base::boxed(async move {
             let is_done = shared.elsewhere.relay(relayed).await;
             let tell = move |shard: &mut Self| {
                 shard.begin_turn();

@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
+use brokerd_access::auth::Identity;
+use brokerd_base::metrics::Metric;
+use brokerd_base::registry::{Epoch, is_will, kept_will_id};
+use brokerd_base::time::{Reading, wall_millis};
 use mqtt::Version;
 use mqtt::session::{Kept, KeptMessage, Session, Stage, Will};
 use store::{Op, SessionHead, Sid, UnixMillis, Waiting};
 
-use crate::access::Identity;
-use crate::metrics::Metric;
-use crate::registry::{Epoch, is_will, kept_will_id};
-use crate::time::{Reading, wall_millis};
 use crate::worker::deliver::{after_crash, redistribute};
 use crate::worker::journal::records;
 use crate::worker::sessions::entry::Stay;

@@ -4,12 +4,12 @@
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
+use brokerd_base::metrics::Metric;
+use brokerd_base::registry::Epoch;
 use mqtt::session::Negotiated;
 use store::{Claim, Op, Sid, Store, StoreError};
 use tokio::time::timeout;
 
-use crate::metrics::Metric;
-use crate::registry::Epoch;
 use crate::worker::deliver::redistribute;
 use crate::worker::journal::records;
 use crate::worker::sessions::table::SessionHandle;

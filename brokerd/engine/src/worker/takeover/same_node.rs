@@ -1,8 +1,8 @@
 //! Takes over a session on the same node: closes the old connection and prepares the session for the new one.
 
+use brokerd_base::metrics::Metric;
 use mqtt::ReasonCode;
 
-use crate::metrics::Metric;
 use crate::worker::shard::Shard;
 
 impl Shard {

@@ -3,6 +3,9 @@
 
 use std::time::Duration;
 
+use brokerd_base::metrics::Metric;
+use brokerd_base::registry::{Fetch, Fetched, MovingMessage, MovingPage};
+use brokerd_base::time::Reading;
 use mqtt::ReasonCode;
 use mqtt::session::{Delivery, Moving, Stage};
 use platform::hash::HashMap;
@@ -10,9 +13,6 @@ use store::{Sid, Store, StoreError};
 use tokio::sync::oneshot;
 
 use super::relay;
-use crate::metrics::Metric;
-use crate::registry::{Fetch, Fetched, MovingMessage, MovingPage};
-use crate::time::Reading;
 use crate::worker::journal::records;
 use crate::worker::sessions::arrival::gap_marker;
 use crate::worker::sessions::entry::Stay;

@@ -4,6 +4,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use brokerd_base::metrics::Metric;
+use brokerd_base::registry::{Claim, Epoch, Grant};
+use brokerd_base::time::wall_millis;
 use mqtt::session::Negotiated;
 use store::{Claimed, Op, SessionHead, Sid, State, Store, StoreError};
 use tokio::sync::oneshot;
@@ -12,9 +15,6 @@ use tokio::time::timeout;
 
 use super::claiming::{By, Claiming};
 use super::resume;
-use crate::metrics::Metric;
-use crate::registry::{Claim, Epoch, Grant};
-use crate::time::wall_millis;
 use crate::worker::journal::records;
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;
@@ -97,7 +97,7 @@ async fn collect(shard: &Handle, client_id: &Arc<str>, grant: &Grant, version: u
     let (elsewhere, mut answers) = (shard.borrow().shared.elsewhere.clone(), JoinSet::new());
     for node in grant.previous.iter().flat_map(|_| elsewhere.others()) {
         let (elsewhere, client_id, epoch) = (elsewhere.clone(), client_id.clone(), grant.epoch);
-        answers.spawn_local(crate::boxed(async move { elsewhere.collect(node, client_id, epoch).await }));
+        answers.spawn_local(brokerd_base::boxed(async move { elsewhere.collect(node, client_id, epoch).await }));
     }
     while answers.join_next().await.is_some() {}
 }
@@ -166,7 +166,7 @@ pub(crate) async fn known_everywhere(shard: &Handle, version: u64) -> bool {
             return true;
         }
     }
-    known.await == Ok(crate::router::Outcome::Done)
+    known.await == Ok(brokerd_base::router::Outcome::Done)
 }
 
 /// Takes over a session of a lost node, unless its client has connected or is connecting here. `done` reports whether

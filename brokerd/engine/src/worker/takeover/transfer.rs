@@ -10,6 +10,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use brokerd_base::metrics::Metric;
+use brokerd_base::registry::{Deletion, Epoch, Fetch, Fetched, Grant, Service};
 use mqtt::session::Negotiated;
 use store::{Sid, Store, StoreError};
 use tokio::time::{Instant, sleep};
@@ -19,8 +21,6 @@ use super::fetch::{GAP, MAX_DURATION, Taking, TransferResult};
 use super::locate::{self, Search};
 use super::resume::in_time;
 use super::shared_store::known_everywhere;
-use crate::metrics::Metric;
-use crate::registry::{Deletion, Epoch, Fetch, Fetched, Grant, Service};
 use crate::worker::sessions::entry::Stay;
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;
@@ -253,7 +253,7 @@ impl Shard {
 }
 
 impl Workers {
-    /// See [`crate::registry::Owners::delete`].
+    /// See [`brokerd_base::registry::Owners::delete`].
     pub(crate) async fn delete_moved(&self, client_id: Arc<str>, epoch: Epoch) -> Option<Deletion> {
         let worker = self.worker_of(&client_id);
         let delete = move |shard: &mut Shard| {

@@ -1,12 +1,12 @@
 //! Sessions that another node claimed, but did not fetch. Its client may have begun a new session there, or that node may have died
 //! or given up. A session is only deleted if a later one exists. Otherwise this node takes it back.
 
+use brokerd_base::metrics::Metric;
+use brokerd_base::registry::{Claim, Epoch};
 use tokio::task::JoinSet;
 
 use super::claiming::{By, Claiming};
 use super::serve::TIMEOUT;
-use crate::metrics::Metric;
-use crate::registry::{Claim, Epoch};
 use crate::worker::sessions::entry::Stay;
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;
@@ -66,7 +66,7 @@ impl Shard {
         }
     }
 
-    /// See [`crate::registry::Owners::has_later`].
+    /// See [`brokerd_base::registry::Owners::has_later`].
     pub(crate) fn has_later_than(&self, client_id: &str, epoch: Epoch) -> Option<bool> {
         match self.sessions.find(client_id).and_then(|slot| self.sessions.at(slot)) {
             Some(entry) if entry.epoch > epoch => (entry.stay == Stay::Settled).then_some(true),

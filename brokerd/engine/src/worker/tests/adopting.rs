@@ -1,11 +1,11 @@
 //! Sessions of a lost node in a shared store: which ones this node takes over, and which it leaves.
 
+use brokerd_base::metrics::Metric;
+use brokerd_base::registry::{Boxed, Claim as Asked, Elsewhere, Epoch, Grant, Loss, Owners, Refusal};
 use store::{Batch, Claim, Op, SessionHead, Settings, Store};
 
 use super::moving::session;
 use super::*;
-use crate::metrics::Metric;
-use crate::registry::{Boxed, Claim as Asked, Elsewhere, Epoch, Grant, Loss, Owners, Refusal};
 
 async fn head(store: &Store) -> SessionHead {
     store.scan_sessions(None, 1, false).await.unwrap().items.remove(0)

@@ -1,8 +1,9 @@
 //! Limits on the memory of a client that does not read, or that sends incomplete packets.
 
+use brokerd_base::metrics::Metric;
+
 use super::packets::*;
 use super::*;
-use crate::metrics::Metric;
 
 const WRITE_BUFFER: usize = 64 << 10;
 

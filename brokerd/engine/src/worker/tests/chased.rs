@@ -1,12 +1,12 @@
 //! A session that a third node claims while it is still arriving at this one.
 
+use brokerd_base::registry::{Epoch, Fetch, Fetched, Loss};
 use mqtt::Message;
 use mqtt::session::{Session, Will};
 
 use super::packets::*;
 use super::slow_store::Slow;
 use super::*;
-use crate::registry::{Epoch, Fetch, Fetched, Loss};
 use crate::worker::journal::records;
 use crate::worker::shard::NEVER;
 

@@ -1,11 +1,11 @@
 //! CONNECTs of persistent sessions wait for each other in a cluster with replicas.
 
+use brokerd_base::metrics::Metric;
+use brokerd_base::registry::Service;
+use brokerd_base::router::{Outbound, PeerSet, PeerSlot, Ticket};
 use parking_lot::Mutex;
 
 use super::*;
-use crate::metrics::Metric;
-use crate::registry::Service;
-use crate::router::{Outbound, PeerSet, PeerSlot, Ticket};
 use crate::worker::shard::connect_queue::Attempt;
 
 pub(super) const REPLICAS: [&str; 2] = ["persistence.replicas=1", "cluster.secret=a secret for a test"];

@@ -1,10 +1,10 @@
 //! Due messages stay in the store until all receivers have them.
 
+use brokerd_base::metrics::Metric;
 use store::{Settings, Store};
 
 use super::packets::*;
 use super::*;
-use crate::metrics::Metric;
 
 /// The numbers of delayed and of queued messages, after worker 1 has committed its changes.
 fn kept(node: &Node, store: &Store) -> (usize, usize) {

@@ -1,8 +1,9 @@
 //! Publishers that are faster than their subscribers.
 
+use brokerd_base::metrics::Metric;
+
 use super::packets::*;
 use super::*;
-use crate::metrics::Metric;
 
 const MESSAGES: u64 = 4000;
 

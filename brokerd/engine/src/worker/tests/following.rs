@@ -1,11 +1,11 @@
 //! A session in a shared store that another node has owned meanwhile, unknown to this one.
 
+use brokerd_base::metrics::Metric;
 use mqtt::{Message, MessageId};
 use store::{Batch, Body, Claim, Entry, Op, Settings, Store};
 
 use super::packets::*;
 use super::*;
-use crate::metrics::Metric;
 
 /// Takes the client's session to another node, and queues a message there. `sequence` is the message's number at its
 /// publisher.

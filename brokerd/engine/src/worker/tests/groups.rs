@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use brokerd_base::metrics::Metric;
+
 use super::packets::*;
 use super::*;
-use crate::metrics::Metric;
 
 const Q2: Qos = Qos::ExactlyOnce;
 

@@ -2,9 +2,10 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use brokerd_base::registry::{Boxed, Claim, Epoch, Fetch, Fetched, Grant, LastWill, Owners, Refusal};
+
 use super::packets::*;
 use super::*;
-use crate::registry::{Boxed, Claim, Epoch, Fetch, Fetched, Grant, LastWill, Owners, Refusal};
 
 /// The registry of a node whose peer has every session.
 struct Beside {

@@ -2,14 +2,14 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use brokerd_base::metrics::Metric;
+use brokerd_base::registry::{Boxed, Claim, Epoch, Grant, LastWill, Refusal};
 use store::{Batch, Op, Settings, Store};
 use tokio::sync::Semaphore;
 
 use super::packets::*;
 use super::slow_store::Slow;
 use super::*;
-use crate::metrics::Metric;
-use crate::registry::{Boxed, Claim, Epoch, Grant, LastWill, Refusal};
 
 fn kept(id: &'static str) -> Connect {
     Connect { client_id: id, ..Connect::kept(V5) }

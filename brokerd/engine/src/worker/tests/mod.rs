@@ -45,22 +45,22 @@ use std::sync::mpsc::{SyncSender, sync_channel};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use brokerd_access::auth::Access;
+use brokerd_base::metrics::Metrics;
+use brokerd_base::overload::Overload;
+use brokerd_base::registry::{Clock, Elsewhere, OnlyHere};
+use brokerd_base::retain::{Limits, Retained};
+use brokerd_base::router::{Alone, Forward, Index};
+use brokerd_config::{self as config, Config, Machine, Sources};
 use mqtt::{Qos, Version};
+use packets::Connect;
 use tokio::runtime::Runtime;
 use tokio_util::sync::CancellationToken;
 
 use super::shard::{Entry, Shard};
 use super::{Parts, Workers};
-use crate::access::Access;
-use crate::config::{self, Config, Machine, Sources};
 use crate::listener::Listeners;
-use crate::metrics::Metrics;
-use crate::overload::Overload;
-use crate::registry::{Clock, Elsewhere, OnlyHere};
-use crate::retain::{Limits, Retained};
-use crate::router::{Alone, Forward, Index};
 use crate::worker::shard::mailbox::Mail;
-use packets::Connect;
 
 const Q0: Qos = Qos::AtMostOnce;
 const Q1: Qos = Qos::AtLeastOnce;
@@ -119,7 +119,7 @@ impl Node {
         let parts = Parts {
             begins,
             index: Arc::new(Index::default()),
-            clock: Arc::new(crate::registry::Clock::new(0, Duration::from_secs(60))),
+            clock: Arc::new(brokerd_base::registry::Clock::new(0, Duration::from_secs(60))),
             retained: Arc::new(Retained::new(Limits { max_messages: 1000, max_bytes: 100_000_000 })),
             system: Arc::new(Retained::new(Limits { max_messages: 0, max_bytes: 0 })),
             forward: forward(&workers),
@@ -129,7 +129,7 @@ impl Node {
             repeats: Arc::default(),
             metrics: metrics.clone(),
             origin: 1,
-            time: crate::time::NodeClock::start(),
+            time: brokerd_base::time::NodeClock::start(),
             node: "here".into(),
             store,
         };
@@ -204,7 +204,7 @@ impl Node {
         (count.total, count.connected)
     }
 
-    fn metric(&self, metric: crate::metrics::Metric) -> u64 {
+    fn metric(&self, metric: brokerd_base::metrics::Metric) -> u64 {
         self.metrics.totals()[metric as usize].1
     }
 

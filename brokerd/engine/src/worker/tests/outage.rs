@@ -4,13 +4,13 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 
+use brokerd_base::metrics::Metric;
 use store::{Settings, State, Store};
 use tokio::sync::Semaphore;
 
 use super::packets::*;
 use super::slow_store::{HEARS_NOTHING, SENDS_NOTHING, Slow, WELL};
 use super::*;
-use crate::metrics::Metric;
 
 const Q2: Qos = Qos::ExactlyOnce;
 const V311: Version = Version::V311;

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use brokerd_base::metrics::Metric;
 use tokio::time::Instant;
 
 use super::packets::*;
 use super::*;
-use crate::metrics::Metric;
 
 fn is_paused(node: &Node, id: &str) -> bool {
     node.look(id, |entry| entry.conn.as_ref().is_some_and(|conn| conn.is_paused())) == Some(true)

@@ -1,12 +1,12 @@
 //! Messages of departed shared group members stay in the store until other members have them.
 
+use brokerd_base::metrics::Metric;
+use brokerd_base::router::{Outbound, Outcome, PeerSet, PeerSlot, Ticket, Weight};
 use parking_lot::Mutex;
 use store::{Settings, Store};
 
 use super::packets::*;
 use super::*;
-use crate::metrics::Metric;
-use crate::router::{Outbound, Outcome, PeerSet, PeerSlot, Ticket, Weight};
 
 const GROUP: &str = "$share/g/t";
 
@@ -144,7 +144,7 @@ fn message_for_a_departed_member_waits_for_a_peer_that_is_down() {
         shard.begin_turn();
         shard.redispatch(
             &message.into(),
-            &crate::router::ForGroup { group: GROUP.into(), key: 0, hops: 0, floor: 0 },
+            &brokerd_base::router::ForGroup { group: GROUP.into(), key: 0, hops: 0, floor: 0 },
             None,
         );
         shard.flush();

@@ -2,12 +2,12 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use brokerd_base::metrics::Metric;
+use brokerd_base::router::{Mailboxes, Outbound, Outcome, PeerSet, PeerSlot, Ticket};
 use parking_lot::Mutex;
 
 use super::packets::*;
 use super::*;
-use crate::metrics::Metric;
-use crate::router::{Mailboxes, Outbound, Outcome, PeerSet, PeerSlot, Ticket};
 
 /// A peer that gets all messages, but never answers by itself.
 #[derive(Default)]

@@ -1,10 +1,10 @@
 //! A failover replays messages several times. Each session gets each of them once.
 
+use brokerd_base::registry::{Audience, Replayed, outbox_id};
 use mqtt::Message;
 use store::{Note, Receipts, Receiver, Settings, Store};
 
 use super::*;
-use crate::registry::{Audience, Replayed, outbox_id};
 
 const FAILED_NODE: u64 = 7;
 

@@ -1,10 +1,10 @@
 //! Revoked rights, and the messages that already wait for the affected clients.
 
+use brokerd_base::metrics::Metric;
 use store::{Settings, Store};
 
 use super::packets::*;
 use super::*;
-use crate::metrics::Metric;
 
 const OPEN: &str = "allow all all #\n";
 

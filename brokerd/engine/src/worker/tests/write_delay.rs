@@ -1,12 +1,12 @@
 //! The write delay: a publisher's PUBACK follows that of the subscriber, or else the write.
 
+use brokerd_base::metrics::Metric;
 use store::{Settings, Store};
 use tokio::sync::Semaphore;
 
 use super::packets::*;
 use super::slow_store::Slow;
 use super::*;
-use crate::metrics::Metric;
 
 /// Milliseconds that no test lasts.
 const FOREVER: u64 = 1 << 30;

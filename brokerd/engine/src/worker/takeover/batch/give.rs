@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
+use brokerd_base::metrics::Metric;
+use brokerd_base::registry::batch::{MAX_SESSIONS, Moved};
+use brokerd_base::registry::{Deletion, MovingPage, Owned};
+
 use super::owned;
-use crate::metrics::Metric;
-use crate::registry::batch::{MAX_SESSIONS, Moved};
-use crate::registry::{Deletion, MovingPage, Owned};
 use crate::worker::shard::handle::Handle;
 use crate::worker::shard::workers::{Cursor, Workers};
 use crate::worker::shard::{Entry, Shard};

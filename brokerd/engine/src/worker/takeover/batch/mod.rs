@@ -5,11 +5,11 @@ mod take;
 
 use std::sync::Arc;
 
+use brokerd_base::registry::batch::{Moved, Sessions};
+use brokerd_base::registry::{Boxed, Deletion, Fetch, Fetched, Owned, exclusive_filter};
 use tokio::sync::oneshot;
 
 pub use self::give::Movable;
-use crate::registry::batch::{Moved, Sessions};
-use crate::registry::{Boxed, Deletion, Fetch, Fetched, Owned, exclusive_filter};
 use crate::worker::shard::claims::holder_of;
 use crate::worker::shard::handle::Handle;
 use crate::worker::shard::mailbox::Mail;
@@ -87,7 +87,7 @@ impl Sessions for Workers {
 }
 
 impl Workers {
-    /// See [`crate::registry::Owners::owned_among`].
+    /// See [`brokerd_base::registry::Owners::owned_among`].
     pub(crate) async fn find_owned(&self, mut ids: Vec<Arc<str>>) -> Vec<Owned> {
         let exclusive = |client_id: Arc<str>| {
             self.exclusives.owned_one(&client_id).map(|(epoch, holder)| Owned { client_id, epoch, holder })

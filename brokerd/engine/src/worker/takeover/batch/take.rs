@@ -3,11 +3,11 @@
 
 use std::sync::Arc;
 
+use brokerd_base::registry::batch::{Moved, Peers};
+use brokerd_base::registry::{Deletion, Elsewhere, Fetch, Fetched, MovingPage, Owned};
 use store::{Coming, Op, Sid};
 use tokio::time::{Instant, sleep};
 
-use crate::registry::batch::{Moved, Peers};
-use crate::registry::{Deletion, Elsewhere, Fetch, Fetched, MovingPage, Owned};
 use crate::worker::sessions::entry::Stay;
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;

@@ -38,7 +38,7 @@ fn a_busy_owner_keeps_the_late_messages() {
     let node = beside(&others, None);
     let mut client = node.client(panel());
     assert_eq!(
-        node.ask(node.worker_of("panel"), |shard| shard.counters.get(crate::metrics::Metric::TakeoverFailed)),
+        node.ask(node.worker_of("panel"), |shard| shard.counters.get(brokerd_base::metrics::Metric::TakeoverFailed)),
         0,
         "CONNACK has waited"
     );
@@ -137,7 +137,7 @@ fn messages_that_the_old_owner_had_do_not_come_again() {
     for (number, text) in [(5, "known"), (6, "new")] {
         node.ask(node.worker_of("panel"), move |shard| {
             shard.begin_turn();
-            let mut matches = crate::router::Matches::default();
+            let mut matches = brokerd_base::router::Matches::default();
             shard.shared.index.matches("t", &mut matches);
             shard.deliver_here(&message(number, text), &matches.local, None, true);
             shard.flush();
@@ -153,12 +153,12 @@ fn an_event_does_not_follow_that_of_a_later_connection() {
     for (epoch, number, text) in [(2, Some(1), "connected"), (1, None, "late"), (2, None, "disconnected")] {
         node.ask(node.worker_of("panel"), move |shard| {
             shard.begin_turn();
-            let (mut message, mut matches) = (message(0, text), crate::router::Matches::default());
-            Arc::make_mut(&mut message).id = crate::registry::event_id("pump", Epoch(epoch), number);
+            let (mut message, mut matches) = (message(0, text), brokerd_base::router::Matches::default());
+            Arc::make_mut(&mut message).id = brokerd_base::registry::event_id("pump", Epoch(epoch), number);
             shard.shared.index.matches("t", &mut matches);
             let subscribers = matches.local[..].into();
             shard.delivered(
-                vec![crate::router::Delivery { message, subscribers, shared: None, publisher: 0 }],
+                vec![brokerd_base::router::Delivery { message, subscribers, shared: None, publisher: 0 }],
                 None,
                 None,
             );

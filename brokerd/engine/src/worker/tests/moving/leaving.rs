@@ -2,10 +2,11 @@
 
 use std::sync::atomic::Ordering;
 
+use brokerd_base::registry::{Loss, Owners, Service};
+
 use super::super::connect_queue::{REPLICAS, View};
 use super::super::peers::{Peer, settle as answer};
 use super::*;
-use crate::registry::{Loss, Owners, Service};
 use crate::worker::sessions::entry::Stay;
 
 fn alone(is_outdated: bool) -> (Node, Arc<Others>) {

@@ -4,6 +4,7 @@ mod late;
 mod leaving;
 mod overlap;
 
+use brokerd_base::registry::{Boxed, Claim, Epoch, Fetch, Fetched, Grant, MovingMessage, MovingPage, Refusal};
 use mqtt::message::SharedMessage;
 use mqtt::packet::SubscriptionOptions;
 use mqtt::session::Granted;
@@ -12,7 +13,6 @@ use parking_lot::Mutex;
 use store::{Body, Entry, SessionRecord, Settings, Store};
 
 use super::*;
-use crate::registry::{Boxed, Claim, Epoch, Fetch, Fetched, Grant, MovingMessage, MovingPage, Refusal};
 
 type Answers = Box<dyn Fn(&str, &Fetch) -> Option<Fetched> + Send + Sync>;
 

@@ -1,0 +1,187 @@
+//! The rules of the ACL file. The first matching rule decides. If none matches, access is denied.
+
+mod index;
+mod late;
+mod list;
+mod parse;
+mod pattern;
+#[cfg(test)]
+mod tests;
+mod text;
+mod what;
+mod words;
+
+use std::net::IpAddr;
+
+use brokerd_config::Network;
+use hashbrown::HashMap;
+pub(super) use index::Index;
+use list::List;
+pub(super) use pattern::Pattern;
+use what::What;
+
+use super::Action;
+
+/// The words of a rule that was accepted before.
+pub(super) fn words(line: &str) -> Vec<String> {
+    words::words(line).unwrap_or_default()
+}
+
+pub(super) fn quoted(word: &str) -> String {
+    words::quoted(word)
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Subject<'a> {
+    pub(super) client_id: &'a str,
+    /// `None` if the client is anonymous.
+    pub(super) user: Option<&'a str>,
+    /// An IPv4 address is not mapped into IPv6.
+    pub(super) ip: IpAddr,
+}
+
+#[derive(Debug)]
+pub(super) struct Rule {
+    line: u32,
+    allows: bool,
+    who: Who,
+    what: What,
+    patterns: Box<[Pattern]>,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+enum Who {
+    All,
+    Client(Box<str>),
+    /// Client ids that contain one of these characters.
+    ClientContaining(Box<str>),
+    Ip(Network),
+    User(Box<str>),
+    UserContaining(Box<str>),
+}
+
+impl Who {
+    /// Checks the conditions that the index of names has not checked.
+    fn admits(&self, subject: &Subject<'_>) -> bool {
+        match self {
+            Self::All | Self::Client(_) | Self::User(_) => true,
+            Self::ClientContaining(set) => set.chars().any(|c| subject.client_id.contains(c)),
+            Self::Ip(range) => range.contains(subject.ip),
+            Self::UserContaining(set) => subject.user.is_some_and(|name| set.chars().any(|c| name.contains(c))),
+        }
+    }
+}
+
+/// The whole file. Rules are indexed by their user, client or network, and many rules for one of these by their topic. So
+/// a file with a million users or topics costs a message no more than a file with ten lines.
+#[derive(Debug, Default)]
+pub(super) struct Acl {
+    rules: Vec<Rule>,
+    by_user: HashMap<Box<str>, List>,
+    by_client: HashMap<Box<str>, List>,
+    by_network: HashMap<Network, List>,
+    /// The prefix lengths of these networks.
+    prefixes: Vec<u8>,
+    others: List,
+    /// Whether the text has not even a comment.
+    pub(super) is_blank: bool,
+    denies_user: Option<usize>,
+    /// The first line that denies what an earlier line allows, and that earlier line.
+    too_late: Option<(usize, usize)>,
+}
+
+impl Acl {
+    fn push(&mut self, rule: Rule) {
+        let place = u32::try_from(self.rules.len()).unwrap_or(u32::MAX);
+        let list = match &rule.who {
+            Who::User(name) => self.by_user.entry(name.clone()).or_default(),
+            Who::Client(id) => self.by_client.entry(id.clone()).or_default(),
+            Who::Ip(network) => {
+                if !self.prefixes.contains(&network.length().1) {
+                    self.prefixes.push(network.length().1);
+                }
+                self.by_network.entry(*network).or_default()
+            }
+            Who::All | Who::ClientContaining(_) | Who::UserContaining(_) => &mut self.others,
+        };
+        self.rules.push(rule);
+        list.push(place, &self.rules);
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.rules.len()
+    }
+
+    pub(super) fn users(&self) -> impl Iterator<Item = &str> {
+        self.by_user.keys().map(|name| &**name)
+    }
+
+    /// Whether any rule has no effect for clients without a user name.
+    pub(super) fn is_for_users(&self) -> bool {
+        self.rules.iter().any(Rule::is_for_users)
+    }
+
+    pub(super) const fn denies_user(&self) -> Option<usize> {
+        self.denies_user
+    }
+
+    pub(super) const fn too_late(&self) -> Option<(usize, usize)> {
+        self.too_late
+    }
+
+    pub(super) fn denies_something(&self) -> bool {
+        !self.rules.iter().all(Rule::allows)
+    }
+
+    pub(super) fn allows_something(&self) -> bool {
+        self.rules.iter().any(Rule::allows)
+    }
+
+    pub(super) fn allows(&self, subject: &Subject<'_>, action: Action<'_>) -> bool {
+        self.deciding(subject, action).is_some_and(Rule::allows)
+    }
+
+    /// The first matching rule. [`What`] defines when a rule matches.
+    pub(super) fn deciding(&self, subject: &Subject<'_>, action: Action<'_>) -> Option<&Rule> {
+        let named = [subject.user.and_then(|user| self.by_user.get(user)), self.by_client.get(subject.client_id)];
+        let networks = self.prefixes.iter().map(|bits| self.by_network.get(&Network::around(subject.ip, *bits)));
+        let mut best = None;
+        named.into_iter().chain(networks).flatten().for_each(|list| list.find(&self.rules, subject, action, &mut best));
+        self.others.find(&self.rules, subject, action, &mut best);
+        self.rules.get(best?.0 as usize)
+    }
+}
+
+/// The topic of a publish, or the filter of a subscription without its shared group.
+fn about<'a>(action: Action<'a>) -> &'a str {
+    match action {
+        Action::Publish(topic) => topic,
+        Action::Subscribe(filter) | Action::Receive(filter) => {
+            mqtt::topic::parse_share_or_queue(filter).map_or(filter, |(_, inner)| inner)
+        }
+    }
+}
+
+impl Rule {
+    pub(super) const fn allows(&self) -> bool {
+        self.allows
+    }
+
+    pub(super) const fn line(&self) -> u32 {
+        self.line
+    }
+
+    fn is_for_users(&self) -> bool {
+        matches!(self.who, Who::User(_)) || self.patterns.iter().all(Pattern::is_of_user)
+    }
+
+    fn decides(&self, subject: &Subject<'_>, action: Action<'_>) -> bool {
+        self.decides_by(&self.patterns, subject, action)
+    }
+
+    fn decides_by(&self, patterns: &[Pattern], subject: &Subject<'_>, action: Action<'_>) -> bool {
+        let Some(fits) = self.what.fitting(self.allows, action) else { return false };
+        let asked = about(action);
+        self.who.admits(subject) && patterns.iter().any(|pattern| fits(pattern, subject, asked))
+    }
+}

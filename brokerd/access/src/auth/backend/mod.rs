@@ -1,0 +1,187 @@
+//! Asks an HTTP service or a database, for logins and for permissions. Limits concurrent and waiting requests and their
+//! time, and sends equal requests once. It does not interpret a reply.
+
+mod driver;
+mod values;
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use brokerd_config::{AuthBackend, printable};
+use hashbrown::HashMap;
+use parking_lot::Mutex;
+use tokio::sync::{OwnedSemaphorePermit, watch};
+use tokio::time::{Instant, timeout};
+
+use self::driver::{Driver, Secrets};
+pub(super) use self::driver::{Reply, Request, column, result_of};
+pub(super) use self::values::{Topic, Values};
+use super::file::AccessError;
+use super::pool::Pool;
+
+/// The longest wait for a connection while the backend answers other requests.
+const MAX_WAIT: Duration = Duration::from_secs(10);
+/// How long an error is reported at least, so that errors for only some clients raise an alarm too.
+const ALARM_TIME: Duration = Duration::from_secs(5);
+
+/// Generations of different backends differ too, so that an answer never counts for the backend that a reload brings.
+static GENERATIONS: AtomicU64 = AtomicU64::new(1);
+
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum Failure {
+    #[error("too many requests wait for it: raise `connections` or `queue`")]
+    Busy,
+    /// There is no reply, or it is unclear.
+    #[error("{0}")]
+    Down(String),
+}
+
+type Outcome = Result<Arc<Reply>, Failure>;
+type Pending = watch::Receiver<Option<Outcome>>;
+
+pub(super) struct Backend {
+    pub(super) settings: AuthBackend,
+    driver: Driver,
+    connections: Pool,
+    generation: AtomicU64,
+    state: Mutex<State>,
+}
+
+struct State {
+    pending: HashMap<(u64, Request), Pending>,
+    replied_at: Instant,
+    /// Whether the last request got no reply.
+    is_silent: bool,
+    last_error: Option<(Instant, String)>,
+    has_recovered: bool,
+}
+
+impl Backend {
+    /// Reads the files with secrets. Returns `former` if nothing has changed, so that it keeps its connections. Its
+    /// answers also stay valid if only its limits change, because operators raise them during an outage.
+    pub(super) fn load(settings: &AuthBackend, former: Option<&Arc<Self>>) -> Result<Arc<Self>, AccessError> {
+        let secrets = Secrets::read(settings)?;
+        let former = former.filter(|it| it.settings.target == settings.target && it.driver.secrets == secrets);
+        if let Some(former) = former.filter(|it| it.settings == *settings) {
+            former.driver.end_pause();
+            return Ok(former.clone());
+        }
+        let generation = former.map_or_else(|| GENERATIONS.fetch_add(1, Ordering::Relaxed), |it| it.generation());
+        let (pending, replied_at) = (HashMap::new(), Instant::now());
+        Ok(Arc::new(Self {
+            driver: Driver::new(settings, secrets)?,
+            connections: Pool::new(settings.connections, settings.queue),
+            generation: generation.into(),
+            state: Mutex::new(State { pending, replied_at, is_silent: false, last_error: None, has_recovered: true }),
+            settings: settings.clone(),
+        }))
+    }
+
+    pub(super) const fn section(&self) -> &'static str {
+        self.settings.kind.section(self.settings.role)
+    }
+
+    /// A cached answer is valid only in the generation in which it was requested.
+    pub(super) fn generation(&self) -> u64 {
+        self.generation.load(Ordering::Acquire)
+    }
+
+    pub(super) fn invalidate(&self) {
+        self.generation.store(GENERATIONS.fetch_add(1, Ordering::Relaxed), Ordering::Release);
+    }
+
+    /// `None` if a value cannot be sent so that the backend reads it unchanged.
+    pub(super) fn request(&self, values: &Values<'_>) -> Option<Request> {
+        self.driver.request(&self.settings, values)
+    }
+
+    /// Only a hint, because one client can cause it.
+    pub(super) fn is_silent(&self) -> bool {
+        self.state.lock().is_silent
+    }
+
+    pub(super) async fn ask(self: &Arc<Self>, request: Request) -> Outcome {
+        let mut pending = {
+            let (key, mut state) = ((self.generation(), request), self.state.lock());
+            state.pending.get(&key).cloned().unwrap_or_else(|| self.start(&mut state, key))
+        };
+        let outcome = pending.wait_for(Option::is_some).await.ok().and_then(|outcome| outcome.clone());
+        outcome.unwrap_or_else(|| Err(Failure::Down("the node is stopping".into())))
+    }
+
+    /// Asks on behalf of an operator, who must see the current state and not the last failure.
+    pub(super) async fn probe(self: &Arc<Self>, values: &Values<'_>) -> Result<Arc<Reply>, String> {
+        let request = self.request(values).ok_or("no valid request results from its templates")?;
+        self.driver.end_pause();
+        self.ask(request).await.map_err(|failure| failure.to_string())
+    }
+
+    /// The request has its own task, because the first caller may give up before the others.
+    fn start(self: &Arc<Self>, state: &mut State, key: (u64, Request)) -> Pending {
+        let (backend, (sender, pending)) = (self.clone(), watch::channel(None));
+        state.pending.insert(key.clone(), pending.clone());
+        tokio::spawn(brokerd_base::boxed(async move {
+            let outcome = match backend.connection().await {
+                Ok(_connection) => backend.send(&key.1).await,
+                Err(failure) => Err(failure),
+            };
+            backend.state.lock().pending.remove(&key);
+            sender.send_replace(Some(outcome));
+        }));
+        pending
+    }
+
+    /// A long queue is fine while it moves. Behind a silent backend, it must fail as soon as a request would.
+    async fn connection(&self) -> Result<OwnedSemaphorePermit, Failure> {
+        let (began, mut permit) = (Instant::now(), pin!(self.connections.permit()));
+        loop {
+            if let Ok(permit) = timeout(self.settings.timeout, &mut permit).await {
+                return permit.map_err(|_| Failure::Busy);
+            }
+            if self.state.lock().replied_at.elapsed() >= self.settings.timeout {
+                return Err(self.late());
+            }
+            if began.elapsed() >= MAX_WAIT {
+                return Err(Failure::Busy);
+            }
+        }
+    }
+
+    async fn send(&self, request: &Request) -> Outcome {
+        let outcome = match timeout(self.settings.timeout, self.driver.send(&self.settings, request)).await {
+            Ok(reply) => reply.map(Arc::new).map_err(Failure::Down),
+            Err(_) => {
+                self.driver.close();
+                Err(self.late())
+            }
+        };
+        let mut state = self.state.lock();
+        state.is_silent = outcome.is_err();
+        if outcome.is_ok() {
+            state.replied_at = Instant::now();
+        }
+        outcome
+    }
+
+    fn late(&self) -> Failure {
+        Failure::Down(format!("no answer within {:?}", self.settings.timeout))
+    }
+
+    /// Call this after each attempt to interpret a reply.
+    pub(super) fn note(&self, failure: Option<&Failure>) {
+        let mut state = self.state.lock();
+        state.has_recovered = failure.is_none();
+        if let Some(failure) = failure {
+            state.last_error = Some((Instant::now(), printable(&failure.to_string())));
+        }
+    }
+
+    /// The cause for an alarm.
+    pub(super) fn trouble(&self) -> Option<String> {
+        let state = self.state.lock();
+        let (at, why) = state.last_error.as_ref()?;
+        (!state.has_recovered || at.elapsed() < ALARM_TIME).then(|| why.clone())
+    }
+}

@@ -1,0 +1,157 @@
+//! Password hashes of other brokers, so that their users keep their passwords:
+//!
+//! | format | origin |
+//! |---|---|
+//! | `$7$ROUNDS$SALT$HASH` | mosquitto 2.0: PBKDF2 with SHA-512, in base64 |
+//! | `$6$SALT$HASH` | mosquitto 1: SHA-512 of password and salt, in base64 |
+//! | `$2a$`, `$2b$`, `$2y$` | bcrypt, from EMQX, HiveMQ, `htpasswd -B` |
+//! | `$sha256:prefix$SALT$HASH`, `$sha512:suffix$...` | EMQX: the hash in hexadecimal, the salt as text |
+//! | `$sha256:prefix:hex$SALT$HASH`, ... | EMQX 4, with binary salts: both in hexadecimal |
+//! | `$pbkdf2:sha256:ROUNDS$SALT$HASH` | EMQX, with either kind of salt |
+
+use std::num::NonZeroU32;
+
+use argon2::password_hash::phc::Output;
+use ring::{digest, pbkdf2};
+
+use super::{CUT_SHORT, SHORTEST_HASH, decode};
+
+/// The most rounds of PBKDF2: about one second on one core.
+const MAX_ROUNDS: u32 = 1_000_000;
+/// The highest cost of bcrypt, which computes 2^cost rounds: also about one second.
+const MAX_COST: u32 = 14;
+const BCRYPT: usize = 60;
+
+pub(in crate::auth) enum Foreign {
+    Bcrypt(Box<str>),
+    Digest { algorithm: &'static digest::Algorithm, salt: Vec<u8>, is_salt_first: bool, hash: Output },
+    Pbkdf2 { algorithm: pbkdf2::Algorithm, rounds: NonZeroU32, salt: Vec<u8>, hash: Vec<u8> },
+}
+
+impl Foreign {
+    pub(super) fn parse(text: &str) -> Result<Self, String> {
+        let Some((name, rest)) = text.strip_prefix('$').and_then(|text| text.split_once('$')) else {
+            return Err(no_hash(text));
+        };
+        let parts: Vec<&str> = rest.split('$').collect();
+        match (name, parts.as_slice()) {
+            ("2a" | "2b" | "2y", _) => bcrypt(text),
+            ("7", [count, salt, hash]) => {
+                let (rounds, (salt, hash)) = (rounds(count)?, decode(salt, hash)?);
+                Ok(Self::Pbkdf2 { algorithm: pbkdf2::PBKDF2_HMAC_SHA512, rounds, salt, hash })
+            }
+            // mosquitto pads the hash. Hashes of Unix `crypt` also begin with `$6$`, but have no padding.
+            ("6", [salt, hash]) if hash.ends_with('=') => {
+                let (salt, hash) = decode(salt, hash)?;
+                digest(&digest::SHA512, salt, false, &hash)
+            }
+            ("7", _) => Err(CUT_SHORT.into()),
+            _ if name.contains(':') => of_emqx(name, rest),
+            _ => Err(unknown(name)),
+        }
+    }
+
+    pub(super) fn fits(&self, password: &[u8]) -> bool {
+        match self {
+            Self::Bcrypt(text) => bcrypt::verify(password, text).unwrap_or(false),
+            Self::Digest { algorithm, salt, is_salt_first, hash } => {
+                let (first, second) = if *is_salt_first { (&salt[..], password) } else { (password, &salt[..]) };
+                let mut context = digest::Context::new(algorithm);
+                context.update(first);
+                context.update(second);
+                Output::new(context.finish().as_ref()).is_ok_and(|computed| computed == *hash)
+            }
+            Self::Pbkdf2 { algorithm, rounds, salt, hash } => {
+                pbkdf2::verify(*algorithm, *rounds, salt, password, hash).is_ok()
+            }
+        }
+    }
+}
+
+/// Only checks the format. The crate parses the hash again for each password.
+fn bcrypt(text: &str) -> Result<Foreign, String> {
+    let cost: u32 = text.get(4..6).and_then(|cost| cost.parse().ok()).ok_or(CUT_SHORT)?;
+    if cost > MAX_COST {
+        return Err(format!("the hash is more expensive than the maximum, bcrypt with cost {MAX_COST}"));
+    }
+    let is_of_it = |byte: u8| byte.is_ascii_alphanumeric() || b"./$".contains(&byte);
+    let is_whole = text.len() == BCRYPT && text.bytes().all(is_of_it);
+    if is_whole { Ok(Foreign::Bcrypt(text.into())) } else { Err(CUT_SHORT.into()) }
+}
+
+/// `name` is the algorithm as configured in EMQX. A salt may be any text.
+fn of_emqx(name: &str, rest: &str) -> Result<Foreign, String> {
+    let (salt, hash) = rest.rsplit_once('$').filter(|(salt, _)| !salt.is_empty()).ok_or(CUT_SHORT)?;
+    let hash = hexadecimal(hash).ok_or("the hash is not hexadecimal")?;
+    let (name, salt) = match name.strip_suffix(":hex") {
+        Some(name) => (name, hexadecimal(salt).ok_or("the salt is not hexadecimal")?),
+        None => (name, salt.as_bytes().to_vec()),
+    };
+    let words: Vec<&str> = name.split(':').collect();
+    match words[..] {
+        ["sha256", place @ ("prefix" | "suffix")] => digest(&digest::SHA256, salt, place == "prefix", &hash),
+        ["sha512", place @ ("prefix" | "suffix")] => digest(&digest::SHA512, salt, place == "prefix", &hash),
+        ["pbkdf2", "sha1" | "sha256" | "sha512", _] if hash.len() < SHORTEST_HASH => Err(CUT_SHORT.into()),
+        ["pbkdf2", "sha1", count] => {
+            Ok(Foreign::Pbkdf2 { algorithm: pbkdf2::PBKDF2_HMAC_SHA1, rounds: rounds(count)?, salt, hash })
+        }
+        ["pbkdf2", "sha256", count] => {
+            Ok(Foreign::Pbkdf2 { algorithm: pbkdf2::PBKDF2_HMAC_SHA256, rounds: rounds(count)?, salt, hash })
+        }
+        ["pbkdf2", "sha512", count] => {
+            Ok(Foreign::Pbkdf2 { algorithm: pbkdf2::PBKDF2_HMAC_SHA512, rounds: rounds(count)?, salt, hash })
+        }
+        _ => Err(unknown(name)),
+    }
+}
+
+fn digest(
+    algorithm: &'static digest::Algorithm,
+    salt: Vec<u8>,
+    is_salt_first: bool,
+    hash: &[u8],
+) -> Result<Foreign, String> {
+    let whole = Output::new(hash).ok().filter(|hash| hash.len() == algorithm.output_len());
+    let hash = whole.ok_or(CUT_SHORT)?;
+    Ok(Foreign::Digest { algorithm, salt, is_salt_first, hash })
+}
+
+fn rounds(text: &str) -> Result<NonZeroU32, String> {
+    let rounds = text.parse().ok().filter(|rounds: &NonZeroU32| rounds.get() <= MAX_ROUNDS);
+    rounds.ok_or_else(|| format!("the number of rounds in the hash must be from 1 to {MAX_ROUNDS}"))
+}
+
+pub(in crate::auth) fn hexadecimal(text: &str) -> Option<Vec<u8>> {
+    let (pairs, rest) = text.as_bytes().as_chunks::<2>();
+    let digit = |byte: u8| char::from(byte).to_digit(16).and_then(|digit| u8::try_from(digit).ok());
+    let bytes = pairs.iter().map(|[high, low]| Some(digit(*high)? << 4 | digit(*low)?));
+    if rest.is_empty() { bytes.collect() } else { None }
+}
+
+fn no_hash(text: &str) -> String {
+    let what = if text.starts_with(['"', '\'']) {
+        "the hash is in quotes: remove them"
+    } else if text.starts_with("\\$") {
+        "each `$` of the hash is preceded by a backslash: remove the backslashes"
+    } else if text.starts_with("{SHA}") {
+        "the hash is unsalted SHA-1 (`htpasswd -s`), which is not secure"
+    } else {
+        "the text after the name is not a hash"
+    };
+    what.into()
+}
+
+fn unknown(name: &str) -> String {
+    let name: String = name.chars().filter(|c| c.is_ascii_alphanumeric() || ":-".contains(*c)).take(20).collect();
+    let kind = match &*name {
+        "" => return "each `$` of the hash is doubled, as in Docker Compose files: use a single `$`".into(),
+        "1" | "apr1" => "MD5, from `htpasswd`",
+        "5" | "6" | "y" | "gy" => "as in /etc/shadow",
+        "2" | "2x" => "the faulty variant of bcrypt",
+        _ => "another kind",
+    };
+    format!(
+        "hashes that begin with `${name}$` ({kind}) are not supported; use argon2id, bcrypt, or hashes of mosquitto or \
+         EMQX"
+    )
+}

@@ -1,0 +1,177 @@
+//! Asks the configured sources in order. The first one that knows the client decides.
+
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+
+use brokerd_config::{Authenticator, Network};
+
+use super::guesses::Guesser;
+use super::hash::Hash;
+use super::recent::Tag;
+use super::verify::Memory;
+use super::{Access, Credentials, Denied, Principal, Proven, Rules, users};
+use crate::identities::id_of;
+
+/// The answer of one source. `None` means that the source does not know the client, so the next one is asked. An error
+/// ends the search: the proof is wrong, or the source cannot judge it.
+pub(super) type Answer = Result<Option<Proven>, Denied>;
+
+impl Access {
+    /// Decides whether a CONNECT is accepted, and for which principal. Without an authenticator, user name and password
+    /// are ignored. This may wait for the passwords of other clients, so set a deadline. An unknown user costs as much
+    /// as a known one.
+    pub async fn authenticate(&self, credentials: Credentials) -> Result<Principal, Denied> {
+        self.identify(credentials).await.map(|proven| proven.principal)
+    }
+
+    pub async fn identify(&self, given: Credentials) -> Result<Proven, Denied> {
+        let who = self.guesser(&given);
+        let is_to_pause = self.0.guesses.is_to_pause(who); // read before parallel attempts are counted
+        match self.ask_all(&given).await {
+            Err(Denied::BadUserNameOrPassword) if is_to_pause => Err(Denied::Throttled),
+            Err(Denied::BadUserNameOrPassword) => {
+                self.0.guesses.note(who);
+                Err(Denied::BadUserNameOrPassword)
+            }
+            Ok(proven) => {
+                self.0.guesses.note_right(who);
+                Ok(proven)
+            }
+            denied => denied,
+        }
+    }
+
+    async fn ask_all(&self, given: &Credentials) -> Result<Proven, Denied> {
+        let rules = self.rules();
+        if !rules.has_users() {
+            return Ok(Principal::Anonymous.into());
+        }
+        let asked = given.sources.as_ref().unwrap_or(&rules.logins.asked);
+        let mut has_skipped = false;
+        for one in asked.iter() {
+            let answer = match one {
+                Authenticator::File => self.ask_file(&rules, given).await,
+                Authenticator::Identities => self.ask_table(&rules, given).await,
+                Authenticator::Certificate => self.ask_certificate(&rules, given),
+                Authenticator::Jwt => Box::pin(self.ask_jwt(&rules, given)).await,
+                Authenticator::Http | Authenticator::Postgres | Authenticator::Mysql | Authenticator::Redis => {
+                    Box::pin(self.ask_backend(&rules, *one, given, &mut has_skipped)).await
+                }
+            };
+            if let Some(proven) = answer? {
+                return Ok(proven);
+            }
+        }
+        let is_hashed = |one: &Authenticator| matches!(one, Authenticator::File | Authenticator::Identities);
+        let has_hashes = asked.iter().any(is_hashed);
+        // The source that is down may know the client, which should try again.
+        let refused = self.refuse_unknown_client(&rules, has_hashes, given).await;
+        refused.map_err(|denied| if has_skipped { Denied::Unavailable } else { denied })
+    }
+
+    async fn ask_file(&self, rules: &Rules, given: &Credentials) -> Answer {
+        if !given.tenant.is_empty() {
+            return Ok(None); // the password file has only users without a tenant
+        }
+        let known = given.username.as_ref().zip(rules.users.as_ref()).and_then(|(name, users)| users.find(name));
+        let Some((name, hash)) = known else { return Ok(None) };
+        let password = given.password.as_ref().ok_or(Denied::BadUserNameOrPassword)?;
+        if self.fits(given, password, hash).await? {
+            Ok(Some(Proven::by_file(name)))
+        } else {
+            Err(Denied::BadUserNameOrPassword)
+        }
+    }
+
+    /// Refuses an unknown client like one with a wrong password, and no sooner.
+    async fn refuse_unknown_client(
+        &self,
+        rules: &Rules,
+        has_hashes: bool,
+        given: &Credentials,
+    ) -> Result<Proven, Denied> {
+        let Some(name) = &given.username else {
+            if given.certificate.is_some() {
+                return Err(Denied::BadUserNameOrPassword); // a revoked certificate does not make its client anonymous
+            }
+            return if given.may_be_anonymous {
+                Ok(Proven::anonymous(&given.tenant))
+            } else {
+                Err(Denied::NotAuthorized)
+            };
+        };
+        let password = given.password.as_ref().ok_or(Denied::BadUserNameOrPassword)?;
+        // Generated secrets are cheap to check for existing users too.
+        if has_hashes && (rules.table.is_none() || id_of(password).is_none()) {
+            self.check_against_decoy(rules, given, name, password).await?;
+        }
+        Err(Denied::BadUserNameOrPassword)
+    }
+
+    /// Checks a password against its hash. The client may have to wait, unless the result is cached.
+    pub(super) async fn fits(&self, given: &Credentials, password: &[u8], hash: Arc<str>) -> Result<bool, Denied> {
+        let tag = self.0.verifier.tag("", password, &hash);
+        let password: Arc<[u8]> = password.into();
+        self.look(given, tag, move |memory| Hash::parse(&hash).is_ok_and(|hash| hash.fits(&password, memory))).await
+    }
+
+    /// Takes as long as a wrong password of a user with a hash. The result is cached and counted in the same way, even
+    /// if the password fits the hash of the user who serves as decoy.
+    pub(super) async fn check_against_decoy(
+        &self,
+        rules: &Rules,
+        given: &Credentials,
+        name: &str,
+        password: &[u8],
+    ) -> Result<(), Denied> {
+        let number = self.0.verifier.number(name);
+        let hash = rules.users.as_ref().map_or_else(users::nobody, |users| users.decoy(number));
+        let tag = self.0.verifier.tag(&format!("nobody {name}"), password, &hash);
+        let password: Arc<[u8]> = password.into();
+        let look = move |memory: &mut Memory| {
+            let _ = std::hint::black_box(Hash::parse(&hash).is_ok_and(|hash| hash.fits(&password, memory)));
+            false
+        };
+        self.look(given, tag, look).await.map(drop)
+    }
+
+    async fn look(
+        &self,
+        given: &Credentials,
+        tag: Tag,
+        look: impl Fn(&mut Memory) -> bool + Clone + Send + 'static,
+    ) -> Result<bool, Denied> {
+        let (verifier, guesses, who) = (&self.0.verifier, &self.0.guesses, self.guesser(given));
+        if verifier.is_wrong(&tag) {
+            return Ok(false); // a repeated wrong password reveals nothing
+        }
+        let from = Network::around(given.ip.unwrap_or(Ipv4Addr::UNSPECIFIED.into()), 24);
+        loop {
+            let has_turn = guesses.may_try(who).await?;
+            if verifier.is_right(&tag) {
+                return Ok(true);
+            }
+            let (guesses, look) = (guesses.clone(), look.clone());
+            let work = move |memory: &mut Memory| {
+                let found = (!guesses.is_too_late(who, has_turn)).then(|| look(memory));
+                if found == Some(false) {
+                    guesses.note_new(who);
+                }
+                found
+            };
+            if let Some(found) = verifier.check(tag, from, Box::new(work)).await? {
+                return Ok(found);
+            }
+        }
+    }
+
+    pub(super) fn guesser(&self, given: &Credentials) -> Guesser {
+        self.0.guesses.guesser(given, given.username.as_deref().unwrap_or(&given.client_id))
+    }
+
+    /// Whether refusals of wrong passwords are delayed, so that timing does not reveal which names exist.
+    #[must_use]
+    pub fn slows_guesses(&self) -> bool {
+        self.0.guesses.are_counted()
+    }
+}

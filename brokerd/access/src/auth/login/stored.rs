@@ -1,0 +1,127 @@
+//! A password as a team's database stores it. That may be weaker than anything the broker's own files accept.
+
+use std::sync::Arc;
+
+use brokerd_config::{HashDigest, PasswordHash};
+use md5::{Digest, Md5};
+use ring::digest;
+
+use crate::auth::hash::{Hash, hexadecimal};
+
+pub(super) enum Stored {
+    /// The user has no password, so none fits.
+    Locked,
+    Quick(Quick),
+    /// A text for [`Hash`]. Its check belongs on the threads for passwords.
+    Slow(Arc<str>),
+}
+
+pub(super) struct Quick {
+    /// `None` for a plain password.
+    digest: Option<HashDigest>,
+    before: Vec<u8>,
+    after: Vec<u8>,
+    expected: Vec<u8>,
+}
+
+impl Stored {
+    /// An error never contains the hash.
+    pub(super) fn new(format: PasswordHash, hash: &[u8], salt: &[u8]) -> Result<Self, String> {
+        if hash.is_empty() {
+            return Ok(Self::Locked);
+        }
+        let wrong = |why: String| format!("a stored password does not have the format of `password_hash`: {why}");
+        let text = String::from_utf8_lossy(hash);
+        let (digest, before, after) = match format {
+            PasswordHash::Plain => {
+                let (before, after) = (Vec::new(), Vec::new());
+                return Ok(Self::Quick(Quick { digest: None, before, after, expected: hash.to_vec() }));
+            }
+            PasswordHash::Auto => return Self::slow(&text).map_err(wrong),
+            PasswordHash::Pbkdf2(digest, rounds) => {
+                let name = match digest {
+                    HashDigest::Md5 => "md5",
+                    HashDigest::Sha1 => "sha1",
+                    HashDigest::Sha256 => "sha256",
+                    HashDigest::Sha512 => "sha512",
+                };
+                let salt: String = salt.iter().map(|byte| format!("{byte:02x}")).collect();
+                return Self::slow(&format!("$pbkdf2:{name}:{rounds}:hex${salt}${text}")).map_err(wrong);
+            }
+            PasswordHash::Unsalted(digest) => (digest, &[][..], &[][..]),
+            PasswordHash::SaltFirst(digest) => (digest, salt, &[][..]),
+            PasswordHash::SaltLast(digest) => (digest, &[][..], salt),
+        };
+        let length = hash_of(digest, &[]).len();
+        let expected = hexadecimal(&text).filter(|bytes| bytes.len() == length);
+        let expected = expected.ok_or_else(|| wrong(format!("expected {} hexadecimal digits", 2 * length)))?;
+        Ok(Self::Quick(Quick { digest: Some(digest), before: before.to_vec(), after: after.to_vec(), expected }))
+    }
+
+    fn slow(text: &str) -> Result<Self, String> {
+        // The reason could quote the beginning of a plain password.
+        let why = |_| "it is no complete hash of a supported kind and cost".to_owned();
+        Hash::parse(text).map(|_| Self::Slow(text.into())).map_err(why)
+    }
+}
+
+impl Quick {
+    pub(super) fn fits(&self, password: &[u8]) -> bool {
+        let given = [&self.before, password, &self.after].concat();
+        let given = self.digest.map_or_else(|| given.clone(), |digest| hash_of(digest, &given));
+        // The time of this comparison says nothing about the stored value.
+        hash_of(HashDigest::Sha256, &given) == hash_of(HashDigest::Sha256, &self.expected)
+    }
+}
+
+fn hash_of(kind: HashDigest, bytes: &[u8]) -> Vec<u8> {
+    let algorithm = match kind {
+        HashDigest::Md5 => return Md5::digest(bytes).to_vec(),
+        HashDigest::Sha1 => &digest::SHA1_FOR_LEGACY_USE_ONLY,
+        HashDigest::Sha256 => &digest::SHA256,
+        HashDigest::Sha512 => &digest::SHA512,
+    };
+    digest::digest(algorithm, bytes).as_ref().to_vec()
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+
+    use super::*;
+
+    fn fits(format: PasswordHash, hash: &str, salt: &str, password: &str) -> bool {
+        match Stored::new(format, hash.as_bytes(), salt.as_bytes()).unwrap() {
+            Stored::Locked => false,
+            Stored::Quick(quick) => quick.fits(password.as_bytes()),
+            Stored::Slow(text) => Hash::parse(&text).unwrap().fits(password.as_bytes(), &mut Vec::new()),
+        }
+    }
+
+    /// The digests are those of `abc` in RFC 1321 and FIPS 180, and the last one is from RFC 6070.
+    #[test]
+    fn each_format_accepts_only_its_password() {
+        use HashDigest::{Md5, Sha1, Sha256};
+        let sha256 = "ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad";
+        for (format, hash, salt, password) in [
+            (PasswordHash::Plain, "abc", "unused", "abc"),
+            (PasswordHash::Unsalted(Md5), "900150983CD24FB0D6963F7D28E17F72", "unused", "abc"),
+            (PasswordHash::SaltFirst(Sha1), "a9993e364706816aba3e25717850c26c9cd0d89d", "a", "bc"),
+            (PasswordHash::SaltLast(Sha256), sha256, "c", "ab"),
+            (PasswordHash::SaltLast(Sha256), sha256, "", "abc"),
+            (PasswordHash::Pbkdf2(Sha1, 2), "ea6c014dc72d6f8ccd1ed92ace1d41f0d8de8957", "salt", "password"),
+        ] {
+            assert!(fits(format, hash, salt, password), "{format:?}");
+            assert!(!fits(format, hash, salt, "other") && !fits(format, hash, salt, ""), "{format:?}");
+            assert!(!fits(format, "", salt, ""), "{format:?}");
+        }
+    }
+
+    #[test]
+    fn error_does_not_quote_the_stored_password() {
+        for format in [PasswordHash::Auto, PasswordHash::Unsalted(HashDigest::Md5)] {
+            let why = Stored::new(format, b"$hunter2$", b"").err().unwrap();
+            assert!(why.contains("password_hash") && !why.contains("hunter"), "{why}");
+        }
+    }
+}

@@ -1,0 +1,217 @@
+//! The answers of external sources that one connection remembers. It needs no lock and no clock.
+
+use std::hash::{BuildHasher, Hash, Hasher};
+use std::time::Duration;
+
+use brokerd_config::{Authz, BackendKind};
+use hashbrown::{DefaultHashBuilder, HashTable};
+use mqtt::Time;
+
+use super::External;
+use super::answer::Answer;
+use crate::auth::backend::{Failure, Topic};
+
+/// How long a failure counts as the answer. Otherwise each waiting packet of a client would wait for its own timeout.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Key<'a> {
+    /// The source, and those of action, QoS and RETAIN that its request contains.
+    tag: u8,
+    topic: &'a str,
+}
+
+impl<'a> Key<'a> {
+    pub(super) const fn new(source: BackendKind, bits: u8, topic: &'a str) -> Self {
+        Self { tag: bits << 2 | source as u8, topic }
+    }
+}
+
+/// Questions are equal if one answer serves both.
+pub struct Question {
+    pub(super) source: External,
+    name: Box<str>,
+    /// Without its name.
+    topic: Topic<'static>,
+    pub(super) generation: u64,
+    /// An operator has made up the client, so the answer must not serve a real one during an outage.
+    pub(super) is_trial: bool,
+}
+
+impl Question {
+    pub(in crate::auth) fn new(source: &External, topic: Topic<'_>) -> Self {
+        let generation = source.backend.generation();
+        let Topic { name, is_publish, qos, retain } = topic;
+        let topic = Topic { name: "", is_publish, qos, retain };
+        Self { source: source.clone(), name: name.into(), topic, generation, is_trial: false }
+    }
+
+    pub(super) fn topic(&self) -> Topic<'_> {
+        Topic { name: &self.name, ..self.topic }
+    }
+
+    pub(super) fn key(&self) -> Key<'_> {
+        self.source.key(self.topic())
+    }
+}
+
+impl PartialEq for Question {
+    fn eq(&self, other: &Self) -> bool {
+        self.key() == other.key()
+    }
+}
+
+impl Eq for Question {}
+
+impl Hash for Question {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.key().hash(state);
+    }
+}
+
+pub(super) struct Reply {
+    pub(super) question: Question,
+    pub(super) answer: Result<Answer, Failure>,
+    /// After a failure: the node's last answer, with its age.
+    pub(super) last: Option<(Answer, Duration)>,
+}
+
+pub struct Answers(pub(super) Vec<Reply>);
+
+impl Answers {
+    /// Whether the cache was cleared while a question was open.
+    #[must_use]
+    pub fn are_outdated(&self) -> bool {
+        self.0.iter().any(|Reply { question, .. }| question.generation != question.source.backend.generation())
+    }
+
+    #[must_use]
+    pub fn errors(&self) -> usize {
+        self.0.iter().filter(|reply| matches!(reply.answer, Err(_) | Ok(Answer::Unclear(_)))).count()
+    }
+}
+
+struct Entry {
+    tag: u8,
+    topic: Box<str>,
+    answer: Answer,
+    generation: u64,
+    serial: u64,
+    valid_until: Time,
+    /// The end of its use during an outage.
+    stale_until: Time,
+}
+
+impl Entry {
+    fn key(&self) -> Key<'_> {
+        Key { tag: self.tag, topic: &self.topic }
+    }
+
+    fn is_fallback(&self, generation: u64, now: Time) -> bool {
+        self.generation == generation && now < self.stale_until
+    }
+}
+
+/// New answers are pinned until [`Self::unpin`]: they neither expire nor leave. So the packet that has waited for them gets
+/// its decision, however small the cache is.
+#[derive(Default)]
+pub struct Decisions {
+    entries: HashTable<Entry>,
+    hasher: DefaultHashBuilder,
+    next_serial: u64,
+    first_pinned: u64,
+}
+
+impl Decisions {
+    pub const fn unpin(&mut self) {
+        self.first_pinned = self.next_serial;
+    }
+
+    /// While a source is silent, lets the expired answer to this question stand until the new one arrives. Returns false if
+    /// the client must wait for it.
+    pub fn prolong(&mut self, question: &Question, now: Time) -> bool {
+        let key = question.key();
+        let entry = self.entries.find_mut(self.hasher.hash_one(key), |entry| entry.key() == key);
+        let entry = entry.filter(|it| it.is_fallback(question.generation, now) && question.source.backend.is_silent());
+        entry.map(|entry| entry.valid_until = entry.stale_until).is_some()
+    }
+
+    #[inline]
+    fn find(&self, key: Key<'_>) -> Option<&Entry> {
+        self.entries.find(self.hasher.hash_one(key), |entry| entry.key() == key)
+    }
+
+    pub(super) fn learn(&mut self, answers: Answers, config: &Authz, now: Time) {
+        let after = |time: Duration| Time(now.0.saturating_add(u64::try_from(time.as_millis()).unwrap_or(u64::MAX)));
+        for Reply { question, answer, last } in answers.0 {
+            let (key, generation) = (question.key(), question.generation);
+            let hash = self.hasher.hash_one(key);
+            let former = self.entries.find_entry(hash, |entry| entry.key() == key).ok().map(|it| it.remove().0);
+            let current = question.source.backend.generation();
+            let former = former.filter(|it| it.is_fallback(current, now)).map(|it| (it.answer, it.stale_until));
+            let last = last.and_then(|(answer, age)| Some((answer, after(config.stale_for.checked_sub(age)?))));
+            let (answer, valid_until, stale_until) = match (answer, last.or(former)) {
+                (Ok(answer @ Answer::Unclear(_)), _) => (answer, after(RETRY_DELAY), now),
+                (Ok(answer), _) => (answer, after(config.cache_for), after(config.stale_for)),
+                (Err(_), Some((answer, until))) => (answer, after(RETRY_DELAY).min(until), until),
+                (Err(failure), None) => (Answer::Failed(failure.to_string().into()), after(RETRY_DELAY), now),
+            };
+            let (tag, topic, serial) = (key.tag, key.topic.into(), self.next_serial);
+            let entry = Entry { tag, topic, answer, generation, serial, valid_until, stale_until };
+            self.entries.insert_unique(hash, entry, |entry| self.hasher.hash_one(entry.key()));
+            self.next_serial += 1;
+        }
+    }
+
+    /// Forgets the older half, so that the search for it is rare.
+    pub(super) fn trim(&mut self, size: usize) {
+        if self.entries.len() <= size {
+            return;
+        }
+        let mut serials: Vec<u64> = self.entries.iter().map(|entry| entry.serial).collect();
+        let at = serials.len() - size.div_ceil(2).max(1);
+        let oldest = self.first_pinned.min(*serials.select_nth_unstable(at).1);
+        self.entries.retain(|entry| entry.serial >= oldest);
+        self.entries.shrink_to(size, |entry| self.hasher.hash_one(entry.key()));
+    }
+
+    #[cfg(test)]
+    pub(super) fn len(&self) -> usize {
+        self.entries.len()
+    }
+}
+
+/// The answers that a check may use.
+#[derive(Clone, Copy, Default)]
+pub struct Known<'a> {
+    decisions: Option<&'a Decisions>,
+    /// `None` if expired answers count too.
+    now: Option<Time>,
+}
+
+impl<'a> Known<'a> {
+    #[must_use]
+    pub const fn at(decisions: Option<&'a Decisions>, now: Time) -> Self {
+        Self { decisions, now: Some(now) }
+    }
+
+    /// For a check that repeats one that has just passed.
+    #[must_use]
+    pub const fn any(decisions: &'a Decisions) -> Self {
+        Self { decisions: Some(decisions), now: None }
+    }
+
+    /// Whether the rules of a database depend on the client's certificate.
+    pub(in crate::auth) fn names_certificate(self) -> bool {
+        let mut entries = self.decisions.into_iter().flat_map(|decisions| &decisions.entries);
+        entries.any(|entry| matches!(&entry.answer, Answer::Rules(rules) if rules.names_certificate))
+    }
+
+    #[inline]
+    pub(in crate::auth) fn answer(self, source: &External, topic: Topic<'_>) -> Option<&'a Answer> {
+        let decisions = self.decisions?;
+        let entry = decisions.find(source.key(topic))?;
+        let is_valid = |now| now < entry.valid_until && entry.generation == source.backend.generation();
+        (self.now.is_none_or(is_valid) || entry.serial >= decisions.first_pinned).then_some(&entry.answer)
+    }
+}

@@ -1,0 +1,207 @@
+//! External sources of permissions. A check never waits for one: it reads the answers that the connection has
+//! [cached](Decisions). If one is missing, the caller [asks](Rules::ask) and repeats the check.
+
+mod answer;
+mod cache;
+mod fallback;
+mod listed;
+pub(super) mod probe;
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use brokerd_config::{Auth, Authorizer, Authz, NoMatch};
+use mqtt::Time;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, timeout_at};
+
+pub(super) use self::answer::{Answer, has_result};
+pub use self::cache::{Answers, Decisions, Known, Question};
+use self::cache::{Key, Reply};
+use self::fallback::Fallback;
+use super::authorize::Check;
+use super::backend::{Backend, Failure, Topic, Values};
+use super::file::{AccessError, BadFiles};
+use super::{Action, Credentials, Rules};
+
+/// The most concurrent requests for one packet, so that a long SUBSCRIBE leaves connections to other clients.
+const MAX_CONCURRENT: usize = 8;
+/// The time for all questions of one call.
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+pub(super) struct Permissions {
+    pub(super) config: Authz,
+    pub(super) order: Box<[Source]>,
+    pub(super) has_backends: bool,
+    /// Whether a client can be denied something although there is no ACL file and no user database.
+    pub(super) restricts: bool,
+    /// `None` unless `authz.on_down` is `cached`.
+    fallback: Option<Arc<Fallback>>,
+}
+
+pub(super) enum Source {
+    File,
+    Identities,
+    External(External),
+}
+
+#[derive(Clone)]
+pub(super) struct External {
+    pub(super) backend: Arc<Backend>,
+    /// What the request contains. The answer is cached for everything else.
+    has_topic: bool,
+    has_action: bool,
+    has_qos: bool,
+    has_retain: bool,
+}
+
+impl Default for Permissions {
+    fn default() -> Self {
+        let order = [Source::File, Source::Identities].into();
+        Self { config: Authz::default(), order, has_backends: false, restricts: false, fallback: None }
+    }
+}
+
+impl std::fmt::Debug for Permissions {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Permissions").field("has_backends", &self.has_backends).finish_non_exhaustive()
+    }
+}
+
+impl Permissions {
+    /// Reads the files of the sources. An unchanged backend keeps its connections, and its answers stay valid.
+    pub(super) fn read(&self, auth: &Auth, bad: &mut BadFiles) -> Result<Self, AccessError> {
+        let (config, mut order) = (&auth.authz, Vec::new());
+        for source in config.order() {
+            order.push(match source {
+                Authorizer::File => Source::File,
+                Authorizer::Identities => Source::Identities,
+                Authorizer::Backend(kind) => {
+                    let Some(settings) = config.backends.iter().find(|it| it.kind == kind) else { continue };
+                    let former = self.backends().find(|it| it.settings.kind == kind);
+                    Source::External(External {
+                        backend: bad.or_former(Backend::load(settings, former), former.cloned())?,
+                        has_topic: settings.uses("topic"),
+                        has_action: settings.uses("action") || settings.uses("access"),
+                        has_qos: settings.uses("qos"),
+                        has_retain: settings.uses("retain"),
+                    })
+                }
+            });
+        }
+        let has_backends = !config.backends.is_empty();
+        let restricts = has_backends || matches!(config.no_match, NoMatch::Deny | NoMatch::DenyExternal);
+        let fallback = self.fallback.clone().or_else(|| Fallback::new(auth.cache_size).map(Arc::new));
+        let fallback = fallback.filter(|_| !config.stale_for.is_zero());
+        Ok(Self { config: config.clone(), order: order.into(), has_backends, restricts, fallback })
+    }
+
+    fn reply(&self, question: Question, client: &Credentials, answer: Result<Answer, Failure>) -> Reply {
+        if let (Some(fallback), Ok(answer)) = (&self.fallback, &answer)
+            && !question.is_trial
+        {
+            fallback.keep(&question, client, answer);
+        }
+        let last = self.fallback.as_ref().filter(|_| answer.is_err()).and_then(|it| it.get(&question, client));
+        Reply { question, answer, last }
+    }
+
+    pub(super) fn backends(&self) -> impl Iterator<Item = &Arc<Backend>> {
+        self.order.iter().filter_map(|source| if let Source::External(it) = source { Some(&it.backend) } else { None })
+    }
+}
+
+impl External {
+    fn key<'a>(&self, topic: Topic<'a>) -> Key<'a> {
+        let bits = u8::from(self.has_action && topic.is_publish)
+            | u8::from(self.has_retain && topic.retain) << 1
+            | if self.has_qos { topic.qos << 2 } else { 0 };
+        Key::new(self.backend.settings.kind, bits, if self.has_topic { topic.name } else { "" })
+    }
+}
+
+impl<'a> Check<'a> {
+    /// What an external source is asked about; `None` if it has no say.
+    pub(super) fn topic(&self, action: Action<'a>) -> Option<Topic<'a>> {
+        let (name, is_publish) = match action {
+            Action::Publish(topic) => (topic, true),
+            Action::Subscribe(filter) => (mqtt::topic::parse_share_or_queue(filter).map_or(filter, |it| it.1), false),
+            Action::Receive(_) => return None,
+        };
+        Some(Topic { name, is_publish, qos: self.qos, retain: self.retain })
+    }
+}
+
+impl Rules {
+    /// Whether a check can have to wait for an external source.
+    #[must_use]
+    pub const fn has_authorizers(&self) -> bool {
+        self.permissions.has_backends
+    }
+
+    /// Asks the sources. `client` has the verified user name, and no password.
+    pub async fn ask(&self, client: Arc<Credentials>, questions: Vec<Question>) -> Answers {
+        let deadline = Instant::now() + TIMEOUT;
+        let (mut waiting, mut running, mut replies) = (questions.into_iter(), JoinSet::new(), Vec::new());
+        let mut failure: Option<Failure> = None;
+        loop {
+            while running.len() < MAX_CONCURRENT
+                && let Some(question) = waiting.next()
+            {
+                // The other filters of a SUBSCRIBE do not wait for a source that has just failed.
+                if let Some(failure) = &failure {
+                    replies.push(self.permissions.reply(question, &client, Err(failure.clone())));
+                    continue;
+                }
+                let client = client.clone();
+                running.spawn(brokerd_base::boxed(async move {
+                    let answer = timeout_at(deadline, ask(&question, &client)).await.unwrap_or(Err(Failure::Busy));
+                    match &answer {
+                        Ok(Answer::Unclear(why)) => question.source.backend.note(Some(&Failure::Down(why.to_string()))),
+                        answer => question.source.backend.note(answer.as_ref().err()),
+                    }
+                    (question, answer)
+                }));
+            }
+            let Some(reply) = running.join_next().await else { break };
+            let Ok((question, answer)) = reply else { continue }; // a panic there is already in the log
+            failure = failure.or_else(|| answer.as_ref().err().cloned());
+            replies.push(self.permissions.reply(question, &client, answer));
+        }
+        Answers(replies)
+    }
+
+    /// Collects all answers for one check, without the cache of a connection. They stay valid in the result.
+    pub async fn ask_about(&self, check: &Check<'_>, client: Credentials) -> Decisions {
+        self.collect_answers(check, client, false).await
+    }
+
+    pub(super) async fn collect_answers(&self, check: &Check<'_>, client: Credentials, is_trial: bool) -> Decisions {
+        let (client, mut decisions) = (Arc::new(client), Decisions::default());
+        for _ in self.permissions.backends() {
+            let Some(mut question) = self.question(check, Known::any(&decisions)) else { break };
+            question.is_trial = is_trial;
+            let answers = self.ask(client.clone(), vec![question]).await;
+            self.learn(&mut decisions, answers, Time::default());
+        }
+        decisions
+    }
+
+    pub fn learn(&self, decisions: &mut Decisions, answers: Answers, now: Time) {
+        decisions.learn(answers, &self.permissions.config, now);
+    }
+
+    /// Limits the cache to `authz.cache_size`.
+    pub fn trim(&self, decisions: &mut Decisions) {
+        decisions.trim(self.permissions.config.cache_size);
+    }
+}
+
+async fn ask(question: &Question, client: &Credentials) -> Result<Answer, Failure> {
+    let (backend, values) = (&question.source.backend, Values { client, topic: Some(question.topic()) });
+    let Some(request) = backend.request(&values) else { return Ok(Answer::Unsendable) };
+    let reply = backend.ask(request).await?;
+    answer::read(&reply, backend.settings.kind, &values).map_err(Failure::Down)
+}

@@ -1,0 +1,176 @@
+//! Checks again what a client was allowed earlier: a subscription, a queued message, a will or a delayed message. Only a
+//! denial ends it. Missing knowledge never does.
+
+use std::time::Duration;
+
+use brokerd_config::NoMatch;
+
+use super::acl::Subject;
+use super::authorize::Decided;
+use super::permissions::{Answer, Source};
+use super::table::By;
+use super::{Action, Check, Identity, Known, Question, Rules, Standing, Verdict};
+use crate::identities::{Kind, known_as};
+
+/// The groups that are searched for a permission of an unknown login.
+const MAX_GROUPS: usize = 64;
+const UNCACHED_INTERVAL: Duration = Duration::from_secs(60);
+
+#[non_exhaustive]
+pub enum Recheck {
+    Allow,
+    Deny,
+    /// An external source has not answered. Nothing suggests that the permission has ended.
+    Unavailable,
+    /// The permission may have ended, but its source is unreadable or empty. It must not be used, and nothing is deleted.
+    Suspended,
+    /// An external source must be asked first.
+    Ask(Question),
+}
+
+impl Rules {
+    #[must_use]
+    pub fn recheck(&self, check: &Check<'_>, known: Known<'_>) -> Recheck {
+        let identity = check.identity;
+        self.decide(check, known, |decided| match decided {
+            Decided::System => Recheck::Deny,
+            Decided::Unknown(..) if !self.can_describe(identity) => Recheck::Allow,
+            Decided::Unknown(source, topic) => Recheck::Ask(Question::new(source, topic)),
+            Decided::External { answer: Answer::Failed(_), .. } => Recheck::Unavailable,
+            Decided::External { answer: Answer::Unclear(_), .. } => Recheck::Suspended,
+            _ if decided.verdict() == Verdict::Allow || self.login_may_overrule(&decided, check) => Recheck::Allow,
+            _ if identity.context().is_none() && known.names_certificate() => Recheck::Allow,
+            _ if self.has_lost_acl => Recheck::Suspended,
+            Decided::Unmatched { .. } if self.has_only_blank_acl(check) => Recheck::Suspended,
+            _ => Recheck::Deny,
+        })
+    }
+
+    /// Checks a will or a delayed message that is due. Call [`Self::renewed`] first.
+    #[must_use]
+    pub fn recheck_publication(&self, check: &Check<'_>, known: Known<'_>) -> Recheck {
+        let identity = check.identity;
+        if self.is_of_empty_file(identity) {
+            return Recheck::Suspended;
+        }
+        if self.is_revoked(check.client_id, identity) { Recheck::Deny } else { self.recheck(check, known) }
+    }
+
+    /// Whether [`Self::recheck_publication`] can have another result than allow and deny.
+    #[must_use]
+    pub fn may_postpone(&self, identity: &Identity) -> bool {
+        self.has_authorizers() || self.acl.as_ref().is_some_and(|acl| acl.is_blank) || self.is_of_empty_file(identity)
+    }
+
+    /// Whether the login is so recent that no answer about the client has expired.
+    #[must_use]
+    pub fn has_fresh_answers(&self, identity: &Identity) -> bool {
+        self.is_confirmed(identity)
+            && identity.context().is_some_and(|context| context.since.elapsed() < self.permissions.config.cache_for)
+    }
+
+    /// The shortest time between two routine reviews of a connected client. `None` without external sources.
+    #[must_use]
+    pub fn review_interval(&self) -> Option<Duration> {
+        let cache_for = self.permissions.config.cache_for;
+        self.has_authorizers().then_some(if cache_for.is_zero() { UNCACHED_INTERVAL } else { cache_for })
+    }
+
+    /// An earlier identity with the present rules of its user, groups and client id.
+    #[must_use]
+    pub fn renewed(&self, client_id: &str, identity: &Identity) -> Identity {
+        let mut identity = identity.clone();
+        self.renew(&mut identity);
+        self.add_client_rules(client_id, &mut identity);
+        identity
+    }
+
+    /// Whether an empty ACL file is the only source for this client, as after a start with that file.
+    fn has_only_blank_acl(&self, check: &Check<'_>) -> bool {
+        let (Check { client_id, identity, .. }, name) = (*check, check.identity.principal.full_name());
+        let rights = || match &identity.proof {
+            Some(proof) => proof.rights.clone(),
+            None => self.table.as_ref()?.rights_as(client_id, name, true),
+        };
+        let subject = Subject { client_id, user: identity.principal.name(), ip: identity.ip() };
+        self.acl.as_ref().is_some_and(|acl| acl.is_blank)
+            && !self.has_authorizers()
+            && identity.claim(client_id, check.action) != Some(false)
+            && rights().is_none_or(|rights| rights.deciding(&subject, check.action).is_none())
+    }
+
+    /// Whether this node does not know the client's login, and the user's tokens from before `at` are revoked. `at` is in
+    /// microseconds since 1970.
+    #[must_use]
+    pub fn had_revoked_token(&self, identity: &Identity, at: u64) -> bool {
+        let of_user = self.table.as_ref().filter(|_| self.logins.jwt.is_some()).zip(identity.principal.full_name());
+        identity.proof.is_none()
+            && of_user.is_some_and(|(table, name)| {
+                let has_secret = || table.rows.identity(name).is_some_and(|row| !row.credentials.is_empty());
+                at < table.rows.tokens_before(name) && !self.is_in_file(name) && !has_secret()
+            })
+    }
+
+    /// Whether an operator has shut the client out. The expiry of its token or secret does not count.
+    fn is_revoked(&self, client_id: &str, identity: &Identity) -> bool {
+        !self.knows(&identity.principal)
+            || self.has_left_file(identity)
+            || !identity.principal.is_bridge() && self.is_banned(client_id, identity)
+            || self.is_revoked_for_good(client_id, identity)
+    }
+
+    /// Whether the password file has accepted this login, and no longer has the user. An external source may still know it.
+    fn has_left_file(&self, identity: &Identity) -> bool {
+        identity.by() == By::OTHERWISE
+            && !self.logins.has_mechanisms
+            && self.users.is_some()
+            && !identity.principal.is_bridge()
+            && identity.principal.full_name().is_some_and(|name| !self.is_here(name))
+    }
+
+    /// Whether the user of this login is deleted, or its secret, token or certificate is revoked.
+    #[must_use]
+    pub fn is_revoked_for_good(&self, client_id: &str, identity: &Identity) -> bool {
+        let name = identity.principal.full_name().unwrap_or_default();
+        self.standing(client_id, identity) == Standing::Gone
+            || self.has_revoked_certificate(identity)
+            || identity.statement().is_some_and(|statement| self.is_void(name, statement))
+            || self.table.as_ref().is_some_and(|table| table.is_revoked(name, identity.by()))
+    }
+
+    /// Whether a denial may be wrong, because this node does not know the `acl` and the groups of the client's login.
+    pub(super) fn login_may_overrule(&self, decided: &Decided<'_>, check: &Check<'_>) -> bool {
+        let mut first = self.permissions.order.iter().take_while(|source| !matches!(source, Source::External(_)));
+        let mut may_be_granted = || match decided {
+            Decided::System => false,
+            _ if self.permissions.config.trust_login => true,
+            Decided::Unmatched { .. } => {
+                self.acl.is_none() && !self.has_authorizers() && self.permissions.config.no_match != NoMatch::Deny
+                    || self.group_may_allow(check)
+            }
+            Decided::External { .. } => first.any(|it| matches!(it, Source::Identities)) && self.group_may_allow(check),
+            _ => false,
+        };
+        // A local user may have logged in with a token too. Its subscriptions are checked when it returns.
+        let may_lack_login = match check.action {
+            Action::Subscribe(_) if check.identity.principal.name().is_some() => {
+                self.has_outsiders && check.identity.proof.is_none()
+            }
+            _ => self.lacks_login(check.identity),
+        };
+        may_lack_login && may_be_granted()
+    }
+
+    fn group_may_allow(&self, check: &Check<'_>) -> bool {
+        let (Some(table), identity) = (&self.table, check.identity) else { return false };
+        // A subscription is checked with the login when its client returns.
+        let Action::Publish(topic) = check.action else { return true };
+        let action = Action::Publish(mqtt::topic::parse_delayed(topic).map_or(topic, |it| it.1));
+        let subject = Subject { client_id: check.client_id, user: identity.principal.name(), ip: identity.ip() };
+        let (groups, next) = table.rows.page(Kind::Group, identity.tenant(), "", MAX_GROUPS);
+        let of_tenant = known_as(identity.tenant(), "");
+        let mut rights = groups.iter().filter_map(|(key, _)| table.rights_of(&of_tenant, &[key.name.to_string()]));
+        next.is_some()
+            || rights.any(|it| it.deciding(&subject, action).flatten().is_some_and(|(_, rule)| rule.allows()))
+    }
+}

@@ -1,0 +1,179 @@
+//! The rights and rates of a client in the table of identities. The order is: rules of the client id, rules of the
+//! user name, rules and rates of the user, those of the user's groups in their order, rules for everybody. Rules are
+//! compiled once for all users with the same groups, never while a message is handled.
+
+use std::sync::Arc;
+
+use brokerd_config::Rates;
+use hashbrown::HashMap;
+use parking_lot::Mutex;
+
+use super::acl::{Acl, Rule, Subject};
+use super::{Action, Identity};
+use crate::identities::{About, EVERYBODY, Identities, Kind, plain};
+
+/// The most lists of groups whose compiled rules are kept.
+const LISTS: usize = 4096;
+
+/// The rights of a client. Clients share the rules if they have the same groups, and no rules of their own or of their
+/// client ids.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Rights {
+    /// `None` if the table has no rules about the client.
+    rules: Option<Arc<[Arc<Rules>]>>,
+    /// Per second; 0 is no limit.
+    pub(super) rates: Rates,
+}
+
+#[derive(Debug)]
+struct Rules {
+    whose: Whose,
+    acl: Acl,
+    /// Whether to deny if none of these rules matches. Rules for everybody that only deny leave the rest allowed.
+    is_whole: bool,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Whose {
+    Client,
+    Everybody,
+    Group(Box<str>),
+    Own,
+    UserName,
+}
+
+impl PartialEq for Rights {
+    fn eq(&self, other: &Self) -> bool {
+        let is_same = match (&self.rules, &other.rules) {
+            (Some(one), Some(other)) => Arc::ptr_eq(one, other),
+            (one, other) => one.is_none() && other.is_none(),
+        };
+        is_same && self.rates == other.rates
+    }
+}
+
+impl Eq for Rights {}
+
+impl Rights {
+    /// The first matching rule, which decides. `Some(None)` denies access, because no rule matches. `None` means that
+    /// the table has no rules about the client.
+    pub(super) fn deciding(&self, subject: &Subject<'_>, action: Action<'_>) -> Option<Option<(&Whose, &Rule)>> {
+        let rules = self.rules.as_ref()?;
+        let found = rules.iter().find_map(|rules| Some((&rules.whose, rules.acl.deciding(subject, action)?)));
+        (found.is_some() || rules.iter().any(|rules| rules.is_whole)).then_some(found)
+    }
+
+    fn says_something(&self) -> bool {
+        self.rules.is_some() || self.rates != Rates::default()
+    }
+
+    fn put_first(&mut self, whose: Whose, rules: &[String]) {
+        if rules.is_empty() {
+            return;
+        }
+        let others = self.rules.iter().flat_map(|rules| rules.iter().cloned());
+        self.rules = Some(std::iter::once(Rules::new(whose, rules)).chain(others).collect());
+    }
+
+    /// Puts the rules of the client id and of the user name before the others.
+    pub(super) fn of_client(
+        table: &Identities,
+        client_id: &str,
+        user: Option<&str>,
+        others: Option<Self>,
+    ) -> Option<Self> {
+        let of_user = user.map(|name| (Whose::UserName, Kind::UserName, name));
+        let mut rights = others;
+        for (whose, kind, name) in of_user.into_iter().chain([(Whose::Client, Kind::Client, client_id)]) {
+            let Some(about) = table.named(kind, name).and_then(|row| row.about) else { continue };
+            rights.get_or_insert_default().put_first(whose, &about.rules);
+        }
+        rights.filter(Self::says_something)
+    }
+}
+
+impl Rules {
+    fn new(whose: Whose, rules: &[String]) -> Arc<Self> {
+        let acl = compile(rules);
+        let is_whole = whose != Whose::Everybody || acl.allows_something();
+        Arc::new(Self { whose, acl, is_whole })
+    }
+}
+
+impl Identity {
+    /// How much the client may send per second, besides the limits of its listener.
+    #[must_use]
+    pub fn rates(&self) -> Rates {
+        let rights = self.proof.as_ref().and_then(|proof| proof.rights.as_ref());
+        rights.map(|rights| rights.rates).unwrap_or_default()
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Compiled(Mutex<Lists>);
+
+#[derive(Debug, Default)]
+struct Lists {
+    version: u64,
+    lists: HashMap<Box<[String]>, Rights>,
+}
+
+impl Compiled {
+    /// `None` if the table has neither rules nor rates for the user.
+    pub(super) fn rights(&self, table: &Identities, about: &About) -> Option<Rights> {
+        let is_alone = about.groups.is_empty() && !table.has_client_rules();
+        let mut rights = if is_alone { Rights::default() } else { self.of_groups(table, &about.groups) };
+        rights.put_first(Whose::Own, &about.rules);
+        rights.rates = first(rates(about), rights.rates);
+        Some(rights).filter(Rights::says_something)
+    }
+
+    fn of_groups(&self, table: &Identities, groups: &[String]) -> Rights {
+        let mut compiled = self.0.lock();
+        let version = table.version_of_groups(); // read this before the groups
+        if compiled.version != version || compiled.lists.len() >= LISTS {
+            *compiled = Lists { version, lists: HashMap::new() };
+        }
+        if let Some(known) = compiled.lists.get(groups) {
+            return known.clone();
+        }
+        let rights = rights_of(table, groups);
+        compiled.lists.insert(groups.into(), rights.clone());
+        rights
+    }
+}
+
+/// A group without rules restricts nothing. Members of a deleted group may do only what everybody may, because the
+/// group may have denied something.
+fn rights_of(table: &Identities, groups: &[String]) -> Rights {
+    let about = |name: &String| Some(table.named(Kind::Group, name)?.about.unwrap_or_default());
+    let groups: Vec<(&String, Option<About>)> = groups.iter().map(|name| (name, about(name))).collect();
+    let says_nothing = groups.iter().all(|(_, about)| about.as_ref().is_some_and(|about| about.rules.is_empty()));
+    let of_group = |(name, about): &(&String, Option<About>)| {
+        let rules = about.as_ref().map_or(&[][..], |about| &about.rules);
+        Rules::new(Whose::Group(plain(name).into()), rules)
+    };
+    let mut rules: Vec<Arc<Rules>> = if says_nothing { Vec::new() } else { groups.iter().map(of_group).collect() };
+    let everybody = table.named(Kind::Everybody, EVERYBODY).and_then(|row| row.about);
+    let everybody = everybody.filter(|about| !about.rules.is_empty());
+    rules.extend(everybody.map(|about| Rules::new(Whose::Everybody, &about.rules)));
+    let rates = groups.iter().filter_map(|(_, about)| about.as_ref().map(rates)).fold(Rates::default(), first);
+    Rights { rules: (!rules.is_empty()).then(|| rules.into()), rates }
+}
+
+fn rates(about: &About) -> Rates {
+    Rates { messages: about.messages_rate, bytes: about.bytes_rate }
+}
+
+/// For each rate, the first one that is set.
+const fn first(one: Rates, other: Rates) -> Rates {
+    Rates {
+        messages: if one.messages == 0 { other.messages } else { one.messages },
+        bytes: if one.bytes == 0 { other.bytes } else { one.bytes },
+    }
+}
+
+/// A rule that this version cannot read denies everything. It is from a later version, and may be a `deny`.
+fn compile(rules: &[String]) -> Acl {
+    Acl::parse(&rules.join("\n")).or_else(|_| Acl::parse("deny all all #")).unwrap_or_default()
+}

@@ -1,0 +1,159 @@
+//! SCRAM-SHA-256 (RFC 5802, 7677) as an Authentication Method of MQTT 5.0. The client proves that it has a password,
+//! and the node proves that it knows it, without sending it. Unknown users go through the same steps, and are refused
+//! at the same point.
+
+pub(super) mod fuzz;
+mod keys;
+mod messages;
+#[cfg(test)]
+mod tests;
+
+use std::pin::Pin;
+
+use base64::Engine;
+use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD};
+use brokerd_config::Authenticator;
+use keys::Keys;
+use messages::First;
+use ring::rand::{SecureRandom, SystemRandom};
+
+use super::guesses::Guesses;
+use super::mechanism::{Conversation, Mechanism, Step};
+use super::table::Table;
+use super::{Credentials, Denied};
+use crate::identities::{Credential, Identities, Row, credential, is_disabled, stands};
+
+/// How often the client hashes the password at each login. 15,000 rounds took a PC of 2015 a tenth of a second (RFC
+/// 7677, 4), and take a device of today less. The number is the same for all names, so that it does not reveal which
+/// exist.
+const ROUNDS: u32 = 15_000;
+const NONCE: usize = 18;
+
+pub(super) struct Scram(pub(super) Table, pub(super) Guesses);
+
+struct Talk {
+    table: Table,
+    guesses: Guesses,
+    who: Credentials,
+    asked: Option<Asked>,
+}
+
+struct Asked {
+    first: First,
+    /// The first message of the server.
+    question: String,
+    salt: Vec<u8>,
+}
+
+impl Mechanism for Scram {
+    fn method(&self) -> &'static str {
+        "SCRAM-SHA-256"
+    }
+
+    fn begin(&self) -> Box<dyn Conversation> {
+        self.begin_with(Credentials::default())
+    }
+
+    fn begin_with(&self, who: Credentials) -> Box<dyn Conversation> {
+        Box::new(Talk { table: self.0.clone(), guesses: self.1.clone(), who, asked: None })
+    }
+
+    fn is_of(&self, sources: &[Authenticator]) -> bool {
+        sources.contains(&Authenticator::Identities)
+    }
+}
+
+impl Conversation for Talk {
+    fn step<'a>(&'a mut self, data: Option<&'a [u8]>) -> Pin<Box<dyn Future<Output = Step> + Send + 'a>> {
+        Box::pin(async move {
+            let data = data.unwrap_or_default();
+            match self.asked.take() {
+                None => self.ask(data).await,
+                Some(asked) => self.judge(&asked, data),
+            }
+        })
+    }
+
+    fn claims(&self) -> Option<&str> {
+        self.asked.as_ref().map(|asked| &*asked.first.name)
+    }
+}
+
+impl Talk {
+    async fn ask(&mut self, data: &[u8]) -> Step {
+        let Some(first) = messages::first(data) else { return Step::Failure };
+        if let Err(denied) = self.guesses.may_try(self.guesses.guesser(&self.who, &first.name)).await {
+            return Step::Denied(denied);
+        }
+        let mut random = [0; NONCE];
+        let name = self.who.known_as(&first.name).into_owned();
+        // Computed even if another salt is used, so that it takes the same time
+        let salt = self.table.rows.salt(&name).await;
+        let (Some(salt), Ok(())) = (salt, SystemRandom::new().fill(&mut random)) else {
+            return Step::Denied(Denied::Unavailable);
+        };
+        let row = self.table.rows.identity(&name);
+        if row.is_none() && !self.table.rows.is_whole() {
+            return Step::Denied(Denied::Unavailable);
+        }
+        let newest = standing(&self.table.rows, &row.unwrap_or_default()).pop().map(|(_, keys)| keys);
+        let Keys { rounds, salt, .. } = newest.unwrap_or_else(|| Keys::of_nobody(ROUNDS, salt));
+        let nonce = format!("{}{}", first.nonce, BASE64_URL_SAFE_NO_PAD.encode(random));
+        let question = format!("r={nonce},s={},i={rounds}", BASE64_STANDARD.encode(&salt));
+        self.asked = Some(Asked { first, question: question.clone(), salt });
+        Step::Continue(question.into_bytes().into())
+    }
+
+    /// Reads the row again, because the credential may have been revoked since the first message.
+    fn judge(&self, asked: &Asked, data: &[u8]) -> Step {
+        let Asked { first, question, salt } = asked;
+        let Some(last) = messages::last(data) else { return Step::Failure };
+        if last.header != first.header.as_bytes() || !question.starts_with(&format!("r={},", last.nonce)) {
+            return Step::Failure;
+        }
+        let message = format!("{},{question},{}", first.bare, last.signed);
+        let name = self.who.known_as(&first.name);
+        let row = self.table.rows.identity(&name).unwrap_or_default();
+        let mut known = standing(&self.table.rows, &row);
+        known.retain(|(_, keys)| keys.salt == *salt); // two valid credentials both have the salt of their name
+        let answers = known.iter().rev().map(|(one, keys)| (*one, keys.answer(message.as_bytes(), &last.proof)));
+        if let Some((one, Some(answer))) = answers.into_iter().find(|(_, answer)| answer.is_some()) {
+            self.guesses.note_right(self.guesses.guesser(&self.who, &first.name));
+            let data = format!("v={}", BASE64_STANDARD.encode(answer)).into_bytes();
+            return Step::Proven { proven: self.table.let_in(&name, &row, one), data: Some(data.into()) };
+        }
+        if known.is_empty() {
+            let _ = Keys::of_nobody(ROUNDS, Vec::new()).answer(message.as_bytes(), &last.proof); // takes the same time
+        }
+        self.guesses.note_new(self.guesses.guesser(&self.who, &first.name));
+        Step::Denied(Denied::BadUserNameOrPassword)
+    }
+}
+
+/// The SCRAM credentials that are valid now, the newest last.
+fn standing<'r>(rows: &Identities, row: &'r Row) -> Vec<(&'r Credential, Keys)> {
+    let now = rows.now();
+    let is_taken = |one: &&Credential| one.kind == credential::Kind::Scram as i32 && stands(row, one, now);
+    let credentials = row.credentials.iter().filter(|_| !is_disabled(row)).filter(is_taken);
+    credentials.filter_map(|one| Some((one, Keys::from_bytes(&one.check)?))).collect()
+}
+
+/// Converts the text that `brokerctl` makes of a password to the stored form, for a client
+/// [known](crate::identities::known_as) as `name`. `None` if the text is another kind of hash.
+///
+/// # Errors
+/// The text is invalid, or its salt is not that of the name. Another salt would reveal that the name exists.
+pub async fn scram_check(rows: &Identities, name: &str, text: &str) -> Option<Result<Vec<u8>, String>> {
+    let keys = match Keys::parse(text)? {
+        Ok(keys) => keys,
+        Err(why) => return Some(Err(why)),
+    };
+    let salt = rows.salt(name).await.unwrap_or_default();
+    let is_its = keys.rounds == ROUNDS && keys.salt == salt;
+    Some(if is_its { Ok(keys.to_bytes()) } else { Err("it was created for another name: request a new salt".into()) })
+}
+
+/// The rounds and the salt for a password of `name`. `None` while other nodes may know the name, but have not answered.
+pub async fn scram_salt(rows: &Identities, name: &str) -> Option<(u32, Vec<u8>)> {
+    Some((ROUNDS, rows.salt(name).await?))
+}

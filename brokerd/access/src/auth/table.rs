@@ -1,0 +1,241 @@
+//! Authenticates clients by the table of identities, and decides whether connected ones may stay. It only changes rows
+//! to note the use of a credential, and to replace a weak hash.
+
+use std::borrow::Cow;
+use std::sync::{Arc, LazyLock};
+
+use argon2::password_hash::PasswordHasher;
+use argon2::password_hash::phc::PasswordHash;
+
+use super::external_auth::Statement;
+use super::identify::Answer;
+use super::rights::{Compiled, Rights};
+use super::{Access, Credentials, Denied, Principal, Rules};
+use crate::identities::credential::Kind;
+use crate::identities::{self, About, Credential, Identities, Row, id_of, is_disabled, known_as, stands};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct By {
+    /// When the identity was created. This distinguishes it from a later identity with the same name.
+    made: u64,
+    pub(super) credential: [u8; 8],
+}
+
+impl By {
+    /// In another process or at another node. The client has not been here since.
+    pub(super) const UNKNOWN: Self = Self { made: 0, credential: [0; 8] };
+    /// By the password file, by a mechanism, or not at all.
+    pub(super) const OTHERWISE: Self = Self { made: u64::MAX, credential: [0; 8] };
+    /// By an external source.
+    pub(super) const OTHERS: Self = Self { made: u64::MAX, credential: [1; 8] };
+
+    pub(super) fn of(row: &Row, credential: &[u8]) -> Self {
+        Self { made: made(row), credential: credential.first_chunk().copied().unwrap_or_default() }
+    }
+
+    pub(super) fn is_of_table(&self) -> bool {
+        ![Self::UNKNOWN, Self::OTHERWISE, Self::OTHERS].contains(self)
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Proven {
+    pub principal: Principal,
+    pub(super) proof: Arc<Proof>,
+}
+
+/// How a client authenticated, and its rights. Separate from the session, because most sessions have none of this.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Proof {
+    pub(super) by: By,
+    pub(super) rights: Option<Rights>,
+    /// The statement of an external source, if that accepted the client.
+    pub(super) statement: Option<Statement>,
+    /// The tenant of an anonymous client. A user name contains its tenant.
+    pub(super) tenant: Arc<str>,
+    /// `None` without external sources of permissions.
+    pub(super) context: Option<Arc<super::context::Context>>,
+    /// Only for a client with a certificate that leaves a will or a delayed message behind.
+    pub(super) chain: Option<Arc<super::context::Chain>>,
+}
+
+impl Proof {
+    pub(super) fn by(by: By) -> Self {
+        Self { by, rights: None, statement: None, tenant: Arc::default(), context: None, chain: None }
+    }
+}
+
+/// Shared by all clients that are not in the table.
+static OTHERWISE: LazyLock<Arc<Proof>> = LazyLock::new(|| Arc::new(Proof::by(By::OTHERWISE)));
+
+impl Proven {
+    pub(super) fn by_file(name: Arc<str>) -> Self {
+        Principal::User(name).into()
+    }
+
+    /// An anonymous client of a tenant.
+    pub(super) fn anonymous(tenant: &Arc<str>) -> Self {
+        if tenant.is_empty() {
+            return Principal::Anonymous.into();
+        }
+        let proof = Arc::new(Proof { tenant: tenant.clone(), ..Proof::by(By::OTHERWISE) });
+        Self { principal: Principal::Anonymous, proof }
+    }
+}
+
+impl From<Principal> for Proven {
+    fn from(principal: Principal) -> Self {
+        Self { principal, proof: OTHERWISE.clone() }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Standing {
+    Stands,
+    /// Close the connection. The session waits for its client to return with a valid credential.
+    Closed,
+    /// End both, because the user no longer exists.
+    Gone,
+}
+
+fn made(row: &Row) -> u64 {
+    row.made.map_or(0, |made| made.hlc)
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Table {
+    pub(super) rows: Identities,
+    groups: Arc<Compiled>,
+}
+
+impl Table {
+    pub(super) fn new(rows: Identities) -> Self {
+        Self { rows, groups: Arc::default() }
+    }
+
+    /// The rights of a user; `None` if the table says nothing about them.
+    pub(super) fn rights(&self, name: &str) -> Option<Rights> {
+        self.compiled(name, &self.rows.identity(name)?.about?)
+    }
+
+    /// The rights of a client whose groups come from an external source. Only the tenant of `name` counts.
+    pub(super) fn rights_of(&self, name: &str, groups: &[String]) -> Option<Rights> {
+        self.compiled(name, &About { groups: groups.to_vec(), ..About::default() })
+    }
+
+    /// The rights of a client. `is_here` tells whether its user can be in the table.
+    pub(super) fn rights_as(&self, client_id: &str, name: Option<&str>, is_here: bool) -> Option<Rights> {
+        let rights = name
+            .filter(|_| is_here)
+            .and_then(|name| self.rows.identity(name).map(|row| (name, row.about.unwrap_or_default())));
+        let rights = rights.map_or_else(|| self.rights_of("", &[]), |(name, about)| self.compiled(name, &about));
+        Rights::of_client(&self.rows, client_id, name, rights)
+    }
+
+    /// The groups belong to the tenant of the name.
+    fn compiled(&self, name: &str, about: &About) -> Option<Rights> {
+        let Some((tenant, _)) = name.split_once('\0') else { return self.groups.rights(&self.rows, about) };
+        let groups = about.groups.iter().map(|group| known_as(tenant, group).into_owned()).collect();
+        self.groups.rights(&self.rows, &About { groups, ..about.clone() })
+    }
+
+    /// Finds an identity by client id, if that is the only client id that it may use. Some brokers identify devices in
+    /// this way.
+    fn by_client_id<'g>(&self, given: &'g Credentials) -> Option<(Row, Cow<'g, str>)> {
+        given.password.as_ref()?;
+        let name = given.known_as(&given.client_id);
+        let row = self.rows.identity(&name)?;
+        let is_its_own = row.about.as_ref().is_some_and(|about| *about.client_ids == [&*given.client_id]);
+        is_its_own.then_some((row, name))
+    }
+
+    pub(super) fn let_in(&self, name: &str, row: &Row, one: &Credential) -> Proven {
+        if one.adopted == 0 {
+            self.rows.was_used(name, &one.id);
+        }
+        let rights = row.about.as_ref().and_then(|about| self.compiled(name, about));
+        let proof = Arc::new(Proof { rights, ..Proof::by(By::of(row, one.id.as_bytes())) });
+        Proven { principal: Principal::User(name.into()), proof }
+    }
+
+    pub(super) fn standing(&self, client_id: &str, name: &str, by: By) -> Standing {
+        let row = self.rows.identity(name);
+        if row.is_none() && !self.rows.is_whole() {
+            return Standing::Stands; // checked again once the table is complete
+        }
+        if by == By::OTHERWISE && row.is_some() {
+            return Standing::Closed; // the user has moved here from the password file, with its session
+        }
+        let is_known = by != By::UNKNOWN;
+        let Some(row) = row.filter(|row| !is_known || by.made == made(row)) else {
+            return Standing::Gone;
+        };
+        let now = self.rows.now();
+        let is_its = |one: &&Credential| one.id.as_bytes() == by.credential;
+        let is_taken = !is_known || row.credentials.iter().find(is_its).is_some_and(|one| stands(&row, one, now));
+        let is_its_id = row.about.as_ref().is_none_or(|about| may_use(about, client_id));
+        if is_taken && is_its_id && !is_disabled(&row) { Standing::Stands } else { Standing::Closed }
+    }
+
+    /// Whether an operator has revoked the credential of this login. An expired one does not count.
+    pub(super) fn is_revoked(&self, name: &str, by: By) -> bool {
+        let is_revoked = |one: &Credential| {
+            one.id.as_bytes() == by.credential && one.fate == identities::credential::Fate::Revoked as i32
+        };
+        by.is_of_table() && self.rows.identity(name).is_some_and(|row| row.credentials.iter().any(is_revoked))
+    }
+}
+
+fn may_use(about: &About, client_id: &str) -> bool {
+    about.client_ids.is_empty() || about.client_ids.iter().any(|id| id == client_id)
+}
+
+impl Access {
+    /// A generated secret costs one digest. A password costs a place in the pool, even for an unknown user.
+    pub(super) async fn ask_table(&self, rules: &Rules, given: &Credentials) -> Answer {
+        let Some(table) = &rules.table else { return Ok(None) };
+        let by_name = given.username.as_ref().map(|name| given.known_as(name));
+        let by_name = by_name.and_then(|name| Some((table.rows.identity(&name)?, name)));
+        let Some((row, name)) = by_name.or_else(|| table.by_client_id(given)) else {
+            return if table.rows.is_whole() || given.username.is_none() { Ok(None) } else { Err(Denied::Unavailable) };
+        };
+        let name = &*name;
+        let password = given.password.as_ref().ok_or(Denied::BadUserNameOrPassword)?;
+        let row = if is_disabled(&row) { Row::default() } else { row };
+        let now = table.rows.now();
+        if id_of(password).is_some() {
+            let found = identities::opened_by(&row, password, now).ok_or(Denied::BadUserNameOrPassword)?;
+            return Ok(Some(table.let_in(name, &row, found)));
+        }
+        let is_password = |one: &&Credential| one.kind == Kind::Password as i32 && stands(&row, one, now);
+        let mut has_password = false;
+        // After a network partition, an identity can have more passwords than allowed. Each check is slow, so only the
+        // newest count.
+        for one in row.credentials.iter().rev().filter(is_password).take(identities::orders::PASSWORDS) {
+            has_password = true;
+            let check = if one.rehashed.is_empty() { &one.check } else { &one.rehashed };
+            let Ok(hash) = std::str::from_utf8(check) else { continue };
+            if self.fits(given, password, hash.into()).await? {
+                if !hash.starts_with("$argon2id$") {
+                    self.keep_better(table, name, &one.id, password);
+                }
+                return Ok(Some(table.let_in(name, &row, one)));
+            }
+        }
+        if !has_password {
+            self.check_against_decoy(rules, given, name, password).await?;
+        }
+        Err(Denied::BadUserNameOrPassword)
+    }
+    /// Replaces the hash of another broker, which may be weak, by our own.
+    fn keep_better(&self, table: &Table, name: &str, credential: &str, password: &[u8]) {
+        let (verifier, rows) = (self.0.verifier.clone(), table.rows.clone());
+        let (name, credential, password) = (name.to_owned(), credential.to_owned(), Box::<[u8]>::from(password));
+        self.0.verifier.at_leisure(move || {
+            let hash: Result<PasswordHash, _> = argon2::Argon2::default().hash_password(&password);
+            let Ok(hash) = hash.map(|hash| hash.to_string()) else { return };
+            verifier.note(verifier.tag("", &password, &hash)); // it was correct a moment ago
+            rows.was_hashed(&name, &credential, hash.into_bytes());
+        });
+    }
+}

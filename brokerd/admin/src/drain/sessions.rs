@@ -1,0 +1,183 @@
+//! Moves offline sessions to other nodes.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use brokerd_engine::worker::Cursor;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep};
+
+use super::{Drain, HandOver, Order};
+
+/// Batches and single moves in flight. A batch spends most of its time waiting for commits.
+const BATCHES: usize = 8;
+pub(super) const SINGLES: usize = 64;
+/// The pause after a pass that has left sessions behind. It doubles while nothing moves.
+const RETRY_DELAY: Duration = Duration::from_millis(50);
+const MAX_FAILED_PASSES: u32 = 6;
+/// New owners confirm a session within milliseconds. After this time, one of them has failed.
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
+/// A worker takes a session back 15 s after its move was interrupted, so the drain is not complete before that.
+const MAX_CONFIRM_TIMEOUTS: u32 = 9;
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// How many sessions each node is still to get.
+pub(super) type Quotas = Vec<(String, u64)>;
+
+#[derive(Clone, Copy)]
+struct Mode {
+    /// Nodes of earlier versions take no batches, and neither does a cluster without replicas during a partition.
+    uses_batches: bool,
+    moves_bridges: bool,
+    /// Whether to move the sessions whose new owners have not fetched them in time.
+    moves_claimed: bool,
+    rate: Option<u32>,
+}
+
+/// The sessions that a node was offered, and has taken.
+struct Given {
+    node: String,
+    offered: u64,
+    moved: u64,
+}
+
+impl Drain {
+    /// Moves the sessions of an order. Those that no node takes stay here for their clients.
+    pub(super) async fn move_sessions(&self, order: &Order) {
+        let Some(peers) = &self.0.parts.sessions else { return };
+        let (mut planned, mut refusing, mut failures, mut is_confirmed) = (order.quotas.clone(), Vec::new(), 0, true);
+        let mut timeouts = 0;
+        while failures < MAX_FAILED_PASSES && !peers.others().is_empty() {
+            let quotas = if order.is_rebalance() {
+                planned.clone()
+            } else {
+                self.even_quotas(order, peers.others(), &refusing).await
+            };
+            if quotas.is_empty() {
+                return;
+            }
+            if peers.is_paused() {
+                sleep(RETRY_DELAY).await;
+                continue;
+            }
+            let mode = Mode {
+                uses_batches: failures % 2 == 0,
+                moves_bridges: !order.is_rebalance(),
+                moves_claimed: !is_confirmed,
+                rate: order.session_rate,
+            };
+            let given = self.pass(peers, quotas.into(), mode).await;
+            let moved_to = |node: &str| given.iter().filter(|one| one.node == node).map(|one| one.moved).sum::<u64>();
+            planned.iter_mut().for_each(|(node, quota)| *quota = quota.saturating_sub(moved_to(node)));
+            planned.retain(|(_, quota)| *quota > 0);
+            refusing.extend(given.iter().filter(|one| one.moved == 0).map(|one| one.node.clone()));
+            refusing.sort();
+            refusing.dedup();
+            refusing.retain(|node| moved_to(node) == 0);
+            if given.iter().any(|one| one.moved > 0) || peers.is_paused() {
+                failures = 0;
+                continue;
+            }
+            if given.is_empty() && (order.is_rebalance() || timeouts == MAX_CONFIRM_TIMEOUTS) {
+                return;
+            }
+            if given.is_empty() {
+                is_confirmed = self.await_confirmations().await;
+                timeouts += u32::from(!is_confirmed);
+            }
+            if !given.is_empty() || is_confirmed && self.0.parts.workers.count().await.total > 0 {
+                sleep(RETRY_DELAY * (1 << failures)).await;
+                failures += 1;
+            }
+        }
+    }
+
+    /// Equal shares for the permitted nodes. One that has refused sessions gets a share only if all have.
+    async fn even_quotas(&self, order: &Order, mut nodes: Vec<String>, refusing: &[String]) -> Quotas {
+        nodes.retain(|node| order.permits(node));
+        if nodes.iter().any(|node| !refusing.contains(node)) {
+            nodes.retain(|node| !refusing.contains(node));
+        }
+        // Otherwise a single session would always be offered to the same node.
+        let first = platform::random() as usize % nodes.len().max(1);
+        nodes.rotate_left(first);
+        let share = self.0.parts.workers.count().await.total.div_ceil(nodes.len().max(1) as u64);
+        nodes.into_iter().map(|node| (node, share)).filter(|_| share > 0).collect()
+    }
+
+    /// A session that is still stored here would return at the next start, and its queue would be reported as lost.
+    async fn await_confirmations(&self) -> bool {
+        let until = Instant::now() + CONFIRM_TIMEOUT;
+        while self.0.parts.workers.has_departing().await {
+            if Instant::now() >= until {
+                return false;
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+        true
+    }
+
+    /// Offers each session once, to the nodes in turn. A node that takes nothing of a large page gets no further one.
+    async fn pass(&self, peers: &Arc<dyn HandOver>, mut quotas: VecDeque<(String, u64)>, mode: Mode) -> Vec<Given> {
+        let (mut cursor, mut running, mut given, mut pages) = (Some(Cursor::default()), JoinSet::new(), Vec::new(), 0);
+        loop {
+            // A few pages of single moves are enough to try batches again.
+            while running.len() < BATCHES
+                && (mode.uses_batches || pages < BATCHES)
+                && let Some(from) = cursor
+                && let Some((node, quota)) = quotas.pop_front()
+            {
+                let limit = if mode.uses_batches { quota } else { quota.min(4 * SINGLES as u64) };
+                let limit = mode.rate.map_or(limit, |rate| limit.min(rate.div_ceil(10).into()));
+                let mut page = self.0.parts.workers.movable(from, usize::try_from(limit).unwrap_or(usize::MAX)).await;
+                cursor = page.next;
+                page.singles.extend(page.bridges.drain(..).filter(|_| mode.moves_bridges));
+                page.singles.extend(page.claimed.drain(..).filter(|_| mode.moves_claimed));
+                if !mode.uses_batches {
+                    page.singles.extend(page.batch.drain(..).map(|one| one.client_id));
+                }
+                let offered = (page.batch.len() + page.singles.len()) as u64;
+                quotas.extend((quota > offered).then(|| (node.clone(), quota - offered)));
+                if offered > 0 {
+                    pages += 1;
+                    running.spawn(brokerd_base::boxed(self.clone().give(peers.clone(), page, node)));
+                    if let Some(rate) = mode.rate {
+                        sleep(Duration::from_secs(offered) / rate.max(1)).await;
+                    }
+                }
+            }
+            let Some(Ok(one)) = running.join_next().await else { return given };
+            quotas.retain(|(node, _)| one.moved > 0 || one.offered < SINGLES as u64 || *node != one.node);
+            given.push(one);
+        }
+    }
+
+    async fn give(self, peers: Arc<dyn HandOver>, page: brokerd_engine::worker::Movable, node: String) -> Given {
+        let (offered, mut moved) = ((page.batch.len() + page.singles.len()) as u64, 0);
+        let (batch, singles, mut running) = (page.batch, page.singles, JoinSet::new());
+        if !batch.is_empty() {
+            let (this, node) = (self.clone(), node.clone());
+            // A task of its own, which finishes the batch even if the drain is aborted meanwhile.
+            let giving = async move { this.count_moved(this.0.parts.workers.give_batch(batch, &node).await) };
+            moved += tokio::spawn(brokerd_base::boxed(giving)).await.unwrap_or(0);
+        }
+        for client_id in singles {
+            let permit = self.0.singles.clone().acquire_owned().await;
+            let (this, moving) = (self.clone(), peers.hand_over(client_id, node.clone()));
+            running.spawn(brokerd_base::boxed(async move {
+                let _permit = permit;
+                this.count_moved(moving.await.into())
+            }));
+        }
+        while let Some(result) = running.join_next().await {
+            moved += result.unwrap_or(0);
+        }
+        Given { node, offered, moved }
+    }
+
+    pub(super) fn count_moved(&self, moved: u64) -> u64 {
+        self.0.progress.lock().handed_over += moved;
+        moved
+    }
+}

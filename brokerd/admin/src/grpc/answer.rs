@@ -1,0 +1,502 @@
+//! This node's answers about itself, the same for brokerctl and for other nodes. Never asks other nodes.
+
+use std::sync::{Arc, OnceLock, Weak};
+
+use brokerd_access::identities::Identities;
+use brokerd_base::audit::Audit;
+use brokerd_base::metrics::Histogram;
+use brokerd_base::registry::Boxed;
+use brokerd_base::telemetry;
+use brokerd_base::time::wall_millis;
+use brokerd_cluster::{Member, MemberState};
+use brokerd_config::Setting;
+use brokerd_engine::listener::{Certificate, ControlError};
+use bytes::Bytes;
+use prost::Message;
+use proto::admin as wire;
+use proto::admin::node_answer::Answer;
+use proto::admin::node_question::Question;
+use proto::admin::{ListQuestion, NodeAnswer, NodeQuestion, PageCursor};
+
+use super::asker::Dashboard;
+use super::bridges::{self, Bridging};
+use super::export::Tables;
+use super::import::Import;
+use super::local::Local;
+use super::nodes::Nodes;
+use super::outside::Outside;
+use super::page::Wanted;
+use super::reload::{self, ReloadMode, Reloading};
+use super::ruling::Ruling;
+use super::stored_data::StoredData;
+use super::topics::Topics;
+use super::{admins, ask, authz, bans, convert, identities, imported, listed, top, traces};
+use crate::doctor;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NodeInfo {
+    pub name: String,
+    pub version: String,
+    pub generation: u64,
+    /// Milliseconds since 1970, by the wall clock at that time.
+    pub started_at: u64,
+}
+
+const NO_DASHBOARD: &str = "this node has no dashboard: set http.listen = \"127.0.0.1:18083\" in its configuration, and run `brokerctl conf reload`";
+
+pub struct ThisNode {
+    info: NodeInfo,
+    pub(super) local: Arc<dyn Local>,
+    /// Weak, because the cluster holds this node as its [`brokerd_cluster::Answer`].
+    nodes: OnceLock<Weak<dyn Nodes>>,
+    topics: Topics,
+    /// Sorted client ids, while a listing runs.
+    pub(super) sessions: Topics,
+    /// For a node that cannot reload.
+    settings: Vec<Setting>,
+    reloading: OnceLock<Weak<dyn Reloading>>,
+    stored_data: Option<StoredData>,
+    pub(super) outside: Option<Outside>,
+    identities: Option<Identities>,
+    audit: Option<Audit>,
+    bridges: Option<Arc<dyn Bridging>>,
+    rules: Option<Arc<dyn Ruling>>,
+    pub(super) dashboard: OnceLock<Arc<dyn Dashboard>>,
+}
+
+impl ThisNode {
+    /// Creates a node that does not know the others yet.
+    #[must_use]
+    pub fn new(info: NodeInfo, local: Arc<dyn Local>) -> Self {
+        let (topics, sessions) = (Topics::default(), Topics::default());
+        Self {
+            info,
+            local,
+            nodes: OnceLock::new(),
+            topics,
+            sessions,
+            settings: Vec::new(),
+            reloading: OnceLock::new(),
+            stored_data: None,
+            outside: None,
+            identities: None,
+            audit: None,
+            bridges: None,
+            rules: None,
+            dashboard: OnceLock::new(),
+        }
+    }
+
+    #[must_use]
+    pub fn configured(self, settings: Vec<Setting>) -> Self {
+        Self { settings, ..self }
+    }
+
+    /// Connects the reloads. The reference is weak, because they reach parts that hold this node.
+    pub fn reloads_with(&self, reloading: Weak<dyn Reloading>) {
+        let _ = self.reloading.set(reloading);
+    }
+
+    fn reloading(&self) -> Option<Arc<dyn Reloading>> {
+        self.reloading.get()?.upgrade()
+    }
+
+    pub(super) fn settings(&self) -> Vec<Setting> {
+        self.reloading().map_or_else(|| self.settings.clone(), |reloading| reloading.settings())
+    }
+
+    #[must_use]
+    pub fn keeping(self, stored_data: StoredData) -> Self {
+        Self { stored_data: Some(stored_data), ..self }
+    }
+
+    #[must_use]
+    pub fn identifying(self, identities: Option<Identities>) -> Self {
+        Self { identities, ..self }
+    }
+
+    #[must_use]
+    pub fn bridging(self, bridges: Option<Arc<dyn Bridging>>) -> Self {
+        Self { bridges, ..self }
+    }
+
+    #[must_use]
+    pub fn ruling(self, rules: Arc<dyn Ruling>) -> Self {
+        Self { rules: Some(rules), ..self }
+    }
+
+    #[must_use]
+    pub fn auditing(self, audit: Audit) -> Self {
+        Self { audit: Some(audit), ..self }
+    }
+
+    #[must_use]
+    pub fn outside(self, outside: Outside) -> Self {
+        Self { outside: Some(outside), ..self }
+    }
+
+    pub(super) async fn left_by_drain(&self) -> (u64, usize) {
+        match &self.outside {
+            Some(outside) => outside.drain.left_behind().await,
+            None => (0, 0),
+        }
+    }
+
+    /// Follows the present wall clock, so that the difference is the uptime.
+    fn started_at(&self) -> u64 {
+        self.stored_data.as_ref().map_or(self.info.started_at, |stored_data| stored_data.time.started_at())
+    }
+
+    pub(super) const fn audit(&self) -> Option<&Audit> {
+        self.audit.as_ref()
+    }
+
+    pub(super) const fn identities(&self) -> Option<&Identities> {
+        self.identities.as_ref()
+    }
+
+    pub(super) fn import(&self) -> Option<&Arc<dyn Import>> {
+        self.stored_data.as_ref().map(|stored_data| &stored_data.import)
+    }
+
+    /// Connects the other nodes. Later calls have no effect.
+    pub(super) fn sees(&self, nodes: &Arc<dyn Nodes>) {
+        let _ = self.nodes.set(Arc::downgrade(nodes));
+    }
+
+    pub(super) fn nodes(&self) -> Option<&Weak<dyn Nodes>> {
+        self.nodes.get()
+    }
+
+    pub(super) fn name(&self) -> &str {
+        &self.info.name
+    }
+
+    /// The known members, by name. Without a cluster, this is only the node itself.
+    pub(super) fn members(&self) -> Vec<Member> {
+        let nodes = self.nodes.get().and_then(Weak::upgrade);
+        let mut members = nodes.map_or_else(|| vec![self.alone()], |nodes| nodes.members());
+        members.sort_unstable_by(|a, b| a.name.cmp(&b.name));
+        members
+    }
+
+    fn alone(&self) -> Member {
+        Member {
+            name: self.info.name.clone(),
+            generation: self.info.generation,
+            state: MemberState::Up,
+            address: String::new(),
+            version: self.info.version.clone(),
+            secrets: String::new(),
+            is_self: true,
+            routes: 0,
+            route_version: (0, 0),
+            reason: String::new(),
+            since: self.started_at(),
+            is_empty: false,
+            link: None,
+        }
+    }
+
+    /// Answers a request. Failures are answers too.
+    pub(super) async fn reply(&self, question: NodeQuestion) -> NodeAnswer {
+        let Some(mut question) = question.question else {
+            return refusal(&format!("brokerd {} does not support this request", self.info.version));
+        };
+        if let Some(select) = ask::list(&mut question).and_then(|list| list.select.take())
+            && let Some(answer) = self.selected(&question, &select).await
+        {
+            return answer;
+        }
+        match question {
+            Question::Node(_) => whole(Answer::Node(self.info())),
+            Question::Stats(_) => whole(Answer::Numbers(convert::numbers(self.stats().await))),
+            Question::Metrics(_) => whole(Answer::Numbers(convert::numbers(self.metrics()))),
+            Question::Count(_) => {
+                let count = self.local.count().await;
+                whole(Answer::Count(wire::Count { total: count.total, connected: count.connected }))
+            }
+            Question::Members(_) => whole(Answer::Members(self.member_rows())),
+            Question::Listeners(_) => {
+                let rows = self.local.listeners().into_iter().map(convert::listener).collect();
+                whole(Answer::Listeners(wire::Listeners { rows }))
+            }
+            about_bridges @ (Question::Bridges(_)
+            | Question::BridgeSkip(_)
+            | Question::BridgeTest(_)
+            | Question::BridgeRejected(_)) => bridges::reply(self.bridges.as_deref(), about_bridges).await,
+            about_rules @ (Question::Rules(_)
+            | Question::Rule(_)
+            | Question::RuleReset(_)
+            | Question::RuleTrial(_)
+            | Question::RulesDigest(_)) => match &self.rules {
+                Some(rules) => rules.clone().reply(about_rules).await,
+                None => refusal("this node has no rules"),
+            },
+            Question::Clients(list) => self.clients(&list, None).await,
+            Question::TopClients(count) => {
+                let clients = top::clients(&*self.local, count as usize).await;
+                whole(Answer::Clients(wire::Clients { rows: clients.into_iter().map(convert::client).collect() }))
+            }
+            Question::Subscriptions(list) => self.subscriptions(&list, None).await,
+            Question::Topics(list) => self.topics(&list).await,
+            Question::Listener(order) => {
+                let told = match convert::order(&order) {
+                    Some(what) => self.local.control(&order.id, what).await,
+                    None => return refusal("unsupported request of another version"),
+                };
+                let is_found = !matches!(told, Err(ControlError::NotFound));
+                let why = told.err().map(|error| error.to_string()).unwrap_or_default();
+                whole(Answer::Ordered(wire::Ordered { is_found, why }))
+            }
+            Question::Certificates(_) => whole(self.certificates(Ok(self.local.certificates()))),
+            Question::ReloadTls(_) => whole(self.certificates(self.local.reload_certificates().await)),
+            Question::AuthReload(_) => whole(Answer::AuthReloaded(self.reload_access().await)),
+            Question::Sight(_) => whole(Answer::Sight(self.sight().await)),
+            about_the_cluster @ (Question::Drain(_)
+            | Question::Forget(_)
+            | Question::Alarms(_)
+            | Question::PastAlarms(_)
+            | Question::Doctor(_)
+            | Question::RouteSums(_)
+            | Question::RoutesOf(_)
+            | Question::RoutesFix(_)
+            | Question::ReloadSecrets(_)) => match &self.outside {
+                Some(outside) => outside.reply(about_the_cluster).await,
+                None => refusal("this node is not in a cluster"),
+            },
+            Question::LogBy(filter) => match telemetry::log_by(&filter) {
+                Ok(filter) => whole(Answer::LogsBy(filter)),
+                Err(why) => refusal(&why),
+            },
+            Question::Settings(_) => {
+                let rows = self.settings().iter().map(convert::setting).collect();
+                whole(Answer::Settings(wire::Settings { rows }))
+            }
+            Question::ConfCheck(_) => reload::reply(self.reloading(), ReloadMode::DryRun).await,
+            Question::ConfReload(_) => reload::reply(self.reloading(), ReloadMode::Apply).await,
+            Question::Trace(order) => match self.local.traces() {
+                Some(traces) => traces::answer(traces, &self.info.name, &order),
+                None => refusal("this node has no traces"),
+            },
+            Question::LogMore(order) => match self.local.traces() {
+                Some(traces) => traces::log_more(traces, &order),
+                None => refusal("this node has no traces"),
+            },
+            Question::Identity(order) => {
+                let may_be_free = self.may_users_be_free();
+                self.at_the_table(move |table| async move { identities::order(&table, order, may_be_free).await }).await
+            }
+            Question::Authz(ask) => authz::explain(&*self.local, &self.settings(), ask).await,
+            Question::Scram(ask) => identities::scram(self.identities.as_ref(), &ask).await,
+            Question::Ban(order) | Question::BanOfTenant(order) => bans::order(self.identities.as_ref(), order).await,
+            Question::Bans(list) => bans::list(self.identities.as_ref(), &list),
+            Question::Identities(ask) => listed::list(self.identities.as_ref(), &ask),
+            Question::IdentityImport(rows) => {
+                let may_be_free = self.may_users_be_free();
+                self.at_the_table(move |table| async move { imported::import(&table, rows, may_be_free).await }).await
+            }
+            Question::Admins(order) => admins::order(self.identities.as_ref(), order).await,
+            Question::Login(order) => admins::login(self.identities.as_ref(), order).await,
+            Question::Audit(list) => self.audited(&list, None).await,
+            Question::Dashboard(_) => match self.dashboard.get().and_then(|dashboard| dashboard.link()) {
+                Some(link) => whole(Answer::Dashboard(link)),
+                None => refusal(NO_DASHBOARD),
+            },
+            Question::LoginsEnded(ended) => {
+                let dashboard = self.dashboard.get(); // without a dashboard there are no logins here
+                let until = dashboard.map(|dashboard| dashboard.logins_ended(&ended.until)).unwrap_or_default();
+                whole(Answer::LoginsEnded(wire::LoginsEnded { until }))
+            }
+            Question::History(of) => match self.dashboard.get() {
+                Some(dashboard) => whole(Answer::History(dashboard.history(&of))),
+                None => refusal(NO_DASHBOARD),
+            },
+            Question::Kick(client_id) => whole(Answer::Kicked(self.local.kick(&client_id).await)),
+            about_what_is_kept => match &self.stored_data {
+                Some(stored_data) => stored_data.reply(about_what_is_kept, self.tables()).await,
+                None => refusal("this node has no store"),
+            },
+        }
+    }
+
+    fn tables(&self) -> Tables<'_> {
+        let rules =
+            self.rules.as_ref().map(|rules| rules.table()).filter(|table| !table.is_empty() || !table.is_whole());
+        Tables { users: self.identities.as_ref(), rules }
+    }
+
+    fn member_rows(&self) -> wire::Members {
+        let mut members = self.members();
+        if let [alone] = members.as_mut_slice()
+            && alone.is_self
+        {
+            alone.routes = self.local.filter_counts().0;
+        }
+        let view = self.nodes.get().and_then(Weak::upgrade).and_then(|nodes| nodes.view());
+        for member in members.iter_mut().filter(|member| member.state == MemberState::Down) {
+            member.is_empty |= view.as_ref().is_some_and(|view| view.has_failed_over(&member.name));
+        }
+        wire::Members {
+            members: members.into_iter().map(convert::member).collect(),
+            roles: view.iter().flat_map(convert::roles).collect(),
+        }
+    }
+
+    async fn reload_access(&self) -> wire::Reloaded {
+        let of_dashboard = self.dashboard.get().map_or(Ok(()), |dashboard| dashboard.reload());
+        let reloaded = of_dashboard.and(self.local.reload_access().await);
+        let (numbers, error) = match reloaded {
+            Ok(figures) => (figures, String::new()),
+            Err(why) => (Vec::new(), why),
+        };
+        wire::Reloaded { error, numbers: Some(convert::numbers(numbers)) }
+    }
+
+    #[must_use]
+    pub fn own_state(&self) -> MemberState {
+        let mine = self.members().into_iter().find(|member| member.is_self);
+        mine.map_or(MemberState::Up, |member| member.state)
+    }
+
+    async fn sight(&self) -> wire::Sight {
+        let count = self.local.count().await;
+        let (drain, server_reference) = match &self.outside {
+            Some(outside) => (Some(outside.drain_state(String::new()).await), outside.server_reference.clone()),
+            None => (None, String::new()),
+        };
+        wire::Sight {
+            node: Some(self.info()),
+            count: Some(wire::Count { total: count.total, connected: count.connected }),
+            drain,
+            server_reference,
+            members: self.members().into_iter().map(convert::member).collect(),
+            alarms: self.outside.as_ref().map(Outside::active_alarms),
+        }
+    }
+
+    fn info(&self) -> wire::NodeInfo {
+        let state = match self.own_state() {
+            MemberState::Joining => "starting",
+            MemberState::Leaving => "stopping",
+            MemberState::Up | MemberState::Down => "started",
+        };
+        wire::NodeInfo {
+            name: self.info.name.clone(),
+            version: self.info.version.clone(),
+            generation: self.info.generation,
+            state: state.into(),
+            started_at: self.started_at(),
+            now: wall_millis(),
+            store: self.stored_data.as_ref().map(StoredData::state),
+            load: doctor::load(),
+            max_files: doctor::max_files(),
+        }
+    }
+
+    #[must_use]
+    pub fn metrics(&self) -> Vec<(&'static str, u64)> {
+        let of_store = self.stored_data.iter().flat_map(StoredData::counters);
+        self.local.metrics().into_iter().chain(of_store).collect()
+    }
+
+    #[must_use]
+    pub fn histograms(&self) -> Vec<Histogram> {
+        self.local.histograms().into_iter().chain(self.stored_data.iter().filter_map(StoredData::commits)).collect()
+    }
+
+    /// The names of the nodes that are up, including this one.
+    #[must_use]
+    pub fn running(&self) -> Vec<String> {
+        let is_up = |member: &Member| member.is_self || member.state == MemberState::Up;
+        self.members().into_iter().filter(is_up).map(|member| member.name).collect()
+    }
+
+    /// The figures for `broker stats`. Names are those of `emqx_ctl` where the meaning is the same.
+    pub async fn stats(&self) -> Vec<(&'static str, u64)> {
+        let count = self.local.count().await;
+        let (routes, subscriptions) = self.local.filter_counts();
+        let mut stats = vec![
+            ("connections.count", count.total),
+            ("live_connections.count", count.connected),
+            ("sessions.count", count.total),
+            ("subscriptions.count", subscriptions),
+            ("topics.count", routes),
+            ("routes.count", routes),
+        ];
+        stats.extend(self.local.gauges());
+        stats.extend(self.stored_data.iter().flat_map(StoredData::gauges));
+        stats.extend(self.outside.iter().flat_map(Outside::figures));
+        stats
+    }
+
+    async fn topics(&self, list: &ListQuestion) -> NodeAnswer {
+        if let Some(filter) = &list.only {
+            let (local, filter) = (self.local.clone(), filter.clone());
+            let has = move || (local.subscribers(&filter) > 0).then_some(filter);
+            let rows = brokerd_base::blocking(has).await.unwrap_or_default().into_iter().collect();
+            return whole(Answer::Topics(wire::Topics { rows }));
+        }
+        let Some(wanted) = Wanted::of(list) else {
+            return refusal("invalid cursor for this node");
+        };
+        let page = self.topics.page(&self.local, wanted.cursor.after.as_deref(), wanted.rows).await;
+        let next = page.next.map(|after| PageCursor { after: Some(after), ..PageCursor::default() }.encode_to_vec());
+        let answer = Answer::Topics(wire::Topics { rows: page.rows });
+        NodeAnswer {
+            next: next.unwrap_or_default(),
+            total: if list.total { page.total as u64 } else { 0 },
+            ..whole(answer)
+        }
+    }
+}
+
+impl ThisNode {
+    fn certificates(&self, result: Result<Vec<Certificate>, String>) -> Answer {
+        let (rows, why) = match result {
+            Ok(certificates) => (certificates.into_iter().map(convert::certificate).collect(), String::new()),
+            Err(why) => (Vec::new(), why),
+        };
+        let keys = self.local.ticket_keys().into_iter();
+        let ticket_keys = keys.map(|key| convert::ticket_key(key, &self.info.name)).collect();
+        Answer::Certificates(wire::Certificates { rows, why, ticket_keys })
+    }
+
+    fn may_users_be_free(&self) -> bool {
+        self.settings().iter().any(|setting| setting.key == "auth.unrestricted_users" && setting.value == "true")
+    }
+
+    /// Changes many rows of the table of identities, even if the caller disconnects. Stopping midway would leave half
+    /// of the change in this node's memory only.
+    async fn at_the_table<Work>(&self, work: impl FnOnce(Identities) -> Work) -> NodeAnswer
+    where
+        Work: Future<Output = NodeAnswer> + Send + 'static,
+    {
+        let Some(table) = self.identities.clone() else { return refusal(identities::OFF) };
+        let done = table.spawn(work(table.clone())).await;
+        done.unwrap_or_else(|_| refusal("an internal error ended the request: see the log"))
+    }
+}
+
+impl brokerd_cluster::Answer for ThisNode {
+    fn answer(&self, question: Bytes) -> Boxed<'_, Bytes> {
+        Box::pin(async move {
+            if let Some(query) = wire::QueryRequest::decode(question.clone()).ok().and_then(|query| query.question) {
+                return super::query::reply(self, &query).await.encode_to_vec().into();
+            }
+            let answer = match NodeQuestion::decode(question) {
+                Ok(question) => self.reply(question).await,
+                Err(error) => refusal(&format!("invalid request: {error}")),
+            };
+            answer.encode_to_vec().into()
+        })
+    }
+}
+
+pub(super) fn whole(answer: Answer) -> NodeAnswer {
+    NodeAnswer { answer: Some(answer), ..NodeAnswer::default() }
+}
+
+pub(super) fn refusal(why: &str) -> NodeAnswer {
+    whole(Answer::Error(why.into()))
+}

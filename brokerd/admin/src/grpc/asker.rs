@@ -1,0 +1,126 @@
+//! The same requests for other modules of this process, with the same answers as for brokerctl.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use brokerd_access::identities::admins::Login;
+use brokerd_base::audit::Audit;
+use brokerd_cluster::Member;
+use proto::admin::{AskPart, AskRequest, History, HistoryQuestion};
+use tokio::runtime::Handle;
+use tokio::sync::mpsc;
+use tonic::Status;
+
+use super::answer::ThisNode;
+use super::ask::Plan;
+use super::nodes::Nodes;
+use super::role::Role;
+
+/// Limit for unread pages. Until they are read, no node is asked for more.
+const PAGES: usize = 2;
+
+/// The parts of an `Admin.Ask` reply. The last one is the summary.
+pub type Parts = mpsc::Receiver<Result<AskPart, Status>>;
+
+pub type Take = Box<dyn FnOnce() + Send>;
+
+pub trait Dashboard: Send + Sync {
+    /// A link that logs in whoever opens it.
+    fn link(&self) -> Option<String>;
+    fn history(&self, question: &HistoryQuestion) -> History;
+    /// Reads keys and users again. They take effect when the returned function is called.
+    ///
+    /// # Errors
+    /// If the data is invalid. Nothing has changed then.
+    fn reread(&self) -> Result<Take, String>;
+    /// Reads the same files, and applies the valid ones.
+    ///
+    /// # Errors
+    /// If one is invalid.
+    fn reload(&self) -> Result<(), String> {
+        self.reread().map(|take| take())
+    }
+    /// Merges another node's times of ended logins, by name. Returns all times known here.
+    fn logins_ended(&self, ended: &HashMap<String, u64>) -> HashMap<String, u64>;
+}
+
+/// Sends requests to this node and the others. Cheap to clone.
+#[derive(Clone)]
+pub struct Asker {
+    this: Arc<ThisNode>,
+    nodes: Option<Arc<dyn Nodes>>,
+    control: Handle,
+}
+
+impl Asker {
+    /// Call this on the node's control runtime.
+    #[must_use]
+    pub fn new(this: Arc<ThisNode>, nodes: Option<Arc<dyn Nodes>>) -> Self {
+        Self { this, nodes, control: Handle::current() }
+    }
+
+    /// Connects the dashboard. Later calls have no effect.
+    pub fn shows(&self, dashboard: Arc<dyn Dashboard>) {
+        let _ = self.this.dashboard.set(dashboard);
+    }
+
+    #[must_use]
+    pub fn name(&self) -> &str {
+        self.this.name()
+    }
+
+    /// The owner and the role of a token from `brokerctl admins`.
+    #[must_use]
+    pub fn role_of(&self, token: &str) -> Option<(String, Role)> {
+        let (name, role) = self.this.identities()?.role_of(token)?;
+        Some((name, Role::parse(&role)?))
+    }
+
+    /// The password of an administrator, and the role.
+    #[must_use]
+    pub fn login(&self, name: &str) -> Option<(Login, Role)> {
+        let login = self.this.identities()?.login(name)?;
+        let role = Role::parse(&login.role)?;
+        Some((login, role))
+    }
+
+    /// Whether people can have logins that are valid on all nodes.
+    #[must_use]
+    pub fn has_logins(&self) -> bool {
+        self.this.identities().is_some()
+    }
+
+    #[must_use]
+    pub fn audit(&self) -> Option<&Audit> {
+        self.this.audit()
+    }
+
+    #[must_use]
+    pub fn members(&self) -> Vec<Member> {
+        self.this.members()
+    }
+
+    /// Sends a request and handles it on the caller's runtime. Dropping the reply cancels it.
+    ///
+    /// # Errors
+    /// If the request or its target is invalid.
+    pub fn ask(&self, request: AskRequest) -> Result<Parts, Status> {
+        self.begin(request, &Handle::current())
+    }
+
+    /// The same for changes. Their tasks, such as those of a listener, run on the control runtime and live as long as
+    /// the node.
+    ///
+    /// # Errors
+    /// Like [`Self::ask`].
+    pub fn order(&self, request: AskRequest) -> Result<Parts, Status> {
+        self.begin(request, &self.control)
+    }
+
+    fn begin(&self, request: AskRequest, runtime: &Handle) -> Result<Parts, Status> {
+        let plan = Plan::of(self.this.clone(), self.nodes.clone(), request)?;
+        let (parts_tx, parts) = mpsc::channel(PAGES);
+        runtime.spawn(brokerd_base::boxed(plan.run(parts_tx)));
+        Ok(parts)
+    }
+}

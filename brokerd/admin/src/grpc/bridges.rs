@@ -1,0 +1,98 @@
+//! Answers about this node's bridges.
+
+mod rejected;
+
+use brokerd_base::registry::Boxed;
+use brokerd_connectors::{Bridges, Phase, State};
+use proto::admin as wire;
+use proto::admin::NodeAnswer;
+use proto::admin::node_answer::Answer;
+use proto::admin::node_question::Question;
+
+use super::answer::whole;
+
+/// This node's bridges to other brokers.
+pub trait Bridging: Send + Sync {
+    fn rows(&self) -> Vec<wire::Bridge>;
+    /// Counts the messages that wait, so that `rows` is about now.
+    fn count_waiting(&self) -> Boxed<'_, ()> {
+        Box::pin(std::future::ready(()))
+    }
+    /// Moves the first waiting message to the dead-letter queue. Returns `None` if this node does not run the bridge.
+    fn skip<'a>(&'a self, name: &'a str) -> Boxed<'a, Option<Result<(), &'static str>>>;
+    fn rejected(&self, order: wire::RejectedOrder) -> Boxed<'_, wire::RejectedMessages>;
+    /// Connects to the other side, and returns what is wrong. Returns `None` if this node does not run the bridge.
+    fn test<'a>(&'a self, name: &'a str) -> Boxed<'a, Option<Result<(), String>>>;
+}
+
+/// `None` if this node has no bridges.
+pub(super) async fn reply(bridges: Option<&dyn Bridging>, question: Question) -> NodeAnswer {
+    let ordered = |done: Option<Result<(), String>>| {
+        let is_found = done.is_some();
+        whole(Answer::Ordered(wire::Ordered { is_found, why: done.and_then(Result::err).unwrap_or_default() }))
+    };
+    match (question, bridges) {
+        (Question::BridgeSkip(name), Some(bridges)) => {
+            ordered(bridges.skip(&name).await.map(|skipped| skipped.map_err(str::to_owned)))
+        }
+        (Question::BridgeTest(name), Some(bridges)) => ordered(bridges.test(&name).await),
+        (Question::BridgeRejected(order), Some(bridges)) => {
+            whole(Answer::BridgeRejected(bridges.rejected(order).await))
+        }
+        (Question::BridgeRejected(_), None) => whole(Answer::BridgeRejected(wire::RejectedMessages::default())),
+        (Question::BridgeSkip(_) | Question::BridgeTest(_), None) => ordered(None),
+        (_, Some(bridges)) => {
+            bridges.count_waiting().await;
+            whole(Answer::Bridges(wire::Bridges { rows: bridges.rows() }))
+        }
+        (_, None) => whole(Answer::Bridges(wire::Bridges::default())),
+    }
+}
+
+impl Bridging for Bridges {
+    fn rows(&self) -> Vec<wire::Bridge> {
+        let row = |(name, address, state): (String, String, State)| wire::Bridge {
+            name,
+            address,
+            state: match state.phase {
+                Phase::Elsewhere => "elsewhere",
+                Phase::Down => "down",
+                Phase::Up => "up",
+            }
+            .to_owned(),
+            since: state.since,
+            why: state.why,
+            waiting: state.waiting,
+            sent: state.sent,
+            received: state.received,
+            refused: state.refused,
+            dropped: state.dropped,
+            oldest: state.oldest,
+            rejected: state.rejected,
+        };
+        self.states().map(row).collect()
+    }
+
+    fn count_waiting(&self) -> Boxed<'_, ()> {
+        Box::pin(Self::count_waiting(self))
+    }
+
+    fn skip<'a>(&'a self, name: &'a str) -> Boxed<'a, Option<Result<(), &'static str>>> {
+        Box::pin(Self::skip(self, name))
+    }
+
+    fn rejected(&self, order: wire::RejectedOrder) -> Boxed<'_, wire::RejectedMessages> {
+        Box::pin(async move {
+            let name = order.name.clone();
+            match self.order(&name, move |machine| rejected::obey(machine, &order)).await {
+                Some(Ok(answer)) => answer,
+                Some(Err(why)) => wire::RejectedMessages { is_found: true, why: why.to_owned(), ..<_>::default() },
+                None => wire::RejectedMessages::default(),
+            }
+        })
+    }
+
+    fn test<'a>(&'a self, name: &'a str) -> Boxed<'a, Option<Result<(), String>>> {
+        Box::pin(Self::test(self, name))
+    }
+}

@@ -1,0 +1,169 @@
+//! Authenticates administrators. A Unix socket admits its own user and root. TCP requires the token in the runtime
+//! directory, or one from `brokerctl admins add`.
+
+use brokerd_access::identities::Identities;
+use tonic::service::Interceptor;
+use tonic::{Request, Status};
+
+use super::incoming::Caller;
+use super::role::{Need, Role};
+
+#[derive(Clone, Debug)]
+pub(super) struct Guard {
+    /// `None` on a Unix socket, and if there is no local token.
+    token: Option<String>,
+    admins: Option<Identities>,
+    uid: u32,
+    user: String,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Admitted {
+    pub(super) name: String,
+    pub(super) role: Role,
+    pub(super) from: String,
+}
+
+impl Admitted {
+    /// The caller of a request that has passed the guard.
+    pub(super) fn of<T>(request: &Request<T>) -> Result<Self, Status> {
+        let found = request.extensions().get::<Self>().cloned();
+        found.ok_or_else(|| Status::unauthenticated("the caller was not authenticated"))
+    }
+
+    pub(super) fn may(&self, need: Need) -> Result<(), Status> {
+        if self.role.may(need) {
+            return Ok(());
+        }
+        let least = Role::ALL.into_iter().rfind(|role| role.may(need)).unwrap_or(Role::Administrator);
+        let (name, is, wants) = (&self.name, self.role.name(), least.name());
+        Err(Status::permission_denied(format!(
+            "`{name}` has the role {is}, but this needs {wants}: change the role with `brokerctl admins`"
+        )))
+    }
+}
+
+impl Guard {
+    pub(super) fn new(token: Option<String>, admins: Option<Identities>) -> Self {
+        let uid = rustix::process::geteuid().as_raw();
+        Self { token, admins, uid, user: name_of(uid) }
+    }
+
+    fn admits(&self, caller: Caller, authorization: Option<&[u8]>) -> Option<Admitted> {
+        let admitted = |name: &str, role, from: String| Some(Admitted { name: name.to_owned(), role, from });
+        let from = match caller {
+            Caller::User(0) => return admitted("root", Role::Administrator, "unix".into()),
+            Caller::User(uid) if uid == self.uid => return admitted(&self.user, Role::Administrator, "unix".into()),
+            Caller::User(_) => return None,
+            Caller::Remote(from) => from.ip().to_canonical().to_string(),
+        };
+        let given = authorization?.strip_prefix(b"Bearer ")?;
+        if self.token.as_ref().is_some_and(|token| is_same(given, token.as_bytes())) {
+            return admitted(&self.user, Role::Administrator, from);
+        }
+        let (name, role) = self.admins.as_ref()?.role_of(std::str::from_utf8(given).ok()?)?;
+        admitted(&name, Role::parse(&role)?, from)
+    }
+}
+
+fn name_of(uid: u32) -> String {
+    let users = std::fs::read_to_string("/etc/passwd").unwrap_or_default();
+    let of = |line: &str| {
+        let mut parts = line.split(':');
+        let name = parts.next()?;
+        (parts.nth(1)?.parse() == Ok(uid)).then(|| name.to_owned())
+    };
+    users.lines().find_map(of).unwrap_or_else(|| format!("uid {uid}"))
+}
+
+impl Interceptor for Guard {
+    fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
+        let authorization = request.metadata().get("authorization").map(|value| value.as_bytes());
+        let caller = request.extensions().get::<Caller>().copied();
+        if let Some(admitted) = caller.and_then(|caller| self.admits(caller, authorization)) {
+            request.extensions_mut().insert(admitted);
+            return Ok(request);
+        }
+        Err(Status::unauthenticated(match caller {
+            Some(Caller::User(_)) => "only root and the broker's own user can administer it",
+            _ if self.token.is_some() => {
+                "the token is missing or wrong: use the one in the file `token-<port>` of the broker's runtime \
+                 directory, or create one with `brokerctl admins add`"
+            }
+            _ => {
+                "the token is missing or wrong: create one with `brokerctl admins add` on the machine of a node, and \
+                 pass its file with --token-file"
+            }
+        }))
+    }
+}
+
+/// Compares in constant time for equal lengths.
+fn is_same(a: &[u8], b: &[u8]) -> bool {
+    a.len() == b.len() && a.iter().zip(b).fold(0, |differs, (a, b)| differs | (a ^ b)) == 0
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use std::sync::Arc;
+    use std::time::Duration;
+
+    use brokerd_access::identities::{About, Key, Kind, Secret, admins, orders};
+    use brokerd_base::registry::Clock;
+
+    use super::*;
+
+    fn guard(token: Option<&str>, admins: Option<Identities>) -> Guard {
+        Guard { token: token.map(str::to_owned), admins, uid: 1000, user: "broker".into() }
+    }
+
+    const REMOTE: &str = "127.0.0.1:5";
+
+    #[test]
+    fn a_unix_socket_admits_the_brokers_user_and_root_alone() {
+        let guard = guard(None, None);
+        let name = |caller| guard.admits(caller, None).map(|admitted| (admitted.name, admitted.role));
+        assert_eq!(name(Caller::User(1000)), Some(("broker".into(), Role::Administrator)));
+        assert_eq!(name(Caller::User(0)), Some(("root".into(), Role::Administrator)));
+        assert_eq!(name(Caller::User(1001)), None);
+        assert_eq!(name(Caller::Remote(REMOTE.parse().unwrap())), None);
+    }
+
+    #[test]
+    fn tcp_admits_the_exact_token_alone() {
+        let (guard, remote) = (guard(Some("secret"), None), Caller::Remote(REMOTE.parse().unwrap()));
+        assert!(guard.admits(remote, Some(b"Bearer secret")).is_some());
+        for wrong in [&b"Bearer secreT"[..], b"Bearer secret ", b"Bearer ", b"secret", b"Basic secret", b""] {
+            assert!(guard.admits(remote, Some(wrong)).is_none(), "{wrong:?} was admitted");
+        }
+        assert!(guard.admits(remote, None).is_none());
+    }
+
+    #[tokio::test]
+    async fn a_token_of_the_table_has_its_role_until_it_is_taken_away() {
+        let table = Identities::new("n1", Arc::new(Clock::resume(0, Duration::from_secs(60))));
+        let (key, secret) = (Key::new(Kind::Admin, "ci").unwrap(), Secret::generate().unwrap());
+        let made = table.change(&key, |row, stamp| {
+            orders::make(row, stamp, About { role: "viewer".into(), ..About::default() })?;
+            orders::add(row, stamp, secret.credential())
+        });
+        made.await.unwrap();
+        let (guard, remote) = (guard(None, Some(table.clone())), Caller::Remote(REMOTE.parse().unwrap()));
+        let ask = |token: &str| guard.admits(remote, Some(format!("Bearer {token}").as_bytes()));
+        let token = admins::token("ci", &secret);
+        let ci = Admitted { name: "ci".into(), role: Role::Viewer, from: "127.0.0.1".into() };
+        assert_eq!(ask(&token), Some(ci.clone()));
+        assert!(ci.may(Need::See).is_ok() && ci.may(Need::Operate).is_err());
+        for wrong in [&token[1..], &token[..token.len() - 1], &token.replace("ci:", "cd:"), "ci:", ":", "ci"] {
+            assert_eq!(ask(wrong), None, "{wrong}");
+        }
+        let edit = |until| About { role: "viewer".into(), until, ..About::default() };
+        table.change(&key, |row, stamp| orders::edit(row, stamp, edit(1), None)).await.unwrap();
+        assert_eq!(ask(&token), None, "it has ended");
+        table.change(&key, |row, stamp| orders::edit(row, stamp, edit(0), None)).await.unwrap();
+        assert!(ask(&token).is_some());
+        table.change(&key, orders::disable).await.unwrap();
+        assert_eq!(ask(&token), None, "it is disabled");
+    }
+}

@@ -1,0 +1,205 @@
+//! Exports the stored data as pieces of an archive that fit an answer. Keeps the rest of a longer piece. Reading a
+//! large record again might give a different version of it.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use brokerd_access::identities::{Identities, Kept};
+use parking_lot::Mutex;
+use proto::admin as wire;
+use proto::admin::node_answer::Answer;
+use proto::admin::{ExportQuestion, NodeAnswer, Piece};
+use store::archive::{self, Head, VERSION, Wanted, export, export_identities};
+use tokio::time::Instant;
+
+use super::answer::{refusal, whole};
+use super::stored_data::StoredData;
+
+/// Limit for an answer, in bytes.
+const LIMIT: usize = 1 << 20;
+/// The first byte of a cursor: a position in the store, or a kept rest.
+const OF_STORE: u8 = 0;
+const OF_REST: u8 = 1;
+/// Limit for exports that are in the middle of a record.
+const RESTS: usize = 4;
+/// A rest is dropped if it is not read within this time.
+const TIMEOUT: Duration = Duration::from_secs(60);
+/// The mark of a node without a store, which never receives sessions.
+const NO_STORE: &[u8] = b"memory";
+
+/// Begins a position among the stored rules. No key begins with it.
+const IN_RULES: char = '\0';
+
+/// The tables whose rows are the last part of an archive: first the user database, then the stored rules.
+#[derive(Clone, Copy)]
+pub(super) struct Tables<'t> {
+    pub(super) users: Option<&'t Identities>,
+    /// `None` if there never was a stored rule.
+    pub(super) rules: Option<&'t Identities>,
+}
+
+impl Tables<'_> {
+    fn backup(self, after: &str) -> (Vec<Kept>, Option<Box<str>>) {
+        let page = |table: Option<&Identities>, after| table.map(|table| table.backup(after)).unwrap_or_default();
+        if let Some(after) = after.strip_prefix(IN_RULES) {
+            let (rows, next) = page(self.rules, after);
+            return (rows, next.map(|next| format!("{IN_RULES}{next}").into()));
+        }
+        let (rows, next) = page(self.users, after);
+        (rows, next.or_else(|| self.rules.map(|_| IN_RULES.to_string().into())))
+    }
+}
+
+#[derive(Debug, Default)]
+pub struct Rest(Mutex<(u64, VecDeque<One>)>);
+
+#[derive(Debug)]
+struct One {
+    number: u64,
+    since: Instant,
+    bytes: Vec<u8>,
+    next: Option<Vec<u8>>,
+}
+
+impl Rest {
+    /// Cuts a piece to size and keeps the rest. Returns the cursor for what follows.
+    fn cut(&self, bytes: &mut Vec<u8>, next: Option<Vec<u8>>) -> Vec<u8> {
+        if bytes.len() <= LIMIT {
+            return next.map(|next| [&[OF_STORE][..], &next].concat()).unwrap_or_default();
+        }
+        let (last, rests) = &mut *self.0.lock();
+        *last += 1;
+        rests.retain(|one| one.since.elapsed() < TIMEOUT);
+        if rests.len() == RESTS {
+            rests.pop_front();
+        }
+        rests.push_back(One { number: *last, since: Instant::now(), bytes: bytes.split_off(LIMIT), next });
+        [&[OF_REST][..], &last.to_be_bytes()].concat()
+    }
+
+    /// Returns `None` if later exports have displaced this rest.
+    fn take(&self, number: &[u8]) -> Option<(Vec<u8>, Option<Vec<u8>>)> {
+        let rests = &mut self.0.lock().1;
+        let place = rests.iter().position(|one| one.number.to_be_bytes() == number)?;
+        rests.remove(place).map(|one| (one.bytes, one.next))
+    }
+}
+
+impl StoredData {
+    pub(super) async fn export(&self, question: ExportQuestion, tables: Tables<'_>) -> NodeAnswer {
+        let is_first_version = question.version < VERSION.into();
+        let number = |number: u32| u16::try_from(number).unwrap_or(u16::MAX);
+        let part = number(question.part);
+        let parts = match (is_first_version, question.identities) {
+            (true, _) => number(question.parts),
+            (false, is_last) => part * u16::from(is_last),
+        };
+        let head = Head { part, parts, node: self.node.as_str().into() };
+        let version = if is_first_version { 1 } else { VERSION };
+        let wanted = Wanted { version, head, since: question.since };
+        let piece = match question.cursor.split_first() {
+            Some((&OF_REST, number)) => match self.rest.take(number) {
+                Some((bytes, next)) => Ok(archive::Piece { bytes, next, ..archive::Piece::default() }),
+                None => Err(format!("more than {RESTS} exports are running: try again later")),
+            },
+            cursor => {
+                let cursor = cursor.map(|(_, cursor)| cursor).unwrap_or_default();
+                if question.identities {
+                    of_tables(tables, &wanted, cursor)
+                } else {
+                    self.of_store(&wanted, cursor, tables.users.or(tables.rules).is_some()).await
+                }
+            }
+        };
+        match piece {
+            Ok(mut piece) => {
+                let next = self.rest.cut(&mut piece.bytes, piece.next);
+                let (bytes, mark, is_unsettled) = (piece.bytes, piece.mark, piece.is_unsettled);
+                // brokerctl then prefers a node with a user database, which has the same rules.
+                let is_without = question.identities && tables.users.is_none();
+                let piece = Piece { bytes, mark, is_unsettled, is_without };
+                NodeAnswer { next, ..whole(Answer::Piece(piece)) }
+            }
+            Err(why) => refusal(&why),
+        }
+    }
+
+    async fn of_store(&self, wanted: &Wanted, cursor: &[u8], has_table: bool) -> Result<archive::Piece, String> {
+        let Some(store) = &self.store else {
+            if wanted.version == 1 || !has_table {
+                return Err("`persistence.backend = memory` stores nothing to export".into());
+            }
+            let is_again = !wanted.since.is_empty();
+            let bytes = if is_again { Vec::new() } else { export_identities(wanted, None, Vec::new(), true) };
+            return Ok(archive::Piece { bytes, mark: NO_STORE.into(), ..archive::Piece::default() });
+        };
+        if cursor.is_empty() {
+            self.workers.hand_changes_over().await; // include all changes already confirmed to clients
+        }
+        export(store, wanted, cursor).await.map_err(|error| error.to_string())
+    }
+}
+
+/// The cursor contains the number of rows so far and the last key.
+fn of_tables(tables: Tables<'_>, wanted: &Wanted, cursor: &[u8]) -> Result<archive::Piece, String> {
+    if tables.users.into_iter().chain(tables.rules).any(|table| !table.is_whole()) {
+        return Err(
+            "this node is still copying the user database or the rules from the others: try again in a moment".into()
+        );
+    }
+    let (count, after) = match cursor.split_first_chunk() {
+        Some((count, after)) => {
+            let after = std::str::from_utf8(after).map_err(|_| "invalid position in an export")?;
+            (Some(u64::from_be_bytes(*count)), after)
+        }
+        None => (None, ""),
+    };
+    let (rows, next) = tables.backup(after);
+    let so_far = count.unwrap_or_default() + rows.len() as u64;
+    let bytes = export_identities(wanted, count, rows, next.is_none());
+    let next = next.map(|next| [&so_far.to_be_bytes()[..], next.as_bytes()].concat());
+    Ok(archive::Piece { bytes, next, ..archive::Piece::default() })
+}
+
+pub(super) const fn contents(of: store::archive::Contents) -> wire::Contents {
+    wire::Contents {
+        sessions: of.sessions,
+        messages: of.messages,
+        retained: of.retained,
+        delayed: of.delayed,
+        identities: of.identities,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, clippy::expect_used)]
+    use super::*;
+
+    #[test]
+    fn large_record_comes_in_pieces() {
+        let (rest, whole) = (Rest::default(), (0..=255).cycle().take(2 * LIMIT + 7).collect::<Vec<u8>>());
+        let (mut bytes, mut got, mut next) = (whole.clone(), Vec::new(), Some(vec![9]));
+        for answers in 1.. {
+            let cursor = rest.cut(&mut bytes, next);
+            assert!(bytes.len() <= LIMIT);
+            got.extend_from_slice(&bytes);
+            if cursor[0] == OF_STORE {
+                assert_eq!((answers, &cursor[1..]), (3, &[9][..]));
+                break;
+            }
+            (bytes, next) = rest.take(&cursor[1..]).unwrap();
+        }
+        assert!(got == whole, "{} of {} bytes", got.len(), whole.len());
+    }
+
+    #[test]
+    fn parallel_exports_are_limited() {
+        let rest = Rest::default();
+        let cursors: Vec<_> = (0..=RESTS).map(|one| rest.cut(&mut vec![one as u8; LIMIT + 1], None)).collect();
+        assert!(rest.take(&cursors[0][1..]).is_none());
+        for (one, cursor) in cursors.iter().enumerate().skip(1) {
+            assert_eq!(rest.take(&cursor[1..]).unwrap().0, [one as u8]);
+        }
+    }
+}

@@ -1,0 +1,178 @@
+//! The management API. Answers brokerctl for this node, and for the cluster by asking the other nodes. Makes no
+//! decisions: it asks other modules and converts their answers.
+
+mod admins;
+mod alarm_history;
+mod answer;
+mod ask;
+mod asker;
+mod audited;
+mod authz;
+mod bans;
+mod bridges;
+mod caller;
+mod convert;
+mod export;
+mod identities;
+mod import;
+mod imported;
+mod incoming;
+mod listed;
+mod local;
+mod nodes;
+mod outside;
+mod page;
+mod query;
+mod reload;
+mod rights;
+mod role;
+mod room;
+mod routes;
+mod ruling;
+mod select;
+mod service;
+mod sessions;
+mod socket;
+mod store_state;
+mod stored_data;
+mod top;
+mod topic_tree;
+mod topics;
+mod traces;
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+pub use answer::{NodeInfo, ThisNode};
+pub use asker::{Asker, Dashboard, Parts, Take};
+pub use bridges::Bridging;
+use brokerd_base::metrics::Counters;
+use brokerd_config as config;
+use brokerd_engine::listener::Service;
+pub use export::Rest;
+pub use import::{Import, Imported, Spool};
+pub use local::{Gauge, Listener, ListenersView, Local, LocalParts, Order, ReloadAccess};
+pub use nodes::Nodes;
+pub use outside::{Doctor, Listing, Outside, ReloadSecrets};
+use proto::admin::admin_server::AdminServer;
+use proto::admin::query_server::QueryServer;
+use proto::endpoint::Endpoint;
+pub use reload::{ReloadMode, Reloaded, Reloading};
+pub use role::{Need, Role};
+pub use ruling::Ruling;
+pub use socket::StartError;
+pub use stored_data::StoredData;
+use tokio::task::JoinHandle;
+use tokio_util::sync::CancellationToken;
+use tonic::service::interceptor::InterceptedService;
+use tonic::transport::Server;
+use tower::Service as _;
+
+pub use self::alarm_history::AlarmHistory;
+
+/// Limit for a request, in bytes. A client id alone can have 65,535.
+const MAX_REQUEST: usize = 256 * 1024;
+/// Limit for concurrent requests of a connection. HTTP/2 delays further ones.
+const MAX_STREAMS: u32 = 32;
+const KEEPALIVE: Duration = Duration::from_secs(20);
+const GRACE: Duration = Duration::from_millis(500);
+
+pub struct AdminParts {
+    pub listen: config::Endpoint,
+    /// `proto::endpoint::runtime_dir()`, except in tests.
+    pub runtime_dir: PathBuf,
+    /// The object that also answers other nodes.
+    pub this_node: Arc<ThisNode>,
+    pub nodes: Option<Arc<dyn Nodes>>,
+    pub counters: Arc<Counters>,
+}
+
+/// The running API. Dropping it stops the API at once, and removes its socket and token.
+#[derive(Debug)]
+pub struct Admin {
+    endpoint: Endpoint,
+    stop: CancellationToken,
+    task: JoinHandle<()>,
+    _files: socket::Files,
+}
+
+impl Admin {
+    /// The address, with the actual port.
+    #[must_use]
+    pub const fn endpoint(&self) -> &Endpoint {
+        &self.endpoint
+    }
+
+    /// Refuses new requests, waits up to half a second for running ones, and stops.
+    pub async fn stop(mut self) {
+        self.stop.cancel();
+        let _ = tokio::time::timeout(GRACE, &mut self.task).await;
+    }
+}
+
+impl Drop for Admin {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+/// Checks whether the endpoint is available, before a long start.
+///
+/// # Errors
+/// Like [`serve`].
+pub async fn try_bind(listen: &config::Endpoint, runtime_dir: &Path) -> Result<(), StartError> {
+    socket::bind(listen, runtime_dir, true).await.map(drop) // `serve` checks whether a certificate is needed
+}
+
+/// Binds the endpoint and serves it on the current runtime.
+///
+/// # Errors
+/// If the endpoint is in use or cannot be created. The message names `admin.listen` and its value.
+pub async fn serve(parts: AdminParts) -> Result<Admin, StartError> {
+    serve_with(parts, None).await
+}
+
+/// The same with a certificate, which is required for addresses that other machines can reach.
+///
+/// # Errors
+/// Like [`serve`].
+pub async fn serve_with(parts: AdminParts, tls: Option<Arc<Service>>) -> Result<Admin, StartError> {
+    let bound = socket::bind(&parts.listen, &parts.runtime_dir, tls.is_some()).await?;
+    if let Some(nodes) = &parts.nodes {
+        parts.this_node.sees(nodes);
+    }
+    let admins = parts.this_node.identities().cloned();
+    let (endpoint, files) = (bound.endpoint, bound.files);
+    let query = query::Service { this: parts.this_node.clone(), nodes: parts.nodes.clone() };
+    let mut query = QueryServer::new(query).max_decoding_message_size(MAX_REQUEST);
+    let service = service::Service::new(parts.this_node, parts.nodes);
+    let mut admin = AdminServer::new(service).max_decoding_message_size(MAX_REQUEST);
+    // Both services are always ready. The router of tonic would add axum to the build.
+    let service = tower::service_fn(move |request: hyper::Request<tonic::body::Body>| {
+        if query::has_path(request.uri().path()) { query.call(request) } else { admin.call(request) }
+    });
+    let service = InterceptedService::new(service, caller::Guard::new(bound.token, admins));
+    let stop = CancellationToken::new();
+    let serving = Server::builder()
+        .max_concurrent_streams(MAX_STREAMS)
+        .http2_keepalive_interval(Some(KEEPALIVE))
+        .http2_keepalive_timeout(Some(KEEPALIVE))
+        .serve_with_incoming_shutdown(
+            service,
+            incoming::Incoming::new(bound.listener, tls, parts.counters),
+            stop.clone().cancelled_owned(),
+        );
+    let task = tokio::spawn(brokerd_base::boxed(async move {
+        if let Err(error) = serving.await {
+            tracing::error!(%error, "the management API ended");
+        }
+    }));
+    Ok(Admin { endpoint, stop, task, _files: files })
+}
+
+/// Lets a caller tell an invalid name from other refusals of an order.
+#[doc(hidden)]
+pub fn check_user_name(name: &str) -> Result<(), brokerd_access::identities::BadName> {
+    brokerd_access::identities::Key::new(brokerd_access::identities::Kind::Identity, name).map(drop)
+}

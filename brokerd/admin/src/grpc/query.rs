@@ -1,0 +1,132 @@
+//! The gRPC service `Query`: questions for one node, whose messages can get new fields.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use brokerd_engine::worker::RefusedRequest;
+use prost::Message;
+use proto::admin::query_reply::Answer;
+use proto::admin::query_request::Question;
+use proto::admin::query_server::{self, Query};
+use proto::admin::{QueryRefusal, QueryRefusals, QueryReply, QueryRequest};
+use tonic::{Request, Response, Status};
+
+use super::answer::ThisNode;
+use super::authz;
+use super::caller::Admitted;
+use super::nodes::Nodes;
+use super::role::Need;
+
+/// For another node, which may wait for an external source.
+const TIMEOUT: Duration = Duration::from_secs(30);
+const UNKNOWN: &str = "the node does not know this question: upgrade it";
+
+pub(super) struct Service {
+    pub(super) this: Arc<ThisNode>,
+    pub(super) nodes: Option<Arc<dyn Nodes>>,
+}
+
+pub(super) fn has_path(path: &str) -> bool {
+    path.split('/').nth(1) == Some(query_server::SERVICE_NAME)
+}
+
+#[tonic::async_trait]
+impl Query for Service {
+    async fn ask(&self, request: Request<QueryRequest>) -> Result<Response<QueryReply>, Status> {
+        let (who, request) = (Admitted::of(&request)?, request.into_inner());
+        let (need, question) = match &request.question {
+            Some(question @ Question::Access(_)) => (Need::Secure, question),
+            Some(question @ Question::Refusals(_)) => (Need::See, question),
+            Some(question @ Question::Rebalance(_)) => (Need::Operate, question),
+            _ => return Err(Status::unimplemented(UNKNOWN)),
+        };
+        let audit = self.this.audit().filter(|_| matches!(question, Question::Rebalance(_)));
+        let entry = audit.map(|audit| {
+            super::audited::PendingAuditEntry::new(
+                audit.clone(),
+                &who,
+                ("rebalance start", String::new()),
+                <_>::default(),
+                &request.node,
+            )
+        });
+        let reply = async {
+            who.may(need)?;
+            self.ask_node(&request, question).await
+        }
+        .await;
+        if let Some(entry) = entry {
+            match reply.as_ref().map(|reply| &reply.get_ref().answer) {
+                Ok(Some(Answer::Error(why))) => entry.end::<()>(&Err(Status::failed_precondition(why))),
+                _ => entry.end(&reply),
+            }
+        }
+        reply
+    }
+}
+
+impl Service {
+    async fn ask_node(&self, request: &QueryRequest, question: &Question) -> Result<Response<QueryReply>, Status> {
+        let name = &request.node;
+        let reply = if name.is_empty() || name == self.this.name() {
+            reply(&self.this, question).await
+        } else {
+            let nodes = self.nodes.as_ref().filter(|_| self.this.members().iter().any(|member| member.name == *name));
+            let nodes = nodes.ok_or_else(|| Status::not_found(format!("no member is called `{name}`")))?;
+            let bytes = nodes.ask(name, request.encode_to_vec().into(), TIMEOUT).await;
+            QueryReply::decode(bytes.map_err(|error| Status::unavailable(error.to_string()))?)
+                .map_err(|error| Status::internal(format!("the answer of `{name}` is unreadable: {error}")))?
+        };
+        match reply.answer {
+            None | Some(Answer::Unknown(_)) => Err(Status::unimplemented(UNKNOWN)),
+            Some(_) => Ok(Response::new(reply)),
+        }
+    }
+}
+
+pub(super) async fn reply(this: &ThisNode, question: &Question) -> QueryReply {
+    let mut reply = QueryReply::default();
+    reply.answer = Some(match question {
+        Question::Access(access) => {
+            authz::decide(&*this.local, &this.settings(), access).await.map_or_else(Answer::Error, Answer::Access)
+        }
+        Question::Refusals(client_id) => {
+            let mut refusals = QueryRefusals::default();
+            refusals.rows = this.local.refusals(client_id).await.into_iter().map(refusal).collect();
+            Answer::Refusals(refusals)
+        }
+        Question::Rebalance(part) => rebalance(this, part)
+            .await
+            .map_or_else(|why| Answer::Error(why.into()), |()| Answer::Started(<_>::default())),
+        _ => Answer::Unknown(UNKNOWN.into()),
+    });
+    reply
+}
+
+async fn rebalance(this: &ThisNode, part: &proto::admin::QueryRebalance) -> Result<(), &'static str> {
+    let members = this.members();
+    if part.moves.len() > members.len()
+        || part.moves.iter().any(|one| one.to == this.name() || members.iter().all(|it| it.name != one.to))
+    {
+        return Err("each move needs the name of another member");
+    }
+    let quotas = part.moves.iter().filter(|one| one.sessions > 0).map(|one| (one.to.clone(), one.sessions));
+    let bridges = part
+        .moves
+        .iter()
+        .flat_map(|one| one.bridges.iter().map(|name| (format!("$bridge/{name}").into(), one.to.clone())));
+    let order = crate::drain::Order::new(part.rate, part.clients, &part.references, false)
+        .with_moves(quotas.collect(), bridges.collect());
+    match &this.outside {
+        Some(outside) if order.is_rebalance() => outside.drain.start(order).await,
+        _ => Err("nothing is to move"),
+    }
+}
+
+fn refusal(refused: RefusedRequest) -> QueryRefusal {
+    let mut row = QueryRefusal::default();
+    (row.at, row.count) = (refused.at, refused.count);
+    (row.action, row.topic) = (refused.action.into(), refused.topic.into());
+    (row.result, row.cause) = (refused.result.into(), refused.cause.into());
+    row
+}

@@ -1,0 +1,34 @@
+//! Finds out whether another node has room for messages that this one cannot store.
+
+use std::sync::Weak;
+use std::time::Duration;
+
+use brokerd_cluster::MemberState;
+use prost::Message;
+use proto::admin::node_answer::Answer;
+use proto::admin::node_question::Question;
+use proto::admin::{NodeAnswer, NodeQuestion, Nothing};
+
+use super::answer::ThisNode;
+
+const TIMEOUT: Duration = Duration::from_secs(1);
+
+impl ThisNode {
+    /// Whether another member is serving and its store accepts messages.
+    pub async fn has_room_elsewhere(&self) -> bool {
+        let Some(nodes) = self.nodes().and_then(Weak::upgrade) else { return false };
+        let others = nodes.members().into_iter().filter(|member| !member.is_self && member.state == MemberState::Up);
+        let question = NodeQuestion { question: Some(Question::Node(Nothing {})) }.encode_to_vec();
+        for other in others {
+            let answer = nodes.ask(&other.name, question.clone().into(), TIMEOUT).await;
+            let answer = answer.ok().and_then(|bytes| NodeAnswer::decode(bytes).ok()?.answer);
+            if let Some(Answer::Node(node)) = answer
+                && node.state == "started"
+                && node.store.is_none_or(|store| store.state == "ok")
+            {
+                return true;
+            }
+        }
+        false
+    }
+}

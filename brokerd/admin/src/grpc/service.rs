@@ -1,0 +1,159 @@
+//! The gRPC service. Passes requests on.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use brokerd_cluster::{JoinError, MemberState};
+use proto::admin::admin_server::Admin;
+use proto::admin::{AskPart, AskRequest, ImportReply, JoinReply, JoinRequest, LeaveReply, LeaveRequest, Piece};
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Request, Response, Status, Streaming};
+
+use super::answer::ThisNode;
+use super::ask::Plan;
+use super::audited::PendingAuditEntry;
+use super::caller::Admitted;
+use super::nodes::Nodes;
+use super::role::Need;
+use super::{convert, import, rights};
+
+/// Limit for unread pages. Until the caller reads them, no node is asked for more.
+const PAGES: usize = 2;
+/// A safeguard. The cluster normally gives up earlier, with a reason.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(15);
+/// A host name has at most 253 bytes.
+const MAX_SEED: usize = 300;
+
+pub(super) struct Service {
+    this: Arc<ThisNode>,
+    nodes: Option<Arc<dyn Nodes>>,
+}
+
+impl Service {
+    pub(super) fn new(this: Arc<ThisNode>, nodes: Option<Arc<dyn Nodes>>) -> Self {
+        Self { this, nodes }
+    }
+}
+
+#[tonic::async_trait]
+impl Admin for Service {
+    type AskStream = ReceiverStream<Result<AskPart, Status>>;
+
+    async fn ask(&self, request: Request<AskRequest>) -> Result<Response<Self::AskStream>, Status> {
+        let (who, request) = (Admitted::of(&request)?, request.into_inner());
+        let question = request.question.as_ref().and_then(|question| question.question.as_ref());
+        let (need, change) = question.map_or((Need::See, None), rights::of);
+        let more = question.filter(|_| change.is_some()).map(rights::more).unwrap_or_default();
+        let pending_audit_entry = self.pending_audit_entry(&who, change, more, &request.node);
+        let plan = who.may(need).and_then(|()| Plan::of(self.this.clone(), self.nodes.clone(), request));
+        let (parts_tx, parts_rx) = mpsc::channel(PAGES);
+        match (plan, pending_audit_entry) {
+            // Ends after the summary, or when the caller disconnects.
+            (Ok(plan), None) => drop(tokio::spawn(brokerd_base::boxed(plan.run(parts_tx)))),
+            (Ok(plan), Some(pending_audit_entry)) => {
+                let (answers_tx, answers) = mpsc::channel(PAGES);
+                tokio::spawn(brokerd_base::boxed(plan.run(answers_tx)));
+                tokio::spawn(brokerd_base::boxed(pending_audit_entry.watch(answers, parts_tx)));
+            }
+            (Err(status), pending_audit_entry) => {
+                let refused = Err(status);
+                pending_audit_entry.into_iter().for_each(|pending_audit_entry| pending_audit_entry.end::<()>(&refused));
+                return refused.map(|()| Response::new(ReceiverStream::new(parts_rx)));
+            }
+        }
+        Ok(Response::new(ReceiverStream::new(parts_rx)))
+    }
+
+    async fn join(&self, request: Request<JoinRequest>) -> Result<Response<JoinReply>, Status> {
+        let subject = request.get_ref().seed.clone();
+        self.noted(request, ("cluster join", subject), |request| self.join_by(request.seed)).await
+    }
+
+    async fn import(&self, request: Request<Streaming<Piece>>) -> Result<Response<ImportReply>, Status> {
+        let change = ("data import", String::new());
+        self.noted(request, change, |pieces| async {
+            let Some(to) = self.this.import() else {
+                return Err(Status::failed_precondition("this node has no store"));
+            };
+            import::import(to, pieces).await
+        })
+        .await
+    }
+
+    async fn leave(&self, request: Request<LeaveRequest>) -> Result<Response<LeaveReply>, Status> {
+        self.noted(request, ("cluster leave", String::new()), |_| self.leave_all()).await
+    }
+}
+
+impl Service {
+    /// Prepares the entry for the audit log, if the request changes anything.
+    fn pending_audit_entry(
+        &self,
+        who: &Admitted,
+        change: Option<rights::Change>,
+        more: rights::More,
+        node: &str,
+    ) -> Option<PendingAuditEntry> {
+        Some(PendingAuditEntry::new(self.this.audit()?.clone(), who, change?, more, node))
+    }
+
+    /// Executes and records a request that only administrators may make.
+    async fn noted<Q, A, F: Future<Output = Result<A, Status>>>(
+        &self,
+        request: Request<Q>,
+        change: rights::Change,
+        change_it: impl FnOnce(Q) -> F,
+    ) -> Result<Response<A>, Status> {
+        let who = Admitted::of(&request)?;
+        let pending_audit_entry = self.pending_audit_entry(&who, Some(change), rights::More::default(), "");
+        let done = match who.may(Need::Govern) {
+            Ok(()) => change_it(request.into_inner()).await,
+            Err(status) => Err(status),
+        };
+        pending_audit_entry.into_iter().for_each(|pending_audit_entry| pending_audit_entry.end(&done));
+        done.map(Response::new)
+    }
+
+    async fn join_by(&self, seed: String) -> Result<JoinReply, Status> {
+        if seed.is_empty() || seed.len() > MAX_SEED {
+            return Err(Status::invalid_argument("a seed must be `HOST:PORT`"));
+        }
+        let Some(nodes) = &self.nodes else {
+            return Err(refused(&JoinError::NoSecret));
+        };
+        match tokio::time::timeout(JOIN_TIMEOUT, nodes.join(&seed)).await {
+            Ok(Ok(())) => {
+                let members = self.this.members().into_iter().map(convert::member).collect();
+                Ok(JoinReply { members })
+            }
+            Ok(Err(error)) => Err(refused(&error)),
+            Err(_) => Err(Status::aborted(format!("timed out joining through `{seed}`"))),
+        }
+    }
+
+    async fn leave_all(&self) -> Result<LeaveReply, Status> {
+        let Some(nodes) = &self.nodes else {
+            return Err(Status::failed_precondition("this node is not in a cluster"));
+        };
+        let (sessions, delayed) = self.this.left_by_drain().await;
+        let has_others = nodes.members().iter().any(|member| !member.is_self && member.state == MemberState::Up);
+        if has_others && (sessions > 0 || delayed > 0) {
+            return Err(Status::failed_precondition(format!(
+                "the cluster would lose what this node still has (sessions: {sessions}, delayed messages: {delayed}): \
+                 try again when the sessions have moved and the messages are published. With replicas, you can stop \
+                 this node and run `brokerctl cluster force-leave` on another one instead. To accept the loss, run \
+                 `brokerctl node undrain` and `brokerctl cluster leave --keep-clients`"
+            )));
+        }
+        match tokio::time::timeout(JOIN_TIMEOUT, nodes.leave()).await {
+            Ok(Ok(())) => Ok(LeaveReply {}),
+            Ok(Err(why)) => Err(Status::failed_precondition(why)),
+            Err(_) => Err(Status::aborted("timed out leaving the cluster")),
+        }
+    }
+}
+
+fn refused(error: &JoinError) -> Status {
+    Status::failed_precondition(error.to_string())
+}

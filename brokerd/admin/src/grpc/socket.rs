@@ -1,0 +1,162 @@
+//! Binds the endpoint of the management API, and removes its files.
+
+use std::net::SocketAddr;
+use std::os::unix::fs::{DirBuilderExt, FileTypeExt, MetadataExt, PermissionsExt};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use std::{fs, io};
+
+use brokerd_base::sockets::Sockets;
+use brokerd_config as config;
+use proto::endpoint::{self, Endpoint};
+use ring::rand::{SecureRandom, SystemRandom};
+use tokio::net::{UnixListener, UnixStream};
+
+use super::incoming::Listener;
+
+/// The deadline for the probe of an existing socket. A live broker accepts at once, and a suspended one still has a
+/// backlog.
+const PROBE: Duration = Duration::from_secs(1);
+
+const ANOTHER: &str = "choose another one, as in --set admin.listen=unix:PATH";
+
+#[derive(Debug, thiserror::Error)]
+pub enum StartError {
+    #[error("`admin.listen = \"unix:{0}\"`: another process is listening there: {ANOTHER}")]
+    Live(PathBuf),
+    /// The path is in use by a file that is not a socket.
+    #[error("`admin.listen = \"unix:{0}\"`: this is a file, not a socket: {ANOTHER}")]
+    NotASocket(PathBuf),
+    /// Other machines could connect, without encryption.
+    #[error("`admin.listen = \"{0}\"` is not a loopback address, and needs a certificate")]
+    NotLoopback(SocketAddr),
+    #[error("`admin.listen = \"{endpoint}\"`: {error}")]
+    Io {
+        /// As in the configuration.
+        endpoint: String,
+        error: io::Error,
+    },
+}
+
+#[derive(Debug)]
+pub(super) struct Bound {
+    pub(super) listener: Listener,
+    pub(super) endpoint: Endpoint,
+    /// The token that callers must present. `None` on a Unix socket.
+    pub(super) token: Option<String>,
+    pub(super) files: Files,
+}
+
+/// Removes a file on drop, unless another one has replaced it.
+#[derive(Debug)]
+pub(super) struct Files {
+    path: PathBuf,
+    identity: Option<(u64, u64)>,
+}
+
+impl Files {
+    fn new(path: PathBuf) -> Self {
+        let identity = identity(&path);
+        Self { path, identity }
+    }
+}
+
+impl Drop for Files {
+    fn drop(&mut self) {
+        if self.identity.is_some() && identity(&self.path) == self.identity {
+            let _ = fs::remove_file(&self.path);
+        }
+    }
+}
+
+fn identity(path: &Path) -> Option<(u64, u64)> {
+    let meta = fs::symlink_metadata(path).ok()?;
+    Some((meta.dev(), meta.ino()))
+}
+
+pub(super) async fn bind(
+    listen: &config::Endpoint,
+    runtime_dir: &Path,
+    is_encrypted: bool,
+) -> Result<Bound, StartError> {
+    match listen {
+        config::Endpoint::Auto => {
+            let path = runtime_dir.join(endpoint::SOCKET);
+            endpoint::make_private_dir(runtime_dir).map_err(|error| unix_error(&path, error))?;
+            unix(&path).await
+        }
+        config::Endpoint::Unix(path) => {
+            make_parent(path).map_err(|error| unix_error(path, error))?;
+            unix(path).await
+        }
+        config::Endpoint::Tcp(listen) => tcp(*listen, runtime_dir, is_encrypted),
+    }
+}
+
+fn make_parent(path: &Path) -> io::Result<()> {
+    match path.parent() {
+        Some(parent) if !parent.as_os_str().is_empty() => {
+            fs::DirBuilder::new().recursive(true).mode(0o700).create(parent)
+        }
+        _ => Ok(()),
+    }
+}
+
+async fn unix(path: &Path) -> Result<Bound, StartError> {
+    clear(path).await?;
+    let listener = UnixListener::bind(path).map_err(|error| unix_error(path, error))?;
+    let files = Files::new(path.to_owned());
+    // Even earlier connections are checked by their user id.
+    fs::set_permissions(path, fs::Permissions::from_mode(0o600)).map_err(|error| unix_error(path, error))?;
+    Ok(Bound { listener: Listener::Unix(listener), endpoint: Endpoint::Unix(path.to_owned()), token: None, files })
+}
+
+/// Removes the socket of a process that no longer runs.
+async fn clear(path: &Path) -> Result<(), StartError> {
+    let meta = match fs::symlink_metadata(path) {
+        Ok(meta) => meta,
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        Err(error) => return Err(unix_error(path, error)),
+    };
+    if !meta.file_type().is_socket() {
+        return Err(StartError::NotASocket(path.to_owned()));
+    }
+    match tokio::time::timeout(PROBE, UnixStream::connect(path)).await {
+        Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused => {
+            fs::remove_file(path).map_err(|error| unix_error(path, error))
+        }
+        // A full backlog (EAGAIN) also means that the process is alive.
+        Ok(Err(error)) if error.kind() != io::ErrorKind::WouldBlock => Err(unix_error(path, error)),
+        _ => Err(StartError::Live(path.to_owned())),
+    }
+}
+
+fn tcp(listen: config::Listen, runtime_dir: &Path, is_encrypted: bool) -> Result<Bound, StartError> {
+    let address = listen.address();
+    if !address.ip().is_loopback() && !is_encrypted {
+        return Err(StartError::NotLoopback(address));
+    }
+    let failed = |error| StartError::Io { endpoint: listen.to_string(), error };
+    let bound = Sockets::listen("admin.listen", listen);
+    let (sockets, bound) = bound.map_err(|error| failed(config::unavailable("admin.listen", address, &error)))?;
+    let address = bound.address();
+    endpoint::make_private_dir(runtime_dir).map_err(failed)?;
+    let token = random_hex().map_err(failed)?;
+    let path = endpoint::token_file(runtime_dir, address.port());
+    endpoint::write_token(&path, &token).map_err(failed)?;
+    let files = Files::new(path);
+    let endpoint =
+        if is_encrypted { Endpoint::Tls(address.ip().to_string(), address.port()) } else { Endpoint::Tcp(address) };
+    Ok(Bound { listener: Listener::Tcp(sockets), endpoint, token: Some(token), files })
+}
+
+fn random_hex() -> io::Result<String> {
+    let mut bytes = [0; 32];
+    SystemRandom::new().fill(&mut bytes).map_err(|_| io::Error::other("the system provides no random bytes"))?;
+    Ok(bytes.iter().map(|byte| format!("{byte:02x}")).collect())
+}
+
+fn unix_error(path: &Path, error: io::Error) -> StartError {
+    let error = io::Error::new(error.kind(), format!("{error}: {ANOTHER}"));
+    StartError::Io { endpoint: format!("unix:{}", path.display()), error }
+}

@@ -1,0 +1,170 @@
+//! Sorted lists of this node's filters or client ids, page by page. Keeps one sorted copy while a listing runs. A
+//! million names are thus sorted once, not once per page.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use super::local::Local;
+use super::page::BYTES;
+
+const FRESH: Duration = Duration::from_secs(30);
+
+/// Encoded size of a filter, without its text.
+const OVERHEAD: usize = 6;
+
+type Sorted = Arc<Vec<Arc<str>>>;
+
+#[derive(Debug, Default)]
+pub(super) struct Topics(Arc<Mutex<Option<Copy>>>);
+
+/// The owner, the time of the copy, and the sorted names.
+type Copy = (String, Instant, Sorted);
+
+pub(super) type IsWanted = Arc<dyn Fn(&str) -> bool + Send + Sync>;
+
+#[derive(Debug)]
+pub(super) struct TopicPage {
+    pub(super) rows: Vec<String>,
+    /// The last filter of this page, after which the next page starts. `None` on the last page.
+    pub(super) next: Option<String>,
+    pub(super) total: usize,
+}
+
+impl Topics {
+    /// The filters after `after`. Concurrent listings share the copy, because pages start at a name and not at a
+    /// position.
+    pub(super) async fn page(&self, local: &Arc<dyn Local>, after: Option<&str>, limit: usize) -> TopicPage {
+        let local = local.clone();
+        let gathered = brokerd_base::blocking(move || local.filters());
+        // Joining fails only when the runtime shuts down.
+        self.page_of("", async { gathered.await.unwrap_or_default() }, after, limit).await
+    }
+
+    /// The same for the names of another owner.
+    pub(super) async fn page_of(
+        &self,
+        whose: &str,
+        gathered: impl Future<Output = Vec<Arc<str>>>,
+        after: Option<&str>,
+        limit: usize,
+    ) -> TopicPage {
+        let page = cut(&self.sorted(whose, gathered, after).await, after, limit);
+        if page.next.is_none() {
+            *self.0.lock() = None;
+        }
+        page
+    }
+
+    /// Up to `limit` wanted names after `after`, and whether they are the last ones. With `is_with_it`, the name
+    /// `after` itself is included.
+    pub(super) async fn names(
+        &self,
+        gathered: impl Future<Output = Vec<Arc<str>>>,
+        is_wanted: Option<&IsWanted>,
+        after: Option<&str>,
+        is_with_it: bool,
+        limit: usize,
+    ) -> (Vec<Arc<str>>, bool) {
+        let sorted = self.sorted("", gathered, after).await;
+        let it = sorted.len() - behind(&sorted, after).len();
+        let has_it = is_with_it && it > 0 && after.is_some_and(|after| *sorted[it - 1] == *after);
+        let (from, is_wanted) = (it - usize::from(has_it), is_wanted.cloned());
+        let choose = move || {
+            let wanted =
+                sorted[from..].iter().filter(|name| is_wanted.as_ref().is_none_or(|is_wanted| is_wanted(name)));
+            let mut names: Vec<_> = wanted.take(limit + 1).cloned().collect();
+            let is_last = names.len() <= limit;
+            names.truncate(limit);
+            (names, is_last)
+        };
+        // Filtering a million names takes a while, and must not delay others.
+        brokerd_base::blocking(choose).await.unwrap_or((Vec::new(), true))
+    }
+
+    async fn sorted(&self, whose: &str, gathered: impl Future<Output = Vec<Arc<str>>>, after: Option<&str>) -> Sorted {
+        match after.and_then(|_| self.kept(whose)) {
+            Some(sorted) => sorted,
+            None => self.copy(whose, gathered.await).await,
+        }
+    }
+
+    fn kept(&self, whose: &str) -> Option<Sorted> {
+        let mut kept = self.0.lock();
+        if kept.as_ref().is_some_and(|(_, taken, _)| taken.elapsed() > FRESH) {
+            *kept = None;
+        }
+        kept.as_ref().filter(|(of, ..)| of == whose).map(|(.., sorted)| sorted.clone())
+    }
+
+    async fn copy(&self, whose: &str, mut names: Vec<Arc<str>>) -> Sorted {
+        let sort = move || {
+            names.sort_unstable();
+            Arc::new(names)
+        };
+        let sorted = brokerd_base::blocking(sort).await.unwrap_or_default();
+        *self.0.lock() = Some((whose.to_owned(), Instant::now(), sorted.clone()));
+        // The caller may never ask for the next page, so free the copy later.
+        let kept = Arc::downgrade(&self.0);
+        tokio::spawn(brokerd_base::boxed(async move {
+            tokio::time::sleep(FRESH).await;
+            if let Some(kept) = kept.upgrade() {
+                kept.lock().take_if(|(_, taken, _)| taken.elapsed() >= FRESH);
+            }
+        }));
+        sorted
+    }
+}
+
+fn behind<'a>(sorted: &'a [Arc<str>], after: Option<&str>) -> &'a [Arc<str>] {
+    &sorted[after.map_or(0, |after| sorted.partition_point(|name| **name <= *after))..]
+}
+
+fn cut(sorted: &[Arc<str>], after: Option<&str>, limit: usize) -> TopicPage {
+    let rest = behind(sorted, after);
+    let mut bytes = 0;
+    let mut rows: Vec<String> = Vec::new();
+    for filter in rest.iter().take(limit) {
+        bytes += filter.len() + OVERHEAD;
+        if bytes > BYTES && !rows.is_empty() {
+            break;
+        }
+        rows.push(filter.to_string());
+    }
+    let is_last = rows.len() >= rest.len();
+    let next = if is_last { None } else { rows.last().cloned() };
+    TopicPage { rows, next, total: sorted.len() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pages_join_up_to_all_filters_and_none_is_too_long() {
+        let sorted: Vec<Arc<str>> = (0..12).map(|number| format!("{number:02}{}", "x".repeat(60_000)).into()).collect();
+        let mut after = None;
+        let mut listed: Vec<String> = Vec::new();
+        loop {
+            let page = cut(&sorted, after.as_deref(), 500);
+            assert!(page.rows.iter().map(String::len).sum::<usize>() <= BYTES, "a page is too long");
+            assert_eq!(page.total, 12);
+            listed.extend(page.rows);
+            match page.next {
+                Some(next) => after = Some(next),
+                None => break,
+            }
+        }
+        assert!(sorted.iter().map(|filter| &**filter).eq(&listed), "{} of 12 filters", listed.len());
+    }
+
+    #[test]
+    fn a_page_goes_on_where_its_filter_was_even_if_that_one_is_gone() {
+        let sorted: Vec<Arc<str>> = ["a", "c"].map(Arc::from).into();
+        assert_eq!(cut(&sorted, Some("b"), 9).rows, ["c"]);
+        let past_the_end = cut(&sorted, Some("d"), 9);
+        assert!(past_the_end.rows.is_empty() && past_the_end.next.is_none());
+    }
+}

@@ -1,0 +1,3 @@
+//! Paths of released versions. New code uses the items where they are declared.
+
+pub use brokerd_config as config;

@@ -1,0 +1,62 @@
+//! The barrier of a move with replicas: see [`brokerd_base::registry::Elsewhere::barrier`]. It takes a request to every member, so
+//! moves from the same node share one. A move never joins a barrier that has begun, because that one may miss its messages.
+
+use std::sync::Arc;
+
+use platform::hash::HashMap;
+use proto::claims::{Done, Drain, reply, request};
+use tokio::sync::oneshot;
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+use super::Claims;
+use super::moving::HAND_OVER;
+
+/// For each node with a barrier in progress, the moves that wait for the next one. A dropped sender means failure.
+pub(super) type Barriers = HashMap<String, Vec<oneshot::Sender<()>>>;
+
+impl Claims {
+    pub(super) async fn await_barrier(self: Arc<Self>, node: String) -> bool {
+        let (passed_tx, passed_rx) = oneshot::channel();
+        let start = |node: &String| {
+            self.runtime.spawn(brokerd_base::boxed(self.clone().run_barriers(node.clone())));
+            Vec::new()
+        };
+        self.barriers.lock().entry(node).or_insert_with_key(start).push(passed_tx);
+        passed_rx.await.is_ok()
+    }
+
+    async fn run_barriers(self: Arc<Self>, node: String) {
+        while let Some(moves) = self.next_moves(&node) {
+            if !self.drain_members(&node).await {
+                // The later moves fail too. A failover may be waiting for them.
+                self.barriers.lock().remove(&node);
+                return;
+            }
+            for passed_tx in moves {
+                let _ = passed_tx.send(()); // its worker may have ended
+            }
+        }
+    }
+
+    fn next_moves(&self, node: &str) -> Option<Vec<oneshot::Sender<()>>> {
+        let mut barriers = self.barriers.lock();
+        let (node, moves) = barriers.remove_entry(node).filter(|(_, moves)| !moves.is_empty())?;
+        barriers.insert(node, Vec::new());
+        Some(moves)
+    }
+
+    async fn drain_members(self: &Arc<Self>, node: &str) -> bool {
+        let others: Vec<String> = self.engine.lock().others().map(str::to_owned).collect();
+        let (mut drains, until) = (JoinSet::new(), Instant::now() + self.timeout() + HAND_OVER);
+        for member in others {
+            let (claims, drain) = (self.clone(), request::What::Drain(Drain { node: node.to_owned() }));
+            drains.spawn(brokerd_base::boxed(async move { claims.ask(&member, drain, until).await }));
+        }
+        let mut is_drained = self.on_drain(node).await;
+        while is_drained && let Some(answer) = drains.join_next().await {
+            is_drained = matches!(answer, Ok(Some(reply::What::Done(Done { held: 1 }))));
+        }
+        is_drained
+    }
+}

@@ -1,0 +1,187 @@
+//! The requests of [`brokerd_base::registry::batch`] between nodes.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use brokerd_base::registry::batch::{self, MAX_SESSIONS, Moved};
+use brokerd_base::registry::{Boxed, Deletion, Epoch, Fetch, Fetched, Owned};
+use bytes::Bytes;
+use prost::Message;
+use proto::claims::{self as pb, reply};
+use tokio::time::Instant;
+
+use super::wire::{check_page, from_wire, to_wire};
+use super::{Claims, fetching};
+
+/// No protobuf message begins with this byte, so earlier versions refuse a batch.
+const PREFIX: u8 = 0;
+/// For a whole move, and for one of its steps. A failover may have to wait for a step.
+const OFFER_TIMEOUT: Duration = Duration::from_secs(30);
+const STEP_TIMEOUT: Duration = Duration::from_secs(4);
+/// Sessions may have grown since their offer. Those beyond this size of an answer stay where they are.
+const MAX_BYTES: usize = 6 << 20;
+
+#[derive(Clone, Copy, Debug, prost::Enumeration)]
+enum Kind {
+    Answer = 0,
+    Offer = 1,
+    Claim = 2,
+    Fetch = 3,
+    Delete = 4,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct Batch {
+    #[prost(uint64, tag = "1")]
+    hlc: u64,
+    #[prost(enumeration = "Kind", tag = "2")]
+    kind: i32,
+    #[prost(message, repeated, tag = "3")]
+    sessions: Vec<pb::Owned>,
+    #[prost(message, repeated, tag = "4")]
+    fetches: Vec<pb::Fetch>,
+    /// 0 is a refusal. A granted claim has its epoch. Otherwise, 1 means done, and 2 unknown.
+    #[prost(uint64, repeated, tag = "5")]
+    results: Vec<u64>,
+    #[prost(message, repeated, tag = "6")]
+    pages: Vec<pb::Page>,
+}
+
+impl Batch {
+    fn of(kind: Kind, sessions: Vec<Owned>) -> Self {
+        Self { kind: kind.into(), sessions: to_wire(sessions), ..Self::default() }
+    }
+}
+
+pub(super) fn decode(bytes: &[u8]) -> Option<Batch> {
+    Batch::decode(bytes.strip_prefix(&[PREFIX])?).ok()
+}
+
+impl Claims {
+    fn encode_batch(&self, batch: Batch) -> Bytes {
+        let (batch, mut bytes) = (Batch { hlc: self.clock.now(), ..batch }, vec![PREFIX]);
+        bytes.reserve(batch.encoded_len());
+        let _ = batch.encode(&mut bytes); // a vector grows
+        bytes.into()
+    }
+
+    /// The error is [`Moved::No`] if the node has refused the request.
+    async fn ask_batch(&self, node: &str, request: Batch, timeout: Duration) -> Result<Batch, Moved> {
+        let counts = (request.sessions.len(), request.fetches.len());
+        let answer = match node == self.node {
+            true => self.on_batch(node, request).await.unwrap_or_default(),
+            false if !self.peers.is_linked(node) => return Err(Moved::No),
+            false => self.peers.request(node, self.encode_batch(request), timeout).await.map_err(|_| Moved::Unknown)?,
+        };
+        let answer = decode(&answer).ok_or(Moved::No)?;
+        let is_valid = (answer.results.len(), answer.pages.len()) == counts && self.clock.merge(answer.hlc).is_ok();
+        is_valid.then_some(answer).ok_or(Moved::Unknown)
+    }
+
+    pub(super) async fn on_batch(
+        &self,
+        from: &str,
+        Batch { hlc, kind, sessions, fetches, .. }: Batch,
+    ) -> Option<Bytes> {
+        let epochs = sessions.iter().map(|one| one.epoch).chain(fetches.iter().map(|one| one.epoch));
+        self.clock.merge(epochs.fold(hlc, u64::max)).ok()?;
+        check_page(&sessions).ok().filter(|()| fetches.len() <= MAX_SESSIONS)?;
+        let (workers, sessions, mut answer) = (self.owners.get()?.batches()?, from_wire(sessions), Batch::default());
+        match Kind::try_from(kind).ok()? {
+            Kind::Offer if !self.peers.is_draining() => {
+                let code = |moved| match moved {
+                    Moved::No => 0,
+                    Moved::Yes => 1,
+                    _ => 2,
+                };
+                answer.results = workers.take(from.to_owned(), sessions).await.into_iter().map(code).collect();
+            }
+            Kind::Claim if self.await_proof(Instant::now() + STEP_TIMEOUT / 4).await && !self.lacks_proof() => {
+                let grant = |one| self.engine.lock().reassign(from, one).unwrap_or_default().0;
+                answer.results = sessions.into_iter().map(grant).collect();
+            }
+            Kind::Fetch => {
+                answer.pages = write(workers.pages(fetches.into_iter().map(fetching::from_wire).collect()).await)
+            }
+            Kind::Delete => {
+                answer.results =
+                    workers.delete(sessions).await?.iter().map(|it| u64::from(*it == Deletion::Deleted)).collect()
+            }
+            _ => return None,
+        }
+        Some(self.encode_batch(answer))
+    }
+}
+
+fn write(pages: Vec<Fetched>) -> Vec<pb::Page> {
+    let mut bytes = 0;
+    let write_one = |fetched| match fetching::write(fetched) {
+        reply::What::Page(page) if bytes < MAX_BYTES => {
+            bytes += page.encoded_len();
+            page
+        }
+        _ => pb::Page { how: pb::page::How::Busy.into(), ..pb::Page::default() },
+    };
+    pages.into_iter().map(write_one).collect()
+}
+
+impl batch::Peers for Claims {
+    fn offer(&self, to: String, sessions: Vec<Owned>) -> Boxed<'_, Vec<Moved>> {
+        Box::pin(async move {
+            let count = sessions.len();
+
+            let read = |code| match code {
+                0 => Moved::No,
+                1 => Moved::Yes,
+                _ => Moved::Unknown,
+            };
+            let answer = self.ask_batch(&to, Batch::of(Kind::Offer, sessions), OFFER_TIMEOUT).await;
+            answer.map_or_else(|moved| vec![moved; count], |answer| answer.results.into_iter().map(read).collect())
+        })
+    }
+
+    fn claim(&self, sessions: Vec<Owned>) -> Boxed<'_, Vec<Result<Epoch, Moved>>> {
+        let (view, mut granted) = (self.engine.lock().view(), vec![Err(Moved::No); sessions.len()]);
+        Box::pin(async move {
+            let mut parts = BTreeMap::<&str, (Vec<usize>, Vec<Owned>)>::new();
+            for (place, one) in sessions.into_iter().enumerate() {
+                parts.entry(view.registrar(&one.client_id)).or_default().extend([(place, one)]);
+            }
+            let mut asked = tokio::task::JoinSet::new();
+            for (registrar, (places, part)) in parts {
+                let (Some(claims), registrar) = (self.this.upgrade(), registrar.to_owned()) else { break };
+                let ask = async move {
+                    (places, claims.ask_batch(&registrar, Batch::of(Kind::Claim, part), STEP_TIMEOUT).await)
+                };
+                asked.spawn_on(brokerd_base::boxed(ask), &self.runtime);
+            }
+            while let Some(Ok((places, answer))) = asked.join_next().await {
+                for (at, place) in places.into_iter().enumerate() {
+                    granted[place] = match answer.as_ref().map(|answer| (answer.results[at], answer.hlc)) {
+                        Ok((0, _)) => Err(Moved::No),
+                        Ok((epoch, now)) if epoch <= now => Ok(Epoch(epoch)),
+                        Ok(_) => Err(Moved::Unknown),
+                        Err(moved) => Err(*moved),
+                    };
+                }
+            }
+            granted
+        })
+    }
+
+    fn fetch(&self, from: String, fetches: Vec<Fetch>) -> Boxed<'_, Option<Vec<Fetched>>> {
+        let request =
+            Batch { fetches: fetches.iter().map(fetching::to_wire).collect(), ..Batch::of(Kind::Fetch, Vec::new()) };
+        Box::pin(async move {
+            self.ask_batch(&from, request, STEP_TIMEOUT).await.ok()?.pages.into_iter().map(fetching::read).collect()
+        })
+    }
+
+    fn delete(&self, at: String, sessions: Vec<Owned>) -> Boxed<'_, Option<Vec<Deletion>>> {
+        let read = |code| if code == 0 { Deletion::Refused } else { Deletion::Deleted };
+        Box::pin(async move {
+            let answer = self.ask_batch(&at, Batch::of(Kind::Delete, sessions), STEP_TIMEOUT).await.ok()?;
+            Some(answer.results.into_iter().map(read).collect())
+        })
+    }
+}

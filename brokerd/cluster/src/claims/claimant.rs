@@ -1,0 +1,152 @@
+//! The claimant's side: asks the registrar of an id, and decides alone if the registrar is silent. Takes at most
+//! `cluster.claim_timeout`, and longer while this node is late itself.
+
+use std::sync::Arc;
+
+use brokerd_base::metrics::Metric;
+use brokerd_base::registry::{Claim, Epoch, Grant, Loss, Owned, Refusal};
+use proto::claims::{self as pb, reply, request};
+use tokio::time::Instant;
+
+use super::Claims;
+
+impl Claims {
+    pub(super) async fn claim_here(self: Arc<Self>, mut claim: Claim) -> Result<Grant, Refusal> {
+        let until = Instant::now() + self.timeout();
+        let _pending = Pending::new(self.clone(), claim.client_id.clone());
+        let mut search_from = None;
+        loop {
+            let mut grant = self.claim_once(&claim, until).await?;
+            grant.previous = grant.previous.or(search_from);
+            // Another node claimed the id after this grant was made and before it arrived. That node was not told about
+            // a session here. So this node claims again with a higher epoch: the last claim wins.
+            let (fence, view) = {
+                let engine = self.engine.lock();
+                (engine.fence_of(&claim.client_id), engine.view())
+            };
+            if fence < grant.epoch || Instant::now() >= until {
+                if claim.clean_start {
+                    self.engine.lock().ends.note_clean(&claim.client_id, grant.epoch);
+                }
+                // With replicas, the session of a former member is on some other node. The own name starts a search.
+                if grant.previous.take_if(|previous| !view.contains(previous)).is_some() && self.is_pinned() {
+                    grant.previous = Some(self.node.clone());
+                }
+                return Ok(grant);
+            }
+            claim.known = fence;
+            // The next grant names no owner if this node has made another claim meanwhile. The session exists all the same.
+            search_from = match self.is_pinned() {
+                true => Some(self.node.clone()),
+                false => grant.previous.or_else(|| Some(self.node.clone())),
+            };
+        }
+    }
+
+    async fn claim_once(self: &Arc<Self>, claim: &Claim, until: Instant) -> Result<Grant, Refusal> {
+        let mut registrar = self.engine.lock().view().registrar(&claim.client_id).to_owned();
+        for redirected in [false, true] {
+            let patience = until.saturating_duration_since(Instant::now()) * 4 / 5;
+            if registrar == self.node {
+                match self.grant(&self.node, claim, patience).await {
+                    Err(Refusal::Silent) => break,
+                    granted => return granted.map(|granted| self.accept(claim, granted)),
+                }
+            }
+            let request = pb::Claim {
+                client_id: claim.client_id.to_string(),
+                clean_start: claim.clean_start,
+                session_expiry: claim.session_expiry,
+                known: claim.known.0,
+                redirected,
+                holder: claim.holder.0,
+                orphan: claim.is_orphan,
+                patience_ms: u32::try_from(patience.as_millis()).unwrap_or(u32::MAX),
+            };
+            let answered_by = until - self.timeout / 10; // the rest is for the other nodes, if the registrar is silent
+            match self.ask_soon(&registrar, &request::What::Claim(request), answered_by).await {
+                Some(reply::What::Redirect(redirect)) => registrar = redirect.registrar,
+                Some(reply::What::Granted(granted))
+                    if granted.epoch > claim.known.0 && self.clock.merge(granted.epoch).is_ok() =>
+                {
+                    return Ok(self.accept(claim, granted));
+                }
+                Some(reply::What::Held(pb::Held {})) => return Err(Refusal::Held),
+                _ => break,
+            }
+        }
+        self.count(Metric::ClaimsTimedOut);
+        let mut grant = self.own_grant(claim)?;
+        if claim.clean_start && self.is_pinned() {
+            self.engine.lock().ends.note_clean_alone(&claim.client_id, grant.epoch);
+        }
+        // Only the registrar knew the owner. Any other node may have the session.
+        let others: Vec<String> = self.engine.lock().others().map(str::to_owned).collect();
+        grant.previous = others.iter().find(|node| **node != registrar).cloned();
+        grant.previous = grant.previous.or_else(|| self.peers.is_linked(&registrar).then(|| registrar.clone()));
+        let loss = Loss { epoch: grant.epoch, is_clean: claim.clean_start, is_awaited: true, is_alone: true };
+        self.tell_all_others(others, claim.client_id.clone(), loss, until).await;
+        self.announce_grant(claim, grant.epoch, &registrar, until).await;
+        self.send_wills_first(&claim.client_id, loss, true).await; // this node may hold the will
+        self.announce_again(&registrar); // last, because an announcement contains only grants that a worker has
+        Ok(grant)
+    }
+
+    /// When a network partition ends link by link, this node may reach a later session than the registrar knows. Its own
+    /// name starts a search. A node that has a session itself would keep that instead, so it follows the registrar.
+    fn accept(&self, claim: &Claim, pb::Granted { epoch, mut previous, considered }: pb::Granted) -> Grant {
+        if considered != 0 && claim.known == Epoch(0) {
+            let view = self.engine.lock().view();
+            if considered != view.hash_without(&previous, &self.unlinked(&view)) {
+                previous.clone_from(&self.node);
+            }
+        }
+        Grant { epoch: Epoch(epoch), previous: Some(previous).filter(|previous| !previous.is_empty()) }
+    }
+
+    pub(super) fn own_grant(&self, claim: &Claim) -> Result<Grant, Refusal> {
+        let epoch = Epoch(self.clock.above(claim.known.0));
+        if claim.needs_registrar { Err(Refusal::Silent) } else { Ok(Grant { epoch, previous: None }) }
+    }
+
+    /// A node that still counts a silent registrar redirects to it. That node has this node's announcement already, and
+    /// trusts it once it is the registrar itself. Without this id, it would start an empty session.
+    async fn announce_grant(self: &Arc<Self>, claim: &Claim, epoch: Epoch, silent: &str, until: Instant) {
+        let registrar = self.engine.lock().view().registrar(&claim.client_id).to_owned();
+        if registrar == silent || registrar == self.node || self.is_pinned() {
+            return;
+        }
+        let owned = Owned { client_id: claim.client_id.clone(), epoch, holder: claim.holder };
+        let owned = self.engine.lock().to_wire(vec![owned]);
+        let answer = self.ask(&registrar, request::What::Announce(pb::Announce { owned }), until).await;
+        if !matches!(answer, Some(reply::What::Announced(announced)) if announced.stale.is_empty()) {
+            self.announce_again(&registrar);
+        }
+    }
+
+    /// The registrar does not know grants made without it, so announce everything again.
+    fn announce_again(self: &Arc<Self>, registrar: &str) {
+        if self.engine.lock().distrust(registrar) {
+            self.spawn_announcer(registrar.to_owned(), self.timeout);
+        }
+    }
+}
+
+/// Marks an id as claimed by this node until dropped.
+struct Pending {
+    claims: Arc<Claims>,
+    client_id: Arc<str>,
+}
+
+impl Pending {
+    fn new(claims: Arc<Claims>, client_id: Arc<str>) -> Self {
+        claims.engine.lock().claim_began(&client_id);
+        Self { claims, client_id }
+    }
+}
+
+impl Drop for Pending {
+    fn drop(&mut self) {
+        self.claims.engine.lock().claim_ended(&self.client_id);
+    }
+}

@@ -1,0 +1,97 @@
+//! Remembers ended sessions. If a node later reports an older session of the same id, that session is lost too.
+
+use std::collections::VecDeque;
+use std::hash::BuildHasher;
+use std::sync::Arc;
+
+use brokerd_base::registry::{Epoch, Holder, Owned, Recent};
+
+use super::view::View;
+
+/// Limit for departed nodes that may return. Replaced machines get new names, so the list would grow forever.
+const MAX_GONE: usize = 64;
+
+pub(super) struct Ends {
+    /// The latest ended epoch, by the hash of the id, for ids of which this node is or was the registrar.
+    latest: Recent<u64, Epoch>,
+    /// The latest epoch with which a client began a clean session, by the hash of the id.
+    clean_since: Recent<u64, Epoch>,
+    hasher: platform::hash::QualityState,
+    /// Nodes that have left the view and not returned.
+    gone: VecDeque<String>,
+    /// Sessions of this node that ended while nodes were missing. A returning node may be their registrar, with an
+    /// older session.
+    apart: Recent<Arc<str>, Epoch>,
+}
+
+impl Ends {
+    pub(super) fn new() -> Self {
+        Self {
+            latest: Recent::default(),
+            clean_since: Recent::default(),
+            hasher: <_>::default(),
+            gone: VecDeque::new(),
+            apart: Recent::default(),
+        }
+    }
+
+    /// A client has begun a clean session with this epoch. Its earlier sessions end, also those on nodes that are down
+    /// now.
+    pub(super) fn note_clean(&mut self, client_id: &str, epoch: Epoch) {
+        let since = self.clean_since(client_id).max(epoch);
+        if since > Epoch(0) {
+            self.clean_since.note(self.hasher.hash_one(client_id), since);
+        }
+    }
+
+    pub(super) fn clean_since(&self, client_id: &str) -> Epoch {
+        self.clean_since.get(&self.hasher.hash_one(client_id)).copied().unwrap_or_default()
+    }
+
+    /// A node has granted a clean start without the registrar, which may have failed. Any member may import the old session.
+    pub(super) fn note_clean_alone(&mut self, client_id: &str, epoch: Epoch) {
+        self.note_clean(client_id, epoch);
+        self.note(client_id, epoch);
+    }
+
+    /// Like [`Self::clean_since`], without grants that their claimant may never have received.
+    pub(super) fn surely_clean_since(&self, client_id: &str) -> Epoch {
+        self.clean_since(client_id).min(self.of(client_id))
+    }
+
+    pub(super) fn note(&mut self, client_id: &str, epoch: Epoch) {
+        let latest = self.of(client_id).max(epoch);
+        self.latest.note(self.hasher.hash_one(client_id), latest);
+    }
+
+    pub(super) fn of(&self, client_id: &str) -> Epoch {
+        self.latest.get(&self.hasher.hash_one(client_id)).copied().unwrap_or_default()
+    }
+
+    pub(super) fn note_own(&mut self, owned: &[Owned]) {
+        if !self.gone.is_empty() {
+            owned.iter().for_each(|owned| self.apart.note(owned.client_id.clone(), owned.epoch));
+        }
+    }
+
+    /// Returns the ended sessions to report again, because returning nodes have missed them.
+    pub(super) fn on_view(&mut self, before: &View, now: &View) -> Vec<Owned> {
+        self.gone.extend(before.names().filter(|name| !now.contains(name)).map(str::to_owned));
+        self.gone.drain(..self.gone.len().saturating_sub(MAX_GONE));
+        let count = self.gone.len();
+        self.gone.retain(|name| !now.contains(name));
+        if self.gone.len() == count {
+            return Vec::new();
+        }
+        let owned = |(id, epoch): (&Arc<str>, &Epoch)| Owned {
+            client_id: id.clone(),
+            epoch: *epoch,
+            holder: Holder::default(),
+        };
+        let again = self.apart.iter().map(owned).collect();
+        if self.gone.is_empty() {
+            self.apart = Recent::default();
+        }
+        again
+    }
+}

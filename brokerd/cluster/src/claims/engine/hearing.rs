@@ -1,0 +1,195 @@
+//! Which node has announced its sessions to which, and the effect of announcements on the rows. Sends nothing: the
+//! announcer does.
+
+use std::sync::Arc;
+
+use brokerd_base::registry::{Epoch, Loss, Owned};
+use proto::claims as pb;
+use tokio::time::Instant;
+
+use super::super::wire::{from_wire, to_wire};
+use super::{Engine, Found, Lost, Ownership, UNSETTLED, View};
+
+pub(in crate::claims) struct Announcement {
+    pub(in crate::claims) view: Arc<View>,
+    /// The last view for which the peer has everything.
+    pub(in crate::claims) base: Option<Arc<View>>,
+    /// Since when the peer has listened to this node, as the peer reported it.
+    pub(in crate::claims) to: u64,
+    distrusted: u64,
+}
+
+impl Engine {
+    /// Notes contact with a peer. Returns since when this node has listened to it. Earlier announcements do not count.
+    pub(in crate::claims) fn hear(&mut self, name: &str) -> u64 {
+        let now = self.clock.now();
+        let since = &mut self.peers.entry_ref(name).or_default().since;
+        if *since == 0 {
+            *since = now;
+        }
+        *since
+    }
+
+    /// Adds the clean starts that this node knows of.
+    pub(in crate::claims) fn to_wire(&self, owned: Vec<Owned>) -> Vec<pb::Owned> {
+        let mut sent = to_wire(owned);
+        for owned in &mut sent {
+            owned.clean_since = self.ends.clean_since(&owned.client_id).0;
+        }
+        sent
+    }
+
+    /// Learns the clean starts that a peer knows of.
+    pub(in crate::claims) fn take_from_wire(&mut self, sent: Vec<pb::Owned>) -> Vec<Owned> {
+        for pb::Owned { client_id, clean_since, .. } in &sent {
+            if self.clock.merge(*clean_since).is_ok() {
+                self.ends.note_clean(client_id, Epoch(*clean_since));
+            }
+        }
+        from_wire(sent)
+    }
+
+    /// Applies announced ids. Returns those that others own with a higher epoch, and the owners that have lost theirs.
+    pub(in crate::claims) fn announced_by(&mut self, from: &str, owned: Vec<Owned>) -> (Vec<Owned>, Vec<Lost>) {
+        let (mut stale, mut lost) = (Vec::new(), Vec::new());
+        for Owned { client_id, epoch, holder } in owned {
+            if self.clock.merge(epoch.0).is_err() {
+                continue; // an epoch from a clock that is not believed would win forever
+            }
+            let row = self.found(&client_id);
+            if let Some(row) = row.filter(|row| row.owner != from || row.epoch >= epoch) {
+                if row.owner == from {
+                    continue;
+                }
+                self.contested.note(client_id.clone(), Instant::now() + UNSETTLED);
+                if row.epoch >= epoch {
+                    let epoch = self.settle_tie(&client_id, &row, epoch);
+                    stale.push(Owned { client_id, epoch, holder: row.holder });
+                    continue;
+                }
+                if self.is_told(&row.owner) {
+                    let is_clean = self.ends.clean_since(&client_id) > row.epoch;
+                    let loss = Loss { epoch, is_clean, ..Loss::default() };
+                    lost.push(Lost { owner: row.owner, client_id: client_id.clone(), loss });
+                }
+            }
+            let over = self.ends.of(&client_id);
+            if over > epoch {
+                stale.push(Owned { client_id, epoch: over, holder });
+                continue;
+            }
+            self.cancelled += u64::from(self.wills.claimed(&client_id, epoch, false));
+            self.rows.set(&client_id, &Ownership { owner: from, epoch, holder, expiry: 0, clean_start: false });
+        }
+        (stale, lost)
+    }
+
+    /// The epoch that defeats another owner's session. Two nodes without a registrar may have granted the same epoch.
+    /// The row's epoch then rises, to break the tie.
+    fn settle_tie(&mut self, client_id: &Arc<str>, row: &Found, epoch: Epoch) -> Epoch {
+        if row.epoch > epoch {
+            return row.epoch;
+        }
+        let (owner, epoch) = (row.owner.as_str(), Epoch(self.clock.above(epoch.0)));
+        self.rows.set(client_id, &Ownership { owner, epoch, holder: row.holder, expiry: 0, clean_start: false });
+        epoch
+    }
+
+    /// Notes since when a peer has listened to this node. Announcements before that time must be repeated. Only for the
+    /// task that announces to this peer.
+    pub(in crate::claims) fn meet(&mut self, name: &str, since: u64) {
+        self.peers.entry_ref(name).or_default().hears_since = since;
+        let _ = self.distrust(name);
+    }
+
+    /// A peer reports that its announcement for this view is complete. Returns whether this node has received all of it
+    /// since `since`.
+    pub(in crate::claims) fn done_by(&mut self, from: &str, view: u64, since: u64) -> bool {
+        let peer = self.peers.entry_ref(from).or_default();
+        let is_whole = peer.since != 0 && peer.since == since;
+        if is_whole {
+            peer.done = Some(view);
+        }
+        is_whole
+    }
+
+    /// A peer lacks earlier announcements. Returns whether to start a task that repeats them.
+    pub(in crate::claims) fn wanted_by(&mut self, from: &str) -> bool {
+        let has_told = self.peers.get(from).is_some_and(|peer| peer.announced.is_some());
+        has_told && self.distrust(from)
+    }
+
+    /// A peer may still consider itself the owner of lost ids. Returns whether to start a task that asks for its
+    /// sessions.
+    pub(in crate::claims) fn doubt(&mut self, peer: &str) -> bool {
+        if let Some(peer) = self.peers.get_mut(peer) {
+            peer.done = None;
+        }
+        self.distrust(peer)
+    }
+
+    /// Announcements to this peer may be lost. Returns whether to start a task that repeats them.
+    pub(in crate::claims) fn distrust(&mut self, peer: &str) -> bool {
+        if let Some(peer) = self.peers.get_mut(peer) {
+            peer.announced = None;
+            peer.distrusted += 1;
+        }
+        self.view.contains(peer) && peer != self.node && self.start_announcing(peer)
+    }
+
+    pub(super) fn start_announcing(&mut self, peer: &str) -> bool {
+        let peer = self.peers.entry_ref(peer).or_default();
+        !std::mem::replace(&mut peer.is_announcing, true)
+    }
+
+    pub(in crate::claims) fn is_announcing(&self, peer: &str) -> bool {
+        self.peers.get(peer).is_some_and(|peer| peer.is_announcing)
+    }
+
+    /// The next announcement for the task of this peer. `None` ends the task.
+    pub(in crate::claims) fn next_announcement(&mut self, peer_name: &str) -> Option<Announcement> {
+        let view = self.view();
+        let peer = self.peers.get_mut(peer_name)?;
+        let is_finished = peer.announced.as_ref().is_some_and(|announced| *announced == view);
+        if is_finished || !view.contains(peer_name) {
+            peer.is_announcing = false;
+            return None;
+        }
+        let (base, to, distrusted) = (peer.announced.clone(), peer.hears_since, peer.distrusted);
+        Some(Announcement { view, base, to, distrusted })
+    }
+
+    pub(in crate::claims) fn announced_to(&mut self, peer: &str, announcement: Announcement) {
+        if let Some(peer) = self.peers.get_mut(peer) {
+            let is_lost = peer.distrusted != announcement.distrusted;
+            peer.announced = (!is_lost).then_some(announcement.view);
+        }
+    }
+
+    pub(in crate::claims) fn is_known(&self) -> bool {
+        let has_all = |peer: &super::Peer| peer.announced.as_ref().is_some_and(|announced| *announced == self.view);
+        self.others().all(|name| self.peers.get(name).is_some_and(has_all))
+    }
+
+    /// Whether this node lacks a peer's announcement. After a change of the view, the peer announces the difference
+    /// without a request.
+    pub(in crate::claims) fn wants(&self, peer: &str) -> bool {
+        self.peers.get(peer).is_none_or(|peer| peer.done.is_none())
+    }
+
+    /// Drops wills that other nodes must hold now. Waits until every owner has announced to them.
+    pub(in crate::claims) fn sweep_wills(&mut self) {
+        if self.is_complete() {
+            let (view, node) = (self.view.clone(), self.node.clone());
+            self.wills.sweep(|owner, id| !view.contains(owner) || view.executor(owner, id) == Some(&*node));
+        }
+    }
+
+    /// Drops the rows of one shard that belong to other registrars. Waits until every owner has announced to them.
+    pub(in crate::claims) fn sweep(&mut self, shard: usize) {
+        if self.is_complete() {
+            let (view, node) = (self.view.clone(), &self.node);
+            self.rows.sweep(shard, |client_id| view.registrar(client_id) == node);
+        }
+    }
+}

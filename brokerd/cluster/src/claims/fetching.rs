@@ -1,0 +1,207 @@
+//! Moves sessions between nodes without a shared store. The new owner fetches the session from the previous one, page
+//! by page. Pages are not interpreted here. A node without a link counts as having no session.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use brokerd_base::metrics::Metric;
+use brokerd_base::registry::{Epoch, Fetch, Fetched, Holder, MovingMessage, MovingPage, Owned, Unfetched};
+use mqtt::MessageId;
+use proto::claims::page::How;
+use proto::claims::{self as pb, Done, reply, request};
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::Claims;
+use super::moving::HAND_OVER;
+
+/// The deadline for another node to take over a session.
+const GIVING: Duration = Duration::from_secs(10);
+/// How soon a lost link usually reopens. The node behind it may be dead.
+const REOPENS: Duration = Duration::from_millis(100);
+/// The same for the node that has the session. Waiting longer is worthwhile, because the client and its will depend on
+/// it.
+const REOPENS_FOR_A_SESSION: Duration = Duration::from_millis(500);
+const RETRY_DELAY: Duration = Duration::from_millis(20);
+
+impl Claims {
+    pub(super) async fn fetch_from(&self, from: String, fetch: Fetch) -> Option<Fetched> {
+        let (patience, reopens) =
+            if fetch.is_drained { (HAND_OVER, HAND_OVER) } else { (self.timeout(), REOPENS_FOR_A_SESSION) };
+        let what = request::What::Fetch(to_wire(&fetch));
+        let until = Instant::now() + patience;
+        let reopened = until.min(Instant::now() + reopens);
+        let Some(answer) = self.ask_any_once_open(&from, &what, until, reopened).await else {
+            // A search without a result starts an empty session. That needs more than a late answer.
+            return (fetch.after == Fetch::NO_MESSAGE && self.peers.is_linked(&from)).then_some(Fetched::Busy);
+        };
+        match self.used(&from, answer) {
+            Some(reply::What::Page(page)) => read(page),
+            _ => None,
+        }
+    }
+
+    /// Sends a request even if the link is closed at the moment. Waits briefly for the link to reopen, and until
+    /// `until` for an answer.
+    pub(super) async fn ask_soon(&self, node: &str, what: &request::What, until: Instant) -> Option<reply::What> {
+        let reopens = if self.peers.has_ended(node) { Duration::ZERO } else { REOPENS };
+        self.ask_once_open(node, what, until, until.min(Instant::now() + reopens)).await
+    }
+
+    /// The same, with a separate deadline for the link. A refusal is final.
+    pub(super) async fn ask_once_open(
+        &self,
+        node: &str,
+        what: &request::What,
+        until: Instant,
+        reopened: Instant,
+    ) -> Option<reply::What> {
+        self.used(node, self.ask_any_once_open(node, what, until, reopened).await?)
+    }
+
+    async fn ask_any_once_open(
+        &self,
+        node: &str,
+        what: &request::What,
+        until: Instant,
+        reopened: Instant,
+    ) -> Option<reply::What> {
+        loop {
+            if let Some(answer) = self.ask_any(node, what.clone(), until).await {
+                return Some(answer);
+            }
+            if !self.engine.lock().view().contains(node) || Instant::now() + RETRY_DELAY >= reopened {
+                return None;
+            }
+            sleep(RETRY_DELAY).await;
+        }
+    }
+
+    pub(super) async fn on_fetch(self: &Arc<Self>, fetch: pb::Fetch) -> reply::What {
+        if fetch.drained && !self.drain_peers(Instant::now() + HAND_OVER / 2).await {
+            return write(Fetched::Busy); // messages for the session may still be on their way here
+        }
+        let Some(owners) = self.owners.get() else { return write(Fetched::NotHere) };
+        let may_miss_messages = fetch.drained && self.peers.is_partitioned();
+        match owners.fetched(from_wire(fetch)).await {
+            Fetched::NotHere if self.lacks_proof() => write(Fetched::Busy),
+            page @ Fetched::Page(_) if may_miss_messages => {
+                self.count(Metric::MovedInPartition);
+                write(page)
+            }
+            fetched => write(fetched),
+        }
+    }
+
+    pub(super) async fn give_to(&self, owned: Owned, session_expiry: u32, to: String) -> bool {
+        let Owned { client_id, epoch, holder } = owned;
+        let client_id = client_id.to_string();
+        let take = pb::Take { client_id, holder: holder.0, epoch: epoch.0, session_expiry, orphan: false };
+        let answer = self.ask(&to, request::What::Take(take), Instant::now() + GIVING).await;
+        matches!(answer, Some(reply::What::Done(Done { held: 1 })))
+    }
+
+    pub(super) async fn on_take(&self, from: &str, take: pb::Take) -> reply::What {
+        let pb::Take { client_id, holder, epoch, session_expiry, orphan } = take;
+        let owned = Owned { client_id: client_id.into(), epoch: Epoch(epoch), holder: Holder(holder) };
+        let until = Instant::now() + GIVING;
+        let is_taken = match self.owners.get() {
+            // Version 0.2 offers orphans from its replicas.
+            Some(_) if orphan || self.peers.is_draining() => Ok(false),
+            Some(owners) => timeout_at(until, owners.taken(owned, session_expiry, from.to_owned())).await,
+            None => Ok(false),
+        };
+        reply::What::Done(Done { held: u64::from(is_taken.unwrap_or(false)) })
+    }
+}
+
+pub(super) fn to_wire(fetch: &Fetch) -> pb::Fetch {
+    pb::Fetch {
+        client_id: fetch.client_id.to_string(),
+        epoch: fetch.epoch.0,
+        after: fetch.after,
+        head: fetch.is_head,
+        drained: fetch.is_drained,
+        offset: u32::try_from(fetch.offset).unwrap_or(u32::MAX),
+    }
+}
+
+pub(super) fn from_wire(fetch: pb::Fetch) -> Fetch {
+    Fetch {
+        client_id: fetch.client_id.into(),
+        epoch: Epoch(fetch.epoch),
+        after: fetch.after,
+        is_head: fetch.head,
+        is_drained: fetch.drained,
+        offset: usize::try_from(fetch.offset).unwrap_or(usize::MAX),
+    }
+}
+
+pub(super) fn read(page: pb::Page) -> Option<Fetched> {
+    match page.how() {
+        How::NotHere => return Some(Fetched::NotHere),
+        How::Busy => return Some(Fetched::Busy),
+        How::Page => {}
+    }
+    let message = |waiting: pb::Waiting| {
+        Some(MovingMessage {
+            seq: waiting.seq,
+            packet_id: u16::try_from(waiting.packet_id).ok()?,
+            is_released: waiting.released,
+            entry: waiting.entry.into(),
+            missing: usize::try_from(waiting.missing).ok()?,
+        })
+    };
+    Some(Fetched::Page(Box::new(MovingPage {
+        wall: page.wall,
+        record: page.record.into(),
+        record_missing: usize::try_from(page.record_missing).ok()?,
+        received: page.received.into_iter().map(|id| u16::try_from(id).ok()).collect::<Option<_>>()?,
+        messages: page.messages.into_iter().map(message).collect::<Option<_>>()?,
+        is_last: page.last,
+        up_to: page.up_to,
+        marks: page.marks.into_iter().map(mark).collect::<Option<_>>()?,
+        epoch: Epoch(page.epoch),
+        unfetched: page.unfetched.map(|pb::Unfetched { node, after, .. }| Unfetched { node, after }),
+    })))
+}
+
+fn mark(mark: pb::Mark) -> Option<MessageId> {
+    Some(MessageId { origin: mark.origin, worker: u16::try_from(mark.worker).ok()?, sequence: mark.sequence })
+}
+
+pub(super) fn write(fetched: Fetched) -> reply::What {
+    let empty = |how: How| pb::Page { how: how.into(), ..pb::Page::default() };
+    let page = match fetched {
+        Fetched::NotHere => empty(How::NotHere),
+        Fetched::Busy => empty(How::Busy),
+        Fetched::Page(page) => pb::Page {
+            how: How::Page.into(),
+            wall: page.wall,
+            record: page.record.to_vec(),
+            record_missing: u32::try_from(page.record_missing).unwrap_or(u32::MAX),
+            received: page.received.into_iter().map(u32::from).collect(),
+            messages: page.messages.into_iter().map(waiting).collect(),
+            last: page.is_last,
+            up_to: page.up_to,
+            marks: page
+                .marks
+                .into_iter()
+                .map(|id| pb::Mark { origin: id.origin, worker: id.worker.into(), sequence: id.sequence })
+                .collect(),
+            epoch: page.epoch.0,
+            unfetched: page.unfetched.map(|Unfetched { node, after }| pb::Unfetched { node, after, copied: None }),
+            ..pb::Page::default()
+        },
+    };
+    reply::What::Page(page)
+}
+
+fn waiting(message: MovingMessage) -> pb::Waiting {
+    pb::Waiting {
+        seq: message.seq,
+        packet_id: message.packet_id.into(),
+        released: message.is_released,
+        entry: message.entry.to_vec(),
+        missing: u32::try_from(message.missing).unwrap_or(u32::MAX),
+    }
+}

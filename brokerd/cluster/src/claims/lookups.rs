@@ -1,0 +1,91 @@
+//! A registrar asks the peers that may own an id without its knowledge.
+//!
+//! All registrars doubt a late peer at the same time, so every CONNECT of the cluster causes a lookup there. Lookups
+//! therefore leave no faster than the peer answers. Otherwise they would keep it late.
+
+use std::sync::Arc;
+
+use brokerd_base::metrics::Metric;
+use brokerd_base::registry::{Claim, Epoch, Holder};
+use proto::claims::{self as pb, reply, request};
+use tokio::time::{Instant, timeout_at};
+
+use super::Claims;
+use super::engine::Found;
+use super::view::View;
+
+#[derive(Default)]
+pub(super) struct Asked {
+    pub(super) found: Vec<Found>,
+    /// Whether a node other than the claimant is claiming the id now.
+    pub(super) is_claimed: bool,
+    pub(super) silent: Vec<String>,
+}
+
+/// What the lookups of one claim share.
+struct Question {
+    claims: Arc<Claims>,
+    claim: Claim,
+    view: Arc<View>,
+    until: Instant,
+}
+
+impl Claims {
+    pub(super) async fn look_up(
+        self: &Arc<Self>,
+        claimant: &str,
+        claim: &Claim,
+        peers: Vec<String>,
+        until: Instant,
+    ) -> Asked {
+        self.counters.lock().add(Metric::ClaimsSearched, peers.len() as u64);
+        let view = self.engine.lock().view();
+        let question = Arc::new(Question { claims: self.clone(), claim: claim.clone(), view, until });
+        // These tasks outlive the claim, so that an overdue lookup keeps its place in the window.
+        let ask = |peer: String| (self.runtime.spawn(brokerd_base::boxed(question.clone().ask(peer.clone()))), peer);
+        let asked: Vec<_> = peers.into_iter().map(ask).collect();
+        let mut all = Asked {
+            is_claimed: claimant != self.node && self.is_claiming(&claim.client_id).await,
+            found: timeout_at(until, self.found_here(&claim.client_id)).await.ok().flatten().into_iter().collect(),
+            silent: Vec::new(),
+        };
+        for (answer, peer) in asked {
+            let is_claimant = peer == claimant;
+            let Ok(Ok(Some(pb::Found { owner, epoch, holder, claiming }))) = timeout_at(until, answer).await else {
+                if !is_claimant {
+                    all.silent.push(peer);
+                }
+                continue;
+            };
+            all.is_claimed |= claiming && !is_claimant;
+            if !owner.is_empty() && self.clock.merge(epoch).is_ok() {
+                all.found.push(Found { owner, epoch: Epoch(epoch), holder: Holder(holder) });
+            }
+        }
+        all
+    }
+}
+
+impl Question {
+    /// What a peer knows beyond the rows. `None` if it is silent.
+    async fn ask(self: Arc<Self>, peer: String) -> Option<pb::Found> {
+        let Self { claims, claim, view, until } = &*self;
+        let Ok(_place) = timeout_at(*until, claims.windows.enter_lookup(&peer, view.len())).await else {
+            claims.count(Metric::ClaimsUnsent);
+            return None;
+        };
+        // The peer may have announced its sessions during the wait.
+        let is_needed = {
+            let engine = claims.engine.lock();
+            engine.view().hash != view.hash || engine.must_ask(&peer, claim)
+        };
+        if !is_needed {
+            return Some(pb::Found::default());
+        }
+        let lookup = request::What::Lookup(pb::Lookup { client_id: claim.client_id.to_string() });
+        match claims.ask(&peer, lookup, *until + claims.timeout()).await? {
+            reply::What::Found(found) => Some(found),
+            _ => None,
+        }
+    }
+}

@@ -1,0 +1,640 @@
+//! The registry of client ids: which node owns a session, and with which epoch. Implements `registry::Elsewhere`.
+//! Never touches a session or a socket. There are no cluster-wide locks: the higher epoch wins.
+//!
+//! The registrar of an id is the live node with the highest rendezvous hash. It grants epochs from the hybrid logical
+//! clock, above every known epoch of the id, and informs the previous owner. When the view changes, owners announce
+//! their ids to the new registrars. Until all have done so, a registrar without a row asks every node before it reports
+//! that there is no owner (cluster-traps 5).
+
+mod announcer;
+mod barriers;
+mod batch;
+mod claimant;
+mod deprecated;
+mod ends;
+mod engine;
+mod fetching;
+mod lookups;
+mod moving;
+mod outdated;
+mod pinned;
+mod registrar;
+mod rows;
+mod scan;
+mod send_wills;
+#[cfg(test)]
+mod tests;
+mod view;
+mod wills;
+mod windows;
+pub(super) mod wire;
+
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
+
+use brokerd_base::metrics::{Counters, Metric};
+use brokerd_base::registry::{
+    Boxed, Claim, Clock, Deletion, Elsewhere, Epoch, Fetch, Fetched, Grant, Holder, LastWill, Loss, Owned, Owners,
+    Recent, Refusal, Relayed, event_order,
+};
+use brokerd_base::router::PeerSet;
+use bytes::Bytes;
+use parking_lot::Mutex;
+use proto::claims::{self as pb, Done, Refused, reply, request};
+use tokio::runtime::Handle;
+use tokio::sync::{Notify, Semaphore, mpsc};
+use tokio::time::timeout;
+
+use self::announcer::ClaimEvent;
+use self::engine::{Engine, Found};
+use self::view::View;
+use self::wire::from_wire;
+use super::AskError;
+use super::quiet::Quiet;
+
+const MAX_BACKGROUND: usize = 1_024;
+/// Claims that are told to all nodes at a time, because a live registrar was late. More would make further claims late.
+const MAX_BROADCASTS: usize = 8;
+/// Limit for events of sessions and wills that wait to be reported to other nodes.
+const MAX_NEWS: usize = 65_536;
+
+pub trait Peers: Send + Sync {
+    /// Sends a request, which [`Claims::handle`] answers on the other node. Gives up after `deadline`.
+    fn request(&self, node: &str, body: Bytes, deadline: Duration) -> Boxed<'_, Result<Bytes, AskError>>;
+    /// The additional time for answers, because this node is late itself.
+    fn strain(&self) -> Duration {
+        Duration::ZERO
+    }
+    fn is_linked(&self, _node: &str) -> bool {
+        true
+    }
+    /// Whether a node has a link, or has lost it so recently that it is worth waiting for.
+    fn may_answer(&self, node: &str) -> bool {
+        self.is_linked(node)
+    }
+    /// Whether a node without a link may still run, and hold messages for this one.
+    fn is_partitioned(&self) -> bool {
+        false
+    }
+    /// Whether this node moves its sessions to others.
+    fn is_draining(&self) -> bool {
+        false
+    }
+    /// Whether a node's process has ended: its links are closed, and its address refuses connections.
+    fn has_ended(&self, _node: &str) -> bool {
+        false
+    }
+    /// Whether a node is down, and may return with its sessions.
+    fn may_return(&self) -> bool {
+        false
+    }
+    /// Completes when a node has acknowledged everything that is in its queue now.
+    fn drained(&self, _: &str) -> Boxed<'_, ()> {
+        Box::pin(std::future::ready(()))
+    }
+}
+
+#[derive(Debug)]
+pub struct ClaimSettings {
+    pub node: String,
+    pub claim_timeout: Duration,
+    pub protocol: u32,
+    pub clock: Arc<Clock>,
+    /// A block of counters that nothing else uses.
+    pub counters: Arc<Counters>,
+    pub max_wills_bytes: usize,
+}
+
+pub struct Claims {
+    node: String,
+    timeout: Duration,
+    protocol: u32,
+    clock: Arc<Clock>,
+    /// Every worker claims ids, but a block of counters is for one thread at a time.
+    counters: Mutex<Arc<Counters>>,
+    peers: Arc<dyn Peers>,
+    owners: OnceLock<Arc<dyn Owners>>,
+
+    engine: Mutex<Engine>,
+    windows: windows::Windows,
+    barriers: Mutex<barriers::Barriers>,
+    /// Held by the one claim that polls for announcements. The others wait behind it.
+    awaiting_proof: tokio::sync::Mutex<()>,
+    news: mpsc::Sender<ClaimEvent>,
+    scans: mpsc::Sender<scan::Order>,
+    /// Wills that this node has seen, to detect second copies.
+    seen_wills: Mutex<Recent<mqtt::MessageId, ()>>,
+    /// The last connection of each client that had an event, and whether it has ended.
+    seen_events: Mutex<Recent<u64, (Epoch, bool)>>,
+    will_news: Arc<Notify>,
+    is_sweep_due: AtomicBool,
+    background: Arc<Semaphore>,
+    broadcasts: Arc<Semaphore>,
+    /// Limits log lines about a node with a wrong clock. Its requests are refused, and its answers ignored, at every
+    /// CONNECT.
+    said_refused: Quiet,
+    said_unused: Quiet,
+    /// The runtime for this module's tasks, whichever thread starts them.
+    runtime: Handle,
+    this: Weak<Self>,
+}
+
+impl Claims {
+    /// Starts without other nodes, until [`Claims::on_view`]. Call this on the runtime that will run the tasks.
+    #[must_use]
+    pub fn new(settings: ClaimSettings, peers: Arc<dyn Peers>) -> Arc<Self> {
+        let ClaimSettings { node, claim_timeout, protocol, clock, counters, max_wills_bytes } = settings;
+        let (news, told) = mpsc::channel(MAX_NEWS);
+        let (scans, orders) = mpsc::channel(PeerSet::CAPACITY);
+        let claims = Arc::new_cyclic(|this| Self {
+            engine: Mutex::new(Engine::new(node.clone(), clock.clone(), max_wills_bytes)),
+            node,
+            timeout: claim_timeout,
+            protocol,
+            clock,
+            counters: Mutex::new(counters),
+            peers,
+            owners: OnceLock::new(),
+            windows: <_>::default(),
+            barriers: <_>::default(),
+            awaiting_proof: <_>::default(),
+            news,
+            scans,
+            seen_wills: Mutex::new(Recent::default()),
+            seen_events: Mutex::new(Recent::default()),
+            will_news: Arc::default(),
+            is_sweep_due: AtomicBool::new(false),
+            background: Arc::new(Semaphore::new(MAX_BACKGROUND)),
+            broadcasts: Arc::new(Semaphore::new(MAX_BROADCASTS)),
+            said_refused: Quiet::default(),
+            said_unused: Quiet::default(),
+            runtime: Handle::current(),
+            this: this.clone(),
+        });
+        claims.runtime.spawn(brokerd_base::boxed(announcer::report_events(claims.this.clone(), told)));
+        claims.runtime.spawn(brokerd_base::boxed(scan::run(claims.this.clone(), orders)));
+        claims.runtime.spawn(brokerd_base::boxed(send_wills::run(claims.this.clone(), claims.will_news.clone())));
+        claims
+    }
+
+    /// Connects the workers. Before this call the node owns and announces nothing. Later calls have no effect.
+    pub fn serve(&self, owners: Arc<dyn Owners>) {
+        let _ = self.owners.set(owners);
+    }
+
+    /// Applies a new set of live nodes. It always includes this node, named or not.
+    pub fn on_view(&self, live: Vec<String>) {
+        self.windows.sweep();
+        let changes = self.engine.lock().set_live(live);
+        self.announce_changes(changes);
+    }
+
+    /// Announces all sessions again, because this node has loaded some without a claim.
+    pub fn announce_all_again(&self) {
+        let mut peers = self.others();
+        peers.retain(|peer| self.engine.lock().distrust(peer));
+        self.announce_changes((peers, Vec::new()));
+    }
+
+    fn announce_changes(&self, (unannounced, ended): (Vec<String>, Vec<Owned>)) {
+        let Some(claims) = self.this.upgrade() else { return };
+        for Owned { client_id, epoch, .. } in ended {
+            self.release(&client_id, epoch);
+        }
+        self.will_news.notify_one();
+        for peer in unannounced {
+            claims.spawn_announcer(peer, Duration::ZERO);
+        }
+    }
+
+    /// Other nodes were silent, and may have granted themselves client ids without asking this one.
+    pub fn note_silence(&self) {
+        let mut engine = self.engine.lock();
+        let others: Vec<String> = engine.others().map(str::to_owned).collect();
+        others.iter().for_each(|node| engine.note_silence(node));
+    }
+
+    /// The former name of [`Self::note_silence`].
+    pub fn has_missed(&self) {
+        self.note_silence();
+    }
+
+    /// The same for one node.
+    pub(crate) fn note_silence_of(&self, node: &str) {
+        self.engine.lock().note_silence(node);
+    }
+
+    /// A request of another node arrived after its deadline. If it was a claim, that node has decided alone.
+    pub(crate) fn note_late(&self, body: Bytes) {
+        if let Ok(request::What::Claim(claim)) = self.read(body) {
+            self.engine.lock().note_late(claim.client_id.into());
+        }
+    }
+
+    /// Whether every live node has announced its ids for the current view.
+    #[must_use]
+    pub fn is_in_sync(&self) -> bool {
+        self.engine.lock().is_complete()
+    }
+
+    /// The node that takes over a session when its owner fails.
+    #[must_use]
+    pub fn successor(&self, client_id: &str) -> String {
+        self.engine.lock().view().registrar(client_id).to_owned()
+    }
+
+    /// The former name of [`Self::successor`].
+    #[must_use]
+    pub fn heir(&self, client_id: &str) -> String {
+        self.successor(client_id)
+    }
+
+    /// Whether this node must begin the session of a client that is part of the cluster: no live node has the session,
+    /// and exactly one node comes to this result.
+    pub async fn must_begin(&self, client_id: &Arc<str>) -> bool {
+        let is_its_registrar = || {
+            let engine = self.engine.lock();
+            engine.is_complete() && engine.view().registrar(client_id) == self.node
+        };
+        if !is_its_registrar() {
+            return false;
+        }
+        let (found, is_claiming) = self.find(client_id.clone()).await;
+        let is_elsewhere = found.owner != self.node && self.engine.lock().view().contains(&found.owner);
+        !is_claiming && !is_elsewhere && is_its_registrar()
+    }
+
+    /// Records that this node has taken over its part of a failed node's sessions, and that every node has their
+    /// routes.
+    pub fn set_adopted(&self, node: &str) {
+        let mut engine = self.engine.lock();
+        if !engine.view().contains(node) {
+            engine.adopted.insert(node.to_owned());
+        }
+    }
+
+    /// Whether [`Claims::set_adopted`] was called for a node since the live nodes last changed.
+    #[must_use]
+    pub fn has_adopted(&self, node: &str) -> bool {
+        self.engine.lock().adopted.contains(node)
+    }
+
+    pub(super) fn owners(&self) -> Option<Arc<dyn Owners>> {
+        self.owners.get().cloned()
+    }
+
+    #[must_use]
+    pub fn rows(&self) -> usize {
+        self.engine.lock().rows.len()
+    }
+
+    /// Answers a request of another node. `from` is its authenticated name. The bytes may be invalid.
+    pub async fn handle(&self, from: &str, body: Bytes) -> Bytes {
+        let Some(claims) = self.this.upgrade() else {
+            return Bytes::new();
+        };
+        if let Some(request) = batch::decode(&body) {
+            return claims.on_batch(from, request).await.unwrap_or_default();
+        }
+        let what = match self.read(body) {
+            Ok(request::What::Entrust(entrust)) => self.on_entrust(from, entrust),
+            Ok(what) => Ok(claims.carry_out(from, what).await),
+            Err(reason) => Err(reason),
+        };
+        let what = match what {
+            Ok(what) => what,
+            Err(reason) => {
+                if self.said_refused.allows(tokio::time::Instant::now()) {
+                    tracing::warn!(node = from, reason, "refused a request about client ids");
+                }
+                reply::What::Refused(Refused { reason })
+            }
+        };
+        self.reply(what)
+    }
+
+    async fn carry_out(self: &Arc<Self>, from: &str, what: request::What) -> reply::What {
+        let done = reply::What::Done(Done { held: 0 });
+        match what {
+            request::What::Claim(claim) => self.on_claim(from, claim).await,
+            request::What::Lookup(pb::Lookup { client_id }) => {
+                let (Found { owner, epoch, holder }, claiming) = self.find(Arc::from(client_id)).await;
+                reply::What::Found(pb::Found { owner, epoch: epoch.0, holder: holder.0, claiming })
+            }
+            request::What::Superseded(pb::Superseded { client_id, epoch, clean, awaited, alone }) => {
+                let loss = Loss { epoch: Epoch(epoch), is_clean: clean, is_awaited: awaited, is_alone: alone };
+                let client_id: Arc<str> = Arc::from(client_id);
+                if alone && clean && self.is_pinned() {
+                    self.engine.lock().ends.note_clean_alone(&client_id, loss.epoch);
+                }
+                if alone {
+                    self.note_claimed_alone(from, &client_id, loss.epoch);
+                }
+                let held = self.supersede_here(&client_id, loss).await;
+                if alone && held < loss.epoch {
+                    self.send_wills_first(&client_id, loss, true).await;
+                }
+                reply::What::Done(Done { held: held.0 })
+            }
+            request::What::Announce(pb::Announce { owned }) => {
+                let owned = self.engine.lock().take_from_wire(owned);
+                self.note_own(&owned).await;
+                let (since, (stale, lost)) = {
+                    let mut engine = self.engine.lock();
+                    (engine.hear(from), engine.announced_by(from, owned))
+                };
+                for Owned { client_id, epoch, .. } in &stale {
+                    let client = &**client_id;
+                    tracing::debug!(client, node = from, epoch = epoch.0, "a node has an outdated session");
+                }
+                self.tell_all(lost).await;
+                let stale = self.engine.lock().to_wire(stale);
+                reply::What::Announced(pb::Announced { stale, since })
+            }
+            request::What::AnnounceDone(announced) => self.on_announce_done(from, &announced),
+            request::What::Release(pb::Release { owned }) => {
+                let lost = self.engine.lock().release(from, &from_wire(owned));
+                self.tell_all(lost).await;
+                done
+            }
+            request::What::Relay(relay) => self.on_relay(relay).await,
+            request::What::LetGo(pb::LetGo { client_id, epoch }) if self.is_pinned() => {
+                self.on_delete(&Arc::from(client_id), Epoch(epoch)).await
+            }
+            request::What::LetGo(pb::LetGo { client_id, epoch }) => {
+                self.on_let_go(&Arc::from(client_id), Epoch(epoch)).await;
+                done
+            }
+            request::What::Fetch(fetch) => self.on_fetch(fetch).await,
+            // From version 0.2, which read sessions from replicas.
+            request::What::FetchCopy(_) => fetching::write(Fetched::NotHere),
+            request::What::Take(take) => self.on_take(from, take).await,
+            request::What::Outdated(pb::Outdated { client_id, epoch }) => {
+                self.on_outdated(&Arc::from(client_id), Epoch(epoch)).await
+            }
+            request::What::Adopted(pb::Adopted { node }) => {
+                let held = u64::from(self.engine.lock().adopted.contains(&node));
+                reply::What::Done(Done { held })
+            }
+            request::What::Drain(pb::Drain { node }) => {
+                reply::What::Done(Done { held: self.on_drain(&node).await.into() })
+            }
+            request::What::Entrust(_) => done, // unreachable: `handle` takes these
+        }
+    }
+
+    async fn on_claim(self: &Arc<Self>, from: &str, claim: pb::Claim) -> reply::What {
+        let view = self.engine.lock().view();
+        let registrar = view.registrar(&claim.client_id);
+        if registrar != self.node && (!claim.redirected || self.is_pinned()) {
+            return reply::What::Redirect(pb::Redirect { registrar: registrar.to_owned() });
+        }
+        let patience = Duration::from_millis(u64::from(claim.patience_ms)).min(self.timeout());
+        let claim = Claim {
+            client_id: Arc::from(claim.client_id),
+            clean_start: claim.clean_start,
+            session_expiry: claim.session_expiry,
+            holder: Holder(claim.holder),
+            needs_registrar: true,
+            is_orphan: claim.orphan,
+            known: Epoch(claim.known),
+        };
+        match self.grant(from, &claim, patience).await {
+            Ok(granted) => reply::What::Granted(granted),
+            Err(Refusal::Held) => reply::What::Held(pb::Held {}),
+            Err(Refusal::Silent) => reply::What::Refused(Refused { reason: "it arrived too late".to_owned() }),
+        }
+    }
+
+    fn on_announce_done(self: &Arc<Self>, from: &str, announced: &pb::AnnounceDone) -> reply::What {
+        let (is_needed, is_whole, is_complete) = {
+            let mut engine = self.engine.lock();
+            let is_whole = engine.done_by(from, announced.view, announced.to);
+            engine.wills.began_anew(from, announced.instance);
+            (announced.wanted && engine.wanted_by(from), is_whole, engine.is_complete())
+        };
+        self.will_news.notify_one();
+        if is_needed {
+            self.spawn_announcer(from.to_owned(), Duration::ZERO);
+        }
+        if !is_whole {
+            return reply::What::Refused(Refused { reason: "it is incomplete".to_owned() });
+        }
+        if is_complete {
+            self.spawn_sweep();
+        }
+        reply::What::Done(Done { held: 0 })
+    }
+
+    /// The latest owner of an id that this node knows from its own sessions and its rows. Also returns whether this
+    /// node is claiming the id. An empty owner means that none is known.
+    async fn find(&self, client_id: Arc<str>) -> (Found, bool) {
+        // Keep this order: a claim that ends in between has become a session.
+        let is_claiming = self.is_claiming(&client_id).await;
+        let here = self.found_here(&client_id).await;
+
+        // A claim whose node did not get the session leaves its row behind.
+        let is_true = |row: &Found| row.owner != self.node || here.is_some();
+        let row = self.engine.lock().found(&client_id);
+        let last_grant = row.as_ref().filter(|_| self.is_pinned()).map_or(Epoch(0), |row| row.epoch);
+        let row = row.filter(is_true);
+        let found = row.into_iter().chain(here).max_by_key(|found| found.epoch);
+        let nothing = || Found { owner: String::new(), epoch: last_grant, holder: Holder::default() };
+        (found.unwrap_or_else(nothing), is_claiming)
+    }
+
+    async fn is_claiming(&self, client_id: &Arc<str>) -> bool {
+        if self.engine.lock().is_claiming(client_id) {
+            return true;
+        }
+        let Some(owners) = self.owners.get() else { return false };
+        timeout(self.timeout(), owners.is_awaited(client_id)).await.unwrap_or(true)
+    }
+
+    async fn found_here(&self, client_id: &Arc<str>) -> Option<Found> {
+        let owners = self.owners.get()?;
+        let (epoch, holder) = timeout(self.timeout(), owners.owned_one(client_id)).await.ok()??;
+        Some(Found { owner: self.node.clone(), epoch, holder })
+    }
+
+    /// Adds rows for own sessions with announced ids. The registrar does not know sessions that were on its own disk.
+    async fn note_own(&self, announced: &[Owned]) {
+        let Some(owners) = self.owners.get() else { return };
+        let mut unknown: Vec<_> = announced.iter().map(|one| one.client_id.clone()).collect();
+        unknown.retain(|client_id| self.engine.lock().rows.get(client_id).is_none());
+        for Owned { client_id, epoch, holder } in
+            timeout(self.timeout(), owners.owned_among(unknown)).await.unwrap_or_default()
+        {
+            let mut engine = self.engine.lock();
+            if engine.rows.get(&client_id).is_none() {
+                engine.note_own(&client_id, &Found { owner: self.node.clone(), epoch, holder });
+            }
+        }
+    }
+
+    /// Another node has granted itself an id, because this registrar was silent.
+    fn note_claimed_alone(self: &Arc<Self>, owner: &str, client_id: &Arc<str>, epoch: Epoch) {
+        let mut engine = self.engine.lock();
+        if engine.view().registrar(client_id) != self.node {
+            return;
+        }
+        let owned = Owned { client_id: client_id.clone(), epoch, holder: Holder::default() };
+        let (_, lost) = engine.announced_by(owner, vec![owned]);
+        drop(engine);
+        lost.into_iter().for_each(|lost| self.tell_later(lost));
+    }
+
+    async fn note_one(&self, client_id: &Arc<str>) {
+        let is_known = self.engine.lock().found(client_id).is_some();
+        if !is_known && let Some(found) = self.found_here(client_id).await {
+            self.engine.lock().note_own(client_id, &found);
+        }
+    }
+
+    /// The time for an answer. A claim that times out is sent to every node, which would keep a busy cluster busy.
+    fn timeout(&self) -> Duration {
+        self.timeout + self.peers.strain()
+    }
+
+    /// The nodes of a view that this one cannot ask now.
+    fn unlinked(&self, view: &View) -> Vec<String> {
+        view.names().filter(|name| *name != self.node && !self.peers.is_linked(name)).map(str::to_owned).collect()
+    }
+
+    fn count(&self, metric: Metric) {
+        self.counters.lock().inc(metric);
+    }
+}
+
+impl Elsewhere for Claims {
+    fn claim(&self, claim: Claim) -> Boxed<'_, Result<Grant, Refusal>> {
+        let Some(claims) = self.this.upgrade() else {
+            return Box::pin(std::future::ready(self.own_grant(&claim)));
+        };
+        Box::pin(claims.claim_here(claim))
+    }
+
+    fn release(&self, client_id: &Arc<str>, epoch: Epoch) {
+        let (client_id, holder) = (client_id.clone(), Holder::default());
+        if self.news.try_send(ClaimEvent::Released(Owned { client_id, epoch, holder })).is_err() {
+            self.count(Metric::ClaimsLeft); // the row stays until the id is claimed again
+        }
+    }
+
+    fn entrust(&self, will: LastWill) -> Boxed<'_, ()> {
+        match self.this.upgrade() {
+            Some(claims) => Box::pin(claims.entrust_now(vec![will])),
+            None => Box::pin(std::future::ready(())),
+        }
+    }
+
+    fn is_alone(&self) -> bool {
+        self.engine.lock().others().next().is_none()
+    }
+
+    fn will_waits(&self, will: LastWill) {
+        let _ = self.news.try_send(ClaimEvent::Waits(will)); // full: if this node dies, the delay counts from then
+    }
+
+    fn withdraw(&self, client_id: &Arc<str>, epoch: Epoch) {
+        let (client_id, holder) = (client_id.clone(), Holder::default());
+        if self.news.try_send(ClaimEvent::Withdrawn(Owned { client_id, epoch, holder })).is_err() {
+            tracing::warn!("too many withdrawn wills to report: if this node fails, other nodes may send some of them");
+        }
+    }
+
+    fn is_back(&self, client_id: &Arc<str>, since: Epoch) -> Boxed<'_, bool> {
+        match self.this.upgrade() {
+            Some(claims) => Box::pin(claims.has_connected_since(client_id.clone(), since)),
+            None => Box::pin(std::future::ready(false)),
+        }
+    }
+
+    fn is_outdated(&self, client_id: &Arc<str>, epoch: Epoch) -> Boxed<'_, Option<bool>> {
+        match self.this.upgrade() {
+            Some(claims) => Box::pin(claims.has_later_session(client_id.clone(), epoch)),
+            None => Box::pin(std::future::ready(None)),
+        }
+    }
+
+    fn is_first_copy(&self, id: mqtt::MessageId) -> bool {
+        self.is_first(id)
+    }
+
+    fn has_seen(&self, id: mqtt::MessageId) -> bool {
+        match event_order(id) {
+            Some(event) => self.seen_events.lock().get(&id.origin) == Some(&event),
+            None => self.seen_wills.lock().get(&id).is_some(),
+        }
+    }
+
+    fn clean_since(&self, client_id: &str) -> Epoch {
+        self.engine.lock().ends.surely_clean_since(client_id)
+    }
+
+    fn is_current(&self, id: mqtt::MessageId) -> bool {
+        let Some((epoch, _)) = event_order(id) else { return true };
+        let mut seen = self.seen_events.lock();
+        let last = seen.get(&id.origin).map(|(last, _)| *last);
+        if last < Some(epoch) {
+            seen.note(id.origin, (epoch, false));
+        } else if last > Some(epoch) {
+            self.count(Metric::LateEvents);
+        }
+        last <= Some(epoch)
+    }
+
+    fn relay(&self, relayed: Relayed) -> Boxed<'_, bool> {
+        match self.this.upgrade() {
+            Some(claims) => Box::pin(claims.relay_to_owner(relayed)),
+            None => Box::pin(std::future::ready(false)),
+        }
+    }
+
+    fn collect(&self, previous: String, client_id: Arc<str>, epoch: Epoch) -> Boxed<'_, ()> {
+        Box::pin(self.collect_from(previous, client_id, epoch))
+    }
+
+    fn barrier(&self, node: String) -> Boxed<'_, bool> {
+        match self.this.upgrade() {
+            Some(claims) => Box::pin(claims.await_barrier(node)),
+            None => Box::pin(std::future::ready(false)),
+        }
+    }
+
+    fn last_grant(&self, client_id: Arc<str>) -> Boxed<'_, Option<Epoch>> {
+        let until = tokio::time::Instant::now() + self.timeout();
+        Box::pin(async move { self.owner_of(&client_id, until).await.map(|(_, epoch)| epoch) })
+    }
+
+    fn ask_to_delete(&self, node: String, client_id: Arc<str>, epoch: Epoch) -> Boxed<'_, Option<Deletion>> {
+        Box::pin(self.delete_at(node, client_id, epoch))
+    }
+
+    fn fetch(&self, from: String, fetch: Fetch) -> Boxed<'_, Option<Fetched>> {
+        Box::pin(self.fetch_from(from, fetch))
+    }
+
+    fn batches(&self) -> Option<&dyn brokerd_base::registry::batch::Peers> {
+        Some(self)
+    }
+
+    fn hears(&self, node: &str) -> bool {
+        self.peers.is_linked(node)
+    }
+
+    fn others(&self) -> Vec<String> {
+        self.engine.lock().others().map(str::to_owned).collect()
+    }
+
+    fn give(&self, owned: Owned, session_expiry: u32, to: String) -> Boxed<'_, bool> {
+        Box::pin(self.give_to(owned, session_expiry, to))
+    }
+}
+
+impl Drop for Claims {
+    fn drop(&mut self) {
+        self.will_news.notify_one(); // ends the task that waits for it
+    }
+}

@@ -1,0 +1,60 @@
+//! Whether a session that another node claimed, but did not fetch, is still needed. That node may have died or given up.
+
+use std::sync::Arc;
+
+use brokerd_base::registry::Epoch;
+use proto::claims::{self as pb, Done, reply, request};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, timeout};
+
+use super::Claims;
+
+impl Claims {
+    /// Asks every node for a later session than the one of `epoch`. `None` if one is silent, or about to have the session. The
+    /// same if a node is down and may return: it may be serving the client.
+    pub(super) async fn has_later_session(self: Arc<Self>, client_id: Arc<str>, epoch: Epoch) -> Option<bool> {
+        let until = Instant::now() + self.timeout();
+        let others: Vec<String> = self.engine.lock().others().map(str::to_owned).collect();
+        let mut asked = JoinSet::new();
+        for node in others {
+            let what = request::What::Outdated(pb::Outdated { client_id: client_id.to_string(), epoch: epoch.0 });
+            let claims = self.clone();
+            asked.spawn_on(brokerd_base::boxed(async move { claims.ask_any(&node, what, until).await }), &self.runtime);
+        }
+        let mut found = self.has_later(&client_id, epoch).await;
+        while let Some(answer) = asked.join_next().await {
+            let later = match answer.ok().flatten() {
+                Some(reply::What::Done(Done { held })) => Some(held > 0),
+                // An older node, which would have deleted the session. No member of a view is that old.
+                Some(reply::What::Refused(_)) if !self.is_pinned() => Some(true),
+                _ => None,
+            };
+            found = match (found, later) {
+                (Some(true), _) | (_, Some(true)) => Some(true),
+                (Some(false), Some(false)) => Some(false),
+                _ => None,
+            };
+        }
+        found.filter(|has_later| *has_later || !self.peers.may_return())
+    }
+
+    pub(super) async fn on_outdated(&self, client_id: &Arc<str>, epoch: Epoch) -> reply::What {
+        match self.has_later(client_id, epoch).await {
+            Some(has_later) => reply::What::Done(Done { held: has_later.into() }),
+            None => reply::What::Found(pb::Found { claiming: true, ..pb::Found::default() }),
+        }
+    }
+
+    async fn has_later(&self, client_id: &Arc<str>, epoch: Epoch) -> Option<bool> {
+        // Keep this order: a claim that ends in between has become a session.
+        let is_claiming = self.is_claiming(client_id).await;
+        let is_here = match self.owners.get() {
+            Some(owners) => timeout(self.timeout(), owners.has_later(client_id, epoch)).await.ok()??,
+            None => false,
+        };
+        if is_here || self.engine.lock().ends.of(client_id) > epoch {
+            return Some(true);
+        }
+        (!is_claiming).then_some(false)
+    }
+}

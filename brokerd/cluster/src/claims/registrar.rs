@@ -1,0 +1,316 @@
+//! The registrar's side: grants ids, asks for the owner if it may not know it, and informs the previous owners. Never
+//! takes longer than the claimant waits.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use brokerd_base::metrics::Metric;
+use brokerd_base::registry::{Claim, Epoch, Loss, Refusal};
+use proto::claims::{Done, Granted, Lookup, Superseded, reply, request};
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::Claims;
+use super::engine::{Decided, Found, Lost, Step};
+use super::lookups::Asked;
+use super::send_wills::TIMEOUT;
+
+/// How often to inform a silent previous owner. The first attempts follow quickly, because a lost link reopens within
+/// moments. After the last one, the node must announce its sessions, and the answer lists its losses.
+const RETRIES: u32 = 14;
+const RETRY_GAPS: std::ops::RangeInclusive<Duration> = Duration::from_millis(50)..=Duration::from_secs(1);
+
+impl Claims {
+    /// Decides a claim as the registrar of its id.
+    ///
+    /// # Errors
+    /// Another holder has the id, or the claimant has stopped waiting.
+    pub(super) async fn grant(
+        self: &Arc<Self>,
+        claimant: &str,
+        claim: &Claim,
+        patience: Duration,
+    ) -> Result<Granted, Refusal> {
+        let start = Instant::now();
+        // Before the decision, because a link that opens meanwhile has told nothing.
+        let view = (!claim.clean_start && !self.is_pinned()).then(|| self.engine.lock().view());
+        let unlinked = view.as_ref().map(|view| self.unlinked(view)).unwrap_or_default();
+        // The owner may be a node that only the claimant sees or reaches. Naming this node makes the claimant search.
+        let may_miss_owner =
+            || unlinked.iter().any(|node| node != claimant) || self.engine.lock().may_miss_nodes_of(claimant);
+        let fallback = (!claim.clean_start && claimant != self.node && may_miss_owner()).then(|| self.node.clone());
+        let (decided, silent) = self.decide(claimant, claim, start, patience).await.inspect_err(|refusal| {
+            if *refusal == Refusal::Held {
+                self.count(Metric::ClaimsRefused);
+            }
+        })?;
+        let (mut epoch, mut is_silent) = (decided.epoch, decided.is_owner_silent(claimant));
+        // Twice, because a previous owner may report a higher epoch. The second grant is above it.
+        for _ in 0..2 {
+            let until = start + patience * 4 / 5;
+            let loss = Loss { epoch, is_clean: claim.clean_start, is_awaited: true, is_alone: false };
+            let (held, has_silent) = self.tell(&decided.losers, &claim.client_id, loss, until).await;
+            if has_silent && claim.is_persistent() && self.is_pinned() {
+                return Err(Refusal::Silent); // it may go on with its session
+            }
+            is_silent |= has_silent;
+            if held < epoch {
+                break;
+            }
+            let Some(raised) = self.engine.lock().raise(claimant, claim, epoch, held) else {
+                break;
+            };
+            epoch = raised;
+        }
+        let loss = Loss { epoch, is_clean: claim.clean_start, ..Loss::default() };
+        self.send_wills_first(&claim.client_id, loss, is_silent).await;
+        self.count(Metric::ClaimsGranted);
+        self.count_cancelled();
+        let (client, previous) = (&*claim.client_id, decided.previous.as_deref());
+        tracing::debug!(client, claimant, epoch = epoch.0, previous, "granted a client id");
+        let considered = view.zip(previous).map(|(view, owner)| view.hash_without(owner, &[unlinked, silent].concat()));
+        let previous = decided.previous.or(fallback).unwrap_or_default();
+        Ok(Granted { epoch: epoch.0, previous, considered: considered.unwrap_or(0) })
+    }
+
+    /// Counts wills that were cancelled because their clients returned.
+    pub(super) fn count_cancelled(&self) {
+        let cancelled = std::mem::take(&mut self.engine.lock().cancelled);
+        self.will_news.notify_one(); // a will whose session ended is due now
+        if cancelled > 0 {
+            self.counters.lock().add(Metric::WillsCancelled, cancelled);
+        }
+    }
+
+    /// Asks other nodes if necessary, and also returns those that have not answered. The loop ends, because every owner
+    /// that is asked has given up a known row.
+    async fn decide(
+        self: &Arc<Self>,
+        claimant: &str,
+        claim: &Claim,
+        start: Instant,
+        patience: Duration,
+    ) -> Result<(Decided, Vec<String>), Refusal> {
+        let (mut asked, mut gone) = (Asked::default(), Vec::new());
+        // If this node was too slow, the claimant has started a session alone, and its client may have moved on. A row
+        // created now would end the later session, or nobody would remove it.
+        let check_time = || if start.elapsed() < patience { Ok(()) } else { Err(Refusal::Silent) };
+        if claim.is_persistent() && claimant != self.node && self.has_lost_pin() {
+            return Err(Refusal::Silent);
+        }
+        let mut step = if self.is_pinned() {
+            if claim.is_persistent() && !self.await_proof(start + patience * 3 / 5).await {
+                return Err(Refusal::Silent);
+            }
+            if claimant != self.node {
+                asked.found.extend(self.found_here(&claim.client_id).await); // own sessions are not announced
+            }
+            if claim.is_persistent() && (self.lacks_proof() || self.is_owner_unlinked(claimant, &claim.client_id)) {
+                return Err(Refusal::Silent);
+            }
+            check_time()?;
+            self.engine.lock().decide(claimant, claim, &asked.found, &[])
+        } else {
+            if claimant != self.node {
+                self.note_one(&claim.client_id).await; // the session may have been on this node's disk
+            }
+            check_time()?;
+            self.engine.lock().begin(claimant, claim)
+        };
+        loop {
+            match step {
+                // A busy node may still have the session. The claimant will ask it, with a longer deadline.
+                Step::Decided(Decided { epoch, previous, losers }) => {
+                    let previous = previous.or_else(|| asked.silent.pop());
+                    return Ok((Decided { epoch, previous, losers }, asked.silent));
+                }
+                Step::Ask(peers) => {
+                    let until = start + patience * 2 / 5;
+                    asked = self.look_up(claimant, claim, peers, until).await;
+                    if claim.is_orphan && asked.is_claimed {
+                        return Err(Refusal::Held);
+                    }
+                }
+                Step::Verify(rival) => {
+                    if self.has_it_still(&rival, &claim.client_id, start + patience * 3 / 5).await {
+                        return Err(Refusal::Held);
+                    }
+                    gone.push(rival);
+                }
+            }
+            check_time()?;
+            step = self.engine.lock().decide(claimant, claim, &asked.found, &gone);
+        }
+    }
+
+    /// Whether an owner has the id or is claiming it. A silent owner keeps the id until it is down.
+    async fn has_it_still(&self, rival: &Found, client_id: &Arc<str>, until: Instant) -> bool {
+        let owner = &rival.owner;
+        if *owner == self.node {
+            return self.is_claiming(client_id).await || self.found_here(client_id).await.is_some();
+        }
+        let lookup = request::What::Lookup(Lookup { client_id: client_id.to_string() });
+        match self.ask(owner, lookup, until).await {
+            Some(reply::What::Found(found)) => found.claiming || found.owner == *owner,
+            _ => true,
+        }
+    }
+
+    /// Informs nodes that they have lost an id. Returns the highest epoch at which one still holds it, and whether one
+    /// did not answer. Nodes that did not answer are informed again later.
+    ///
+    /// The tasks outlive the caller, whose request may run out of time. The row has changed already, so nothing else would
+    /// ever close the losers' connections.
+    async fn tell(
+        self: &Arc<Self>,
+        losers: &[String],
+        client_id: &Arc<str>,
+        loss: Loss,
+        until: Instant,
+    ) -> (Epoch, bool) {
+        let mut told = Vec::new();
+        for loser in losers {
+            let lost = Lost { owner: loser.clone(), client_id: client_id.clone(), loss };
+            let claims = self.clone();
+            let tell = async move {
+                let held = claims.tell_one(&lost, until).await;
+                if held.is_none() {
+                    claims.tell_later(lost);
+                }
+                held
+            };
+            told.push(self.runtime.spawn(brokerd_base::boxed(tell)));
+        }
+        let (mut highest, mut has_silent) = (Epoch(0), false);
+        for answer in told {
+            let held = answer.await.ok().flatten();
+            has_silent |= held.is_none();
+            highest = highest.max(held.unwrap_or_default());
+        }
+        (highest, has_silent)
+    }
+
+    /// Whether a client has connected to any node since epoch `since`. The caller may have been away. Its links must
+    /// open first. If it is the registrar, it may have missed claims and therefore asks all nodes.
+    pub(super) async fn has_connected_since(self: Arc<Self>, client_id: Arc<str>, since: Epoch) -> bool {
+        let until = Instant::now() + TIMEOUT;
+        let (view, others) = {
+            let engine = self.engine.lock();
+            (engine.view(), engine.others().map(str::to_owned).collect())
+        };
+        let registrar = view.registrar(&client_id);
+        let asked: Vec<String> = if *registrar == self.node { others } else { vec![registrar.to_owned()] };
+        for node in asked {
+            let lookup = request::What::Lookup(Lookup { client_id: client_id.to_string() });
+            let answer = self.ask_once_open(&node, &lookup, until, until).await;
+            if matches!(answer, Some(reply::What::Found(found)) if found.epoch > since.0) {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Informs other nodes about an id taken without the registrar. An announcement informs the registrar later, but
+    /// not if the session has ended by then. Waits until `answered_by`, so that a will of the client precedes its next
+    /// messages.
+    pub(super) async fn tell_all_others(
+        self: &Arc<Self>,
+        losers: Vec<String>,
+        client_id: Arc<str>,
+        loss: Loss,
+        answered_by: Instant,
+    ) {
+        let registrar = self.engine.lock().view().registrar(&client_id).to_owned();
+        let is_late = registrar == self.node || self.peers.is_linked(&registrar);
+        let places = if is_late { &self.broadcasts } else { &self.background };
+        let Ok(permit) = places.clone().try_acquire_owned() else { return };
+        let (claims, until) = (self.clone(), Instant::now() + self.timeout());
+        let told = self.runtime.spawn(brokerd_base::boxed(async move {
+            let _permit = permit;
+            claims.tell(&losers, &client_id, loss, until).await;
+        }));
+        let _ = timeout_at(answered_by, told).await; // this includes the silent registrar
+    }
+
+    /// Returns the epoch if the previous owner still holds the id, or 0 if it gave the id up. `None` without an answer.
+    async fn tell_one(&self, lost: &Lost, until: Instant) -> Option<Epoch> {
+        if lost.owner == self.node {
+            return timeout_at(until, self.supersede_here(&lost.client_id, lost.loss)).await.ok();
+        }
+        let Loss { epoch, is_clean, is_awaited, is_alone } = lost.loss;
+        let superseded = Superseded {
+            client_id: lost.client_id.to_string(),
+            epoch: epoch.0,
+            clean: is_clean,
+            awaited: is_awaited,
+            alone: is_alone,
+        };
+        match self.ask_soon(&lost.owner, &request::What::Superseded(superseded), until).await {
+            Some(reply::What::Done(Done { held })) if self.clock.merge(held).is_ok() => Some(Epoch(held)),
+            _ => None,
+        }
+    }
+
+    pub(super) fn tell_later(self: &Arc<Self>, mut lost: Lost) {
+        lost.loss.is_awaited = false; // the client does not wait, so its will would come too late
+        let Ok(permit) = self.background.clone().try_acquire_owned() else {
+            return self.doubt(lost.owner);
+        };
+        let claims = Arc::downgrade(self);
+        self.runtime.spawn(brokerd_base::boxed(async move {
+            let _permit = permit;
+            let mut gap = *RETRY_GAPS.start();
+            for _ in 0..RETRIES {
+                sleep(gap).await;
+                gap = (gap * 2).min(*RETRY_GAPS.end());
+                let Some(claims) = claims.upgrade() else { return };
+                let is_settled = !claims.engine.lock().is_told(&lost.owner);
+                if is_settled || claims.tell_one(&lost, Instant::now() + claims.timeout()).await.is_some() {
+                    return;
+                }
+            }
+            if let Some(claims) = claims.upgrade() {
+                claims.doubt(lost.owner);
+            }
+        }));
+    }
+
+    /// Requests an announcement of all sessions from a node, for as long as it is up.
+    fn doubt(self: &Arc<Self>, node: String) {
+        if self.engine.lock().doubt(&node) {
+            self.spawn_announcer(node, Duration::ZERO);
+        }
+    }
+
+    /// Informs the losers of several ids in turn. Like [`Self::tell`], this outlives its caller.
+    pub(super) async fn tell_all(self: &Arc<Self>, lost: Vec<Lost>) {
+        if lost.is_empty() {
+            return;
+        }
+        let claims = self.clone();
+        let tell = async move {
+            for lost in lost {
+                if claims.tell_one(&lost, Instant::now() + claims.timeout()).await.is_none() {
+                    claims.tell_later(lost);
+                }
+            }
+        };
+        let _ = self.runtime.spawn(brokerd_base::boxed(tell)).await; // it fails only if the node stops
+    }
+
+    /// Gives up an id that another node owns from `epoch` on. Returns the epoch if this node holds it with the same or
+    /// a higher one, else 0.
+    pub(super) async fn supersede_here(&self, client_id: &Arc<str>, mut loss: Loss) -> Epoch {
+        let here = self.found_here(client_id).await.map(|found| found.epoch);
+        if let Some(held) = here.filter(|held| *held >= loss.epoch) {
+            return held;
+        }
+        // The client may have begun anew while this node was down, and have reconnected since.
+        loss.is_clean |= here.is_some_and(|here| self.engine.lock().ends.clean_since(client_id) > here);
+
+        self.engine.lock().fence(client_id, loss.epoch);
+        if let Some(owners) = self.owners.get() {
+            owners.superseded(client_id, loss).await;
+        }
+        Epoch(0)
+    }
+}

@@ -1,0 +1,148 @@
+//! Reads the sessions and wills of this node for announcements. A change of the view concerns every peer, so one pass
+//! serves all peers that wait. Holds at most two pages for each of them.
+
+use std::sync::{Arc, Weak};
+
+use brokerd_base::registry::{Boxed, LastWill, Owned, Owners};
+use brokerd_base::router::PeerSet;
+use platform::hash::HashMap;
+use tokio::sync::mpsc;
+use tokio::time::{Instant, timeout_at};
+
+use super::Claims;
+use super::send_wills::LARGEST;
+use super::view::View;
+use super::wire::{PAGE, PAGE_BYTES};
+
+/// How many sessions are searched for wills at a time, and the bytes of a page of wills. Wills may be large.
+const WILLS: usize = 256;
+pub(super) const WILLS_BYTES: usize = 512 << 10;
+
+/// Asks for everything that belongs to `peer` in `view`, but not in `base`. Each peer has one order at most.
+pub(super) struct Order {
+    pub(super) peer: String,
+    pub(super) view: Arc<View>,
+    pub(super) base: Option<Arc<View>>,
+    /// Closes before [`Page::End`] if the view changes.
+    pub(super) pages: mpsc::Sender<Page>,
+}
+
+pub(super) enum Page {
+    Owned(Vec<Owned>),
+    Wills(Vec<LastWill>),
+    End,
+}
+
+trait Item: Sized {
+    const PAGE_BYTES: usize;
+    fn read(owners: &dyn Owners, cursor: u64) -> Boxed<'_, (Vec<Self>, Option<u64>)>;
+    /// The node that must know this item of `owner`.
+    fn receiver<'v>(&self, view: &'v View, owner: &str) -> Option<&'v str>;
+    fn bytes(&self) -> usize;
+    fn page(items: Vec<Self>) -> Page;
+}
+
+impl Item for Owned {
+    const PAGE_BYTES: usize = PAGE_BYTES;
+    fn read(owners: &dyn Owners, cursor: u64) -> Boxed<'_, (Vec<Self>, Option<u64>)> {
+        owners.owned(cursor, PAGE)
+    }
+    fn receiver<'v>(&self, view: &'v View, _: &str) -> Option<&'v str> {
+        Some(view.registrar(&self.client_id))
+    }
+    fn bytes(&self) -> usize {
+        self.client_id.len()
+    }
+    fn page(items: Vec<Self>) -> Page {
+        Page::Owned(items)
+    }
+}
+
+impl Item for LastWill {
+    const PAGE_BYTES: usize = WILLS_BYTES;
+    fn read(owners: &dyn Owners, cursor: u64) -> Boxed<'_, (Vec<Self>, Option<u64>)> {
+        owners.wills(cursor, WILLS)
+    }
+    fn receiver<'v>(&self, view: &'v View, owner: &str) -> Option<&'v str> {
+        view.executor(owner, &self.client_id).filter(|_| self.size() <= LARGEST)
+    }
+    fn bytes(&self) -> usize {
+        self.size()
+    }
+    fn page(items: Vec<Self>) -> Page {
+        Page::Wills(items)
+    }
+}
+
+/// Serves orders until the `Claims` end. Orders that arrive during a pass share the next one.
+///
+/// Each timeout makes a node repeat an announcement. If each repetition took a long pass of its own, a busy node would cause
+/// ever more timeouts. Such a node therefore lets repetitions gather. A change of the view does not wait.
+pub(super) async fn run(claims: Weak<Claims>, mut orders_rx: mpsc::Receiver<Order>) {
+    let (mut waiting, mut rested) = (Vec::new(), Instant::now());
+    while orders_rx.recv_many(&mut waiting, PeerSet::CAPACITY).await > 0 {
+        while Instant::now() < rested && waiting.iter().all(|order| order.base.is_none()) {
+            if timeout_at(rested, orders_rx.recv_many(&mut waiting, PeerSet::CAPACITY)).await == Ok(0) {
+                return;
+            }
+        }
+        let Some(claims) = claims.upgrade() else { return };
+        let view = claims.engine.lock().view();
+        let orders = waiting.drain(..).filter(|order| order.view == view);
+        let orders = orders.map(|order| (order.peer.clone(), order)).collect();
+        let mut pass = Pass { claims: &claims, view, orders, read: 0 };
+        if pass.distribute::<Owned>().await.is_some() && pass.distribute::<LastWill>().await.is_some() {
+            for order in pass.orders.values() {
+                order.pages.send(Page::End).await.ok();
+            }
+        }
+        if pass.read > PAGE {
+            rested = Instant::now() + claims.peers.strain();
+        }
+    }
+}
+
+struct Pass<'c> {
+    claims: &'c Claims,
+    view: Arc<View>,
+    orders: HashMap<String, Order>,
+    /// The number of sessions and wills so far.
+    read: usize,
+}
+
+impl Pass<'_> {
+    /// `None` if the pass is useless, because the view has changed or no peer waits any more.
+    async fn distribute<T: Item>(&mut self) -> Option<()> {
+        let (owners, node) = (self.claims.owners()?, &self.claims.node);
+        let (mut pages, mut cursor) = (HashMap::<&str, (Vec<T>, usize)>::default(), Some(0));
+        while let Some(at) = cursor {
+            self.orders.retain(|_, order| !order.pages.is_closed());
+            if self.orders.is_empty() || self.claims.engine.lock().view() != self.view {
+                return None;
+            }
+            let (items, next) = T::read(&*owners, at).await;
+            cursor = next;
+            self.read += items.len();
+            for item in items {
+                let Some(peer) = item.receiver(&self.view, node) else { continue };
+                let Some(order) = self.orders.get(peer) else { continue };
+                if order.base.as_ref().is_some_and(|base| item.receiver(base, node) == Some(peer)) {
+                    continue;
+                }
+                let (page, bytes) = pages.entry(peer).or_default();
+                *bytes += item.bytes();
+                page.push(item);
+                if page.len() == PAGE || *bytes >= T::PAGE_BYTES {
+                    *bytes = 0;
+                    order.pages.send(T::page(std::mem::take(page))).await.ok();
+                }
+            }
+        }
+        for (peer, (page, _)) in pages {
+            if let Some(order) = self.orders.get(peer).filter(|_| !page.is_empty()) {
+                order.pages.send(T::page(page)).await.ok();
+            }
+        }
+        Some(())
+    }
+}

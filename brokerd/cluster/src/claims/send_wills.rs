@@ -1,0 +1,250 @@
+//! Wills between nodes. Each node entrusts its clients' wills to another node, which sends them once if their node
+//! fails. The workers check whether the will's user may publish it.
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use brokerd_base::metrics::Metric;
+use brokerd_base::registry::{Epoch, LastWill, Loss, Owned, client_of, event_order};
+use mqtt::MessageId;
+use platform::hash::HashMap;
+use proto::claims::{Done, Entrust, reply, request};
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+
+use super::Claims;
+use super::scan::WILLS_BYTES;
+use super::wills::Orphan;
+use super::wire::{from_will, from_wire, id_pages, to_will, to_wire};
+
+/// Larger wills stay on their own node.
+pub(super) const LARGEST: usize = 256 << 10;
+/// How long a due will waits until all nodes have announced their sessions. One of them may have the client.
+pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a CONNECT waits for another node to store its will. A silent node gets the will later.
+const AT_ONCE: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// How often to repeat a withdrawal that was not confirmed, once a second.
+const RETRIES: u32 = 10;
+const RETRY_GAP: Duration = Duration::from_secs(1);
+
+impl Claims {
+    fn entrustment(&self, wills: &[LastWill], withdrawn: Vec<Owned>) -> request::What {
+        let wills = wills.iter().map(to_will).collect();
+        let instance = self.engine.lock().instance;
+        let withdrawn = to_wire(withdrawn);
+        request::What::Entrust(Entrust { wills, withdrawn, instance, withdraws_all: false })
+    }
+
+    /// Sends wills to the nodes that must hold them. A silent node gets them later, with an announcement.
+    pub(super) async fn entrust_now(self: Arc<Self>, wills: Vec<LastWill>) {
+        let view = self.engine.lock().view();
+        let mut pages = HashMap::<&str, (Vec<LastWill>, usize)>::default();
+        for will in wills {
+            let Some(executor) = view.executor(&self.node, &will.client_id) else { return };
+            if will.size() > LARGEST {
+                self.count(Metric::WillsRefused);
+                continue;
+            }
+            let (page, bytes) = pages.entry(executor).or_default();
+            *bytes += will.size();
+            page.push(will);
+            if *bytes >= WILLS_BYTES {
+                *bytes = 0;
+                self.entrust_page(executor, &std::mem::take(page)).await;
+            }
+        }
+        for (executor, (page, _)) in pages.into_iter().filter(|(_, (page, _))| !page.is_empty()) {
+            self.entrust_page(executor, &page).await;
+        }
+    }
+
+    async fn entrust_page(self: &Arc<Self>, executor: &str, page: &[LastWill]) {
+        let until = Instant::now() + self.timeout().min(AT_ONCE);
+        self.entrust_to(executor, page, until).await;
+    }
+
+    /// Returns false if the node did not answer. A new announcement then repeats everything.
+    pub(super) async fn entrust_to(self: &Arc<Self>, executor: &str, wills: &[LastWill], until: Instant) -> bool {
+        let is_told = self.ask_any(executor, self.entrustment(wills, Vec::new()), until).await.is_some();
+        if !is_told && self.engine.lock().distrust(executor) {
+            self.spawn_announcer(executor.to_owned(), self.timeout);
+        }
+        is_told
+    }
+
+    pub(super) async fn withdraw_from(self: &Arc<Self>, executor: &str, mut withdrawn: Vec<Owned>) {
+        self.withdraw_pages(executor, &mut withdrawn).await;
+        if withdrawn.is_empty() {
+            return;
+        }
+        let Ok(permit) = self.background.clone().try_acquire_owned() else {
+            return tracing::warn!(node = executor, "too many withdrawn wills to report");
+        };
+        let (claims, executor) = (Arc::downgrade(self), executor.to_owned());
+        self.runtime.spawn(brokerd_base::boxed(async move {
+            let _permit = permit;
+            for _ in 0..RETRIES {
+                sleep(RETRY_GAP).await;
+                let Some(claims) = claims.upgrade() else { return };
+                if !claims.engine.lock().view().contains(&executor) {
+                    return;
+                }
+                claims.withdraw_pages(&executor, &mut withdrawn).await;
+                if withdrawn.is_empty() {
+                    return;
+                }
+            }
+        }));
+    }
+
+    /// Leaves the unconfirmed entries in `withdrawn`.
+    async fn withdraw_pages(&self, executor: &str, withdrawn: &mut Vec<Owned>) {
+        let mut told = 0;
+        for page in id_pages(withdrawn) {
+            let what = self.entrustment(&[], page.to_vec());
+            if self.ask_any(executor, what, Instant::now() + self.timeout()).await.is_none() {
+                break;
+            }
+            told += page.len();
+        }
+        withdrawn.drain(..told);
+    }
+
+    /// Withdraws all wills of this node before it leaves, because its clients stay connected to it.
+    pub async fn take_wills_along(&self) {
+        let others: Vec<String> = self.engine.lock().others().map(str::to_owned).collect();
+        let all = Entrust { withdraws_all: true, ..Entrust::default() };
+        for other in others {
+            let until = Instant::now() + self.timeout();
+            let _ = self.ask_any(&other, request::What::Entrust(all.clone()), until).await; // silent: it may send them
+        }
+    }
+
+    /// Makes the wills of a fenced node due before its round ends. Only this node has them, and it may fail during the
+    /// import.
+    pub(crate) fn send_wills_of(&self, node: &str) {
+        self.engine.lock().wills.lost(node);
+        self.will_news.notify_one();
+    }
+
+    /// Drops the wills held for other nodes after this node has left. Their own cluster sends them.
+    pub fn forget_wills(&self) {
+        self.engine.lock().wills.clear();
+    }
+
+    pub(super) fn on_entrust(&self, from: &str, entrust: Entrust) -> Result<reply::What, String> {
+        let Entrust { wills, withdrawn, instance, withdraws_all } = entrust;
+        let wills = wills.into_iter().map(from_will).collect::<Result<Vec<LastWill>, String>>()?;
+        let mut refused = 0;
+        {
+            let mut engine = self.engine.lock();
+            if withdraws_all {
+                engine.wills.withdraw_all(from);
+            }
+            for Owned { client_id, epoch, .. } in from_wire(withdrawn) {
+                engine.wills.withdraw(from, &client_id, epoch);
+            }
+            for will in wills {
+                refused += u64::from(!engine.wills.entrust(from, instance, will));
+            }
+        }
+        if refused > 0 {
+            self.counters.lock().add(Metric::WillsRefused, refused);
+        }
+        Ok(reply::What::Done(Done { held: 0 }))
+    }
+
+    /// Whether this node has not seen the will before. Counts repeated ones. An event about a client must belong to its
+    /// latest connection.
+    pub(super) fn is_first(&self, id: MessageId) -> bool {
+        if let Some(order) = event_order(id) {
+            return self.is_latest(id.origin, order);
+        }
+        let is_first = {
+            let mut seen = self.seen_wills.lock();
+            let is_first = seen.get(&id).is_none();
+            if is_first {
+                seen.note(id, ());
+            }
+            is_first
+        };
+        if !is_first {
+            self.count(Metric::DroppedRepeated);
+        }
+        is_first
+    }
+
+    fn is_latest(&self, client: u64, event: (Epoch, bool)) -> bool {
+        let mut seen = self.seen_events.lock();
+        // Another node may have told the end by mistake. Further events of the connection then correct that.
+        let is_late = |last: &(Epoch, bool)| event.0 < last.0 || event == *last && event.1;
+        let is_latest = !seen.get(&client).is_some_and(is_late);
+        if is_latest {
+            seen.note(client, event);
+        } else {
+            self.count(Metric::LateEvents);
+        }
+        is_latest
+    }
+
+    /// Sends wills from a client's connections to failed or silent nodes, before the client is admitted. Otherwise they
+    /// would overtake its next messages. Wills that still wait for their delay are void, unless the session ends.
+    pub(super) async fn send_wills_first(&self, client_id: &Arc<str>, loss: Loss, is_owner_silent: bool) {
+        let due = self.engine.lock().wills.call_in(client_id, loss, is_owner_silent);
+        let Some(owners) = self.owners().filter(|_| !due.is_empty()) else { return };
+        for will in due {
+            self.count(Metric::WillsSent);
+            let _ = timeout(AT_ONCE, owners.send_will(will)).await; // do not wait for slow workers
+        }
+    }
+
+    async fn carry_out_one(self: &Arc<Self>, orphan: Orphan) {
+        let Orphan { will, owner, can_be_cancelled } = orphan;
+        if can_be_cancelled {
+            let (found, _) = self.find(client_of(&will.client_id).into()).await;
+            if found.epoch > will.epoch {
+                return self.count(Metric::WillsCancelled);
+            }
+        }
+        tracing::debug!(
+            client = &*will.client_id,
+            node = &*owner,
+            "sending the will of a client whose node has failed"
+        );
+        if let Some(owners) = self.owners() {
+            self.count(Metric::WillsSent);
+            owners.send_will(will).await;
+        }
+    }
+}
+
+/// Sends wills when they are due, for as long as the `Claims` exist. `news` signals that an earlier one may be due.
+pub(super) async fn run(claims: Weak<Claims>, news: Arc<Notify>) {
+    loop {
+        let next = claims.upgrade().map(|claims| claims.engine.lock().wills.next_due());
+        let Some(next) = next else { return };
+        let Some(at) = next else {
+            news.notified().await;
+            continue;
+        };
+        if at > Instant::now() {
+            tokio::select! {
+                biased;
+                () = sleep_until(at) => {}
+                () = news.notified() => {}
+            }
+            continue;
+        }
+        let Some(claims) = claims.upgrade() else { return };
+        if !claims.is_in_sync() && at.elapsed() < TIMEOUT {
+            drop(claims);
+            sleep(POLL_INTERVAL).await;
+            continue;
+        }
+        let due = claims.engine.lock().wills.take_due();
+        if let Some(orphan) = due {
+            claims.carry_out_one(orphan).await;
+        }
+    }
+}

@@ -1,0 +1,131 @@
+//! The live nodes, and the registrar of each client id. Pure arithmetic. Its results must be the same on every node and
+//! in every version, because nodes of different versions form one cluster.
+
+use brokerd_base::registry::client_of;
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct View {
+    /// Sorted, with the hash of each name.
+    nodes: Vec<(String, u64)>,
+    /// Identifies the view in messages between nodes.
+    pub(super) hash: u64,
+}
+
+impl View {
+    pub(super) fn new(mut names: Vec<String>) -> Self {
+        names.sort_unstable();
+        names.dedup();
+        let hash = mix(names.iter().fold(FNV_OFFSET, |hash, name| fnv(fnv(hash, name.as_bytes()), &[0xff])));
+        let nodes = names.into_iter().map(|name| (fnv(FNV_OFFSET, name.as_bytes()), name));
+        let nodes = nodes.map(|(hash, name)| (name, mix(hash))).collect();
+        Self { nodes, hash }
+    }
+
+    /// The same nodes in another round are another view, so that each announces its sessions for that round.
+    pub(super) fn in_round(self, round: u64) -> Self {
+        Self { hash: mix(self.hash ^ round), ..self }
+    }
+
+    pub(super) fn contains(&self, name: &str) -> bool {
+        self.place(name).is_some()
+    }
+
+    fn place(&self, name: &str) -> Option<usize> {
+        self.nodes.binary_search_by(|(node, _)| node.as_str().cmp(name)).ok()
+    }
+
+    pub(super) const fn len(&self) -> usize {
+        self.nodes.len()
+    }
+
+    pub(super) fn names(&self) -> impl Iterator<Item = &str> {
+        self.nodes.iter().map(|(name, _)| name.as_str())
+    }
+
+    /// A hash of the names, except `previous` and those in `unheard`. It is never 0.
+    pub(super) fn hash_without(&self, previous: &str, unheard: &[String]) -> u64 {
+        let rest = self.nodes.iter().filter(|(name, _)| name != previous && !unheard.contains(name));
+        rest.fold(0, |all, (_, hash)| all ^ hash) | 1
+    }
+
+    /// The node with the highest rendezvous hash. Of equal hashes, the last name wins.
+    pub(super) fn registrar(&self, client_id: &str) -> &str {
+        self.highest(client_id, None).unwrap_or_default()
+    }
+
+    /// The node that sends a client's will or last event if `owner` fails. It is then also the registrar of the client.
+    pub(super) fn executor(&self, owner: &str, client_id: &str) -> Option<&str> {
+        self.highest(client_of(client_id), self.place(owner))
+    }
+
+    /// A change of the view runs this for every session, so the loop has no branch that depends on a hash.
+    fn highest(&self, client_id: &str, except: Option<usize>) -> Option<&str> {
+        let (id, mut best) = (fnv(FNV_OFFSET, client_id.as_bytes()), (0, usize::MAX));
+        for (place, (_, node)) in self.nodes.iter().enumerate().filter(|(place, _)| Some(*place) != except) {
+            let hash = mix(node ^ id);
+            best = std::hint::select_unpredictable(hash >= best.0, (hash, place), best);
+        }
+        self.nodes.get(best.1).map(|(name, _)| name.as_str())
+    }
+}
+
+const FNV_OFFSET: u64 = 0xcbf2_9ce4_8422_2325;
+
+fn fnv(hash: u64, bytes: &[u8]) -> u64 {
+    bytes.iter().fold(hash, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3))
+}
+
+/// The finalizer of splitmix64. FNV alone gives short names similar high bits.
+const fn mix(mut hash: u64) -> u64 {
+    hash = (hash ^ (hash >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    hash = (hash ^ (hash >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+    hash ^ (hash >> 31)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn view(names: &[&str]) -> View {
+        View::new(names.iter().map(ToString::to_string).collect())
+    }
+
+    fn ids() -> Vec<String> {
+        (0..9_000).map(|n| format!("device-{n}")).collect()
+    }
+
+    #[test]
+    fn a_node_that_comes_or_goes_moves_only_its_own_ids() {
+        let (three, four) = (view(&["a", "b", "c"]), view(&["a", "b", "c", "d"]));
+        for id in ids() {
+            let (before, after) = (three.registrar(&id), four.registrar(&id));
+            assert!(before == after || after == "d", "`{id}` moved from {before} to {after}");
+        }
+    }
+
+    #[test]
+    fn ids_are_spread_evenly() {
+        let view = view(&["node-1", "node-2", "node-3"]);
+        for name in ["node-1", "node-2", "node-3"] {
+            let count = ids().iter().filter(|id| view.registrar(id) == name).count();
+            assert!((2_800..3_200).contains(&count), "{name} has {count} of 9,000");
+        }
+    }
+
+    #[test]
+    fn who_holds_a_will_is_the_registrar_once_its_owner_is_gone() {
+        let (all, rest) = (view(&["a", "b", "c"]), view(&["b", "c"]));
+        for id in ids() {
+            assert_eq!(all.executor("a", &id), Some(rest.registrar(&id)));
+        }
+        assert_eq!(view(&["a"]).executor("a", "pump"), None);
+    }
+
+    #[test]
+    fn the_choice_is_the_same_in_every_version() {
+        // Expected values are literals. Changing them means changing the protocol.
+        let view = view(&["c", "a", "b", "a"]);
+        let chosen: Vec<_> = ["pump", "fan", "valve", "", "é"].iter().map(|id| view.registrar(id)).collect();
+        assert_eq!((chosen.join(" "), view.hash), ("b a b b c".to_owned(), 1_220_888_558_286_029_193));
+    }
+}

@@ -1,0 +1,216 @@
+//! Wills held for clients of other nodes, and when they are due: after their node is down and the delay is over. The
+//! executor checks whether the client has returned, and sends them.
+//!
+//! The holder of a will becomes the client's registrar when the client's node fails. A client that connects elsewhere
+//! therefore claims its id where the will is.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use brokerd_base::registry::{Epoch, LastWill, Loss, Recent, will_id};
+use mqtt::MessageId;
+use platform::hash::HashMap;
+use tokio::time::Instant;
+
+struct Held {
+    will: LastWill,
+    /// Identifies the start of the node that entrusted it.
+    instance: u64,
+    /// When the will is due, if its client has disconnected.
+    due: Option<Instant>,
+    /// Whether a claim from another node has ended the session. The delay then no longer applies.
+    has_ended: bool,
+}
+
+#[derive(Debug)]
+pub(super) struct Orphan {
+    pub(super) will: LastWill,
+    pub(super) owner: Arc<str>,
+    pub(super) can_be_cancelled: bool,
+}
+
+/// The order in which wills are due. The number distinguishes equal times.
+type Turn = (Instant, u64);
+
+pub(super) struct Wills {
+    held: HashMap<Arc<str>, HashMap<Arc<str>, Held>>,
+    due: BTreeMap<Turn, Orphan>,
+    by_client: HashMap<Arc<str>, Turn>,
+    number: u64,
+    bytes: usize,
+    limit: usize,
+    /// Withdrawn wills, which an announcement in progress must not restore.
+    over: Recent<MessageId, ()>,
+}
+
+impl Wills {
+    pub(super) fn new(limit: usize) -> Self {
+        let (held, due, by_client) = (HashMap::default(), BTreeMap::new(), HashMap::default());
+        Self { held, due, by_client, number: 0, bytes: 0, limit, over: Recent::default() }
+    }
+
+    #[cfg(test)]
+    pub(super) fn load(&self) -> (usize, usize) {
+        (self.held.values().map(HashMap::len).sum::<usize>() + self.due.len(), self.bytes)
+    }
+
+    /// Stores or updates a node's will. Returns false if there is no room.
+    pub(super) fn entrust(&mut self, owner: &str, instance: u64, will: LastWill) -> bool {
+        let (client_id, epoch) = (will.client_id.clone(), will.epoch);
+        if self.over.get(&will_id(&client_id, epoch)).is_some() {
+            return true;
+        }
+        self.back_with(owner, &client_id, epoch);
+        let known = self.held.get(owner).and_then(|wills| wills.get(&client_id));
+        if known.is_some_and(|held| held.will.epoch > epoch) {
+            return true; // a late message about an earlier connection
+        }
+        let freed = known.map_or(0, |held| held.will.size());
+        if self.bytes - freed + will.size() > self.limit {
+            self.remove(owner, &client_id, epoch); // the will that it replaces is void in any case
+            return false;
+        }
+        self.bytes = self.bytes - freed + will.size();
+        let due = will.due_in.map(|left| Instant::now() + left);
+        let held = Held { will, instance, due, has_ended: false };
+        match self.held.get_mut(owner) {
+            Some(wills) => drop(wills.insert(client_id, held)),
+            None => drop(self.held.insert(owner.into(), HashMap::from_iter([(client_id, held)]))),
+        }
+        true
+    }
+
+    /// A node that seemed to have failed still has the client, so its will is not due.
+    fn back_with(&mut self, owner: &str, client_id: &str, epoch: Epoch) {
+        let Some(turn) = self.by_client.get(client_id).copied() else { return };
+        let is_it = self.due.get(&turn).is_some_and(|it| it.will.epoch <= epoch && &*it.owner == owner);
+        if is_it {
+            self.drop_due(turn);
+        }
+    }
+
+    pub(super) fn withdraw(&mut self, owner: &str, client_id: &str, epoch: Epoch) {
+        self.over.note(will_id(client_id, epoch), ());
+        self.back_with(owner, client_id, epoch);
+        self.remove(owner, client_id, epoch);
+    }
+
+    fn remove(&mut self, owner: &str, client_id: &str, up_to: Epoch) {
+        let Some(wills) = self.held.get_mut(owner) else { return };
+        if wills.get(client_id).is_some_and(|held| held.will.epoch <= up_to) {
+            let held = wills.remove(client_id);
+            self.bytes -= held.map_or(0, |held| held.will.size());
+        }
+        if wills.is_empty() {
+            self.held.remove(owner);
+        }
+    }
+
+    pub(super) fn withdraw_all(&mut self, owner: &str) {
+        let wills = self.held.remove(owner).unwrap_or_default();
+        self.bytes -= wills.values().map(|held| held.will.size()).sum::<usize>();
+    }
+
+    /// Drops all wills after this node has left. Other nodes send them.
+    pub(super) fn clear(&mut self) {
+        *self = Self::new(self.limit);
+    }
+
+    pub(super) fn lost(&mut self, owner: &str) {
+        let Some((owner, wills)) = self.held.remove_entry(owner) else { return };
+        wills.into_values().for_each(|held| self.fall_due(&owner, held));
+    }
+
+    /// Handles a completed announcement of a node. Wills from earlier starts of this node become due.
+    pub(super) fn began_anew(&mut self, owner: &str, instance: u64) {
+        let Some((name, mut wills)) = self.held.remove_entry(owner) else { return };
+        let earlier: Vec<Held> = wills.extract_if(|_, held| held.instance != instance).map(|(_, held)| held).collect();
+        earlier.into_iter().for_each(|held| self.fall_due(&name, held));
+        if !wills.is_empty() {
+            self.held.insert(name, wills);
+        }
+    }
+
+    fn fall_due(&mut self, owner: &Arc<str>, held: Held) {
+        let Held { will, due, has_ended, .. } = held;
+        let delay = if has_ended { Duration::ZERO } else { will.delay() };
+        let now = Instant::now();
+        self.number += 1;
+        let turn = (due.unwrap_or(now + delay).max(now), self.number);
+        let can_be_cancelled = !delay.is_zero();
+        self.by_client.insert(will.client_id.clone(), turn);
+        self.due.insert(turn, Orphan { will, owner: owner.clone(), can_be_cancelled });
+    }
+
+    fn drop_due(&mut self, turn: Turn) -> Option<Orphan> {
+        let orphan = self.due.remove(&turn)?;
+        self.bytes -= orphan.will.size();
+        if self.by_client.get(&orphan.will.client_id) == Some(&turn) {
+            self.by_client.remove(&orphan.will.client_id);
+        }
+        Some(orphan)
+    }
+
+    /// Applies a granted claim. Returns whether it cancels a will. Only a will with a delay can be cancelled. A clean
+    /// start ends the old session and thus does not cancel the will (5.0 section 3.1.3.2.2).
+    pub(super) fn claimed(&mut self, client_id: &str, epoch: Epoch, is_clean: bool) -> bool {
+        if is_clean {
+            let held = self.held.values_mut().filter_map(|wills| wills.get_mut(client_id));
+            held.filter(|held| held.will.epoch < epoch).for_each(|held| {
+                held.has_ended = true;
+                held.due = None;
+            });
+        }
+        let Some(turn) = self.by_client.get(client_id).copied() else { return false };
+        if self.due.get(&turn).is_none_or(|orphan| orphan.will.epoch >= epoch) {
+            return false;
+        }
+        let is_void = !is_clean && self.due.get(&turn).is_some_and(|orphan| orphan.can_be_cancelled);
+        if is_void {
+            self.drop_due(turn);
+        }
+        is_void
+    }
+
+    /// Takes the wills to send before a client is admitted. These belong to failed nodes. If the client's last node is
+    /// silent, they include the wills held here for it.
+    pub(super) fn call_in(&mut self, client_id: &Arc<str>, loss: Loss, is_owner_silent: bool) -> Vec<LastWill> {
+        let (mut called, is_clean) = (Vec::new(), loss.is_clean);
+        let is_orphan_due = |orphan: &Orphan| orphan.will.epoch < loss.epoch && (is_clean || !orphan.can_be_cancelled);
+        if let Some(turn) = self.by_client.get(client_id).copied()
+            && self.due.get(&turn).is_some_and(is_orphan_due)
+        {
+            called.extend(self.drop_due(turn).map(|orphan| orphan.will));
+        }
+        if is_owner_silent {
+            let is_due = |held: &Held| held.will.epoch < loss.epoch && (is_clean || held.will.delay().is_zero());
+            for wills in self.held.values_mut() {
+                let held = wills.get(client_id).is_some_and(is_due).then(|| wills.remove(client_id)).flatten();
+                called.extend(held.map(|held| held.will).inspect(|will| self.bytes -= will.size()));
+            }
+            self.held.retain(|_, wills| !wills.is_empty());
+        }
+        called.iter().for_each(|will| self.over.note(will_id(client_id, will.epoch), ()));
+        called
+    }
+
+    pub(super) fn next_due(&self) -> Option<Instant> {
+        self.due.first_key_value().map(|((at, _), _)| *at)
+    }
+
+    pub(super) fn take_due(&mut self) -> Option<Orphan> {
+        let turn = *self.due.first_key_value()?.0;
+        if turn.0 <= Instant::now() { self.drop_due(turn) } else { None }
+    }
+
+    /// Drops wills of live nodes that another node must hold now.
+    pub(super) fn sweep(&mut self, is_ours: impl Fn(&str, &str) -> bool) {
+        for (owner, wills) in &mut self.held {
+            for (_, held) in wills.extract_if(|id, _| !is_ours(owner, id)) {
+                self.bytes -= held.will.size();
+            }
+        }
+        self.held.retain(|_, wills| !wills.is_empty());
+    }
+}

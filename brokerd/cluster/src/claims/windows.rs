@@ -1,0 +1,57 @@
+//! Limits the open requests to a peer that connecting clients cause. Further ones wait in order, until their deadline.
+//! A link refuses requests beyond [`IN_FLIGHT`], and the caller would take that for a silent peer.
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use platform::hash::HashMap;
+use proto::claims::request::What;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use crate::links::asks::IN_FLIGHT;
+
+/// The nested and the direct window leave a quarter of a link to replicas, views, announcements and operators.
+const SIZE: usize = IN_FLIGHT * 3 / 8;
+/// The open lookups of the whole cluster. Every node may ask every other one, and each such pair has an equal share.
+const LOOKUPS: usize = 8_192;
+
+#[derive(Clone, Copy)]
+enum Window {
+    /// The peer may need further requests for its answer. If those shared this window, nodes could wait for each other.
+    Nested,
+    Direct,
+    /// A registrar's lookups pass this one before the direct one.
+    Lookups,
+}
+
+#[derive(Default)]
+pub(super) struct Windows(Mutex<HashMap<String, [Arc<Semaphore>; 3]>>);
+
+impl Windows {
+    /// Waits until the request may leave. Keep the result until it is answered.
+    pub(super) async fn enter(&self, node: &str, what: &What) -> Option<OwnedSemaphorePermit> {
+        let window = match what {
+            What::Claim(_) | What::Fetch(_) | What::LetGo(_) => Window::Nested,
+            What::Superseded(_) | What::Lookup(_) | What::Entrust(_) => Window::Direct,
+            _ => return None,
+        };
+        self.window(node, window).acquire_owned().await.ok()
+    }
+
+    /// Waits until a lookup fits into the share for `node`, in a cluster of so many nodes.
+    pub(super) async fn enter_lookup(&self, node: &str, nodes: usize) -> Option<OwnedSemaphorePermit> {
+        // A share fits into the direct window, and holds at least one lookup.
+        let weight = (nodes * (nodes - 1)).clamp(LOOKUPS.div_ceil(SIZE), LOOKUPS) as u32;
+        self.window(node, Window::Lookups).acquire_many_owned(weight).await.ok()
+    }
+
+    fn window(&self, node: &str, window: Window) -> Arc<Semaphore> {
+        let new = || [SIZE, SIZE, LOOKUPS].map(|size| Arc::new(Semaphore::new(size)));
+        self.0.lock().entry_ref(node).or_insert_with(new)[window as usize].clone()
+    }
+
+    /// Forgets the peers without an open request, some of which may be gone.
+    pub(super) fn sweep(&self) {
+        self.0.lock().retain(|_, windows| windows.iter().any(|permits| Arc::strong_count(permits) > 1));
+    }
+}

@@ -1,0 +1,236 @@
+//! Encodes and decodes requests and replies. Each carries the sender's clock, and clocks too far ahead are rejected.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use brokerd_base::metrics::Metric;
+use brokerd_base::registry::{Clock, Epoch, Holder, LastWill, Owned};
+use bytes::Bytes;
+use mqtt::session::Will;
+use mqtt::{Message as MqttMessage, Qos, codec, topic};
+use prost::Message;
+use proto::claims::{self as pb, Refused, Reply, Request, reply, request};
+use tokio::time::{Instant, timeout_at};
+
+use super::Claims;
+use super::send_wills::LARGEST;
+use crate::versions;
+
+pub(super) const PAGE: usize = 1_000;
+/// Limit for bytes in one request. Clients choose the length of ids and messages.
+pub(super) const PAGE_BYTES: usize = 256 << 10;
+
+/// Splits items into requests of at most [`PAGE_BYTES`]. A longer item gets its own request.
+pub(super) fn pages<T>(all: &[T], bytes_of: impl Fn(&T) -> usize) -> impl Iterator<Item = &[T]> {
+    let mut bytes = 0;
+    all.chunk_by(move |one, next| {
+        bytes += bytes_of(one);
+        let fits = bytes + bytes_of(next) <= PAGE_BYTES;
+        bytes = if fits { bytes } else { 0 };
+        fits
+    })
+}
+
+pub(super) fn id_pages(owned: &[Owned]) -> impl Iterator<Item = &[Owned]> {
+    pages(owned, |one| one.client_id.len())
+}
+
+impl Claims {
+    /// Sends a request and returns the answer. `None` if there is none in time, or a refusal.
+    pub(super) async fn ask(&self, node: &str, what: request::What, until: Instant) -> Option<reply::What> {
+        let answer = self.ask_any(node, what, until).await?;
+        self.used(node, answer)
+    }
+
+    pub(super) fn used(&self, node: &str, answer: reply::What) -> Option<reply::What> {
+        match answer {
+            reply::What::Refused(Refused { reason }) => {
+                if self.said_unused.allows(Instant::now()) {
+                    tracing::warn!(node, reason, "ignored an answer about a client id");
+                }
+                None
+            }
+            what => Some(what),
+        }
+    }
+
+    /// Like [`Claims::ask`], but returns refusals. An older node refuses requests that it does not know. Invalid
+    /// answers and answers with an unbelievable clock count as refusals. The node has received the request, and a retry
+    /// would give the same result.
+    pub(super) async fn ask_any(&self, node: &str, mut what: request::What, until: Instant) -> Option<reply::What> {
+        let began = Instant::now();
+        let Ok(_permit) = timeout_at(until, self.windows.enter(node, &what)).await else {
+            self.count(Metric::ClaimsUnsent);
+            return quiet(node, &"too many earlier requests are open");
+        };
+        if let request::What::Claim(claim) = &mut what {
+            let waited = u32::try_from(began.elapsed().as_millis()).unwrap_or(u32::MAX);
+            claim.patience_ms = claim.patience_ms.saturating_sub(waited);
+        }
+        let request = Request { hlc: self.clock.now(), what: Some(what) };
+        let patience = until.saturating_duration_since(Instant::now());
+        if patience == Duration::ZERO {
+            return None;
+        }
+        let answer = self.peers.request(node, Bytes::from(request.encode_to_vec()), patience);
+        let bytes = match timeout_at(until, answer).await {
+            Ok(Ok(bytes)) => bytes,
+            Ok(Err(error)) => return quiet(node, &error),
+            Err(_) => return quiet(node, &"no answer in time"),
+        };
+        let believed =
+            |reply: Reply| self.clock.merge(reply.hlc).map(|()| reply.what).map_err(|error| error.to_string());
+        let what = Reply::decode(bytes).map_err(|error| format!("unreadable: {error}")).and_then(believed);
+        what.unwrap_or_else(|reason| Some(reply::What::Refused(Refused { reason })))
+    }
+
+    pub(super) fn read(&self, body: Bytes) -> Result<request::What, String> {
+        read(body, &self.clock, self.protocol)
+    }
+
+    pub(super) fn reply(&self, what: reply::What) -> Bytes {
+        Bytes::from(Reply { hlc: self.clock.now(), what: Some(what) }.encode_to_vec())
+    }
+}
+
+/// Decodes a request as a node with this protocol version.
+pub(crate) fn read(body: Bytes, clock: &Clock, protocol: u32) -> Result<request::What, String> {
+    let request = Request::decode(body).map_err(|error| format!("unreadable: {error}"))?;
+    clock.merge(request.hlc).map_err(|error| error.to_string())?;
+    let is_known = |what: &request::What| protocol >= since(what);
+    let what = request.what.filter(is_known).ok_or("unknown request")?;
+    match &what {
+        request::What::Claim(claim) => {
+            check_id(&claim.client_id)?;
+            clock.merge(claim.known).map_err(|error| format!("invalid known epoch: {error}"))?;
+        }
+        request::What::Superseded(superseded) => {
+            clock.merge(superseded.epoch).map_err(|error| format!("invalid epoch: {error}"))?;
+        }
+        request::What::Announce(announce) => check_page(&announce.owned)?,
+        request::What::Release(release) => check_page(&release.owned)?,
+        request::What::Relay(relay) => check_id(&relay.client_id)?,
+        request::What::LetGo(pb::LetGo { client_id, .. }) | request::What::Outdated(pb::Outdated { client_id, .. }) => {
+            check_id(client_id)?;
+        }
+        request::What::Entrust(pb::Entrust { wills, withdrawn, .. }) => {
+            check_page(withdrawn)?;
+            if wills.len() > PAGE {
+                return Err(format!("{} wills in one page", wills.len()));
+            }
+            for will in wills {
+                clock.merge(will.epoch).map_err(|error| format!("invalid epoch: {error}"))?;
+            }
+        }
+        request::What::Fetch(pb::Fetch { client_id, epoch, .. })
+        | request::What::Take(pb::Take { client_id, epoch, .. }) => {
+            check_id(client_id)?;
+            clock.merge(*epoch).map_err(|error| format!("invalid epoch: {error}"))?;
+        }
+        request::What::FetchCopy(pb::FetchCopy { fetch, .. }) => {
+            let fetch = fetch.as_ref().ok_or("what to fetch is missing")?;
+            check_id(&fetch.client_id)?;
+            clock.merge(fetch.epoch).map_err(|error| format!("invalid epoch: {error}"))?;
+        }
+        request::What::Lookup(_)
+        | request::What::AnnounceDone(_)
+        | request::What::Drain(_)
+        | request::What::Adopted(_) => {}
+    }
+    Ok(what)
+}
+
+const fn since(what: &request::What) -> u32 {
+    match what {
+        request::What::Fetch(_) | request::What::Take(_) | request::What::Entrust(_) => versions::MOVING,
+        _ => versions::OLDEST,
+    }
+}
+
+fn check_id(client_id: &str) -> Result<(), String> {
+    // [MQTT-1.5.3]: a string has at most 65,535 bytes.
+    let fits = client_id.len() <= usize::from(u16::MAX);
+    fits.then_some(()).ok_or_else(|| "a client id that is invalid in MQTT".to_owned())
+}
+
+pub(super) fn check_page(owned: &[pb::Owned]) -> Result<(), String> {
+    if owned.len() > PAGE {
+        return Err(format!("{} ids in one page", owned.len()));
+    }
+    owned.iter().try_for_each(|owned| check_id(&owned.client_id))
+}
+
+pub(super) fn to_wire(owned: impl IntoIterator<Item = Owned>) -> Vec<pb::Owned> {
+    let to_wire = |Owned { client_id, epoch, holder }: Owned| {
+        let client_id = client_id.to_string();
+        pb::Owned { client_id, epoch: epoch.0, holder: holder.0, clean_since: 0 }
+    };
+    owned.into_iter().map(to_wire).collect()
+}
+
+pub(crate) fn from_wire(owned: Vec<pb::Owned>) -> Vec<Owned> {
+    let from_wire = |pb::Owned { client_id, epoch, holder, .. }| {
+        let client_id = Arc::from(client_id);
+        Owned { client_id, epoch: Epoch(epoch), holder: Holder(holder) }
+    };
+    owned.into_iter().map(from_wire).collect()
+}
+
+pub(super) fn to_will(last: &LastWill) -> pb::Will {
+    let LastWill { client_id, epoch, user, ip, will, session_expiry, due_in } = last;
+    let message = &will.message;
+    pb::Will {
+        client_id: client_id.to_string(),
+        epoch: epoch.0,
+        user: user.as_ref().map(ToString::to_string),
+        ip: match ip {
+            IpAddr::V4(ip) => ip.octets().to_vec(),
+            IpAddr::V6(ip) => ip.octets().to_vec(),
+        },
+        topic: message.topic().to_owned(),
+        payload: message.payload().to_vec(),
+        properties: message.properties().to_vec(),
+        qos: message.qos as u32,
+        retain: message.retain,
+        delay: will.delay,
+        expiry: will.expiry,
+        session_expiry: *session_expiry,
+        due_in: due_in.map(|left| u64::try_from(left.as_millis()).unwrap_or(u64::MAX)),
+    }
+}
+
+/// Validates a will from a peer, because it will be published to clients.
+pub(crate) fn from_will(sent: pb::Will) -> Result<LastWill, String> {
+    let why = |what: &str| format!("a will with {what}");
+    check_id(&sent.client_id)?;
+    check_id(sent.user.as_deref().unwrap_or_default())?;
+    if sent.topic.len() + sent.payload.len() + sent.properties.len() > LARGEST {
+        return Err(why("too many bytes"));
+    }
+    if !topic::valid_name(&sent.topic) || !codec::check_forwardable(&sent.properties) {
+        return Err(why("a topic or properties that are invalid in PUBLISH"));
+    }
+    let ip = match *sent.ip.as_slice() {
+        [a, b, c, d] => IpAddr::from([a, b, c, d]),
+        ref bytes => IpAddr::from(<[u8; 16]>::try_from(bytes).map_err(|_| why("no address"))?),
+    };
+    let mut message = MqttMessage::new(&sent.topic, &sent.properties, &sent.payload);
+    message.qos = u8::try_from(sent.qos).ok().and_then(Qos::from_bits).ok_or_else(|| why("no QoS"))?;
+    message.retain = sent.retain;
+    Ok(LastWill {
+        client_id: sent.client_id.into(),
+        epoch: Epoch(sent.epoch),
+        user: sent.user.map(Into::into),
+        ip,
+        will: Will { message, delay: sent.delay, expiry: sent.expiry },
+        session_expiry: sent.session_expiry,
+        // Limited to the longest possible delay, so that adding it to a time cannot overflow.
+        due_in: sent.due_in.map(|left| Duration::from_millis(left.min(u64::from(u32::MAX) * 1000))),
+    })
+}
+
+fn quiet(node: &str, why: &dyn std::fmt::Display) -> Option<reply::What> {
+    tracing::debug!(node, %why, "no answer about a client id");
+    None
+}

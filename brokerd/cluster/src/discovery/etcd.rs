@@ -1,0 +1,212 @@
+//! Finds peers by etcd. Each node stores its address under a key with a lease, and reads the keys of the others. Uses
+//! the JSON gateway of the version 3 API, which every etcd since 3.4 has. Never touches keys outside its prefix.
+//!
+//! etcd's documentation (etcd.io/docs/v3.4) describes the behaviour that this module relies on:
+//! - `dev-guide/api_grpc_gateway`: paths, and numbers as text
+//! - `learning/api`: the life of leases
+//! - `op-guide/authentication`: tokens expire after five minutes, and the gateway hides client identities
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD as BASE64;
+use brokerd_base::registry::Boxed;
+use brokerd_config as config;
+use hyper::StatusCode;
+use serde_json::{Value, json};
+
+use super::{Discovery, Found, MOST, Own, http, in_time, shown};
+
+/// The deadline for one endpoint. The next one is tried after it.
+const ENDPOINT: Duration = Duration::from_secs(2);
+/// The deadline for reading from an endpoint that did not take this node's key.
+const SECOND: Duration = Duration::from_secs(1);
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Read {
+    /// Data that a majority of the members has agreed on.
+    OfAll,
+    /// Data of the requested member, which may be outdated.
+    OfThisMember,
+}
+
+pub(super) struct Etcd {
+    settings: config::Etcd,
+    /// `prefix/cluster/`
+    folder: String,
+    node: String,
+    address: SocketAddr,
+    /// The id of the lease of this node's key. Every look renews it.
+    lease: Option<String>,
+}
+
+impl Etcd {
+    pub(super) fn new(settings: config::Etcd, own: &Own) -> Self {
+        let folder = format!("{}/{}/", settings.prefix, own.cluster);
+        Self { settings, folder, node: own.node.clone(), address: own.address, lease: None }
+    }
+
+    /// Uses the first endpoint that handles all requests. An etcd that is full or has lost its majority takes no keys,
+    /// but still lists the existing ones. The result then has both addresses and an error.
+    async fn ask(&mut self) -> Found {
+        let (mut addresses, mut troubles) = (Vec::new(), Vec::new());
+        for at in 0..self.settings.endpoints.len() {
+            match in_time(ENDPOINT, self.ask_at(at)).await {
+                Ok(found) => return Found::from(Ok(found)),
+                Err(why) => troubles.push(format!("{}: {why}", self.settings.endpoints[at])),
+            }
+            if addresses.is_empty() {
+                addresses = in_time(SECOND, self.only_read(at)).await.unwrap_or_default();
+            }
+        }
+        Found { addresses, trouble: Some(troubles.join("; ")) }
+    }
+
+    async fn only_read(&self, at: usize) -> Result<Vec<SocketAddr>, String> {
+        let token = self.token(at).await?;
+        let rows = self.read(at, &token, Read::OfThisMember).await?;
+        Ok(rows.into_iter().map(|(_, address)| address).collect())
+    }
+
+    async fn ask_at(&mut self, at: usize) -> Result<Vec<SocketAddr>, String> {
+        let token = self.token(at).await?;
+        if !self.is_kept_alive(at, &token).await? {
+            // Register before reading. Of two nodes that start at the same time, at least one then sees the other.
+            self.register(at, &token).await?;
+        }
+        let mut rows = self.read(at, &token, Read::OfAll).await?;
+        let is_listed = rows.iter().any(|(node, address)| *node == self.node && *address == self.address);
+        if !is_listed {
+            self.register(at, &token).await?; // somebody removed the key or changed the address
+            rows.push((self.node.clone(), self.address));
+        }
+        Ok(rows.into_iter().map(|(_, address)| address).collect())
+    }
+
+    async fn call(&self, at: usize, token: &Option<String>, path: &str, body: Value) -> Result<Value, String> {
+        let question = http::Question {
+            base: &self.settings.endpoints[at],
+            ca_file: self.settings.ca_file.as_deref(),
+            own: self.settings.own.as_ref(),
+            path,
+            authorization: token.clone(),
+            body: Some(body),
+            ..http::Question::default()
+        };
+        http::ask(question).await.map_err(|http::Trouble { status, why }| {
+            let wants_certificate = || status.is_none() && why.contains("client certificate");
+            if status == Some(StatusCode::NOT_FOUND) {
+                // The endpoint has no gateway. etcd 3.4 disables it if a configuration file does not enable it.
+                let cure = "set `enable-grpc-gateway: true` in etcd's configuration; etcd before 3.4 is not supported";
+                format!("{why}: {cure}")
+            } else if why.contains("database space exceeded") {
+                format!("{why}: etcd is full: compact and defragment it, then run `etcdctl alarm disarm`")
+            } else if self.settings.own.is_none() && wants_certificate() {
+                "etcd requires a client certificate: set cluster.etcd.certificate_file".to_owned()
+            } else {
+                why
+            }
+        })
+    }
+
+    /// Requests a new token for each look. Tokens expire, and a restart of etcd invalidates them.
+    async fn token(&self, at: usize) -> Result<Option<String>, String> {
+        let Some((user, password_file)) = &self.settings.login else { return Ok(None) };
+        let body = json!({ "name": user, "password": http::read(password_file).await? });
+        let answer = self.call(at, &None, "/v3/auth/authenticate", body).await?;
+        answer["token"]
+            .as_str()
+            .map(|token| Some(token.to_owned()))
+            .ok_or_else(|| "its answer contains no token".to_owned())
+    }
+
+    async fn is_kept_alive(&mut self, at: usize, token: &Option<String>) -> Result<bool, String> {
+        let Some(lease) = &self.lease else { return Ok(false) };
+        let answer = self.call(at, token, "/v3/lease/keepalive", json!({ "ID": lease })).await?;
+        // The field is 0 or missing for an expired lease.
+        let is_alive = answer["result"]["TTL"].as_str().is_some_and(|left| left != "0");
+        if !is_alive {
+            self.lease = None;
+        }
+        Ok(is_alive)
+    }
+
+    async fn register(&mut self, at: usize, token: &Option<String>) -> Result<(), String> {
+        let lease = match &self.lease {
+            Some(lease) => lease.clone(),
+            None => {
+                let seconds = self.settings.ttl.as_secs().to_string();
+                let answer = self.call(at, token, "/v3/lease/grant", json!({ "TTL": seconds })).await?;
+                let lease = answer["ID"].as_str().ok_or("its answer contains no lease")?;
+                self.lease.insert(lease.to_owned()).clone()
+            }
+        };
+        let (key, value) = (BASE64.encode(self.folder.clone() + &self.node), BASE64.encode(self.address.to_string()));
+        self.call(at, token, "/v3/kv/put", json!({ "key": key, "value": value, "lease": lease })).await?;
+        Ok(())
+    }
+
+    /// Reads the nodes and their addresses. Ignores other values.
+    async fn read(&self, at: usize, token: &Option<String>, read: Read) -> Result<Vec<(String, SocketAddr)>, String> {
+        let mut end = self.folder.clone().into_bytes();
+        if let Some(last) = end.last_mut() {
+            *last += 1; // `/`: gives the first key after the folder
+        }
+        let (key, end) = (BASE64.encode(&self.folder), BASE64.encode(&end));
+        let is_of_one = read == Read::OfThisMember;
+        let body = json!({ "key": key, "range_end": end, "limit": MOST.to_string(), "serializable": is_of_one });
+        let answer = self.call(at, token, "/v3/kv/range", body).await?;
+        let rows = answer["kvs"].as_array().into_iter().flatten();
+        Ok(rows.filter_map(|row| self.row(row)).collect())
+    }
+
+    fn row(&self, row: &Value) -> Option<(String, SocketAddr)> {
+        let text = |field: &Value| String::from_utf8(BASE64.decode(field.as_str()?).ok()?).ok();
+        let (key, value) = (text(&row["key"])?, text(&row["value"])?);
+        let Ok(address) = value.parse() else {
+            tracing::debug!(key = shown(&key), "a key in etcd does not contain an address");
+            return None;
+        };
+        Some((key.strip_prefix(&self.folder)?.to_owned(), address))
+    }
+
+    async fn revoke(&mut self) -> Result<(), String> {
+        let Some(lease) = self.lease.take() else { return Ok(()) };
+        let mut last = Ok(());
+        for at in 0..self.settings.endpoints.len() {
+            let revoking = async {
+                let token = self.token(at).await?;
+                self.call(at, &token, "/v3/lease/revoke", json!({ "ID": lease })).await
+            };
+            last = in_time(ENDPOINT, revoking).await.map(drop);
+            if last.is_ok() {
+                break;
+            }
+        }
+        last
+    }
+}
+
+impl Discovery for Etcd {
+    fn name(&self) -> &'static str {
+        "etcd"
+    }
+
+    /// Allows one failed look before the lease expires.
+    fn period(&self) -> Duration {
+        self.settings.ttl / 3
+    }
+
+    fn look(&mut self) -> Boxed<'_, Found> {
+        Box::pin(self.ask())
+    }
+
+    fn withdraw(&mut self) -> Boxed<'_, ()> {
+        Box::pin(async {
+            if let Err(why) = self.revoke().await {
+                tracing::warn!(why, "cannot delete this node's key from etcd: it stays until its lease expires");
+            }
+        })
+    }
+}

@@ -1,0 +1,93 @@
+//! The search for addresses of peers: a trait, its implementations, and the task that uses them repeatedly. Finding an
+//! address does not make a member. This node gossips with the address, and gossip decides.
+
+mod dns;
+mod etcd;
+mod kubernetes;
+mod resolv_conf;
+mod resolver;
+mod search;
+mod seeds;
+#[cfg(test)]
+mod tests;
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use brokerd_base::http_client::{self as http, shown};
+use brokerd_base::registry::Boxed;
+use brokerd_config as config;
+
+pub use self::kubernetes::statefulset_replicas;
+pub(super) use self::search::{Outlook, Plan, Search};
+pub use self::seeds::Seeds;
+
+/// The deadline for one look, in case a resolver or a server does not answer.
+pub const DEADLINE: Duration = Duration::from_secs(5);
+/// Limit for the addresses of one look. A longer list cannot be a list of our nodes.
+pub const MOST: usize = 256;
+
+/// A way to find peers. A look never takes much longer than [`DEADLINE`]. Implementations cache no addresses, because
+/// nodes move.
+pub trait Discovery: Send {
+    fn name(&self) -> &'static str;
+
+    /// The time between two looks once there are peers, and the maximum time between failed looks.
+    fn period(&self) -> Duration;
+
+    /// Finds the current addresses of peers, perhaps including this node. Called again whatever the result.
+    fn look(&mut self) -> Boxed<'_, Found>;
+
+    /// Completes when the next look should start at once.
+    fn prompted(&mut self) -> Boxed<'_, ()> {
+        Box::pin(std::future::pending())
+    }
+
+    /// Removes this node's address when it leaves the cluster. Not called when the node stops, because it will return.
+    fn withdraw(&mut self) -> Boxed<'_, ()> {
+        Box::pin(std::future::ready(()))
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Found {
+    /// Unordered, at most [`MOST`].
+    pub addresses: Vec<SocketAddr>,
+    /// What went wrong. The text does not change while the reason is the same. There may be addresses as well.
+    pub trouble: Option<String>,
+}
+
+impl From<Result<Vec<SocketAddr>, String>> for Found {
+    fn from(looked: Result<Vec<SocketAddr>, String>) -> Self {
+        match looked {
+            Ok(mut addresses) => {
+                addresses.truncate(MOST);
+                Self { addresses, trouble: None }
+            }
+            Err(why) => Self { addresses: Vec::new(), trouble: Some(why) },
+        }
+    }
+}
+
+#[derive(Clone, Debug)]
+pub struct Own {
+    pub cluster: String,
+    pub node: String,
+    pub address: SocketAddr,
+}
+
+/// The configured way besides seeds. Opens no connection yet.
+#[must_use]
+pub fn by(settings: &config::Discovery, own: &Own) -> Option<Box<dyn Discovery>> {
+    match settings {
+        config::Discovery::Static => None,
+        config::Discovery::Dns(dns) => Some(Box::new(dns::Dns::new(dns.clone()))),
+        config::Discovery::Etcd(etcd) => Some(Box::new(etcd::Etcd::new(etcd.clone(), own))),
+        config::Discovery::Kubernetes(kubernetes) => Some(Box::new(kubernetes::Kubernetes::new(kubernetes.clone()))),
+    }
+}
+
+async fn in_time<T>(limit: Duration, work: impl Future<Output = Result<T, String>>) -> Result<T, String> {
+    let silent = || format!("no answer within {} s", limit.as_secs_f32());
+    tokio::time::timeout(limit, work).await.unwrap_or_else(|_| Err(silent()))
+}

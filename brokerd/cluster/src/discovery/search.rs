@@ -1,0 +1,214 @@
+//! Looks for peers repeatedly and has gossip contact the addresses found. Owns the pace, the counters and the log
+//! lines. A failed way is always tried again.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use brokerd_base::metrics::{Counters, Metric, Metrics};
+use platform::watch;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+
+use super::{Discovery, Found};
+
+/// The maximum time between two looks while this node is alone.
+const ALONE: Duration = Duration::from_secs(1);
+const FAREWELL: Duration = Duration::from_secs(3);
+
+pub(crate) struct Plan {
+    pub(crate) ways: Vec<Box<dyn Discovery>>,
+    /// This node's own address, which is not contacted.
+    pub(crate) own: SocketAddr,
+    pub(crate) contact: Arc<dyn Fn(SocketAddr) + Send + Sync>,
+    /// Whether this node knows another live one.
+    pub(crate) is_joined: watch::Receiver<bool>,
+    pub(crate) interval: Duration,
+    pub(crate) metrics: Metrics,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Sight {
+    Unasked,
+    Nobody,
+    Itself,
+    Others(Vec<SocketAddr>),
+    Trouble(String),
+}
+
+type Sights = Vec<(&'static str, Sight)>;
+
+/// Explains to operators why a node is alone.
+#[derive(Clone, Debug)]
+pub(crate) struct Outlook(watch::Receiver<Sights>);
+
+/// One task for each way. The tasks end when this is dropped.
+pub(crate) struct Search {
+    outlook: Outlook,
+    leaving: CancellationToken,
+    _tasks: JoinSet<()>,
+}
+
+impl Search {
+    pub(crate) fn start(plan: Plan) -> Self {
+        let names = plan.ways.iter().map(|way| (way.name(), Sight::Unasked)).collect();
+        let (sights, outlook) = watch::channel(names);
+        let (sights, leaving, mut tasks) = (Arc::new(sights), CancellationToken::new(), JoinSet::new());
+        for (at, way) in plan.ways.into_iter().enumerate() {
+            let one = One {
+                alone: ALONE.min(plan.interval * 4).min(way.period()),
+                way,
+                own: plan.own,
+                contact: plan.contact.clone(),
+                is_joined: plan.is_joined.clone(),
+                counters: plan.metrics.block(), // one each, because a block has one writer
+                sights: (at, sights.clone()),
+                leaving: leaving.clone(),
+                failures: 0,
+                said: None,
+            };
+            tasks.spawn(brokerd_base::boxed(one.run()));
+        }
+        Self { outlook: Outlook(outlook), leaving, _tasks: tasks }
+    }
+
+    pub(crate) fn outlook(&self) -> Outlook {
+        self.outlook.clone()
+    }
+
+    pub(crate) async fn withdraw(&self) {
+        self.leaving.cancel();
+        let mut sights = self.outlook.0.clone();
+        // The channel closes when the last task has ended.
+        let _ = timeout(FAREWELL, sights.wait_for(|_| false)).await;
+    }
+}
+
+impl Outlook {
+    /// For a node that cannot search.
+    #[cfg(test)]
+    pub(crate) fn unknown() -> Self {
+        Self(watch::channel(vec![("seeds", Sight::Unasked)]).1)
+    }
+
+    pub(crate) fn others(&self) -> Vec<SocketAddr> {
+        let sights = self.0.borrow();
+        let others =
+            sights.iter().filter_map(|(_, sight)| if let Sight::Others(them) = sight { Some(them) } else { None });
+        others.flatten().copied().collect()
+    }
+
+    /// Why this node is alone. `None` if the looks succeeded and found no other node.
+    pub(crate) fn alarm(&self) -> Option<String> {
+        let sights = self.0.borrow();
+        let troubles: Vec<String> = sights
+            .iter()
+            .filter_map(
+                |(way, sight)| if let Sight::Trouble(why) = sight { Some(format!("{way}: {why}")) } else { None },
+            )
+            .collect();
+        let is_expected = sights.iter().all(|(_, sight)| matches!(sight, Sight::Itself | Sight::Nobody));
+        if is_expected {
+            return None;
+        }
+        let why = if troubles.is_empty() { String::new() } else { format!(" ({})", troubles.join("; ")) };
+        Some(format!("no seed answers{why}: this node is alone and keeps trying to join"))
+    }
+}
+
+struct One {
+    way: Box<dyn Discovery>,
+    own: SocketAddr,
+    contact: Arc<dyn Fn(SocketAddr) + Send + Sync>,
+    is_joined: watch::Receiver<bool>,
+    alone: Duration,
+    counters: Arc<Counters>,
+    sights: (usize, Arc<watch::Sender<Sights>>),
+    leaving: CancellationToken,
+    /// Consecutive looks that failed with a known reason and found nothing.
+    failures: u32,
+    said: Option<String>,
+}
+
+impl One {
+    async fn run(mut self) {
+        let leaving = self.leaving.clone();
+        tokio::select! {
+            biased;
+            () = self.search() => {}
+            () = leaving.cancelled() => {}
+        }
+        if leaving.is_cancelled() {
+            self.way.withdraw().await;
+        }
+    }
+
+    async fn search(&mut self) {
+        loop {
+            let found = self.way.look().await;
+            self.note(&found);
+            for address in found.addresses.into_iter().filter(|address| *address != self.own) {
+                (self.contact)(address);
+            }
+            let is_joined = *self.is_joined.borrow_and_update();
+            let pause = self.pause(is_joined);
+            let has_lost_all = async {
+                if !is_joined {
+                    return std::future::pending().await;
+                }
+                self.is_joined.wait_for(|is_joined| !is_joined).await.is_ok()
+            };
+            let goes_on = tokio::select! {
+                biased;
+                () = sleep(pause) => true,
+                () = self.way.prompted() => true,
+                goes_on = has_lost_all => goes_on,
+            };
+            if !goes_on {
+                return;
+            }
+        }
+    }
+
+    /// The pause is short while the node is alone, and one period once there are others. After failures it doubles, up
+    /// to the period.
+    fn pause(&self, is_joined: bool) -> Duration {
+        match self.failures {
+            0 if is_joined => self.way.period(),
+            0 => self.alone,
+            failures => self.alone.saturating_mul(1 << (failures - 1).min(16)).min(self.way.period()),
+        }
+    }
+
+    fn note(&mut self, found: &Found) {
+        let (way, has_found) = (self.way.name(), !found.addresses.is_empty());
+        self.counters.add(Metric::DiscoveryLooks, 1);
+        if found.trouble.is_some() {
+            self.counters.add(Metric::DiscoveryFailures, 1);
+        }
+        self.failures = if found.trouble.is_some() && !has_found { self.failures.saturating_add(1) } else { 0 };
+        if found.trouble != self.said {
+            match &found.trouble {
+                Some(why) if has_found => tracing::warn!(way, why, "some lookups of peers failed"),
+                Some(why) => tracing::warn!(way, why, "cannot look up peers: retrying"),
+                None => tracing::info!(way, "looking up peers works again"),
+            }
+            self.said.clone_from(&found.trouble);
+        }
+        let others: Vec<SocketAddr> = found.addresses.iter().copied().filter(|address| *address != self.own).collect();
+        let sight = match &found.trouble {
+            _ if !others.is_empty() => Sight::Others(others),
+            Some(why) => Sight::Trouble(why.clone()),
+            None if has_found => Sight::Itself,
+            None => Sight::Nobody,
+        };
+        let (at, sights) = &self.sights;
+        sights.send_if_modified(|sights| {
+            let Some(known) = sights.get_mut(*at).map(|(_, known)| known) else { return false };
+            let is_new = *known != sight;
+            *known = sight;
+            is_new
+        });
+    }
+}

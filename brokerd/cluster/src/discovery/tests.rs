@@ -1,0 +1,172 @@
+//! Tests of the search with scripted results, in paused time.
+#![allow(clippy::unwrap_used, clippy::expect_used)]
+
+use std::collections::VecDeque;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use brokerd_base::metrics::Metrics;
+use parking_lot::Mutex;
+use platform::watch;
+use tokio::sync::mpsc;
+use tokio::time::Instant;
+
+use super::search::Plan;
+use super::*;
+
+const PERIOD: Duration = Duration::from_secs(10);
+
+fn own() -> SocketAddr {
+    at(1)
+}
+fn at(port: u16) -> SocketAddr {
+    SocketAddr::from(([127, 0, 0, 1], port))
+}
+fn found(ports: &[u16]) -> Found {
+    Found::from(Ok(ports.iter().map(|port| at(*port)).collect()))
+}
+fn failed(why: &str) -> Found {
+    Found::from(Err(why.to_owned()))
+}
+
+/// Returns the given results in order, and repeats the last one.
+struct Scripted {
+    script: Arc<Mutex<VecDeque<Found>>>,
+    looked_tx: mpsc::Sender<Instant>,
+    withdrawn: Arc<Mutex<bool>>,
+}
+
+impl Discovery for Scripted {
+    fn name(&self) -> &'static str {
+        "scripted"
+    }
+    fn period(&self) -> Duration {
+        PERIOD
+    }
+    fn look(&mut self) -> Boxed<'_, Found> {
+        let _ = self.looked_tx.try_send(Instant::now());
+        let mut script = self.script.lock();
+        let next = if script.len() > 1 { script.pop_front() } else { script.front().cloned() };
+        Box::pin(std::future::ready(next.unwrap()))
+    }
+    fn withdraw(&mut self) -> Boxed<'_, ()> {
+        *self.withdrawn.lock() = true;
+        Box::pin(std::future::ready(()))
+    }
+}
+
+struct Bench {
+    search: Search,
+    joined_tx: watch::Sender<bool>,
+    looked: mpsc::Receiver<Instant>,
+    contacted: Arc<Mutex<Vec<SocketAddr>>>,
+    metrics: Metrics,
+    withdrawn: Arc<Mutex<bool>>,
+}
+
+fn start(script: &[Found]) -> Bench {
+    let (looked_tx, looked) = mpsc::channel(64);
+    let (joined_tx, is_joined) = watch::channel(false);
+    let (withdrawn, contacted, metrics) = (Arc::default(), Arc::new(Mutex::default()), Metrics::default());
+    let way = Scripted {
+        script: Arc::new(Mutex::new(script.iter().cloned().collect())),
+        looked_tx,
+        withdrawn: Arc::clone(&withdrawn),
+    };
+    let seen: Arc<Mutex<Vec<SocketAddr>>> = contacted.clone();
+    let search = Search::start(Plan {
+        ways: vec![Box::new(way)],
+        own: own(),
+        contact: Arc::new(move |address| seen.lock().push(address)),
+        is_joined,
+        interval: Duration::from_millis(250),
+        metrics: metrics.clone(),
+    });
+    Bench { search, joined_tx, looked, contacted, metrics, withdrawn }
+}
+
+impl Bench {
+    async fn gaps<const N: usize>(&mut self) -> [u64; N] {
+        let mut last = self.looked.recv().await.unwrap();
+        let mut gaps = [0; N];
+        for gap in &mut gaps {
+            let next = self.looked.recv().await.unwrap();
+            (*gap, last) = (next.duration_since(last).as_secs(), next);
+        }
+        gaps
+    }
+    fn counter(&self, name: &str) -> u64 {
+        let (_, count) = self.metrics.totals().into_iter().find(|(known, _)| *known == name).unwrap();
+        count
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn failed_discovery_backs_off() {
+    let mut bench = start(&[failed("no such name")]);
+    assert_eq!(bench.gaps().await, [1, 2, 4, 8, 10, 10]);
+    assert_eq!(bench.counter("cluster.discovery.failures"), bench.counter("cluster.discovery.looks"));
+    let alarm = bench.search.outlook().alarm().unwrap();
+    assert_eq!(alarm, "no seed answers (scripted: no such name): this node is alone and keeps trying to join");
+    assert!(bench.contacted.lock().is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn lone_node_searches_every_second() {
+    let mut bench = start(&[found(&[2])]);
+    assert_eq!(bench.gaps().await, [1, 1, 1]);
+    bench.joined_tx.send_replace(true);
+    assert_eq!(bench.gaps().await, [10, 10]);
+    bench.joined_tx.send_replace(false);
+    let before = Instant::now();
+    assert_eq!(bench.looked.recv().await.unwrap(), before);
+}
+
+#[tokio::test(start_paused = true)]
+async fn failed_search_is_repeated_despite_peers() {
+    let mut bench = start(&[failed("x"), failed("x"), found(&[3]), failed("y"), found(&[4])]);
+    bench.joined_tx.send_replace(true);
+    assert_eq!(bench.gaps().await, [1, 2, 10, 1, 10]);
+    assert_eq!(bench.counter("cluster.discovery.failures"), 3);
+    assert_eq!(bench.contacted.lock()[..2], [at(3), at(4)]);
+    assert!(bench.search.outlook().alarm().is_some_and(|why| !why.contains("scripted")), "no trouble any more");
+}
+
+#[tokio::test(start_paused = true)]
+async fn node_that_finds_itself_raises_no_alarm() {
+    let mut bench = start(&[found(&[1])]);
+    assert!(bench.search.outlook().alarm().is_some(), "nothing is known before the first look");
+    assert_eq!(bench.gaps().await, [1, 1]);
+    assert_eq!(bench.search.outlook().alarm(), None);
+    assert!(bench.contacted.lock().is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn changed_addresses_are_contacted() {
+    let mut bench = start(&[found(&[1, 2]), found(&[3, 1])]);
+    assert_eq!(bench.gaps().await, [1, 1]);
+    assert_eq!(bench.contacted.lock()[..2], [at(2), at(3)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_leaving_withdraws_the_address() {
+    let mut bench = start(&[found(&[2])]);
+    bench.looked.recv().await.unwrap();
+    bench.search.withdraw().await;
+    assert!(*bench.withdrawn.lock());
+    while bench.looked.try_recv().is_ok() {}
+    assert!(bench.looked.recv().await.is_none(), "the way is gone");
+
+    let mut bench = start(&[found(&[2])]);
+    bench.looked.recv().await.unwrap();
+    drop(bench.search);
+    while bench.looked.recv().await.is_some() {}
+    assert!(!*bench.withdrawn.lock());
+}
+
+#[test]
+fn foreign_text_is_sanitized() {
+    assert_eq!(shown("a\u{1b}[31m\n"), "a\\u{1b}[31m\\n");
+    assert_eq!(shown(&"x".repeat(5_000)).len(), 200);
+}

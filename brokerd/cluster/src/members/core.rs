@@ -1,0 +1,356 @@
+//! State shared by the cluster's tasks and the workers. Performs no I/O.
+//! Lock order: a peer's locks, the table of peers, the barrier and the route table are never held together. There are
+//! two exceptions. The head of the route table is read under the barrier, and a link's outlet is locked before any of
+//! them.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use brokerd_base::alarms::Board;
+use brokerd_base::metrics::Metric;
+use brokerd_base::registry::Clock;
+use brokerd_base::router::{Index, Mailboxes, PeerSet};
+use brokerd_base::tickets::Tickets;
+use brokerd_base::time::{NodeClock, wall_millis};
+use brokerd_config as config;
+use parking_lot::{Mutex, RwLock};
+use platform::watch;
+use proto::peer::MemberRow;
+use proto::peer::refused::Reason;
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+use super::agreed::Agreed;
+use super::awake::Awake;
+use super::cut_off;
+use super::handlers::Handlers;
+use super::peer::Peer;
+use super::roster::Roster;
+use crate::gossip::{Probes, PublishedState};
+use crate::links::identity::Identity;
+use crate::messages::held::Orphans;
+use crate::messages::hot::{Hot, Tally};
+use crate::messages::partition_log::PartitionLog;
+use crate::messages::replica::Replica;
+use crate::quiet::Quiet;
+use crate::routes::asking::Asking;
+use crate::routes::barrier::Barrier;
+use crate::routes::lease::granted;
+use crate::routes::peer_index::PeerIndex;
+use crate::routes::{Head, Routes};
+
+#[derive(Clone, Debug)]
+pub(crate) struct Own {
+    pub(crate) generation: u64,
+    pub(crate) address: SocketAddr,
+    pub(crate) state: PublishedState,
+    /// The node has left its cluster and is inactive until it joins again.
+    pub(crate) has_left: bool,
+    /// The process is stopping. Peers are told, and new ones are refused.
+    pub(crate) has_stopped: bool,
+    /// The node moves its sessions to other nodes, and takes none from them.
+    pub(crate) is_draining: bool,
+    /// The time for that is limited, so a move does not wait for a failed link.
+    pub(crate) stops_soon: bool,
+    /// The stopping node has no sessions and no delayed messages, so neither its peers nor a backup need it.
+    pub(crate) is_empty: bool,
+    pub(crate) trouble: String,
+    /// Why this node must not get clients: the cluster that it should join refuses it.
+    pub(crate) shut_out: Option<String>,
+    /// When this state began, in milliseconds since 1970.
+    pub(crate) since: u64,
+}
+
+pub(crate) struct Parts {
+    pub(crate) identity: Identity,
+    pub(crate) settings: config::Cluster,
+    /// The highest `mqtt.max_packet_size` since the start.
+    pub(crate) max_packet_size: std::sync::atomic::AtomicU32,
+    pub(crate) version: String,
+    pub(crate) time: NodeClock,
+    pub(crate) clock: Arc<Clock>,
+    pub(crate) index: Arc<Index>,
+    pub(crate) mailboxes: Arc<dyn Mailboxes>,
+    pub(crate) tally: Tally,
+    /// Whether sessions of a failed node return on other nodes.
+    pub(crate) sessions_move: bool,
+    /// Whether the configuration asks for replicas.
+    pub(crate) has_replicas: bool,
+    pub(crate) alarms: Arc<Board>,
+    pub(crate) tickets: Tickets,
+}
+
+impl Parts {
+    pub(crate) fn max_packet_size(&self) -> u32 {
+        self.max_packet_size.load(std::sync::atomic::Ordering::Relaxed)
+    }
+}
+
+pub(crate) struct Core {
+    pub(crate) parts: Parts,
+    pub(crate) routes: Routes,
+    /// The retained messages of all nodes.
+    pub(crate) replica: Replica,
+    pub(crate) hot: Hot,
+    /// The duration of the leases that this node grants.
+    pub(crate) lease: Duration,
+    pub(crate) barrier: Mutex<Barrier>,
+    pub(crate) barrier_moved: Notify,
+    /// Wakes the task that asks for leases.
+    pub(crate) link_opened: Notify,
+    pub(crate) awake: Awake,
+    pub(crate) own: Mutex<Own>,
+    pub(crate) peers: Mutex<BTreeMap<Arc<str>, Arc<Peer>>>,
+    /// `None` unless each node stores its own sessions.
+    pub(crate) roster: Mutex<Option<Roster>>,
+    pub(crate) changed: Notify,
+    /// The live members, as this node lists them for its peers.
+    pub(crate) list_tx: watch::Sender<Arc<Vec<MemberRow>>>,
+    /// The latest generation of this node that a peer has seen, if its current one is not later.
+    pub(crate) outlived_tx: watch::Sender<u64>,
+    pub(crate) handlers: RwLock<Handlers>,
+    /// Gone while this node has no gossip.
+    pub(crate) probes: RwLock<Weak<Probes>>,
+    /// Messages for failed nodes, kept until other nodes have their sessions.
+    pub(crate) orphans: Mutex<Orphans>,
+    pub(crate) partition_log: PartitionLog,
+    /// The seeds' last answer, with the reason if one refused this node. `None` before the first answer.
+    pub(crate) seeds_said: Mutex<Option<Result<(), Refusal>>>,
+    /// The address of a node with another secret, and when it last tried to connect.
+    pub(crate) stranger: Mutex<Option<(IpAddr, Instant)>>,
+    /// Whether sessions outlive their node's process.
+    pub(crate) sessions_survive: AtomicBool,
+    pub(crate) agreed: Mutex<Agreed>,
+    session: AtomicU64,
+    pub(super) said_full: Quiet,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Refusal(pub(crate) Reason, pub(crate) String);
+
+/// A node that has introduced itself with an authenticated hello.
+#[derive(Clone, Debug)]
+pub(crate) struct Visitor {
+    pub(crate) name: String,
+    pub(crate) generation: u64,
+    pub(crate) address: SocketAddr,
+    pub(crate) version: String,
+}
+
+impl Core {
+    pub(crate) fn new(parts: Parts, replica: Replica, generation: u64, address: SocketAddr) -> Self {
+        let own = Own {
+            generation,
+            address,
+            state: PublishedState::Joining,
+            has_left: false,
+            has_stopped: false,
+            is_draining: false,
+            stops_soon: false,
+            is_empty: false,
+            trouble: String::new(),
+            shut_out: None,
+            since: wall_millis(),
+        };
+        let lease = granted(parts.settings.subscribe_timeout, parts.settings.peer_timeout);
+        Self {
+            hot: Hot::new(Instant::now(), parts.settings.peer_queue),
+            barrier: Mutex::new(Barrier::new(parts.settings.subscribe_timeout, lease)),
+            lease,
+            parts,
+            routes: Routes::new(),
+            replica,
+            barrier_moved: Notify::new(),
+            link_opened: Notify::new(),
+            awake: Awake::default(),
+            own: Mutex::new(own),
+            peers: Mutex::default(),
+            roster: Mutex::default(),
+            changed: Notify::new(),
+            list_tx: watch::Sender::default(),
+            outlived_tx: watch::Sender::default(),
+            handlers: RwLock::default(),
+            probes: RwLock::default(),
+            orphans: Mutex::default(),
+            partition_log: PartitionLog::default(),
+            seeds_said: Mutex::default(),
+            stranger: Mutex::default(),
+            sessions_survive: AtomicBool::new(false),
+            agreed: Mutex::default(),
+            session: AtomicU64::new(0),
+            said_full: Quiet::default(),
+        }
+    }
+
+    /// Milliseconds on the clock for message expiry.
+    pub(crate) fn time(&self) -> mqtt::Time {
+        self.parts.time.now()
+    }
+    pub(crate) fn generation(&self) -> u64 {
+        self.own.lock().generation
+    }
+    pub(crate) fn next_session(&self) -> u64 {
+        self.session.fetch_add(1, Ordering::Relaxed) + 1
+    }
+    pub(crate) fn peer(&self, name: &str) -> Option<Arc<Peer>> {
+        self.peers.lock().get(name).cloned()
+    }
+    pub(crate) fn names(&self, slots: PeerSet) -> Vec<String> {
+        let peers = self.peers.lock();
+        peers.values().filter(|peer| slots.contains(peer.slot)).map(|peer| peer.name.to_string()).collect()
+    }
+    pub(crate) fn all_peers(&self) -> Vec<Arc<Peer>> {
+        self.peers.lock().values().cloned().collect()
+    }
+
+    /// The time since the last frame or datagram of a peer.
+    pub(crate) fn silence(&self, peer: &Peer) -> Duration {
+        Duration::from_millis(self.time().0.saturating_sub(peer.heard.load(Ordering::Relaxed)))
+    }
+
+    /// Merges a peer's clock. A clock too far ahead is reported and not believed (cluster-traps 7).
+    pub(crate) fn hear(&self, peer: &Peer, stamp: u64) {
+        let now = self.time().0.max(1);
+        peer.heard.store(now, Ordering::Relaxed);
+        let awake = self.awake.time(now);
+        let silence = awake.saturating_sub(peer.heard_awake.swap(awake, Ordering::Relaxed));
+        if Duration::from_millis(silence) > self.parts.settings.claim_timeout / 2 {
+            self.note_missed_claims(peer);
+        }
+        match self.parts.clock.hear(stamp) {
+            Ok(()) => {
+                if peer.is_ahead.load(Ordering::Relaxed) && peer.is_ahead.swap(false, Ordering::Relaxed) {
+                    peer.status.lock().trouble.clear();
+                }
+            }
+            Err(error) => {
+                if !peer.is_ahead.swap(true, Ordering::Relaxed) {
+                    tracing::error!(peer = %peer.name, "{error}");
+                    peer.status.lock().trouble = error.to_string();
+                }
+            }
+        }
+    }
+
+    pub(crate) fn refused_by(&self) -> Option<Refusal> {
+        self.seeds_said.lock().clone().and_then(Result::err)
+    }
+
+    /// Fails if this node has left its cluster or is stopping.
+    pub(crate) fn takes_part(&self) -> Result<(), Refusal> {
+        let own = self.own.lock();
+        let why = match (own.has_left, own.has_stopped) {
+            (true, _) => "this node has left its cluster",
+            (_, true) => "this node is stopping",
+            _ => return Ok(()),
+        };
+        Err(Refusal(Reason::Left, why.to_owned()))
+    }
+
+    pub(crate) fn clear_rows(&self, peer: &Peer) {
+        cut_off::note_all_withdrawn(self, peer);
+        self.end_lease(peer);
+        peer.remote.lock().reset();
+        self.parts.index.clear_remote(peer.slot);
+    }
+
+    pub(crate) fn index_of(&self, peer: &Peer) -> PeerIndex<'_> {
+        PeerIndex { whole: &self.parts.index, peer: peer.slot }
+    }
+
+    /// Ends the lease: this node is no longer in sync with the peer.
+    pub(crate) fn end_lease(&self, peer: &Peer) {
+        peer.lease.lock().end();
+        self.hot.set_lease(peer.slot, None);
+    }
+
+    /// Forgets which routes a peer knows, so that no SUBACK waits for it.
+    pub(crate) fn forget_answers(&self, peer: &Peer) {
+        self.barrier.lock().peer(peer.slot).clear();
+        self.barrier_moved.notify_one();
+    }
+
+    /// Fetches the retained messages that a peer did not send while it had no link to this node.
+    pub(crate) fn compare_soon(&self, peer: &Peer) {
+        peer.has_new_link.store(true, Ordering::Release);
+        self.replica.wake.notify_one();
+    }
+
+    pub(crate) fn linked(&self, peer: &Peer) {
+        let mut status = peer.status.lock();
+        status.linked();
+        self.parts.tally.add(Metric::LinkOpened, 1);
+        if !peer.is_ahead.load(Ordering::Relaxed) {
+            status.trouble.clear();
+        }
+        let was_down = status.down_since.take().is_some();
+        status.relinked_at = (status.was_synced || was_down).then(Instant::now);
+        drop(status);
+        if self.partition_log.is_on() {
+            self.partition_log.note_move(Instant::now()); // the peer withdraws the routes of sessions that have left it
+        }
+        peer.asking.lock().due = Some(Instant::now());
+        self.link_opened.notify_one();
+        self.compare_soon(peer);
+        if was_down {
+            self.hot.set_held(peer.slot, false);
+            self.rejoin(peer);
+            if self.parts.has_replicas {
+                self.parts.mailboxes.uncongested(); // the pause may be over
+            }
+            tracing::info!(peer = %peer.name, "a peer is up again");
+        }
+        self.changed.notify_one();
+    }
+
+    /// The pair of links to a peer is closed, or could not be opened. `is_refused` means that nobody listens at its
+    /// address. `silence` is the time since its last frame.
+    pub(crate) fn unlinked(&self, peer: &Peer, trouble: String, is_refused: bool, silence: Duration, now: Instant) {
+        *peer.asking.lock() = Asking::default();
+        self.end_lease(peer);
+        peer.pending_requests.disconnect();
+        let mut status = peer.status.lock();
+        if status.gone_since.is_none() {
+            status.gone_since = Some(now);
+            status.silent_since = now.checked_sub(silence).or(Some(now));
+            self.parts.tally.add(Metric::LinkLost, 1);
+        }
+        let has_stopped = status.has_stopped(&peer.name);
+        status.trouble = if has_stopped { "it was stopped".to_owned() } else { trouble };
+        status.refused_since = if is_refused { status.refused_since.or(Some(now)) } else { None };
+        drop(status);
+        if cut_off::is_cut_off(self, peer) {
+            cut_off::start_log(self);
+        }
+        if is_refused && peer.has_hung_up.load(Ordering::Relaxed) {
+            self.forget_answers(peer); // its lease has ended with its process
+        }
+        self.changed.notify_one();
+    }
+
+    /// Compares the head from a lease answer or from gossip with the applied routes. Returns whether to request a
+    /// snapshot. This node floods the peer until the snapshot arrives.
+    pub(crate) fn needs_snapshot(&self, peer: &Peer, generation: u64, head: Head, now: Instant) -> bool {
+        {
+            let mut status = peer.status.lock();
+            if status.generation != generation {
+                return false;
+            }
+            status.newest = status.newest.max(head.version);
+        }
+        let mut remote = peer.remote.lock();
+        let applied = remote.head();
+        if !remote.needs_snapshot(head, now, &self.index_of(peer)) {
+            return false;
+        }
+        remote.distrust();
+        drop(remote);
+        self.end_lease(peer);
+        tracing::warn!(peer = %peer.name, ?applied, theirs = ?head, "its routes here differ from its own: requesting \
+                                                                     all of them");
+        true
+    }
+}

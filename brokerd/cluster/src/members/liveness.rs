@@ -1,0 +1,291 @@
+//! What this node knows about another member, and the state that follows from it. Pure: time is an argument.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use proto::peer::MemberRow;
+use proto::peer::member_row::State as Told;
+use proto::peer::refused::Reason;
+use tokio::time::Instant;
+
+use super::list::MemberList;
+use crate::MemberState;
+use crate::gossip::PublishedState;
+
+/// What gossip reports about the known generation.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Sight {
+    /// Nothing yet: the member is known from a link.
+    #[default]
+    Unseen,
+    Alive,
+    Dead,
+}
+
+/// Why there is no link to a member that answers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Objection {
+    pub(crate) reason: Reason,
+    /// Whether the member refuses this node. Otherwise this node refuses the member.
+    pub(crate) is_theirs: bool,
+}
+
+impl Objection {
+    /// Whether somebody has to change something to resolve this. Other reasons pass on their own.
+    pub(crate) const fn lasts(&self) -> bool {
+        use Reason::{Clock, Cluster, Full, Namesake, Protocol, SameName, Secret};
+        matches!(self.reason, Clock | Cluster | Full | Namesake | Protocol | SameName | Secret)
+    }
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct PeerStatus {
+    pub(crate) generation: u64,
+    pub(crate) address: SocketAddr,
+    pub(crate) version: String,
+    pub(crate) secrets: String,
+    pub(crate) sight: Sight,
+    pub(crate) published: Option<PublishedState>,
+    /// Whether a hello of this generation was exchanged, in either direction.
+    pub(crate) is_proven: bool,
+    /// Since when the pair of links is missing. `None` while it is open.
+    pub(crate) gone_since: Option<Instant>,
+    /// When the last frame arrived before that, or a little later.
+    pub(crate) silent_since: Option<Instant>,
+    /// Since when its address refuses connections, because nobody listens. `None` after any other result.
+    pub(crate) refused_since: Option<Instant>,
+    pub(crate) down_since: Option<Instant>,
+    /// When its links last returned after a failure.
+    pub(crate) relinked_at: Option<Instant>,
+    pub(crate) was_synced: bool,
+    pub(crate) newest: u64,
+    /// The members that it lists, including itself.
+    pub(crate) list: MemberList,
+    pub(crate) trouble: String,
+    /// The address of another node with this name, and the time of its last refusal.
+    pub(crate) namesake: Option<(SocketAddr, Instant)>,
+    /// Why the member refuses this node, if it has a link to another node with this node's name.
+    pub(crate) disowns: Option<String>,
+    /// Why the last attempt to connect failed, if the member answered.
+    pub(crate) objection: Option<Objection>,
+    /// The last reported state, and its start in milliseconds since 1970.
+    pub(crate) reported: (MemberState, u64),
+}
+
+impl PeerStatus {
+    pub(crate) fn new(generation: u64, address: SocketAddr, now: Instant) -> Self {
+        Self {
+            generation,
+            address,
+            version: String::new(),
+            secrets: String::new(),
+            sight: Sight::Unseen,
+            published: None,
+            is_proven: false,
+            gone_since: Some(now),
+            silent_since: Some(now),
+            refused_since: None,
+            down_since: None,
+            relinked_at: None,
+            was_synced: false,
+            newest: 0,
+            list: MemberList::default(),
+            trouble: String::new(),
+            namesake: None,
+            disowns: None,
+            objection: None,
+            reported: (MemberState::Joining, 0),
+        }
+    }
+
+    /// Applies the verdict of gossip. Its failure detector reports a member dead until it has heard from it twice. A
+    /// member never seen alive is therefore not dead. `down_after` applies to it all the same.
+    pub(crate) fn see(&mut self, is_alive: bool) {
+        if is_alive {
+            self.sight = Sight::Alive;
+        } else if self.sight == Sight::Alive {
+            self.sight = Sight::Dead;
+        }
+    }
+
+    /// Both links are open. Gossip may report an old death for some seconds. If the links close again in that time, the
+    /// member must not count as down at once.
+    pub(crate) fn linked(&mut self) {
+        (self.gone_since, self.silent_since, self.refused_since) = (None, None, None);
+        (self.disowns, self.objection) = (None, None);
+        if self.sight == Sight::Dead {
+            self.sight = Sight::Unseen;
+        }
+    }
+
+    /// Whether the member is down (cluster-traps 12). This requires closed links and one of three conditions:
+    /// - gossip reports it dead
+    /// - its kernel has refused connections for `refused_after`, so its process is gone
+    /// - it has been silent for `down_after`
+    pub(crate) fn is_lost(&self, now: Instant, refused_after: Duration, down_after: Duration) -> bool {
+        let is_over =
+            |since: Option<Instant>, most| since.is_some_and(|since| now.saturating_duration_since(since) >= most);
+        self.gone_since.is_some()
+            && (self.sight == Sight::Dead
+                || is_over(self.refused_since, refused_after)
+                || is_over(self.silent_since, down_after))
+    }
+
+    /// Whether the process has ended, as far as its kernel can tell. It may be starting again.
+    pub(crate) const fn has_ended(&self) -> bool {
+        self.gone_since.is_some() && self.refused_since.is_some()
+    }
+
+    /// Whether the member has lost its links without having said that it stops or leaves.
+    pub(crate) fn is_cut_off(&self, name: &str) -> bool {
+        self.gone_since.is_some() && self.was_synced && !self.has_stopped(name) && !self.is_leaving(name)
+    }
+
+    /// Whether a node with this generation and address is a different node of the same name. A restarted member is not.
+    /// It has the same address, or appears after the old process has stopped, refuses connections, or has had no links
+    /// for `patience`.
+    pub(crate) fn is_apart_from(
+        &self,
+        name: &str,
+        (generation, address): (u64, SocketAddr),
+        now: Instant,
+        patience: Duration,
+    ) -> bool {
+        let is_there = match self.gone_since {
+            None => true,
+            Some(since) => {
+                self.is_proven && self.refused_since.is_none() && now.saturating_duration_since(since) < patience
+            }
+        };
+        let is_over = self.is_leaving(name) || self.has_stopped(name);
+        is_there && !is_over && generation != self.generation && address != self.address
+    }
+
+    pub(crate) fn answers(&self) -> bool {
+        self.objection.is_some() || self.refused_since.is_some()
+    }
+
+    /// Whether its process may be alive. It answers, or gossip hears it and its address does not refuse connections.
+    pub(crate) fn may_live(&self) -> bool {
+        self.objection.is_some() || (self.sight == Sight::Alive && self.refused_since.is_none())
+    }
+
+    pub(crate) fn is_leaving(&self, name: &str) -> bool {
+        let told = self.told(name, self.generation);
+        self.published == Some(PublishedState::Leaving) || told == Some(Told::Leaving)
+    }
+
+    /// Whether the member has announced an orderly stop. This generation sends nothing more.
+    pub(crate) fn has_stopped(&self, name: &str) -> bool {
+        self.told(name, self.generation) == Some(Told::Stopped)
+    }
+
+    /// What the member says about itself in its list.
+    pub(crate) fn own_row(&self, name: &str) -> Option<&MemberRow> {
+        self.list.row(name, self.generation)
+    }
+
+    /// The member's own list entry for a node and generation.
+    pub(crate) fn told(&self, name: &str, generation: u64) -> Option<Told> {
+        self.list.told(name, generation)
+    }
+
+    pub(crate) fn state(&self, name: &str) -> MemberState {
+        let says_ready = match self.told(name, self.generation) {
+            Some(told) => told == Told::Up,
+            None => self.published.is_none_or(|published| published == PublishedState::Ready),
+        };
+        if self.down_since.is_some() {
+            MemberState::Down
+        } else if self.is_leaving(name) {
+            MemberState::Leaving
+        } else if self.is_proven && self.was_synced && says_ready {
+            MemberState::Up
+        } else {
+            MemberState::Joining
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::list::list;
+    use super::*;
+
+    const REFUSED_AFTER: Duration = Duration::from_secs(2);
+    const DOWN_AFTER: Duration = Duration::from_secs(5);
+
+    fn is_lost(peer: &PeerStatus, now: Instant) -> bool {
+        peer.is_lost(now, REFUSED_AFTER, DOWN_AFTER)
+    }
+
+    fn status(now: Instant) -> PeerStatus {
+        let mut status = PeerStatus::new(1, SocketAddr::from(([127, 0, 0, 1], 1)), now);
+        status.is_proven = true;
+        status.was_synced = true;
+        status
+    }
+
+    #[test]
+    fn trap_12_conditions_for_down() {
+        let now = Instant::now();
+        let mut peer = status(now);
+        assert!(!is_lost(&peer, now + REFUSED_AFTER), "gone for a moment");
+        assert!(is_lost(&peer, now + DOWN_AFTER), "gone for long, whatever gossip says");
+        peer.gone_since = Some(now + REFUSED_AFTER);
+        assert!(is_lost(&peer, now + DOWN_AFTER), "the last sign of life counts, not the end of the links");
+        peer.refused_since = Some(now);
+        assert!(!is_lost(&peer, now + REFUSED_AFTER / 2), "it may be starting again");
+        assert!(is_lost(&peer, now + REFUSED_AFTER), "nobody listens there");
+        peer.refused_since = None;
+        peer.sight = Sight::Dead;
+        assert!(is_lost(&peer, now), "gone and dead");
+        peer.gone_since = None;
+        peer.refused_since = Some(now);
+        assert!(!is_lost(&peer, now + DOWN_AFTER * 9), "gossip is wrong: its streams are there");
+    }
+
+    #[test]
+    fn who_was_never_seen_alive_has_not_died() {
+        let now = Instant::now();
+        let mut peer = status(now);
+        peer.see(false);
+        assert!(!is_lost(&peer, now), "it is new to the detector");
+        assert!(is_lost(&peer, now + DOWN_AFTER));
+        peer.see(true);
+        assert!(!is_lost(&peer, now));
+        peer.see(false);
+        assert!(is_lost(&peer, now));
+    }
+
+    #[test]
+    fn what_gossip_said_before_the_streams_were_back_counts_no_more() {
+        let now = Instant::now();
+        let mut peer = status(now);
+        peer.see(true);
+        peer.see(false);
+        assert!(is_lost(&peer, now));
+        peer.linked();
+        peer.see(false); // the detector has not heard from it twice yet
+        peer.gone_since = Some(now);
+        assert!(!is_lost(&peer, now), "closed for a moment");
+        peer.see(true);
+        peer.see(false);
+        assert!(is_lost(&peer, now));
+    }
+
+    #[test]
+    fn a_member_is_up_once_in_sync_and_once_it_says_so_itself() {
+        let mut peer = status(Instant::now());
+        peer.published = Some(PublishedState::Joining);
+        assert_eq!(peer.state("b"), MemberState::Joining);
+        peer.list = list(&[("b", 1, Told::Up)]);
+        assert_eq!(peer.state("b"), MemberState::Up, "its own word is newer than gossip");
+        peer.was_synced = false;
+        assert_eq!(peer.state("b"), MemberState::Joining);
+        peer.list = list(&[("b", 1, Told::Leaving)]);
+        assert_eq!(peer.state("b"), MemberState::Leaving);
+        peer.down_since = Some(Instant::now());
+        assert_eq!(peer.state("b"), MemberState::Down);
+    }
+}

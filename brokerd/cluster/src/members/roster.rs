@@ -1,0 +1,127 @@
+//! The other nodes that may have persistent sessions. A node remembers them across its restarts. It waits for them at
+//! its start, and keeps messages for them. With replicas, the view replaces this. Performs no I/O.
+//!
+//! A node enters the roster when it is up. It leaves the roster when its sessions are on other nodes, when an operator
+//! removes it, or when this node has waited for it for `cluster.offline_time`.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use platform::watch;
+use tokio::time::Instant;
+
+use super::core::Core;
+use super::peer::Peer;
+use crate::MemberState;
+
+/// Names and addresses, ordered by name.
+pub type Members = Vec<(String, SocketAddr)>;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Role {
+    /// The peer has not served yet, or its sessions are on other nodes.
+    #[default]
+    Empty,
+    /// The peer may have sessions.
+    Counted,
+}
+
+#[derive(Debug)]
+pub(crate) struct Roster {
+    /// Members from before this start that have not answered yet. Empty once this node serves.
+    awaited: BTreeMap<String, SocketAddr>,
+    stored: watch::Sender<Members>,
+}
+
+impl Roster {
+    /// Also returns the members to store, whenever they change.
+    pub(crate) fn new(remembered: Members) -> (Self, watch::Receiver<Members>) {
+        let (stored, changes) = watch::channel(remembered.clone());
+        (Self { awaited: remembered.into_iter().collect(), stored }, changes)
+    }
+}
+
+impl Peer {
+    pub(crate) fn is_counted(&self) -> bool {
+        *self.role.lock() == Role::Counted
+    }
+
+    /// The peer no longer has sessions that anybody must wait for.
+    pub(crate) fn release(&self) {
+        *self.role.lock() = Role::Empty;
+    }
+}
+
+impl Core {
+    pub(crate) fn awaits_members(&self) -> bool {
+        self.roster.lock().as_ref().is_some_and(|roster| !roster.awaited.is_empty())
+    }
+
+    /// Updates the roster from the states of the peers.
+    pub(crate) fn review_roster(&self) {
+        let Some(mut awaited) = self.roster.lock().as_ref().map(|roster| roster.awaited.clone()) else { return };
+        let peers = self.all_peers();
+        for peer in &peers {
+            let (state, is_linked, is_empty) = {
+                let status = peer.status.lock();
+                let is_empty = status.list.has_stopped_empty(&peer.name, status.generation);
+                (status.state(&peer.name), status.gone_since.is_none(), is_empty)
+            };
+            if is_empty || state == MemberState::Leaving {
+                awaited.remove(&*peer.name);
+                peer.release();
+            } else if is_linked && (awaited.remove(&*peer.name).is_some() || state == MemberState::Up) {
+                *peer.role.lock() = Role::Counted;
+            }
+        }
+        awaited.retain(|name, _| !is_accounted_for(name, &peers));
+        let is_missing = |peer: &&Arc<Peer>| peer.is_counted() && peer.status.lock().down_since.is_some();
+        for peer in peers.iter().filter(is_missing).filter(|peer| is_accounted_for(&peer.name, &peers)) {
+            self.release_accounted(peer);
+        }
+        let counted = peers.iter().filter(|peer| peer.is_counted());
+        let mut members = awaited.clone();
+        members.extend(counted.map(|peer| (peer.name.to_string(), peer.status.lock().address)));
+        let members: Members = members.into_iter().collect();
+        if let Some(roster) = &mut *self.roster.lock() {
+            roster.awaited = awaited;
+            roster.stored.send_if_modified(|stored| std::mem::replace(stored, members) != *stored);
+        }
+    }
+
+    fn release_accounted(&self, peer: &Arc<Peer>) {
+        peer.release();
+        if self.hot.unmet().contains(peer.slot) {
+            self.forget(peer);
+        }
+    }
+
+    /// This node begins to serve. Members that have not answered are down from now on. Their routes are unknown, so this
+    /// node keeps every message for them.
+    pub(crate) fn stop_awaiting(&self, now: Instant) {
+        let awaited = self.roster.lock().as_ref().map(|roster| roster.awaited.clone());
+        for (name, address) in awaited.filter(|_| !self.is_replicated()).unwrap_or_default() {
+            let Ok(peer) = self.find_or_make(&name, 0, address, now) else { continue };
+            *peer.role.lock() = Role::Counted;
+            if !self.hot.up().contains(peer.slot) {
+                tracing::warn!(peer = name, %address, "a former member has not answered: keeping all messages for it");
+                peer.status.lock().down_since.get_or_insert(now);
+                self.part(&peer);
+                self.hot.set_unmet(peer.slot);
+            }
+        }
+        if let Some(roster) = &mut *self.roster.lock() {
+            roster.awaited.clear();
+        }
+    }
+}
+
+/// Whether a peer has seen the end of a node: it misses nobody who may have sessions, and yet does not list the node.
+fn is_accounted_for(name: &str, peers: &[Arc<Peer>]) -> bool {
+    peers.iter().filter(|peer| peer.is_counted()).any(|peer| {
+        let status = peer.status.lock();
+        let misses_nobody = status.own_row(&peer.name).is_some_and(|row| !row.misses_member);
+        status.gone_since.is_none() && misses_nobody && status.list.names().all(|listed| listed != name)
+    })
+}

@@ -1,0 +1,73 @@
+//! The routes and the queue of a fenced node while its replica is imported. Only messages for the sessions in that
+//! replica wait for the import.
+
+use brokerd_base::router::{Index, Matches, Outbound, Outcome, PeerSlot, Weight, is_of_full_queues};
+use mqtt::Qos;
+use mqtt::message::SharedMessage;
+
+use super::core::Core;
+use crate::messages::queue::{Queue, Released};
+use crate::routes::peer_index::PeerIndex;
+
+/// A group prefers any connected member to this one.
+const OFFLINE_MEMBER: Weight = Weight { ready: 0, online: 0, total: 1 };
+
+impl Core {
+    /// Adds a page of the replica's filters to the routes of `node`. That node may have confirmed subscriptions whose
+    /// routes never arrived here. Pages may be repeated.
+    pub(crate) fn seal_routes(&self, node: &str, mut filters: Vec<String>, is_last: bool) {
+        let slot = self.agreed.lock().sealing(node, self.hot.held()).map(|(slot, _)| slot);
+        let Some(slot) = slot.filter(|slot| !self.hot.sealed().contains(*slot)) else { return };
+        let index = PeerIndex { whole: &self.parts.index, peer: slot };
+        filters.retain(|filter| mqtt::topic::valid_filter(filter) && !is_of_full_queues(filter));
+        filters.iter().for_each(|filter| index.set(filter, Some(OFFLINE_MEMBER)));
+        filters.retain(|filter| index.fingerprint(filter).is_none());
+        let sealed = self.agreed.lock().sealing(node, self.hot.held()).and_then(|(_, sealed)| {
+            sealed.extend(filters);
+            is_last.then(|| std::mem::take(sealed))
+        });
+        let Some(sealed) = sealed else { return };
+        // Clean sessions have ended with their node. One subscription to `#` would hold up every publisher.
+        let texts = index.whole.remote_texts(slot);
+        texts.iter().filter(|it| !sealed.contains(&***it) && !is_of_full_queues(it)).for_each(|it| index.set(it, None));
+        self.release_unmatched(slot);
+        self.hot.set_sealed(slot);
+    }
+
+    /// Holds a peer's will for the sealed replica too. No publisher would repeat it if that peer failed before the step
+    /// Replay, and each session gets only one of the copies.
+    pub(crate) fn hold_will(&self, will: &SharedMessage) {
+        for slot in self.hot.sealed().iter() {
+            let outbound = Outbound { message: will.clone(), ticket: None, share: None, retained_at: 0 };
+            if will.qos != Qos::AtMostOnce && is_needed(&self.parts.index, slot, &outbound) {
+                self.hot.with_queue(slot, |queue| {
+                    if self.hot.held().contains(slot) {
+                        queue.push(&mut vec![outbound]);
+                    }
+                });
+            }
+        }
+    }
+
+    /// The node was flooded from its failure until it was down, so most messages in its queue are not for its sessions.
+    fn release_unmatched(&self, slot: PeerSlot) {
+        let (queued, _) = self.hot.with_queue(slot, Queue::take);
+        let (mut held, others): (Vec<_>, Vec<_>) =
+            queued.into_iter().partition(|one| is_needed(&self.parts.index, slot, one));
+        self.hot.with_queue(slot, |queue| queue.push(&mut held));
+        let settled = others.iter().filter_map(|one| Some((one.ticket?, Outcome::Done))).collect();
+        self.give_back(Released { settled, ..Released::default() });
+        self.parts.mailboxes.uncongested();
+    }
+}
+
+/// Whether the step Replay may deliver a message.
+fn is_needed(index: &Index, slot: PeerSlot, Outbound { message, share, .. }: &Outbound) -> bool {
+    let mut matches = Matches::default();
+    index.matches(message.topic(), &mut matches);
+    let is_for_group = share.as_ref().is_some_and(|share| {
+        !share.serve.is_empty()
+            || !share.flooded.is_empty() && index.groups().matches_other(message.topic(), &share.served)
+    });
+    is_for_group || matches.remote.contains(slot)
+}

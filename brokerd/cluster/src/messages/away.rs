@@ -1,0 +1,197 @@
+//! The queue of a peer that is down and may return with its sessions. It keeps what matches the peer's routes, and nobody
+//! waits for it. Its limit is `cluster.offline_queue`; newer messages are dropped beyond it.
+
+use std::sync::Arc;
+
+use brokerd_base::router::{Outbound, Outcome, Share};
+use mqtt::Qos;
+
+use super::queue::{Queue, Released, cost};
+
+impl Queue {
+    /// The peer is down: publishers stop waiting for it. Members of shared groups elsewhere get its share.
+    pub(crate) fn part(&mut self, limit: usize) -> Released {
+        self.away = Some(limit);
+        let mut released = Released::default();
+        for sent in self.sent.iter_mut().filter(|sent| !sent.is_done) {
+            // The peer may have given a member what was sent: at QoS 2 another member's copy could be a second one.
+            let messages = std::mem::take(&mut sent.messages).into_iter();
+            sent.messages = messages.filter_map(|outbound| detach(outbound, Qos::AtLeastOnce, &mut released)).collect();
+            sent.bytes = sent.messages.iter().map(cost).sum();
+            sent.is_done = sent.messages.is_empty();
+        }
+        while self.sent.pop_front_if(|sent| sent.is_done).is_some() {}
+        self.bytes = self.sent.iter().filter(|sent| !sent.is_done).map(|sent| sent.bytes).sum();
+        let mut waiting = std::mem::take(&mut self.waiting).into();
+        self.keep(&mut waiting, &mut released);
+        released
+    }
+
+    /// Takes messages for a peer that is not up, and answers how many it keeps. If it is not expected back, all are lost.
+    pub(crate) fn keep(&mut self, batch: &mut Vec<Outbound>, released: &mut Released) -> u64 {
+        let Some(limit) = self.away else {
+            batch.drain(..).for_each(|outbound| released.add(outbound, Qos::ExactlyOnce));
+            return 0;
+        };
+        let before = self.waiting.len();
+        for outbound in batch.drain(..) {
+            let Some(kept) = detach(outbound, Qos::ExactlyOnce, released) else { continue };
+            if self.bytes + cost(&kept) > limit {
+                released.lost += 1;
+                continue;
+            }
+            self.bytes += cost(&kept);
+            self.waiting.push_back(kept);
+        }
+        (self.waiting.len() - before) as u64
+    }
+
+    /// Messages that were kept for the peer, or sent to it while other nodes may have its sessions, and that it has not
+    /// acknowledged since.
+    pub(crate) fn of_away(&self) -> impl Iterator<Item = &Outbound> {
+        let is_all = self.away.is_some();
+        let last = self.kept.max(self.doubted);
+        let sent = self.sent.iter().filter(move |sent| !sent.is_done && (is_all || sent.from < last));
+        let kept = usize::try_from(last.saturating_sub(self.framed)).unwrap_or(usize::MAX);
+        let waiting = self.waiting.iter().take(if is_all { usize::MAX } else { kept });
+        sent.flat_map(|sent| &sent.messages).chain(waiting)
+    }
+
+    pub(crate) fn unacknowledged(&self) -> impl Iterator<Item = &Outbound> {
+        self.sent.iter().flat_map(|sent| &sent.messages).chain(&self.waiting)
+    }
+
+    /// The peer is back. It has to acknowledge what was kept for it.
+    pub(crate) fn come_back(&mut self) {
+        if self.away.take().is_some() {
+            self.kept = self.mark();
+        }
+    }
+}
+
+/// Separates a message from its waiting publisher. Answers the part that stays for the peer's own sessions. `most` is the
+/// highest QoS at which another member of a shared group may get the message.
+fn detach(mut outbound: Outbound, most: Qos, released: &mut Released) -> Option<Outbound> {
+    let qos = outbound.message.qos;
+    if let Some(share) = outbound.share.clone().filter(|share| !share.serve.is_empty() && !share.waits && qos <= most) {
+        let served = share.served.iter().chain(&share.serve).cloned().collect(); // the peer must not serve them again
+        let rest = Share { serve: Vec::new(), served, only_groups: false, ..(*share).clone() };
+        let stays = !share.only_groups && qos != Qos::AtMostOnce;
+        let kept = stays.then(|| Outbound { ticket: None, share: Some(Arc::new(rest)), ..outbound.clone() });
+        released.for_groups.push(outbound);
+        return kept;
+    }
+    released.settled.extend(outbound.ticket.take().map(|ticket| (ticket, Outcome::Done)));
+    (qos != Qos::AtMostOnce).then_some(outbound)
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use brokerd_base::router::Ticket;
+    use mqtt::Message;
+    use proto::peer::ForwardAck;
+
+    use super::*;
+
+    fn outbound(token: u64, qos: Qos) -> Outbound {
+        let mut message = Message::new("t", &[], &[b'x'; 100]);
+        message.qos = qos;
+        message.id.sequence = token;
+        let ticket = Some(Ticket { worker: 0, token });
+        Outbound { message: Arc::new(message), ticket, share: None, retained_at: 0 }
+    }
+
+    fn tokens(released: &Released) -> Vec<u64> {
+        released.settled.iter().map(|(ticket, _)| ticket.token).collect()
+    }
+
+    /// The messages of all frames, and whether each frame is to be acknowledged.
+    fn rest(queue: &mut Queue) -> Vec<(u64, bool)> {
+        let frames = std::iter::from_fn(|| queue.next());
+        frames
+            .flat_map(|frame| frame.messages.into_iter().map(move |one| (one.message.id.sequence, frame.ack)))
+            .collect()
+    }
+
+    #[test]
+    fn returning_peer_gets_kept_messages() {
+        let mut queue = Queue::new(1 << 20);
+        queue.push(&mut vec![outbound(1, Qos::AtLeastOnce)]);
+        queue.next().unwrap();
+        queue.push(&mut vec![outbound(2, Qos::ExactlyOnce), outbound(3, Qos::AtMostOnce)]);
+        assert_eq!(tokens(&queue.part(1 << 20)), [1, 2, 3], "nobody waits");
+        let mut released = Released::default();
+        queue.keep(&mut vec![outbound(4, Qos::AtLeastOnce), outbound(5, Qos::AtMostOnce)], &mut released);
+        assert_eq!((tokens(&released), released.lost), (vec![4, 5], 0));
+        queue.come_back();
+        queue.resume(0);
+        assert_eq!(rest(&mut queue), [(1, true), (2, true), (4, true)]);
+        queue.acked(&ForwardAck { up_to: queue.number, ..ForwardAck::default() });
+        assert!(queue.is_empty());
+        let silent = |token| vec![Outbound { ticket: None, ..outbound(token, Qos::AtLeastOnce) }];
+        let mut later = Vec::new();
+        for token in 6..9 {
+            queue.push(&mut silent(token));
+            later.extend(rest(&mut queue));
+        }
+        assert_eq!(later.last(), Some(&(8, false)), "nobody waits for it any more");
+    }
+
+    /// A session that moves meanwhile gets them from here: this node does not know its new place yet.
+    #[test]
+    fn messages_for_a_doubted_peer_count_as_kept() {
+        let mut queue = Queue::new(1 << 20);
+        queue.doubt(true);
+        queue.push(&mut vec![outbound(1, Qos::AtLeastOnce)]);
+        assert_eq!(queue.of_away().count(), 1);
+        let number = queue.next().unwrap().number;
+        assert_eq!(queue.of_away().count(), 1);
+        queue.doubt(false);
+        queue.push(&mut vec![outbound(2, Qos::AtLeastOnce)]);
+        assert_eq!(queue.of_away().count(), 1, "the second one is for the peer alone");
+        queue.acked(&ForwardAck { up_to: number, ..ForwardAck::default() });
+        assert_eq!(queue.of_away().count(), 0);
+    }
+
+    #[test]
+    fn full_away_queue_drops_newer_messages() {
+        let mut queue = Queue::new(100);
+        queue.part(1_000);
+        let mut released = Released::default();
+        queue.keep(&mut (1..=20).map(|token| outbound(token, Qos::AtLeastOnce)).collect(), &mut released);
+        assert_eq!(released.settled.len(), 20);
+        assert!(released.lost > 10 && !queue.is_above());
+        queue.come_back();
+        assert!(queue.is_above(), "until it has caught up");
+        assert_eq!(rest(&mut queue).len() as u64, 20 - released.lost);
+    }
+
+    #[test]
+    fn a_peer_that_does_not_return_loses_everything() {
+        let mut queue = Queue::new(1 << 20);
+        queue.part(1 << 20);
+        queue.keep(&mut vec![outbound(1, Qos::AtLeastOnce)], &mut Released::default());
+        assert_eq!(queue.release().lost, 1);
+        let mut released = Released::default();
+        queue.keep(&mut vec![outbound(2, Qos::AtLeastOnce)], &mut released);
+        assert_eq!((tokens(&released), released.lost, queue.is_empty()), (vec![2], 1, true));
+    }
+
+    #[test]
+    fn away_peers_groups_are_served_elsewhere() {
+        let mut queue = Queue::new(1 << 20);
+        let shared = |token, only_groups| {
+            let share = Share { serve: vec!["$share/g/t".into()], only_groups, ..Share::default() };
+            Outbound { share: Some(Arc::new(share)), ..outbound(token, Qos::AtLeastOnce) }
+        };
+        queue.push(&mut vec![shared(1, true), shared(2, false)]);
+        let released = queue.part(1 << 20);
+        assert_eq!((released.for_groups.len(), released.lost), (2, 0));
+        queue.come_back();
+        let frame = queue.next().unwrap();
+        assert_eq!(frame.messages.len(), 1);
+        let share = frame.messages[0].share.as_ref().unwrap();
+        assert_eq!((&*share.serve, &*share.served), (&[][..], &["$share/g/t".into()][..]));
+    }
+}

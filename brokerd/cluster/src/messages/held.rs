@@ -1,0 +1,22 @@
+//! Messages for failed nodes, held until other nodes have their sessions.
+
+use std::sync::Arc;
+
+use brokerd_base::router::Outbound;
+use platform::hash::HashMap;
+use tokio::time::Instant;
+
+pub(crate) type Orphans = HashMap<Arc<str>, Held>;
+
+pub(crate) struct Held {
+    pub(crate) since: Instant,
+    pub(crate) messages: Vec<Outbound>,
+    /// How many more are being matched again.
+    pub(crate) under_way: usize,
+}
+
+impl Default for Held {
+    fn default() -> Self {
+        Self { since: Instant::now(), messages: Vec::new(), under_way: 0 }
+    }
+}

@@ -1,0 +1,211 @@
+//! State of the peers that workers need for every message, by slot.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
+use std::time::Duration;
+
+use brokerd_base::metrics::{Counters, Metric};
+use brokerd_base::registry::Service;
+use brokerd_base::router::{PeerSet, PeerSlot};
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+use super::flood::Flood;
+use super::queue::Queue;
+use super::shared_set::SharedSet;
+use crate::links::Outlet;
+
+/// Counters behind a lock, for the workers and the control runtime.
+#[derive(Debug)]
+pub(crate) struct Tally(Mutex<Arc<Counters>>);
+
+impl Tally {
+    pub(crate) const fn new(block: Arc<Counters>) -> Self {
+        Self(Mutex::new(block))
+    }
+    pub(crate) fn add(&self, metric: Metric, n: u64) {
+        if n > 0 {
+            self.0.lock().add(metric, n);
+        }
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct Hot {
+    started: Instant,
+    up: SharedSet,
+    /// Failed peers in `up` whose sessions will move to another node. Matching messages are still queued for them.
+    held: SharedSet,
+    /// Those that are down and may return with their sessions: what matches is kept for them.
+    away: SharedSet,
+    /// Those in `away` whose routes this process has never had.
+    unmet: SharedSet,
+    congested: SharedSet,
+    /// The peer in `held` whose routes cover its sealed replica.
+    sealed: SharedSet,
+    is_importing: AtomicBool,
+    pub(crate) flood: Flood,
+    /// An index of [`Service::ALL`].
+    service: AtomicU8,
+    /// See [`brokerd_base::router::Forward::offline`].
+    offline: Mutex<Option<PeerSet>>,
+    /// Until when this node is in sync with each peer, in nanoseconds after `started`.
+    leases: [AtomicU64; PeerSet::CAPACITY],
+    queues: [Mutex<Queue>; PeerSet::CAPACITY],
+    queued: [Notify; PeerSet::CAPACITY],
+    /// The messages links. Their locks are taken before any other.
+    outlets: [Outlet; PeerSet::CAPACITY],
+}
+
+impl Hot {
+    pub(crate) fn new(started: Instant, bound: usize) -> Self {
+        Self {
+            started,
+            up: SharedSet::default(),
+            held: SharedSet::default(),
+            away: SharedSet::default(),
+            unmet: SharedSet::default(),
+            congested: SharedSet::default(),
+            sealed: SharedSet::default(),
+            is_importing: AtomicBool::new(false),
+            flood: Flood::default(),
+            service: AtomicU8::new(0),
+            offline: Mutex::new(Some(PeerSet::default())),
+            leases: std::array::from_fn(|_| AtomicU64::new(0)),
+            queues: std::array::from_fn(|_| Mutex::new(Queue::new(bound))),
+            queued: std::array::from_fn(|_| Notify::new()),
+            outlets: std::array::from_fn(|_| Outlet::default()),
+        }
+    }
+
+    pub(crate) fn up(&self) -> PeerSet {
+        self.up.get()
+    }
+    pub(crate) fn set_up(&self, slot: PeerSlot, is_up: bool) {
+        self.up.set(slot, is_up);
+    }
+
+    pub(crate) fn service(&self) -> Service {
+        Service::ALL[usize::from(self.service.load(Ordering::Acquire))]
+    }
+
+    pub(crate) fn set_service(&self, service: Service) {
+        self.service.store(service as u8, Ordering::Release);
+    }
+
+    pub(crate) fn offline(&self) -> Option<PeerSet> {
+        *self.offline.lock()
+    }
+
+    pub(crate) fn set_offline(&self, offline: Option<PeerSet>) {
+        *self.offline.lock() = offline;
+    }
+
+    pub(crate) fn held(&self) -> PeerSet {
+        self.held.get()
+    }
+    pub(crate) fn set_held(&self, slot: PeerSlot, is_held: bool) {
+        self.held.set(slot, is_held);
+        if !is_held {
+            self.sealed.set(slot, false);
+        }
+    }
+
+    pub(crate) fn sealed(&self) -> PeerSet {
+        self.sealed.get()
+    }
+
+    pub(crate) fn set_sealed(&self, slot: PeerSlot) {
+        self.sealed.set(slot, true);
+    }
+
+    pub(crate) fn set_importing(&self, is_importing: bool) {
+        self.is_importing.store(is_importing, Ordering::Release);
+    }
+
+    /// A second member that is down pauses the node again.
+    pub(crate) fn routes_during_import(&self) -> bool {
+        let sealed = self.sealed();
+        self.is_importing.load(Ordering::Acquire) && !sealed.is_empty() && self.held() == sealed
+    }
+
+    pub(crate) fn away(&self) -> PeerSet {
+        self.away.get()
+    }
+    pub(crate) fn set_away(&self, slot: PeerSlot, is_away: bool) {
+        self.away.set(slot, is_away);
+        if !is_away {
+            self.unmet.set(slot, false);
+        }
+    }
+
+    pub(crate) fn unmet(&self) -> PeerSet {
+        self.unmet.get()
+    }
+    /// Lasts as long as the peer is away.
+    pub(crate) fn set_unmet(&self, slot: PeerSlot) {
+        self.unmet.set(slot, true);
+    }
+
+    /// Marks a peer as in sync until a deadline. `None` ends this at once.
+    pub(crate) fn set_lease(&self, slot: PeerSlot, until: Option<Instant>) {
+        let nanos = until.map_or(0, |until| self.nanos(until));
+        self.leases[place(slot)].store(nanos, Ordering::Release);
+    }
+    pub(crate) fn is_in_sync(&self, slot: PeerSlot, now: Instant) -> bool {
+        self.leases[place(slot)].load(Ordering::Acquire) > self.nanos(now)
+    }
+    /// The next common moment for tasks with the same pause, at most one pause from now. The node then wakes up once for
+    /// all of them.
+    pub(crate) fn together(&self, now: Instant, pause: Duration) -> Instant {
+        let (past, pause) = (self.nanos(now), u64::try_from(pause.as_nanos()).unwrap_or(u64::MAX).max(1));
+        now + Duration::from_nanos(pause - past % pause)
+    }
+    fn nanos(&self, at: Instant) -> u64 {
+        u64::try_from(at.saturating_duration_since(self.started).as_nanos()).unwrap_or(u64::MAX)
+    }
+
+    /// Wakes the task of the messages link when there may be messages for the peer.
+    pub(crate) const fn queued(&self, slot: PeerSlot) -> &Notify {
+        &self.queued[slot.0 as usize % PeerSet::CAPACITY]
+    }
+    pub(crate) const fn outlet(&self, slot: PeerSlot) -> &Outlet {
+        &self.outlets[slot.0 as usize % PeerSet::CAPACITY]
+    }
+
+    /// Runs `act` on a peer's queue. Also returns whether this has ended its congestion.
+    pub(crate) fn with_queue<T>(&self, slot: PeerSlot, act: impl FnOnce(&mut Queue) -> T) -> (T, bool) {
+        let mut queue = self.queues[place(slot)].lock();
+        let answer = act(&mut queue);
+        if queue.is_above() {
+            self.congested.set(slot, true);
+        } else if queue.is_below_half() {
+            return (answer, self.congested.set(slot, false));
+        }
+        (answer, false)
+    }
+
+    pub(crate) fn congested(&self) -> PeerSet {
+        self.congested.get()
+    }
+}
+
+fn place(slot: PeerSlot) -> usize {
+    usize::from(slot.0) % PeerSet::CAPACITY
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tasks_with_same_pause_wake_together() {
+        let (started, pause) = (Instant::now(), Duration::from_millis(200));
+        let hot = Hot::new(started, 1);
+        for millis in [0, 1, 150, 199] {
+            assert_eq!(hot.together(started + Duration::from_millis(millis), pause), started + pause, "{millis}");
+        }
+        assert_eq!(hot.together(started + pause, pause), started + 2 * pause);
+    }
+}

@@ -1,0 +1,101 @@
+//! Remembers the addresses of peers, so that a node without seeds finds its cluster after a restart. Says nothing about
+//! membership.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use platform::watch;
+
+use crate::MemberState;
+use crate::members::peer::Peer;
+
+pub type Remember = Arc<dyn Fn(&[String]) + Send + Sync>;
+
+/// Peers that this node has met. A peer that is down stays while it is known, and the last peers stay for good. Only
+/// peers that leave are removed.
+pub(crate) struct KnownPeers {
+    met: BTreeMap<Arc<str>, SocketAddr>,
+    told: watch::Sender<Vec<String>>,
+}
+
+impl KnownPeers {
+    /// Also returns the addresses to store, whenever they change.
+    pub(crate) fn new() -> (Self, watch::Receiver<Vec<String>>) {
+        let (told, kept) = watch::channel(Vec::new());
+        (Self { met: BTreeMap::new(), told }, kept)
+    }
+
+    pub(crate) fn look(&mut self, peers: &[Arc<Peer>]) {
+        let seen = peers.iter().map(|peer| {
+            let status = peer.status.lock();
+            (peer.name.clone(), status.state(&peer.name), status.address)
+        });
+        self.see(&seen.collect::<Vec<_>>());
+    }
+
+    fn see(&mut self, peers: &[(Arc<str>, MemberState, SocketAddr)]) {
+        let is_same = |((name, address), (peer, state, now)): ((&Arc<str>, &SocketAddr), &(Arc<str>, _, _))| {
+            name == peer && address == now && *state == MemberState::Up
+        };
+        if self.met.len() == peers.len() && self.met.iter().zip(peers).all(is_same) {
+            return;
+        }
+        for (name, state, address) in peers {
+            match state {
+                MemberState::Up => drop(self.met.insert(name.clone(), *address)),
+                MemberState::Leaving => drop(self.met.remove(name)),
+                MemberState::Joining | MemberState::Down => {}
+            }
+        }
+        if peers.iter().any(|(_, state, _)| *state == MemberState::Up) {
+            let known: BTreeSet<&Arc<str>> = peers.iter().map(|(name, ..)| name).collect();
+            self.met.retain(|name, _| known.contains(name));
+        }
+        let addresses: Vec<String> = self.met.values().map(SocketAddr::to_string).collect();
+        self.told.send_if_modified(|told| {
+            let is_new = *told != addresses;
+            *told = addresses;
+            is_new
+        });
+    }
+}
+
+/// Stores each change, until the `KnownPeers` are dropped.
+pub(crate) async fn keep(mut known_peers_rx: watch::Receiver<Vec<String>>, remember: Remember) {
+    while known_peers_rx.changed().await.is_ok() {
+        let (addresses, remember) = (known_peers_rx.borrow_and_update().clone(), remember.clone());
+        let _ = brokerd_base::blocking(move || remember(&addresses)).await;
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use MemberState::{Down, Joining, Leaving, Up};
+
+    use super::*;
+
+    #[test]
+    fn last_peers_stay_known() {
+        let (mut known_peers, mut kept) = KnownPeers::new();
+        let mut see = |peers: &[(&str, MemberState)]| {
+            let at = |name: &str| SocketAddr::from(([127, 0, 0, 1], u16::from(name.as_bytes()[0])));
+            let peers: Vec<_> = peers.iter().map(|(name, state)| ((*name).into(), *state, at(name))).collect();
+            known_peers.see(&peers);
+            let is_new = kept.has_changed().unwrap();
+            let addresses = kept.borrow_and_update();
+            let ports = addresses.iter().filter_map(|address| address.rsplit(':').next()?.parse().ok());
+            is_new.then(|| String::from_utf8(ports.collect()).unwrap())
+        };
+        assert_eq!(see(&[]), None, "the saved addresses stay until another node is reached");
+        assert_eq!(see(&[("a", Joining)]), None, "nobody has met it");
+        assert_eq!(see(&[("a", Up), ("b", Up)]).as_deref(), Some("ab"));
+        assert_eq!(see(&[("a", Down), ("b", Up)]), None);
+        assert_eq!(see(&[("b", Up)]).as_deref(), Some("b"), "forgotten");
+        assert_eq!(see(&[("b", Down)]), None);
+        assert_eq!(see(&[]), None, "nobody is there who would know another");
+        assert_eq!(see(&[("b", Up)]), None);
+        assert_eq!(see(&[("b", Leaving)]).as_deref(), Some(""));
+    }
+}

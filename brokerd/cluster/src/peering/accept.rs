@@ -1,0 +1,65 @@
+//! The peer port. Admits nodes that prove the cluster secret, and limits the cost of strangers.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use brokerd_base::metrics::Metric;
+use tokio::sync::Semaphore;
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+use super::{handshake, serve};
+use crate::links::port::Port;
+use crate::members::core::Core;
+use crate::quiet::Quiet;
+
+/// Limit for concurrent handshakes. Further connections are closed.
+const HANDSHAKES: usize = 128;
+
+/// Accepts connections until it is dropped, which also closes the links.
+pub(crate) async fn run(core: Arc<Core>, mut listener: Port) {
+    let handshakes = Arc::new(Semaphore::new(HANDSHAKES));
+    let mut links = JoinSet::new();
+    let quiet = Quiet::default();
+    loop {
+        let accepted = tokio::select! {
+            biased;
+            Some(refused) = links.join_next() => {
+                if let Ok(Some(refused)) = refused {
+                    core.parts.tally.add(Metric::PeerRefused, 1);
+                    if quiet.allows(Instant::now()) {
+                        tracing::warn!("closed a connection to the peer port: {refused}");
+                    }
+                }
+                continue;
+            }
+            accepted = listener.accept() => accepted,
+        };
+        let socket = match accepted {
+            Ok(socket) => socket,
+            Err(error) => {
+                // For example, no more file descriptors. This may pass, or needs the operator.
+                tracing::error!("cannot accept connections of peers: {error}");
+                tokio::time::sleep(Duration::from_millis(100)).await;
+                continue;
+            }
+        };
+        let Ok(permit) = handshakes.clone().try_acquire_owned() else {
+            core.parts.tally.add(Metric::PeerRefused, 1);
+            continue;
+        };
+        let core = core.clone();
+        links.spawn(brokerd_base::boxed(async move {
+            let admitted = Box::pin(handshake::admit(&core, socket)).await;
+            drop(permit);
+            match admitted {
+                Ok(Some(admitted)) => {
+                    serve::serve(core, admitted).await;
+                    None
+                }
+                Ok(None) => None,
+                Err(error) => Some(error),
+            }
+        }));
+    }
+}

@@ -1,0 +1,320 @@
+//! The pair of links that this node dials to one peer. The control link requests routes and leases and sends requests.
+//! The messages link sends messages. If one closes, so does the other. Each peer has one task, which ends when the
+//! member is forgotten.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use brokerd_base::metrics::Metric;
+use brokerd_base::router::PeerSet;
+use proto::peer::frame::Body;
+use proto::peer::refused::Reason;
+use proto::peer::{ForwardAck, Link, Members, Rows, RowsAck};
+use tokio::sync::mpsc;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use super::forward::settle;
+use super::handshake::{self, Dialed, HandshakeError, Reader};
+use crate::links::Writer;
+use crate::members::core::{Core, Refusal, Visitor};
+use crate::members::cut_off;
+use crate::members::peer::Peer;
+use crate::messages::queue::Acked;
+use crate::routes::Head;
+
+const PAUSES: std::ops::RangeInclusive<Duration> = Duration::from_millis(50)..=Duration::from_secs(1);
+/// The longest pause until the peer counts as down. A repaired link can thus prevent that.
+const PAUSE_BEFORE_DOWN: Duration = Duration::from_millis(200);
+const OUTBOX: usize = 512;
+
+const TURN_BYTES: usize = 256 << 10;
+/// The task yields after a frame with more rows. Acknowledgements share its thread, and would wait for a whole table.
+const TURN_ROWS: usize = 512;
+
+pub(crate) async fn keep(core: Arc<Core>, peer: Arc<Peer>) {
+    let mut pause = *PAUSES.start();
+    let gone = peer.gone.clone();
+    loop {
+        let began = Instant::now();
+        let ended = tokio::select! {
+            biased;
+            () = gone.cancelled() => {
+                core.unlinked(&peer, String::new(), false, Duration::ZERO, Instant::now());
+                return;
+            }
+            ended = pair(&core, &peer) => ended,
+        };
+        let is = |kind| matches!(&ended, HandshakeError::Io(error) if error.kind() == kind);
+        let is_refused = is(io::ErrorKind::ConnectionRefused);
+        // An open link times out after `peer_timeout` without a frame. A live peer needs some time to open a new one.
+        let settings = &core.parts.settings;
+        let most = settings.peer_timeout.min(settings.down_after / 2);
+        let silence = if is(io::ErrorKind::TimedOut) { most + core.grace() } else { Duration::ZERO };
+        core.unlinked(&peer, format!("the link is closed: {ended}"), is_refused, silence, Instant::now());
+        {
+            let mut status = peer.status.lock();
+            status.objection = ended.objection();
+            status.disowns = match &ended {
+                HandshakeError::Refused(refused) if refused.reason() == Reason::Namesake => Some(refused.text.clone()),
+                _ => None,
+            };
+        }
+        if let HandshakeError::Refused(refused) = &ended
+            && refused.reason() == Reason::OldGeneration
+            && refused.generation >= core.generation()
+        {
+            core.outlived_tx.send_replace(refused.generation);
+        }
+        if matches!(&ended, HandshakeError::BadProof) {
+            core.parts.tally.add(Metric::PeerRefused, 1);
+        }
+        tracing::debug!(peer = %peer.name, "the link is closed: {ended}");
+        let is_down = peer.status.lock().down_since.is_some();
+        let longest = if is_down { *PAUSES.end() } else { PAUSE_BEFORE_DOWN };
+        pause = if began.elapsed() > *PAUSES.end() { *PAUSES.start() } else { (pause * 2).min(longest) };
+        tokio::select! {
+            biased;
+            () = gone.cancelled() => return,
+            () = peer.redial.notified() => pause = *PAUSES.start(),
+            () = tokio::time::sleep(pause) => {}
+        }
+    }
+}
+
+async fn pair(core: &Core, peer: &Peer) -> HandshakeError {
+    let token = CancellationToken::new();
+    *peer.pair.lock() = token.clone();
+    let key = core.parts.identity.ring().current().id();
+    let run = async {
+        let opened = tokio::select! {
+            biased;
+            opened = open(core, peer) => opened,
+            // The peer has a new address.
+            () = token.cancelled() => return Err(io::Error::from(io::ErrorKind::ConnectionAborted).into()),
+        };
+        let (control, messages) = opened?;
+        let (outbox_tx, outbox_rx) = mpsc::channel(OUTBOX);
+        outbox_tx.try_send(peer.pull(false)).map_err(io::Error::other)?;
+        peer.pending_requests.connect(outbox_tx);
+        peer.takes_probes.store(false, Ordering::Relaxed);
+        core.note_missed_claims(peer); // its own link to this node may open later
+        core.linked(peer);
+        let ended: io::Result<()> = tokio::select! {
+            biased; // the busiest branch comes late, so that it cannot use up the budget of the others
+            ended = write_control(core, peer, control.writer, outbox_rx) => ended,
+            ended = read_control(core, peer, control.reader) => ended,
+            ended = watch_messages(messages.reader) => ended,
+            ended = write_messages(core, peer, messages.writer) => ended,
+            () = token.cancelled() => Err(io::ErrorKind::ConnectionAborted.into()),
+            () = core.parts.identity.await_superseded(key) => Err(io::Error::other("this node now uses another secret")),
+        };
+        ended.map_err(HandshakeError::Io)
+    };
+    match run.await {
+        Ok(()) => HandshakeError::Io(io::ErrorKind::ConnectionAborted.into()),
+        Err(error) => error,
+    }
+}
+
+async fn open(core: &Core, peer: &Peer) -> Result<(Dialed, Dialed), HandshakeError> {
+    let (address, session) = (peer.status.lock().address, core.next_session());
+    let control = handshake::dial_node(core, (&peer.name, address), Link::Control, session).await?;
+    let welcome = &control.welcome;
+    if *welcome.node != *peer.name {
+        return Err(HandshakeError::Io(io::Error::other(format!("`{}` answers at {address}", welcome.node))));
+    }
+    let visitor = Visitor {
+        name: welcome.node.clone(),
+        generation: welcome.generation,
+        address,
+        version: welcome.version.clone(),
+    };
+    core.meet(&visitor, Instant::now()).map_err(HandshakeError::Unwanted)?;
+    let messages = handshake::dial_node(core, (&peer.name, address), Link::Messages, session).await?;
+    if messages.welcome.generation != welcome.generation || messages.welcome.node != welcome.node {
+        return Err(HandshakeError::Unwanted(Refusal(
+            Default::default(),
+            "it has restarted in the meantime".to_owned(),
+        )));
+    }
+    core.hot.flood.takes_ids(peer.slot, messages.welcome.takes_ids);
+    core.hot.with_queue(peer.slot, |queue| queue.resume(messages.welcome.received));
+    Ok((control, messages))
+}
+
+/// Reads the peer's answers.
+async fn read_control(core: &Core, peer: &Peer, mut reader: Reader) -> io::Result<()> {
+    loop {
+        let Some(mut frame) = core.next_frame(peer, &mut reader).await? else { return Ok(()) };
+        let mut has_rows = false;
+        loop {
+            core.hear(peer, frame.hlc);
+            match frame.body.take() {
+                Some(Body::Rows(rows)) => {
+                    let is_large = rows.rows.len() > TURN_ROWS;
+                    apply(core, peer, rows)?;
+                    has_rows = true;
+                    if is_large {
+                        tokio::task::yield_now().await;
+                    }
+                }
+                Some(Body::Head(head)) => lease_answered(core, peer, &head),
+                Some(Body::ForwardAck(ack)) => acknowledged(core, peer, &ack),
+                Some(Body::Members(members)) => members_told(core, peer, members),
+                Some(Body::Response(response)) => peer.pending_requests.answered(response),
+                Some(Body::TicketKeys(keys)) => core.take_ticket_keys(peer, &keys),
+                None => {} // from a later version
+                Some(_) => {
+                    return Err(io::Error::new(io::ErrorKind::InvalidData, "unexpected frame from the accepting node"));
+                }
+            }
+            match reader.take()? {
+                Some(next) => frame = next,
+                None => break,
+            }
+        }
+        // Notify once for all frames of a read.
+        if has_rows {
+            peer.rows_applied.notify_one();
+        }
+    }
+}
+
+pub(crate) fn apply(core: &Core, peer: &Peer, rows: Rows) -> io::Result<()> {
+    core.parts.tally.add(Metric::RowsReceived, rows.rows.len() as u64);
+    if !rows.snapshot {
+        cut_off::note_withdrawn(core, rows.rows.iter().filter(|row| !row.present).map(|row| row.filter.as_str()));
+    } else if rows.first {
+        cut_off::note_all_withdrawn(core, peer);
+    }
+    let applied = {
+        let mut remote = peer.remote.lock();
+        let applied = remote.apply(rows, &core.index_of(peer));
+        if applied.is_err() {
+            remote.distrust(); // the next pair of links requests a snapshot
+        }
+        applied.map(|()| remote.applied())
+    };
+    match applied {
+        Ok(Some(version)) => {
+            let until = peer.lease.lock().applied(Some(version));
+            synced(core, peer, until);
+            Ok(())
+        }
+        Ok(None) => {
+            core.end_lease(peer);
+            Ok(())
+        }
+        Err(bad) => {
+            core.end_lease(peer);
+            tracing::warn!(peer = %peer.name, "its routes are inconsistent: {bad}");
+            Err(io::Error::new(io::ErrorKind::InvalidData, bad.to_string()))
+        }
+    }
+}
+
+fn synced(core: &Core, peer: &Peer, until: Option<Instant>) {
+    let Some(until) = until else { return };
+    if !peer.is_returned.load(Ordering::Acquire) {
+        core.hot.set_lease(peer.slot, Some(until));
+    }
+    let is_first = !std::mem::replace(&mut peer.status.lock().was_synced, true);
+    if is_first {
+        core.changed.notify_one();
+    }
+}
+
+pub(crate) fn lease_answered(core: &Core, peer: &Peer, answer: &proto::peer::Head) {
+    let Some(hash) = answer.hash.first_chunk::<16>() else {
+        return;
+    };
+    if answer.generation != peer.status.lock().generation {
+        return;
+    }
+    let head = Head { version: answer.version, hash: u128::from_be_bytes(*hash) };
+    if core.needs_snapshot(peer, answer.generation, head, Instant::now()) {
+        peer.pending_requests.tell(peer.pull(true));
+        return;
+    }
+    let applied = peer.remote.lock().applied();
+    let length = Duration::from_millis(answer.lease_ms.into());
+    let grace = Duration::from_millis(answer.grace_ms.into()).min(core.longest_grace_of_lease());
+    peer.takes_probes.store(answer.takes_pulses, Ordering::Relaxed);
+    let until = peer.lease.lock().answered(answer.id, head.version, length, grace, applied);
+    synced(core, peer, until);
+}
+
+fn acknowledged(core: &Core, peer: &Peer, ack: &ForwardAck) {
+    let (acked, is_relieved) = core.hot.with_queue(peer.slot, |queue| queue.acked(ack));
+    let Acked { settled, doubted } = acked;
+    core.parts.tally.add(Metric::MessagesForwardAcked, (settled.len() + doubted.len()) as u64);
+    core.orphan(&peer.name, doubted);
+    settle(&*core.parts.mailboxes, settled);
+    if is_relieved {
+        core.parts.mailboxes.uncongested();
+    }
+}
+
+fn members_told(core: &Core, peer: &Peer, mut members: Members) {
+    members.members.truncate(2 * PeerSet::CAPACITY); // no cluster is larger
+    peer.status.lock().list = members.members.into();
+    core.changed.notify_one();
+}
+
+async fn write_control(
+    core: &Core,
+    peer: &Peer,
+    mut writer: Writer,
+    mut outbox_rx: mpsc::Receiver<Body>,
+) -> io::Result<()> {
+    loop {
+        tokio::select! {
+            biased;
+            () = peer.rows_applied.notified() => {
+                let applied = peer.remote.lock().applied();
+                if let Some(version) = applied.filter(|_| !core.keeps_ack_back(peer)) {
+                    writer.push(core.parts.clock.now(), Body::RowsAck(RowsAck { version }))?;
+                }
+            }
+            body = outbox_rx.recv() => {
+                let Some(body) = body else { return Ok(()) };
+                writer.push(core.parts.clock.now(), body)?;
+                while writer.len() < TURN_BYTES
+                    && let Ok(body) = outbox_rx.try_recv()
+                {
+                    writer.push(core.parts.clock.now(), body)?;
+                }
+            }
+        }
+        writer.flush().await?;
+    }
+}
+
+/// Writes messages that the workers have left to this task. See [`crate::links::outlet`].
+async fn write_messages(core: &Core, peer: &Peer, writer: Writer) -> io::Result<()> {
+    let outlet = core.hot.outlet(peer.slot);
+    let _opened = outlet.open(writer);
+    loop {
+        outlet.send(|writer| core.write_next(peer.slot, writer).map(drop)).await?;
+        let queued = core.hot.queued(peer.slot).notified();
+        if !core.hot.with_queue(peer.slot, |queue| queue.batching.is_on()).0 {
+            queued.await;
+            continue;
+        }
+        let tick = core.hot.together(Instant::now(), core.parts.settings.link_delay);
+        if tokio::time::timeout_at(tick, queued).await.is_err() {
+            core.hot.with_queue(peer.slot, |queue| queue.batching.tick(Instant::now()));
+        }
+    }
+}
+
+/// Detects the end of the messages link, on which the peer sends nothing.
+async fn watch_messages(mut reader: Reader) -> io::Result<()> {
+    match reader.next().await? {
+        None => Ok(()),
+        Some(_) => Err(io::Error::new(io::ErrorKind::InvalidData, "unexpected frame on the messages link")),
+    }
+}

@@ -1,0 +1,262 @@
+//! The workers' interface: `router::Forward` with the queues, the leases and the barrier. Never blocks and never calls
+//! the index. A message costs a short lock of one peer's queue, and a write if the link takes it at once.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use brokerd_base::metrics::Metric;
+use brokerd_base::registry::{Boxed, Service};
+use brokerd_base::router::{
+    Delivery, ForGroup, Forward, LogEntry, LogRead, Mailboxes, NodeTag, OnDelivered, Outbound, Outcome, PeerSet,
+    PeerSlot, Subscribers, Ticket, Weight,
+};
+use proto::peer::frame::Body;
+use tokio::time::Instant;
+
+use crate::links::Writer;
+use crate::members::core::Core;
+use crate::members::cut_off;
+use crate::messages::batching::Departure;
+use crate::messages::inbound;
+use crate::messages::queue::{Batch, Queue, Released};
+use crate::routes::gather;
+
+/// Reports settled tickets to their workers, with one call for each worker.
+pub(crate) fn settle(mailboxes: &dyn Mailboxes, mut settled: Vec<(Ticket, Outcome)>) {
+    settled.sort_by_key(|(ticket, _)| ticket.worker); // stable: keeps the order of a worker's tickets
+    for of_worker in settled.chunk_by(|one, next| one.0.worker == next.0.worker) {
+        let tickets = of_worker.iter().map(|(ticket, outcome)| (ticket.token, *outcome)).collect();
+        mailboxes.settled(of_worker[0].0.worker, tickets);
+    }
+}
+
+impl Core {
+    /// Queues messages. Unless they are urgent, they may wait for the link delay here, and for the commit delay there.
+    fn queue_for(&self, peer: PeerSlot, batch: &mut Vec<Outbound>, is_urgent: bool) {
+        let delay = self.parts.settings.link_delay;
+        let (count, mut may_gather) = (batch.len() as u64, self.may_gather(batch));
+        if self.parts.has_replicas && self.hot.held().contains(peer) {
+            // Its queue would fill and hold up the publishers of QoS 0, who need no majority.
+            batch.retain(|outbound| outbound.message.qos != mqtt::Qos::AtMostOnce || outbound.ticket.is_some());
+            self.parts.tally.add(Metric::DroppedPeerDown, count - batch.len() as u64);
+        }
+        // Check under the queue's lock whether the peer is up. Once a peer is down, its queue was released or is kept.
+        let (mut released, mut kept) = (Released::default(), 0);
+        let mut departure = Departure::Now;
+        let (dropped, _) = self.hot.with_queue(peer, |queue| {
+            let is_up = self.hot.up().contains(peer);
+            if !is_up && !self.parts.sessions_move {
+                kept = queue.keep(batch, &mut released);
+            }
+            let new = batch.len();
+            let dropped = is_up.then(|| queue.push(batch));
+            may_gather &= !queue.fills_a_frame();
+            if is_urgent {
+                queue.hurry();
+            } else if is_up && !delay.is_zero() && !may_gather && !queue.fills_a_frame() {
+                departure = queue.batching.add(new, Instant::now(), delay);
+            }
+            dropped
+        });
+        let Some(dropped) = dropped else {
+            if self.parts.sessions_move {
+                return self.orphan_at(peer, std::mem::take(batch));
+            }
+            self.parts.tally.add(Metric::MessagesAway, kept);
+            return self.give_back(released);
+        };
+        self.parts.tally.add(Metric::DroppedPeerQueueFull, dropped);
+        self.parts.tally.add(Metric::MessagesForward, count - dropped);
+        if may_gather {
+            self.hot.flood.set_gathered(peer, true);
+            return;
+        }
+        let needs_task = match departure {
+            Departure::Now => !self.hot.outlet(peer).send_now(|writer| self.write_next(peer, writer)),
+            Departure::NextTick => false,
+            Departure::FirstTick => true,
+        };
+        if needs_task {
+            self.hot.queued(peer).notify_one();
+        }
+    }
+
+    /// Appends the next frame of messages for a peer, if there is one. Returns whether nothing else waits.
+    pub(crate) fn write_next(&self, peer: PeerSlot, writer: &mut Writer) -> io::Result<bool> {
+        let (batch, is_relieved) = self.hot.with_queue(peer, Queue::next);
+        if is_relieved {
+            self.parts.mailboxes.uncongested();
+        }
+        let Some(Batch { number, ack, messages: queued, is_last, may_wait }) = batch else { return Ok(true) };
+        let mut messages = inbound::encode(&queued, self.time());
+        for (message, Outbound { share, .. }) in messages.iter_mut().zip(&queued) {
+            if let Some(share) = share.as_ref().filter(|share| !share.flooded.is_empty()) {
+                self.list_flooded(peer, share.flooded, message);
+            }
+        }
+        writer.push(self.parts.clock.now(), Body::Forward(proto::peer::Forward { number, ack, messages, may_wait }))?;
+        Ok(is_last)
+    }
+
+    /// Handles undelivered messages of a failed peer. Publishers stop waiting, except for messages that other members
+    /// of shared groups now get.
+    pub(crate) fn give_back(&self, released: Released) {
+        self.parts.tally.add(Metric::DroppedPeerDown, released.lost);
+        settle(&*self.parts.mailboxes, released.settled);
+        for Outbound { message, ticket, share, .. } in released.for_groups {
+            let Some(share) = share else { continue };
+            let mailboxes = self.parts.mailboxes.clone();
+            let done = OnDelivered::new(move |outcome| {
+                settle(&*mailboxes, ticket.map(|ticket| (ticket, outcome)).into_iter().collect());
+            });
+            let again = |group: &Arc<str>| Delivery {
+                message: message.clone(),
+                subscribers: Subscribers::new(),
+                shared: Some(ForGroup { group: group.clone(), key: share.key, hops: share.hops, floor: 0 }),
+                publisher: 0,
+            };
+            self.parts.mailboxes.deliver(0, share.serve.iter().map(again).collect(), Some(done));
+        }
+    }
+}
+
+impl Forward for Core {
+    fn route_changed(&self, filter: &Arc<str>, present: bool) -> u64 {
+        self.routes.change(filter, present)
+    }
+
+    fn group_changed(&self, group: &Arc<str>, weight: Weight) -> u64 {
+        self.routes.change_group(group, weight)
+    }
+
+    fn when_live(&self, version: u64, ticket: Ticket) -> bool {
+        let is_live = self.barrier.lock().when_live(version, ticket, Instant::now());
+        if !is_live {
+            self.barrier_moved.notify_one();
+        }
+        is_live
+    }
+
+    fn up(&self) -> PeerSet {
+        self.hot.up()
+    }
+
+    fn held(&self) -> PeerSet {
+        self.hot.held()
+    }
+
+    fn away(&self) -> PeerSet {
+        self.hot.away()
+    }
+
+    fn unmet(&self) -> PeerSet {
+        self.hot.unmet()
+    }
+
+    fn is_logging(&self) -> bool {
+        self.partition_log.is_on()
+    }
+
+    fn log(&self, entry: LogEntry, is_expected: bool) {
+        self.partition_log.append(entry, is_expected, self.parts.settings.away_queue);
+    }
+
+    fn withdrawn_groups(&self, topic: &str) -> Vec<Arc<str>> {
+        self.partition_log.withdrawn_groups(topic)
+    }
+
+    fn unreachable(&self, version: u64) -> Vec<NodeTag> {
+        cut_off::unreachable(self, version)
+    }
+
+    fn read_log(&self, node: NodeTag, after: mqtt::MessageId, filters: Vec<String>) -> Boxed<'_, LogRead> {
+        Box::pin(super::partition::read(self, node, after, filters))
+    }
+
+    fn service(&self) -> Service {
+        Self::service(self)
+    }
+
+    fn offline(&self) -> Option<PeerSet> {
+        self.hot.offline()
+    }
+
+    fn last_pause(&self) -> u64 {
+        Self::last_pause(self)
+    }
+
+    fn flood(&self) -> PeerSet {
+        let up = self.hot.up();
+        if up.is_empty() {
+            return up;
+        }
+        let now = Instant::now();
+        let up = self.hot.held().iter().fold(up, PeerSet::without);
+        let synced = up.iter().filter(|slot| self.hot.is_in_sync(*slot, now));
+        synced.fold(up, PeerSet::without)
+    }
+
+    fn may_have_been_away(&self) -> bool {
+        !self.flood().is_empty() || self.was_suspended()
+    }
+
+    fn forward(&self, peer: PeerSlot, batch: &mut Vec<Outbound>) {
+        self.queue_for(peer, batch, true);
+    }
+
+    fn forward_soon(&self, peer: PeerSlot, batch: &mut Vec<Outbound>) {
+        self.queue_for(peer, batch, false);
+    }
+
+    fn names(&self, peers: PeerSet) -> Vec<String> {
+        Self::names(self, peers)
+    }
+
+    fn is_congested(&self) -> bool {
+        !self.hot.congested().is_empty()
+    }
+
+    fn is_any_congested(&self, peers: PeerSet) -> bool {
+        !self.hot.congested().intersection(peers).is_empty()
+    }
+
+    fn routes_during_import(&self) -> bool {
+        self.hot.routes_during_import()
+    }
+}
+
+/// Keeps routes in sync: lets rows leave for the peers, tells subscribers when all peers have them, and renews leases.
+/// Runs until it is dropped.
+pub(crate) async fn run(core: &Core) {
+    // Rows leave together with the answers about leases. A peer needs both to renew its lease.
+    let longest = core.lease.min(core.parts.settings.subscribe_timeout);
+    let pause = || {
+        let (gap, now) = (gather::gap(core.hot.up().len(), longest), Instant::now());
+        if gap.is_zero() { gap } else { core.hot.together(now, gap) - now }
+    };
+    tokio::join!(
+        core.routes.send_off(pause),
+        run_barrier(core),
+        super::probing::run(core),
+        super::partition::run(core)
+    );
+}
+
+/// Settles tickets of the barrier when acknowledgements arrive or leases end.
+async fn run_barrier(core: &Core) {
+    const IDLE: Duration = Duration::from_secs(60);
+    loop {
+        let now = Instant::now();
+        let (settled, next) = core.barrier.lock().settle(now);
+        let timed_out = settled.iter().filter(|(_, outcome)| *outcome == Outcome::TimedOut).count();
+        core.parts.tally.add(Metric::SubackTimedOut, timed_out as u64);
+        settle(&*core.parts.mailboxes, settled);
+        let pause = next.map_or(IDLE, |next| next.saturating_duration_since(now));
+        tokio::select! {
+            biased;
+            () = core.barrier_moved.notified() => {}
+            () = tokio::time::sleep(pause) => {}
+        }
+    }
+}

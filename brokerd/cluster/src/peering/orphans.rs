@@ -1,0 +1,273 @@
+//! Messages for failed nodes with a shared store. They are held until other nodes have the sessions, then matched again
+//! there. Their publishers wait, but never longer than `cluster.route_grace`.
+
+use std::iter::Peekable;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use brokerd_base::metrics::Metric;
+use brokerd_base::router::{Outbound, Outcome, PeerSet, PeerSlot};
+use bytes::Bytes;
+use mqtt::message::SharedMessage;
+use prost::Message as _;
+use proto::peer::Forward;
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+use super::forward::settle;
+use crate::MemberState;
+use crate::links::asks::Kind;
+use crate::links::frames::MAX_BODY;
+use crate::members::core::Core;
+use crate::members::peer::Peer;
+use crate::messages::inbound;
+use crate::messages::queue::Released;
+
+/// Limits for the messages of one request. A larger message gets its own request.
+const FRAME: usize = 1024;
+const FRAME_BYTES: usize = 256 << 10;
+/// The deadline for a node to store them.
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+fn next_frame(left: &mut Peekable<impl Iterator<Item = Outbound>>) -> Vec<Outbound> {
+    let (mut frame, mut bytes) = (Vec::new(), 0);
+    while frame.len() < FRAME
+        && let Some(outbound) = left.next_if(|next| bytes == 0 || bytes + next.message.heap_size() <= FRAME_BYTES)
+    {
+        bytes += outbound.message.heap_size();
+        frame.push(outbound);
+    }
+    frame
+}
+
+/// Marks the end of a rematch when dropped.
+struct UnderWay<'a>(&'a Core, &'a Arc<str>);
+
+impl Drop for UnderWay<'_> {
+    fn drop(&mut self) {
+        let mut orphans = self.0.orphans.lock();
+        if let Some(held) = orphans.get_mut(self.1) {
+            held.under_way = 0;
+            if held.messages.is_empty() {
+                orphans.remove(self.1);
+            }
+        }
+    }
+}
+
+impl Core {
+    pub(crate) fn orphan(&self, node: &Arc<str>, left: Vec<Outbound>) {
+        if !left.is_empty() {
+            self.orphans.lock().entry(node.clone()).or_default().messages.extend(left);
+        }
+    }
+
+    /// Holds messages for a peer that has just failed.
+    pub(crate) fn orphan_at(&self, slot: PeerSlot, left: Vec<Outbound>) {
+        let name = self.all_peers().into_iter().find(|peer| peer.slot == slot).map(|peer| peer.name.clone());
+        let left = left.into_iter().filter(|outbound| outbound.message.qos != mqtt::Qos::AtMostOnce).collect();
+        match name {
+            Some(name) => self.orphan(&name, left),
+            None => self.refuse(left),
+        }
+    }
+
+    pub(crate) fn orphaned(&self) -> Vec<Arc<str>> {
+        let held = self.hot.held();
+        let peers = self.all_peers();
+        let is_open = |peer: &&Arc<Peer>| held.contains(peer.slot) || peer.is_returned.load(Ordering::Acquire);
+        let mut names: Vec<Arc<str>> = peers.iter().filter(is_open).map(|peer| peer.name.clone()).collect();
+        names.extend(self.orphans.lock().keys().cloned());
+        names.sort_unstable();
+        names.dedup();
+        names
+    }
+
+    /// The messages that are kept for failed nodes, or for the new owners of their sessions.
+    pub(crate) fn kept_count(&self) -> u64 {
+        let orphans = self.orphans.lock(); // messages move there from the queue
+        let queued = |peer: Arc<Peer>| self.hot.with_queue(peer.slot, |queue| queue.of_away().count()).0;
+        let queued: usize = self.all_peers().into_iter().map(queued).sum();
+        (queued + orphans.values().map(|held| held.under_way + held.messages.len()).sum::<usize>()) as u64
+    }
+
+    /// Refuses the held messages, because nobody took over the sessions in time.
+    pub(crate) fn give_up(&self, node: &str) {
+        let left = self.orphans.lock().remove(node).unwrap_or_default();
+        self.refuse(left.messages);
+    }
+
+    fn refuse(&self, left: Vec<Outbound>) {
+        self.parts.tally.add(Metric::DroppedPeerDown, left.len() as u64);
+        let tickets = left.into_iter().filter_map(|outbound| outbound.ticket).map(|ticket| (ticket, Outcome::Full));
+        settle(&*self.parts.mailboxes, tickets.collect());
+    }
+
+    /// Delivers held messages to the nodes that now have the sessions. Messages that fail are held further, up to
+    /// `cluster.route_grace`. A refusal would make the publisher send them again, as new messages.
+    pub(crate) async fn rematch(&self, node: &Arc<str>) {
+        if let Some(peer) = self.peer(node).filter(|peer| self.hot.held().contains(peer.slot)) {
+            self.drop_peer(&peer);
+        }
+
+        let returned = self.returned(node);
+        let held = self.orphans.lock().get_mut(node).map(|held| {
+            held.under_way = held.messages.len();
+            (std::mem::replace(&mut held.since, Instant::now()), std::mem::take(&mut held.messages))
+        });
+        if held.is_none() && returned.is_none() {
+            return;
+        }
+        let _under_way = UnderWay(self, node);
+        let (since, messages) = held.unwrap_or_else(|| (Instant::now(), Vec::new()));
+        let mut left = messages.into_iter().peekable();
+        while left.peek().is_some() {
+            // A node that has taken over sessions may have failed too. Its sessions will move on or return.
+            if let Some(other) = self.other_that_is_gone(node) {
+                return self.orphan(&other, left.collect());
+            }
+            let frame = next_frame(&mut left);
+            // No link can ever carry this message to other nodes. Later messages must not wait for it.
+            let has_others = !self.hot.held().iter().fold(self.hot.up(), PeerSet::without).is_empty();
+            let is_too_long = has_others && frame.iter().any(|outbound| outbound.message.heap_size() > MAX_BODY);
+            if self.rematch_frame(&frame).await {
+                self.settle_frame(frame);
+            } else if since.elapsed() < self.parts.settings.route_grace && !is_too_long {
+                let mut orphans = self.orphans.lock();
+                let held = orphans.entry(node.clone()).or_default();
+                let later = std::mem::take(&mut held.messages);
+                (held.since, held.messages) = (since, frame.into_iter().chain(left).chain(later).collect());
+                return;
+            } else {
+                self.refuse(frame);
+            }
+        }
+        if let Some(peer) = returned {
+            self.complete_return(&peer).await;
+        }
+    }
+
+    /// The peer if it has restarted and serves again.
+    fn returned(&self, node: &str) -> Option<Arc<Peer>> {
+        let is_returned = |peer: &Arc<Peer>| {
+            peer.is_returned.load(Ordering::Acquire) && peer.status.lock().state(&peer.name) == MemberState::Up
+        };
+        self.peer(node).filter(is_returned)
+    }
+
+    /// Completes the return of a peer. Other nodes may have taken some of its sessions during its absence. All nodes
+    /// know the new owners once every CONNECT of that time is complete. From then on, the peer gets only its own
+    /// messages.
+    async fn complete_return(&self, peer: &Peer) {
+        if !self.rematch_wave(&Bytes::new(), &[]).await {
+            return; // the next check tries again
+        }
+        // Messages matched before that time must take the same path as earlier ones.
+        let owners = self.handlers.read().claims.upgrade().and_then(|claims| claims.owners());
+        if let Some(owners) = owners {
+            owners.end_turns().await;
+        }
+        self.trust(peer);
+    }
+
+    /// From now on, messages accepted by the peer are not also forwarded to other nodes.
+    pub(crate) fn trust(&self, peer: &Peer) {
+        self.hot.with_queue(peer.slot, |queue| queue.doubt(false));
+        peer.is_returned.store(false, Ordering::Release);
+    }
+
+    /// Completes when every CONNECT now in progress on any node has ended, or a node does not answer in time. Messages
+    /// published here afterwards find the sessions of these clients.
+    pub(crate) async fn await_claims(&self) {
+        self.rematch_wave(&Bytes::new(), &[]).await;
+    }
+
+    fn other_that_is_gone(&self, node: &str) -> Option<Arc<str>> {
+        let held = self.hot.held();
+        let mut peers = self.all_peers().into_iter();
+        peers.find(|peer| held.contains(peer.slot) && *peer.name != *node).map(|peer| peer.name.clone())
+    }
+
+    fn settle_frame(&self, frame: Vec<Outbound>) {
+        // Shared groups choose another member. The failed node may have delivered a message without saying so, but a
+        // duplicate is better than the loss of an acknowledged message.
+        let mut released = Released::default();
+        frame.into_iter().for_each(|outbound| released.add(outbound, mqtt::Qos::ExactlyOnce));
+        released.lost = 0; // the plain subscribers have just got the messages
+        self.give_back(released);
+    }
+
+    async fn rematch_frame(&self, frame: &[Outbound]) -> bool {
+        let plain = |outbound: &&Outbound| outbound.share.as_ref().is_none_or(|share| !share.only_groups);
+        // Leave out the names of groups. They are irrelevant here and may be long.
+        let alone = |outbound: &Outbound| Outbound { share: None, ..outbound.clone() };
+        let plain: Vec<Outbound> = frame.iter().filter(plain).map(alone).collect();
+        if plain.is_empty() {
+            return true;
+        }
+        let messages = inbound::encode(&plain, self.time());
+        let body = Bytes::from(Forward { messages, ..Forward::default() }.encode_to_vec());
+        let own: Vec<SharedMessage> = plain.into_iter().map(|outbound| outbound.message).collect();
+        // Ask twice. The second wave finds a session that moved between two nodes during the first. Sessions detect
+        // repeated messages.
+        self.rematch_wave(&body, &own).await && self.rematch_wave(&body, &own).await
+    }
+
+    async fn rematch_wave(&self, body: &Bytes, own: &[SharedMessage]) -> bool {
+        let held = self.hot.held();
+        let mut asked = JoinSet::new();
+        for peer in self.all_peers() {
+            if self.hot.up().contains(peer.slot) && !held.contains(peer.slot) {
+                let body = body.clone();
+                asked.spawn(brokerd_base::boxed(async move {
+                    peer.pending_requests.ask(&peer.name, Kind::Rematch, body, TIMEOUT).await
+                }));
+            }
+        }
+        let mut is_kept = self.rematch_here(own.to_vec()).await;
+        while let Some(answer) = asked.join_next().await {
+            is_kept &= matches!(answer, Ok(Ok(answer)) if *answer == [1]);
+        }
+        is_kept
+    }
+
+    async fn rematch_here(&self, messages: Vec<SharedMessage>) -> bool {
+        let owners = self.handlers.read().claims.upgrade().and_then(|claims| claims.owners());
+        match owners {
+            Some(owners) => owners.rematched(messages).await,
+            None => false,
+        }
+    }
+
+    /// Handles messages for a failed node, sent by a node that held them. The answer is one byte.
+    pub(crate) async fn on_rematch(&self, body: Bytes) -> Bytes {
+        let Ok(forward) = Forward::decode(body) else { return Bytes::new() };
+        let now = self.time();
+        let read = |sent| inbound::decode(sent, now, self.parts.max_packet_size()).ok().map(Arc::new);
+        let messages: Vec<SharedMessage> = forward.messages.iter().filter_map(read).collect();
+        let is_kept = messages.len() == forward.messages.len() && self.rematch_here(messages).await;
+        Bytes::from_static(if is_kept { &[1] } else { &[0] })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_question_ends_by_its_messages_and_by_their_bytes() {
+        let sizes = |payloads: &[usize]| {
+            let outbound = |size: &usize| {
+                let message = Arc::new(mqtt::Message::new("t", &[], &vec![0; *size]));
+                Outbound { message, ticket: None, share: None, retained_at: 0 }
+            };
+            let mut left = payloads.iter().map(outbound).peekable();
+            let frames = std::iter::from_fn(|| Some(next_frame(&mut left).len()).filter(|length| *length > 0));
+            frames.collect::<Vec<_>>()
+        };
+        assert_eq!(sizes(&[10; 2400]), [1024, 1024, 352]);
+        assert_eq!(sizes(&[100_000; 5]), [2, 2, 1]);
+        assert_eq!(sizes(&[10, 1 << 20, 10, 10]), [1, 1, 2]);
+    }
+}

@@ -1,0 +1,179 @@
+//! Serves the partition log of this node, and reads those of its peers.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use brokerd_base::metrics::Metric;
+use brokerd_base::registry::{event_order, is_sent_once};
+use brokerd_base::router::{Forward, LogEntry, LogRead, NodeTag, Outbound};
+use bytes::Bytes;
+use mqtt::{MessageId, Qos, topic};
+use prost::Message;
+use proto::claims::Mark;
+use tokio::time::{Instant, sleep};
+
+use crate::links::asks::Kind;
+use crate::links::frames::MAX_BODY;
+use crate::members::core::Core;
+use crate::members::cut_off;
+use crate::members::peer::Peer;
+use crate::messages::inbound;
+
+/// The entries that one request compares with its filters.
+const SCAN: usize = 4_096;
+const MAX_FILTERS: usize = 64;
+const PAGE: usize = 256;
+const PAGE_BYTES: usize = 256 << 10;
+/// Leaves room for the other fields of a page with one message.
+const MAX_MESSAGE: usize = MAX_BODY - 1_024;
+const READ_TIMEOUT: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+#[derive(Message)]
+struct Request {
+    #[prost(message, optional, tag = "1")]
+    after: Option<Mark>,
+    #[prost(string, repeated, tag = "2")]
+    filters: Vec<String>,
+}
+
+#[derive(Message)]
+struct Page {
+    #[prost(message, repeated, tag = "1")]
+    messages: Vec<proto::peer::Message>,
+    /// One for each message.
+    #[prost(message, repeated, tag = "2")]
+    positions: Vec<Mark>,
+    #[prost(message, optional, tag = "3")]
+    next: Option<Mark>,
+}
+
+/// Completes each log that starts, and ends it after the partition. Runs until it is dropped.
+pub(super) async fn run(core: &Core) {
+    let log = &core.partition_log;
+    loop {
+        if !log.is_on() {
+            log.started().await;
+            continue;
+        }
+        let claims = core.handlers.read().claims.upgrade();
+        if let Some(owners) = claims.and_then(|claims| claims.owners()) {
+            owners.end_turns().await; // from now on, a message is in a queue or in the log
+        }
+        log_unacknowledged(core);
+        log.set_complete();
+        loop {
+            sleep(POLL_INTERVAL).await;
+            if core.all_peers().iter().any(|peer| cut_off::is_cut_off(core, peer)) {
+                log.start(Instant::now());
+            } else if log.end_if_unused(Instant::now()) {
+                break;
+            }
+        }
+    }
+}
+
+/// Adds the messages from the time before this node noticed the partition.
+fn log_unacknowledged(core: &Core) {
+    let is_wanted = |one: &&Outbound| {
+        let is_plain = one.share.as_ref().is_none_or(|share| !share.only_groups);
+        is_plain && one.message.qos != Qos::AtMostOnce && event_order(one.message.id).is_none()
+    };
+    let mut found = BTreeMap::new();
+    for peer in core.all_peers() {
+        let copy = |one: &Outbound| (one.message.id, one.clone());
+        core.hot.with_queue(peer.slot, |queue| found.extend(queue.unacknowledged().filter(is_wanted).map(copy)));
+    }
+    // The place of these wills and delayed messages is unknown, so they get a sequence of their own.
+    let origin = NodeTag::of_name(&core.parts.identity.node).origin(0);
+    for (sequence, (id, Outbound { message, share, .. })) in (core.parts.clock.now()..).zip(found) {
+        let position = if is_sent_once(id) { MessageId { origin, worker: 0, sequence } } else { id };
+        core.log(LogEntry::new(position, message, share.map_or(0, |share| share.key)), true);
+    }
+}
+
+/// Refuses until this node has the routes of the peer. Messages after the end of the log then reach it as usual.
+pub(super) fn answer(core: &Core, peer: &Peer, body: Bytes) -> Option<Bytes> {
+    let request = Request::decode(body).ok().filter(|_| core.hot.is_in_sync(peer.slot, Instant::now()))?;
+    let (entries, next) = select(core, from_wire(request.after?)?, &request.filters)?;
+    let outbound =
+        |entry: &LogEntry| Outbound { message: entry.message.clone(), ticket: None, share: None, retained_at: 0 };
+    let mut messages = inbound::encode(&entries.iter().map(outbound).collect::<Vec<_>>(), core.time());
+    messages.iter_mut().zip(&entries).for_each(|(message, entry)| message.publisher_key = entry.publisher);
+    let positions = entries.iter().map(|entry| to_wire(entry.position)).collect();
+    Some(Page { messages, positions, next: next.map(to_wire) }.encode_to_vec().into())
+}
+
+fn select(core: &Core, mut after: MessageId, filters: &[String]) -> Option<(Vec<LogEntry>, Option<MessageId>)> {
+    cut_off::start_log_if_flooding(core);
+    let wants_all = !(1..=MAX_FILTERS).contains(&filters.len());
+    let count = if wants_all { PAGE } else { SCAN };
+    let (entries, mut dropped) = core.partition_log.read(after, count, Instant::now())?;
+    let (mut page, mut bytes, mut has_more) = (Vec::new(), 0, entries.len() == count);
+    for entry in entries {
+        let (position, size) = (entry.position, entry.message.heap_size());
+        if wants_all || filters.iter().any(|filter| topic::matches(filter, entry.message.topic())) {
+            if size > MAX_MESSAGE {
+                dropped += 1;
+            } else if page.is_empty() || page.len() < PAGE && bytes + size <= PAGE_BYTES {
+                bytes += size;
+                page.push(entry);
+            } else {
+                has_more = true;
+                break;
+            }
+        }
+        after = position;
+    }
+    if dropped > 0 {
+        core.parts.tally.add(Metric::DroppedPeerDown, dropped);
+        tracing::warn!(
+            dropped,
+            "sessions that moved in a partition may miss messages beyond `cluster.offline_queue`, or of 8 MiB or more"
+        );
+    }
+    Some((page, has_more.then_some(after)))
+}
+
+/// See [`Forward::read_log`].
+pub(super) async fn read(core: &Core, node: NodeTag, after: MessageId, filters: Vec<String>) -> LogRead {
+    if node == NodeTag::of_name(&core.parts.identity.node) {
+        return select(core, after, &filters).map_or(LogRead::NotYet, |(entries, next)| LogRead::Page(entries, next));
+    }
+    let Some(peer) = core.all_peers().into_iter().find(|peer| NodeTag::of_name(&peer.name) == node) else {
+        return LogRead::Unreachable;
+    };
+    let request = Request { after: Some(to_wire(after)), filters }.encode_to_vec().into();
+    let answer = peer.pending_requests.ask(&peer.name, Kind::PartitionLog, request, READ_TIMEOUT).await;
+    match answer.ok().and_then(|body| decode(core, body, after)) {
+        Some(page) => page,
+        None if core.silence(&peer) < core.parts.settings.peer_timeout => LogRead::NotYet,
+        None => LogRead::Unreachable,
+    }
+}
+
+fn decode(core: &Core, body: Bytes, after: MessageId) -> Option<LogRead> {
+    let page = Page::decode(body).ok()?;
+    let next = match page.next {
+        Some(next) => Some(from_wire(next).filter(|next| *next > after)?),
+        None => None,
+    };
+    let mut entries = Vec::new();
+    for (sent, position) in page.messages.iter().zip(page.positions) {
+        match inbound::decode(sent, core.time(), core.parts.max_packet_size()) {
+            Ok(message) => entries.push(LogEntry::new(from_wire(position)?, Arc::new(message), sent.publisher_key)),
+            Err(inbound::BadMessage::TooLarge(_)) => core.parts.tally.add(Metric::DeliveryDroppedTooLarge, 1),
+            Err(_) => core.parts.tally.add(Metric::PublishError, 1),
+        }
+    }
+    Some(LogRead::Page(entries, next))
+}
+
+fn to_wire(id: MessageId) -> Mark {
+    Mark { origin: id.origin, worker: id.worker.into(), sequence: id.sequence }
+}
+
+fn from_wire(mark: Mark) -> Option<MessageId> {
+    Some(MessageId { origin: mark.origin, worker: u16::try_from(mark.worker).ok()?, sequence: mark.sequence })
+}

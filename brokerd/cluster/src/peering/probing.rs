@@ -1,0 +1,114 @@
+//! Questions about leases, and their answers. One task asks all peers, usually in datagrams, which cost a fraction of a
+//! frame. A question that stays without an answer is asked again on the link, which also serves older nodes.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use prost::Message as _;
+use proto::peer::frame::Body;
+use proto::peer::{Applied, Head, Probe, Pulse, RowsAck};
+use tokio::time::Instant;
+
+use super::{dial, serve, silence};
+use crate::members::core::Core;
+use crate::members::peer::Peer;
+use crate::routes::gather;
+use crate::routes::lease::Question;
+
+/// In a large cluster, datagrams gather for this part of a lease before this node reads them.
+const GATHER: u32 = 20;
+
+/// Asks each linked peer when its question is due, and looks for silent ones. Runs until it is dropped.
+pub(crate) async fn run(core: &Core) {
+    loop {
+        if let Some(probes) = core.probes.read().upgrade() {
+            probes.gather_for(if gather::is_large(core.hot.up().len()) { core.lease / GATHER } else { Duration::ZERO });
+        }
+        let (now, peers) = (Instant::now(), core.all_peers());
+        peers.iter().for_each(|peer| core.wake_if_silent(peer));
+        let look = core.hot.together(now, silence::POLL_INTERVAL);
+        let next = peers.iter().filter_map(|peer| core.ask_if_due(peer, now)).fold(look, Instant::min);
+        drop(peers);
+        tokio::time::timeout_at(next, core.link_opened.notified()).await.ok();
+    }
+}
+
+impl Core {
+    /// Returns when the next question is due. `None` without a link.
+    fn ask_if_due(&self, peer: &Peer, now: Instant) -> Option<Instant> {
+        let due = peer.asking.lock().due?;
+        if now < due {
+            return Some(due);
+        }
+        let settings = &self.parts.settings;
+        let longest = settings.peer_timeout.min(settings.claim_timeout) / 4; // the peer doubts this node after half of it
+        let Question { id, is_late, pause, answer_within } = peer.lease.lock().ask(now, longest);
+        let due = self.hot.together(now, pause);
+        let (unanswered, owes_ack) = {
+            let mut asking = peer.asking.lock();
+            asking.due = asking.due.map(|_| due);
+            (asking.unanswered.take(), std::mem::take(&mut asking.owes_ack))
+        };
+        let head = unanswered.map(|id| serve::head(self, peer, id));
+        let in_datagram = !is_late && peer.takes_probes.load(Ordering::Relaxed);
+        let probe = in_datagram.then_some((id, answer_within));
+        let is_sent = (probe.is_some() || head.is_some()) && self.send_probe(peer, probe, head);
+        if !(in_datagram && is_sent) {
+            peer.pending_requests.tell(Body::Probe(Probe { id, sent_ms: peer.pending_requests.sent_ms() }));
+            let applied = peer.remote.lock().applied();
+            if let Some(version) = applied.filter(|_| owes_ack) {
+                peer.pending_requests.tell(Body::RowsAck(RowsAck { version }));
+            }
+        }
+        self.send_gathered(peer.slot);
+        Some(due)
+    }
+
+    /// Whether the acknowledgement of new rows leaves with the next question.
+    pub(crate) fn keeps_ack_back(&self, peer: &Peer) -> bool {
+        let gap = gather::gap(self.hot.up().len(), peer.lease.lock().length());
+        peer.asking.lock().keep_ack_back(gap, Instant::now())
+    }
+
+    fn send_probe(&self, peer: &Peer, question: Option<(u64, Duration)>, head: Option<Head>) -> bool {
+        let Some(probes) = self.probes.read().upgrade() else { return false };
+        let (address, theirs) = {
+            let status = peer.status.lock();
+            (status.address, status.generation)
+        };
+        // Read this after the generation, so that rows of the former one never count for the next.
+        let version = peer.remote.lock().applied().unwrap_or(0);
+        let (generation, applied) = (self.generation(), question.map(|_| Applied { generation: theirs, version }));
+        let (node, hlc) = (self.parts.identity.node.clone(), self.parts.clock.now());
+        let probe = question.map(|(id, _)| Probe { id, sent_ms: 0 });
+        let answer_within_ms = question.and_then(|(_, within)| within.as_millis().try_into().ok()).unwrap_or(0);
+        probes.send(address, &Pulse { node, generation, hlc, probe, head, answer_within_ms, applied });
+        true
+    }
+
+    /// Handles a datagram. Returns whether it was valid.
+    pub(crate) fn receive_probe(&self, bytes: &[u8]) -> bool {
+        let Ok(datagram) = Pulse::decode(bytes) else { return false };
+        let Some(peer) = self.peer(&datagram.node) else { return true };
+        if peer.status.lock().generation != datagram.generation || self.is_fenced(&datagram.node, datagram.generation) {
+            return true;
+        }
+        self.hear(&peer, datagram.hlc);
+        if let Some(head) = &datagram.head {
+            dial::lease_answered(self, &peer, head);
+        }
+        if let Some(Applied { version, .. }) =
+            datagram.applied.filter(|applied| applied.generation == self.generation())
+        {
+            peer.asking.lock().takes_acks = true;
+            serve::rows_acknowledged(self, &peer, version);
+        }
+        let within = Duration::from_millis(datagram.answer_within_ms.into());
+        if let Some(Probe { id, .. }) = datagram.probe
+            && !peer.asking.lock().keep_back(id, within, Instant::now())
+        {
+            self.send_probe(&peer, None, Some(serve::head(self, &peer, id)));
+        }
+        true
+    }
+}

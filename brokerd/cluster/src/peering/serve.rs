@@ -1,0 +1,330 @@
+//! The links that a peer dialed. On the control link, this node answers with routes, leases, acknowledgements and
+//! replies. On the messages link, it only reads. Reading never waits for a queue to a peer (cluster-traps 9). Only a
+//! full mailbox of a worker can delay it.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use brokerd_base::metrics::Metric;
+use brokerd_base::router::OnDelivered;
+use parking_lot::Mutex;
+use proto::peer::forward_refused::Why;
+use proto::peer::frame::Body;
+use proto::peer::member_row::State;
+use proto::peer::{Forward, Head, Pull, Request, Response};
+use tokio::sync::{Notify, mpsc};
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+use super::handshake::{Admitted, Reader};
+use super::requests;
+use crate::links::Writer;
+use crate::links::asks::IN_FLIGHT;
+use crate::links::late::Lateness;
+use crate::members::core::Core;
+use crate::members::peer::Peer;
+use crate::messages::inbound::{BadMessage, Here, Incoming};
+use crate::messages::{inbound, replica};
+use crate::routes::Feed;
+
+const OUTBOX: usize = IN_FLIGHT + 64;
+/// A request that is less late is younger than anything that its sender has decided alone.
+const DELAYED_MS: u32 = 100;
+/// How long a delayed request waits, so that the link is first read to its end.
+const READ_AHEAD: Duration = Duration::from_millis(5);
+/// Limit for the bytes in one write, so that a lease answer never waits behind many rows.
+const TURN_BYTES: usize = 256 << 10;
+
+/// Serves a link until it ends or a newer one replaces it.
+pub(crate) async fn serve(core: Arc<Core>, admitted: Admitted) {
+    let Admitted { peer, link, generation, key, permit, reader, writer } = admitted;
+    let work = async {
+        if link == proto::peer::Link::Messages {
+            // Keep the writer, although nothing is sent on this link.
+            let _writer = writer;
+            messages(&core, &peer, generation, reader).await
+        } else {
+            control(&core, &peer, reader, writer).await
+        }
+    };
+    let ended = tokio::select! {
+        biased;
+        ended = work => ended,
+        () = permit.token.cancelled() => Err(io::Error::other("a newer link replaced this one")),
+        () = core.parts.identity.await_dropped(key) => Err(io::Error::other("its secret is no longer accepted")),
+    };
+    if let Err(error) = ended {
+        tracing::debug!(peer = %peer.name, ?link, "a link of this peer ended: {error}");
+    }
+}
+
+/// Data that the reading half of a control link passes to the writing half.
+struct ControlOutbox {
+    feed: Mutex<Option<Feed>>,
+    pulled: Notify,
+    outbox_tx: mpsc::Sender<Body>,
+}
+
+async fn control(core: &Arc<Core>, peer: &Arc<Peer>, reader: Reader, writer: Writer) -> io::Result<()> {
+    let (outbox_tx, outbox_rx) = mpsc::channel(OUTBOX);
+    let outbox = ControlOutbox { feed: Mutex::default(), pulled: Notify::new(), outbox_tx };
+    peer.has_hung_up.store(false, Ordering::Relaxed);
+    let ended = tokio::select! {
+        biased; // a write to a closed link would hide why it has ended
+        ended = read_control(core, peer, reader, &outbox) => ended,
+        ended = write_control(core, peer, writer, &outbox, outbox_rx) => ended,
+    };
+    let has_hung_up = ended.as_ref().err().is_none_or(|error| error.kind() == io::ErrorKind::UnexpectedEof);
+    peer.has_hung_up.store(has_hung_up, Ordering::Relaxed);
+    ended
+}
+
+/// Reads requests.
+async fn read_control(
+    core: &Arc<Core>,
+    peer: &Arc<Peer>,
+    mut reader: Reader,
+    outbox: &ControlOutbox,
+) -> io::Result<()> {
+    let mut answering = JoinSet::new();
+    let mut lateness = Lateness::new(Instant::now());
+    core.note_missed_claims(peer);
+    loop {
+        let Some(frame) = core.next_frame(peer, &mut reader).await? else { return Ok(()) };
+        core.hear(peer, frame.hlc);
+        while answering.try_join_next().is_some() {}
+        match frame.body {
+            Some(Body::Probe(probe)) => {
+                lateness.of(probe.sent_ms, Instant::now());
+                // If the answer does not fit, the peer gets no lease and floods.
+                outbox.outbox_tx.try_send(Body::Head(head(core, peer, probe.id))).ok();
+            }
+            Some(Body::Pull(pull)) => start_feed(core, peer, &pull, outbox),
+            Some(Body::RowsAck(ack)) => rows_acknowledged(core, peer, ack.version),
+            Some(Body::Request(request)) => {
+                let late_ms = lateness.of(request.sent_ms, Instant::now());
+                answer_request(core, peer, request, late_ms, outbox, &mut answering);
+            }
+            None => {} // from a later version
+            Some(_) => {
+                return Err(io::Error::new(io::ErrorKind::InvalidData, "unexpected frame from the dialing node"));
+            }
+        }
+    }
+}
+
+/// Answers a lease question. Records the version before the peer can know it (cluster-traps 1). Both happen under the
+/// barrier's lock, so that a SUBACK sees either this answer or a later one with its version. Until the stored sessions
+/// are restored, the routes are incomplete. The answer then has no generation and only shows that this node is alive.
+pub(crate) fn head(core: &Core, peer: &Peer, id: u64) -> Head {
+    if !core.parts.mailboxes.is_open() {
+        return Head { id, hash: vec![0; 16].into(), ..Head::default() };
+    }
+    let grace = core.grace_of_lease();
+    let head = {
+        let mut barrier = core.barrier.lock();
+        let head = core.routes.head();
+        barrier.told(peer.slot, head.version, grace, Instant::now());
+        head
+    };
+    let hash = head.hash.to_be_bytes().to_vec().into();
+    let [lease_ms, grace_ms] = [core.lease, grace].map(|time| u32::try_from(time.as_millis()).unwrap_or_default());
+    core.parts.tally.add(Metric::LeaseProlonged, u64::from(grace_ms > 0));
+    let takes_pulses = core.probes.read().strong_count() > 0;
+    Head { id, generation: core.generation(), version: head.version, hash, lease_ms, takes_pulses, grace_ms }
+}
+
+pub(crate) fn rows_acknowledged(core: &Core, peer: &Peer, version: u64) {
+    let version = version.min(core.routes.head().version);
+    if core.barrier.lock().peer(peer.slot).acked(version) {
+        core.barrier_moved.notify_one();
+    }
+}
+
+fn start_feed(core: &Core, peer: &Peer, pull: &Pull, outbox: &ControlOutbox) {
+    let feed = core.routes.feed(pull, core.generation());
+    let applied = if let Feed::Live(version) = feed { version } else { 0 };
+    core.barrier.lock().peer(peer.slot).restart(applied);
+    *outbox.feed.lock() = Some(feed);
+    outbox.pulled.notify_one();
+    // The peer's links may have opened after those of this node. It forwards its retained messages only from now on.
+    core.compare_soon(peer);
+}
+
+fn answer_request(
+    core: &Arc<Core>,
+    peer: &Arc<Peer>,
+    mut request: Request,
+    late_ms: u32,
+    outbox: &ControlOutbox,
+    answering: &mut JoinSet<()>,
+) {
+    request.deadline_ms = request.deadline_ms.saturating_sub(late_ms);
+    // Refuse a late claim. Its claimant has already decided alone, and the claim would evict the current owner of the
+    // client id.
+    if request.deadline_ms == 0 {
+        core.note_late(&request);
+    }
+    if request.deadline_ms == 0 || answering.len() >= IN_FLIGHT {
+        let refused = Response { id: request.id, refused: true, ..Response::default() };
+        outbox.outbox_tx.try_send(Body::Response(refused)).ok();
+        return;
+    }
+    let (handlers, core, peer) = (core.handlers.read().clone(), core.clone(), peer.clone());
+    let outbox_tx = outbox.outbox_tx.clone();
+    answering.spawn(brokerd_base::boxed(async move {
+        // A sender also gives up before the deadline, when it closes its link. The end of the link aborts this task.
+        if late_ms >= DELAYED_MS {
+            tokio::time::sleep(READ_AHEAD).await;
+        }
+        let response = requests::answer(handlers, &core, &peer, request).await;
+        outbox_tx.send(Body::Response(response)).await.ok();
+    }));
+}
+
+async fn write_control(
+    core: &Core,
+    peer: &Peer,
+    mut writer: Writer,
+    outbox: &ControlOutbox,
+    mut outbox_rx: mpsc::Receiver<Body>,
+) -> io::Result<()> {
+    let (mut departures_rx, mut list_rx) = (core.routes.watch(), core.list_tx.subscribe());
+    let mut tickets_rx = core.parts.tickets.made();
+    list_rx.mark_changed();
+    peer.received.lock().tell_again();
+    writer.push(core.parts.clock.now(), core.ticket_keys())?;
+    let mut is_over = false;
+    loop {
+        let stamp = core.parts.clock.now();
+        while let Ok(body) = outbox_rx.try_recv() {
+            writer.push(stamp, body)?;
+        }
+        let news = peer.received.lock().news();
+        if let Some(ack) = news {
+            writer.push(stamp, Body::ForwardAck(ack))?;
+        }
+        if list_rx.has_changed().unwrap_or(false) {
+            let members = list_rx.borrow_and_update().as_ref().clone();
+            is_over = members.iter().any(|member| member.state() == State::Stopped);
+            writer.push(stamp, Body::Members(proto::peer::Members { members }))?;
+        }
+        departures_rx.mark_unchanged();
+        while writer.len() < TURN_BYTES {
+            let rows = outbox.feed.lock().as_mut().and_then(|feed| core.routes.next(feed));
+            let Some(rows) = rows else { break };
+            core.parts.tally.add(Metric::RowsSent, rows.rows.len() as u64);
+            writer.push(stamp, Body::Rows(rows))?;
+        }
+        if !writer.is_flushed() {
+            let is_full = writer.len() >= TURN_BYTES;
+            writer.flush().await?;
+            if is_full {
+                tokio::task::yield_now().await; // the socket may take a whole table without blocking
+            }
+            continue;
+        }
+        if is_over {
+            writer.close().await?;
+            return std::future::pending().await; // the peer closes the link when it has read everything
+        }
+        tokio::select! {
+            biased;
+            Ok(()) = tickets_rx.changed() => writer.push(stamp, core.ticket_keys())?,
+            body = outbox_rx.recv() => match body {
+                Some(body) => writer.push(stamp, body)?,
+                None => return Ok(()),
+            },
+            () = peer.carried_out.notified() => {}
+            () = outbox.pulled.notified() => {}
+            changed = list_rx.changed() => changed.map(|()| list_rx.mark_changed()).map_err(io::Error::other)?,
+            changed = departures_rx.changed() => changed.map_err(io::Error::other)?,
+        }
+    }
+}
+
+async fn messages(core: &Core, peer: &Arc<Peer>, generation: u64, mut reader: Reader) -> io::Result<()> {
+    while let Some(frame) = reader.next().await? {
+        core.hear(peer, frame.hlc);
+        let Some(Body::Forward(forward)) = frame.body else {
+            return Err(io::Error::new(io::ErrorKind::InvalidData, "unexpected frame on the messages link"));
+        };
+        let workers = u16::try_from(core.parts.mailboxes.workers()).unwrap_or(u16::MAX);
+        // Wait before taking the frame, because a newer link may replace this one meanwhile.
+        while (0..workers).any(|worker| core.parts.mailboxes.is_full(worker)) {
+            core.parts.mailboxes.drained().await;
+        }
+        receive(core, peer, generation, &forward);
+    }
+    Ok(())
+}
+
+fn receive(core: &Core, peer: &Arc<Peer>, generation: u64, forward: &Forward) {
+    if !peer.received.lock().take(generation, forward.number, forward.ack) {
+        return;
+    }
+    core.parts.tally.add(Metric::MessagesForwardReceived, forward.messages.len() as u64);
+    let (now, max_packet_size) = (core.time(), core.parts.max_packet_size());
+    let mut messages = Vec::with_capacity(forward.messages.len());
+    for sent in &forward.messages {
+        match inbound::decode(sent, now, max_packet_size) {
+            Ok(message) if was_seen(core, &message, sent) => {}
+            Ok(message) => {
+                let message = Arc::new(message);
+                if brokerd_base::registry::is_will(message.id) && !sent.only_groups && sent.hops == 0 {
+                    core.hold_will(&message);
+                }
+                messages.push(Incoming { message, sent });
+            }
+            Err(bad) => {
+                if sent.stamp != 0 {
+                    core.replica.cannot_take(&peer.name, sent, &bad);
+                }
+                let is_large = matches!(bad, BadMessage::TooLarge(_));
+                let metric = if is_large { Metric::DeliveryDroppedTooLarge } else { Metric::PublishError };
+                core.parts.tally.add(metric, 1);
+                tracing::debug!(peer = %peer.name, "dropped a message: {bad}");
+            }
+        }
+    }
+    let (number, carried_out) = (forward.number, peer.clone());
+    let is_wanted = forward.ack;
+    let (count, keeper) = (forward.messages.len(), core.replica.keeper());
+    let done = OnDelivered::new(move |outcome| {
+        if is_wanted {
+            let mut received = carried_out.received.lock();
+            if outcome.is_refusal() {
+                let is_full = keeper.as_ref().is_some_and(|keeper| keeper.is_full());
+                let why = if is_full { Why::Full } else { Why::StoreDown };
+                received.refuse(generation, number, count, why);
+            }
+            received.done(generation, number);
+            drop(received);
+            carried_out.carried_out.notify_one();
+        }
+    });
+    if forward.may_wait {
+        done.allow_delay();
+    }
+    // Retain before delivery, so that later subscribers find the message (cluster-traps 15).
+    let retained = messages.iter().filter(|incoming| incoming.message.retain && incoming.sent.stamp != 0);
+    let retained = retained.map(|incoming| replica::change(&incoming.message, incoming.sent.stamp));
+    core.replica.take(retained, Some(done.clone()));
+    let here = Here { index: &core.parts.index, mailboxes: &*core.parts.mailboxes, own: &core.parts.identity.node };
+    inbound::deliver(&messages, &here, |sent| core.also_flooded(sent), &done);
+}
+
+/// Whether this node has already seen a will (cluster-traps 13). Its own node may have seemed dead, and sent it too.
+/// Copies for members of shared groups do not count.
+fn was_seen(core: &Core, message: &mqtt::Message, sent: &proto::peer::Message) -> bool {
+    let is_whole = brokerd_base::registry::is_sent_once(message.id) && !sent.only_groups && sent.hops == 0;
+    let claims = if is_whole { core.handlers.read().claims.upgrade() } else { None };
+    let Some(claims) = claims.filter(|claims| !brokerd_base::registry::Elsewhere::is_first_copy(&**claims, message.id))
+    else {
+        return false;
+    };
+    claims.owners().filter(|_| core.is_replicated()).inspect(|owners| owners.repeated(message));
+    true
+}

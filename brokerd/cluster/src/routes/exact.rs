@@ -1,0 +1,266 @@
+//! The filters of one peer without a wildcard. The index has their fingerprints, and this node does not know their text.
+//!
+//! Two filters can have the same fingerprint. As long as the peer reports each filter once, counting is enough. But the
+//! changes after a snapshot repeat some that the snapshot already contains, and a repeated filter looks like another one.
+//! So until the peer's digest confirms the counts, the index keeps every fingerprint. A surplus one costs at most a
+//! message that the peer does not need.
+
+use brokerd_base::router::Fingerprint;
+use platform::hash::{HashMap, HashSet};
+
+use super::digest;
+use super::peer_index::PeerIndex;
+use super::sum::RouteSum;
+
+/// Limit for fingerprints that await the confirmation. Beyond it, a new snapshot is better.
+const LEAVING: usize = 65_536;
+
+#[derive(Debug, Default)]
+pub(super) struct Exact {
+    filters: usize,
+    /// The sum of the filters' digests.
+    hash: u128,
+    /// The fingerprints of several filters, with the number of further ones.
+    further: HashMap<Fingerprint, u32>,
+    is_unconfirmed: bool,
+    /// Fingerprints to remove from the index once the counts are confirmed.
+    leaving: HashSet<Fingerprint>,
+    /// The fingerprints of an incomplete snapshot.
+    listed: HashSet<Fingerprint>,
+    /// The sum of the fingerprints that the index should have.
+    sum: u64,
+}
+
+impl Exact {
+    pub(super) const fn len(&self) -> usize {
+        self.filters
+    }
+
+    pub(super) const fn hash(&self) -> u128 {
+        self.hash
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.leaving.len() > LEAVING
+    }
+
+    pub(super) fn begin_snapshot(&mut self) {
+        *self = Self { sum: self.sum, ..Self::default() };
+    }
+
+    /// Adds a filter of a snapshot, which contains each filter once.
+    pub(super) fn list(&mut self, filter: &str, fingerprint: Fingerprint, index: &PeerIndex<'_>) {
+        self.put(fingerprint, index);
+        if !self.listed.insert(fingerprint) {
+            *self.further.entry(fingerprint).or_default() += 1;
+        }
+        self.count(filter);
+    }
+
+    pub(super) fn end_snapshot(&mut self, index: &PeerIndex<'_>) {
+        let listed = std::mem::take(&mut self.listed);
+        index.whole.retain_fingerprints(index.peer, |fingerprint| listed.contains(&fingerprint));
+        self.sum = sum(&listed);
+        self.is_unconfirmed = true;
+    }
+
+    pub(super) fn add(&mut self, filter: &str, fingerprint: Fingerprint, index: &PeerIndex<'_>) {
+        let is_first = self.put(fingerprint, index) || self.leaving.remove(&fingerprint);
+        if !is_first && self.is_unconfirmed {
+            return; // most likely a repetition
+        }
+        if !is_first {
+            *self.further.entry(fingerprint).or_default() += 1;
+        }
+        self.count(filter);
+    }
+
+    pub(super) fn remove(&mut self, filter: &str, fingerprint: Fingerprint, index: &PeerIndex<'_>) {
+        let was_there = if let Some(further) = self.further.get_mut(&fingerprint) {
+            *further -= 1;
+            if *further == 0 {
+                self.further.remove(&fingerprint);
+            }
+            true
+        } else if self.is_unconfirmed {
+            index.whole.has_fingerprint(fingerprint, index.peer) && self.leaving.insert(fingerprint)
+        } else {
+            self.take(fingerprint, index)
+        };
+        if was_there {
+            self.filters = self.filters.saturating_sub(1);
+            self.hash = self.hash.wrapping_sub(digest(filter));
+        }
+    }
+
+    /// The peer's digest is that of the counted filters.
+    pub(super) fn confirm(&mut self, index: &PeerIndex<'_>) {
+        self.is_unconfirmed = false;
+        for fingerprint in std::mem::take(&mut self.leaving) {
+            self.take(fingerprint, index);
+        }
+    }
+
+    /// These filters as the index has them. The hash is wrong if the index has other fingerprints than it should.
+    pub(super) fn in_index(&self, index: &PeerIndex<'_>) -> RouteSum {
+        let found = index.whole.fingerprints(index.peer);
+        let difference = sum(&found).wrapping_sub(self.sum);
+        let further: u64 = self.further.values().copied().map(u64::from).sum();
+        RouteSum {
+            routes: (found.len() as u64 + further).saturating_sub(self.leaving.len() as u64),
+            hash: self.hash.wrapping_add(difference.into()),
+        }
+    }
+
+    fn count(&mut self, filter: &str) {
+        self.filters += 1;
+        self.hash = self.hash.wrapping_add(digest(filter));
+    }
+
+    fn put(&mut self, fingerprint: Fingerprint, index: &PeerIndex<'_>) -> bool {
+        let is_new = index.whole.add_fingerprint(fingerprint, index.peer);
+        if is_new {
+            self.sum = self.sum.wrapping_add(fingerprint.get());
+        }
+        is_new
+    }
+
+    fn take(&mut self, fingerprint: Fingerprint, index: &PeerIndex<'_>) -> bool {
+        let was_there = index.whole.remove_fingerprint(fingerprint, index.peer);
+        if was_there {
+            self.sum = self.sum.wrapping_sub(fingerprint.get());
+        }
+        was_there
+    }
+}
+
+fn sum<'a>(fingerprints: impl IntoIterator<Item = &'a Fingerprint>) -> u64 {
+    fingerprints.into_iter().fold(0, |sum, fingerprint| sum.wrapping_add(fingerprint.get()))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+    use std::sync::Arc;
+
+    use brokerd_base::router::{Index, PeerSlot};
+    use proto::peer::Pull;
+    use tokio::time::Instant;
+
+    use super::*;
+    use crate::routes::remote::Remote;
+    use crate::routes::{Feed, LOG_BYTES, OwnTable};
+
+    /// A linear congruential generator. The same seed gives the same history.
+    struct Dice(u64);
+
+    impl Dice {
+        fn roll(&mut self, sides: u64) -> u64 {
+            self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+            (self.0 >> 33) % sides
+        }
+    }
+
+    /// A node, and what it holds of another one.
+    struct Pair {
+        own: OwnTable,
+        feed: Feed,
+        remote: Remote,
+        index: Index,
+        filters: Vec<(Arc<str>, Fingerprint)>,
+        /// The fingerprints of this node's filters.
+        present: Vec<Fingerprint>,
+        snapshots: usize,
+    }
+
+    impl Pair {
+        fn new(bits: u64) -> Self {
+            let (own, index) = (OwnTable::new(LOG_BYTES), Index::colliding(bits));
+            let long = "x".repeat(9_000); // a snapshot of all filters has several frames
+            let named = |number| {
+                let filter: Arc<str> = format!("{number}/{long}").into();
+                let fingerprint = index.fingerprint(&filter).unwrap_or_else(|| panic!("{number} has no wildcard"));
+                (filter, fingerprint)
+            };
+            let (filters, present) = ((0..24).map(named).collect(), Vec::new());
+            Self { feed: Feed::Live(0), own, remote: Remote::default(), index, filters, present, snapshots: 0 }
+        }
+        fn change(&mut self, which: usize) {
+            let (filter, fingerprint) = &self.filters[which];
+            let is_there = self.own.rows.contains(filter);
+            self.own.change(filter, !is_there, digest(filter));
+            match self.present.iter().position(|one| one == fingerprint) {
+                Some(place) if is_there => drop(self.present.swap_remove(place)),
+                _ => self.present.push(*fingerprint),
+            }
+        }
+        fn pull(&mut self) {
+            self.remote.distrust();
+            self.snapshots += 1;
+            self.feed = Feed::new(&Pull { generation: 1, version: 0, snapshot: true }, 1, &self.own);
+        }
+        /// Applies a frame, of which a snapshot may have several.
+        fn next(&mut self) -> bool {
+            let Some(rows) = self.feed.next(&self.own) else { return false };
+            let index = PeerIndex { whole: &self.index, peer: PeerSlot(1) };
+            self.remote.apply(rows, &index).unwrap_or_else(|error| panic!("{error}"));
+            true
+        }
+        /// Compares the digests, as for each answer about the lease.
+        fn compare(&mut self) {
+            let index = PeerIndex { whole: &self.index, peer: PeerSlot(1) };
+            if self.remote.needs_snapshot(self.own.head(), Instant::now(), &index) {
+                self.pull();
+            }
+        }
+        fn held(&self) -> BTreeSet<Fingerprint> {
+            self.index.fingerprints(PeerSlot(1)).into_iter().collect()
+        }
+        fn present(&self) -> BTreeSet<Fingerprint> {
+            self.present.iter().copied().collect()
+        }
+    }
+
+    #[test]
+    fn colliding_filters_keep_their_routes() {
+        for seed in 0..8 {
+            let (mut dice, mut pair) = (Dice(seed), Pair::new(0b111 << 8));
+            for step in 0..300 {
+                match dice.roll(10) {
+                    0 if dice.roll(4) == 0 => pair.pull(),
+                    0..3 => pair.compare(),
+                    3..5 => drop(pair.next()),
+                    _ => pair.change(dice.roll(24) as usize),
+                }
+                if pair.remote.applied() == Some(pair.own.head().version) {
+                    assert!(pair.present().is_subset(&pair.held()), "seed {seed}, step {step}");
+                }
+            }
+            while pair.next() || pair.remote.head() != pair.own.head() {
+                pair.compare();
+            }
+            pair.compare();
+            assert_eq!(pair.held(), pair.present(), "seed {seed}");
+            assert_eq!(pair.remote.len(), pair.own.len(), "seed {seed}");
+        }
+    }
+
+    #[test]
+    fn counts_need_no_snapshot_after_the_first() {
+        let mut pair = Pair::new(0);
+        (0..3).for_each(|which| pair.change(which));
+        pair.pull();
+        while pair.next() {}
+        pair.compare();
+        for which in [0, 3, 1, 0, 2, 3] {
+            pair.change(which);
+            pair.next();
+            pair.compare();
+            assert_eq!(pair.held().len(), 1);
+        }
+        assert_eq!((pair.own.len(), pair.remote.len(), pair.snapshots), (1, 1, 1));
+        pair.change(0);
+        pair.next();
+        assert_eq!(pair.index.counts().entries, 0, "the last of them is gone");
+    }
+}

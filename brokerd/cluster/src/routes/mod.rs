@@ -1,0 +1,338 @@
+//! This node's own route rows, with their version, digest and log of changes. Nothing else in the cluster writes them.
+//! Sends nothing itself: each peer's `Feed` reads from here.
+
+pub(super) mod asking;
+pub(super) mod barrier;
+mod exact;
+pub(super) mod gather;
+pub(super) mod lease;
+pub(super) mod peer_index;
+pub(super) mod remote;
+pub(super) mod sum;
+
+use std::collections::{BTreeSet, VecDeque};
+use std::ops::Bound;
+use std::sync::Arc;
+
+use brokerd_base::router::Weight;
+use parking_lot::Mutex;
+use platform::hash::HashMap;
+use platform::watch;
+use proto::peer::{Pull, Row, Rows};
+use tokio::sync::Notify;
+
+/// Limit for the log in bytes. A peer that is further behind gets a snapshot.
+pub(super) const LOG_BYTES: usize = 64 << 20;
+/// The log keeps this many changes even with few rows, for peers that are slightly behind.
+const LOG_CHANGES: usize = 16_384;
+const FRAME_ROWS: usize = 2_048;
+/// Limit for the filters in a frame, in bytes.
+const FRAME_BYTES: usize = 192 << 10;
+const ENTRY: usize = 32;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Head {
+    pub(super) version: u64,
+    pub(super) hash: u128,
+}
+
+/// The contribution of a row to the digest of its table. The digest is their sum, so order does not matter.
+pub(super) fn digest(filter: &str) -> u128 {
+    let whole = ring::digest::digest(&ring::digest::SHA256, filter.as_bytes());
+    whole.as_ref().first_chunk::<16>().map_or(0, |bytes| u128::from_be_bytes(*bytes))
+}
+
+/// The rows and their log. Versions count changes, so the last log entry has version `head.version`.
+#[derive(Debug)]
+pub(super) struct OwnTable {
+    head: Head,
+    rows: BTreeSet<Arc<str>>,
+    weights: HashMap<Arc<str>, Weight>,
+    log: VecDeque<(Arc<str>, bool)>,
+    log_bytes: usize,
+    log_limit: usize,
+}
+
+impl OwnTable {
+    pub(super) fn new(log_limit: usize) -> Self {
+        let (rows, weights, log) = (BTreeSet::new(), HashMap::default(), VecDeque::new());
+        Self { head: Head::default(), rows, weights, log, log_bytes: 0, log_limit }
+    }
+
+    pub(super) const fn head(&self) -> Head {
+        self.head
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.rows.len()
+    }
+
+    pub(super) fn change(&mut self, filter: &Arc<str>, present: bool, digest: u128) -> u64 {
+        if present && self.rows.insert(filter.clone()) {
+            self.head.hash = self.head.hash.wrapping_add(digest);
+        } else if !present && self.rows.remove(filter) {
+            self.head.hash = self.head.hash.wrapping_sub(digest);
+        }
+        self.head.version += 1;
+        self.log_bytes += ENTRY + filter.len();
+        self.log.push_back((filter.clone(), present));
+        // A peer that is behind by more changes than there are rows is better served by a snapshot.
+        while self.log_bytes > self.log_limit || self.log.len() > self.rows.len().max(LOG_CHANGES) {
+            let Some((oldest, _)) = self.log.pop_front() else { break };
+            self.log_bytes -= ENTRY + oldest.len();
+        }
+        self.head.version
+    }
+
+    /// The changes after a version that fit a frame. `None` if the log does not go back that far.
+    fn changes(&self, after: u64) -> Option<Vec<Row>> {
+        let behind = usize::try_from(self.head.version.checked_sub(after)?).ok()?;
+        let start = self.log.len().checked_sub(behind)?;
+        let (mut rows, mut bytes) = (Vec::new(), 0);
+        for (filter, present) in self.log.range(start..) {
+            if rows.len() == FRAME_ROWS || bytes > FRAME_BYTES {
+                break;
+            }
+            bytes += filter.len();
+            rows.push(self.row(filter, *present));
+        }
+        Some(rows)
+    }
+
+    /// Sets the weight of a shared group. This counts as a change even if the row stays.
+    pub(super) fn change_group(&mut self, group: &Arc<str>, weight: Weight, digest: u128) -> u64 {
+        if weight.total > 0 {
+            self.weights.insert(group.clone(), weight);
+        } else {
+            self.weights.remove(group);
+        }
+        self.change(group, weight.total > 0, digest)
+    }
+
+    /// A row as sent, with the current weight even for older changes.
+    fn row(&self, filter: &Arc<str>, present: bool) -> Row {
+        let Weight { ready, online, total } = self.weights.get(filter).copied().unwrap_or_default();
+        Row { filter: filter.to_string(), present, online, total, behind: online - ready, ..Row::default() }
+    }
+
+    /// The rows after a filter that fit a frame, in order, and whether more may follow.
+    fn page(&self, after: Option<&Arc<str>>) -> (Vec<Arc<str>>, bool) {
+        let from = after.map_or(Bound::Unbounded, |filter| Bound::Excluded(filter.clone()));
+        let (mut page, mut bytes) = (Vec::new(), 0);
+        for filter in self.rows.range((from, Bound::Unbounded)) {
+            if page.len() == FRAME_ROWS || bytes > FRAME_BYTES {
+                return (page, true);
+            }
+            bytes += filter.len();
+            page.push(filter.clone());
+        }
+        (page, false)
+    }
+}
+
+/// The table, shared by the workers that write it and the feeds that read it.
+#[derive(Debug)]
+pub(super) struct Routes {
+    table: Mutex<OwnTable>,
+    changed: Notify,
+    departed_tx: watch::Sender<()>,
+}
+
+impl Routes {
+    pub(super) fn new() -> Self {
+        Self {
+            table: Mutex::new(OwnTable::new(LOG_BYTES)),
+            changed: Notify::new(),
+            departed_tx: watch::Sender::default(),
+        }
+    }
+
+    pub(super) fn change(&self, filter: &Arc<str>, present: bool) -> u64 {
+        let digest = digest(filter);
+        let version = self.table.lock().change(filter, present, digest);
+        self.changed.notify_one();
+        version
+    }
+
+    pub(super) fn change_group(&self, group: &Arc<str>, weight: Weight) -> u64 {
+        let digest = digest(group);
+        let version = self.table.lock().change_group(group, weight, digest);
+        self.changed.notify_one();
+        version
+    }
+
+    pub(super) fn head(&self) -> Head {
+        self.table.lock().head()
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.table.lock().len()
+    }
+
+    pub(super) fn all(&self) -> Vec<Arc<str>> {
+        self.table.lock().rows.iter().cloned().collect()
+    }
+
+    pub(super) fn has(&self, filter: &Arc<str>) -> bool {
+        self.table.lock().rows.contains(filter)
+    }
+
+    /// Changes when rows should leave.
+    pub(super) fn watch(&self) -> watch::Receiver<()> {
+        self.departed_tx.subscribe()
+    }
+
+    pub(super) fn feed(&self, pull: &Pull, generation: u64) -> Feed {
+        Feed::new(pull, generation, &self.table.lock())
+    }
+
+    /// The next frame of a feed. Locks the table for one frame only.
+    pub(super) fn next(&self, feed: &mut Feed) -> Option<Rows> {
+        feed.next(&self.table.lock())
+    }
+}
+
+#[derive(Debug)]
+pub(super) enum Feed {
+    /// A snapshot in the order of the set. `end` is the version at its start. The changes after `end` correct rows that
+    /// change meanwhile.
+    Snapshot { end: u64, after: Option<Arc<str>> },
+    /// Changes after this version.
+    Live(u64),
+}
+
+impl Feed {
+    fn new(pull: &Pull, generation: u64, table: &OwnTable) -> Self {
+        let can_replay = !pull.snapshot && pull.generation == generation && table.changes(pull.version).is_some();
+        if can_replay { Self::Live(pull.version) } else { Self::snapshot(table) }
+    }
+
+    const fn snapshot(table: &OwnTable) -> Self {
+        Self::Snapshot { end: table.head.version, after: None }
+    }
+
+    fn next(&mut self, table: &OwnTable) -> Option<Rows> {
+        if let Self::Live(after) = *self {
+            if after == table.head.version {
+                return None;
+            }
+            if let Some(rows) = table.changes(after) {
+                let version = after + rows.len() as u64;
+                *self = Self::Live(version);
+                return Some(Rows { after, version, rows, ..Rows::default() });
+            }
+            *self = Self::snapshot(table);
+        }
+        let Self::Snapshot { end, after } = self else {
+            return None;
+        };
+        let (end, first) = (*end, after.is_none());
+        let (page, more) = table.page(after.as_ref());
+        let rows = page.iter().map(|filter| table.row(filter, true)).collect();
+        *self = match page.last() {
+            Some(last) if more => Self::Snapshot { end, after: Some(last.clone()) },
+            _ => Self::Live(end),
+        };
+        Some(Rows { snapshot: true, first, last: !more, after: 0, version: end, rows })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use brokerd_base::router::{Index, PeerSlot};
+
+    use super::peer_index::PeerIndex;
+    use super::remote::Remote;
+    use super::*;
+
+    fn write(table: &mut OwnTable, filter: &str, present: bool) {
+        table.change(&filter.into(), present, digest(filter));
+    }
+    fn pull(version: u64, snapshot: bool) -> Pull {
+        Pull { generation: 1, version, snapshot }
+    }
+    fn drain(feed: &mut Feed, table: &OwnTable, remote: &mut Remote, index: &Index) {
+        while let Some(rows) = feed.next(table) {
+            let applied = remote.apply(rows, &PeerIndex { whole: index, peer: PeerSlot(0) });
+            applied.unwrap_or_else(|error| panic!("{error}"));
+        }
+    }
+
+    #[test]
+    fn peer_behind_gets_changes_or_snapshot() {
+        let mut table = OwnTable::new(3 * (ENTRY + 1));
+        for filter in ["a", "b", "c", "d"] {
+            write(&mut table, filter, true);
+        }
+        assert!(matches!(Feed::new(&pull(1, false), 1, &table), Feed::Live(1)));
+        assert!(matches!(Feed::new(&pull(0, false), 1, &table), Feed::Snapshot { .. }));
+        assert!(matches!(Feed::new(&pull(1, true), 1, &table), Feed::Snapshot { .. }));
+        assert!(matches!(Feed::new(&pull(1, false), 2, &table), Feed::Snapshot { .. }), "another generation");
+        assert!(matches!(Feed::new(&pull(9, false), 1, &table), Feed::Snapshot { .. }), "from the future");
+    }
+
+    #[test]
+    fn snapshot_survives_concurrent_changes() {
+        let mut table = OwnTable::new(LOG_BYTES);
+        for i in 0..5_000 {
+            write(&mut table, &format!("t/{i:05}"), true);
+        }
+        let (mut remote, index, mut feed) = (Remote::default(), Index::default(), Feed::new(&pull(0, true), 1, &table));
+        remote.apply(feed.next(&table).unwrap_or_default(), &PeerIndex { whole: &index, peer: PeerSlot(0) }).ok();
+        write(&mut table, "t/00001", false); // already sent
+        write(&mut table, "t/04999", false); // not yet sent
+        write(&mut table, "t/00002", false);
+        write(&mut table, "t/00002", true);
+        write(&mut table, "t/99999", true);
+        drain(&mut feed, &table, &mut remote, &index);
+        assert_eq!(remote.head(), table.head());
+        assert_eq!(remote.len(), 4_999);
+        assert_eq!(remote.len(), table.len());
+    }
+
+    #[test]
+    fn the_log_of_filters_that_come_and_go_does_not_grow() {
+        let mut table = OwnTable::new(LOG_BYTES);
+        let (mut remote, index, mut feed) =
+            (Remote::default(), Index::default(), Feed::new(&pull(0, false), 1, &table));
+        for i in 0..2 * LOG_CHANGES {
+            write(&mut table, &format!("t/{i}"), true);
+        }
+        assert_eq!(table.log.len(), table.len(), "as long as the set");
+        for i in 1..2 * LOG_CHANGES {
+            write(&mut table, &format!("t/{i}"), false);
+        }
+        assert_eq!(table.log.len(), LOG_CHANGES);
+        drain(&mut feed, &table, &mut remote, &index);
+        assert_eq!((remote.head(), remote.len()), (table.head(), 1));
+    }
+
+    #[test]
+    fn the_digest_is_of_the_set_and_not_of_its_history() {
+        let (mut one, mut other) = (OwnTable::new(LOG_BYTES), OwnTable::new(LOG_BYTES));
+        for filter in ["a", "b"] {
+            write(&mut one, filter, true);
+        }
+        for (filter, present) in [("c", true), ("b", true), ("c", false), ("a", true)] {
+            write(&mut other, filter, present);
+        }
+        assert_eq!(one.head().hash, other.head().hash);
+        write(&mut other, "a", false);
+        assert_ne!(one.head().hash, other.head().hash);
+    }
+
+    #[test]
+    fn feed_behind_the_log_restarts_with_snapshot() {
+        let mut table = OwnTable::new(2 * (ENTRY + 1));
+        let (mut remote, index, mut feed) =
+            (Remote::default(), Index::default(), Feed::new(&pull(0, false), 1, &table));
+        write(&mut table, "a", true);
+        drain(&mut feed, &table, &mut remote, &index);
+        for (filter, present) in [("a", false), ("b", true), ("c", true), ("d", true)] {
+            write(&mut table, filter, present);
+        }
+        drain(&mut feed, &table, &mut remote, &index);
+        assert_eq!(remote.head(), table.head());
+        assert_eq!(remote.len(), 3);
+    }
+}

@@ -1,0 +1,179 @@
+//! What a node with replicas needs from its links to agree on views and to act on them.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use brokerd_base::registry::Service;
+use brokerd_base::router::Outbound;
+use bytes::Bytes;
+use mqtt::message::SharedMessage;
+use tokio::time::Instant;
+
+use super::Cluster;
+use crate::links::asks::Kind;
+use crate::members::peer::Peer;
+use crate::messages::replica;
+use crate::{Answer, AskError, Contact, Departure, Process};
+
+impl Cluster {
+    /// Sends a request about views or replicas.
+    ///
+    /// # Errors
+    /// Like [`Self::ask`], and if the other node has no replicas.
+    pub async fn ask_handoff(&self, node: &str, request: Bytes, deadline: Duration) -> Result<Bytes, AskError> {
+        let peer = self.shared.core.peer(node).ok_or_else(|| AskError::NotUp(node.to_owned()))?;
+        peer.pending_requests.ask(node, Kind::Handoff, request, deadline).await
+    }
+
+    pub fn answer_handoff_with(&self, answer: Arc<dyn Answer>) {
+        self.shared.core.handlers.write().handoff = Some(answer);
+    }
+
+    #[must_use]
+    pub fn own_generation(&self) -> u64 {
+        self.shared.core.generation()
+    }
+
+    #[must_use]
+    pub fn route_version(&self) -> u64 {
+        self.shared.core.routes.head().version
+    }
+
+    /// See [`Self::ready`].
+    #[must_use]
+    pub fn is_ready(&self) -> bool {
+        *self.shared.ready_tx.borrow()
+    }
+
+    #[must_use]
+    pub fn contacts(&self) -> Vec<Contact> {
+        let contact = |peer: Arc<Peer>| {
+            let status = peer.status.lock();
+            Contact {
+                process: Process { name: peer.name.to_string(), generation: status.generation },
+                ip: status.address.ip(),
+                is_linked: status.gone_since.is_none(),
+                is_down: status.down_since.is_some(),
+                has_ended: status.has_stopped(&peer.name),
+                replicates: status.own_row(&peer.name).map(|row| row.replicates),
+            }
+        };
+        self.shared.core.all_peers().into_iter().map(contact).collect()
+    }
+
+    /// Whether a member of the [roster](Self::remember_members) does not answer.
+    #[must_use]
+    pub fn misses_member(&self) -> bool {
+        let core = &self.shared.core;
+        core.awaits_members()
+            || core.all_peers().iter().any(|peer| peer.is_counted() && peer.status.lock().gone_since.is_some())
+    }
+
+    #[must_use]
+    pub fn service(&self) -> Service {
+        self.shared.core.service()
+    }
+
+    pub fn set_service(&self, service: Service) {
+        self.shared.core.hot.set_service(service);
+    }
+
+    /// Whether this node is in the view, and has a link to another member.
+    #[must_use]
+    pub fn reaches_member(&self) -> bool {
+        let core = &self.shared.core;
+        core.all_peers().iter().any(|peer| core.is_member(peer) && peer.status.lock().gone_since.is_none())
+    }
+
+    /// Takes a page of the filters in the sealed replica of a fenced node.
+    pub fn seal_routes(&self, node: &str, filters: Vec<String>, is_last: bool) {
+        self.shared.core.seal_routes(node, filters, is_last);
+        if is_last {
+            self.shared.claims.send_wills_of(node);
+        }
+    }
+
+    /// Lets the workers route during a pause, if [`Self::seal_routes`] has had its last page.
+    pub fn set_importing(&self, is_importing: bool) {
+        self.shared.core.hot.set_importing(is_importing);
+    }
+
+    /// Names the members of the view, and cuts off its former members.
+    pub fn set_members(&self, members: Vec<Process>, former: &[(Process, Departure)]) {
+        self.shared.core.set_members(members, former);
+    }
+
+    /// Names the nodes of the offline stores.
+    pub fn set_offline(&self, nodes: Vec<String>) {
+        self.shared.core.set_offline(nodes);
+    }
+
+    /// Whether this node lacks the routes of an offline store.
+    #[must_use]
+    pub fn lacks_offline_routes(&self) -> bool {
+        self.shared.core.hot.offline().is_none()
+    }
+
+    /// The messages that former members have not acknowledged. Call this when the workers have ended their turns.
+    #[must_use]
+    pub fn take_in_doubt(&self) -> Vec<(Arc<str>, Outbound)> {
+        self.shared.core.take_in_doubt()
+    }
+
+    /// Completes when the members have acknowledged what is in their queues now, and this node has their routes.
+    pub async fn flush_members(&self) {
+        let core = &self.shared.core;
+        let marked = |peer: Arc<Peer>| (core.hot.with_queue(peer.slot, |queue| queue.mark()).0, peer);
+        for (mark, peer) in core.all_peers().into_iter().map(marked).collect::<Vec<_>>() {
+            let is_flushed = || {
+                core.hot.with_queue(peer.slot, |queue| queue.is_past(mark)).0
+                    && core.hot.is_in_sync(peer.slot, Instant::now())
+            };
+            while core.is_member(&peer) && !is_flushed() {
+                tokio::time::sleep(Duration::from_millis(2)).await;
+            }
+        }
+    }
+
+    /// Retains a message under the stamp of its own node.
+    pub fn retain(&self, message: &SharedMessage, stamp: u64) {
+        self.shared.core.replica.take([replica::change(message, stamp)], None);
+    }
+
+    /// Whether a peer refuses this generation of the node.
+    #[must_use]
+    pub fn is_outlived(&self) -> bool {
+        // A node that has left gets a new generation when it joins again.
+        let has_left = self.shared.core.own.lock().has_left;
+        !has_left && *self.shared.core.outlived_tx.borrow() >= self.own_generation()
+    }
+
+    /// Takes nothing more from the present peers, until [`Self::renew`].
+    pub async fn stop_receiving(&self) {
+        for peer in self.shared.core.all_peers() {
+            peer.fence.close_for_good().await;
+        }
+    }
+
+    /// Drops all links and joins again with a new generation. Returns the messages that no peer has acknowledged.
+    pub async fn renew(&self) -> Vec<Outbound> {
+        let core = &self.shared.core;
+        let addresses = core.all_peers().iter().map(|peer| peer.status.lock().address.to_string()).collect();
+        let (seen, left) = (*core.outlived_tx.borrow(), core.take_all());
+        self.begin_later(seen, addresses).await;
+        left
+    }
+
+    /// Forgets the view, because this node leaves the cluster. Returns the messages that no peer has acknowledged.
+    #[must_use]
+    pub fn leave_view(&self) -> Vec<Outbound> {
+        self.shared.core.set_members(Vec::new(), &[]);
+        self.set_offline(Vec::new());
+        self.shared.core.take_all()
+    }
+
+    /// Sends the remaining messages of a stopping node. [`Self::stop`] does so too.
+    pub async fn drain(&self) {
+        self.shared.core.drain_for_stop().await;
+    }
+}

@@ -1,0 +1,121 @@
+//! Manual repairs by an operator: forgetting a dead member, and comparing the routes held here with those of their
+//! owners.
+
+use std::sync::Arc;
+
+use brokerd_base::metrics::Metric;
+
+use super::Cluster;
+use crate::members::core::Core;
+use crate::members::peer::Peer;
+use crate::routes::sum::RouteSum;
+use crate::{ForgetError, MemberState};
+
+impl Cluster {
+    /// Forgets a member that is down, with its routes, its slot and its queue. It may return as a new member.
+    ///
+    /// # Errors
+    /// If there is no such member, or it is not down. With `is_trial`, nothing else happens.
+    pub fn force_forget(&self, name: &str, is_trial: bool) -> Result<(), ForgetError> {
+        let core = &self.shared.core;
+        let peer = core.peer(name).ok_or(ForgetError::Unknown)?;
+        let status = peer.status.lock().clone();
+        if status.state(&peer.name) != MemberState::Down || status.may_live() {
+            return Err(ForgetError::NotDown);
+        }
+        if core.hot.held().contains(peer.slot) && !core.is_member(&peer) {
+            return Err(ForgetError::HasSessions);
+        }
+        if !is_trial {
+            core.remove(&peer);
+        }
+        Ok(())
+    }
+
+    /// Call this before [`Self::stop`] if the node has no sessions and no delayed messages. Backups then go on without it.
+    pub fn note_empty(&self) {
+        self.shared.core.own.lock().is_empty = true;
+    }
+
+    #[must_use]
+    pub fn announced(&self) -> RouteSum {
+        RouteSum { routes: self.shared.core.routes.len() as u64, hash: self.shared.core.routes.head().hash }
+    }
+
+    /// The other members whose routes this node holds.
+    #[must_use]
+    pub fn owners(&self) -> Vec<Arc<str>> {
+        let peers = self.shared.core.all_peers();
+        let is_there = |peer: &&Arc<Peer>| {
+            peer.status.lock().state(&peer.name) != MemberState::Leaving && peer.remote.lock().applied().is_some()
+        };
+        peers.iter().filter(is_there).map(|peer| peer.name.clone()).collect()
+    }
+
+    /// The routes of another member in this node's index. Reads the whole index, so call it on a thread that may block.
+    #[must_use]
+    pub fn held(&self, owner: &str) -> RouteSum {
+        let core = &self.shared.core;
+        core.peer(owner).map_or_else(RouteSum::default, |peer| core.held(&peer))
+    }
+
+    /// The same with their text, unordered. This node does not know the text of filters without a wildcard, and takes it
+    /// from `names`, the owner's own routes. The last line counts the routes that the owner does not have.
+    #[must_use]
+    pub fn held_routes(&self, owner: &str, names: &[Arc<str>]) -> Vec<Arc<str>> {
+        let core = &self.shared.core;
+        core.peer(owner).map_or_else(Vec::new, |peer| core.index_of(&peer).texts(names))
+    }
+
+    /// Repairs the routes held for a member, or those that this node announces. Reads the whole index, so call it on a
+    /// thread that may block.
+    pub fn fix_routes(&self, owner: &str) {
+        let core = &self.shared.core;
+        if owner == core.parts.identity.node {
+            core.announce_again();
+        } else if let Some(peer) = core.peer(owner) {
+            core.pull_again(&peer);
+        }
+    }
+}
+
+impl Core {
+    /// Forgets a member on request of an operator.
+    pub(super) fn remove(&self, peer: &Arc<Peer>) {
+        self.forget(peer);
+        self.give_up(&peer.name);
+        self.parts.tally.add(Metric::PeerForgotten, 1);
+        self.changed.notify_one();
+        tracing::warn!(peer = %peer.name, "forgot a peer on request of an operator");
+    }
+
+    pub(crate) fn held(&self, peer: &Peer) -> RouteSum {
+        let exact = peer.remote.lock().exact_in_index(&self.index_of(peer));
+        RouteSum::of(&self.parts.index.remote_texts(peer.slot)).and(exact)
+    }
+
+    /// Discards a peer's routes and requests a snapshot. This node floods the peer until the snapshot arrives.
+    pub(crate) fn pull_again(&self, peer: &Peer) {
+        self.clear_rows(peer);
+        peer.remote.lock().distrust();
+        peer.pending_requests.tell(peer.pull(true));
+        tracing::warn!(peer = %peer.name, "requesting all routes of a peer on request of an operator");
+    }
+
+    /// Announces missing routes and withdraws surplus ones. Checks each again in the index, under the lock that also
+    /// covers regular announcements. Weights of shared groups correct themselves.
+    pub(crate) fn announce_again(&self) {
+        let index = &self.parts.index;
+        let live: platform::hash::HashSet<Arc<str>> = index.local_filters().into_iter().collect();
+        let announced: platform::hash::HashSet<Arc<str>> = self.routes.all().into_iter().collect();
+        let differing: Vec<&Arc<str>> = live.symmetric_difference(&announced).collect();
+        for filter in &differing {
+            index.with_presence(filter, |is_present| {
+                if self.routes.has(filter) != is_present {
+                    self.routes.change(filter, is_present);
+                }
+            });
+        }
+        tracing::warn!(differing = differing.len(), "announced differing routes again on request of an operator");
+    }
+}

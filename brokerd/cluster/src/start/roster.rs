@@ -1,0 +1,47 @@
+//! What the rest of the node tells the cluster about nodes and their sessions, and asks it.
+
+use std::sync::Arc;
+
+use brokerd_base::registry::Elsewhere;
+
+use super::Cluster;
+use crate::members::roster::{Members, Roster};
+
+impl Cluster {
+    /// Says that each node stores its own sessions, and which other nodes may have had some at the last stop. This node
+    /// waits for those before it serves. `store` gets every change, and may block. Call this right after the start.
+    pub async fn remember_members(&self, remembered: Members, store: impl Fn(&Members) + Send + Sync + 'static) {
+        let core = &self.shared.core;
+        let others = remembered.into_iter().filter(|(name, _)| *name != core.parts.identity.node);
+        let (roster, mut changes) = Roster::new(others.collect());
+        *core.roster.lock() = Some(roster);
+        let store = Arc::new(store);
+        self.shared.tasks.lock().await.spawn(brokerd_base::boxed(async move {
+            while changes.changed().await.is_ok() {
+                let (members, store) = (changes.borrow_and_update().clone(), store.clone());
+                let _ = brokerd_base::blocking(move || store(&members)).await; // a panic there was reported where it happened
+            }
+        }));
+    }
+
+    /// Tells the other nodes whether this one moves its sessions to them. It takes none from them meanwhile.
+    pub fn set_draining(&self, is_draining: bool) {
+        self.shared.core.own.lock().is_draining = is_draining;
+        self.shared.core.changed.notify_one();
+    }
+
+    /// Notes that this node stops after a limited time, even if it still has sessions.
+    pub fn set_stops_soon(&self) {
+        self.shared.core.own.lock().stops_soon = true;
+    }
+
+    /// The live nodes that take the sessions of a draining one.
+    #[must_use]
+    pub fn successors(&self) -> Vec<String> {
+        let is_draining = |name: &String| {
+            let peer = self.shared.core.peer(name);
+            peer.is_some_and(|peer| peer.status.lock().own_row(name).is_some_and(|row| row.is_draining))
+        };
+        Elsewhere::others(&*self.shared.claims).into_iter().filter(|name| !is_draining(name)).collect()
+    }
+}

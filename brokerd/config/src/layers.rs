@@ -1,0 +1,229 @@
+//! Merges file, environment and flags into one map from key to value. Later layers override earlier ones.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::{OsStr, OsString};
+
+use proto::renamed;
+use toml::de::{DeTable, DeValue};
+
+use super::value::Value;
+use super::{FileText, Problem, Source, Sources, syntax};
+
+pub(super) const PREFIX: &str = "BROKERD_";
+/// Separates the levels of a key in an environment variable. Every key has at least two levels, so a variable without
+/// this is not ours. Kubernetes sets `BROKERD_PORT` and `BROKERD_SERVICE_HOST` for a service named `brokerd`.
+pub(super) const LEVEL: &str = "__";
+/// The byte-order mark, which can be in the first line of a file of variables.
+const MARK: char = '\u{feff}';
+/// The deepest keys are `listeners.tcp.<name>.<key>`. One more level is read, so that errors show the whole key.
+const DEEPEST: usize = 5;
+
+/// The most lines with syntax errors to list.
+const LISTED: usize = 50;
+
+#[derive(Clone, Debug)]
+pub(super) struct Entry {
+    pub(super) value: Value,
+    /// The text as typed, if the source has no types.
+    pub(super) typed: Option<String>,
+    pub(super) source: Source,
+}
+
+impl Entry {
+    /// Parses a value from a source without types. Text that is not TOML becomes a string. Spaces and line ends around
+    /// it are removed: to keep them, put the text in quotes.
+    fn typed(text: &str, source: Source) -> Self {
+        let text = text.trim_matches(|c: char| c.is_whitespace() || c == MARK);
+        let value = DeValue::parse(text);
+        let value = value.map_or_else(|_| Value::Text(text.to_owned()), |value| Value::from_toml(value.get_ref()));
+        Self { value, typed: Some(text.to_owned()), source }
+    }
+
+    /// The value as a string, even if it was typed without quotes and parsed as another type.
+    pub(super) fn text(&self) -> Option<&str> {
+        match &self.value {
+            Value::Text(text) => Some(text),
+            _ => self.typed.as_deref(),
+        }
+    }
+}
+
+pub(super) type Entries = BTreeMap<String, Entry>;
+
+/// Merges all layers. The last value of each key wins.
+pub(super) fn merge(sources: &Sources, problems: &mut Vec<Problem>) -> Entries {
+    let mut entries = Entries::new();
+    if let Some(file) = &sources.file {
+        read_file(file, &mut entries, problems);
+        refuse_both_names(&entries, problems);
+        rename(&mut entries);
+    }
+    let given = sources.set.iter().filter_map(|assignment| assignment.split_once('='));
+    let listeners: BTreeSet<String> =
+        entries.keys().map(String::as_str).chain(given.map(|(key, _)| key.trim())).filter_map(listener).collect();
+    for (name, value) in &sources.environment {
+        read_variable(name, value, &listeners, &mut entries, problems);
+        rename(&mut entries);
+    }
+    for assignment in &sources.set {
+        read_assignment(assignment, &mut entries, problems);
+        rename(&mut entries);
+    }
+    if let Some(name) = &sources.node_name {
+        let (value, source) = (Value::Text(name.clone()), Source::Flag("--node-name"));
+        entries.insert("node.name".into(), Entry { value, typed: None, source });
+    }
+    if !sources.seeds.is_empty() {
+        let value = Value::List(sources.seeds.iter().cloned().map(Value::Text).collect());
+        entries.insert("cluster.seeds".into(), Entry { value, typed: None, source: Source::Flag("--seed") });
+    }
+    entries
+}
+
+/// Gives keys their new names. This follows each source, so that the later one wins with either name.
+fn rename(entries: &mut Entries) {
+    for (old, new) in renamed::KEYS {
+        if let Some(entry) = entries.remove(old) {
+            entries.insert(new.to_owned(), entry);
+        }
+    }
+}
+
+fn refuse_both_names(entries: &Entries, problems: &mut Vec<Problem>) {
+    for (old, new) in renamed::KEYS {
+        if let Some(entry) = entries.get(old).filter(|_| entries.contains_key(new)) {
+            let why = format!("is the old name of `{new}`, which is set too: remove one of the two lines");
+            problems.push(Problem { key: old.to_owned(), value: None, source: entry.source.clone(), why });
+        }
+    }
+}
+
+fn read_file(file: &FileText, entries: &mut Entries, problems: &mut Vec<Problem>) {
+    let lines = Lines::of(file);
+    let (table, errors) = DeTable::parse_recoverable(&file.text);
+    if let Some((line, why)) = syntax::of_another_program(&file.text).filter(|_| !errors.is_empty()) {
+        let source = Source::File { path: lines.path, line };
+        problems.push(Problem { key: "syntax".into(), value: None, source, why });
+        return;
+    }
+    let mut broken = BTreeSet::new();
+    for error in &errors {
+        let span = error.span().unwrap_or_default();
+        let source = lines.source(span.start);
+        // One mistake can cause several errors in a line. The first one is enough.
+        if broken.insert(source.clone()) && broken.len() <= LISTED {
+            // The line is not shown, because it may be a secret without quotes. A key is not secret.
+            let key = if error.message() == "duplicate key" { file.text.get(span.clone()) } else { None };
+            let line = file.text.lines().nth(lines.number(span.start) - 1);
+            let (key, why) = match (key, line.and_then(syntax::explain)) {
+                (Some(key), _) if line.is_some_and(|line| line.trim_start().starts_with('[')) => {
+                    (key, "this section is defined twice: merge its keys into one section".to_owned())
+                }
+                (None, Some((key, why))) => (key, why),
+                (key, _) => (key.unwrap_or("syntax"), error.message().replace('\n', ", ")),
+            };
+            problems.push(Problem { key: key.to_owned(), value: None, source, why });
+        }
+    }
+    flatten(&mut Vec::new(), table.get_ref(), &lines, entries);
+    entries.retain(|_, entry| !broken.contains(&entry.source));
+}
+
+fn flatten<'t>(path: &mut Vec<&'t str>, table: &'t DeTable<'_>, lines: &Lines, entries: &mut Entries) {
+    for (key, value) in table {
+        path.push(key.get_ref());
+        match value.get_ref() {
+            DeValue::Table(inner) if !inner.is_empty() && path.len() < DEEPEST => flatten(path, inner, lines, entries),
+            leaf => {
+                let (value, source) = (Value::from_toml(leaf), lines.source(key.span().start));
+                entries.insert(path.join("."), Entry { value, typed: None, source });
+            }
+        }
+        path.pop();
+    }
+}
+
+/// The part of a key that names a listener, such as `listeners.tcp.Public.`
+fn listener(key: &str) -> Option<String> {
+    let (at, _) = key.match_indices('.').nth(2).filter(|_| key.starts_with("listeners."))?;
+    Some(key[..=at].to_owned())
+}
+
+/// `listeners` are those in the file and in flags. A variable has only capitals, so it applies to the listener whose
+/// name differs only in case.
+fn read_variable(
+    name: &OsStr,
+    value: &OsStr,
+    listeners: &BTreeSet<String>,
+    entries: &mut Entries,
+    problems: &mut Vec<Problem>,
+) {
+    let Some(key) = name.to_str().and_then(|name| name.trim_start_matches(MARK).strip_prefix(PREFIX)) else {
+        return;
+    };
+    if !key.contains(LEVEL) {
+        return;
+    }
+    let source = Source::Environment(format!("{PREFIX}{key}"));
+    let mut key = key.replace(LEVEL, ".").to_lowercase();
+    let named = listener(&key).filter(|named| !listeners.contains(named));
+    if let Some(meant) = named.and_then(|named| listeners.iter().find(|it| it.eq_ignore_ascii_case(&named))) {
+        key.replace_range(..meant.len(), meant);
+    }
+    match value.to_str() {
+        Some(text) => {
+            entries.insert(key, Entry::typed(text, source));
+        }
+        None => problems.push(Problem { key, value: None, source, why: "is not UTF-8 text".into() }),
+    }
+}
+
+fn read_assignment(assignment: &str, entries: &mut Entries, problems: &mut Vec<Problem>) {
+    match assignment.split_once('=') {
+        Some((key, text)) if !key.trim().is_empty() => {
+            entries.insert(key.trim().to_owned(), Entry::typed(text, Source::Set));
+        }
+        _ => {
+            let why = "expected KEY=VALUE, as in --set listeners.tcp.default.bind=127.0.0.1:1884".into();
+            // Only the key is shown, because the rest may be a secret.
+            let is_of_key = |c: char| c.is_ascii_alphanumeric() || "._".contains(c);
+            let key = assignment.chars().take_while(|c| is_of_key(*c)).collect();
+            problems.push(Problem { key, value: None, source: Source::Set, why });
+        }
+    }
+}
+
+/// Converts `cluster.seeds` to `BROKERD_CLUSTER__SEEDS`.
+pub(super) fn variable_of(key: &str) -> String {
+    format!("{PREFIX}{}", key.replace('.', LEVEL).to_uppercase())
+}
+
+/// Finds variables that are almost ours, such as `BROKERD_CLUSTER_SECRET` for `cluster.secret`. If they were ignored, a
+/// setting would be lost.
+pub(super) fn nearly<'k>(name: &OsString, mut keys: impl Iterator<Item = &'k str>) -> Option<(&str, &'k str)> {
+    let name = name.to_str()?;
+    let rest = name.strip_prefix(PREFIX).filter(|rest| !rest.contains(LEVEL))?;
+    let key = keys.find(|key| key.replace('.', "_").eq_ignore_ascii_case(rest))?;
+    Some((name, key))
+}
+
+struct Lines {
+    path: String,
+    ends: Vec<usize>,
+}
+
+impl Lines {
+    fn of(file: &FileText) -> Self {
+        let ends = file.text.bytes().enumerate().filter(|(_, byte)| *byte == b'\n').map(|(at, _)| at).collect();
+        Self { path: file.path.display().to_string(), ends }
+    }
+
+    /// Counted from 1.
+    fn number(&self, offset: usize) -> usize {
+        self.ends.partition_point(|end| *end < offset) + 1
+    }
+
+    fn source(&self, offset: usize) -> Source {
+        Source::File { path: self.path.clone(), line: self.number(offset) }
+    }
+}

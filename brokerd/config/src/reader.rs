@@ -1,0 +1,210 @@
+//! Takes values from the merged layers, key by key, and checks types and ranges. The keys that exist are those that
+//! were read.
+
+mod guess;
+mod refusing;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
+use std::ops::RangeInclusive;
+use std::path::PathBuf;
+use std::time::Duration;
+
+pub(super) use refusing::shown;
+
+use super::layers::{Entries, Entry};
+use super::rows::{self, Row};
+use super::value::Value;
+use super::{Problem, Source, notation, slips};
+
+pub(super) trait Number: Copy + PartialOrd + Display + TryFrom<u64> + TryInto<u64> {}
+impl<T: Copy + PartialOrd + Display + TryFrom<u64> + TryInto<u64>> Number for T {}
+
+pub(super) struct Reader {
+    entries: Entries,
+    /// The known keys, with their allowed values. A section has none.
+    known: BTreeMap<String, String>,
+    problems: Vec<Problem>,
+    /// If the file has syntax errors: the number of problems to report. Later problems may only be consequences.
+    only: Option<usize>,
+    warnings: Vec<Problem>,
+}
+
+impl Reader {
+    pub(super) fn new(entries: Entries, problems: Vec<Problem>) -> Self {
+        let is_broken = problems.iter().any(|problem| matches!(problem.source, Source::File { .. }));
+        let only = is_broken.then_some(problems.len());
+        Self { entries, known: BTreeMap::new(), problems, only, warnings: Vec::new() }
+    }
+
+    pub(super) fn into_problems(mut self) -> Vec<Problem> {
+        self.problems.truncate(self.only.unwrap_or(usize::MAX));
+        self.problems
+    }
+
+    pub(super) fn take_warnings(&mut self) -> Vec<Problem> {
+        std::mem::take(&mut self.warnings)
+    }
+
+    pub(super) fn is_set(&self, key: &str) -> bool {
+        self.entries.contains_key(key)
+    }
+
+    pub(super) fn is_known(&self, key: &str) -> bool {
+        self.known.contains_key(key)
+    }
+
+    /// Declares a section, and refuses any other value for it.
+    pub(super) fn section(&mut self, key: &str) {
+        self.known.insert(key.to_owned(), String::new());
+        if self.entries.get(key).is_some_and(|entry| entry.value != Value::EmptyTable) {
+            self.refuse(key, format!("is a section: set its keys, as in [{key}]"));
+        }
+    }
+
+    /// The names in a section of named tables, such as `listeners.tcp`.
+    pub(super) fn names(&self, section: &str) -> BTreeSet<String> {
+        let inside = |key: &String| {
+            let rest = key.strip_prefix(section)?.strip_prefix('.')?;
+            Some(rest.split_once('.').map_or(rest, |(name, _)| name).to_owned())
+        };
+        self.entries.keys().filter_map(inside).collect()
+    }
+
+    /// The keys with a value directly in a section, such as `listeners.tcp.bind`.
+    pub(super) fn values_of(&self, section: &str) -> Vec<String> {
+        let is_value = |(key, entry): &(&String, &Entry)| {
+            let name = key.strip_prefix(section).and_then(|rest| rest.strip_prefix('.'));
+            name.is_some_and(|name| !name.contains('.')) && entry.value != Value::EmptyTable
+        };
+        self.entries.iter().filter(is_value).map(|(key, _)| key.clone()).collect()
+    }
+
+    pub(super) fn read<T>(&mut self, key: &str, allowed: &str, take: impl FnOnce(&Entry) -> Option<T>) -> Option<T> {
+        self.known.insert(key.to_owned(), allowed.to_owned());
+        let taken = take(self.entries.get(key)?);
+        if taken.is_none() {
+            let hint = self.entries.get(key).and_then(|entry| slips::hint(entry, allowed));
+            let hint = hint.map_or_else(String::new, |hint| format!("{hint}; "));
+            self.refuse(key, format!("{hint}expected {allowed}"));
+        }
+        taken
+    }
+
+    /// `None` if the path is missing or invalid.
+    pub(super) fn path(&mut self, key: &str) -> Option<PathBuf> {
+        self.text(key, "a path", |text| notation::is_path(text).then(|| PathBuf::from(text)))
+    }
+
+    pub(super) fn text<T>(&mut self, key: &str, allowed: &str, parse: impl FnOnce(&str) -> Option<T>) -> Option<T> {
+        self.read(key, allowed, |entry| parse(entry.text()?))
+    }
+
+    pub(super) fn list<T>(&mut self, key: &str, allowed: &str, parse: impl Fn(&str) -> Option<T>) -> Vec<T> {
+        let taken = self.read(key, allowed, |entry| match (&entry.value, &entry.typed) {
+            (Value::List(items), _) => {
+                items.iter().map(|item| if let Value::Text(text) = item { parse(text) } else { None }).collect()
+            }
+            (_, Some(typed)) => {
+                let plain = entry.text().unwrap_or(typed);
+                plain.split(',').map(str::trim).filter(|item| !item.is_empty()).map(parse).collect()
+            }
+            _ => None,
+        });
+        taken.unwrap_or_default()
+    }
+
+    /// Reads a list of tables, such as `[[rewrite]]`. Errors have the position in the list.
+    pub(super) fn tables<T>(
+        &mut self,
+        key: &str,
+        allowed: &str,
+        take: impl Fn(&mut Row<'_>) -> Result<T, String>,
+    ) -> Vec<T> {
+        let rows = self.read(key, allowed, |entry| {
+            let Value::List(items) = &entry.value else { return None };
+            let row = |item: &Value| if let Value::Table(fields) = item { Some(fields.clone()) } else { None };
+            items.iter().map(row).collect::<Option<Vec<_>>>().filter(|rows| rows.len() <= rows::LIMIT)
+        });
+        let mut taken = Vec::new();
+        for (at, fields) in rows.unwrap_or_default().iter().enumerate() {
+            let mut row = Row::new(fields);
+            match take(&mut row).and_then(|one| row.finish().map(|()| one)) {
+                Ok(one) => taken.push(one),
+                Err(why) => self.refuse(key, format!("entry {}: {why}", at + 1)),
+            }
+        }
+        taken
+    }
+
+    pub(super) fn boolean(&mut self, key: &str, default: bool) -> bool {
+        let taken = self.read(key, "true or false", |entry| match entry.value {
+            Value::Boolean(yes) => Some(yes),
+            _ => None,
+        });
+        taken.unwrap_or(default)
+    }
+
+    pub(super) fn integer<T: Number>(&mut self, key: &str, default: T, range: RangeInclusive<T>) -> T {
+        let allowed = format!("an integer from {} to {}", range.start(), range.end());
+        let taken = self.read(key, &allowed, |entry| match entry.value {
+            Value::Integer(number) => in_range(u64::try_from(number).ok()?, &range),
+            _ => None,
+        });
+        taken.unwrap_or(default)
+    }
+
+    pub(super) fn size<T: Number>(&mut self, key: &str, default: T, range: RangeInclusive<T>) -> T {
+        let shown = |bytes: &T| notation::show_size((*bytes).try_into().unwrap_or(u64::MAX));
+        let (least, most) = (shown(range.start()), shown(range.end()));
+        let allowed = format!("a number of bytes or a size such as 64KiB or 1MB, from {least} to {most}");
+        let taken = self.read(key, &allowed, |entry| match entry.value {
+            Value::Integer(bytes) => in_range(u64::try_from(bytes).ok()?, &range),
+            _ => in_range(notation::parse_size(entry.text()?)?, &range),
+        });
+        taken.unwrap_or(default)
+    }
+
+    /// Reads a time that MQTT has in whole seconds.
+    pub(super) fn seconds<T: Number>(&mut self, key: &str, default: T, range: RangeInclusive<T>) -> T {
+        self.measure(key, default, range, "seconds, or a time such as 30m or 2h", notation::parse_seconds)
+    }
+
+    /// Reads a length that MQTT limits.
+    pub(super) fn bytes<T: Number>(&mut self, key: &str, default: T, range: RangeInclusive<T>) -> T {
+        self.measure(key, default, range, "bytes, or a size such as 1KiB", notation::parse_size)
+    }
+
+    /// Reads an integer, or a text with a unit.
+    fn measure<T: Number>(
+        &mut self,
+        key: &str,
+        default: T,
+        range: RangeInclusive<T>,
+        unit: &str,
+        parse: fn(&str) -> Option<u64>,
+    ) -> T {
+        let allowed = format!("an integer from {} to {} {unit}", range.start(), range.end());
+        let taken = self.read(key, &allowed, |entry| match entry.value {
+            Value::Integer(number) => in_range(u64::try_from(number).ok()?, &range),
+            _ => in_range(parse(entry.text()?)?, &range),
+        });
+        taken.unwrap_or(default)
+    }
+
+    pub(super) fn duration(&mut self, key: &str, default: Duration, range: RangeInclusive<Duration>) -> Duration {
+        let (least, most) = (notation::show_duration(*range.start()), notation::show_duration(*range.end()));
+        let allowed = format!("a time with its unit (ms, s, m, h, d), from {least} to {most}");
+        let taken = self.text(key, &allowed, |text| notation::parse_duration(text).filter(|it| range.contains(it)));
+        taken.unwrap_or(default)
+    }
+
+    #[cfg(test)]
+    pub(super) fn known(&self) -> &BTreeMap<String, String> {
+        &self.known
+    }
+}
+
+fn in_range<T: Number>(number: u64, range: &RangeInclusive<T>) -> Option<T> {
+    T::try_from(number).ok().filter(|number| range.contains(number))
+}

@@ -1,0 +1,331 @@
+//! Performs the actions of a bridge's machine, and reports what happens to it. Decides nothing.
+
+mod perform;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bridge::{Envelope, Failure, Machine, Note, QueueLength};
+use brokerd_base::registry::Boxed;
+use brokerd_base::time::wall_millis;
+use brokerd_engine::worker::DEAD_LETTERS;
+use mqtt::Time;
+use mqtt::codec::client::ServerPacket;
+use tokio::task::{JoinHandle, JoinSet};
+use tokio::time::{Instant, sleep_until};
+
+use super::link::{Link, message_of};
+use super::queue::{self, Queue};
+use super::remote::Remote;
+use super::runner::Runner;
+use super::target::{Answer, Progress, Sink};
+
+/// In milliseconds: how often the queue is counted, and how often while the machine waits for that.
+const TICK: u64 = 1000;
+const QUICK_TICK: u64 = 25;
+
+enum Connection {
+    Broker(Box<Remote>),
+    Sink(Box<Sink>),
+}
+
+enum Target {
+    None,
+    /// Connects, or has given the sink a batch.
+    Busy(Boxed<'static, Done>),
+    Ready(Connection),
+}
+
+/// The results of work that takes time.
+enum Done {
+    Connected(Connection),
+    /// With whether the target has answered.
+    NotConnected(Failure, bool),
+    Put(Box<Sink>, Vec<Answer>),
+    Queue(Result<Box<(Queue, Vec<Note>)>, Failure>),
+    DeadLetters(Result<Box<Link>, Failure>),
+    Stored(Vec<u128>, bool),
+    LookedAhead(Option<(Envelope, bool)>),
+    Republished(u128, Result<(), String>),
+}
+
+enum Local<T> {
+    Closed,
+    Opening(Boxed<'static, Done>),
+    Open(Box<T>),
+}
+
+pub(super) struct Driver<'r> {
+    runner: &'r mut Runner,
+    machine: Machine,
+    now: Time,
+    ticked_at: Time,
+    target: Target,
+    /// Whether the other broker has refused a bridge's CONNECT before.
+    is_plain: bool,
+    /// The bytes that a sink has written, and their number at the last tick.
+    progress: (Progress, u64),
+    queue: Local<Queue>,
+    /// The end of the queue's last connection. The next one must not overtake its acknowledgements.
+    closing: Option<JoinHandle<()>>,
+    dead_letters: Local<Link>,
+    jobs: JoinSet<Done>,
+}
+
+impl<'r> Driver<'r> {
+    pub(super) fn new(runner: &'r mut Runner) -> Self {
+        let now = runner.shared.time.now();
+        Self {
+            machine: Machine::new(runner.settings.clone(), now),
+            runner,
+            now,
+            ticked_at: now,
+            target: Target::None,
+            is_plain: false,
+            progress: <_>::default(),
+            queue: Local::Closed,
+            closing: None,
+            dead_letters: Local::Closed,
+            jobs: JoinSet::new(),
+        }
+    }
+
+    /// Returns when the bridge must stop, or its session is gone.
+    pub(super) async fn run(mut self) {
+        let stop = self.runner.stop.clone();
+        stop.run_until_cancelled(Box::pin(self.work())).await;
+        self.close().await;
+    }
+
+    async fn work(&mut self) {
+        let mut timer = Box::pin(sleep_until(Instant::now()));
+        let mut armed = self.now;
+        let mut is_here = self.tick().await;
+        while is_here {
+            loop {
+                let has_news = self.report();
+                let mut has_acted = false;
+                while let Some(action) = self.machine.poll() {
+                    self.perform(action).await;
+                    has_acted = true;
+                }
+                if !has_news && !has_acted {
+                    break;
+                }
+                tokio::task::coop::consume_budget().await; // other bridges share the thread
+            }
+            self.runner.status.update(&self.runner.bridge, self.machine.health(), self.now);
+            let next_tick = self.ticked_at.after_millis(if self.machine.wants_count() { QUICK_TICK } else { TICK });
+            let due = self.machine.deadline().map_or(next_tick, |at| at.min(next_tick));
+            // A timer that is too early only costs a turn, and moving it costs more.
+            if due < armed || armed <= self.now {
+                armed = due;
+                timer.as_mut().reset(Instant::now() + Duration::from_millis(due.since(self.now)));
+            }
+            self.wait(timer.as_mut()).await;
+            if self.now >= next_tick {
+                is_here = self.tick().await;
+            }
+        }
+    }
+
+    fn advance(&mut self) {
+        self.now = self.runner.shared.time.now();
+        self.machine.advance(self.now, wall_millis());
+    }
+
+    /// Waits for one event.
+    async fn wait(&mut self, timer: impl Future<Output = ()>) {
+        let target = async {
+            match &mut self.target {
+                Target::Busy(work) => Ok(Some(work.await)),
+                Target::Ready(Connection::Broker(remote)) => remote.link.exchange().await.map(|()| None),
+                _ => std::future::pending().await,
+            }
+        };
+        let (mut lost, mut order) = (None, None);
+        let mut or_lost = |result: Result<_, _>, end: fn(&mut Self, Failure)| {
+            result.unwrap_or_else(|failure| lost.replace((end, failure)).and(None))
+        };
+        let done = tokio::select! {
+            result = target => or_lost(result, Self::lose_target),
+            result = self.queue.wait(|queue| &mut queue.link) => or_lost(result, Self::lose_queue),
+            result = self.dead_letters.wait(|link| link) => or_lost(result, Self::lose_dead_letters),
+            Some(done) = self.jobs.join_next() => done.ok(),
+            Some(given) = self.runner.orders.recv() => order.replace(given).and(None),
+            () = timer => None,
+        };
+        self.advance();
+        done.into_iter().for_each(|done| self.finish(done));
+        lost.into_iter().for_each(|(end, failure)| end(self, failure));
+        order.into_iter().for_each(|order| order(&mut self.machine));
+    }
+
+    fn lose_target(&mut self, failure: Failure) {
+        self.target = Target::None;
+        self.machine.disconnected(failure);
+    }
+
+    fn lose_queue(&mut self, failure: Failure) {
+        self.queue = Local::Closed;
+        self.machine.queue_closed(failure.why);
+        self.ticked_at = Time(0); // the session may be gone
+    }
+
+    fn lose_dead_letters(&mut self, failure: Failure) {
+        tracing::debug!(bridge = self.runner.bridge.name, why = failure.why, "the dead-letter queue is closed");
+        self.dead_letters = Local::Closed;
+        self.machine.dead_letters_closed();
+    }
+
+    /// Passes on the packets that have arrived. Returns whether there were any.
+    fn report(&mut self) -> bool {
+        let (now, mut has_news) = (self.now, false);
+        if let Target::Ready(Connection::Broker(remote)) = &mut self.target {
+            has_news |=
+                remote.report(&mut self.machine, now).map_err(|failure| self.lose_target(failure)).unwrap_or(true);
+        }
+        if let Local::Open(queue) = &mut self.queue {
+            let reported = queue.report(&mut self.machine, &self.runner.shared, now);
+            has_news |= reported.map_err(|failure| self.lose_queue(failure)).unwrap_or(true);
+        }
+        if let Local::Open(link) = &mut self.dead_letters {
+            let reported = link.packets(|packet| {
+                if let ServerPacket::Publish(publish) = packet
+                    && let Some(id) = publish.packet_id
+                {
+                    self.machine.dead_letter(id, &message_of(&publish, now));
+                }
+                true
+            });
+            has_news |= reported.map_err(|failure| self.lose_dead_letters(failure)).unwrap_or(true);
+        }
+        has_news
+    }
+
+    fn finish(&mut self, done: Done) {
+        let bridge = &self.runner.bridge;
+        match done {
+            Done::Connected(mut connection) => {
+                let terms = match &mut connection {
+                    Connection::Broker(remote) => {
+                        self.is_plain = remote.is_plain;
+                        remote.publish_state(bridge, b"1");
+                        remote.terms(bridge)
+                    }
+                    Connection::Sink(_) => perform::terms_of_sink(bridge),
+                };
+                self.target = Target::Ready(connection);
+                self.machine.connected(terms);
+            }
+            Done::NotConnected(failure, is_answer) => {
+                self.target = Target::None;
+                self.machine.connect_failed(failure, is_answer);
+            }
+            Done::Put(sink, answers) => self.finish_batch(sink, answers),
+            Done::Queue(Ok(opened)) => {
+                let (queue, notes) = *opened;
+                self.machine.queue_opened(queue.terms(), notes);
+                self.queue = Local::Open(Box::new(queue));
+            }
+            Done::Queue(Err(failure)) => self.lose_queue(failure),
+            Done::DeadLetters(Ok(link)) => {
+                self.dead_letters = Local::Open(link);
+                self.machine.dead_letters_opened();
+            }
+            Done::DeadLetters(Err(failure)) => self.lose_dead_letters(failure),
+            Done::Stored(ids, is_stored) => {
+                if !is_stored {
+                    self.lose_dead_letters(Failure::later("the store has failed")); // the next tick tries again
+                }
+                ids.into_iter().for_each(|id| self.machine.stored(id, is_stored));
+            }
+            Done::LookedAhead(found) => self.machine.looked_ahead(found),
+            Done::Republished(id, result) => self.machine.republished(id, result),
+        }
+    }
+
+    fn finish_batch(&mut self, sink: Box<Sink>, answers: Vec<Answer>) {
+        let broken = answers.iter().find_map(|answer| answer.result.clone().err()).filter(|_| sink.is_broken());
+        self.target = Target::Ready(Connection::Sink(sink));
+        for Answer { numbers, result } in answers {
+            self.machine.answered(&numbers, result);
+        }
+        if let Some(failure) = broken.filter(|_| self.machine.is_connected()) {
+            self.lose_target(failure);
+        }
+    }
+
+    /// Looks after the connections, and counts the queue. Returns whether this node still runs the bridge.
+    async fn tick(&mut self) -> bool {
+        let (shared, bridge) = (self.runner.shared.clone(), self.runner.bridge.clone());
+        let is_asking = matches!(&self.queue, Local::Open(queue) if queue.is_asking());
+        let Some(counted) = shared.workers.bridge_queue(&bridge.session()).await else { return false };
+        if !shared.is_here(&bridge).await {
+            return false;
+        }
+        self.advance();
+        self.ticked_at = self.now;
+        let is_replaying = is_asking || counted.is_replaying || !matches!(self.queue, Local::Open(_));
+        self.machine.counted(QueueLength { waiting: counted.waiting, dropped: counted.dropped, is_replaying });
+        if let Local::Open(queue) = &mut self.queue {
+            queue.link.keep_alive(Instant::now());
+            if !is_replaying {
+                queue.complete_retained();
+            }
+        }
+        if matches!(&self.queue, Local::Open(queue) if queue.limits != *shared.limits.lock()) {
+            self.machine.queue_closed("a reload has changed the limits of this broker".to_owned());
+        }
+        match &mut self.dead_letters {
+            Local::Open(link) => drop(link.keep_alive(Instant::now())),
+            Local::Opening(_) => {}
+            Local::Closed => {
+                let (shared, session) = (Arc::clone(&shared), bridge.session() + DEAD_LETTERS);
+                let opening =
+                    async move { Done::DeadLetters(queue::connect(&shared, &session, u16::MAX).await.map(Box::new)) };
+                self.dead_letters = Local::Opening(Box::pin(opening));
+            }
+        }
+        let written = self.progress.0.bytes();
+        if std::mem::replace(&mut self.progress.1, written) < written {
+            self.machine.progressed();
+        }
+        let alive = match &mut self.target {
+            Target::Ready(Connection::Broker(remote)) => remote.keep_alive(bridge.timeout),
+            Target::Ready(Connection::Sink(sink)) if sink.is_broken() => {
+                Err(Failure::later("the server closed the connection"))
+            }
+            _ => Ok(()),
+        };
+        alive.unwrap_or_else(|failure| self.lose_target(failure));
+        true
+    }
+
+    /// Sends the last acknowledgements, so that fewer messages come again.
+    async fn close(mut self) {
+        let mut closing: JoinSet<()> = JoinSet::new();
+        if let Target::Ready(Connection::Broker(mut remote)) = self.target {
+            remote.publish_state(&self.runner.bridge, b"0");
+            closing.spawn(brokerd_base::boxed(remote.link.close()));
+        }
+        for link in [self.queue.take().map(|queue| queue.link), self.dead_letters.take()].into_iter().flatten() {
+            closing.spawn(brokerd_base::boxed(link.close()));
+        }
+        closing.join_all().await;
+    }
+}
+
+impl<T> Local<T> {
+    fn take(&mut self) -> Option<T> {
+        if let Self::Open(open) = std::mem::replace(self, Self::Closed) { Some(*open) } else { None }
+    }
+
+    async fn wait(&mut self, link: fn(&mut T) -> &mut Link) -> Result<Option<Done>, Failure> {
+        match self {
+            Self::Closed => std::future::pending().await,
+            Self::Opening(opening) => Ok(Some(opening.await)),
+            Self::Open(open) => link(open).exchange().await.map(|()| None),
+        }
+    }
+}

@@ -1,0 +1,190 @@
+//! One action of the machine. None waits for the network.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bridge::{Action, Envelope, Failure, Outgoing, Search, Terms};
+use brokerd_config::{self as config, Bridge};
+use brokerd_engine::worker::{DEAD_LETTERS, Published, Workers};
+use mqtt::codec::client::{PINGREQ, SubscribeOut};
+use mqtt::packet::AckKind;
+use mqtt::session::Delivery;
+use mqtt::{Message, Receipt};
+use rules::{Format, SinkKind};
+use tokio::time::timeout;
+
+use super::{Connection, Done, Driver, Local, Target};
+use crate::queue::{Limits, Queue};
+use crate::remote::Remote;
+use crate::target::{Record, Sink};
+
+/// For the whole way to a CONNACK, if the bridge's `timeout` is not shorter.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
+/// Single messages are acknowledged when their whole batch has its answers, so a batch has only a few for each request.
+const MESSAGES_OF_LANE: usize = 16;
+
+/// A batch is at most half of the window, so that the next one arrives while this one is under way.
+pub(super) fn terms_of_sink(bridge: &Bridge) -> Terms {
+    let is_single = bridge.sink.kind == SinkKind::Http && bridge.sink.shape.format == Format::Single;
+    let window =
+        (usize::from(bridge::WINDOW) / 2).min(if is_single { bridge.requests * MESSAGES_OF_LANE } else { usize::MAX });
+    Terms { has_session: true, window, is_v5: false, has_subscription_ids: false }
+}
+
+impl Driver<'_> {
+    pub(super) async fn perform(&mut self, action: Action) {
+        let (shared, bridge) = (&self.runner.shared, &self.runner.bridge);
+        let remote = if let Target::Ready(Connection::Broker(remote)) = &mut self.target { Some(remote) } else { None };
+        let queue = if let Local::Open(queue) = &mut self.queue { Some(queue) } else { None };
+        match (action, remote, queue) {
+            (Action::Connect { .. }, ..) if bridge.target == config::Target::Rules => {
+                let sink = Connection::Sink(Box::new(Sink::Rules(shared.workers.clone())));
+                self.target = Target::Busy(Box::pin(std::future::ready(Done::Connected(sink))));
+            }
+            (Action::Connect { address, greets }, ..) => {
+                let connecting = connect(bridge.clone(), address, greets, *shared.limits.lock(), self.is_plain);
+                self.target = Target::Busy(Box::pin(connecting));
+            }
+            (Action::Disconnect, ..) => self.target = Target::None,
+            (Action::Send(messages), Some(remote), _) => {
+                for outgoing in messages {
+                    if let Err(failure) = remote.send(&outgoing, bridge, &self.runner.settings.marks, self.now) {
+                        self.machine.answered(&[outgoing.number], Err(failure));
+                    }
+                }
+            }
+            (Action::Send(batch), None, _) => self.put(batch),
+            (Action::Subscribe { filter, qos, retained, identifier }, Some(remote), _) => {
+                remote.subscribe(&SubscribeOut { filter: &filter, qos, retained, identifier });
+            }
+            (Action::Unsubscribe(filter), Some(remote), _) => remote.unsubscribe(&filter),
+            (Action::Ping, Some(remote), _) => remote.link.output.extend(PINGREQ),
+            (Action::Answer(kind, id), Some(remote), _) => remote.link.acknowledge(kind, id),
+
+            (Action::OpenQueue { window }, ..) => self.open_queue(window),
+            (Action::CloseQueue, ..) => {
+                let closing = self.queue.take().map(|queue| tokio::spawn(brokerd_base::boxed(queue.link.close())));
+                self.closing = closing.or_else(|| self.closing.take());
+            }
+            (Action::Acknowledge(id), _, Some(queue)) => queue.link.acknowledge(AckKind::PubAck, id),
+            (Action::ResendRetained { of_all }, _, Some(queue)) => queue.resend_retained(of_all),
+            (Action::Note(note), _, Some(queue)) => queue.note(&note),
+            (Action::Publish(packet), _, Some(queue)) => queue.link.output.extend(packet),
+            (Action::Release(id), _, Some(queue)) => queue.link.acknowledge(AckKind::PubRel, id),
+            (Action::ReleaseAll, _, Some(queue)) => {
+                for id in shared.workers.unreleased(&bridge.session()).await {
+                    queue.link.acknowledge(AckKind::PubRel, id);
+                }
+            }
+            (Action::CheckRetained(delivered), ..) => {
+                let current = shared.retained.get(delivered.envelope.message.topic(), self.now);
+                self.machine.retained_is(delivered, current.as_deref());
+            }
+            (Action::LookAhead(search), ..) => {
+                self.jobs.spawn(brokerd_base::boxed(look_ahead(shared.workers.clone(), bridge.session(), search)));
+            }
+
+            (Action::Store(letters), ..) => {
+                let (workers, session) = (shared.workers.clone(), bridge.session() + DEAD_LETTERS);
+                let (ids, messages) = letters.into_iter().unzip();
+                self.jobs.spawn(brokerd_base::boxed(async move {
+                    Done::Stored(ids, workers.enqueue(&session, messages).await)
+                }));
+            }
+            (Action::AcknowledgeLetter(id), ..) => {
+                if let Local::Open(link) = &mut self.dead_letters {
+                    link.acknowledge(AckKind::PubAck, id);
+                }
+            }
+            (Action::Republish(id, message), ..) => {
+                self.jobs.spawn(brokerd_base::boxed(republish(shared.workers.clone(), bridge.session(), id, message)));
+            }
+            _ => {} // its connection has just ended, and the machine knows that
+        }
+    }
+
+    fn open_queue(&mut self, window: u16) {
+        let (shared, bridge, closing) = (self.runner.shared.clone(), self.runner.bridge.clone(), self.closing.take());
+        self.queue = Local::Opening(Box::pin(async move {
+            if let Some(closing) = closing {
+                let _ = closing.await; // it has its own timeout
+            }
+            // A CONNECT would fetch the session back from another node.
+            if !shared.is_here(&bridge).await {
+                return Done::Queue(Err(Failure::later("another node has the session")));
+            }
+            Done::Queue(Queue::open(&shared, &bridge, window).await.map(Box::new))
+        }));
+    }
+
+    fn put(&mut self, batch: Vec<Outgoing>) {
+        let mut records = Vec::with_capacity(batch.len());
+        for outgoing in batch {
+            let number = outgoing.number;
+            match Record::new(outgoing, &self.runner.bridge.sink.shape, &self.runner.shared.node) {
+                Ok(record) => records.push(record),
+                Err(failure) => self.machine.answered(&[number], Err(failure)),
+            }
+        }
+        self.target = match std::mem::replace(&mut self.target, Target::None) {
+            Target::Ready(Connection::Sink(mut sink)) if !records.is_empty() => {
+                let progress = self.progress.0.clone();
+                Target::Busy(Box::pin(async move {
+                    let answers = sink.put(records, &progress).await;
+                    Done::Put(sink, answers)
+                }))
+            }
+            other => other,
+        };
+    }
+}
+
+async fn connect(bridge: Arc<Bridge>, address: usize, greets: bool, limits: Limits, is_plain: bool) -> Done {
+    let (address, limit) = (&bridge.addresses[address], CONNECT_TIMEOUT.min(bridge.timeout));
+    let connecting = async {
+        Ok(match bridge.target {
+            config::Target::Mqtt => {
+                Connection::Broker(Box::new(Remote::connect(&bridge, address, limits, is_plain).await?))
+            }
+            _ => Connection::Sink(Box::new(Sink::connect(&bridge, address).await?)),
+        })
+    };
+    let late =
+        |limit: Duration| Failure::later(format!("no answer from {} within {} s", address.shown(), limit.as_secs()));
+    match timeout(limit, Box::pin(connecting)).await.unwrap_or_else(|_| Err(late(limit))) {
+        Ok(Connection::Sink(mut sink)) if greets => {
+            match timeout(bridge.timeout, sink.greet()).await.unwrap_or_else(|_| Err(late(bridge.timeout))) {
+                Ok(()) => Done::Connected(Connection::Sink(sink)),
+                Err(failure) => Done::NotConnected(failure, true),
+            }
+        }
+        Ok(connection) => Done::Connected(connection),
+        Err(failure) => Done::NotConnected(failure, false),
+    }
+}
+
+async fn look_ahead(workers: Workers, session: String, search: Search) -> Done {
+    let keeps_order = search.keeps_order();
+    let rank = Arc::new(move |in_flight, delivery: &Delivery| {
+        search.rank(in_flight, Receipt::of(&delivery.subscription_ids)?.id, &delivery.message)
+    });
+    let found = workers.look_ahead(&session, rank).await.and_then(|delivery| {
+        let Receipt { id, at, .. } = Receipt::of(&delivery.subscription_ids)?;
+        let mut message = Message::clone(&delivery.message);
+        message.retain = delivery.retain;
+        Some((Envelope { id, at, message }, keeps_order))
+    });
+    Done::LookedAhead(found)
+}
+
+async fn republish(workers: Workers, session: String, id: u128, message: Message) -> Done {
+    if ["$SYS/", "$presence/", rules::TOPIC_PREFIX].iter().any(|prefix| message.topic().starts_with(prefix)) {
+        return Done::Republished(id, Err("only this broker may publish to its topic".to_owned()));
+    }
+    let result = match workers.publish(&session, message, None).await {
+        Some(Published::Delivered(_) | Published::Unheard) => Ok(()),
+        Some(Published::Refused(reason)) => Err(format!("this broker refuses it: {}", reason.text())),
+        None => Err("the node stops".to_owned()),
+    };
+    Done::Republished(id, result)
+}

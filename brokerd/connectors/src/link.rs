@@ -1,0 +1,254 @@
+//! A connection of a bridge: it is an MQTT client both here and at the other broker. Owns the buffers and the keep alive.
+
+use std::io;
+use std::time::Duration;
+
+use bridge::{Failure, Kind};
+use brokerd_base::http_client::shown;
+use bytes::{Buf, BytesMut};
+use mqtt::codec::client::{self, ConnectOut, Connected, DISCONNECT, PINGREQ, ServerPacket};
+use mqtt::codec::{self, Framed, Limits, MAX_PACKET_LEN, Recipient};
+use mqtt::packet::{AckKind, Publish};
+use mqtt::{Message, PacketId, ReasonCode, Time, Version};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
+use tokio::time::Instant;
+
+use super::target::Stream;
+
+/// Bytes to read at once.
+const READ: usize = 64 << 10;
+/// A CONNACK is small. A longer first packet comes from a server of another protocol.
+const LARGEST_CONNACK: usize = 1 << 20;
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The protocol's own limits. The server's limits are checked where a message is written.
+const ANYTHING: Limits = Limits {
+    max_packet_size: MAX_PACKET_LEN as u32,
+    max_topic_len: usize::MAX,
+    max_filter_len: usize::MAX,
+    max_topic_levels: usize::MAX,
+    max_user_properties: usize::MAX,
+};
+
+pub(super) struct Link {
+    /// For messages: `this broker`, or `the other broker`.
+    who: &'static str,
+    pub(super) version: Version,
+    pub(super) terms: Connected<'static>,
+    input: BytesMut,
+    pub(super) output: Vec<u8>,
+    /// The part of `output` that is written.
+    taken: usize,
+    /// All bytes written.
+    pub(super) written: u64,
+    /// Whether a whole packet waits for room, so that nothing more must be read.
+    is_held: bool,
+    reader: ReadHalf<Box<dyn Stream>>,
+    writer: WriteHalf<Box<dyn Stream>>,
+    /// TLS keeps bytes that a write took.
+    is_flushed: bool,
+    ping_after: Duration,
+    pub(super) read_at: Instant,
+    written_at: Instant,
+    pinged_at: Instant,
+}
+
+#[derive(Debug)]
+pub(super) enum NoLink {
+    /// The server has closed the connection without CONNACK.
+    Closed(Failure),
+    Refused(ReasonCode, Failure),
+    Other(Failure),
+}
+
+impl From<NoLink> for Failure {
+    fn from(no_link: NoLink) -> Self {
+        let (NoLink::Closed(failure) | NoLink::Refused(_, failure) | NoLink::Other(failure)) = no_link;
+        failure
+    }
+}
+
+impl Link {
+    /// Sends CONNECT and waits for CONNACK. The caller sets a deadline.
+    pub(super) async fn open(
+        who: &'static str,
+        mut stream: Box<dyn Stream>,
+        connect: &ConnectOut<'_>,
+    ) -> Result<Self, NoLink> {
+        let wrong = |why: String| NoLink::Other(Failure::misconfigured(why));
+        let mut output = Vec::new();
+        if !client::connect(&mut output, connect) {
+            return Err(wrong("client id, user name or password has more than 65535 bytes".into()));
+        }
+        let closed =
+            |how: String| NoLink::Closed(Failure::later(format!("{who} closed the connection before CONNACK{how}")));
+        let broken = |error: io::Error| closed(format!(": {error}"));
+        stream.write_all(&output).await.map_err(broken)?;
+        stream.flush().await.map_err(broken)?;
+        let mut input = BytesMut::with_capacity(READ);
+        let len = loop {
+            if stream.read_buf(&mut input).await.map_err(broken)? == 0 {
+                return Err(closed(String::new()));
+            }
+            match client::frame_of_server(&input, &ANYTHING) {
+                Ok(Framed::Packet { len }) => break len,
+                Ok(Framed::Incomplete { .. }) if input.len() < LARGEST_CONNACK => {}
+                _ => return Err(wrong(format!("{who} does not answer in MQTT: check address and port"))),
+            }
+        };
+        let terms = match client::decode_of_server(connect.version, &input[..len], &ANYTHING) {
+            Ok(ServerPacket::ConnAck(terms)) if terms.code == 0 => Connected { reason_string: None, ..terms },
+            Ok(ServerPacket::ConnAck(terms)) => return Err(refused(who, connect.version, &terms)),
+            Ok(_) => return Err(wrong(format!("{who} sent another packet before CONNACK"))),
+            Err(violation) => return Err(wrong(format!("{who} sent an invalid CONNACK: {violation}"))),
+        };
+        input.advance(len);
+        let ((reader, writer), now) = (tokio::io::split(stream), Instant::now());
+        Ok(Self {
+            who,
+            version: connect.version,
+            ping_after: Duration::from_secs(terms.server_keep_alive.unwrap_or(connect.keep_alive).into()) / 2,
+            terms,
+            input,
+            output: Vec::new(),
+            taken: 0,
+            written: 0,
+            is_held: false,
+            reader,
+            writer,
+            is_flushed: true,
+            read_at: now,
+            written_at: now,
+            pinged_at: now,
+        })
+    }
+
+    /// The value of `written` once the present output is written.
+    pub(super) const fn end_of_output(&self) -> u64 {
+        self.written + (self.output.len() - self.taken) as u64
+    }
+
+    /// Whether the beginning of a packet has arrived.
+    pub(super) fn is_receiving(&self) -> bool {
+        !self.input.is_empty() && !self.is_held
+    }
+
+    pub(super) fn acknowledge(&mut self, kind: AckKind, id: PacketId) {
+        codec::ack(&mut self.output, Recipient::of(self.version), kind, id, ReasonCode::Success);
+    }
+
+    /// Offers the packets that have arrived, until `takes` refuses one. Returns whether it took any.
+    ///
+    /// # Errors
+    /// The server has ended the connection, or violates the protocol.
+    pub(super) fn packets(&mut self, mut takes: impl FnMut(ServerPacket<'_>) -> bool) -> Result<bool, Failure> {
+        let (who, mut at) = (self.who, 0);
+        let invalid = |violation| Failure::later(format!("{who} sent an invalid packet: {violation}"));
+        self.is_held = false;
+        while let Framed::Packet { len } = client::frame_of_server(&self.input[at..], &ANYTHING).map_err(invalid)? {
+            match client::decode_of_server(self.version, &self.input[at..at + len], &ANYTHING).map_err(invalid)? {
+                ServerPacket::Disconnect(code, text) => return Err(closed(who, code, text)),
+                packet => self.is_held = !takes(packet),
+            }
+            if self.is_held {
+                break;
+            }
+            at += len;
+        }
+        self.input.advance(at);
+        Ok(at > 0)
+    }
+
+    /// Reads or writes once. Nothing is lost if the future is dropped.
+    pub(super) async fn exchange(&mut self) -> Result<(), Failure> {
+        let Self { who, reader, writer, input, output, taken, is_flushed, is_held, .. } = self;
+        let has_output = !output.is_empty() || !*is_flushed;
+        input.reserve(if *is_held { 0 } else { READ });
+        let done = tokio::select! {
+            read = reader.read_buf(input), if !*is_held => {
+                self.read_at = Instant::now();
+                read.map(|bytes| bytes > 0)
+            }
+            written = write(writer, &output[*taken..]), if has_output => written.map(|bytes| {
+                *is_flushed = output.is_empty();
+                (*taken, self.written, self.written_at) = (*taken + bytes, self.written + bytes as u64, Instant::now());
+                // Moving the rest after each write would take quadratic time for a large message.
+                if *taken * 2 >= output.len() {
+                    output.drain(..std::mem::take(taken));
+                }
+                bytes > 0 || *is_flushed
+            }),
+            else => std::future::pending().await,
+        };
+        match done {
+            Ok(true) => Ok(()),
+            Ok(false) => Err(Failure::new(Kind::Unclear, format!("{who} closed the connection"))),
+            Err(error) => {
+                let kind = if error.kind() == io::ErrorKind::TimedOut { Kind::Later(None) } else { Kind::Unclear };
+                Err(Failure::new(kind, format!("the connection to {who} broke: {error}")))
+            }
+        }
+    }
+
+    /// Keeps an idle connection alive. Returns for how long an answer is overdue.
+    pub(super) fn keep_alive(&mut self, now: Instant) -> Duration {
+        if self.ping_after.is_zero() {
+            return Duration::ZERO;
+        }
+        let is_idle = |since: Instant| now.duration_since(since) >= self.ping_after;
+        if (is_idle(self.read_at) || is_idle(self.written_at)) && is_idle(self.pinged_at) {
+            self.output.extend(PINGREQ);
+            self.pinged_at = now;
+        }
+        now.duration_since(self.read_at).saturating_sub(self.ping_after)
+    }
+
+    /// Disconnects, and waits until the server has read the last acknowledgements.
+    pub(super) async fn close(mut self) {
+        self.output.extend(DISCONNECT);
+        let writing = async {
+            self.writer.write_all(&self.output[self.taken..]).await?;
+            self.writer.shutdown().await
+        };
+        let mut nowhere = tokio::io::sink();
+        let leaving = async { tokio::join!(writing, tokio::io::copy(&mut self.reader, &mut nowhere)) };
+        let _ = tokio::time::timeout(CLOSE_TIMEOUT, leaving).await; // the session stays anyway
+    }
+}
+
+async fn write(writer: &mut WriteHalf<Box<dyn Stream>>, output: &[u8]) -> io::Result<usize> {
+    if output.is_empty() {
+        return writer.flush().await.map(|()| 0);
+    }
+    writer.write(output).await
+}
+
+pub(super) fn message_of(publish: &Publish<'_>, now: Time) -> Message {
+    // `Publish::forwardable` is for packets of clients, which have no Subscription Identifiers.
+    let mut message = Message::new(publish.topic, &codec::forwardable(publish.properties), publish.payload);
+    (message.qos, message.retain) = (publish.qos, publish.retain);
+    message.expires_at = publish.expiry.map(|seconds| now.after_secs(seconds.into()));
+    message
+}
+
+/// Describes a DISCONNECT from a server.
+fn closed(who: &str, code: u8, text: Option<&str>) -> Failure {
+    let reason = ReasonCode::from_byte(code).unwrap_or(ReasonCode::UnspecifiedError);
+    let kind = match code {
+        // Malformed, protocol error, not authorized, topic, size, payload, RETAIN, QoS.
+        0x81 | 0x82 | 0x87 | 0x90 | 0x95 | 0x99..=0x9B => Kind::Refused,
+        0x00 | 0x80 | 0x83 | 0x8F | 0x9E | 0xA1 | 0xA2 => Kind::Unclear,
+        _ => Kind::Later(None),
+    };
+    Failure::new(kind, format!("{who} closed the connection: {}", text.map_or_else(|| reason.text().to_owned(), shown)))
+}
+
+fn refused(who: &str, version: Version, connected: &Connected<'_>) -> NoLink {
+    let reason = client::connack_reason(version, connected.code);
+    let text = connected.reason_string.map_or_else(|| reason.text().to_owned(), shown);
+    let remedy = match reason {
+        ReasonCode::UnsupportedProtocolVersion if version == Version::V5 => ": set protocol = \"3.1.1\"",
+        _ => "",
+    };
+    NoLink::Refused(reason, Failure::later(format!("{who} refuses the connection: {text}{remedy}")))
+}

@@ -1,0 +1,279 @@
+//! The sessions of a bridge in this broker: its queue, and its dead-letter queue.
+//!
+//! The identifier of each subscription of the queue says whether the target has got the retained messages of its lines.
+//! So this knowledge is as durable as the queue, and moves with it.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bridge::{Envelope, Failure, Kind, LocalTerms, Machine, Note};
+use brokerd_base::time::wall_millis;
+use brokerd_config::{self as config, Bridge, Target};
+use brokerd_engine::listener::Clients;
+use brokerd_engine::transport::StdSocket;
+use brokerd_engine::worker::BRIDGE_NOTES;
+use mqtt::codec::client::{self, ConnectOut, ServerPacket, SubscribeOut};
+use mqtt::codec::{self, MAX_PACKET_LEN};
+use mqtt::packet::{Ack, AckKind, Publish};
+use mqtt::{MessageId, PacketId, Qos, ReasonCode, Receipt, RetainHandling, Time, Version};
+use tokio::net::UnixStream;
+use tokio::time::timeout;
+
+use super::Shared;
+use super::link::{Link, message_of};
+
+/// This broker reads the whole queue from its store before CONNACK. The other broker closes a silent connection after 90 s.
+const LOAD_TIMEOUT: Duration = Duration::from_secs(80);
+/// The identifier of a subscription whose retained messages are not queued yet.
+const INCOMPLETE: u32 = 2;
+/// The packet identifiers of the requests for lines and for notes. Their answers come in order.
+const OF_LINE: PacketId = PacketId::MAX;
+const OF_NOTE: PacketId = PacketId::MIN.saturating_add(u16::MAX - 2);
+
+/// What this broker accepts from a client.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) struct Limits {
+    pub(super) decode: codec::Limits,
+    pub(super) window: u16,
+}
+
+impl Limits {
+    pub(super) fn new(mqtt: &config::Mqtt) -> Self {
+        let decode = codec::Limits {
+            max_packet_size: mqtt.max_packet_size,
+            max_topic_len: usize::from(mqtt.max_topic_len),
+            max_filter_len: usize::from(mqtt.max_subscription_len),
+            max_topic_levels: usize::from(mqtt.max_topic_levels),
+            max_user_properties: mqtt.max_user_properties,
+        };
+        Self { decode, window: mqtt.receive_maximum.min(bridge::WINDOW) }
+    }
+}
+
+/// Connects to a session of this broker.
+pub(super) async fn connect(shared: &Shared, session: &str, window: u16) -> Result<Link, Failure> {
+    let broken = |error: std::io::Error| Failure::later(format!("cannot connect to this broker: {error}"));
+    let (ours, theirs) = std::os::unix::net::UnixStream::pair().map_err(broken)?;
+    ours.set_nonblocking(true).and_then(|()| theirs.set_nonblocking(true)).map_err(broken)?;
+    let connected = shared.listener.let_in(SocketAddr::from((Ipv4Addr::LOCALHOST, 0)));
+    let connected = connected.ok_or_else(|| Failure::later("this broker accepts no more bridges"))?;
+    shared.workers.accept(StdSocket::Unix(theirs), connected, None);
+    let connect = ConnectOut {
+        version: Version::V5,
+        is_bridge: true,
+        client_id: session,
+        keep_alive: 0,
+        username: None,
+        password: None,
+        receive_maximum: window,
+        maximum_packet_size: MAX_PACKET_LEN as u32,
+        is_clean: false,
+        will: None,
+    };
+    let stream = Box::new(UnixStream::from_std(ours).map_err(broken)?);
+    let link = timeout(LOAD_TIMEOUT, Link::open("this broker", stream, &connect)).await;
+    Ok(link.map_err(|_| Failure::later("this broker is silent"))??)
+}
+
+struct Line {
+    qos: Qos,
+    /// The identifier once the retained messages are queued.
+    complete: u32,
+    /// The present one, or 0.
+    identifier: u32,
+    is_replaying: bool,
+}
+
+/// The subscriptions that the configuration asks for, and what the session has besides them.
+struct Subscriptions {
+    lines: BTreeMap<String, Line>,
+    former: Vec<Arc<str>>,
+    notes: Vec<Note>,
+}
+
+impl Subscriptions {
+    /// Also returns whether the session is on this node.
+    async fn read(shared: &Shared, bridge: &Bridge) -> (Self, bool) {
+        let mut lines: BTreeMap<String, Line> = BTreeMap::new();
+        for line in bridge.lines().iter().filter(|line| line.goes_out) {
+            // Other targets have no retained messages that a new address or prefix could lack.
+            let digest = super::digest(&format!("{} {}", super::target_of(bridge), line.there.filter)) as u32;
+            let complete = if bridge.target == Target::Mqtt { digest >> 5 | 1 << 27 } else { 1 };
+            let wanted = Line { qos: line.qos.min(Qos::AtLeastOnce), complete, identifier: 0, is_replaying: false };
+            lines.entry(line.here.filter.clone()).or_insert(wanted);
+        }
+        let present = shared.workers.subscriptions_of(&bridge.session()).await;
+        let (mut former, mut notes) = (Vec::new(), Vec::new());
+        for present in present.iter().flatten() {
+            match (present.filter.strip_prefix(BRIDGE_NOTES), lines.get_mut(&*present.filter)) {
+                (Some(filter), _) => {
+                    notes.push(Note { filter: filter.to_owned(), fingerprint: present.subscription_id })
+                }
+                (None, Some(line)) if present.qos == line.qos as u8 => line.identifier = present.subscription_id,
+                (None, Some(_)) => {}
+                (None, None) => former.push(present.filter.clone()),
+            }
+        }
+        (Self { lines, former, notes }, present.is_some())
+    }
+}
+
+pub(super) struct Queue {
+    pub(super) link: Link,
+    lines: BTreeMap<String, Line>,
+    /// The filters that wait for their SUBACK.
+    asked: VecDeque<String>,
+    pub(super) limits: Limits,
+    window: u16,
+}
+
+impl Queue {
+    /// Makes sure that the session with its subscriptions exists, so that messages wait in it from now on.
+    pub(super) async fn prepare(shared: &Shared, bridge: &Bridge) -> Result<(), Failure> {
+        let (present, exists) = Subscriptions::read(shared, bridge).await;
+        if exists && present.former.is_empty() && present.lines.values().all(|line| line.identifier != 0) {
+            return Ok(());
+        }
+        let (mut queue, _) = Self::open(shared, bridge, 1).await?;
+        let subscribing = async {
+            loop {
+                let mut refusal = None;
+                // A message stays in the session until it is acknowledged.
+                queue.link.packets(|packet| {
+                    refusal = refusal.take().or_else(|| check_answer(&mut queue.asked, &packet).err());
+                    true
+                })?;
+                if refusal.is_some() || queue.asked.is_empty() {
+                    return refusal.map_or(Ok(()), Err);
+                }
+                queue.link.exchange().await?;
+            }
+        };
+        let subscribed = timeout(LOAD_TIMEOUT, subscribing).await;
+        queue.link.close().await;
+        subscribed.unwrap_or_else(|_| Err(Failure::later("this broker is silent")))
+    }
+
+    pub(super) async fn open(shared: &Shared, bridge: &Bridge, window: u16) -> Result<(Self, Vec<Note>), Failure> {
+        let link = connect(shared, &bridge.session(), window).await?;
+        let (Subscriptions { lines, former, notes }, _) = Subscriptions::read(shared, bridge).await;
+        let mut queue = Self { link, lines, asked: <_>::default(), limits: *shared.limits.lock(), window };
+        queue.subscribe(RetainHandling::Never, |line| (line.identifier == 0).then_some(INCOMPLETE));
+        // Only now, so that no message of a changed line is missed.
+        for filter in former {
+            client::unsubscribe(&mut queue.link.output, Version::V5, OF_LINE, &[&filter]);
+        }
+        Ok((queue, notes))
+    }
+
+    pub(super) fn terms(&self) -> LocalTerms {
+        let (terms, limits) = (&self.link.terms, self.limits);
+        let (maximum_qos, takes_retained) = (terms.maximum_qos, terms.retain_available);
+        let (window, queue_window) = (limits.window.into(), self.window.into());
+        LocalTerms { limits: limits.decode, window, queue_window, maximum_qos, takes_retained }
+    }
+
+    /// Subscribes again for each line that `identifier` chooses.
+    fn subscribe(&mut self, retained: RetainHandling, identifier: impl Fn(&Line) -> Option<u32>) {
+        for (filter, line) in &mut self.lines {
+            let Some(identifier) = identifier(line) else { continue };
+            (line.identifier, line.is_replaying) = (identifier, retained == RetainHandling::Always);
+            let subscription = SubscribeOut { filter, qos: line.qos, retained, identifier };
+            client::subscribe_one(&mut self.link.output, Version::V5, OF_LINE, &subscription);
+            self.asked.push_back(filter.clone());
+        }
+    }
+
+    pub(super) fn resend_retained(&mut self, of_all: bool) {
+        let is_due = |line: &Line| of_all || line.identifier != line.complete && !line.is_replaying;
+        self.subscribe(RetainHandling::Always, |line| is_due(line).then_some(INCOMPLETE));
+    }
+
+    /// Whether this broker has not begun all that [`Self::resend_retained`] asked for.
+    pub(super) fn is_asking(&self) -> bool {
+        !self.asked.is_empty()
+    }
+
+    /// Records that the retained messages are in the queue.
+    pub(super) fn complete_retained(&mut self) {
+        self.subscribe(RetainHandling::Never, |line| line.is_replaying.then_some(line.complete));
+    }
+
+    pub(super) fn note(&mut self, note: &Note) {
+        let (filter, mut packet) = (&*format!("{BRIDGE_NOTES}{}", note.filter), Vec::new());
+        if note.fingerprint == 0 {
+            client::unsubscribe(&mut packet, Version::V5, OF_NOTE, &[filter]);
+        } else {
+            let (qos, retained, identifier) = (Qos::AtMostOnce, RetainHandling::Never, note.fingerprint);
+            client::subscribe_one(
+                &mut packet,
+                Version::V5,
+                OF_NOTE,
+                &SubscribeOut { filter, qos, retained, identifier },
+            );
+        }
+        // Without the note of a very long filter, its retained messages come again after a restart.
+        if codec::decode(Version::V5, &packet, &self.limits.decode).is_ok() {
+            self.link.output.extend(packet);
+        }
+    }
+
+    /// Tells the machine what has arrived. Returns whether there was anything.
+    pub(super) fn report(&mut self, machine: &mut Machine, shared: &Shared, now: Time) -> Result<bool, Failure> {
+        let mut refusal = None;
+        let has_news = self.link.packets(|packet| {
+            match packet {
+                ServerPacket::Publish(_) if !machine.reads_queue() => return false,
+                ServerPacket::Publish(publish) => machine.queued(publish.packet_id, envelope_of(&publish, now)),
+                ServerPacket::Ack(ack) if ack.kind == AckKind::PubComp => machine.completed(ack.packet_id),
+                ServerPacket::Ack(ack) => machine.published(ack.packet_id, judge(&ack, shared)),
+                other => refusal = refusal.take().or_else(|| check_answer(&mut self.asked, &other).err()),
+            }
+            true
+        })?;
+        refusal.map_or(Ok(has_news), Err)
+    }
+}
+
+fn check_answer(asked: &mut VecDeque<String>, packet: &ServerPacket<'_>) -> Result<(), Failure> {
+    let ServerPacket::SubAck(OF_LINE, codes) = packet else { return Ok(()) };
+    let (filter, [code @ 0x80..=0xFF]) = (asked.pop_front().unwrap_or_default(), codes) else { return Ok(()) };
+    let reason = ReasonCode::from_byte(*code).unwrap_or(ReasonCode::UnspecifiedError).text();
+    Err(Failure::misconfigured(format!("this broker refuses the subscription to `{filter}`: {reason}")))
+}
+
+fn judge(ack: &Ack<'_>, shared: &Shared) -> Result<(), Failure> {
+    let text = ack.reason.text();
+    let is_about_message = match ack.reason {
+        reason if !reason.is_error() => return Ok(()),
+        ReasonCode::NotAuthorized | ReasonCode::TopicNameInvalid | ReasonCode::PayloadFormatInvalid => true,
+        // One retained message too many must not block all others.
+        ReasonCode::QuotaExceeded => {
+            shared.workers.full_queues().is_empty()
+                && shared.retained.counts().messages >= shared.retained.limits().max_messages
+        }
+        _ => false,
+    };
+    Err(match is_about_message {
+        true => Failure::new(Kind::Refused, format!("this broker refuses it: {text}")),
+        false => Failure::later(format!("this broker refuses messages for now: {text}")),
+    })
+}
+
+fn envelope_of(publish: &Publish<'_>, now: Time) -> Envelope {
+    // Earlier versions queued messages for MQTT brokers without a receipt.
+    let Receipt { id, at, qos } = Receipt::of(&client::subscription_ids(publish.properties))
+        .unwrap_or_else(|| Receipt::new(random_id(), publish.qos, wall_millis()));
+    let mut message = message_of(publish, now);
+    message.qos = qos;
+    Envelope { id, at, message }
+}
+
+fn random_id() -> MessageId {
+    let mut bytes = [0; 16];
+    let _ = ring::rand::SecureRandom::fill(&ring::rand::SystemRandom::new(), &mut bytes); // never fails on Linux
+    let number = u128::from_be_bytes(bytes);
+    MessageId { origin: (number >> 64) as u64, worker: 0, sequence: number as u64 }
+}

@@ -1,0 +1,57 @@
+//! Runs one bridge while this node has its session, and waits while another node has it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bridge::{Machine, Settings};
+use brokerd_config::Bridge;
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+
+use super::Shared;
+use super::driver::Driver;
+use super::queue::Queue;
+use super::status::Status;
+
+/// How often a node checks whether it must run a bridge of another node.
+const STANDBY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// An operator's question or order.
+pub(super) type Order = Box<dyn FnOnce(&mut Machine) + Send>;
+
+pub(super) struct Runner {
+    pub(super) bridge: Arc<Bridge>,
+    pub(super) settings: Settings,
+    pub(super) shared: Arc<Shared>,
+    pub(super) status: Arc<Status>,
+    pub(super) orders: mpsc::Receiver<Order>,
+    pub(super) stop: CancellationToken,
+}
+
+impl Runner {
+    /// Drops `prepared` once messages wait in the session, or if another node has it.
+    pub(super) async fn run(mut self, prepared: oneshot::Sender<()>) {
+        let (mut prepared, stop) = (Some(prepared), self.stop.clone());
+        while let Some(is_ready) = stop.run_until_cancelled(self.prepare()).await {
+            drop(prepared.take());
+            if is_ready {
+                Driver::new(&mut self).run().await;
+                self.status.restart_counting();
+            } else {
+                while self.orders.try_recv().is_ok() {} // their senders learn that no machine runs here
+                let _ = timeout(STANDBY_INTERVAL, stop.cancelled()).await;
+            }
+        }
+    }
+
+    async fn prepare(&self) -> bool {
+        if !self.shared.is_here(&self.bridge).await {
+            self.status.standby();
+            return false;
+        }
+        self.status.starting();
+        let prepared = Queue::prepare(&self.shared, &self.bridge).await;
+        prepared.inspect_err(|failure| self.status.cannot_start(&self.bridge.name, &failure.why)).is_ok()
+    }
+}

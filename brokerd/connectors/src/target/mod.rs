@@ -1,0 +1,36 @@
+//! The I/O towards the other side of a bridge: a byte stream to another broker, or a [`Sink`] that takes batches.
+//! Nothing here has a deadline. The caller sets one, and drops the future when it has passed.
+
+mod credentials;
+mod head;
+mod http;
+#[cfg(feature = "kafka")]
+mod kafka;
+mod message;
+#[cfg(feature = "postgres")]
+mod postgres;
+mod progress;
+mod sink;
+mod stream;
+#[cfg(test)]
+mod tests;
+mod tls;
+mod webhook;
+mod websocket;
+
+use brokerd_config::Bridge;
+pub(super) use credentials::password;
+pub(super) use message::Record;
+pub(super) use progress::Progress;
+pub(super) use sink::{Answer, Sink};
+pub(super) use stream::{Stream, open_stream};
+
+/// What is wrong with the files of a bridge, and whether this program knows its kind. Blocks on the disk.
+pub(super) fn problems(bridge: &Bridge) -> Vec<String> {
+    let password = bridge.password_file.as_deref().and_then(|path| credentials::read_password(path).err());
+    let headers = bridge.headers_file.as_deref().and_then(|path| credentials::read_headers(path).err());
+    let trust = bridge.addresses.iter().find_map(|address| tls::Settings::of(bridge, address)?.load().err());
+    let kind = sink::missing(&bridge.target).map(str::to_owned);
+    let named = |why| format!("bridges.{}: {why}", bridge.name);
+    [password, headers, trust, kind].into_iter().flatten().map(named).collect()
+}

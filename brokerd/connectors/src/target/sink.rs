@@ -1,0 +1,112 @@
+//! The servers that take batches. PostgreSQL gets a JSON array, and Kafka gets a record for each message.
+
+use bridge::Failure;
+use brokerd_config::{Bridge, BridgeAddress, Target};
+use brokerd_engine::worker::Workers;
+
+#[cfg(feature = "kafka")]
+use super::kafka::Kafka;
+#[cfg(feature = "postgres")]
+use super::postgres::Postgres;
+use super::webhook::Webhook;
+use super::{Progress, Record};
+
+/// What the target says about some messages together.
+pub(crate) struct Answer {
+    pub(crate) numbers: Vec<u64>,
+    pub(crate) result: Result<(), Failure>,
+}
+
+impl Answer {
+    pub(super) fn about(records: &[Record], result: Result<(), Failure>) -> Self {
+        Self { numbers: records.iter().map(|record| record.number).collect(), result }
+    }
+}
+
+#[allow(private_interfaces, reason = "only this module looks into the variants")]
+pub(crate) enum Sink {
+    Http(Webhook),
+    /// The event rules of this broker.
+    Rules(Workers),
+    #[cfg(feature = "kafka")]
+    Kafka(Box<Kafka>),
+    #[cfg(feature = "postgres")]
+    Postgres(Box<Postgres>),
+}
+
+impl Sink {
+    /// Connects and logs in, but sends no message.
+    pub(crate) async fn connect(bridge: &Bridge, address: &BridgeAddress) -> Result<Self, Failure> {
+        Ok(match &address.target {
+            Target::Http { path } => Self::Http(Box::pin(Webhook::connect(bridge, address, path)).await?),
+            #[cfg(feature = "kafka")]
+            Target::Kafka { .. } => Self::Kafka(Box::new(Box::pin(Kafka::connect(bridge)).await?)),
+            #[cfg(feature = "postgres")]
+            Target::Postgres { database, statement } => {
+                Self::Postgres(Box::new(Box::pin(Postgres::connect(bridge, address, database, statement)).await?))
+            }
+            other => return Err(Failure::misconfigured(missing(other).unwrap_or("this is another MQTT broker"))),
+        })
+    }
+
+    /// Checks what [`Self::connect`] cannot.
+    pub(crate) async fn greet(&mut self) -> Result<(), Failure> {
+        if let Self::Http(webhook) = self { webhook.greet().await } else { Ok(()) }
+    }
+
+    /// Each record is in one answer. Drop the sink too if you drop this future.
+    pub(crate) async fn put(&mut self, batch: Vec<Record>, progress: &Progress) -> Vec<Answer> {
+        match self {
+            Self::Http(webhook) => webhook.put(batch, progress).await,
+            Self::Rules(workers) => {
+                let events: Vec<_> = batch.iter().map(|it| (it.envelope.id, it.envelope.message.payload())).collect();
+                let (done, refusal) = workers.run_event_rules(&events).await;
+                let later =
+                    |reason: mqtt::ReasonCode| Failure::later(format!("an output is refused: {}", reason.text()));
+                let rest = refusal.map(|reason| Answer::about(&batch[done..], Err(later(reason))));
+                (done > 0).then(|| Answer::about(&batch[..done], Ok(()))).into_iter().chain(rest).collect()
+            }
+            #[cfg(feature = "kafka")]
+            Self::Kafka(kafka) => kafka.put(&batch).await,
+            #[cfg(feature = "postgres")]
+            Self::Postgres(postgres) => vec![Answer::about(&batch, postgres.insert(&batch, progress).await)],
+        }
+    }
+
+    /// Whether the next batch needs a new [`Sink::connect`].
+    pub(crate) fn is_broken(&self) -> bool {
+        match self {
+            Self::Http(webhook) => webhook.is_broken(),
+            Self::Rules(_) => false,
+            #[cfg(feature = "kafka")]
+            Self::Kafka(_) => false,
+            #[cfg(feature = "postgres")]
+            Self::Postgres(postgres) => postgres.is_broken(),
+        }
+    }
+}
+
+/// Why this program cannot serve such a bridge.
+pub(super) const fn missing(target: &Target) -> Option<&'static str> {
+    match target {
+        Target::Kafka { .. } if cfg!(not(feature = "kafka")) => {
+            Some("this brokerd was built without kafka: install a package, or build it with `--features kafka`")
+        }
+        Target::Postgres { .. } if cfg!(not(feature = "postgres")) => Some("this brokerd was built without postgres"),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Only has to compile.
+    #[expect(dead_code)]
+    fn futures_are_send(bridge: &Bridge, address: &BridgeAddress, sink: &mut Sink) {
+        fn is_send(_: impl Send) {}
+        is_send(Sink::connect(bridge, address));
+        is_send(sink.greet());
+        is_send(sink.put(Vec::new(), &Progress::default()));
+    }
+}

@@ -1,0 +1,72 @@
+//! Opens the layers of a connection: TCP, the tunnel of a proxy, TLS and WebSocket.
+
+use std::io;
+use std::time::Duration;
+
+use bridge::Failure;
+use brokerd_base::http_client;
+use brokerd_config::{Bridge, BridgeAddress};
+use socket2::SockRef;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::{TcpStream, lookup_host};
+
+use super::credentials::{AGENT, header_map};
+use super::{head, tls, websocket};
+
+/// With little unsent data in the kernel, an accepted write means that a slow line makes progress.
+const MAX_UNSENT: u32 = 32 << 10;
+
+/// Reads and writes are cancel-safe. TLS and WebSocket buffer a few KiB, so a writer must flush.
+pub(crate) trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
+
+impl<T: AsyncRead + AsyncWrite + Unpin + Send> Stream for T {}
+
+pub(crate) async fn open_stream(bridge: &Bridge, address: &BridgeAddress) -> Result<Box<dyn Stream>, Failure> {
+    let trust = tls::trust(bridge, address).await?;
+    let tcp = match &bridge.proxy {
+        Some((host, port)) => tunnel(host, *port, address, bridge.timeout).await?,
+        None => connect(&address.host, address.port, bridge.timeout).await?,
+    };
+    let stream = match trust {
+        Some(trust) => Box::pin(tls::handshake(tcp, trust, bridge, address)).await?,
+        None => Box::new(tcp),
+    };
+    match &address.websocket {
+        Some(path) => Box::pin(websocket::upgrade(stream, bridge, address, path)).await,
+        None => Ok(stream),
+    }
+}
+
+pub(super) async fn connect(host: &str, port: u16, timeout: Duration) -> Result<TcpStream, Failure> {
+    let connecting = async {
+        let addresses = lookup_host((host, port)).await?.collect();
+        let stream = http_client::connect(addresses).await?;
+        stream.set_nodelay(true)?;
+        let socket = SockRef::from(&stream);
+        // Without it, the kernel retransmits for 15 minutes if a firewall has forgotten the connection.
+        socket.set_tcp_user_timeout(Some(timeout))?;
+        // Some sandboxes lack this option. Only the measure of progress is coarser there.
+        let _ = socket.set_tcp_notsent_lowat(MAX_UNSENT);
+        Ok(stream)
+    };
+    connecting
+        .await
+        .map_err(|error: io::Error| Failure::later(format!("cannot connect to {host} port {port}: {error}")))
+}
+
+/// The proxy resolves the name of the address, because this machine may be unable to.
+async fn tunnel(host: &str, port: u16, address: &BridgeAddress, timeout: Duration) -> Result<TcpStream, Failure> {
+    let connected = connect(host, port, timeout).await;
+    let mut stream = connected.map_err(|failure| Failure::later(format!("the proxy: {failure}")))?;
+    let target = format!("{}:{}", address.bracketed_host(), address.port);
+    let headers = header_map(&[("host", &*target), ("user-agent", AGENT)])?;
+    let proxy = format!("the proxy {host} port {port}");
+    let answer = head::exchange(&mut stream, "CONNECT", &target, &headers).await;
+    let status = answer.map_err(|error| Failure::later(format!("{proxy}: {error}")))?.status;
+    let why = format!("{proxy} answers {status} to CONNECT {target}");
+    match status.as_u16() {
+        200..=299 => Ok(stream),
+        403 | 405 | 407 => Err(Failure::misconfigured(format!("{why}: let the proxy allow this without a login"))),
+        _ => Err(Failure::later(why)),
+    }
+}

@@ -1,0 +1,130 @@
+//! Says what this node refuses, and what an operator can do about it.
+
+use brokerd_base::alarms::{Description, Found, named};
+use brokerd_base::registry::Service;
+
+use super::node::{Handoff, Role, State};
+use super::timeouts;
+
+const STATUS_COMMAND: &str = "brokerctl cluster status";
+/// More names would make an alarm unreadable. `cluster status` lists them all.
+const MAX_NAMES: usize = 4;
+
+impl Handoff {
+    /// Why a load balancer must send no clients here.
+    #[must_use]
+    pub fn why_not_ready(&self) -> Option<&'static str> {
+        let state = self.state.lock();
+        match (state.service, state.role) {
+            (Service::Refusing, Role::Member) => Some("no quorum: most nodes of the cluster do not answer"),
+            (Service::Refusing, _) => Some("no quorum: this node waits for a majority that lets it join"),
+            (Service::Paused, Role::Joining) => Some("joining"),
+            _ => None,
+        }
+    }
+
+    /// Whether a view names a complete replica of this node's store.
+    #[must_use]
+    pub fn has_replica(&self) -> bool {
+        self.outgoing.is_named()
+    }
+
+    pub(super) fn report_alarms(&self) {
+        let mut state = self.state.lock();
+        state.lost.retain(|(_, since)| since.elapsed() < timeouts::LOSS_ALARM);
+        let mut found: Vec<Found> = self.no_quorum(&state).into_iter().chain(self.no_replica()).collect();
+        for store in
+            state.saved.view.iter().filter(|_| state.service == Service::Degraded).flat_map(|view| view.offline())
+        {
+            let holder = store
+                .replica
+                .as_ref()
+                .map(|replica| format!(", or start `{}` and give it disk space", replica.node))
+                .unwrap_or_default();
+            let removal = named("brokerctl cluster force-leave", &store.node, "brokerctl cluster force-leave NAME");
+            let what = Description::new(
+                format!(
+                    "no node has the sessions of `{}`: messages for them are refused, and so are unknown persistent sessions",
+                    store.node
+                ),
+                format!(
+                    "Start `{}`{holder}. Only if its data is gone for good, run `{removal}`, which gives up these sessions.",
+                    store.node
+                ),
+            );
+            found.push(Found::critical("store_offline", &store.node, what, STATUS_COMMAND));
+        }
+        for (node, _) in &state.lost {
+            let what = Description::new(
+                format!(
+                    "`{node}` has returned without its latest data, and had no usable replica: sessions or messages may be lost"
+                ),
+                "The cluster goes on with what is left. Have publishers repeat what they can, and import a backup if you have one.",
+            );
+            found.push(Found::critical("store_lost", node, what, STATUS_COMMAND));
+        }
+        // After a restart of all nodes, only the view knows of them.
+        let contacts = self.parts.network.contacts();
+        let witnesses = state.saved.view.iter().filter(|_| state.service.is_serving()).flat_map(|view| &view.witnesses);
+        for node in witnesses.map(|it| &it.name).filter(|name| contacts.iter().all(|contact| contact.name != **name)) {
+            let removal = named("brokerctl cluster force-leave", node, "brokerctl cluster force-leave NAME");
+            let what = Description::new(
+                format!("`{node}` has not returned, so the cluster may not survive another failure"),
+                format!("Start `{node}`. If it is gone for good, run `{removal}`."),
+            );
+            found.push(Found::warning("member_down", node, what, STATUS_COMMAND));
+        }
+        if state.conflict_at.is_some_and(|at| at.elapsed() < timeouts::LOSS_ALARM) {
+            let what = Description::new(
+                "two nodes have disagreed about the members of the cluster: sessions or messages may be lost",
+                "Look for a node that was started from an old copy of `node.data_dir`. Have publishers repeat what they can.",
+            );
+            found.push(Found::critical("view_conflict", self.name(), what, STATUS_COMMAND));
+        }
+        if let Some(error) = &state.save_error {
+            let what = Description::new(
+                format!("this node cannot vote, so the cluster may not survive another failure: {error}"),
+                "Free some space in `node.data_dir`, or repair its disk.",
+            );
+            found.push(Found::critical("no_vote", self.name(), what, STATUS_COMMAND));
+        }
+        drop(state);
+        self.parts.alarms.report("handoff", found, tokio::time::Instant::now());
+    }
+
+    fn no_quorum(&self, state: &State) -> Option<Found> {
+        let view = state
+            .saved
+            .view
+            .as_ref()
+            .filter(|_| state.service == Service::Refusing && matches!(state.role, Role::Member | Role::Joining))?;
+        let is_missing = |name: &&str| *name != self.name() && state.links.0.iter().all(|(linked, _)| linked != name);
+        let missing: Vec<&str> =
+            view.members.iter().chain(&view.witnesses).map(|member| &*member.name).filter(is_missing).collect();
+        let more = if missing.len() > MAX_NAMES { " and others" } else { "" };
+        let what = match missing.is_empty() {
+            true => Description::new(
+                "this node refuses persistent sessions and messages at QoS 1 and 2, because the change of the view does not end",
+                "Check the links between all nodes, and look for a node with a hanging or full disk.",
+            ),
+            false => Description::new(
+                format!(
+                    "this node refuses persistent sessions and messages at QoS 1 and 2, because it does not reach `{}`{more}",
+                    missing[..missing.len().min(MAX_NAMES)].join("`, `")
+                ),
+                "Start those nodes or repair the network. Only if they are gone for good, run `brokerctl cluster force-leave NAME` for each, \
+                 which gives up their sessions that have no replica.",
+            ),
+        };
+        Some(Found::critical("no_quorum", self.name(), what.field("missing_nodes", missing.len()), STATUS_COMMAND))
+    }
+
+    fn no_replica(&self) -> Option<Found> {
+        let why = Some(self.outgoing.why_missing()).filter(|why| !why.is_empty())?;
+        let what = Description::new(
+            format!("no other node has a replica of this node's sessions: {why}"),
+            "The sessions end if this node is lost. Start another node, or fix the cause.",
+        );
+        Some(Found::warning("no_copy", "sessions", what, STATUS_COMMAND).after(timeouts::NO_REPLICA))
+    }
+}

@@ -1,0 +1,214 @@
+#![allow(clippy::unwrap_used)]
+
+use super::{Survey, next, settled};
+use crate::view::{Departure, Replica, View};
+use crate::wire::Status;
+
+/// Nodes with links to each other.
+fn nodes(names: &[&str]) -> Vec<Status> {
+    let node = |(directory, name): (u64, &&str)| Status {
+        name: (*name).into(),
+        generation: 1,
+        directory,
+        is_durable: true,
+        ..Status::default()
+    };
+    let mut all: Vec<Status> = (1..).zip(names).map(node).collect();
+    link(&mut all);
+    all
+}
+
+fn link(all: &mut [Status]) {
+    let linked: Vec<(String, u64)> = all.iter().map(|status| (status.name.clone(), status.generation)).collect();
+    all.iter_mut().for_each(|status| status.linked.clone_from(&linked));
+}
+
+fn decide(view: &View, statuses: &[Status]) -> Option<View> {
+    next(view, &Survey { statuses, is_patient: false }).inspect(|next| assert!(next.is_valid(), "{next:?}"))
+}
+
+/// A serving cluster in which each store has 10 commits, and a replica on the next node.
+fn cluster(names: &[&str]) -> (View, Vec<Status>) {
+    let mut all = nodes(names);
+    let view = settled(&decide(&View::default(), &all).unwrap());
+    for (place, member) in view.members.iter().enumerate() {
+        let holder = (place + 1) % names.len();
+        all[holder].replicas.push((member.store, 10));
+        (all[place].store, all[place].commits) = (member.store, 10);
+        all[place].replica = Some(Replica { node: names[holder].into(), id: member.store });
+    }
+    (decide(&view, &all).unwrap(), all)
+}
+
+fn fail(all: &mut Vec<Status>, name: &str) -> Status {
+    let failed = all.remove(all.iter().position(|status| status.name == name).unwrap());
+    all.iter_mut().for_each(|status| status.down.push(name.into()));
+    link(all);
+    failed
+}
+
+fn restart(all: &mut Vec<Status>, status: Status) {
+    all.push(Status { generation: 2, replica: None, ..status });
+    link(all);
+}
+
+fn importers(view: &View) -> Vec<(&str, &str)> {
+    view.stores.iter().filter_map(|store| Some((&*store.node, store.importer.as_deref()?))).collect()
+}
+
+#[test]
+fn healthy_cluster_keeps_its_view() {
+    let (view, all) = cluster(&["a", "b", "c"]);
+    assert!(view.is_settled() && view.stores.iter().all(|store| store.replica.is_some()));
+    assert_eq!(decide(&view, &all), None);
+}
+
+#[test]
+fn silent_member_is_awaited_until_it_is_down() {
+    let (view, mut all) = cluster(&["a", "b", "c"]);
+    assert_eq!(decide(&view, &all[..2]), None);
+    fail(&mut all, "c");
+    assert_eq!(next(&view, &Survey { statuses: &all, is_patient: true }), None);
+    let after = decide(&view, &all).unwrap();
+    assert_eq!(importers(&after), [("c", "a")]);
+    assert_eq!(after.store(all[1].store).unwrap().replica, None);
+    assert_eq!(settled(&after).stores.len(), 2);
+}
+
+#[test]
+fn copy_with_more_commits_wins() {
+    for (commits, expected) in [(9, vec![("c", "a")]), (10, vec![]), (11, vec![])] {
+        let (view, mut all) = cluster(&["a", "b", "c"]);
+        let c = fail(&mut all, "c");
+        restart(&mut all, Status { commits, ..c.clone() });
+        let after = decide(&view, &all).unwrap();
+        assert_eq!(importers(&after), expected);
+        assert_eq!(after.member("c").unwrap().store == c.store, expected.is_empty());
+    }
+}
+
+#[test]
+fn one_broken_link_fences_one_node() {
+    let (view, mut all) = cluster(&["a", "b", "c", "d"]);
+    all[0].down = vec!["b".into(), "c".into()];
+    let after = decide(&view, &all).unwrap();
+    assert_eq!(after.former.iter().map(|former| &*former.name).collect::<Vec<_>>(), ["a"]);
+}
+
+#[test]
+fn store_without_a_copy_is_offline_until_an_operator_removes_it() {
+    let (view, mut all) = cluster(&["a", "b", "c", "d", "e"]);
+    let b = fail(&mut all, "b");
+    fail(&mut all, "c");
+    let after = settled(&decide(&view, &all).unwrap());
+    assert_eq!(after.offline().map(|store| &*store.node).collect::<Vec<_>>(), ["b"]);
+    all[0].replica = None;
+    all[0].removed.push("b".into());
+    let after = decide(&after, &all).unwrap();
+    assert!(after.offline().next().is_none() && after.abandoned == [b.store] && after.lost.is_empty());
+}
+
+#[test]
+fn outdated_copy_is_used_only_when_both_nodes_are_back() {
+    let (view, mut all) = cluster(&["a", "b", "c", "d", "e"]);
+    let (b, c) = (fail(&mut all, "b"), fail(&mut all, "c"));
+    restart(&mut all, Status { commits: 3, ..b.clone() });
+    assert_eq!(decide(&view, &all).unwrap().offline().count(), 1);
+    restart(&mut all, Status { replicas: Vec::new(), ..c });
+    let after = decide(&view, &all).unwrap();
+    assert_eq!((after.member("b").unwrap().store, &after.lost[..]), (b.store, &["b".to_owned()][..]));
+}
+
+#[test]
+fn stopping_node_hands_over_its_vote() {
+    let (view, mut all) = cluster(&["a", "b"]);
+    assert!(view.member("a").unwrap().is_voter);
+    all[0].departure = Some(Departure::Stopped { is_empty: true });
+    let after = decide(&view, &all).unwrap();
+    assert!(after.member("b").unwrap().is_voter && after.stores.len() == 1);
+}
+
+#[test]
+fn voters_are_spread_over_zones() {
+    let mut all = nodes(&["a", "b", "c", "d"]);
+    all.iter_mut().zip(["x", "x", "x", "y"]).for_each(|(status, zone)| status.zone = zone.into());
+    let view = decide(&View::default(), &all).unwrap();
+    assert_eq!(view.voters().map(|voter| &*voter.name).collect::<Vec<_>>(), ["a", "b", "d"]);
+}
+
+#[test]
+fn fenced_third_node_votes_until_it_returns_or_is_removed() {
+    let voters = |view: &View| view.voters().map(|voter| voter.name.clone()).collect::<String>();
+    let (view, mut all) = cluster(&["a", "b", "c"]);
+    let c = fail(&mut all, "c");
+    let two = settled(&decide(&view, &all).unwrap());
+    assert_eq!((two.members.len(), voters(&two)), (2, "abc".into()));
+
+    let mut removing = all.clone();
+    removing[0].removed.push("c".into());
+    assert_eq!(voters(&decide(&two, &removing).unwrap()), "a");
+
+    fail(&mut all, "a");
+    restart(&mut all, c);
+    let moved = decide(&two, &all).unwrap();
+    assert_eq!((moved.members.len(), voters(&moved)), (2, "bca".into()));
+}
+
+#[test]
+fn stopped_node_gives_up_its_vote() {
+    let (view, mut all) = cluster(&["a", "b", "c"]);
+    all[2].departure = Some(Departure::Stopped { is_empty: true });
+    assert_eq!(decide(&view, &all).unwrap().voters().count(), 1);
+}
+
+/// Lets the members without a replica choose their replica nodes at the same time. Returns the most replicas on one node.
+fn place_replicas(view: &mut View, zone_of: impl Fn(&str) -> bool) -> usize {
+    let before = view.clone();
+    for store in view.stores.iter_mut().filter(|store| store.replica.is_none()) {
+        let chosen = before.replica_node(&store.node, |member| Some(zone_of(&member.name) == zone_of(&store.node)));
+        store.replica = chosen.map(|member| Replica { node: member.name.clone(), id: store.id });
+        assert_ne!(chosen.map(|member| &member.name), Some(&store.node));
+    }
+    let holders: Vec<_> = view.stores.iter().filter_map(|store| Some(&store.replica.as_ref()?.node)).collect();
+    holders.iter().map(|node| holders.iter().filter(|other| *other == node).count()).max().unwrap_or(0)
+}
+
+#[test]
+fn replicas_are_spread_in_any_order_of_joining() {
+    let names = ["a", "b", "c", "d", "e", "f", "g", "h", "i", "j"];
+    let founded = |names| settled(&decide(&View::default(), &nodes(names)).unwrap());
+    assert_eq!(place_replicas(&mut founded(&names), |_| true), 1, "all at once");
+    assert_eq!(place_replicas(&mut founded(&names), |name| name < "f"), 1, "two zones");
+
+    let mut view = founded(&names[..1]);
+    for count in 2..=names.len() {
+        let mut joined = settled(&decide(&view, &nodes(&names[..count])).unwrap());
+        joined.stores.iter_mut().zip(&view.stores).for_each(|(store, before)| store.replica = before.replica.clone());
+        view = joined;
+        assert!(place_replicas(&mut view, |_| true) <= 2, "one by one: {:?}", view.stores);
+    }
+    assert!(view.stores.iter().all(|store| store.replica.is_some()));
+}
+
+#[test]
+fn one_of_two_views_forced_at_once_wins() {
+    let parent = View { cluster: 7, number: 4, round: 2, served_round: 2, ..View::default() };
+    let [first, second] = [8, 9].map(|cluster| View { round: 3, ..super::forced(&parent, cluster) });
+    assert!(first.follows(&second) && !second.follows(&first));
+    assert!(!first.follows(&settled(&second)), "a view that has served must merge its sessions");
+}
+
+#[test]
+fn failed_node_joins_after_the_import_and_after_it_has_cleared_its_store() {
+    let (view, mut all) = cluster(&["a", "b", "c"]);
+    all.iter_mut().for_each(|status| status.can_seal = true);
+    let failed = fail(&mut all, "c");
+    let importing = decide(&view, &all).unwrap();
+    restart(&mut all, failed);
+    let admits = |view: &View, all: &[Status]| decide(view, all).is_some_and(|next| next.member("c").is_some());
+    assert!(!admits(&importing, &all) && admits(&settled(&importing), &all));
+    all[1].can_seal = false;
+    assert!(admits(&importing, &all), "with an earlier version, the cluster pauses anyway");
+    all[2].is_clearing = true;
+    assert!(!admits(&settled(&importing), &all));
+}

@@ -1,0 +1,274 @@
+//! Changes the view. A node that needs a change tells the first member that it reaches. That one polls all nodes,
+//! proposes what `controller` computes, and leads the members through the steps of the round. Two coordinators at once
+//! are only slower: the voters choose one view, and each step is taken once.
+
+use std::sync::Arc;
+
+use brokerd_base::time::wall_millis;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::controller::{self, Survey};
+use super::node::{Handoff, Replication, Role, State};
+use super::ports::Contact;
+use super::raft::{Decision, Quorum};
+use super::timeouts;
+use super::view::{Member, View, new_id};
+use super::wire::{Ask, Status, Step};
+
+/// What a coordinator remembers between two attempts.
+#[derive(Default)]
+struct Progress {
+    /// The round, and the step that the members are to take.
+    step: (u64, Step),
+    attempt: u64,
+}
+
+impl Handoff {
+    pub(super) async fn coordinate(self: Arc<Self>) {
+        let (mut changes, mut progress, mut pause) =
+            (self.changed.subscribe(), Progress::default(), *timeouts::RETRY.start());
+        let mut links = self.parts.network.changes();
+        loop {
+            let contacts = self.parts.network.contacts();
+            let (is_nudged, view) = {
+                let mut state = self.state.lock();
+                let is_nudged = std::mem::take(&mut state.is_nudged);
+                (is_nudged, (is_nudged || self.needs_change(&state, &contacts)).then(|| state.saved.view.clone()))
+            };
+            let Some(view) = view else {
+                pause = *timeouts::RETRY.start();
+                tokio::select! { biased; _ = changes.changed() => {} Ok(()) = links.changed() => {} }
+                continue;
+            };
+            let has_progressed = match &view {
+                None => self.found(&contacts).await,
+                Some(view) if !is_nudged && self.nudge(view, &contacts).await => false,
+                Some(view) => self.has_view(Some(view)) && self.lead(view, &contacts, &mut progress).await,
+            };
+            if has_progressed || !self.has_view(view.as_ref()) {
+                pause = *timeouts::RETRY.start();
+                continue;
+            }
+            // Coordinators that compete get out of step.
+            let jitter = new_id(self.name(), progress.attempt, format_args!("pause")) % 20;
+            sleep(*timeouts::RETRY.start() + std::time::Duration::from_millis(jitter)).await;
+            let (was_patient, started) = (self.is_patient(&self.state.lock()), Instant::now());
+            let links_now = super::node::linked(&contacts);
+            let is_news = |state: &State| {
+                (state.is_nudged || state.links.0 != links_now || state.saved.view != view).then_some(())
+            };
+            let _ = timeout(if was_patient { timeouts::TICK } else { pause }, self.wait_for(is_news)).await;
+            pause = if started.elapsed() < pause { pause } else { (pause * 2).min(*timeouts::RETRY.end()) };
+        }
+    }
+
+    fn needs_change(&self, state: &State, contacts: &[Contact]) -> bool {
+        let view = match (state.role, &state.saved.view) {
+            (Role::Fenced | Role::Gone, _) => return false,
+            (Role::Member, Some(view)) => view,
+            _ => return true,
+        };
+        if self.wants_switch(state, view) || state.raft_report().is_some_and(|report| report.has_other_voters(view)) {
+            return true;
+        }
+        let named = self.own(view).and_then(|own| view.store(own.store)?.replica.as_ref());
+        let is_replica_named = match &state.replication {
+            Replication::None => named.is_none(),
+            Replication::InSync { replica, .. } => named == Some(replica),
+            Replication::Dropping { .. } => false,
+        };
+        let is_outside =
+            |contact: &Contact| takes_part(contact) && view.process(&contact.name, contact.generation).is_none();
+        let is_fit =
+            |id| state.held.get(&id).is_some_and(|held| held.unfit.is_some_and(|(until, _)| until <= Instant::now()));
+        let can_import = view.offline().any(|store| store.replica.as_ref().is_some_and(|replica| is_fit(replica.id)));
+        let has_news =
+            !state.removed.is_empty() || self.must_stand_down(state) || can_import || contacts.iter().any(is_outside);
+        !view.is_settled() || !is_replica_named || has_news || !self.down(state, view, contacts).is_empty()
+    }
+
+    /// Asks the first voter or member with a link to lead. Returns false if that is this node, or if it does not answer in
+    /// this view: it may have lost its directory, and founded another cluster.
+    async fn nudge(self: &Arc<Self>, view: &View, contacts: &[Contact]) -> bool {
+        let is_reached = |member: &&Member| {
+            member.name == self.name() || contacts.iter().any(|it| it.name == member.name && takes_part(it))
+        };
+        let first = view.voters().chain(&view.members).find(is_reached).filter(|first| first.name != self.name());
+        let Some(first) = first else { return false };
+        !self.ask_all(vec![first.name.clone()], Some(view), Ask::Nudge, |_| false).await.is_empty()
+    }
+
+    /// This node and all peers with replicas.
+    fn reachable(&self, contacts: &[Contact]) -> Vec<String> {
+        let peers = contacts.iter().filter(|contact| takes_part(contact)).map(|contact| contact.name.clone());
+        peers.chain([self.name().to_owned()]).collect()
+    }
+
+    async fn poll(self: &Arc<Self>, view: Option<&View>, contacts: &[Contact], step: Step) -> Vec<Status> {
+        let answers = self.ask_all(self.reachable(contacts), view, Ask::Poll(step), |_| false).await;
+        let mut statuses: Vec<Status> = answers.into_iter().filter_map(|answer| answer.status).collect();
+        statuses.sort_by(|one, next| one.name.cmp(&next.name));
+        statuses
+    }
+
+    /// Without a view: takes that of a peer. If none has one, the node with the lowest name makes the first.
+    async fn found(self: &Arc<Self>, contacts: &[Contact]) -> bool {
+        let statuses = self.poll(None, contacts, Step::None).await;
+        let (network, linked) = (&self.parts.network, contacts.iter().filter(|contact| contact.is_linked));
+        if linked.clone().any(|contact| contact.replicates == Some(false)) {
+            self.serve_unreplicated().await;
+            return false;
+        }
+        let may_found = {
+            let state = self.state.lock();
+            let has_searched =
+                statuses.len() > 1 || state.has_sessions || state.since.elapsed() >= self.parts.timeouts.first_contact;
+            let is_first =
+                statuses.len() == linked.count() + 1 && statuses.first().is_some_and(|first| first.name == self.name());
+            let misses_member = state.role == Role::Unreplicated && network.misses_member();
+            state.saved.view.is_none() && has_searched && is_first && network.is_ready() && !misses_member
+        };
+        let cluster = new_id(self.name(), network.generation(), format_args!("cluster/{}", wall_millis()));
+        let empty = View { cluster, founded: wall_millis(), ..View::default() };
+        let first = controller::next(&empty, &Survey { statuses: &statuses, is_patient: false }).filter(|_| may_found);
+        let first = first.map(|first| Decision::first(first, statuses.iter().all(|status| status.allows_raft)));
+        first.map(|first| self.update(|state| self.install(state, first))).is_some()
+    }
+
+    /// One attempt to change the view, or to get on with its round.
+    async fn lead(self: &Arc<Self>, view: &View, contacts: &[Contact], progress: &mut Progress) -> bool {
+        if progress.step.0 != view.round || progress.step.1 == Step::None {
+            // A member of an earlier version could not read the steps before `Flush`.
+            progress.step = (view.round, if view.simple_failover().is_some() { Step::None } else { Step::Flush });
+        }
+        let mut statuses = self.poll(Some(view), contacts, progress.step.1).await;
+        if let (Some(partner), [own]) = (self.lost_partner(view), &mut statuses[..]) {
+            own.removed.push(partner);
+        }
+        let survey = Survey { statuses: &statuses, is_patient: self.is_patient(&self.state.lock()) };
+        if !self.has_majority(view, &statuses) {
+            return self.force(view, contacts, &survey);
+        }
+        if let Some(next) = controller::next(view, &survey).or_else(|| self.repeated(view, &statuses)) {
+            // The partner may have gone on alone.
+            return !awaits_partner(view, &statuses) && self.propose(view, contacts, &statuses, next, progress).await;
+        }
+        let step_of = |member: &Member| {
+            statuses.iter().find(|it| it.name == member.name && it.generation == member.generation).map(|it| it.step)
+        };
+        let done = view.members.iter().map(step_of).min().flatten().filter(|_| !view.is_settled());
+        match done.map(Step::next) {
+            None => false,
+            Some(None) => self.propose(view, contacts, &statuses, controller::settled(view), progress).await,
+            Some(Some(step)) => {
+                progress.step.1 = if controller::imports_first(view, &survey) { step } else { step.max(Step::Flush) };
+                // The next poll waits for the step, unless a member is leaving and takes no more steps.
+                !statuses.iter().any(|it| it.departure.is_some() && view.process(&it.name, it.generation).is_some())
+            }
+        }
+    }
+
+    fn has_majority(&self, view: &View, statuses: &[Status]) -> bool {
+        if self.state.lock().saved.raft.is_some() {
+            return Quorum::new(view, statuses).is_present();
+        }
+        view.is_majority(|voter| statuses.iter().any(|status| status.directory == voter.directory))
+    }
+
+    /// The same view with the next number, for the switch to Raft, or to undo an interrupted change of Raft's voters.
+    fn repeated(&self, view: &View, statuses: &[Status]) -> Option<View> {
+        let has_answered =
+            |member: &Member| statuses.iter().any(|it| it.name == member.name && it.generation == member.generation);
+        let is_needed = view.is_settled()
+            && view.members.iter().all(has_answered)
+            && (self.check_switch(view, statuses) || Quorum::new(view, statuses).has_other_voters());
+        is_needed.then(|| View { number: view.number + 1, ..view.clone() })
+    }
+
+    /// The other one of two nodes, if both have restarted, and it has lost its directory and founded another cluster.
+    fn lost_partner(&self, view: &View) -> Option<String> {
+        let state = self.state.lock();
+        let is_pair = view.is_pair() && state.role == Role::Joining;
+        let partner = view.members.iter().find(|member| is_pair && state.unrelated.contains(&member.name))?;
+        Some(partner.name.clone())
+    }
+
+    /// Goes on without a majority of the voters, if they are gone for good.
+    fn force(&self, view: &View, contacts: &[Contact], survey: &Survey<'_>) -> bool {
+        let state = self.state.lock();
+        // A node that answers without its vote has lost its directory.
+        let is_known = |name: &String| survey.statuses.iter().any(|it| it.name == *name || it.removed.contains(name));
+        // Raft's voters change before the view does. A silent new one may be part of a majority.
+        let misses_new_voter = !Quorum::new(view, survey.statuses).new_voters().all(is_known);
+        let uses_raft = state.saved.raft.is_some();
+        // The poll may be older than the group of this node.
+        if misses_new_voter || survey.statuses.iter().any(|status| status.raft.is_some() != uses_raft) {
+            return false;
+        }
+        let is_pair = view.is_pair() && matches!(state.role, Role::Member);
+        let alone_since = state.since.max(state.link_lost_at);
+        let has_waited = !state.service.is_serving() && alone_since.elapsed() >= self.parts.timeouts.pair;
+        let is_gone = |member: &Member| {
+            let has_ended =
+                contacts.iter().any(|contact| contact.name == member.name && contact.is_down && contact.has_ended);
+            is_known(&member.name) || is_pair && (has_ended || has_waited)
+        };
+        let cluster = new_id(self.name(), self.parts.network.generation(), format_args!("forced/{}", view.cluster));
+        // Silent witnesses can be a majority without any member.
+        let is_alone = view.members.iter().all(is_gone) && !view.is_majority(|voter| !is_gone(voter));
+        let next = is_alone.then(|| controller::next(&controller::forced(view, cluster), survey));
+        drop(state);
+        let Some(next) = next.flatten().filter(|_| self.has_view(Some(view))) else { return false };
+        tracing::warn!("most voters are gone for good, or one of two nodes: going on with a forced view");
+        self.update(|state| self.install(state, Decision::first(next, uses_raft)));
+        true
+    }
+
+    /// Has the voters choose the view after `view`. That is `next`, unless they may have chosen another one.
+    async fn propose(
+        self: &Arc<Self>,
+        view: &View,
+        contacts: &[Contact],
+        statuses: &[Status],
+        next: View,
+        progress: &mut Progress,
+    ) -> bool {
+        progress.attempt += 1;
+        let Some(own) = self.state.lock().saved.decision().filter(|own| own.view == *view) else { return false };
+        let chosen = match own.group {
+            Some(group) => self.submit(group, &Quorum::new(view, statuses), next).await,
+            None => self.paxos_propose(view, statuses, next, &mut progress.attempt).await,
+        };
+        let Some(chosen) = chosen else { return false };
+        // The others come first, because this node may drop its links when it learns that it is no longer a member.
+        let peers = self.reachable(contacts).into_iter().filter(|name| name != self.name()).collect();
+        let is_member = self.own(&chosen.view).is_some();
+        if is_member {
+            self.learn(&chosen, false);
+        }
+        let (this, told) = (self.clone(), chosen.clone());
+        let telling = tokio::spawn(brokerd_base::boxed(async move {
+            drop(this.ask_with(peers, Some(&told), Ask::Poll(Step::None), |_| false).await)
+        }));
+        if !is_member {
+            let _ = timeout(timeouts::STEP, telling).await;
+            self.learn(&chosen, false);
+        }
+        true
+    }
+}
+
+fn takes_part(contact: &Contact) -> bool {
+    contact.is_linked && contact.replicates == Some(true)
+}
+
+/// Whether one of two nodes has restarted, and the other has not answered.
+fn awaits_partner(view: &View, statuses: &[Status]) -> bool {
+    let has_answered = |member: &Member| {
+        statuses
+            .iter()
+            .any(|it| it.name == member.name || it.directory == member.directory || it.removed.contains(&member.name))
+    };
+    let has_survivor = statuses.iter().any(|status| view.process(&status.name, status.generation).is_some());
+    view.members.len() == 2 && !has_survivor && !view.members.iter().all(has_answered)
+}

@@ -1,0 +1,248 @@
+//! A member's steps in a round. No session moves meanwhile, and messages at QoS 1 or 2 are routed only during the
+//! step Import. If the members change again, a new round repeats the steps, and keeps what this one has loaded.
+
+use std::sync::Arc;
+
+use brokerd_base::registry::{Candidate, Epoch};
+use bytes::Bytes;
+use store::{Label, Note, Op};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep};
+use tracing::Instrument;
+
+use super::in_doubt::InDoubt;
+use super::node::{Handoff, Role, Round, State, names};
+use super::pipeline::pipelined;
+use super::timeouts;
+use super::view::{Member, View};
+use super::wire::{self, Contest, Session, Step};
+
+/// The most sessions in one request, and the most bytes of their client ids.
+const PAGE: usize = 4096;
+const PAGE_BYTES: usize = 256 << 10;
+
+enum Work {
+    Step(Step),
+    /// A round in which this node was a member has settled.
+    Resume,
+    /// This node is not a member yet, and its store is outdated.
+    Clear,
+}
+
+impl Handoff {
+    pub(super) async fn take_steps(self: Arc<Self>) {
+        loop {
+            self.wait_for(|state| self.work(state).map(drop)).await;
+            let stepping = self.stepping.lock().await;
+            let Some((work, view)) = self.work(&self.state.lock()) else { continue };
+            let span = tracing::info_span!("failover", round = view.round);
+            match (work, self.own(&view)) {
+                (Work::Clear, _) => {
+                    if self.clear_before_joining(&view).await.is_none() {
+                        drop(stepping);
+                        sleep(timeouts::STEP).await;
+                    }
+                }
+                (_, None) => {}
+                (Work::Resume, Some(own)) => self.resume(&view, own).instrument(span).await,
+                (Work::Step(step), Some(own)) => {
+                    let began = Instant::now();
+                    if self.unless_stopping(self.take_step(step, &view, own).instrument(span).await).is_none() {
+                        drop(stepping);
+                        sleep(timeouts::TICK).await;
+                        continue;
+                    }
+                    tracing::debug!(round = view.round, ?step, took = ?began.elapsed(), "took a step of a round");
+                    self.update(|state| {
+                        state.round.done = if is_current(state, &view) { step } else { state.round.done }
+                    });
+                }
+            }
+        }
+    }
+
+    fn work(&self, state: &State) -> Option<(Work, View)> {
+        if state.role == Role::Joining && super::returning::must_clear(state, &self.parts.network.contacts()) {
+            return Some((Work::Clear, state.saved.view.clone()?));
+        }
+        let view = state.saved.view.as_ref().filter(|_| state.role == Role::Member)?;
+        let work = if view.served_round >= self.own(view)?.joined && state.round.served != view.served_round {
+            Work::Resume
+        } else {
+            let Round { done, target, .. } = state.round;
+            let next = if target < Step::Flush { done.next()? } else { done.next()?.max(Step::Flush) };
+            (next <= target && !view.is_settled()).then_some(Work::Step(next))?
+        };
+        Some((work, view.clone()))
+    }
+
+    /// Discards a result for which the workers may have ended too early. The round then waits until this node has left the
+    /// view, and the next one repeats the work with the next owner of its store.
+    pub(super) fn unless_stopping<T>(&self, result: Option<T>) -> Option<T> {
+        result.filter(|_| !self.parts.host.is_stopping())
+    }
+
+    /// Runs work that depends on other nodes, until the round ends.
+    pub(super) async fn in_round<T>(&self, view: &View, work: impl Future<Output = T>) -> Option<T> {
+        tokio::select! {
+            biased;
+            () = self.wait_for(|state| (!is_current(state, view)).then_some(())) => None,
+            result = work => Some(result),
+        }
+    }
+
+    /// Sends a page to these members at once. `None` unless all answer.
+    pub(super) async fn ask_members(
+        self: &Arc<Self>,
+        view: &View,
+        is_asked: impl Fn(&str) -> bool,
+        request: Bytes,
+    ) -> Option<Vec<Bytes>> {
+        let mut asked = JoinSet::new();
+        for member in view.members.iter().filter(|member| is_asked(&member.name)) {
+            let (this, node, request) = (self.clone(), member.name.clone(), request.clone());
+            asked.spawn(brokerd_base::boxed(async move {
+                match node == this.name() {
+                    true => Some(this.answer(request).await),
+                    false => this.parts.network.ask(&node, request, timeouts::PAGE).await,
+                }
+            }));
+        }
+        asked.join_all().await.into_iter().map(|answer| answer.filter(|answer| !answer.is_empty())).collect()
+    }
+
+    async fn take_step(self: &Arc<Self>, step: Step, view: &View, own: &Member) -> Option<()> {
+        let (host, network) = (&self.parts.host, &self.parts.network);
+        match step {
+            Step::None => Some(()),
+            Step::Quiesce => {
+                self.in_round(view, host.quiesce()).await?;
+                self.in_round(view, network.flush_members()).await
+            }
+            Step::Seal => self.in_round(view, self.seal(view)).await?,
+            Step::Import => self.import_early(view).await,
+            Step::Flush => {
+                self.in_round(view, host.quiesce()).await?;
+                let missed = host.take_missed().await.into_iter().map(InDoubt::missed);
+                let in_doubt = missed.chain(network.take_in_doubt().into_iter().map(InDoubt::unacknowledged));
+                self.state.lock().round.in_doubt.extend(in_doubt);
+                self.in_round(view, network.flush_members()).await
+            }
+            Step::Load => {
+                self.load(view, own).await?;
+                // This also waits until the leases of fenced nodes have ended.
+                self.in_round(view, host.await_routes()).await?.then_some(())
+            }
+            Step::Compare => {
+                // All members do this before any announces the loaded sessions. A registrar would refuse those in favour of
+                // the old rows, and then have neither.
+                network.forget_owners(&self.removed(view));
+                self.in_round(view, self.compare(view, own)).await?
+            }
+            Step::Replay => {
+                self.pin(view);
+                self.in_round(view, self.replay(view)).await??;
+                self.store_waiting(view).await
+            }
+        }
+    }
+
+    /// The registrars whose processes are no longer members.
+    fn removed(&self, view: &View) -> Vec<String> {
+        let state = self.state.lock();
+        let before = state.round.pinned.iter().flat_map(|(_, members)| members);
+        before.filter(|it| view.process(&it.name, it.generation).is_none()).map(|it| it.name.clone()).collect()
+    }
+
+    /// Sets the registrars of the round.
+    fn pin(&self, view: &View) {
+        // A removed row may have been a claim of a session that is still on this node.
+        let has_removed = !self.removed(view).is_empty();
+        let round = &mut self.state.lock().round;
+        round.pinned = Some((view.round, view.members.clone()));
+        self.parts.network.pin(
+            names(&view.members),
+            view.round,
+            has_removed || !round.loaded.is_empty() || view.is_merge,
+        );
+    }
+
+    /// Finds sessions that two stores have, because a move was interrupted or two clusters have met.
+    async fn compare(self: &Arc<Self>, view: &View, own: &Member) -> Option<()> {
+        let host = &self.parts.host;
+        let mut candidates = host.candidates(own.joined > view.served_round).await.into_iter();
+        let requests = std::iter::from_fn(|| {
+            let (mut page, mut bytes) =
+                (Contest { round: view.round, node: own.name.clone(), sessions: Vec::new() }, 0);
+            while page.sessions.len() < PAGE
+                && bytes < PAGE_BYTES
+                && let Some(candidate) = candidates.next()
+            {
+                bytes += candidate.client_id.len();
+                page.sessions.push(session(&candidate));
+            }
+            (!page.sessions.is_empty()).then(|| wire::protobuf(wire::CONTEST, &page))
+        });
+        let contest = |request| async {
+            for answer in self.ask_members(view, |name| name != own.name, request).await? {
+                let losers = wire::read_protobuf::<Contest>(wire::CONTEST, &answer)?.sessions;
+                if !losers.is_empty() {
+                    host.concede(losers.into_iter().map(candidate).collect(), view.is_merge).await;
+                }
+            }
+            Some(())
+        };
+        pipelined(requests, contest).await
+    }
+
+    pub(super) async fn on_contest(&self, Contest { round, node, sessions }: Contest) -> Option<Contest> {
+        let is_merge =
+            self.state.lock().saved.view.as_ref().filter(|view| view.round == round && !view.is_settled())?.is_merge;
+        let losers = self
+            .parts
+            .host
+            .contest(sessions.into_iter().map(candidate).collect(), self.name() < &*node, is_merge)
+            .await;
+        self.unless_stopping(Some(Contest { sessions: losers.iter().map(session).collect(), ..Contest::default() }))
+    }
+
+    /// Ends a round: the loaded sessions belong to this node, and the replayed messages are acknowledged.
+    async fn resume(self: &Arc<Self>, view: &View, own: &Member) {
+        let label = Label { cluster: view.cluster, store: own.store };
+        let has_offline = view.offline().next().is_some();
+        let mut ops = self.update(|state| {
+            state.round.earlier.extend(std::mem::take(&mut state.round.loaded).into_values());
+            state.round.earlier.retain(|_| has_offline);
+            state.saved.merged.take().inspect(|_| state.last_saved = None);
+            let mut ops: Vec<Op> = state.round.old_notes.drain(..).map(Op::DropNote).collect();
+            ops.extend((state.label.replace(label) != Some(label)).then(|| Op::PutNote(Box::new(Note::Label(label)))));
+            ops
+        });
+        ops.extend(self.settle_in_doubt(view));
+        // An offline store may still have an outbox.
+        self.parts
+            .host
+            .resume(
+                (!has_offline && view.is_settled()).then(|| view.members.iter().map(|member| member.origin).collect()),
+            )
+            .await;
+        if !ops.is_empty() {
+            let (store, ops) = (self.parts.store.clone(), std::mem::take(&mut ops));
+            tokio::spawn(brokerd_base::boxed(async move { drop(store.write(ops).await) })); // the next load finds what is left
+        }
+        self.update(|state| state.round.served = view.served_round);
+    }
+}
+
+pub(super) fn is_current(state: &State, view: &View) -> bool {
+    state.role == Role::Member
+        && state.saved.view.as_ref().is_some_and(|now| (now.cluster, now.round) == (view.cluster, view.round))
+}
+
+fn session(candidate: &Candidate) -> Session {
+    Session { client_id: candidate.client_id.to_string(), epoch: candidate.epoch.0, queued: candidate.queued }
+}
+
+fn candidate(session: Session) -> Candidate {
+    Candidate { client_id: session.client_id.into(), epoch: Epoch(session.epoch), queued: session.queued }
+}

@@ -1,0 +1,165 @@
+//! Imports the replica of a failed node into the own store, and cleans up after an import that has not settled.
+
+#[cfg(test)]
+mod tests;
+mod transfer;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use brokerd_base::registry::{Candidate, Epoch};
+use store::{Delayed, Held, Missed, Moved, Note, Op, SessionHead, StoreError, Unsettled};
+use tokio::time::Instant;
+pub(super) use transfer::read;
+use transfer::{PAGE, Plan, Transfer, anchor_name, import_mark, is_moved, moved_sessions};
+
+use super::load::Contents;
+use super::node::{Handoff, State};
+use super::timeouts;
+use super::view::{StoreEntry, View};
+
+/// Returns the test whether a stored session is whole. An interrupted move or import leaves others behind.
+pub(super) fn is_whole(view: &View) -> impl Fn(&SessionHead) -> bool + use<> {
+    let marks: BTreeSet<Box<str>> = view.stores.iter().map(|store| import_mark(view.cluster, store.id)).collect();
+    move |head| head.record.is_some() && !marks.contains(&head.node)
+}
+
+impl Handoff {
+    /// Copies a replica into the own store. `contents` has what is there so far. Only the end of the process may cancel
+    /// this, because the replica may be giving up messages on another thread.
+    pub(super) async fn import(
+        &self,
+        store: &StoreEntry,
+        held: &Arc<dyn Held>,
+        view: &View,
+        contents: &mut Contents,
+    ) -> Result<(), StoreError> {
+        let mut transfer = Transfer::begin(&self.parts.store, held, view.cluster, store.id).await?;
+        let copy = async {
+            transfer.copy_bodies().await?;
+            self.import_sessions(&mut transfer, held, view, &mut contents.sessions).await?;
+            import_rest(&mut transfer, held, contents).await
+        };
+        let result = copy.await;
+        let result = transfer.end(result).await;
+        let mut state = self.state.lock();
+        if let Some(held) = store.replica.as_ref().and_then(|replica| state.held.get_mut(&replica.id)) {
+            held.is_parked = result.is_err();
+        }
+        result
+    }
+
+    async fn import_sessions(
+        &self,
+        transfer: &mut Transfer<'_>,
+        held: &Arc<dyn Held>,
+        view: &View,
+        imported: &mut Vec<SessionHead>,
+    ) -> Result<(), StoreError> {
+        let (is_whole, claimer, mut plan) = (is_whole(view), transfer.claimer(), Plan::default());
+        let mut next = Some(read(held, |held| held.sessions(None, PAGE)).await?);
+        while let Some(store::Page { mut items, next: after }) = next {
+            items.retain_mut(|head| is_whole(head) && transfer.prepare(head));
+            // Three pages are under way, because each stage mostly waits for another thread or for the replica node.
+            let (copied, claimed, page) = tokio::join!(
+                biased;
+                transfer.copy_sessions(plan),
+                async { claimer.claim(self.without_losers(items, view.is_merge).await).await },
+                read(held, move |held| after.map(|after| held.sessions(Some(after), PAGE)).transpose()),
+            );
+            plan = transfer.plan(claimed?, imported)?;
+            next = copied.and(page)?;
+        }
+        transfer.copy_sessions(plan).await
+    }
+
+    /// A store has one place for each client, so the sessions of this node are compared before the import.
+    async fn without_losers(&self, mut heads: Vec<SessionHead>, counts_loss: bool) -> Vec<SessionHead> {
+        let candidate = |head: &SessionHead| Candidate {
+            client_id: (*head.client_id).into(),
+            epoch: Epoch(head.epoch),
+            queued: head.queue.len() as u64,
+        };
+        let losers = self.parts.host.contest(heads.iter().map(candidate).collect(), true, counts_loss).await;
+        let losers: BTreeSet<&str> = losers.iter().map(|loser| &*loser.client_id).collect();
+        heads.retain(|head| !losers.contains(&*head.client_id));
+        self.parts.host.commit().await; // a deletion that fails here fails the import too
+        heads
+    }
+
+    /// The store goes offline, unless it has another copy. This node offers the replica again later.
+    pub(super) async fn abandon_import(&self, store: &StoreEntry, contents: Contents) {
+        let _ = self.delete(&contents.sessions, &contents.delayed, std::iter::empty()).await; // else the next load does
+        self.update(|state| {
+            if let Some(held) = store.replica.as_ref().and_then(|replica| state.held.get_mut(&replica.id)) {
+                let pause = held
+                    .unfit
+                    .map_or(*timeouts::UNFIT.start() * 5, |(_, pause)| (pause * 2).min(*timeouts::UNFIT.end()));
+                held.unfit = Some((Instant::now() + pause, pause));
+            }
+        });
+    }
+
+    /// Sets a session of the own store aside if a replica of the view has moved messages into it, and returns whether it
+    /// did. Such a session is part of that replica, so it is neither loaded nor deleted.
+    pub(super) fn park(&self, head: &SessionHead) -> bool {
+        let State { saved, held, .. } = &mut *self.state.lock();
+        let is_named = |store, id| {
+            let named = saved.view.as_ref().and_then(|view| view.store(store)?.replica.as_ref());
+            named.is_some_and(|replica| replica.id == id)
+        };
+        for (id, replica) in held {
+            if replica.held.moved().is_some_and(|moved| is_moved(head, replica.store, moved))
+                && is_named(replica.store, *id)
+            {
+                replica.is_parked = true;
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Deletes the part of an unneeded replica that is in the own store. After a settled import, that is only the anchor.
+    pub(super) fn delete_moved(&self, store: u64, moved: Moved, is_parked: bool) {
+        let (own, anchor) = (self.parts.store.clone(), anchor_name(store));
+        // After a failure, the next load finds what is left.
+        tokio::spawn(brokerd_base::boxed(async move {
+            let mut sessions = moved_sessions(&own, store, moved, false).await.unwrap_or_default();
+            sessions.retain(|head| is_parked || head.client_id == anchor);
+            for page in sessions.chunks(PAGE) {
+                let ops = page.iter().map(|head| Op::DropSession { sid: head.sid, epoch: head.epoch }).collect();
+                let _ = own.write(ops).await;
+            }
+        }));
+    }
+}
+
+/// Copies the delayed messages, and reads the notes.
+async fn import_rest(
+    transfer: &mut Transfer<'_>,
+    held: &Arc<dyn Held>,
+    contents: &mut Contents,
+) -> Result<(), StoreError> {
+    let mut after = None;
+    loop {
+        let (page, mut ops) = (read(held, move |held| held.delayed(after, PAGE)).await?, Vec::new());
+        for one in page.items {
+            let one =
+                Delayed { due: transfer.here(one.due), expires_at: one.expires_at.map(|at| transfer.here(at)), ..one };
+            contents.delayed.push(one.clone());
+            ops.push(Op::PutDelayed(Box::new(one)));
+        }
+        transfer.write(ops).await?;
+        after = page.next;
+        if after.is_none() {
+            break;
+        }
+    }
+    contents.notes = read(held, |held| held.notes()).await?;
+    for note in &mut contents.notes {
+        if let Note::Outbox(Unsettled { expires_at, .. }) | Note::Missed(Missed { expires_at, .. }) = note {
+            *expires_at = expires_at.map(|at| transfer.here(at));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,153 @@
+//! Messages that a failure has left in doubt, from the round that finds them to the round in which all stores have them.
+
+use std::sync::Arc;
+
+use brokerd_base::metrics::Metric;
+use brokerd_base::registry::{Audience, Replayed};
+use brokerd_base::router::{Outbound, Outcome, Ticket};
+use store::{Groups, Missed, Note, Op};
+
+use super::node::Handoff;
+use super::view::View;
+
+/// Of the messages that wait for offline stores.
+const MAX_WAITING_BYTES: usize = 64 << 20;
+/// The notes in one write.
+const PAGE: usize = 256;
+
+/// A message that some receivers may lack.
+#[derive(Clone)]
+pub(super) struct InDoubt {
+    pub(super) replayed: Replayed,
+    pub(super) groups: Groups,
+    /// Its publisher waits for this.
+    ticket: Option<Ticket>,
+    pub(super) has_failed: bool,
+    /// Whether the own store has a [`Note::Missed`] of it.
+    is_stored: bool,
+    /// The former member that has not acknowledged it, if this node has published it.
+    receiver: Option<Arc<str>>,
+}
+
+impl InDoubt {
+    const fn new(replayed: Replayed, groups: Groups) -> Self {
+        Self { replayed, groups, ticket: None, has_failed: false, is_stored: false, receiver: None }
+    }
+
+    /// A message of this node that a former member has not acknowledged.
+    pub(super) fn unacknowledged((node, Outbound { message, ticket, share, .. }): (Arc<str>, Outbound)) -> Self {
+        let share = share.as_deref().cloned().unwrap_or_default();
+        let audience = if share.only_groups { Audience::Nobody } else { Audience::Recovered };
+        // That member may also have had groups that this node did not know.
+        let groups = if share.flooded.is_empty() { Groups::Only(share.serve) } else { Groups::AllBut(share.served) };
+        let replayed = Replayed { message, publisher: share.key, retained_at: 0, audience };
+        Self { ticket, receiver: Some(node), ..Self::new(replayed, groups) }
+    }
+
+    /// A message that a worker has routed, and stored, while a store was offline.
+    pub(super) fn missed((replayed, served): (Replayed, Vec<Arc<str>>)) -> Self {
+        Self { is_stored: true, ..Self::new(replayed, Groups::AllBut(served)) }
+    }
+
+    /// Whether an offline store may lack the message, or may have its receipt.
+    pub(super) fn awaits_store(&self, view: &View) -> bool {
+        view.offline().any(|store| self.receiver.as_deref().is_none_or(|receiver| receiver == store.node))
+    }
+
+    pub(super) fn is_only_for_recovered(&self) -> bool {
+        self.replayed.audience == Audience::Recovered
+            && matches!(&self.groups, Groups::Only(groups) if groups.is_empty())
+    }
+
+    fn deletion(&self) -> Option<Op> {
+        self.is_stored.then(|| Op::DropNote(Missed::key(self.replayed.message.id, self.receiver.as_deref())))
+    }
+}
+
+impl Handoff {
+    /// The message in a note of a store that this node has loaded, if the note has one.
+    pub(super) fn in_doubt_of(&self, note: Note, is_of_own_store: bool) -> Option<InDoubt> {
+        let replayed = |message, expires_at: Option<u64>, publisher, retained_at, audience| {
+            let mut message: mqtt::Message = Arc::unwrap_or_clone(message);
+            message.expires_at = expires_at.map(|at| self.parts.time.read().to_time(at));
+            Replayed { message: Arc::new(message), publisher, retained_at, audience }
+        };
+        match note {
+            Note::Outbox(row) => {
+                let (audience, groups) = match row.group {
+                    Some(group) => (Audience::Nobody, Groups::Only(vec![group.into()])),
+                    None => (Audience::Everybody, Groups::AllBut(Vec::new())),
+                };
+                Some(InDoubt::new(
+                    replayed(row.message, row.expires_at, row.publisher, row.retained_at, audience),
+                    groups,
+                ))
+            }
+            Note::Missed(Missed { message, expires_at, publisher, is_only_for_groups, groups, node }) => {
+                // The store that lacks the message may have returned before the one that has kept it.
+                let audience = if is_only_for_groups { Audience::Nobody } else { Audience::Newcomers };
+                let one = InDoubt::new(replayed(message, expires_at, publisher, 0, audience), groups);
+                Some(InDoubt { is_stored: is_of_own_store, receiver: node, ..one })
+            }
+            Note::Label(_) | Note::Receipt(..) | Note::Watermark(..) => None,
+        }
+    }
+
+    /// Stores the messages that will wait for an offline store. When the round has settled, their publishers get
+    /// acknowledgements and their outboxes are deleted, so nobody else has them. Returns `None` if the store has failed.
+    pub(super) async fn store_waiting(&self, view: &View) -> Option<()> {
+        let clock = self.parts.time.read();
+        let note = |InDoubt { replayed, groups, receiver, .. }: &InDoubt| {
+            Op::PutNote(Box::new(Note::Missed(Missed {
+                message: replayed.message.clone(),
+                expires_at: replayed.message.expires_at.map(|at| clock.to_wall(at)),
+                publisher: replayed.publisher,
+                is_only_for_groups: replayed.audience == Audience::Nobody,
+                groups: groups.clone(),
+                node: receiver.clone(),
+            })))
+        };
+        let is_due = |one: &InDoubt| !one.is_stored && one.awaits_store(view);
+        let notes: Vec<Op> = self.state.lock().round.in_doubt.iter().filter(|one| is_due(one)).map(note).collect();
+        for page in notes.chunks(PAGE) {
+            self.parts.store.write(page.to_vec()).await.ok()?;
+        }
+        self.state.lock().round.in_doubt.iter_mut().for_each(|one| one.is_stored |= is_due(one));
+        Some(())
+    }
+
+    /// Answers the publishers. A refusal would make them repeat a message that the other receivers have. So a message for
+    /// an offline store counts as delivered, and waits here. Returns the deletions of the notes that are no longer needed.
+    pub(super) fn settle_in_doubt(&self, view: &View) -> Vec<Op> {
+        let in_doubt = std::mem::take(&mut self.state.lock().round.in_doubt);
+        let (mut tickets, mut kept, mut deletions, mut bytes, mut dropped) = (Vec::new(), Vec::new(), Vec::new(), 0, 0);
+        for mut one in in_doubt {
+            let must_wait = one.awaits_store(view);
+            bytes += if must_wait { one.replayed.message.heap_size() } else { 0 };
+            let has_failed = std::mem::take(&mut one.has_failed) || must_wait && bytes > MAX_WAITING_BYTES;
+            dropped += u64::from(has_failed);
+            tickets.extend(one.ticket.take().map(|it| (it, if has_failed { Outcome::Full } else { Outcome::Done })));
+            if !must_wait || bytes > MAX_WAITING_BYTES {
+                deletions.extend(one.deletion());
+                continue;
+            }
+            if one.replayed.audience != Audience::Nobody {
+                one.replayed.audience = Audience::Recovered; // all present sessions have it now
+            }
+            kept.push(one);
+        }
+        self.state.lock().round.in_doubt = kept;
+        self.count(Metric::DroppedPeerDown, dropped);
+        self.parts.host.settle_tickets(tickets);
+        deletions
+    }
+
+    /// Refuses the messages whose publishers wait, because this process is no longer a member. The stored messages pass
+    /// to the next owner of the store. Returns their deletions, for a node that takes its store out of the cluster.
+    pub(super) fn fail_in_doubt(&self, unacknowledged: Vec<Outbound>) -> Vec<Op> {
+        let in_doubt = std::mem::take(&mut self.state.lock().round.in_doubt);
+        let tickets = unacknowledged.iter().map(|one| one.ticket).chain(in_doubt.iter().map(|one| one.ticket));
+        self.parts.host.settle_tickets(tickets.flatten().map(|ticket| (ticket, Outcome::Full)).collect());
+        in_doubt.iter().filter_map(InDoubt::deletion).collect()
+    }
+}

@@ -1,0 +1,231 @@
+//! Gives the sessions of a store to the workers: those of the own store after a start, or those of a replica after a
+//! failure. A replica is first copied into the own store, and stays until the round has settled.
+
+use std::sync::Arc;
+
+use brokerd_base::metrics::Metric;
+use platform::hash::HashSet;
+use store::{Delayed, Held, Label, Note, Op, Receipts, SessionHead, StoreError};
+use tokio::time::Instant;
+
+use super::import::is_whole;
+use super::node::{Handoff, Role};
+use super::pipeline::pipelined;
+use super::view::{Member, StoreEntry, View};
+
+const PAGE: usize = 1000;
+
+/// What a store has, with times in this node's calendar.
+#[derive(Default)]
+pub(super) struct Contents {
+    pub(super) sessions: Vec<SessionHead>,
+    pub(super) delayed: Vec<Delayed>,
+    pub(super) notes: Vec<Note>,
+}
+
+/// A replica that was copied into the own store.
+pub(super) struct Imported {
+    store: StoreEntry,
+    contents: Contents,
+}
+
+impl Handoff {
+    /// Loads what the view assigns to this node. It is not interrupted by another round, which would need the same.
+    pub(super) async fn load(self: &Arc<Self>, view: &View, own: &Member) -> Option<()> {
+        if self.state.lock().label.is_none_or(|label| label.store != own.store) || !self.state.lock().is_loaded {
+            self.load_own(view, own)
+                .await
+                .inspect_err(|error| tracing::error!(%error, "cannot load the sessions of this node"))
+                .ok()?;
+        }
+        let is_own = |store: &&StoreEntry| store.importer.as_ref() == Some(&own.name);
+        let (early, mut outbox) = (self.state.lock().round.imported.take(), Vec::new());
+        match early {
+            Some(imported) if view.stores.iter().filter(is_own).any(|it| it.id == imported.store.id) => {
+                outbox = self.outbox_in(&imported.contents.notes, 0);
+                self.adopt(imported).await;
+            }
+            // The store has another owner now. After a failure here, the next load deletes the rest.
+            Some(Imported { contents, .. }) => {
+                drop(self.delete(&contents.sessions, &contents.delayed, std::iter::empty()).await)
+            }
+            None => {}
+        }
+        for store in view.stores.iter().filter(is_own) {
+            if !self.state.lock().round.loaded.contains_key(&store.id) {
+                self.adopt(self.copy_replica(store, view).await?).await;
+            }
+        }
+        // The messages that were held during an early import are newer, and all members replay at once.
+        self.parts.host.replay(outbox.into_iter().map(|one| one.replayed).collect()).await;
+        Some(())
+    }
+
+    /// The step Import. The workers get the sessions only in the step Load, when no member routes.
+    pub(super) async fn import_early(&self, view: &View) -> Option<()> {
+        if let Some(store) = self.store_to_import(view) {
+            let imported = self.copy_replica(store, view).await?;
+            self.state.lock().round.imported = Some(imported);
+        }
+        Some(())
+    }
+
+    /// `None` for some time after a failed import.
+    pub(super) fn replica_of(&self, store: &StoreEntry) -> Option<Arc<dyn Held>> {
+        let state = self.state.lock();
+        let held = state.held.get(&store.replica.as_ref()?.id)?;
+        held.unfit.is_none_or(|(until, _)| until <= Instant::now()).then(|| held.held.clone())
+    }
+
+    async fn copy_replica(&self, store: &StoreEntry, view: &View) -> Option<Imported> {
+        let (held, began, mut contents) = (self.replica_of(store)?, Instant::now(), Contents::default());
+        if let Err(error) = self.import(store, &held, view, &mut contents).await {
+            tracing::error!(%error, node = store.node, "cannot import the replica of a failed node");
+            self.abandon_import(store, contents).await;
+            return None;
+        }
+        tracing::info!(node = store.node, sessions = contents.sessions.len(), took = ?began.elapsed(), "imported the replica of a failed node");
+        Some(Imported { store: store.clone(), contents })
+    }
+
+    async fn adopt(&self, Imported { store, contents }: Imported) {
+        self.count(Metric::SessionAdopted, contents.sessions.len() as u64);
+        self.count(Metric::DelayedAdopted, contents.delayed.len() as u64);
+        self.hand_to_workers(store.id, false, contents).await;
+    }
+
+    /// Works as a node without replicas, because a peer has none.
+    pub(super) async fn serve_unreplicated(self: &Arc<Self>) {
+        let _stepping = self.stepping.lock().await;
+        if !self.state.lock().is_loaded {
+            let Ok(contents) = self.read_own(&View::default()).await else { return };
+            self.hand_to_workers(0, true, contents).await;
+            self.parts.host.resume(None).await;
+        }
+        self.update(|state| {
+            state.is_loaded = true;
+            if state.saved.view.is_none() && state.role == Role::Joining {
+                tracing::warn!(
+                    "another node has no replicas or an earlier version: this node works without replicas too"
+                );
+                state.role = Role::Unreplicated;
+            }
+        });
+    }
+
+    async fn load_own(self: &Arc<Self>, view: &View, own: &Member) -> Result<(), StoreError> {
+        let (is_loaded, is_superseded) = {
+            let state = self.state.lock();
+            let is_own = state.label.is_some_and(|label| label.store == own.store);
+            (state.is_loaded, !is_own && Self::is_superseded(&state, view))
+        };
+        self.outgoing.count_commits();
+        self.parts.host.begin_tenure(own.generation).await;
+        if is_superseded && !is_loaded {
+            self.clear(view).await?;
+        }
+        let contents = if is_loaded { None } else { Some(self.read_own(view).await?) };
+        self.set_label(Label { cluster: view.cluster, store: own.store }).await?;
+        if let Some(contents) = contents {
+            tracing::info!(
+                sessions = contents.sessions.len(),
+                delayed = contents.delayed.len(),
+                "restored sessions and messages from the store"
+            );
+            let stays = |note: &Note| matches!(note, Note::Label(_) | Note::Missed(_));
+            let old_notes = contents.notes.iter().filter(|note| !stays(note)).map(Note::key);
+            self.state.lock().round.old_notes = old_notes.collect();
+            self.hand_to_workers(own.store, true, contents).await;
+        }
+        self.state.lock().is_loaded = true;
+        Ok(())
+    }
+
+    /// A node that has not joined has no majority, so its commits report that no replica has them.
+    async fn write_here(&self, ops: Vec<Op>) -> Result<(), StoreError> {
+        match self.parts.store.write(ops).await {
+            Err(error) if error.only_lacks_replica() && self.state.lock().role == Role::Joining => Ok(()),
+            result => result.map(drop),
+        }
+    }
+
+    async fn set_label(&self, label: Label) -> Result<(), StoreError> {
+        if self.state.lock().label != Some(label) {
+            self.write_here(vec![Op::PutNote(Box::new(Note::Label(label)))]).await?;
+            self.state.lock().label = Some(label);
+        }
+        Ok(())
+    }
+
+    /// Deletes the sessions that other nodes have taken over from the replica.
+    pub(super) async fn clear(&self, view: &View) -> Result<(), StoreError> {
+        self.set_label(Label { cluster: view.cluster, store: 0 }).await?; // half a store must not count as a copy
+        let Contents { sessions, delayed, notes } = self.read_own(view).await?;
+        tracing::info!(
+            sessions = sessions.len(),
+            "other nodes have the sessions of this node: deleting their earlier state here"
+        );
+        let notes = notes.iter().filter(|note| !matches!(note, Note::Label(_))).map(|note| Op::DropNote(note.key()));
+        self.delete(&sessions, &delayed, notes).await
+    }
+
+    /// Leaves the sessions that are part of a replica: see [`Self::park`].
+    pub(super) async fn delete(
+        &self,
+        sessions: &[SessionHead],
+        delayed: &[Delayed],
+        more: impl Iterator<Item = Op>,
+    ) -> Result<(), StoreError> {
+        let sessions = sessions
+            .iter()
+            .filter(|head| !self.park(head))
+            .map(|head| Op::DropSession { sid: head.sid, epoch: head.epoch });
+        let ops: Vec<Op> = sessions.chain(delayed.iter().map(|one| Op::DropDelayed(one.id))).chain(more).collect();
+        for ops in ops.chunks(PAGE) {
+            self.write_here(ops.to_vec()).await?;
+        }
+        Ok(())
+    }
+
+    /// Reads the own store, and deletes what an interrupted move or import has left there.
+    async fn read_own(&self, view: &View) -> Result<Contents, StoreError> {
+        let store = &self.parts.store;
+        let is_whole = is_whole(view);
+        let mut contents = Contents { notes: store.notes().await?, ..Contents::default() };
+        // Clean sessions may publish while this node joins. Their messages must be neither replayed nor deleted.
+        let waiting: HashSet<_> = self.parts.host.outbox_rows().await.into_iter().collect();
+        contents.notes.retain(|note| !matches!(note, Note::Outbox(row) if waiting.contains(&row.message.id)));
+        let mut page = store.scan_sessions(None, PAGE, true).await?;
+        loop {
+            let (whole, left): (Vec<_>, Vec<_>) =
+                page.items.into_iter().partition(|head| is_whole(head) && !self.park(head));
+            self.delete(&left, &[], std::iter::empty()).await?;
+            contents.sessions.extend(whole);
+            let Some(after) = page.next else { break };
+            page = store.scan_sessions(Some(after), PAGE, true).await?;
+        }
+        let mut page = store.scan_delayed(None, PAGE).await?;
+        loop {
+            contents.delayed.extend(page.items);
+            let Some(after) = page.next else { return Ok(contents) };
+            page = store.scan_delayed(Some(after), PAGE).await?;
+        }
+    }
+
+    async fn hand_to_workers(&self, store: u64, is_own: bool, Contents { sessions, delayed, notes }: Contents) {
+        let (receipts, mut sessions) = (Arc::new(Receipts::of(&notes)), sessions.into_iter());
+        let pages = std::iter::from_fn(|| {
+            Some(sessions.by_ref().take(PAGE).collect::<Vec<_>>()).filter(|page| !page.is_empty())
+        });
+        pipelined(pages, |page| async {
+            self.parts.host.load_sessions(page, receipts.clone()).await;
+            Some(())
+        })
+        .await;
+        self.parts.host.load_delayed(delayed).await;
+        let in_doubt: Vec<_> = notes.into_iter().filter_map(|note| self.in_doubt_of(note, is_own)).collect();
+        let round = &mut self.state.lock().round;
+        round.loaded.insert(store, receipts);
+        round.in_doubt.extend(in_doubt);
+    }
+}

@@ -1,0 +1,481 @@
+//! The state of this node, and what it does with a view that it learns.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use brokerd_base::metrics::Metric;
+use brokerd_base::registry::Service;
+use parking_lot::Mutex;
+use platform::watch;
+use store::{Label, NoteKey, Outgoing, Receipts};
+use tokio::time::Instant;
+
+use super::in_doubt::InDoubt;
+use super::ports::{Contact, Parts};
+use super::raft::{self, Decision};
+use super::saved::Saved;
+use super::timeouts;
+use super::view::{Departure, Member, Replica, View};
+use super::wire::{Intent, Merged, Status, Step};
+
+/// This node's part in the ownership of stores.
+pub struct Handoff {
+    pub(super) parts: Parts,
+    pub(super) outgoing: Arc<Outgoing>,
+    pub(super) raft: raft::Slot,
+    pub(super) state: Mutex<State>,
+    /// Signals every change of the state that a task may wait for.
+    pub(super) changed: watch::Sender<()>,
+    /// The text of the file `view`, locked while it is written.
+    pub(super) written: Arc<tokio::sync::Mutex<String>>,
+    /// Held while the workers take a step, so that an eviction does not overlap it.
+    pub(super) stepping: tokio::sync::Mutex<()>,
+    /// Held while a replica is created.
+    pub(super) opening: Mutex<()>,
+}
+
+pub(super) struct State {
+    pub(super) saved: Saved,
+    /// The cluster and the number of the last view that was handed to the disk.
+    pub(super) last_saved: Option<(u64, u64)>,
+    pub(super) role: Role,
+    pub(super) service: Service,
+    /// When the node began to join, or last stopped serving.
+    pub(super) since: Instant,
+    pub(super) label: Option<Label>,
+    /// Whether the workers have the sessions of the own store.
+    pub(super) is_loaded: bool,
+    /// Whether the store may have sessions from before this node's membership.
+    pub(super) has_sessions: bool,
+    pub(super) store_down_since: Option<Instant>,
+    pub(super) round: Round,
+    /// Whether the network was told that an import runs.
+    pub(super) is_importing: bool,
+    pub(super) intent: Intent,
+    pub(super) replication: Replication,
+    /// Whether a new replica is being sent to a node that has not failed to write one.
+    pub(super) is_copying: bool,
+    /// The replicas on this node, by their ids.
+    pub(super) held: BTreeMap<u64, HeldReplica>,
+    /// The nodes that an operator has removed, while the view still has them.
+    pub(super) removed: Vec<String>,
+    /// The nodes that have answered the last request with the view of an unrelated cluster.
+    pub(super) unrelated: Vec<String>,
+    pub(super) is_nudged: bool,
+    /// The cluster and the number of the last view in which a node did not allow the switch to Raft.
+    pub(super) switch_refused: Option<(u64, u64)>,
+    /// When a peer last had another view with the same number.
+    pub(super) conflict_at: Option<Instant>,
+    /// The peers with links, and when the last of these opened.
+    pub(super) links: (Vec<(String, u64)>, Instant),
+    /// When the link to a member last closed.
+    pub(super) link_lost_at: Instant,
+    /// Nodes whose stores had no current copy, and when this node learned that.
+    pub(super) lost: Vec<(String, Instant)>,
+    /// Why the last save of the view has failed.
+    pub(super) save_error: Option<String>,
+}
+
+impl State {
+    pub(super) fn raft_report(&self) -> Option<raft::Report> {
+        Some(self.saved.raft.as_ref()?.report(self.saved.directory, self.save_error.is_none()))
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Role {
+    /// Some nodes have no replicas, so all work without a view.
+    Unreplicated,
+    Joining,
+    Member,
+    /// A member that has asked for a view without it.
+    Leaving(Departure),
+    /// It has to give up its sessions, and then joins with a new generation.
+    Fenced,
+    Gone,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) enum Replication {
+    #[default]
+    None,
+    /// The replica is complete, and acknowledgements wait for it. `reported` is the last view that was told so.
+    InSync { replica: Replica, reported: Option<u64> },
+    /// They wait until no view can name it any more.
+    Dropping { replica: Replica, reported: Option<u64> },
+}
+
+pub(super) struct HeldReplica {
+    pub(super) store: u64,
+    pub(super) held: Arc<dyn store::Held>,
+    /// The generation of the owner that sends it, unless that has given it up.
+    pub(super) sender: Option<u64>,
+    /// The number of this node's view when it began.
+    pub(super) began: u64,
+    /// After a failed import, it is not offered before this time.
+    pub(super) unfit: Option<(Instant, std::time::Duration)>,
+    /// Whether the sessions into which it has moved messages belong to an unfinished import.
+    pub(super) is_parked: bool,
+}
+
+/// The progress in a change of the view. All but `target` and `done` outlast a round that does not settle.
+#[derive(Default)]
+pub(super) struct Round {
+    pub(super) target: Step,
+    pub(super) done: Step,
+    /// The last round that this node has ended as a member.
+    pub(super) served: u64,
+    /// The members of the round for which the registrars were set.
+    pub(super) pinned: Option<(u64, Vec<Member>)>,
+    /// The stores whose sessions were loaded, with what these had received.
+    pub(super) loaded: BTreeMap<u64, Arc<Receipts>>,
+    /// What the stores of earlier rounds had received, as long as an offline store may have an outbox. One for each
+    /// failover in that time.
+    pub(super) earlier: Vec<Arc<Receipts>>,
+    /// A replica that is in the own store, but not with the workers yet.
+    pub(super) imported: Option<super::load::Imported>,
+    /// The notes of the own store's last owner.
+    pub(super) old_notes: Vec<NoteKey>,
+    /// Those for an offline store stay until it is back.
+    pub(super) in_doubt: Vec<InDoubt>,
+}
+
+impl Handoff {
+    pub(super) fn name(&self) -> &str {
+        &self.parts.node
+    }
+
+    /// The last view that this node knows.
+    #[must_use]
+    pub fn view(&self) -> Option<View> {
+        self.state.lock().saved.view.clone()
+    }
+
+    /// This process in a view.
+    pub(super) fn own<'v>(&self, view: &'v View) -> Option<&'v Member> {
+        view.process(self.name(), self.parts.network.generation())
+    }
+
+    pub(super) fn count(&self, metric: Metric, count: u64) {
+        let _one_thread = self.state.lock();
+        self.parts.counters.add(metric, count);
+    }
+
+    /// Changes the state, and everything that follows from it.
+    pub(super) fn update<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
+        let mut state = self.state.lock();
+        let result = change(&mut state);
+        self.update_service(&mut state);
+        drop(state);
+        self.changed.send_replace(());
+        result
+    }
+
+    /// Completes with the first result.
+    pub(super) async fn wait_for<T>(&self, mut result: impl FnMut(&State) -> Option<T>) -> T {
+        let mut changes = self.changed.subscribe();
+        loop {
+            if let Some(result) = result(&self.state.lock()) {
+                return result;
+            }
+            let _ = changes.changed().await; // `self` has the sender
+        }
+    }
+
+    /// Writes the file `view` if it has changed. Returns false if that fails.
+    pub(super) async fn save(self: &Arc<Self>) -> bool {
+        let mut written = self.written.clone().lock_owned().await;
+        let (text, reserve) = {
+            let saved = &self.state.lock().saved;
+            (saved.encode(), saved.reserve())
+        };
+        if *written == text {
+            self.state.lock().save_error = None;
+            return true;
+        }
+        let this = self.clone();
+        let write = move || {
+            let padded = text.clone() + &" ".repeat(reserve.saturating_sub(text.len()));
+            this.parts.host.save(&padded).or_else(|_| this.parts.host.save(&text)).map(|()| *written = text)
+        };
+        // The thread keeps the lock, because it goes on writing if the caller is cancelled.
+        match brokerd_base::blocking(write).await {
+            Ok(Ok(())) => {
+                self.state.lock().save_error = None;
+                return true;
+            }
+            Ok(Err(error)) if self.state.lock().save_error.replace(error.clone()).is_none() => {
+                tracing::error!(error, "cannot save the view, so this node does not vote");
+            }
+            Ok(Err(_)) => {}
+            Err(_) => {} // a panic was reported where it happened
+        }
+        false
+    }
+
+    /// Takes a peer's view if it follows the own one, or if the own cluster has to give way.
+    pub(super) fn learn(&self, decision: &Decision, is_serving: bool) {
+        let view = &decision.view;
+        let gives_way = {
+            let mut state = self.state.lock();
+            let uses_raft = (state.saved.raft.is_some(), decision.group.is_some());
+            match &state.saved.view {
+                _ if !decision.is_valid() || state.role == Role::Gone => return,
+                None => false,
+                // A node without Raft passes a view on without its group.
+                Some(own) if own.cluster == view.cluster && uses_raft == (true, false) => return,
+                Some(own) if own == view && uses_raft == (false, true) => false,
+                Some(own) if (own.cluster, own.number) == (view.cluster, view.number) && own != view => {
+                    // One of the two has to stay, because nodes of different groups cannot vote together.
+                    let rank = |it: &View| (it.members.len(), it.members.first().map(|first| first.generation));
+                    let stays = rank(view) <= rank(own);
+                    state.conflict_at = Some(Instant::now());
+                    if stays {
+                        return;
+                    }
+                    false
+                }
+                Some(own) if view.follows(own) => false,
+                Some(own) if own.cluster == view.cluster || own.follows(view) => return,
+                Some(own) if is_serving && state.role == Role::Member && view.outranks(own) => true,
+                Some(_) => return,
+            }
+        };
+        self.update(|state| {
+            if let Some(own) = state.saved.view.as_ref().filter(|_| gives_way) {
+                tracing::warn!(
+                    members = view.members.len(),
+                    "this node has met another cluster, and joins it with its sessions"
+                );
+                state.saved.merged = Some(Merged {
+                    cluster: own.cluster,
+                    round: own.round,
+                    stores: own.stores.iter().map(|store| store.id).collect(),
+                });
+                // Other members would go on with this node's replica.
+                state.role = if own.members.len() == 1 && own.is_settled() { Role::Joining } else { Role::Fenced };
+                (state.since, state.round.pinned, state.round.served) = (Instant::now(), None, 0);
+                state.has_sessions = true;
+                self.parts.network.unpin();
+            }
+            self.install(state, decision.clone());
+        });
+    }
+
+    pub(super) fn install(&self, state: &mut State, Decision { view, group }: Decision) {
+        if group.is_some() && state.saved.raft.is_none() {
+            tracing::info!(view = view.number, "the cluster agrees on its views with Raft");
+        }
+        let before = state.saved.view.take();
+        let is_member = self.own(&view).is_some();
+        if before.as_ref().is_none_or(|before| (before.cluster, before.round) != (view.cluster, view.round)) {
+            (state.round.target, state.round.done) = (Step::None, Step::None);
+            log_round(before.as_ref(), &view);
+        }
+        state.role = match state.role {
+            Role::Unreplicated | Role::Joining if is_member => Role::Member,
+            Role::Unreplicated => Role::Joining,
+            Role::Member if !is_member => Role::Fenced,
+            Role::Leaving(_) if !is_member => Role::Gone,
+            role => role,
+        };
+        let is_new = |node: &&String| before.as_ref().is_none_or(|before| !before.lost.contains(node));
+        state.lost.extend(view.lost.iter().filter(is_new).map(|node| (node.clone(), Instant::now())));
+        state.removed.retain(|name| view.knows(name));
+        state.saved.set_decision(Decision { view, group });
+        self.update_service(state); // the workers pause before any route or queue goes
+        if let Some(view) = &state.saved.view {
+            let members = if is_member { &view.members[..] } else { &[] };
+            self.parts.network.set_members(members, &view.former);
+            self.parts.network.set_offline(view.offline().map(|store| store.node.clone()).collect());
+        }
+    }
+
+    /// The members that this node considers down.
+    pub(super) fn down<'v>(&self, state: &State, view: &'v View, contacts: &[Contact]) -> Vec<&'v Member> {
+        let has_waited = state.role != Role::Joining || state.since.elapsed() >= self.parts.timeouts.join;
+        let is_down = |member: &&Member| match contacts.iter().find(|contact| contact.name == member.name) {
+            _ if member.name == self.name() => false,
+            Some(contact) if contact.generation != member.generation => true,
+            Some(contact) => contact.is_down && has_waited,
+            None => has_waited,
+        };
+        view.members.iter().filter(is_down).collect()
+    }
+
+    fn service(&self, state: &State) -> Service {
+        let limits = &self.parts.timeouts;
+        let paused_for = |limit| {
+            if state.service.is_serving() || state.since.elapsed() < limit {
+                Service::Paused
+            } else {
+                Service::Refusing
+            }
+        };
+        let view = match (state.role, &state.saved.view) {
+            (Role::Unreplicated, _) => return Service::Unreplicated,
+            (Role::Member, Some(view)) => view,
+            (Role::Joining, None) => return Service::Paused,
+            // Absent members are given up after `join`, and that takes a moment.
+            (Role::Joining, Some(_)) if state.service != Service::Refusing => {
+                return paused_for(limits.join + limits.links);
+            }
+            (Role::Leaving(Departure::Left), _) => return Service::Paused,
+            _ => return Service::Refusing,
+        };
+        let contacts = self.parts.network.contacts();
+        let down = self.down(state, view, &contacts);
+        let answers = |voter: &Member| {
+            view.members.contains(voter) && !down.contains(&voter)
+                || contacts.iter().any(|contact| contact.name == voter.name && contact.is_linked)
+        };
+        if view.voters().count() > 1 && !view.is_majority(answers) {
+            Service::Refusing
+        } else if !down.is_empty() || !view.is_settled() || state.round.served != view.round {
+            paused_for(limits.pause.max(limits.pair + limits.links))
+        } else if view.offline().next().is_some() {
+            Service::Degraded
+        } else {
+            Service::Serving
+        }
+    }
+
+    pub(super) fn update_service(&self, state: &mut State) {
+        self.extend_pause(state);
+        let mut service = self.service(state);
+        self.follow_import(state, service);
+        let named = state.saved.view.as_ref().and_then(|view| view.store(self.own(view)?.store)?.replica.as_ref());
+        self.outgoing.set_named(
+            service.is_serving()
+                && matches!(&state.replication, Replication::InSync { replica, .. } if named == Some(replica)),
+        );
+        let has_majority = service != Service::Refusing;
+        if state.role == Role::Member && state.service == Service::Refusing && has_majority {
+            state.since = Instant::now();
+            service = self.service(state);
+        }
+        if service == state.service {
+            return;
+        }
+        if state.service.is_serving() {
+            state.since = Instant::now();
+        }
+        tracing::info!(?service, "the service for persistent sessions has changed");
+        let was_refusing = std::mem::replace(&mut state.service, service) == Service::Refusing;
+        match &state.round.pinned {
+            Some(_) if !has_majority => self.parts.network.unpin(),
+            Some((round, members)) if was_refusing => self.parts.network.pin(names(members), *round, false),
+            _ => {}
+        }
+        self.parts.network.set_service(service);
+        // A stopping node still waits for its last commits, and a loading one for its import.
+        self.outgoing.suspend(!has_majority && (state.role == Role::Fenced || state.round.target == state.round.done));
+    }
+
+    /// Whether links are still opening.
+    pub(super) fn is_patient(&self, state: &State) -> bool {
+        let limits = &self.parts.timeouts;
+        let is_late = !state.service.is_serving()
+            && state.service != Service::Refusing
+            && state.since.elapsed() > limits.join + timeouts::MAX_FENCE_DELAY;
+        state.links.1.elapsed() < limits.links && !is_late
+    }
+
+    /// Whether this node's failed store must not hold up the cluster: it cannot load sessions, or its replica can serve them.
+    pub(super) fn must_stand_down(&self, state: &State) -> bool {
+        let Some(since) = state.store_down_since else { return false };
+        let own = state.saved.view.as_ref().and_then(|view| view.store(self.own(view)?.store));
+        let helps = !state.is_loaded || own.is_some_and(|store| store.replica.is_some());
+        state.role == Role::Joining || helps && since.elapsed() >= timeouts::STORE_DOWN
+    }
+
+    /// Whether the own store is an earlier state of sessions that this cluster has elsewhere.
+    pub(super) fn is_superseded(state: &State, view: &View) -> bool {
+        let is_merged = |label: Label| state.saved.merged.is_some() || view.abandoned.contains(&label.store);
+        state.label.is_some_and(|label| view.has_lineage(label.cluster) && !is_merged(label) || label.store == 0)
+    }
+
+    pub(super) fn status(&self) -> Option<Status> {
+        let (mut state, contacts) = (self.state.lock(), self.parts.network.contacts());
+        if matches!(state.role, Role::Fenced | Role::Gone) {
+            return None;
+        }
+        let view = state.saved.view.clone().unwrap_or_default();
+        let (replica, needs_view) = match &mut state.replication {
+            Replication::None => (None, false),
+            Replication::InSync { replica, reported } => {
+                *reported = Some(view.number);
+                (Some(replica.clone()), false)
+            }
+            Replication::Dropping { reported, .. } => (None, *reported == Some(view.number)),
+        };
+        let is_fit = |held: &HeldReplica| held.unfit.is_none_or(|(until, _)| until <= Instant::now());
+        let store = state.label.map_or(0, |label| label.store);
+        Some(Status {
+            name: self.name().to_owned(),
+            generation: self.parts.network.generation(),
+            directory: state.saved.directory,
+            origin: self.parts.origin,
+            zone: self.parts.zone.clone(),
+            allows_raft: self.parts.network.allows_raft(),
+            raft: state.raft_report(),
+            linked: linked(&contacts),
+            down: self.down(&state, &view, &contacts).iter().map(|member| member.name.clone()).collect(),
+            store,
+            commits: self.outgoing.commits(),
+            is_durable: self.parts.store.caps().survives != store::Survives::Nothing,
+            replicas: state
+                .held
+                .iter()
+                .filter(|(_, one)| is_fit(one))
+                .filter_map(|(id, one)| Some((*id, one.held.commits()?)))
+                .collect(),
+            replica,
+            needs_view,
+            step: state.round.done,
+            can_seal: true,
+            is_clearing: super::returning::must_clear(&state, &contacts),
+            intent: state.intent,
+            departure: match state.role {
+                Role::Leaving(departure) => Some(departure),
+                _ => self.must_stand_down(&state).then_some(Departure::Fenced),
+            },
+            removed: state.removed.clone(),
+            brings_sessions: state.has_sessions && !Self::is_superseded(&state, &view),
+            merged: state.saved.merged.clone(),
+        })
+    }
+}
+
+pub(super) fn linked(contacts: &[Contact]) -> Vec<(String, u64)> {
+    contacts
+        .iter()
+        .filter(|contact| contact.is_linked)
+        .map(|contact| (contact.name.clone(), contact.generation))
+        .collect()
+}
+
+pub(super) fn names(members: &[Member]) -> Vec<String> {
+    members.iter().map(|member| member.name.clone()).collect()
+}
+
+fn log_round(before: Option<&View>, view: &View) {
+    let is_new = |former: &&super::view::Former| before.is_some_and(|before| !before.former.contains(former));
+    for former in view.former.iter().filter(is_new) {
+        match former.departure {
+            Departure::Fenced if view.member(&former.name).is_some() => {
+                tracing::info!(node = former.name, "a node has restarted")
+            }
+            Departure::Fenced => tracing::warn!(node = former.name, "the majority has fenced a node"),
+            Departure::Stopped { .. } | Departure::Left => {
+                tracing::info!(node = former.name, "a node has left the view")
+            }
+        }
+    }
+    let was_abandoned = |store: &&u64| !view.abandoned.contains(store);
+    let forgotten = before.filter(|before| before.cluster == view.cluster).map(|before| &before.abandoned);
+    if let count @ 1.. = forgotten.into_iter().flatten().filter(was_abandoned).count() {
+        tracing::warn!(count, "forgot the oldest stores that were given up: if one returns, its sessions are deleted");
+    }
+    tracing::info!(round = view.round, members = names(&view.members).join(","), "the view has changed");
+}

@@ -1,0 +1,143 @@
+//! The replicas that this node holds of other nodes' stores.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use brokerd_base::metrics::Metric;
+use store::{Held, Piece, Replicas, StoreError, Taken};
+
+use super::node::{Handoff, HeldReplica, Role, State};
+use super::view::View;
+use super::wire::{PieceAnswer, PieceRequest};
+
+fn name(store: u64, replica: u64) -> String {
+    format!("{store:016x}-{replica:016x}")
+}
+
+/// `None` for a directory of the operator, such as `2026-01`.
+fn ids(name: &str) -> Option<(u64, u64)> {
+    let (store, replica) = name.split_once('-').filter(|(store, replica)| store.len() == 16 && replica.len() == 16)?;
+    Some((u64::from_str_radix(store, 16).ok()?, u64::from_str_radix(replica, 16).ok()?))
+}
+
+/// Whether the sender of a piece owns its store.
+fn is_owner(state: &State, store: u64, generation: u64) -> bool {
+    let view = state.saved.view.as_ref().filter(|_| matches!(state.role, Role::Member | Role::Leaving(_)));
+    view.is_some_and(|view| view.members.iter().any(|member| member.store == store && member.generation == generation))
+}
+
+/// Whether a view may still need a replica.
+fn is_needed(view: &View, id: u64, replica: &HeldReplica) -> bool {
+    let is_sent =
+        view.members.iter().any(|member| member.store == replica.store && Some(member.generation) == replica.sender);
+    match view.store(replica.store).map(|store| store.replica.as_ref()) {
+        // The owner may have dropped that one in a view that this node has not seen yet.
+        Some(Some(named)) => named.id == id || is_sent && replica.began >= view.number,
+        Some(None) => is_sent,
+        None => false,
+    }
+}
+
+/// The replicas that the last process has left.
+#[doc(hidden)]
+pub struct Opened(pub(super) BTreeMap<u64, HeldReplica>);
+
+impl Opened {
+    /// Takes as long as reading their journals. An unreadable replica is deleted, and its owner sends a new one.
+    pub async fn open(replicas: Arc<dyn Replicas>) -> Self {
+        let open = move || {
+            let open_one = |name: String| {
+                let (store, id) = ids(&name)?;
+                let opened = replicas
+                    .open(&name)
+                    .inspect_err(|error| tracing::error!(%error, "cannot read a replica: deleting it"));
+                let held = opened.ok().filter(|held| held.commits().is_some());
+                if held.is_none() {
+                    let _ = replicas.remove(&name); // the next start tries again
+                }
+                Some((
+                    id,
+                    HeldReplica { store, held: held?.into(), sender: None, began: 0, unfit: None, is_parked: false },
+                ))
+            };
+            replicas.names().into_iter().filter_map(open_one).collect()
+        };
+        Self(brokerd_base::blocking(open).await.unwrap_or_default())
+    }
+}
+
+impl Handoff {
+    pub(super) async fn delete_replicas(&self) {
+        let unneeded: Vec<(u64, HeldReplica)> = {
+            let State { saved, held, role, .. } = &mut *self.state.lock();
+            let Some(view) = saved.view.as_ref().filter(|_| *role == Role::Member) else { return };
+            held.extract_if(.., |id, replica| !is_needed(view, *id, replica)).collect()
+        };
+        for (id, HeldReplica { store, held, is_parked, .. }) in unneeded {
+            if let Some(moved) = held.moved() {
+                self.delete_moved(store, moved, is_parked);
+            }
+            let replicas = self.parts.replicas.clone();
+            drop(brokerd_base::blocking(move || {
+                let _ = held.seal(); // waits for a piece that is being written
+                drop(held);
+                if let Err(error) = replicas.remove(&name(store, id)) {
+                    tracing::warn!(%error, "cannot remove the replica of another node's sessions");
+                }
+            }));
+        }
+    }
+
+    pub(super) async fn on_piece(self: &Arc<Self>, request: PieceRequest) -> PieceAnswer {
+        let PieceRequest { store, replica, generation, at, rows, ends, is_whole, wall } = request;
+        let ahead = wall.wrapping_sub(self.parts.time.read().wall).cast_signed();
+        let this = self.clone();
+        // The thread finishes even if the request times out. So a repeated piece finds the replica.
+        let take = move || {
+            let held = this.find_or_open(store, replica, generation, at == 0)?;
+            held.map(|held| held.take(&Piece { at, rows, ends, is_whole }, ahead)).transpose()
+        };
+        if !is_owner(&self.state.lock(), store, generation) {
+            return PieceAnswer::default(); // one of the two nodes lags, or the sender is fenced
+        }
+        match brokerd_base::blocking(take).await {
+            Ok(Ok(Some(Taken::UpTo(up_to)))) => PieceAnswer { up_to: Some(up_to), ..PieceAnswer::default() },
+            Ok(Ok(Some(Taken::Missing) | None)) => PieceAnswer { is_missing: true, ..PieceAnswer::default() },
+            Ok(Err(error)) => {
+                tracing::error!(%error, "cannot store a replica of another node's sessions");
+                self.count(Metric::CopiesDropped, 1);
+                self.update(|state| state.held.get_mut(&replica).into_iter().for_each(|held| held.sender = None));
+                PieceAnswer { has_failed: true, ..PieceAnswer::default() }
+            }
+            Err(_) => PieceAnswer::default(),
+        }
+    }
+
+    /// May block.
+    fn find_or_open(
+        &self,
+        store: u64,
+        id: u64,
+        generation: u64,
+        is_first: bool,
+    ) -> Result<Option<Arc<dyn Held>>, StoreError> {
+        let find = || self.state.lock().held.get(&id).map(|replica| replica.held.clone());
+        if let found @ Some(_) = find() {
+            return Ok(found);
+        }
+        let _opening = self.opening.lock();
+        if let (found @ Some(_), _) | (found, false) = (find(), is_first) {
+            return Ok(found);
+        }
+        let opened = self.parts.replicas.open(&name(store, id));
+        let held: Arc<dyn Held> = opened.inspect_err(|_| drop(self.parts.replicas.remove(&name(store, id))))?.into();
+        let State { held: replicas, saved, .. } = &mut *self.state.lock();
+        let began = saved.view.as_ref().map_or(0, |view| view.number);
+        replicas.values_mut().filter(|earlier| earlier.store == store).for_each(|earlier| earlier.sender = None);
+        replicas.insert(
+            id,
+            HeldReplica { store, held: held.clone(), sender: Some(generation), began, unfit: None, is_parked: false },
+        );
+        Ok(Some(held))
+    }
+}

@@ -1,0 +1,188 @@
+//! Routes the messages again that a failure has left in doubt. Each member delivers them to its plain subscribers, and
+//! says which shared groups have got them. The other groups get them through an outbox.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use brokerd_base::registry::{Audience, Replayed, group_hash, is_sent_once};
+use mqtt::MessageId;
+use store::Groups;
+
+use super::in_doubt::InDoubt;
+use super::node::Handoff;
+use super::view::View;
+use super::wire::{self, Message, Replay};
+
+/// The limits of a request. A larger message has its own.
+const PAGE: usize = 1024;
+const PAGE_BYTES: usize = 256 << 10;
+/// A link carries no larger request.
+const MAX_BYTES: usize = (8 << 20) - (64 << 10);
+
+const AUDIENCES: [Audience; 4] = [Audience::Nobody, Audience::Recovered, Audience::Everybody, Audience::Newcomers];
+
+/// Moves each message in front of the later ones from its worker, and keeps the order otherwise. The queues to two failed
+/// nodes begin at different messages, and the sessions of both nodes get both queues.
+pub(super) fn restore_order<T>(messages: &mut Vec<T>, id: impl Fn(&T) -> MessageId) {
+    let mut placed: Vec<_> = messages.drain(..).enumerate().map(|(place, one)| (place, id(&one), one)).collect();
+    placed.sort_by_key(|(_, id, _)| (id.origin, id.worker, id.sequence));
+    for later in (1..placed.len()).rev() {
+        let (later_place, later_id, _) = placed[later];
+        let (place, id, _) = &mut placed[later - 1];
+        // The identities of wills, events and delayed messages have no order.
+        if (id.origin, id.worker) == (later_id.origin, later_id.worker) && !is_sent_once(*id) {
+            *place = later_place.min(*place);
+        }
+    }
+    placed.sort_by_key(|(place, ..)| *place);
+    messages.extend(placed.into_iter().map(|(.., one)| one));
+}
+
+/// The first messages that fit into one request.
+pub(super) fn page(messages: &[InDoubt]) -> &[InDoubt] {
+    let mut bytes = 0;
+    let fits = |one: &&InDoubt| {
+        let is_first = bytes == 0;
+        bytes += one.replayed.message.heap_size();
+        is_first || bytes <= PAGE_BYTES
+    };
+    &messages[..messages.iter().take(PAGE).take_while(fits).count()]
+}
+
+impl Handoff {
+    pub(super) async fn replay(self: &Arc<Self>, view: &View) -> Option<()> {
+        restore_order(&mut self.state.lock().round.in_doubt, |one| one.replayed.message.id);
+        let mut first = 0;
+        loop {
+            let page = page(self.state.lock().round.in_doubt.get(first..)?).to_vec();
+            if page.is_empty() {
+                return Some(());
+            }
+            if !self.replay_page(view, &page).await? {
+                self.state
+                    .lock()
+                    .round
+                    .in_doubt
+                    .iter_mut()
+                    .skip(first)
+                    .take(page.len())
+                    .for_each(|one| one.has_failed = true);
+            }
+            first += page.len();
+        }
+    }
+
+    /// Returns whether all members could store the messages.
+    pub(super) async fn replay_page(self: &Arc<Self>, view: &View, page: &[InDoubt]) -> Option<bool> {
+        let now = self.parts.time.now();
+        let encode = |InDoubt { replayed, .. }: &InDoubt| {
+            let mut message = Vec::new();
+            store::encode_message(&replayed.message, &mut message);
+            let expires_in = replayed.message.expires_at.map(|at| at.since(now));
+            Message {
+                message,
+                expires_in,
+                publisher: replayed.publisher,
+                retained_at: replayed.retained_at,
+                audience: replayed.audience as u32,
+            }
+        };
+        let request =
+            wire::protobuf(wire::REPLAY, &Replay { round: view.round, messages: page.iter().map(encode).collect() });
+        let (mut served, mut is_stored) = (BTreeSet::new(), request.len() <= MAX_BYTES || view.members.len() == 1);
+        // The held queues can be long, and only the importer has sessions for them.
+        let importer = view
+            .simple_failover()
+            .filter(|_| page.iter().all(InDoubt::is_only_for_recovered))
+            .and_then(|store| store.importer.as_deref());
+        let is_asked =
+            move |name: &str| if is_stored { importer.is_none_or(|it| it == name) } else { name == self.name() };
+        for answer in self.ask_members(view, is_asked, request).await? {
+            let answer: wire::Replayed = wire::read_protobuf(wire::REPLAY, &answer)?;
+            is_stored &= !answer.has_failed;
+            served.extend(answer.places.into_iter().zip(answer.groups));
+        }
+        let host = &self.parts.host;
+        let matching = host.groups(page.iter().map(|one| one.replayed.message.clone()).collect()).await;
+        let mut unserved = Vec::new();
+        for ((place, one), mut groups) in (0..).zip(page).zip(matching) {
+            match &one.groups {
+                _ if one.awaits_store(view) => groups.clear(),
+                Groups::Only(only) => groups.clone_from(only),
+                Groups::AllBut(others) => groups.retain(|group| !others.contains(group)),
+            }
+            groups.retain(|group| !served.contains(&(place, group_hash(group))));
+            unserved
+                .extend(groups.into_iter().map(|group| (one.replayed.message.clone(), group, one.replayed.publisher)));
+        }
+        if !unserved.is_empty() {
+            host.pass_to_groups(unserved).await;
+            is_stored &= host.commit().await;
+        }
+        Some(is_stored)
+    }
+
+    pub(super) async fn on_replay(&self, Replay { round, messages }: Replay) -> Option<wire::Replayed> {
+        let receipts: Vec<Arc<store::Receipts>> = {
+            let state = self.state.lock();
+            state.saved.view.as_ref().filter(|view| view.round == round && !view.is_settled())?;
+            state.round.loaded.values().chain(&state.round.earlier).cloned().collect()
+        };
+        let now = self.parts.time.now();
+        let decode = |sent: Message| {
+            let mut message =
+                store::decode_message(&sent.message).ok().filter(|message| mqtt::topic::valid_name(message.topic()))?;
+            message.expires_at = sent.expires_in.map(|millis| now.after_millis(millis));
+            let audience = *AUDIENCES.get(sent.audience as usize)?;
+            let is_valid = mqtt::codec::check_forwardable(message.properties());
+            is_valid.then(|| Replayed {
+                message: Arc::new(message),
+                publisher: sent.publisher,
+                retained_at: sent.retained_at,
+                audience,
+            })
+        };
+        let messages: Arc<[Replayed]> = messages.into_iter().map(decode).collect::<Option<_>>()?;
+        for one in messages.iter().filter(|one| one.retained_at != 0) {
+            self.parts.network.retain(&one.message, one.retained_at);
+        }
+        let mut served = self.parts.host.replay(messages.clone()).await;
+        for (place, one) in messages.iter().enumerate() {
+            served.extend(
+                receipts.iter().flat_map(|receipts| receipts.groups(one.message.id)).map(|group| (place, group)),
+            );
+        }
+        let (places, groups) = served.into_iter().map(|(place, group)| (place as u64, group)).unzip();
+        let has_failed = !self.parts.host.commit().await;
+        self.unless_stopping(Some(wire::Replayed { places, groups, has_failed }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use brokerd_base::registry::delayed_id;
+
+    use super::*;
+
+    fn id(worker: u16, sequence: u64) -> MessageId {
+        MessageId { origin: 1, worker, sequence }
+    }
+
+    fn ordered(ids: &[MessageId]) -> Vec<MessageId> {
+        let mut ids = ids.to_vec();
+        restore_order(&mut ids, |id| *id);
+        ids
+    }
+
+    #[test]
+    fn one_queue_keeps_its_order() {
+        let queue = [id(1, 7), delayed_id("n1", 9), id(0, 2), id(1, 8), delayed_id("n1", 3), id(0, 3)];
+        assert_eq!(ordered(&queue), queue);
+    }
+
+    #[test]
+    fn earlier_messages_of_a_second_queue_come_first() {
+        let queues = [id(0, 3), id(1, 1), id(0, 1), id(0, 2), id(0, 3), id(1, 1)];
+        assert_eq!(ordered(&queues), [id(0, 1), id(0, 2), id(0, 3), id(1, 1), id(0, 3), id(1, 1)]);
+    }
+}

@@ -1,0 +1,151 @@
+//! Sends requests to other nodes, and answers theirs.
+
+use std::sync::Arc;
+
+use brokerd_base::registry::Service;
+use bytes::Bytes;
+use tokio::task::JoinSet;
+
+use super::node::{Handoff, Role};
+use super::raft::Decision;
+use super::timeouts;
+use super::view::View;
+use super::wire::{self, Answer, Ask, Control, Step};
+
+impl Handoff {
+    /// Answers another node. The answer is empty if the request makes no sense, or if the sender has to try again.
+    pub async fn answer(self: Arc<Self>, request: Bytes) -> Bytes {
+        let answer = async {
+            match *request.first()? {
+                wire::CONTROL => {
+                    Some(wire::json(wire::CONTROL, &self.on_control(wire::read_json(wire::CONTROL, &request)?).await))
+                }
+                wire::RAFT => self.on_raft(&request).await,
+                wire::PIECE => {
+                    Some(wire::protobuf(wire::PIECE, &self.on_piece(wire::read_protobuf(wire::PIECE, &request)?).await))
+                }
+                wire::CONTEST => Some(wire::protobuf(
+                    wire::CONTEST,
+                    &self.on_contest(wire::read_protobuf(wire::CONTEST, &request)?).await?,
+                )),
+                wire::FILTERS => Some(wire::protobuf(
+                    wire::FILTERS,
+                    &self.on_filters(wire::read_protobuf(wire::FILTERS, &request)?)?,
+                )),
+                wire::REPLAY => Some(wire::protobuf(
+                    wire::REPLAY,
+                    &self.on_replay(wire::read_protobuf(wire::REPLAY, &request)?).await?,
+                )),
+                _ => None,
+            }
+        };
+        answer.await.unwrap_or_default()
+    }
+
+    fn is_serving(&self) -> bool {
+        matches!(self.state.lock().service, Service::Serving | Service::Degraded)
+    }
+
+    pub(super) fn has_view(&self, view: Option<&View>) -> bool {
+        let identity = |view: &View| (view.cluster, view.number);
+        self.state.lock().saved.view.as_ref().map(identity) == view.map(identity)
+    }
+
+    /// Asks these nodes, which may include this one, and learns their views. Returns the answers that belong to `view`,
+    /// as soon as they are `enough`.
+    pub(super) async fn ask_all(
+        self: &Arc<Self>,
+        nodes: Vec<String>,
+        view: Option<&View>,
+        ask: Ask,
+        enough: impl Fn(&[Answer]) -> bool,
+    ) -> Vec<Answer> {
+        let decision = self.state.lock().saved.decision();
+        if decision.as_ref().map(|it| &it.view) != view {
+            return Vec::new(); // the group of an earlier view is not known any more
+        }
+        self.ask_with(nodes, decision.as_ref(), ask, enough).await
+    }
+
+    /// The same with a decision that this node need not have learned.
+    pub(super) async fn ask_with(
+        self: &Arc<Self>,
+        nodes: Vec<String>,
+        decision: Option<&Decision>,
+        ask: Ask,
+        enough: impl Fn(&[Answer]) -> bool,
+    ) -> Vec<Answer> {
+        let control = Control { view: decision.cloned(), knows_raft: true, is_serving: self.is_serving(), ask };
+        let (request, view) = (wire::json(wire::CONTROL, &control), decision.map(|it| &it.view));
+        let mut asked = JoinSet::new();
+        for node in nodes {
+            let (this, request) = (self.clone(), request.clone());
+            asked.spawn(brokerd_base::boxed(async move {
+                let answer = match node == this.name() {
+                    true => this.answer(request).await,
+                    false => this.parts.network.ask(&node, request, timeouts::REQUEST).await?,
+                };
+                Some((node, wire::read_json::<Answer>(wire::CONTROL, &answer)?))
+            }));
+        }
+        let (mut answers, mut unrelated) = (Vec::new(), Vec::new());
+        while !enough(&answers)
+            && let Some(answer) = asked.join_next().await
+        {
+            match answer.ok().flatten().filter(|(_, answer)| answer.knows_raft || self.hears_older_nodes()) {
+                Some((node, Answer { view: Some(theirs), is_serving, .. })) => {
+                    let is_related =
+                        |own: &View| own.has_lineage(theirs.view.cluster) || theirs.view.has_lineage(own.cluster);
+                    unrelated.extend((!view.is_none_or(is_related)).then_some(node));
+                    self.learn(&theirs, is_serving);
+                }
+                answer => answers.extend(answer.map(|(_, answer)| answer)),
+            }
+        }
+        self.state.lock().unrelated = unrelated;
+        asked.detach_all(); // each has a deadline, and a vote must reach its disk
+        answers
+    }
+
+    /// Like [`Self::has_view`], and with the same group.
+    fn has_decision(&self, decision: Option<&Decision>) -> bool {
+        self.has_view(decision.map(|it| &it.view))
+            && self.state.lock().saved.group() == decision.and_then(|it| it.group.as_ref())
+    }
+
+    async fn on_control(self: &Arc<Self>, Control { view, knows_raft, is_serving, ask }: Control) -> Answer {
+        let is_heard = knows_raft || self.hears_older_nodes();
+        view.iter().filter(|_| is_heard).for_each(|view| self.learn(view, is_serving));
+        let mut answer = Answer { knows_raft: true, ..Answer::default() };
+        match ask {
+            _ if !is_heard || !self.has_decision(view.as_ref()) => {}
+            Ask::Nudge => self.update(|state| state.is_nudged = true),
+            Ask::Poll(step) => {
+                self.work_towards(step).await;
+                answer.status = self.status();
+            }
+            Ask::Prepare(ballot) => answer.vote = self.paxos_vote(ballot, None).await,
+            Ask::Accept(ballot, next) => answer.vote = self.paxos_vote(ballot, Some(*next)).await,
+        }
+        if is_heard && self.has_decision(view.as_ref()) {
+            return answer;
+        }
+        let view = self.state.lock().saved.decision();
+        Answer { view, knows_raft: true, is_serving: self.is_serving(), ..Answer::default() }
+    }
+
+    async fn work_towards(&self, step: Step) {
+        let round = |state: &super::node::State| {
+            state.saved.view.as_ref().filter(|view| !view.is_settled()).map(|view| view.round)
+        };
+        let current = {
+            let state = self.state.lock();
+            round(&state).filter(|_| state.role == Role::Member && state.round.done < step)
+        };
+        if current.is_some() {
+            self.update(|state| state.round.target = state.round.target.max(step));
+            let done = self.wait_for(|state| (state.round.done >= step || round(state) != current).then_some(()));
+            let _ = tokio::time::timeout(timeouts::STEP, done).await; // the coordinator polls again
+        }
+    }
+}

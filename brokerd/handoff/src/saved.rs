@@ -1,0 +1,93 @@
+//! The content of the file `view`. Pure.
+
+use brokerd_base::registry::Holder;
+use serde::{Deserialize, Serialize};
+
+use super::paxos::Acceptor;
+use super::raft::{Decision, Group, Stored};
+use super::view::View;
+use super::wire::Merged;
+
+/// The last field. It covers the text before it.
+const CHECKSUM: &str = r#","checksum":"#;
+/// The file of a voter has the view, a snapshot, some two entries, and their voters.
+const RESERVED_VIEWS: usize = 6;
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(super) struct Saved {
+    pub(super) directory: u64,
+    pub(super) view: Option<View>,
+    /// For the view after `view`, until the switch to Raft.
+    pub(super) acceptor: Acceptor<Decision>,
+    /// The cluster that this node has left for the one of `view`, until it is a member there.
+    pub(super) merged: Option<Merged>,
+    #[serde(serialize_with = "Stored::serialize_purged")]
+    pub(super) raft: Option<Stored>,
+}
+
+impl Saved {
+    /// `None` if the text is damaged.
+    pub(super) fn decode(text: &str) -> Option<Self> {
+        let saved: Self = serde_json::from_str(text).ok()?;
+        let is_intact = match text.trim_end().rsplit_once(CHECKSUM) {
+            Some((content, rest)) => rest == format!("{}}}", Holder::of(content).0),
+            None => saved.raft.is_none(), // releases without Raft wrote no checksum
+        };
+        (is_intact && saved.decision().is_none_or(|decision| decision.is_valid())).then_some(saved)
+    }
+
+    pub(super) fn encode(&self) -> String {
+        let text = serde_json::to_string(self).unwrap_or_default();
+        let content = text.strip_suffix('}').unwrap_or_default();
+        format!("{content}{CHECKSUM}{}}}", Holder::of(content).0)
+    }
+
+    /// The size that the file should have, so that this node can vote with a full disk.
+    pub(super) fn reserve(&self) -> usize {
+        RESERVED_VIEWS * serde_json::to_vec(&self.view).map_or(0, |view| view.len())
+    }
+
+    pub(super) fn group(&self) -> Option<&Group> {
+        self.raft.as_ref().map(Stored::group)
+    }
+
+    pub(super) fn decision(&self) -> Option<Decision> {
+        Some(Decision { view: self.view.clone()?, group: self.group().cloned() })
+    }
+
+    pub(super) fn set_decision(&mut self, Decision { view, group }: Decision) {
+        if self.group() != group.as_ref() {
+            self.raft = group.map(Stored::new);
+        }
+        (self.view, self.acceptor) = (Some(view), Acceptor::default());
+    }
+
+    /// Whether a node has a vote or a store, so that an operator can remove it.
+    pub(super) fn knows(&self, node: &str) -> bool {
+        let has_vote = |view: &View| self.raft.as_ref().is_some_and(|raft| raft.has_voter(node, view.number));
+        self.view.as_ref().is_some_and(|view| view.knows(node) || has_vote(view))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Member, StoreEntry};
+
+    #[test]
+    fn every_changed_byte_is_noticed() {
+        let members = vec![Member { is_voter: true, ..Member::default() }];
+        let mut saved = Saved::default();
+        saved.set_decision(Decision::first(
+            View { members, stores: vec![StoreEntry::default()], ..View::default() },
+            true,
+        ));
+        let text = saved.encode();
+        assert_eq!(Saved::decode(&text).and_then(|read| read.decision()), saved.decision());
+        for place in 0..text.len() {
+            let mut bytes = text.clone().into_bytes();
+            bytes[place] ^= 1;
+            assert!(Saved::decode(&String::from_utf8_lossy(&bytes)).is_none(), "byte {place} of {text}");
+        }
+    }
+}

@@ -1,0 +1,130 @@
+//! Lets messages flow while a replica is imported. The members first get what only the replica knows: the subscriptions
+//! of the failed node, and the messages in its outbox.
+
+use std::sync::Arc;
+
+use brokerd_base::registry::{Audience, Service};
+use mqtt::session::Granted;
+use store::{Groups, Held, Note, StoreError};
+use tokio::time::Instant;
+
+use super::import::read;
+use super::in_doubt::InDoubt;
+use super::node::{Handoff, Role, State};
+use super::replay::{page, restore_order};
+use super::view::{StoreEntry, View};
+use super::wire::{self, Filters, Step};
+
+/// The sessions that are read at a time, and the bytes of filters in a request.
+const PAGE: usize = 4096;
+const PAGE_BYTES: usize = 256 << 10;
+
+impl Handoff {
+    /// The store of a simple failover, if this node is its importer.
+    pub(super) fn store_to_import<'v>(&self, view: &'v View) -> Option<&'v StoreEntry> {
+        view.simple_failover().filter(|store| store.importer.as_deref() == Some(self.name()))
+    }
+
+    pub(super) async fn seal(self: &Arc<Self>, view: &View) -> Option<()> {
+        let Some(store) = self.store_to_import(view) else { return Some(()) };
+        // Without the last page, the members stay paused. The import then meets the same error, and reports it.
+        self.send_sealed(view, &self.replica_of(store)?).await.unwrap_or(Some(()))
+    }
+
+    /// `None` if a member has not answered.
+    async fn send_sealed(self: &Arc<Self>, view: &View, held: &Arc<dyn Held>) -> Result<Option<()>, StoreError> {
+        let (ahead, notes) = read(held, |held| Ok((held.seal()?, held.notes()?))).await?;
+        let (mut filters, mut from) = (Vec::new(), Some(None));
+        while let Some(after) = from {
+            let next = read(held, move |held| {
+                held.subscriptions(after, PAGE).map(|page| (filters_of(&page.items), page.next))
+            });
+            let (next, sent) = tokio::join!(biased; next, self.send_filters(view, filters, false));
+            if sent.is_none() {
+                return Ok(None);
+            }
+            (filters, from) = next.map(|(filters, next)| (filters, next.map(Some)))?;
+        }
+        let finish = async {
+            let outbox = self.outbox_in(&notes, ahead);
+            let mut rest = &outbox[..];
+            while !rest.is_empty() {
+                let page = page(rest);
+                // A member that could not store a page must not go on as if it had.
+                if !self.replay_page(view, page).await? {
+                    return Some(());
+                }
+                rest = &rest[page.len()..];
+            }
+            self.send_filters(view, filters, true).await
+        };
+        Ok(finish.await)
+    }
+
+    /// The messages for plain subscribers in an outbox, whose calendar is `ahead`. New messages must not overtake them.
+    pub(super) fn outbox_in(&self, notes: &[Note], ahead: i64) -> Vec<InDoubt> {
+        let convert = |note: &Note| {
+            let Note::Outbox(row) = note else { return None };
+            let expires_at = row.expires_at.map(|at| at.saturating_add_signed(ahead.saturating_neg()));
+            let mut one = self.in_doubt_of(Note::Outbox(store::Unsettled { expires_at, ..row.clone() }), false)?;
+            one.groups = Groups::Only(Vec::new()); // their receipts are known after Load
+            Some(one).filter(|one| one.replayed.audience == Audience::Everybody)
+        };
+        let mut outbox = notes.iter().filter_map(convert).collect();
+        restore_order(&mut outbox, |one| one.replayed.message.id);
+        outbox
+    }
+
+    async fn send_filters(self: &Arc<Self>, view: &View, mut filters: Vec<String>, mut is_end_due: bool) -> Option<()> {
+        while !filters.is_empty() || is_end_due {
+            let (mut page, mut bytes) = (Filters { round: view.round, ..Filters::default() }, 0);
+            while bytes < PAGE_BYTES
+                && let Some(filter) = filters.pop()
+            {
+                bytes += filter.len();
+                page.filters.push(filter);
+            }
+            page.is_last = filters.is_empty() && std::mem::take(&mut is_end_due);
+            self.ask_members(view, |_| true, wire::protobuf(wire::FILTERS, &page)).await?;
+        }
+        Some(())
+    }
+
+    pub(super) fn on_filters(&self, Filters { round, filters, is_last }: Filters) -> Option<()> {
+        let view = self.view().filter(|view| view.round == round)?;
+        self.parts.network.seal_routes(&view.simple_failover()?.node, filters, is_last);
+        Some(())
+    }
+
+    /// The next step and the next round both change the target, so the workers pause before either begins.
+    pub(super) fn follow_import(&self, state: &mut State, service: Service) {
+        let is_importing =
+            state.role == Role::Member && service == Service::Paused && state.round.target == Step::Import;
+        if std::mem::replace(&mut state.is_importing, is_importing) != is_importing {
+            tracing::debug!(is_importing, "messages flow only while the replica is imported");
+            self.parts.network.set_importing(is_importing);
+        }
+    }
+
+    /// An import and the deletion of an outdated store take as long as the store is large. Neither means that the majority
+    /// is lost. A disk that hangs ends both by itself.
+    pub(super) fn extend_pause(&self, state: &mut State) {
+        let Some(view) = state.saved.view.as_ref().filter(|_| state.service == Service::Paused) else { return };
+        let contacts = self.parts.network.contacts();
+        let is_working = match state.role {
+            Role::Joining if view.simple_failover().is_some() => super::returning::reaches_all(view, &contacts),
+            Role::Joining => state.store_down_since.is_none() && super::returning::must_clear(state, &contacts),
+            _ => state.is_importing && self.down(state, view, &contacts).is_empty(),
+        };
+        if is_working {
+            state.since = Instant::now();
+        }
+    }
+}
+
+/// The filters as routes have them.
+fn filters_of(subscriptions: &[Granted]) -> Vec<String> {
+    let unique: platform::hash::HashSet<&str> =
+        subscriptions.iter().map(|it| it.exclusive().unwrap_or(&it.filter)).collect();
+    unique.into_iter().map(str::to_owned).collect()
+}

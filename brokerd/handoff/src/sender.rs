@@ -1,0 +1,176 @@
+//! Sends the own store to its replica node, and chooses that node. Acknowledgements wait for a replica from before a view
+//! names it until a view no longer can.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use store::Piece;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+
+use super::node::{Handoff, Replication, Role, State};
+use super::timeouts;
+use super::view::{Member, Replica, View, new_id};
+use super::wire::{self, PieceAnswer, PieceRequest};
+
+/// Why a replica is given up.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Ended {
+    /// Its node, or this one, is no longer a member.
+    Gone,
+    /// Its node lacks a piece, or a node in another zone has joined.
+    Replaced,
+    /// Its node cannot write it.
+    Failed,
+}
+
+/// Nodes that could not write a replica: until when each is passed over, and for how long.
+type Unfit = BTreeMap<String, (Instant, Duration)>;
+
+impl Handoff {
+    pub(super) async fn replicate(self: Arc<Self>) {
+        let (mut unfit, mut count) = (Unfit::new(), 0_u64);
+        loop {
+            let choose = |state: &State| {
+                let view = state.saved.view.as_ref().filter(|view| {
+                    state.role == Role::Member && view.is_settled() && state.round.served == view.round
+                        || state.is_importing
+                });
+                let choice = view.and_then(|view| Some((self.own(view)?.clone(), self.target(view, &unfit)?.clone())));
+                self.outgoing.explain(self.why_none(state, &unfit));
+                choice
+            };
+            let Ok((own, target)) = timeout(*timeouts::UNFIT.start(), self.wait_for(choose)).await else { continue };
+            count += 1;
+            let replica = Replica {
+                node: target.name.clone(),
+                id: new_id(&own.name, own.generation, format_args!("replica/{count}")),
+            };
+            tracing::info!(holder = target.name, "copying the sessions of this node to their replica");
+            self.outgoing.start();
+            self.state.lock().is_copying = !unfit.contains_key(&target.name);
+            if !unfit.contains_key(&target.name) {
+                self.outgoing.explain(format!("the replica is being sent to `{}`", target.name));
+            }
+            let ended = tokio::select! {
+                biased;
+                ended = self.wait_for(|state| self.must_end(state, &own, &target, &unfit)) => ended,
+                ended = self.send(&own, &replica) => ended,
+            };
+            self.state.lock().is_copying = false;
+            self.drop_replica(&own, &replica).await;
+            unfit.retain(|_, (until, _)| Instant::now() < *until + *timeouts::UNFIT.end());
+            if ended == Ended::Failed {
+                tracing::warn!(holder = target.name, "a node accepts no replica of this node's sessions");
+                let pause = unfit
+                    .get(&target.name)
+                    .map_or(*timeouts::UNFIT.start(), |(_, pause)| (*pause * 2).min(*timeouts::UNFIT.end()));
+                unfit.insert(target.name, (Instant::now() + pause, pause));
+            }
+        }
+    }
+
+    /// A member in another zone comes first, then one with another IP address.
+    fn target<'v>(&self, view: &'v View, unfit: &Unfit) -> Option<&'v Member> {
+        let contacts = self.parts.network.contacts();
+        let is_fit = |member: &Member| unfit.get(&member.name).is_none_or(|(until, _)| *until <= Instant::now());
+        let is_beside =
+            |member: &Member| contacts.iter().any(|contact| contact.name == member.name && contact.ip == self.parts.ip);
+        view.replica_node(self.name(), |it| is_fit(it).then(|| (it.zone == self.parts.zone, is_beside(it))))
+    }
+
+    fn why_none(&self, state: &State, unfit: &Unfit) -> String {
+        match unfit.keys().next() {
+            _ if state.role == Role::Unreplicated => {
+                "other nodes are down, or need this version and `persistence.replicas = 1`".to_owned()
+            }
+            Some(node) => format!("`{node}` cannot write it: free some space on its disk, and read its log"),
+            None if self.parts.network.contacts().is_empty() => String::new(), // a single node needs none
+            None if state.service.is_serving() || state.links.0.is_empty() => "no other node is up".to_owned(),
+            None => "the nodes have not agreed on a view yet".to_owned(),
+        }
+    }
+
+    fn must_end(&self, state: &State, own: &Member, target: &Member, unfit: &Unfit) -> Option<Ended> {
+        let view = state.saved.view.as_ref().filter(|_| matches!(state.role, Role::Member | Role::Leaving(_)));
+        let has = |member: &Member| view.is_some_and(|view| view.process(&member.name, member.generation).is_some());
+        let Some(view) = view.filter(|_| has(own) && has(target)) else { return Some(Ended::Gone) };
+        let is_better = |other: &Member| other.zone != own.zone && !unfit.contains_key(&other.name);
+        (target.zone == own.zone && view.is_settled() && view.members.iter().any(is_better)).then_some(Ended::Replaced)
+    }
+
+    async fn send(&self, own: &Member, replica: &Replica) -> Ended {
+        loop {
+            let piece = self.outgoing.next().await;
+            let began = Instant::now();
+            let up_to = match self.send_piece(own, replica, &piece).await {
+                Ok(up_to) => up_to,
+                Err(ended) => return ended,
+            };
+            let replies = self.outgoing.acked(up_to);
+            if piece.is_whole {
+                self.update(|state| {
+                    state.is_copying = false;
+                    state.replication = Replication::InSync { replica: replica.clone(), reported: None }
+                });
+                self.outgoing.explain(String::new());
+            }
+            // One publisher that waits for each PUBACK causes two: for a message, and for the deletion of the one before.
+            if replies > 2 && !piece.rows.is_empty() {
+                sleep_until(began + timeouts::GATHERING).await;
+            }
+        }
+    }
+
+    /// Sends a piece until the replica node has it. Only the view gives up a node that does not answer.
+    async fn send_piece(&self, own: &Member, replica: &Replica, piece: &Piece) -> Result<u64, Ended> {
+        let Piece { at, rows, ends, is_whole } = piece.clone();
+        let wall = self.parts.time.read().wall;
+        let request = PieceRequest {
+            store: own.store,
+            replica: replica.id,
+            generation: own.generation,
+            at,
+            rows,
+            ends,
+            is_whole,
+            wall,
+        };
+        let request = wire::protobuf(wire::PIECE, &request);
+        loop {
+            let answer = self.parts.network.ask(&replica.node, request.clone(), timeouts::REQUEST).await;
+            match answer.and_then(|answer| wire::read_protobuf(wire::PIECE, &answer)) {
+                Some(PieceAnswer { up_to: Some(up_to), .. }) => return Ok(up_to),
+                Some(PieceAnswer { has_failed: true, .. }) => return Err(Ended::Failed),
+                Some(PieceAnswer { is_missing: true, .. }) => return Err(Ended::Replaced),
+                _ => sleep(timeouts::TICK).await,
+            }
+        }
+    }
+
+    /// Releases the acknowledgements that wait for a replica, once no failover can use it.
+    async fn drop_replica(&self, own: &Member, replica: &Replica) {
+        let reported = self.update(|state| {
+            let reported = if let Replication::InSync { reported, .. } = state.replication { reported } else { None };
+            state.replication = Replication::Dropping { replica: replica.clone(), reported };
+            reported
+        });
+        let is_dropped = |state: &State| {
+            let view = state.saved.view.as_ref().filter(|view| view.process(&own.name, own.generation).is_some());
+            let Some(view) = view.filter(|_| matches!(state.role, Role::Member | Role::Leaving(_))) else {
+                return Some(false);
+            };
+            let is_named = view.store(own.store).is_some_and(|store| store.replica.as_ref() == Some(replica));
+            (!is_named && reported < Some(view.number)).then_some(true)
+        };
+        if !self.wait_for(is_dropped).await {
+            // Another node may have imported the replica, which lacks these changes.
+            self.outgoing.suspend(true);
+        }
+        self.outgoing.stop();
+        self.update(|state| {
+            state.replication = Replication::None;
+            self.outgoing.suspend(state.service == brokerd_base::registry::Service::Refusing);
+        });
+    }
+}

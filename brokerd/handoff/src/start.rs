@@ -1,0 +1,280 @@
+//! The start and the end of a node's membership, and the task that watches it in between.
+
+use std::sync::Arc;
+
+use brokerd_base::registry::Service;
+use platform::watch;
+use store::{Note, Store, StoreError};
+use tokio::time::{Instant, timeout};
+use tokio_util::sync::CancellationToken;
+
+use super::node::{Handoff, Replication, Role, Round, State, linked};
+use super::ports::Parts;
+use super::receiver::Opened;
+use super::saved::Saved;
+use super::timeouts;
+use super::view::{Departure, new_id};
+
+#[derive(Debug, thiserror::Error)]
+pub enum StartError {
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    #[error("this kind of store cannot have a replica")]
+    Unsupported,
+}
+
+impl Handoff {
+    /// Whether a text is a valid file `view`.
+    #[must_use]
+    pub fn can_read(text: &str) -> bool {
+        Saved::decode(text).is_some()
+    }
+
+    /// Whether a store has been in a view. Its sessions may be outdated then, and only this crate may load them.
+    ///
+    /// # Errors
+    /// The store failed.
+    pub async fn is_labelled(store: &Store) -> Result<bool, StoreError> {
+        Ok(store.notes().await?.iter().any(|note| matches!(note, Note::Label(_))))
+    }
+
+    /// `saved` is the text of the file `view`. Nothing happens before [`Self::run`].
+    ///
+    /// # Errors
+    /// The store failed.
+    pub async fn new(parts: Parts, saved: Option<String>) -> Result<Arc<Self>, StartError> {
+        let opened = Opened::open(parts.replicas.clone()).await;
+        Self::with_replicas(parts, saved, opened).await
+    }
+
+    /// Like [`Self::new`], with the replicas of `parts` open already.
+    ///
+    /// # Errors
+    /// The store failed.
+    #[doc(hidden)]
+    pub async fn with_replicas(parts: Parts, saved: Option<String>, opened: Opened) -> Result<Arc<Self>, StartError> {
+        let outgoing = parts.store.copies().cloned().ok_or(StartError::Unsupported)?;
+        let label = parts
+            .store
+            .notes()
+            .await?
+            .into_iter()
+            .find_map(|note| if let Note::Label(label) = note { Some(label) } else { None });
+        let has_sessions = !parts.store.scan_sessions(None, 1, false).await?.items.is_empty();
+        let written = saved.unwrap_or_default();
+        let directory = new_id(&parts.node, parts.network.generation(), format_args!("directory"));
+        let saved = Saved::decode(&written).unwrap_or(Saved { directory, ..Saved::default() });
+        // Former members that do not answer may have an earlier version, and their sessions are in no view.
+        let is_upgrade = saved.view.is_none() && label.is_none() && parts.network.misses_member();
+        let (role, service) =
+            if is_upgrade { (Role::Unreplicated, Service::Unreplicated) } else { (Role::Joining, Service::Paused) };
+        parts.network.set_service(service);
+        let state = State {
+            saved,
+            role,
+            service,
+            since: Instant::now(),
+            label,
+            is_loaded: label.is_none(),
+            has_sessions,
+            round: Round::default(),
+            is_importing: false,
+            is_copying: false,
+            intent: super::wire::Intent::Stays,
+            replication: Replication::None,
+            held: opened.0,
+            removed: Vec::new(),
+            unrelated: Vec::new(),
+            is_nudged: false,
+            switch_refused: None,
+            conflict_at: None,
+            links: (Vec::new(), Instant::now()),
+            link_lost_at: Instant::now(),
+            lost: Vec::new(),
+            last_saved: None,
+            save_error: None,
+            store_down_since: None,
+        };
+        let (changed, stepping) = (watch::Sender::new(()), tokio::sync::Mutex::default());
+        Ok(Arc::new(Self {
+            parts,
+            outgoing,
+            raft: super::raft::Slot::default(),
+            state: state.into(),
+            changed,
+            written: Arc::new(written.into()),
+            stepping,
+            opening: ().into(),
+        }))
+    }
+
+    /// Runs until `stop`. The workers must have started.
+    pub async fn run(self: Arc<Self>, stop: CancellationToken) {
+        self.update(|state| state.since = Instant::now());
+        let tasks = async {
+            let work = [brokerd_base::boxed(self.clone().coordinate()), brokerd_base::boxed(self.clone().take_steps())];
+            let upkeep = [brokerd_base::boxed(self.clone().replicate()), brokerd_base::boxed(self.clone().watch())];
+            work.into_iter().chain(upkeep).collect::<tokio::task::JoinSet<()>>().join_all().await;
+        };
+        stop.run_until_cancelled(tasks).await;
+        self.outgoing.suspend(true); // the rest of the stop waits for no replica
+    }
+
+    /// Completes when the node serves, or knows that it cannot.
+    pub async fn ready(&self) {
+        self.wait_for(|state| (state.service != Service::Paused).then_some(())).await;
+    }
+
+    /// Asks for a view without this node, and waits a moment for it. After [`Departure::Left`], call [`Self::start_alone`].
+    pub async fn depart(self: &Arc<Self>, departure: Departure) {
+        let has_others = self.update(|state| {
+            let has_others =
+                state.role == Role::Member && state.saved.view.as_ref().is_some_and(|view| view.members.len() > 1);
+            if has_others {
+                state.role = Role::Leaving(departure);
+            }
+            has_others
+        });
+        let is_gone = self.wait_for(|state| (!has_others || state.role == Role::Gone).then_some(()));
+        if timeout(timeouts::LEAVE, is_gone).await.is_err() {
+            tracing::info!("no majority has agreed that this node leaves the view");
+        }
+        self.save().await;
+    }
+
+    /// Leaves the view after the workers have ended. A store with anything in it fails over like that of a fenced node.
+    pub async fn stop(self: &Arc<Self>, has_no_sessions: bool) {
+        let has_messages = self
+            .parts
+            .store
+            .notes()
+            .await
+            .map_or(true, |notes| notes.iter().any(|note| matches!(note, Note::Outbox(_) | Note::Missed(_))));
+        let is_idle = {
+            let round = &self.state.lock().round;
+            round.loaded.is_empty() && round.in_doubt.is_empty()
+        };
+        let is_empty = has_no_sessions && !has_messages && is_idle && self.state.lock().is_loaded;
+        self.depart(Departure::Stopped { is_empty }).await;
+    }
+
+    /// Founds a new cluster with the own store, after this node has left the others.
+    pub async fn start_alone(self: &Arc<Self>, unacknowledged: Vec<brokerd_base::router::Outbound>) {
+        let _stepping = self.stepping.lock().await;
+        let deletions = self.fail_in_doubt(unacknowledged);
+        if let lost @ 1.. = deletions.len() {
+            tracing::warn!(lost, "dropped the messages that waited on this node for an offline store");
+            self.count(brokerd_base::metrics::Metric::DroppedPeerDown, lost as u64);
+            let _ = self.parts.store.write(deletions).await; // else the next load replays them
+        }
+        self.update(|state| {
+            let directory = state.saved.directory;
+            (state.saved, state.role, state.since) =
+                (Saved { directory, ..Saved::default() }, Role::Joining, Instant::now());
+            (state.round.pinned, state.round.served, state.has_sessions) = (None, 0, true);
+        });
+        self.parts.network.unpin();
+        self.save().await;
+    }
+
+    /// Gives up an absent node on the order of an operator. Returns whether the view has anything of it.
+    pub fn remove(&self, node: &str, is_trial: bool) -> bool {
+        self.update(|state| {
+            let is_known = state.saved.knows(node);
+            if is_known && !is_trial && !state.removed.iter().any(|removed| removed == node) {
+                state.removed.push(node.to_owned());
+            }
+            is_known
+        })
+    }
+
+    /// Follows the links and the deadlines.
+    async fn watch(self: Arc<Self>) {
+        let (mut links, mut changes) = (self.parts.network.changes(), self.changed.subscribe());
+        loop {
+            self.follow_links();
+            if self.state.lock().role == Role::Fenced {
+                self.rejoin().await;
+            }
+            self.raft.drop_outdated();
+            self.report_alarms();
+            self.delete_replicas().await;
+            if !self.save_is_current() {
+                self.save().await;
+            }
+            let is_calm = self.state.lock().service == Service::Serving;
+            tokio::select! {
+                biased;
+                Ok(()) = links.changed() => {}
+                _ = changes.changed() => {}
+                () = tokio::time::sleep(timeouts::TICK), if !is_calm => {}
+            }
+        }
+    }
+
+    fn save_is_current(&self) -> bool {
+        let mut state = self.state.lock();
+        let number = state.saved.view.as_ref().map(|view| (view.cluster, view.number));
+        std::mem::replace(&mut state.last_saved, number) == number && state.save_error.is_none()
+    }
+
+    fn follow_links(&self) {
+        let (mut state, now) = (self.state.lock(), linked(&self.parts.network.contacts()));
+        let before = (state.service, state.role);
+        let has_changed = state.links.0 != now;
+        if now.iter().any(|link| !state.links.0.contains(link)) {
+            state.links.1 = Instant::now();
+        }
+        let is_member = |name: &str| state.saved.view.as_ref().is_some_and(|view| view.member(name).is_some());
+        if state.links.0.iter().any(|link| is_member(&link.0) && !now.contains(link)) {
+            state.link_lost_at = Instant::now();
+        }
+        // A copy of a directory must not vote in place of the original.
+        let is_original = |member: &super::view::Member| {
+            member.name != self.name()
+                && member.directory == state.saved.directory
+                && now.contains(&(member.name.clone(), member.generation))
+        };
+        if state.saved.view.as_ref().is_some_and(|view| view.members.iter().any(is_original)) {
+            state.saved.directory = new_id(self.name(), self.parts.network.generation(), format_args!("copy"));
+            state.last_saved = None;
+        }
+        state.links.0 = now;
+        // A process that never was a member needs a new generation too, if its clock was behind.
+        if self.parts.network.is_outlived() {
+            state.role = if matches!(state.role, Role::Leaving(_) | Role::Gone) { Role::Gone } else { Role::Fenced };
+        }
+        state.removed.retain(|removed| {
+            self.parts.network.contacts().iter().all(|contact| contact.name != *removed || !contact.is_linked)
+        });
+        let is_store_down = matches!(self.parts.store.state(), store::State::Down(_));
+        state.store_down_since = is_store_down.then(|| state.store_down_since.unwrap_or_else(Instant::now));
+        // The coordinator of a joining node does not rest anyway.
+        let has_changed =
+            has_changed || state.role == Role::Member && state.service.is_serving() && self.must_stand_down(&state);
+        self.update_service(&mut state);
+        if has_changed || before != (state.service, state.role) {
+            self.changed.send_replace(());
+        }
+    }
+
+    /// Gives up everything that this process had as a member. The view decides again what becomes of its store.
+    async fn rejoin(self: &Arc<Self>) {
+        self.outgoing.suspend(true);
+        let _stepping = self.stepping.lock().await;
+        let is_outdated = self.state.lock().label.is_some();
+        if is_outdated {
+            tracing::warn!("this node is no longer in the view: it closes its connections, and joins again");
+            self.parts.host.evict().await;
+            let _ = self.parts.store.flush().await; // a failed store takes no further commits either
+        }
+        self.parts.network.unpin();
+        let left = self.parts.network.renew().await;
+        self.fail_in_doubt(left);
+        self.update(|state| {
+            state.is_loaded &= !is_outdated;
+            (state.role, state.since, state.round, state.has_sessions) =
+                (Role::Joining, Instant::now(), Round::default(), true);
+        });
+    }
+}

@@ -1,0 +1,108 @@
+//! An orderly stop takes no last copy of a store away. Members stop one at a time, each after the failover of the one before.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use brokerd_base::registry::Service;
+use tokio::time::{Instant, sleep};
+
+use super::node::{Handoff, Role};
+use super::timeouts;
+use super::view::{Member, View};
+use super::wire::{Intent, Status};
+
+#[derive(Debug, PartialEq, Eq)]
+enum Turn {
+    Stop,
+    /// Another member has to give way, or is stopping already.
+    Insist,
+    GiveWay,
+}
+
+/// A member reports [`Intent::Stops`] before it asks the others. So of two that ask at once, at least one sees the other.
+fn turn(own: &str, statuses: &[Status]) -> Turn {
+    match statuses.iter().filter(|it| it.name != own && it.intent == Intent::Stops).map(|it| &*it.name).min() {
+        None => Turn::Stop,
+        Some(other) if own < other => Turn::Insist,
+        Some(_) => Turn::GiveWay,
+    }
+}
+
+impl Handoff {
+    /// Tells the other members that this one will stop.
+    pub fn announce_stop(&self) {
+        self.state.lock().intent = Intent::Drains;
+    }
+
+    /// Completes when the other members can serve all stores without this node, or when waiting cannot help.
+    /// `has_data` tells whether the own store has anything.
+    pub async fn await_turn_to_stop<F: Future<Output = bool>>(self: &Arc<Self>, has_data: impl Fn() -> F) {
+        let (mut deadline, mut stopping) = (Instant::now() + timeouts::STOP, BTreeSet::new());
+        while let Some(view) = self.view().filter(|_| self.is_active_member()) {
+            let needs_replica = has_data().await && !self.has_replica();
+            let (is_serving, is_copying) = {
+                let state = self.state.lock();
+                (state.service.is_serving(), state.is_copying)
+            };
+            let is_ready = is_serving && view.is_settled() && !needs_replica;
+            self.state.lock().intent = if is_ready { Intent::Stops } else { Intent::Drains };
+            let statuses = self.poll_members(&view).await;
+            // If all members stop, their stores wait for them on their disks.
+            stopping.extend(
+                statuses.iter().filter(|it| it.intent != Intent::Stays).map(|it| (it.name.clone(), it.generation)),
+            );
+            let contacts = self.parts.network.contacts();
+            let stays = |member: &Member| {
+                !stopping.contains(&(member.name.clone(), member.generation))
+                    && contacts.iter().any(|it| it.name == member.name && !it.is_down)
+            };
+            if !view.members.iter().any(stays) {
+                break;
+            }
+            match turn(self.name(), &statuses) {
+                Turn::Stop if is_ready && statuses.len() == view.members.len() => break,
+                Turn::Insist => {}
+                Turn::Stop | Turn::GiveWay => self.announce_stop(),
+            }
+            // A pause has its own limit, after which the node has no majority.
+            if !is_serving || needs_replica && is_copying {
+                deadline = Instant::now() + timeouts::STOP;
+            }
+            if Instant::now() >= deadline {
+                self.report_unsafe_stop(&view, needs_replica);
+                break;
+            }
+            sleep(timeouts::TICK).await;
+        }
+        self.state.lock().intent = Intent::Stops;
+    }
+
+    fn is_active_member(&self) -> bool {
+        let state = self.state.lock();
+        state.role == Role::Member && state.service != Service::Refusing
+    }
+
+    fn report_unsafe_stop(&self, view: &View, needs_replica: bool) {
+        let why =
+            if needs_replica { self.outgoing.why_missing() } else { "another member is silent or stopping".to_owned() };
+        tracing::error!(
+            why,
+            round = view.round,
+            "stopping although sessions may go offline: start this node again, and keep its data"
+        );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_of_two_members_gives_way() {
+        let status = |(name, intent): (&str, Intent)| Status { name: name.into(), intent, ..Status::default() };
+        let mut all = [("a", Intent::Stops), ("b", Intent::Stops), ("c", Intent::Stays)].map(status);
+        assert_eq!([turn("a", &all), turn("b", &all)], [Turn::Insist, Turn::GiveWay]);
+        all[1].intent = Intent::Drains;
+        assert_eq!(turn("a", &all), Turn::Stop);
+    }
+}

@@ -1,0 +1,211 @@
+//! The view: the only state that the nodes agree on. Pure.
+
+use brokerd_base::registry::Holder;
+use serde::{Deserialize, Serialize};
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct View {
+    /// Names the sequence of views. A forced view begins a new one.
+    pub cluster: u64,
+    /// In milliseconds since 1970.
+    pub founded: u64,
+    /// How many views were forced.
+    pub forced: u32,
+    /// The clusters that this one continues or has absorbed, each with its last known round.
+    pub ancestors: Vec<(u64, u64)>,
+    pub number: u64,
+    /// Rises when the members or the owners change. The cluster then pauses, and takes the steps of `failover`.
+    pub round: u64,
+    /// The last round whose steps are complete.
+    pub served_round: u64,
+    /// Whether a member of this round brings sessions from another cluster.
+    pub is_merge: bool,
+    /// Ordered by name.
+    pub members: Vec<Member>,
+    /// Fenced nodes that keep their votes, so that three nodes never act like two. All members vote then.
+    #[serde(default)]
+    pub witnesses: Vec<Member>,
+    pub stores: Vec<StoreEntry>,
+    /// Processes that must not act as members any more.
+    pub former: Vec<Former>,
+    /// Stores that are not in the view, and whose sessions nobody has imported. They are merged if they return.
+    pub abandoned: Vec<u64>,
+    /// The nodes whose stores had no current copy in this round.
+    pub lost: Vec<String>,
+}
+
+/// One process of a node.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Member {
+    pub name: String,
+    pub generation: u64,
+    /// Identifies its data directory. The vote belongs to the directory, which remembers the promises.
+    pub directory: u64,
+    /// Identifies the process in message ids.
+    pub origin: u64,
+    pub zone: String,
+    pub is_voter: bool,
+    /// The store that it owns.
+    pub store: u64,
+    /// The round in which it joined.
+    pub joined: u64,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoreEntry {
+    pub id: u64,
+    /// The node that owns it, or owned it last.
+    pub node: String,
+    /// The owner acknowledges nothing that this replica lacks.
+    pub replica: Option<Replica>,
+    /// A copy with fewer commits is outdated.
+    pub commits: u64,
+    /// The member that imports the replica in this round.
+    pub importer: Option<String>,
+    /// Whether it has not served yet.
+    pub is_new: bool,
+    /// Whether it outlives its process.
+    pub is_durable: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Replica {
+    pub node: String,
+    /// Each complete transfer of a store has its own.
+    pub id: u64,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Former {
+    pub name: String,
+    pub generation: u64,
+    pub departure: Departure,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Departure {
+    Fenced,
+    Stopped {
+        is_empty: bool,
+    },
+    /// It goes on alone, with its store.
+    Left,
+}
+
+impl View {
+    #[must_use]
+    pub const fn is_settled(&self) -> bool {
+        self.served_round == self.round
+    }
+
+    #[must_use]
+    pub fn member(&self, name: &str) -> Option<&Member> {
+        self.members.iter().find(|member| member.name == name)
+    }
+
+    #[must_use]
+    pub fn store(&self, id: u64) -> Option<&StoreEntry> {
+        self.stores.iter().find(|store| store.id == id)
+    }
+
+    pub(super) fn process(&self, name: &str, generation: u64) -> Option<&Member> {
+        self.member(name).filter(|member| member.generation == generation)
+    }
+
+    pub(super) fn voters(&self) -> impl Iterator<Item = &Member> {
+        self.members.iter().filter(|member| member.is_voter).chain(&self.witnesses)
+    }
+
+    pub(super) fn is_majority(&self, has_voted: impl Fn(&Member) -> bool) -> bool {
+        self.voters().filter(|voter| has_voted(voter)).count() * 2 > self.voters().count()
+    }
+
+    /// Whether the view has only two nodes. With a witness, the other member could have a majority.
+    pub(super) const fn is_pair(&self) -> bool {
+        self.members.len() == 2 && self.witnesses.is_empty()
+    }
+
+    /// Whether the view has a vote or a store of this node, so that an operator can remove it.
+    pub(super) fn knows(&self, node: &str) -> bool {
+        self.members.iter().chain(&self.witnesses).any(|member| member.name == node)
+            || self.offline().any(|store| store.node == node)
+    }
+
+    /// Whether a node is no member any more, and the members have all its sessions.
+    #[must_use]
+    pub fn has_failed_over(&self, node: &str) -> bool {
+        let is_former = self.former.iter().any(|former| former.name == node);
+        self.is_settled() && is_former && self.stores.iter().all(|store| store.node != node)
+    }
+
+    pub(super) fn is_owned(&self, store: &StoreEntry) -> bool {
+        self.members.iter().any(|member| member.store == store.id)
+    }
+
+    /// The stores of which no member has a current copy.
+    pub fn offline(&self) -> impl Iterator<Item = &StoreEntry> {
+        self.stores.iter().filter(|store| store.importer.is_none() && !self.is_owned(store))
+    }
+
+    /// The store that is imported, if nothing else has happened since the last served round. Messages can flow meanwhile.
+    pub(super) fn simple_failover(&self) -> Option<&StoreEntry> {
+        let is_forced = self.ancestors.last().is_some_and(|(_, round)| *round == self.served_round);
+        let has_joiner = self.members.iter().any(|member| member.joined > self.served_round);
+        if self.round != self.served_round + 1 || is_forced || has_joiner {
+            return None;
+        }
+        let mut unowned = self.stores.iter().filter(|store| !self.is_owned(store));
+        unowned.next().filter(|store| store.importer.is_some() && unowned.next().is_none())
+    }
+
+    /// The member for a new replica of `owner`'s store. The lowest `rank` wins, and then the member with the fewest replicas.
+    /// Owners that choose at the same time take different ones of equal members.
+    pub(super) fn replica_node<R: Ord>(&self, owner: &str, rank: impl Fn(&Member) -> Option<R>) -> Option<&Member> {
+        let place = self.members.iter().position(|member| member.name == owner)?;
+        let replicas = self.stores.iter().filter(|store| store.node != owner).filter_map(|it| it.replica.as_ref());
+        let held = |member: &Member| replicas.clone().filter(|replica| replica.node == member.name).count();
+        let others = self.members.iter().filter(|member| member.name != owner);
+        let ranked: Vec<_> = others.filter_map(|member| Some(((rank(member)?, held(member)), member))).collect();
+        let best = ranked.iter().map(|(rank, _)| rank).min()?;
+        ranked.iter().filter(|(rank, _)| rank == best).cycle().nth(place).map(|(_, member)| *member)
+    }
+
+    pub(super) fn has_lineage(&self, cluster: u64) -> bool {
+        self.cluster == cluster || self.ancestors.iter().any(|(ancestor, _)| *ancestor == cluster)
+    }
+
+    /// Whether this view follows `other`, which has served nothing since they parted.
+    pub(super) fn follows(&self, other: &Self) -> bool {
+        if self.cluster == other.cluster {
+            return self.number > other.number;
+        }
+        self.ancestors.iter().any(|(cluster, round)| *cluster == other.cluster && other.served_round <= *round)
+            || self.has_unserved_twin(other) && self.outranks(other)
+    }
+
+    /// Whether `other` was forced from the same view, and has not served since. Two coordinators can force at once, and each
+    /// view would then wait for the members of the other one.
+    fn has_unserved_twin(&self, other: &Self) -> bool {
+        let parent = other.ancestors.last().filter(|parent| self.ancestors.last() == Some(parent));
+        let is_twin = self.forced > 0 && (self.forced, self.founded) == (other.forced, other.founded);
+        is_twin && !other.is_settled() && parent.is_some_and(|(_, round)| other.served_round <= *round)
+    }
+
+    /// When two clusters meet, the one with more forced views stays, or else the older one.
+    pub(super) fn outranks(&self, other: &Self) -> bool {
+        (other.forced, self.founded, self.cluster) < (self.forced, other.founded, other.cluster)
+    }
+
+    /// Whether a peer's view makes sense. Everything else may rely on these properties.
+    pub(super) fn is_valid(&self) -> bool {
+        let is_ordered = self.members.is_sorted_by(|one, next| one.name < next.name);
+        let has_stores = self.members.iter().all(|member| self.store(member.store).is_some());
+        let is_counted = self.served_round <= self.round && self.round <= self.number && self.number < u64::MAX / 2;
+        is_ordered && has_stores && is_counted && self.voters().next().is_some()
+    }
+}
+
+/// An identifier that no other process makes. It is never 0.
+pub(super) fn new_id(node: &str, generation: u64, purpose: std::fmt::Arguments<'_>) -> u64 {
+    Holder::of(&format!("{node}/{generation}/{purpose}")).0
+}

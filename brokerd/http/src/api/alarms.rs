@@ -1,0 +1,81 @@
+//! Current and past alarms.
+
+use std::collections::BTreeMap;
+
+use brokerd_base::time::wall_millis;
+use proto::admin::node_answer::Answer as Said;
+use proto::admin::node_question::Question;
+use proto::admin::{Alarm, Nothing};
+use serde::Serialize;
+
+use super::time::{At, known};
+use crate::answer::{Answer, Refusal};
+use crate::call::Call;
+use crate::list::Gathering;
+use crate::listings::Asked;
+use crate::node::{Node, Whom};
+
+pub(super) const FILTERS: &[&str] = &["page", "limit", "_page", "_limit", "activated"];
+
+#[derive(Serialize)]
+struct Row<'a> {
+    node: &'a str,
+    name: &'a str,
+    message: &'a str,
+    details: Details<'a>,
+    /// In milliseconds.
+    duration: u64,
+    activate_at: At,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    deactivate_at: Option<At>,
+}
+
+#[derive(Serialize)]
+struct Details<'a> {
+    subject: &'a str,
+    severity: &'a str,
+    next: &'a str,
+    statement: &'a str,
+    fields: BTreeMap<String, u64>,
+    remedy: &'a str,
+}
+
+fn row<'a>(node: &'a str, alarm: &'a Alarm, now: u64) -> Row<'a> {
+    let until = if alarm.until > 0 { alarm.until } else { now };
+    Row {
+        node,
+        name: &alarm.name,
+        message: &alarm.what,
+        details: Details {
+            subject: &alarm.subject,
+            severity: &alarm.severity,
+            next: &alarm.next,
+            statement: alarm.headline(),
+            fields: alarm.numbers(),
+            remedy: &alarm.remedy,
+        },
+        duration: until.saturating_sub(alarm.since),
+        activate_at: At(alarm.since),
+        deactivate_at: known(alarm.until),
+    }
+}
+
+pub(super) async fn list(node: &Node, call: &Call) -> Result<Answer, Refusal> {
+    let asked = Asked::of("alarms", call)?;
+    if let Some(page) = node.listings.again(&asked) {
+        return Ok(page);
+    }
+    let question = if call.flag("activated")?.unwrap_or(true) {
+        Question::Alarms(Nothing {})
+    } else {
+        Question::PastAlarms(Nothing {})
+    };
+    let mut gathering = Gathering::default();
+    for (of, said) in node.ask(question, Whom::All).await? {
+        let Said::Alarms(alarms) = said else { continue };
+        for alarm in &alarms.rows {
+            gathering.push(row(&of, alarm, wall_millis()))?;
+        }
+    }
+    Ok(node.listings.first(&asked, gathering))
+}

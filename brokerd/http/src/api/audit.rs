@@ -1,0 +1,219 @@
+//! The changes of all nodes in the format of EMQX's audit log, newest first.
+
+use proto::admin::node_answer::Answer as Said;
+use proto::admin::node_question::Question;
+use proto::admin::{AuditRow, ListQuestion, Select};
+use serde::Serialize;
+use serde_json::{Value, json};
+
+use super::time::{self, At};
+use crate::answer::{Answer, Refusal};
+use crate::call::{Call, shown};
+use crate::list::Page;
+use crate::node::{Node, Whom};
+
+pub(super) const FILTERS: &[&str] = &[
+    "page",
+    "limit",
+    "_page",
+    "_limit",
+    "node",
+    "from",
+    "source",
+    "source_ip",
+    "operation_id",
+    "operation_type",
+    "operation_result",
+    "http_status_code",
+    "http_method",
+    "gte_created_at",
+    "lte_created_at",
+    "gte_duration_ms",
+    "lte_duration_ms",
+    "subject",
+];
+/// Limit for rows in memory while finding the newest.
+const LIMIT: u64 = 100_000;
+
+#[derive(Debug, PartialEq, Serialize)]
+struct Row<'a> {
+    created_at: At,
+    node: &'a str,
+    /// `cli`, `rest_api` or `dashboard`.
+    from: &'static str,
+    source: &'a str,
+    source_ip: &'a str,
+    /// A path of the API, or a command of brokerctl.
+    operation_id: &'a str,
+    /// The first word of `operation_id`.
+    operation_type: &'a str,
+    operation_result: &'static str,
+    http_status_code: Option<u32>,
+    http_method: Option<String>,
+    duration_ms: u64,
+    args: Vec<&'a str>,
+    /// The file or the groups in a change of users.
+    detail: &'a str,
+    failure: &'a str,
+    http_request: Value,
+}
+
+fn row<'a>(node: &'a str, row: &'a AuditRow) -> Row<'a> {
+    let request = row.action.split_once(' ').filter(|_| row.by != "brokerctl");
+    let (method, operation) = match request {
+        Some((method, path)) => (Some(method.to_ascii_lowercase()), path),
+        None => (None, &*row.action),
+    };
+    let first = operation.trim_start_matches('/').split(['/', ' ']).next().unwrap_or_default();
+    Row {
+        created_at: At(row.at),
+        node,
+        from: match row.by.as_str() {
+            "page" => "dashboard",
+            "api" => "rest_api",
+            _ => "cli",
+        },
+        source: &row.who,
+        source_ip: &row.from,
+        operation_id: operation,
+        operation_type: first,
+        operation_result: if row.failure.is_empty() { "success" } else { "failure" },
+        http_status_code: (row.status > 0).then_some(row.status),
+        http_request: method.as_ref().map_or(Value::Null, |method| json!({ "method": method })),
+        http_method: method,
+        duration_ms: row.took_ms,
+        args: Some(&*row.subject).filter(|subject| !subject.is_empty()).into_iter().collect(),
+        detail: &row.detail,
+        failure: &row.failure,
+    }
+}
+
+#[derive(Debug, Default)]
+struct Filter {
+    /// Parameters to compare with the field of the same name.
+    texts: Vec<(&'static str, String)>,
+    /// A condition for the nodes, because they know all names in a bulk change.
+    subject: Option<String>,
+    status: Option<u32>,
+    at: (Option<u64>, Option<u64>),
+    took: (Option<u64>, Option<u64>),
+}
+
+impl Filter {
+    fn of(call: &Call) -> Result<Self, Refusal> {
+        let mut texts = Vec::new();
+        for name in ["from", "source", "source_ip", "operation_id", "operation_type", "operation_result", "http_method"]
+        {
+            texts.extend(call.one(name)?.map(|value| (name, value.to_owned())));
+        }
+        let known = |name: &str, values: &[&str]| match call.one(name)? {
+            Some(value) if !values.contains(&value) => {
+                let why = format!("`{name}` must be one of {}, not `{}`", values.join(", "), shown(value));
+                Err(Refusal::parameter(why))
+            }
+            _ => Ok(()),
+        };
+        known("from", &["cli", "rest_api", "dashboard"])?;
+        known("operation_result", &["success", "failure"])?;
+        known("http_method", &["post", "put", "delete"])?;
+        let at = |name| time::parameter(call, name);
+        let took = |name| call.parsed(name, "a number of milliseconds");
+        Ok(Self {
+            texts,
+            subject: call.one("subject")?.map(condition).transpose()?,
+            status: call.parsed("http_status_code", "a number")?,
+            at: (at("gte_created_at")?, at("lte_created_at")?),
+            took: (took("gte_duration_ms")?, took("lte_duration_ms")?),
+        })
+    }
+
+    /// Whether the nodes can check all conditions.
+    const fn is_of_time(&self) -> bool {
+        self.texts.is_empty() && self.status.is_none() && self.took.0.is_none() && self.took.1.is_none()
+    }
+
+    fn select(&self) -> Vec<String> {
+        let at = |sign, at: Option<u64>| at.map(|at| format!("at{sign}{}", proto::time::rfc3339(at)));
+        at(">=", self.at.0).into_iter().chain(at("<=", self.at.1)).chain(self.subject.clone()).collect()
+    }
+
+    fn matches(&self, row: &Row<'_>) -> bool {
+        let is_in = |(from, until): (Option<u64>, Option<u64>), value| {
+            from.is_none_or(|from| from <= value) && until.is_none_or(|until| value <= until)
+        };
+        let is_same = |(name, wanted): &(&str, String)| {
+            let found = match *name {
+                "from" => row.from,
+                "source" => row.source,
+                "source_ip" => row.source_ip,
+                "operation_id" => row.operation_id,
+                "operation_type" => row.operation_type,
+                "operation_result" => row.operation_result,
+                _ => row.http_method.as_deref().unwrap_or_default(),
+            };
+            found == wanted
+        };
+        self.texts.iter().all(is_same)
+            && self.status.is_none_or(|status| row.http_status_code == Some(status))
+            && is_in(self.at, row.created_at.0)
+            && is_in(self.took, row.duration_ms)
+    }
+}
+
+/// A condition in the syntax of `brokerctl audit list --filter`.
+fn condition(subject: &str) -> Result<String, Refusal> {
+    let quote = ['"', '\''].into_iter().find(|quote| !subject.contains(*quote));
+    let quote = quote
+        .ok_or_else(|| Refusal::parameter("`subject` contains both kinds of quotes: replace one of them with *"))?;
+    Ok(format!("subject={quote}{subject}{quote}"))
+}
+
+pub(super) async fn list(node: &Node, call: &Call) -> Result<Answer, Refusal> {
+    let (page, filter) = (Page::of(call)?, Filter::of(call)?);
+    if page.end() > LIMIT {
+        return Err(Refusal::parameter(format!(
+            "`page` must end within {LIMIT} rows: find older ones with `lte_created_at`"
+        )));
+    }
+    let first = if filter.is_of_time() { page.end() } else { 0 };
+    let select = Select { list: "audit".into(), filters: filter.select(), sort: "-at".into(), first };
+    let list = ListQuestion { select: Some(select), ..ListQuestion::default() };
+    let whom = call.one("node")?.map_or(Whom::All, Whom::One);
+    let (mut pages, most) = (node.pages(Question::Audit(list), whom, 0)?, page.end() as usize);
+    let (mut rows, mut count): (Vec<(String, AuditRow)>, u64) = (Vec::new(), 0);
+    while let Some((of, answer)) = pages.next().await? {
+        let Some(Said::Audit(audit)) = answer.answer else { continue };
+        let wanted = audit.rows.into_iter().filter(|found| filter.matches(&row(&of, found)));
+        let before = rows.len();
+        rows.extend(wanted.map(|row| (of.clone(), row)));
+        // A node's total includes older rows that it did not send.
+        count += if filter.is_of_time() { answer.total } else { (rows.len() - before) as u64 };
+        if rows.len() / 2 > most {
+            newest(&mut rows, most);
+        }
+    }
+    newest(&mut rows, most);
+    page.of_all(rows.iter().map(|(of, found)| row(of, found)), count)
+}
+
+fn newest(rows: &mut Vec<(String, AuditRow)>, most: usize) {
+    rows.sort_by(|(a_node, a), (b_node, b)| b.at.cmp(&a.at).then_with(|| a_node.cmp(b_node)));
+    rows.truncate(most);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_change_reads_as_in_emqx_whoever_made_it() {
+        let by = |by: &str, action: &str| AuditRow { by: by.into(), action: action.into(), ..AuditRow::default() };
+        let (page, cli) = (by("page", "DELETE /clients/{}"), by("brokerctl", "clients kick"));
+        let of = |found| {
+            let Row { from, operation_id, operation_type, http_method, .. } = row("n1", found);
+            (from, operation_id, operation_type, http_method)
+        };
+        assert_eq!(of(&page), ("dashboard", "/clients/{}", "clients", Some("delete".into())));
+        assert_eq!(of(&cli), ("cli", "clients kick", "clients", None));
+    }
+}

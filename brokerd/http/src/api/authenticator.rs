@@ -1,0 +1,100 @@
+//! The cluster's table of identities in the form of an EMQX authenticator, with user names and passwords. It always
+//! exists. `asked` has its counters.
+
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+use serde_json::{Value, json};
+
+use crate::answer::{self, Answer, Refusal};
+use crate::call::{Call, shown};
+use crate::node::Node;
+
+pub(crate) const ID: &str = "password_based:built_in_database";
+
+/// Unknown fields are refused, because they might restrict access.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Authenticator {
+    mechanism: String,
+    backend: String,
+    #[serde(default = "username")]
+    user_id_type: String,
+    #[serde(default = "yes")]
+    enable: bool,
+    /// The clients to which EMQX applies the authenticator.
+    #[serde(default)]
+    precondition: String,
+    #[serde(rename = "id")]
+    _id: Option<IgnoredAny>,
+    /// How EMQX hashes passwords. Ignored, because this broker always uses the same method.
+    #[serde(rename = "password_hash_algorithm")]
+    _password_hash_algorithm: Option<IgnoredAny>,
+    /// The file from which EMQX imports users. Ignored: use `brokerctl users import`.
+    #[serde(rename = "bootstrap_file")]
+    _bootstrap_file: Option<IgnoredAny>,
+    #[serde(rename = "bootstrap_type")]
+    _bootstrap_type: Option<IgnoredAny>,
+}
+
+const fn yes() -> bool {
+    true
+}
+
+fn username() -> String {
+    "username".into()
+}
+
+fn authenticator() -> Value {
+    json!({ "id": ID, "mechanism": "password_based", "backend": "built_in_database", "user_id_type": "username", "enable": true })
+}
+
+fn needs_table(node: &Node) -> Result<(), Refusal> {
+    if node.has_identities {
+        return Ok(());
+    }
+    Err(Refusal::bad("nothing was done: to create users here, set `auth.identities = true` on every node"))
+}
+
+/// Checks a path that names the authenticator.
+pub(super) fn check(node: &Node, call: &Call) -> Result<(), Refusal> {
+    needs_table(node)?;
+    if call.part() == ID {
+        return Ok(());
+    }
+    Err(Refusal::missing("NOT_FOUND", format!("there is no authenticator `{}`, only `{ID}`", shown(call.part()))))
+}
+
+pub(super) async fn list(node: &Node, _: &Call) -> Result<Answer, Refusal> {
+    Ok(answer::ok(&if node.has_identities { vec![authenticator()] } else { Vec::new() }))
+}
+
+/// Succeeds although the authenticator exists, so that scripts can create it at each start.
+pub(super) async fn make(node: &Node, call: &Call) -> Result<Answer, Refusal> {
+    let Authenticator { mechanism, backend, user_id_type, enable, precondition, .. } = call.json()?;
+    needs_table(node)?;
+    if !precondition.is_empty() {
+        return Err(Refusal::bad(
+            "nothing was done: `precondition` is not supported: the authenticator applies to all clients",
+        ));
+    }
+    if !enable {
+        return Err(Refusal::bad(
+            "nothing was done: it is always enabled: block a single user with `brokerctl users disable`",
+        ));
+    }
+    if (&*mechanism, &*backend, &*user_id_type) == ("password_based", "built_in_database", "username") {
+        return Ok(answer::ok(&authenticator()));
+    }
+    Err(Refusal::bad("nothing was done: only `password_based`, `built_in_database` and `username` are supported"))
+}
+
+pub(super) async fn one(node: &Node, call: &Call) -> Result<Answer, Refusal> {
+    check(node, call)?;
+    Ok(answer::ok(&authenticator()))
+}
+
+/// Like `make`, accepts what is already true.
+pub(super) async fn change(node: &Node, call: &Call) -> Result<Answer, Refusal> {
+    check(node, call)?;
+    make(node, call).await.map(|_| answer::done())
+}

@@ -1,0 +1,221 @@
+//! Bans in EMQX's format: the rows of `brokerctl banned`, which apply to every node. Bans of a single tenant exist only
+//! here, and are listed only on request. Scripts would take them for general bans.
+
+use hyper::StatusCode;
+use proto::admin::node_answer::Answer as Said;
+use proto::admin::node_question::Question;
+use proto::admin::{Ban, BanOrder, Bans, IdentityChanged, ListQuestion};
+use serde::de::IgnoredAny;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use super::time::{At, parse};
+use crate::answer::{self, Answer, Refusal};
+use crate::call::{Call, shown};
+use crate::list::Gathering;
+use crate::listings::Asked;
+use crate::node::{Node, Whom};
+
+mod filter;
+
+pub(super) use filter::FILTERS;
+use filter::Filter;
+
+/// Selects general bans and those of all tenants.
+const ANY: &str = "*";
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Given {
+    #[serde(rename = "as")]
+    kind: String,
+    who: String,
+    #[serde(default)]
+    reason: String,
+    /// The tenant of the user or client id. Empty means all.
+    #[serde(default)]
+    tenant: String,
+    /// A time, or seconds since 1970. Missing or `infinity` means forever.
+    until: Option<Value>,
+    /// EMQX's scripts send the start and the author. Ignored: bans start now, and the audit log has the author.
+    #[serde(rename = "at")]
+    _at: Option<IgnoredAny>,
+    #[serde(rename = "by")]
+    _by: Option<IgnoredAny>,
+}
+
+#[derive(Debug, PartialEq, Serialize)]
+struct Row<'a> {
+    #[serde(rename = "as")]
+    kind: &'static str,
+    who: &'a str,
+    reason: &'a str,
+    at: At,
+    until: Until,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    tenant: &'a str,
+}
+
+#[derive(Debug, PartialEq, Serialize)]
+#[serde(untagged)]
+enum Until {
+    Then(At),
+    Never(&'static str),
+}
+
+fn row<'a>(ban: &'a Ban, tenant: &'a str) -> Row<'a> {
+    let kind = match &*ban.kind {
+        "client" => "clientid",
+        "user" => "username",
+        _ if ban.who.contains('/') => "peerhost_net",
+        _ => "peerhost",
+    };
+    let until = if ban.until == 0 { Until::Never("infinity") } else { Until::Then(At(ban.until)) };
+    Row { kind, who: &ban.who, reason: &ban.reason, at: At(ban.at), until, tenant }
+}
+
+fn ends(until: Option<Value>) -> Result<u64, Refusal> {
+    let at = match &until {
+        None | Some(Value::Null) => Some(0),
+        Some(Value::String(text)) if text == "infinity" => Some(0),
+        Some(Value::String(text)) => parse(text),
+        Some(Value::Number(seconds)) => seconds.as_u64().and_then(|seconds| seconds.checked_mul(1000)),
+        Some(_) => None,
+    };
+    at.ok_or_else(|| {
+        let given = until.map(|until| until.to_string()).unwrap_or_default();
+        let why = "`until` must be a time as in 2027-03-01T00:00:00+00:00, seconds since 1970, or `infinity`, not";
+        Refusal::bad(format!("{why} `{}`", shown(&given)))
+    })
+}
+
+async fn all(node: &Node) -> Result<Vec<Bans>, Refusal> {
+    let said = node.ask(Question::Bans(ListQuestion::default()), Whom::One(node.asker.name())).await?;
+    Ok(said.into_iter().filter_map(|(_, said)| if let Said::Bans(bans) = said { Some(bans) } else { None }).collect())
+}
+
+/// The general bans, or those of a tenant, or all.
+fn rows<'a>(bans: &'a Bans, tenant: &'a str) -> impl Iterator<Item = Row<'a>> {
+    let general = bans.rows.iter().filter(move |_| matches!(tenant, "" | ANY)).map(|ban| row(ban, ""));
+    let of_tenants = bans.of_tenants.iter().filter(move |it| tenant == ANY || it.tenant == tenant);
+    general.chain(of_tenants.filter_map(|it| Some(row(it.ban.as_ref()?, &it.tenant))))
+}
+
+pub(super) async fn list(node: &Node, call: &Call) -> Result<Answer, Refusal> {
+    let (asked, tenant, filter) =
+        (Asked::of("bans", call)?, call.one("tenant")?.unwrap_or_default(), Filter::of(call)?);
+    let mut gathering = Gathering::default();
+    if !node.has_identities {
+        return Ok(node.listings.first(&asked, gathering));
+    }
+    if let Some(page) = node.listings.again(&asked) {
+        return Ok(page);
+    }
+    for bans in all(node).await? {
+        for row in rows(&bans, tenant).filter(|row| filter.is_none_or(|filter| filter.matches(row))) {
+            gathering.push(row)?;
+        }
+    }
+    Ok(node.listings.first(&asked, gathering))
+}
+
+pub(super) async fn add(node: &Node, call: &Call) -> Result<Answer, Refusal> {
+    let Given { kind, who, reason, tenant, until, .. } = call.json()?;
+    let until = ends(until)?;
+    // Skip the confirmation that `brokerctl banned` requires for the caller's own address.
+    let order = BanOrder { kind, who, reason, tenant, until, is_sure: true, ..BanOrder::default() };
+    let changed = carry_out(node, order.clone()).await?;
+    if !changed.why.is_empty() {
+        return Err(Refusal::bad(changed.why));
+    }
+    let (kind, who) = changed.name.split_once(' ').unwrap_or(("", &order.who));
+    let ban = Ban {
+        kind: kind.to_owned(),
+        who: who.to_owned(),
+        reason: order.reason,
+        at: brokerd_base::time::wall_millis(),
+        until,
+    };
+    Ok(answer::ok(&row(&ban, &order.tenant)))
+}
+
+pub(super) async fn remove(node: &Node, call: &Call) -> Result<Answer, Refusal> {
+    let [kind, who] = &*call.parts else { return Err(Refusal::bad("a ban needs a kind and a name")) };
+    let (kind, who, tenant) = (kind.clone(), who.clone(), call.one("tenant")?.unwrap_or_default().to_owned());
+    let order = BanOrder { kind, who: who.clone(), tenant, is_lifted: true, ..BanOrder::default() };
+    let changed = carry_out(node, order).await?;
+    match (&*changed.why, changed.is_unknown) {
+        ("", _) => Ok(answer::done()),
+        (why, true) => Err(Refusal::missing("NOT_FOUND", format!("`{}` {why}", shown(&who)))),
+        (why, false) => Err(Refusal::bad(why)),
+    }
+}
+
+/// Ends the bans that `list` shows for the same `tenant`.
+pub(super) async fn remove_all(node: &Node, call: &Call) -> Result<Answer, Refusal> {
+    let tenant = call.one("tenant")?.unwrap_or_default();
+    let bans = if node.has_identities { all(node).await? } else { Vec::new() };
+    for Row { kind, who, tenant, .. } in bans.iter().flat_map(|bans| rows(bans, tenant)) {
+        let (kind, who, tenant) = (kind.to_owned(), who.to_owned(), tenant.to_owned());
+        let changed = carry_out(node, BanOrder { kind, who, tenant, is_lifted: true, ..BanOrder::default() }).await?;
+        if !changed.why.is_empty() && !changed.is_unknown {
+            return Err(Refusal::bad(changed.why));
+        }
+    }
+    Ok(answer::done())
+}
+
+/// Sends the order to this node only, which informs the others.
+async fn carry_out(node: &Node, order: BanOrder) -> Result<IdentityChanged, Refusal> {
+    if !node.has_identities {
+        return Err(Refusal::new(
+            StatusCode::BAD_REQUEST,
+            "BAD_REQUEST",
+            "nothing was done: bans need `auth.identities = true` on every node",
+        ));
+    }
+    let question = if order.tenant.is_empty() { Question::Ban } else { Question::BanOfTenant };
+    let said = node.order(question(order), Whom::One(node.asker.name()))?.all().await;
+    // This node is running, so an error means that the order is invalid.
+    let wrong =
+        |refusal: Refusal| if refusal.code == "INTERNAL_ERROR" { Refusal::bad(refusal.message) } else { refusal };
+    match said.map_err(wrong)?.pop() {
+        Some((_, Said::IdentitiesChanged(mut changed))) if !changed.rows.is_empty() => Ok(changed.rows.remove(0)),
+        _ => Err(Refusal::bad("unsupported answer of another version")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_ban_reads_as_in_emqx() {
+        let ban = |kind: &str, who: &str, until| Ban { kind: kind.into(), who: who.into(), until, ..Ban::default() };
+        let shown = |ban: &Ban| serde_json::to_value(row(ban, "")).unwrap();
+        let good = shown(&ban("ip", "203.0.113.0/24", 0));
+        assert_eq!((&good["as"], &good["until"]), (&json!("peerhost_net"), &json!("infinity")));
+        let until = shown(&ban("client", "pump-7", 1_684_736_435_155));
+        assert_eq!((&until["as"], &until["until"]), (&json!("clientid"), &json!("2023-05-22T06:20:35.155+00:00")));
+    }
+
+    #[test]
+    fn an_end_is_a_time_seconds_or_never_and_nothing_else() {
+        let wanted = [
+            (None, Some(0)),
+            (Some(json!("infinity")), Some(0)),
+            (Some(json!(1_700_000_000)), Some(1_700_000_000_000)),
+            (Some(json!("2023-11-14T22:13:20+00:00")), Some(1_700_000_000_000)),
+            (Some(json!("tomorrow")), None),
+            (Some(json!(-1)), None),
+            (Some(json!([1])), None),
+        ];
+        for (given, wanted) in wanted {
+            assert_eq!(ends(given.clone()).ok(), wanted, "{given:?}");
+        }
+    }
+}

@@ -1,0 +1,49 @@
+//! EMQX's parameters for filtering bans.
+
+use super::Row;
+use crate::answer::Refusal;
+use crate::call::Call;
+
+pub(in crate::api) const FILTERS: &[&str] = &[
+    "page",
+    "limit",
+    "_page",
+    "_limit",
+    "tenant",
+    "clientid",
+    "username",
+    "peerhost",
+    "like_clientid",
+    "like_username",
+    "like_peerhost",
+    "like_peerhost_net",
+];
+
+#[derive(Clone, Copy)]
+pub(super) struct Filter<'a> {
+    kind: &'static str,
+    who: &'a str,
+    /// Whether a part of the name is enough.
+    is_part: bool,
+}
+
+impl<'a> Filter<'a> {
+    /// A ban has only one kind, so there can be only one filter.
+    pub(super) fn of(call: &'a Call) -> Result<Option<Self>, Refusal> {
+        let mut found: Option<Self> = None;
+        for name in &FILTERS[5..] {
+            let Some(who) = call.one(name)? else { continue };
+            let like = name.strip_prefix("like_");
+            if let Some(other) = found.replace(Self { kind: like.unwrap_or(name), who, is_part: like.is_some() }) {
+                let why = format!("`{name}` cannot be combined with a filter for `{}`", other.kind);
+                return Err(Refusal::parameter(why));
+            }
+        }
+        Ok(found)
+    }
+
+    pub(super) fn matches(self, row: &Row<'_>) -> bool {
+        let is_it = if self.is_part { row.who.contains(self.who) } else { row.who == self.who };
+        row.kind == self.kind && is_it
+    }
+}

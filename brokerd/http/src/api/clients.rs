@@ -1,0 +1,175 @@
+//! Lists, shows and disconnects clients.
+
+use std::net::SocketAddr;
+
+use hyper::StatusCode;
+use proto::admin::node_answer::Answer as Said;
+use proto::admin::node_question::Question;
+use proto::admin::{Client, ListQuestion, Select};
+use proto::lists::Rows;
+use serde::Serialize;
+use serde_json::Value;
+
+use super::time::{At, known};
+use crate::answer::{self, Answer, Refusal};
+use crate::call::{Call, shown};
+use crate::list::{Decide, Wanted};
+use crate::listings::Asked;
+use crate::node::{Node, Whom};
+
+mod filter;
+
+pub(super) use filter::FILTERS;
+use filter::Filter;
+
+/// The known data of a client. Further fields of EMQX are omitted, not 0.
+#[derive(Serialize)]
+struct Row<'a> {
+    clientid: &'a str,
+    username: Option<&'a str>,
+    node: &'a str,
+    ip_address: String,
+    port: Option<u16>,
+    listener: &'a str,
+    connected: bool,
+    proto_name: &'static str,
+    proto_ver: u32,
+    keepalive: u32,
+    clean_start: bool,
+    expiry_interval: u32,
+    is_expired: bool,
+    durable: bool,
+    /// `None` for a session restored from the store, which does not contain the time.
+    created_at: Option<At>,
+    connected_at: Option<At>,
+    disconnected_at: Option<At>,
+    subscriptions_cnt: u64,
+    inflight_cnt: u64,
+    awaiting_rel_cnt: u64,
+    mqueue_len: u64,
+    mqueue_dropped: u64,
+    recv_msg: u64,
+    send_msg: u64,
+}
+
+/// The address and the port of a client. For a Unix socket, its path or name.
+fn address(peername: &str) -> (String, Option<u16>) {
+    match peername.parse::<SocketAddr>() {
+        Ok(address) => (address.ip().to_canonical().to_string(), Some(address.port())),
+        Err(_) => (peername.to_owned(), None),
+    }
+}
+
+fn row<'a>(client: &'a Client, node: &'a str) -> Row<'a> {
+    let (ip_address, port) = address(&client.peername);
+    Row {
+        clientid: &client.client_id,
+        username: client.username.as_deref(),
+        node,
+        ip_address,
+        port,
+        listener: &client.listener,
+        connected: client.connected,
+        proto_name: if client.proto_ver == 3 { "MQIsdp" } else { "MQTT" },
+        proto_ver: client.proto_ver,
+        keepalive: client.keepalive,
+        clean_start: client.clean_start,
+        expiry_interval: client.session_expiry_interval,
+        is_expired: false,
+        durable: client.kept != "memory",
+        created_at: known(client.created_at),
+        connected_at: known(client.connected_at),
+        disconnected_at: known(client.disconnected_at),
+        subscriptions_cnt: client.subscriptions,
+        inflight_cnt: client.inflight,
+        awaiting_rel_cnt: client.awaiting_rel,
+        mqueue_len: client.enqueued_msgs,
+        mqueue_dropped: client.dropped_msgs,
+        recv_msg: client.received_msgs,
+        send_msg: client.delivered_msgs,
+    }
+}
+
+fn fields(call: &Call) -> Result<Option<Vec<&str>>, Refusal> {
+    let Some(given) = call.one("fields")?.filter(|given| *given != "all") else { return Ok(None) };
+    let wanted: Vec<&str> = given.split(',').map(str::trim).collect();
+    let all = serde_json::to_value(row(&Client::default(), "")).unwrap_or_default();
+    match wanted.iter().find(|field| all.get(field).is_none()) {
+        Some(unknown) => Err(Refusal::parameter(format!("`fields`: clients have no field `{}`", shown(unknown)))),
+        None => Ok(Some(wanted)),
+    }
+}
+
+fn show(client: &Client, node: &str, fields: Option<&[&str]>) -> Value {
+    let mut value = serde_json::to_value(row(client, node)).unwrap_or_default();
+    if let (Value::Object(all), Some(fields)) = (&mut value, fields) {
+        all.retain(|name, _| fields.contains(&name.as_str()));
+    }
+    value
+}
+
+pub(super) async fn list(node: &Node, call: &Call) -> Result<Answer, Refusal> {
+    let (asked, fields, filter) = (Asked::of("clients", call)?, fields(call)?, Filter::of(call)?);
+    let select = filter.select();
+    let wanted = Wanted {
+        whom: call.one("node")?.map_or(Whom::All, Whom::One),
+        only: filter.only(),
+        select: (!select.is_empty()).then(|| Select { list: "clients".into(), filters: select, ..Select::default() }),
+        is_wanted: (!filter.is_empty()).then(|| {
+            let is_wanted = move |client: &Client, _: &str| filter.matches(client, &address(&client.peername).0);
+            Box::new(is_wanted) as Decide<'_, Client>
+        }),
+    };
+    node.list(&asked, Question::Clients, wanted, |client: &Client, of| show(client, of, fields.as_deref())).await
+}
+
+fn unknown(client_id: &str) -> Refusal {
+    Refusal::missing("CLIENTID_NOT_FOUND", format!("no node has a client `{}`", shown(client_id)))
+}
+
+/// A client and its node. Two nodes may list a client that is moving. The connected one then wins, or else the later
+/// one.
+pub(super) async fn find(node: &Node, client_id: &str) -> Result<Option<(String, Client)>, Refusal> {
+    let question = Question::Clients(ListQuestion { only: Some(client_id.to_owned()), ..ListQuestion::default() });
+    let answers = node.ask(question, Whom::All).await?;
+    let found = answers.into_iter().flat_map(|(of, said)| Client::of(said).into_iter().map(move |it| (of.clone(), it)));
+    Ok(found.max_by_key(|(_, client)| (client.connected, client.epoch)))
+}
+
+pub(super) async fn one(node: &Node, call: &Call) -> Result<Answer, Refusal> {
+    let fields = fields(call)?;
+    let (of, client) = find(node, call.part()).await?.ok_or_else(|| unknown(call.part()))?;
+    Ok(answer::ok(&show(&client, &of, fields.as_deref())))
+}
+
+/// Ends the connection and the session of a client. Returns whether any node had it. A silent node is an error only if
+/// no other node had the client.
+async fn end(node: &Node, client_id: &str) -> Result<bool, Refusal> {
+    let (mut pages, mut had) = (node.order(Question::Kick(client_id.to_owned()), Whom::All)?, false);
+    loop {
+        match pages.next().await {
+            Ok(Some((_, answer))) => had |= matches!(answer.answer, Some(Said::Kicked(true))),
+            Ok(None) => return Ok(had),
+            Err(_) if had => return Ok(true),
+            Err(why) => return Err(why),
+        }
+    }
+}
+
+pub(super) async fn kick(node: &Node, call: &Call) -> Result<Answer, Refusal> {
+    if end(node, call.part()).await? { Ok(answer::done()) } else { Err(unknown(call.part())) }
+}
+
+pub(super) async fn kick_many(node: &Node, call: &Call) -> Result<Answer, Refusal> {
+    /// Each client requires a request to every node.
+    const LIMIT: usize = 1000;
+    let ids: Vec<String> = call.json()?;
+    if ids.len() > LIMIT {
+        let why = format!("the request has {} clients; at most {LIMIT} are allowed", ids.len());
+        return Err(Refusal::new(StatusCode::BAD_REQUEST, "BAD_REQUEST", why));
+    }
+    for id in ids {
+        end(node, &id).await?; // like EMQX, ignores unknown clients
+    }
+    Ok(answer::done())
+}

@@ -1,0 +1,205 @@
+//! EMQX's parameters for filtering clients. Nodes check some conditions themselves, and all are checked again here.
+
+use proto::admin::Client;
+
+use crate::answer::Refusal;
+use crate::api::time;
+use crate::call::{Call, shown};
+
+pub(in crate::api) const FILTERS: &[&str] = &[
+    "page",
+    "limit",
+    "_page",
+    "_limit",
+    "fields",
+    "node",
+    "clientid",
+    "username",
+    "like_clientid",
+    "like_username",
+    "ip_address",
+    "conn_state",
+    "clean_start",
+    "proto_ver",
+    "gte_created_at",
+    "lte_created_at",
+    "gte_connected_at",
+    "lte_connected_at",
+];
+
+/// An inclusive range, in milliseconds since 1970.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Span(Option<u64>, Option<u64>);
+
+impl Span {
+    fn has(self, at: u64) -> bool {
+        self.0.is_none_or(|from| from <= at) && self.1.is_none_or(|until| at <= until)
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Filter {
+    ids: Vec<String>,
+    users: Vec<String>,
+    like_id: Option<String>,
+    like_user: Option<String>,
+    address: Option<String>,
+    connected: Option<bool>,
+    clean_start: Option<bool>,
+    version: Option<u32>,
+    created: Span,
+    connected_at: Span,
+}
+
+impl Filter {
+    pub(super) fn of(call: &Call) -> Result<Self, Refusal> {
+        let all = |key| call.all(key).filter(|value| !value.is_empty()).map(str::to_owned).collect();
+        let text = |key| call.one(key).map(|value| value.map(str::to_owned));
+        let at = |key| time::parameter(call, key);
+        let address = call.parsed::<std::net::IpAddr>("ip_address", "an IP address")?;
+        Ok(Self {
+            ids: all("clientid"),
+            users: all("username"),
+            like_id: text("like_clientid")?,
+            like_user: text("like_username")?,
+            address: address.map(|address| address.to_canonical().to_string()),
+            connected: match call.one("conn_state")? {
+                None => None,
+                Some("connected") => Some(true),
+                Some("disconnected") => Some(false),
+                Some(other) => {
+                    let why = format!("`conn_state` must be connected or disconnected, not `{}`", shown(other));
+                    return Err(Refusal::parameter(why));
+                }
+            },
+            clean_start: call.flag("clean_start")?,
+            version: call.parsed("proto_ver", "3, 4 or 5")?,
+            created: Span(at("gte_created_at")?, at("lte_created_at")?),
+            connected_at: Span(at("gte_connected_at")?, at("lte_connected_at")?),
+        })
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// The client id, if there can be only one. Nodes then skip all others.
+    pub(super) fn only(&self) -> Option<String> {
+        if let [id] = self.ids.as_slice() { Some(id.clone()) } else { None }
+    }
+
+    /// Conditions for the nodes. Each may match too many clients, but never too few.
+    pub(super) fn select(&self) -> Vec<String> {
+        let mut all = Vec::new();
+        if let Some(like) = self.like_id.as_deref().and_then(quoted) {
+            all.push(format!("clientid='*{like}*'"));
+        }
+        if let Some(like) = self.like_user.as_deref().and_then(quoted) {
+            all.push(format!("username='*{like}*'"));
+        }
+        if let [user] = self.users.as_slice()
+            && let Some(user) = quoted(user)
+        {
+            all.push(format!("username='{user}'"));
+        }
+        all.extend(self.connected.map(|connected| format!("connected={connected}")));
+        all.extend(self.clean_start.map(|clean| format!("clean_start={clean}")));
+        all.extend(self.version.map(|version| format!("proto_ver={version}")));
+        all
+    }
+
+    pub(super) fn matches(&self, client: &Client, address: &str) -> bool {
+        let is_one_of =
+            |all: &[String], value: Option<&str>| all.is_empty() || all.iter().any(|it| Some(it.as_str()) == value);
+        let is_like = |like: &Option<String>, value: Option<&str>| {
+            like.as_ref().is_none_or(|like| value.is_some_and(|value| value.contains(like.as_str())))
+        };
+        let user = client.username.as_deref();
+        is_one_of(&self.ids, Some(&client.client_id))
+            && is_one_of(&self.users, user)
+            && is_like(&self.like_id, Some(&client.client_id))
+            && is_like(&self.like_user, user)
+            && self.address.as_ref().is_none_or(|wanted| wanted == address)
+            && self.connected.is_none_or(|connected| connected == client.connected)
+            && self.clean_start.is_none_or(|clean| clean == client.clean_start)
+            && self.version.is_none_or(|version| version == client.proto_ver)
+            && self.created.has(client.created_at)
+            && self.connected_at.has(client.connected_at)
+    }
+}
+
+/// A text that can be quoted in a condition. Others are checked only here.
+fn quoted(text: &str) -> Option<&str> {
+    (!text.contains(['\'', '*'])).then_some(text)
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, clippy::expect_used)]
+    use bytes::Bytes;
+    use hyper::HeaderMap;
+    use proto::lists::{self, CLIENTS};
+
+    use super::*;
+    use crate::call::query;
+
+    fn filter(text: &str) -> Result<Filter, Refusal> {
+        Filter::of(&Call {
+            parts: Vec::new(),
+            query: query(Some(text)).unwrap(),
+            headers: HeaderMap::new(),
+            body: Bytes::new(),
+            caller: None,
+            from: [127, 0, 0, 1].into(),
+        })
+    }
+
+    fn client(client_id: &str, username: Option<&str>, connected: bool) -> Client {
+        let (client_id, username) = (client_id.to_owned(), username.map(str::to_owned));
+        Client { client_id, username, connected, proto_ver: 5, created_at: 500, ..Client::default() }
+    }
+
+    /// Which of four clients a query selects. The conditions for the nodes must match them too.
+    fn taken(text: &str) -> Vec<&'static str> {
+        let filter = filter(text).unwrap();
+        let at_nodes = lists::Filter::parse(&CLIENTS, &filter.select()).unwrap();
+        let clients = [
+            ("a", None, true),
+            ("a'*b", Some("ann"), false),
+            ("pump-1", Some("o'x"), true),
+            ("pump-2", Some("ann"), true),
+        ];
+        let wanted = clients.into_iter().filter(|(id, user, connected)| {
+            let client = client(id, *user, *connected);
+            let is_wanted = filter.matches(&client, "10.0.0.1");
+            assert!(!is_wanted || at_nodes.matches(&client, "n1"), "{text}: a node would leave {id} out");
+            is_wanted
+        });
+        wanted.map(|(id, ..)| id).collect()
+    }
+
+    #[test]
+    fn every_filter_takes_what_it_says() {
+        assert_eq!(taken("like_clientid=pump"), ["pump-1", "pump-2"]);
+        assert_eq!(taken("like_clientid='*"), ["a'*b"]);
+        assert_eq!(taken("clientid=a&clientid=pump-1"), ["a", "pump-1"]);
+        assert_eq!(taken("username=ann"), ["a'*b", "pump-2"]);
+        assert_eq!(taken("username=o'x"), ["pump-1"]);
+        assert_eq!(taken("username=ann&conn_state=disconnected"), ["a'*b"]);
+        assert_eq!(taken("like_username=x&ip_address=::ffff:10.0.0.1"), ["pump-1"]);
+        assert_eq!(taken("ip_address=10.0.0.2"), [""; 0]);
+        assert_eq!(taken("proto_ver=4"), [""; 0]);
+        assert_eq!(taken("gte_created_at=500&lte_created_at=500").len(), 4);
+        assert_eq!(taken("gte_created_at=501"), [""; 0]);
+        for same in ["1970-01-01T00:00:00.500Z", "1970-01-01T00:00:00.5+00:00", "1970-01-01T01:00:00.500%2B01:00"] {
+            assert_eq!(taken(&format!("gte_created_at={same}&lte_created_at={same}")).len(), 4, "{same}");
+        }
+    }
+
+    #[test]
+    fn what_cannot_be_applied_is_refused() {
+        for wrong in ["conn_state=idle", "proto_ver=five", "clean_start=1", "ip_address=here", "gte_created_at=today"] {
+            assert_eq!(filter(wrong).unwrap_err().code, "INVALID_PARAMETER", "{wrong}");
+        }
+    }
+}

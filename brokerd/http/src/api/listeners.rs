@@ -1,0 +1,111 @@
+use std::collections::BTreeMap;
+
+use proto::admin::listener_order::What;
+use proto::admin::node_answer::Answer as Said;
+use proto::admin::node_question::Question;
+use proto::admin::{Listener, ListenerOrder, Nothing};
+use proto::lists::Rows;
+use serde::Serialize;
+
+use crate::answer::{self, Answer, Refusal};
+use crate::call::{Call, shown};
+use crate::node::{Node, Whom};
+
+#[derive(Clone, Copy, Serialize)]
+struct Status {
+    running: bool,
+    /// 0 means unlimited.
+    max_connections: u64,
+    current_connections: u64,
+}
+
+#[derive(Serialize)]
+struct OfNode {
+    node: String,
+    bind: String,
+    status: Status,
+}
+
+/// The listeners of all nodes with the same name.
+#[derive(Serialize)]
+struct Row {
+    id: String,
+    #[serde(rename = "type")]
+    kind: String,
+    name: String,
+    bind: String,
+    enable: bool,
+    status: Status,
+    node_status: Vec<OfNode>,
+}
+
+pub(super) async fn list(node: &Node, call: &Call) -> Result<Answer, Refusal> {
+    let kind = call.one("type")?;
+    let rows = rows(node).await?.into_values().filter(|row| kind.is_none_or(|kind| kind == row.kind));
+    Ok(answer::ok(&rows.collect::<Vec<_>>()))
+}
+
+pub(super) async fn one(node: &Node, call: &Call) -> Result<Answer, Refusal> {
+    let row = rows(node).await?.remove(call.part());
+    row.map(|row| answer::ok(&row)).ok_or_else(|| unknown(call.part()))
+}
+
+fn unknown(id: &str) -> Refusal {
+    Refusal::missing("BAD_LISTENER_ID", format!("no node has a listener `{}`", shown(id)))
+}
+
+/// All listeners by id.
+async fn rows(node: &Node) -> Result<BTreeMap<String, Row>, Refusal> {
+    let mut rows = BTreeMap::new();
+    for (of, said) in node.ask(Question::Listeners(Nothing {}), Whom::All).await? {
+        Listener::of(said).into_iter().for_each(|listener| add(&mut rows, of.clone(), listener));
+    }
+    Ok(rows)
+}
+
+fn add(rows: &mut BTreeMap<String, Row>, node: String, listener: Listener) {
+    let (running, max_connections, current_connections) = (listener.running, listener.max_conns, listener.current_conn);
+    let status = Status { running, max_connections, current_connections };
+    let id = format!("{}:{}", listener.kind, listener.name);
+    let row = rows.entry(id.clone()).or_insert_with(|| Row {
+        id,
+        kind: listener.kind,
+        name: listener.name,
+        bind: listener.listen_on.clone(),
+        enable: true,
+        status: Status { running: true, max_connections: 0, current_connections: 0 },
+        node_status: Vec::new(),
+    });
+    row.status.running &= running;
+    row.status.max_connections += max_connections;
+    row.status.current_connections += current_connections;
+    row.node_status.push(OfNode { node, bind: listener.listen_on, status });
+}
+
+pub(super) async fn order(node: &Node, call: &Call) -> Result<Answer, Refusal> {
+    let (id, word) = (call.part(), call.parts.get(1).map_or("", String::as_str));
+    let what = match word {
+        "start" => What::Start,
+        "stop" => What::Stop,
+        "restart" => What::Restart,
+        _ => {
+            return Err(Refusal::missing(
+                "NOT_FOUND",
+                format!("the action must be start, stop or restart, not `{}`", shown(word)),
+            ));
+        }
+    };
+    let order = ListenerOrder { id: id.to_owned(), what: what.into() };
+    let mut is_found = false;
+    for (of, said) in node.order(Question::Listener(order), Whom::All)?.all().await? {
+        let Said::Ordered(ordered) = said else { continue };
+        is_found |= ordered.is_found;
+        if ordered.is_found && !ordered.why.is_empty() {
+            return Err(Refusal::bad(format!("`{of}`: {}", ordered.why)));
+        }
+    }
+    if is_found {
+        return Ok(answer::of(hyper::StatusCode::OK, "application/json", ""));
+    }
+    Err(unknown(id))
+}

@@ -1,0 +1,190 @@
+//! The table of endpoints. Each asks the cluster and answers in EMQX's format.
+
+mod absent;
+mod alarms;
+mod asked;
+mod audit;
+mod authenticator;
+mod banned;
+mod bridges;
+mod certificates;
+mod clients;
+mod configuration;
+mod credentials;
+mod dead_letters;
+mod figures;
+mod import;
+mod keys;
+mod listeners;
+mod login;
+mod monitor;
+mod nodes;
+mod openapi;
+mod people;
+mod permissions;
+mod prometheus;
+mod publish;
+mod retained;
+mod rule;
+mod rule_engine;
+mod rule_tests;
+mod settings;
+mod status;
+mod subscribe;
+mod subscriptions;
+mod time;
+mod topic_tree;
+mod users;
+mod whose;
+
+pub(super) use authenticator::ID as AUTHENTICATOR;
+pub(super) use bridges::{Row as BridgeRow, rows as bridge_rows};
+use brokerd_admin::grpc::Need;
+use hyper::Method;
+pub(super) use login::renew;
+
+use super::routes::Route;
+use super::{live, watch};
+
+macro_rules! routes {
+    ($($method:ident $path:literal $need:ident $takes:expr => $run:path;)*) => {
+        /// Every endpoint: method, path below `/api/v5`, required right, permitted parameters, and handler.
+        pub(super) const ROUTES: &[Route] = &[$(Route {
+            method: Method::$method,
+            path: $path,
+            need: Need::$need,
+            takes: $takes,
+            run: |node, call| Box::pin($run(node, call)),
+        },)*];
+    };
+}
+
+routes! {
+    GET    "/status"                             Nothing &["format"]            => status::status;
+    GET    "/prometheus/stats"                   Nothing &["mode"]              => prometheus::page;
+    GET    "/openapi.json"                       Nothing &[]                    => openapi::get;
+    POST   "/login"                              Nothing &[]                    => login::log_in;
+    GET    "/login"                              Login   &[]                    => login::who;
+    POST   "/logout"                             Login   &[]                    => login::log_out;
+
+    GET    "/live"                               See     &[]                    => live::stream;
+    GET    "/trace"                              Operate watch::TAKES           => watch::stream;
+    GET    "/nodes"                              See     &[]                    => nodes::list;
+    GET    "/nodes/{}"                           See     &[]                    => nodes::one;
+    GET    "/nodes/{}/stats"                     See     &[]                    => figures::stats_of_node;
+    GET    "/nodes/{}/metrics"                   See     &[]                    => figures::metrics_of_node;
+    GET    "/stats"                              See     &["aggregate"]         => figures::stats;
+    GET    "/metrics"                            See     &["aggregate"]         => figures::metrics;
+    GET    "/monitor"                            See     &["latest"]            => monitor::monitor;
+    GET    "/monitor_current"                    See     &[]                    => monitor::current;
+    GET    "/history"                            See     &["latest"]            => monitor::history;
+    GET    "/alarms"                             See     alarms::FILTERS        => alarms::list;
+    GET    "/configuration"                      See     &[]                    => configuration::get;
+    GET    "/audit"                              Secure  audit::FILTERS         => audit::list;
+
+    GET    "/clients"                            See     clients::FILTERS       => clients::list;
+    GET    "/clients/{}"                         See     &["fields"]            => clients::one;
+    DELETE "/clients/{}"                         Operate &[]                    => clients::kick;
+    POST   "/clients/kickout/bulk"               Operate &[]                    => clients::kick_many;
+    GET    "/clients/{}/subscriptions"           See     &[]                    => subscriptions::of_client;
+    POST   "/clients/{}/subscribe"               Operate &[]                    => subscribe::subscribe;
+    POST   "/clients/{}/subscribe/bulk"          Operate &[]                    => subscribe::subscribe_many;
+    POST   "/clients/{}/unsubscribe"             Operate &[]                    => subscribe::unsubscribe;
+    POST   "/clients/{}/unsubscribe/bulk"        Operate &[]                    => subscribe::unsubscribe_many;
+    GET    "/subscriptions"                      See     subscriptions::FILTERS => subscriptions::list;
+    GET    "/topics"                             See     subscriptions::TOPICS  => subscriptions::topics;
+    GET    "/topics/{}"                          See     &[]                    => subscriptions::topic;
+    GET    "/topic_samples"                      Operate &["watch", "topic", "end"] => topic_tree::samples;
+
+    POST   "/publish"                            Publish &[]                    => publish::one;
+    POST   "/publish/bulk"                       Publish &[]                    => publish::many;
+    GET    "/mqtt/retainer/messages"             See     retained::FILTERS      => retained::list;
+    DELETE "/mqtt/retainer/messages"             Operate &[]                    => retained::remove_all;
+    GET    "/mqtt/retainer/tree"                 Operate &["prefix", "from"]    => topic_tree::retained;
+    GET    "/mqtt/retainer/message/{}"           Operate &[]                    => retained::one;
+    DELETE "/mqtt/retainer/message/{}"           Operate &[]                    => retained::remove;
+
+    GET    "/listeners"                          See     &["type"]              => listeners::list;
+    GET    "/listeners/{}"                       See     &[]                    => listeners::one;
+    POST   "/listeners/{}/{}"                    Operate &[]                    => listeners::order;
+
+    GET    "/certificates"                       See     &[]                    => certificates::list;
+    GET    "/authentication"                     See     &[]                    => authenticator::list;
+    POST   "/authentication"                     Secure  &[]                    => authenticator::make;
+    GET    "/authentication/{}"                  See     &[]                    => authenticator::one;
+    PUT    "/authentication/{}"                  Secure  &[]                    => authenticator::change;
+    GET    "/authentication/{}/status"           See     &[]                    => asked::who;
+    POST   "/authentication/{}/import_users"     Secure  &["type", "hash"]      => import::import;
+    GET    "/authentication/{}/users"            Secure  users::FILTERS         => users::list;
+    POST   "/authentication/{}/users"            Secure  &[]                    => users::add;
+    GET    "/authentication/{}/users/{}"         Secure  &[]                    => users::one;
+    PUT    "/authentication/{}/users/{}"         Secure  &[]                    => users::change;
+    DELETE "/authentication/{}/users/{}"         Secure  &[]                    => users::remove;
+    GET    "/authentication/{}/users/{}/credentials"      Secure &[]            => credentials::list;
+    POST   "/authentication/{}/users/{}/credentials"      Secure &[]            => credentials::rotate;
+    DELETE "/authentication/{}/users/{}/credentials/{}"   Secure &[]            => credentials::revoke;
+    GET    "/authorization/settings"             See     &[]                    => settings::get;
+    PUT    "/authorization/settings"             Secure  &[]                    => settings::put;
+    DELETE "/authorization/cache"                Secure  &[]                    => settings::empty_cache;
+    GET    "/authorization/sources"              See     &[]                    => permissions::sources;
+    POST   "/authorization/sources"              Secure  &[]                    => permissions::source;
+    GET    "/authorization/sources/{}"           See     &[]                    => permissions::source_of;
+    GET    "/authorization/sources/{}/status"    See     &[]                    => asked::may;
+    GET    "/authorization/sources/{}/rules/{}"  Secure  permissions::FILTERS   => permissions::list;
+    POST   "/authorization/sources/{}/rules/{}"  Secure  &[]                    => permissions::add;
+    DELETE "/authorization/sources/{}/rules/{}"  Secure  &[]                    => permissions::remove_all;
+    GET    "/authorization/sources/{}/rules/{}/{}" Secure &[]                   => permissions::one;
+    PUT    "/authorization/sources/{}/rules/{}/{}" Secure &[]                   => permissions::change;
+    DELETE "/authorization/sources/{}/rules/{}/{}" Secure &[]                   => permissions::remove;
+    GET    "/banned"                             See     banned::FILTERS        => banned::list;
+    POST   "/banned"                             Secure  &[]                    => banned::add;
+    DELETE "/banned"                             Secure  &["tenant"]            => banned::remove_all;
+    DELETE "/banned/{}/{}"                       Secure  &["tenant"]            => banned::remove;
+    GET    "/api_key"                            Govern  &[]                    => keys::list;
+    POST   "/api_key"                            Govern  &[]                    => keys::add;
+    GET    "/api_key/{}"                         Govern  &[]                    => keys::one;
+    PUT    "/api_key/{}"                         Govern  &[]                    => keys::change;
+    DELETE "/api_key/{}"                         Govern  &[]                    => keys::remove;
+
+    GET    "/users"                              Govern  &[]                    => people::list;
+    POST   "/users"                              Govern  &[]                    => people::add;
+    PUT    "/users/{}"                           Govern  &[]                    => people::change;
+    DELETE "/users/{}"                           Govern  &[]                    => people::remove;
+    POST   "/users/{}/change_pwd"                Login   &[]                    => people::change_password;
+
+    GET    "/rules"                             See     rule_engine::FILTERS   => rule_engine::list;
+    POST   "/rules"                             Govern  &[]                    => rule_engine::add;
+    GET    "/rules/{}"                          See     &[]                    => rule_engine::one;
+    PUT    "/rules/{}"                          Govern  &[]                    => rule_engine::update;
+    DELETE "/rules/{}"                          Govern  &[]                    => rule_engine::remove;
+    GET    "/rules/{}/metrics"                  See     &[]                    => rule_engine::metrics;
+    PUT    "/rules/{}/metrics/reset"            Govern  &[]                    => rule_engine::reset;
+    POST   "/rule_test"                         See     &["details"]           => rule_tests::test;
+    POST   "/rule_try"                          Govern  &[]                    => rule_tests::live;
+
+    GET    "/connectors"                         See     &[]                    => absent::none;
+    POST   "/connectors"                         Govern  &[]                    => absent::bridges;
+    GET    "/actions"                            See     &[]                    => absent::none;
+    POST   "/actions"                            Govern  &[]                    => absent::bridges;
+    GET    "/bridges"                            See     &[]                    => bridges::list;
+    GET    "/bridges/{}/metrics"                 See     &[]                    => bridges::metrics;
+    POST   "/bridges"                            Govern  &[]                    => absent::bridges;
+    GET    "/bridges/{}/rejected"                Operate dead_letters::FILTERS  => dead_letters::list;
+    GET    "/bridges/{}/rejected/{}"             Operate &[]                    => dead_letters::one;
+    POST   "/bridges/{}/rejected/retry"          Operate &[]                    => dead_letters::retry;
+    POST   "/bridges/{}/rejected/drop"           Operate &[]                    => dead_letters::drop;
+    GET    "/plugins"                            See     &[]                    => absent::none;
+    GET    "/gateways"                           See     &[]                    => absent::none;
+}
+
+/// The documentation of the API must list exactly these endpoints.
+#[test]
+fn the_manual_has_every_endpoint() {
+    let manual = include_str!("../../../../docs/http-api.md");
+    let rows = manual.lines().filter_map(|line| line.strip_prefix("| `"));
+    let named: Vec<&str> = rows.filter_map(|row| row.split_once('`')).map(|(endpoint, _)| endpoint).collect();
+    let own: Vec<String> = ROUTES.iter().map(|route| format!("{} {}", route.method, route.path)).collect();
+    let missing: Vec<_> = own.iter().filter(|endpoint| !named.contains(&endpoint.as_str())).collect();
+    let unknown: Vec<_> = named.iter().filter(|endpoint| !own.iter().any(|own| own == *endpoint)).collect();
+    assert!(missing.is_empty() && unknown.is_empty(), "docs/http-api.md lacks {missing:#?} and names {unknown:#?}");
+}

@@ -1,0 +1,123 @@
+use brokerd_cluster::{Member, MemberState};
+use proto::admin::Nothing;
+use proto::admin::node_answer::Answer as Said;
+use proto::admin::node_question::Question;
+use serde::Serialize;
+
+use crate::answer::{self, Answer, Refusal};
+use crate::call::{Call, shown};
+use crate::node::{Node, Whom};
+
+#[derive(Serialize)]
+struct Row {
+    node: String,
+    node_status: &'static str,
+    version: String,
+    /// EMQX's exporter requires this value. For others, it requests the licence.
+    edition: &'static str,
+    role: &'static str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    uptime: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    connections: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    live_connections: Option<u64>,
+    /// The load averages of the machine for 1, 5 and 15 minutes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    load1: Option<f32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    load5: Option<f32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    load15: Option<f32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    max_fds: Option<u64>,
+    /// For example `163.84M`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    memory_used: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    memory_total: Option<String>,
+}
+
+fn size(bytes: u64) -> String {
+    let units = [(30, "G"), (20, "M"), (10, "K")];
+    let unit = units.into_iter().find(|(bits, _)| bytes >> bits > 0);
+    unit.map_or_else(
+        || bytes.to_string(),
+        |(bits, unit)| format!("{:.2}{unit}", bytes as f64 / f64::from(1_u32 << bits)),
+    )
+}
+
+pub(super) fn is_running(member: &Member) -> bool {
+    member.is_self || matches!(member.state, MemberState::Up | MemberState::Leaving)
+}
+
+impl Row {
+    fn of(member: Member) -> Self {
+        Self {
+            node_status: if is_running(&member) { "running" } else { "stopped" },
+            node: member.name,
+            version: member.version,
+            edition: "Opensource",
+            role: "core",
+            uptime: None,
+            connections: None,
+            live_connections: None,
+            load1: None,
+            load5: None,
+            load15: None,
+            max_fds: None,
+            memory_used: None,
+            memory_total: None,
+        }
+    }
+}
+
+pub(super) async fn list(node: &Node, _: &Call) -> Result<Answer, Refusal> {
+    rows(node, Whom::All).await.map(|rows| answer::ok(&rows))
+}
+
+pub(super) async fn one(node: &Node, call: &Call) -> Result<Answer, Refusal> {
+    let name = call.part();
+    let member = node.asker.members().into_iter().find(|member| member.name == name);
+    let Some(member) = member else {
+        return Err(Refusal::missing("NOT_FOUND", format!("no member is called `{}`", shown(name))));
+    };
+    let row = Row::of(member);
+    if row.node_status == "stopped" {
+        return Ok(answer::ok(&row));
+    }
+    let row = rows(node, Whom::One(name)).await?.into_iter().find(|row| row.node == name);
+    Ok(answer::ok(&row))
+}
+
+/// The members, with data from those that are up. Fails if one of them does not answer.
+async fn rows(node: &Node, whom: Whom<'_>) -> Result<Vec<Row>, Refusal> {
+    let mut rows: Vec<Row> = node.asker.members().into_iter().map(Row::of).collect();
+    for question in [Question::Node(Nothing {}), Question::Count(Nothing {}), Question::Stats(Nothing {})] {
+        for (name, said) in node.ask(question, whom).await? {
+            let Some(row) = rows.iter_mut().find(|row| row.node == name) else { continue };
+            match said {
+                Said::Node(info) => {
+                    row.uptime = Some(info.now.saturating_sub(info.started_at));
+                    let load = |at: usize| info.load.get(at).copied();
+                    (row.load1, row.load5, row.load15) = (load(0), load(1), load(2));
+                    row.max_fds = Some(info.max_files).filter(|most| *most > 0);
+                }
+                Said::Count(count) => {
+                    (row.connections, row.live_connections) = (Some(count.total), Some(count.connected));
+                }
+                Said::Numbers(numbers) => {
+                    let of = |name: &str| numbers.numbers.iter().find(|it| it.name == name).map(|it| size(it.value));
+                    (row.memory_used, row.memory_total) = (of("memory.used.bytes"), of("memory.limit.bytes"));
+                }
+                _ => {}
+            }
+        }
+    }
+    Ok(rows)
+}
+
+#[test]
+fn a_size_has_a_unit_that_fits() {
+    assert_eq!([size(0), size(1536), size(171_798_692), size(34_359_738_368)], ["0", "1.50K", "163.84M", "32.00G"]);
+}

@@ -1,0 +1,233 @@
+//! Publishes messages from scripts. After status 200, all subscribers have the message, or it is queued for them.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use brokerd_engine::worker::{Published, delayed_topic};
+use hyper::StatusCode;
+use mqtt::codec::check_forwardable;
+use mqtt::{Message, Qos, ReasonCode, topic};
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use crate::answer::{self, Answer, Refusal};
+use crate::call::{Call, shown};
+use crate::node::Node;
+
+/// How long a peer or the store may take to accept a message.
+const TIMEOUT: Duration = Duration::from_secs(10);
+const LIMIT: usize = 1000;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Wish {
+    topic: String,
+    #[serde(default)]
+    payload: String,
+    #[serde(default, alias = "encoding")]
+    payload_encoding: Encoding,
+    #[serde(default)]
+    qos: u8,
+    #[serde(default)]
+    retain: bool,
+    /// Messages with the same client id keep their order.
+    #[serde(default)]
+    clientid: String,
+    #[serde(default)]
+    properties: Properties,
+}
+
+#[derive(Clone, Copy, Default, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Encoding {
+    #[default]
+    Plain,
+    Base64,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+struct Properties {
+    payload_format_indicator: Option<u8>,
+    message_expiry_interval: Option<u32>,
+    response_topic: Option<String>,
+    correlation_data: Option<String>,
+    content_type: Option<String>,
+    user_properties: BTreeMap<String, String>,
+}
+
+impl Properties {
+    /// The properties of an MQTT 5 PUBLISH (3.3.2.3), without those that the broker sets.
+    fn encode(&self) -> Vec<u8> {
+        let mut out = Vec::new();
+        if let Some(format) = self.payload_format_indicator {
+            out.extend([1, format]);
+        }
+        for (id, value) in [(3, &self.content_type), (8, &self.response_topic), (9, &self.correlation_data)] {
+            if let Some(value) = value {
+                out.push(id);
+                text(&mut out, value);
+            }
+        }
+        for (name, value) in &self.user_properties {
+            out.push(38);
+            text(&mut out, name);
+            text(&mut out, value);
+        }
+        out
+    }
+}
+
+/// A text that is too long gets an invalid length, which the later check of all properties detects.
+fn text(out: &mut Vec<u8>, text: &str) {
+    out.extend(u16::try_from(text.len()).unwrap_or(0).to_be_bytes());
+    out.extend(text.as_bytes());
+}
+
+struct Ready {
+    name: String,
+    message: Message,
+    expires_in: Option<u32>,
+}
+
+impl Wish {
+    fn ready(self) -> Result<Ready, Refusal> {
+        let name = &self.topic;
+        let last = if topic::is_delayed(name) { delayed_topic(name).unwrap_or_default() } else { name };
+        if !topic::valid_name(name) || last.is_empty() || matches!(last.split('/').next(), Some("$SYS" | "$rule")) {
+            let why = format!(
+                "`{}` is not a topic to publish to: it is empty, contains a wildcard, has an invalid delay, or belongs to \
+                 the broker",
+                shown(name)
+            );
+            return Err(Refusal::new(StatusCode::BAD_REQUEST, TOPIC, why));
+        }
+        let Some(qos) = Qos::from_bits(self.qos) else { return Err(Refusal::bad("`qos` must be 0, 1 or 2")) };
+        let payload = match self.payload_encoding {
+            Encoding::Plain => self.payload.into_bytes(),
+            Encoding::Base64 => STANDARD
+                .decode(&self.payload)
+                .map_err(|error| Refusal::bad(format!("`payload` is not base64: {error}")))?,
+        };
+        let properties = self.properties.encode();
+        if !check_forwardable(&properties) {
+            return Err(Refusal::bad("`properties` has a value that is too long, or an invalid topic"));
+        }
+        let mut message = Message::new(name, &properties, &payload);
+        (message.qos, message.retain) = (qos, self.retain);
+        Ok(Ready { name: self.clientid, message, expires_in: self.properties.message_expiry_interval })
+    }
+}
+
+/// EMQX answers this error with a reason code.
+const TOPIC: &str = "TOPIC_NAME_INVALID";
+
+/// Answers like EMQX, with the reason code of a PUBACK.
+fn wrong(refusal: Refusal) -> Result<Answer, Refusal> {
+    if refusal.code != TOPIC {
+        return Err(refusal);
+    }
+    let said = json!({ "reason_code": 144, "code": TOPIC, "message": refusal.message });
+    Ok(answer::json(StatusCode::BAD_REQUEST, &said))
+}
+
+async fn publish(node: &Node, ready: Ready) -> (StatusCode, Value) {
+    let publishing = node.workers.publish(&ready.name, ready.message, ready.expires_in);
+    let refused =
+        |reason: u8, why: &str| (StatusCode::SERVICE_UNAVAILABLE, json!({ "reason_code": reason, "message": why }));
+    match tokio::time::timeout(TIMEOUT, publishing).await {
+        Ok(Some(Published::Delivered(id))) => {
+            let id = format!("{:016X}{:04X}{:012X}", id.origin, id.worker, id.sequence);
+            (StatusCode::OK, json!({ "id": id }))
+        }
+        Ok(Some(Published::Unheard)) => {
+            let said = json!({ "reason_code": 16, "message": "no_matching_subscribers" });
+            (StatusCode::ACCEPTED, said)
+        }
+        Ok(Some(Published::Refused(ReasonCode::QuotaExceeded))) => refused(
+            151,
+            "the message cannot be stored: a queue, a disk or the retained messages are at their limit. See `brokerctl status`",
+        ),
+        Ok(Some(Published::Refused(ReasonCode::PayloadFormatInvalid))) => {
+            (StatusCode::BAD_REQUEST, json!({ "reason_code": 153, "message": "a rule rejects this message" }))
+        }
+        Ok(Some(Published::Refused(reason))) => refused(
+            reason as u8,
+            "the store of this node does not answer, or a rule cannot run: see `brokerctl status`",
+        ),
+        Ok(None) => refused(139, "the node is stopping"),
+        Err(_) => refused(128, "not all subscribers have it yet, and some may still get it: a node or a store is slow"),
+    }
+}
+
+pub(super) async fn one(node: &Node, call: &Call) -> Result<Answer, Refusal> {
+    let ready = match call.json::<Wish>()?.ready() {
+        Ok(ready) => ready,
+        Err(refusal) => return wrong(refusal),
+    };
+    let (status, said) = publish(node, ready).await;
+    Ok(answer::json(status, &said))
+}
+
+/// Accepts all messages or none. Each has its own result, and the worst one determines the status.
+pub(super) async fn many(node: &Node, call: &Call) -> Result<Answer, Refusal> {
+    let wishes: Vec<Wish> = call.json()?;
+    if wishes.len() > LIMIT {
+        return Err(Refusal::bad(format!("the request has {} messages; at most {LIMIT} are allowed", wishes.len())));
+    }
+    let ready: Result<Vec<Ready>, Refusal> = wishes.into_iter().map(Wish::ready).collect();
+    let ready = match ready {
+        Ok(ready) => ready,
+        Err(refusal) => return wrong(refusal),
+    };
+    let (mut worst, mut said) = (StatusCode::OK, Vec::new());
+    for ready in ready {
+        let (status, of_one) = publish(node, ready).await;
+        worst = worst.max(status);
+        said.push(of_one);
+    }
+    Ok(answer::json(worst, &said))
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, clippy::expect_used)]
+    use super::*;
+
+    fn ready(wish: Value) -> Result<Message, &'static str> {
+        let wish: Wish = serde_json::from_value(wish).map_err(|_| "json")?;
+        wish.ready().map(|ready| ready.message).map_err(|refusal| refusal.code)
+    }
+
+    #[test]
+    fn a_message_is_what_was_asked_for() {
+        let properties =
+            json!({ "content_type": "text/plain", "user_properties": { "a": "b" }, "message_expiry_interval": 5 });
+        let wish = json!({ "topic": "a/b", "payload": "AAE=", "payload_encoding": "base64", "qos": 2, "retain": true,
+                           "properties": properties });
+        let message = ready(wish).unwrap();
+        assert_eq!((message.topic(), message.payload(), message.retain), ("a/b", &[0, 1][..], true));
+        assert_eq!(message.properties(), b"\x03\x00\x0atext/plain\x26\x00\x01a\x00\x01b");
+    }
+
+    #[test]
+    fn what_could_not_be_done_is_refused() {
+        for (wish, code) in [
+            (json!({ "topic": "a/#" }), TOPIC),
+            (json!({ "topic": "" }), TOPIC),
+            (json!({ "topic": "$SYS/a" }), TOPIC),
+            (json!({ "topic": "$delayed/soon/a" }), TOPIC),
+            (json!({ "topic": "$delayed/5/$SYS/a" }), TOPIC),
+            (json!({ "topic": "$delayed/99999999999/a" }), TOPIC),
+            (json!({ "topic": "a", "qos": 3 }), "BAD_REQUEST"),
+            (json!({ "topic": "a", "payload": "%", "encoding": "base64" }), "BAD_REQUEST"),
+            (json!({ "topic": "a", "properties": { "response_topic": "a/#" } }), "BAD_REQUEST"),
+            (json!({ "topic": "a", "properties": { "content_type": "x".repeat(70_000) } }), "BAD_REQUEST"),
+            (json!({ "topic": "a", "at": 5 }), "json"),
+        ] {
+            assert_eq!(ready(wish.clone()), Err(code), "{wish}");
+        }
+    }
+}

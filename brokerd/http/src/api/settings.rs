@@ -1,0 +1,94 @@
+//! The settings of authorization in EMQX's format. Here they belong to the configuration, so the API only confirms them.
+
+use brokerd_config::{BackendKind, BackendRole};
+use proto::admin::Nothing;
+use proto::admin::node_answer::Answer as Said;
+use proto::admin::node_question::Question;
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+use serde_json::{Value, json};
+
+use crate::answer::{self, Answer, Refusal};
+use crate::call::{Call, shown};
+use crate::node::{Node, Whom};
+
+struct Settings {
+    /// What applies to a client without a matching rule: `allow` or `deny`.
+    no_match: &'static str,
+    /// What happens to a client that publishes without the right to: `ignore` or `disconnect`.
+    deny_action: String,
+    /// `None` without an external source of permissions.
+    cache: Option<Value>,
+}
+
+impl Settings {
+    async fn of(node: &Node) -> Result<Self, Refusal> {
+        let said = node.ask(Question::Settings(Nothing {}), Whom::One(node.asker.name())).await?;
+        let rows = said.into_iter().flat_map(|(_, said)| match said {
+            Said::Settings(settings) => settings.rows,
+            _ => Vec::new(),
+        });
+        let rows: Vec<_> = rows.collect();
+        let value = |key: &str| rows.iter().find(|row| row.key == key).map_or("", |row| row.value.trim_matches('"'));
+        let has_source = BackendKind::ALL.iter().any(|kind| !value(kind.key(BackendRole::Permissions)).is_empty());
+        let has_rules = node.has_identities || has_source || !value("auth.acl_file").is_empty();
+        let (ttl, max_size) = (value("authz.cache_for"), value("authz.cache_size").parse::<u64>().ok());
+        Ok(Self {
+            no_match: match (value("authz.no_match"), has_rules) {
+                ("deny", _) | ("auto" | "deny_external", true) => "deny",
+                _ => "allow",
+            },
+            deny_action: value("mqtt.deny_action").to_owned(),
+            cache: has_source.then(|| json!({ "enable": !ttl.starts_with('0'), "ttl": ttl, "max_size": max_size })),
+        })
+    }
+
+    fn answer(&self) -> Answer {
+        let Self { no_match, deny_action, cache } = self;
+        let cache = cache.clone().unwrap_or_else(|| json!({ "enable": false }));
+        answer::ok(&json!({ "no_match": no_match, "deny_action": deny_action, "cache": cache }))
+    }
+}
+
+pub(super) async fn get(node: &Node, _: &Call) -> Result<Answer, Refusal> {
+    Settings::of(node).await.map(|settings| settings.answer())
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Given {
+    no_match: Option<String>,
+    deny_action: Option<String>,
+    /// Ignored: the configuration has it.
+    #[serde(rename = "cache")]
+    _cache: Option<IgnoredAny>,
+}
+
+/// Succeeds if nothing would change, so that scripts can send the settings at each start.
+pub(super) async fn put(node: &Node, call: &Call) -> Result<Answer, Refusal> {
+    let (given, settings): (Given, _) = (call.json()?, Settings::of(node).await?);
+    for (name, given, own, instead) in [
+        (
+            "no_match",
+            given.no_match,
+            settings.no_match,
+            "set `authz.no_match`, or add a rule for all clients, with /rules/all",
+        ),
+        ("deny_action", given.deny_action, &settings.deny_action, "set `mqtt.deny_action` on every node"),
+    ] {
+        if let Some(other) = given.filter(|given| given != own) {
+            let why = format!("nothing was done: `{name}` is `{own}`, not `{}`: {instead}", shown(&other));
+            return Err(Refusal::bad(why));
+        }
+    }
+    Ok(settings.answer())
+}
+
+/// Only external sources have a cache. Scripts call this after each change of a rule, which must not reload the files.
+pub(super) async fn empty_cache(node: &Node, _: &Call) -> Result<Answer, Refusal> {
+    if Settings::of(node).await?.cache.is_some() {
+        // A node clears its cache even if one of its files has an error.
+        node.ask(Question::AuthReload(Nothing {}), Whom::All).await?;
+    }
+    Ok(answer::done())
+}

@@ -1,0 +1,218 @@
+//! MQTT users in the format of EMQX's built-in database: identities with one password each. They are valid on all
+//! nodes.
+
+use argon2::PasswordHasher;
+use argon2::password_hash::phc::PasswordHash;
+use brokerd_admin::grpc::check_user_name;
+use brokerd_base::time::wall_millis;
+use hyper::StatusCode;
+use proto::admin::identity_order::What;
+use proto::admin::node_answer::Answer as Said;
+use proto::admin::node_question::Question;
+use proto::admin::{Identity, IdentityAbout, IdentityChanged, IdentityOrder, IdentityQuestion};
+use serde::{Deserialize, Serialize};
+use tokio::sync::Semaphore;
+
+use super::authenticator::check;
+use crate::answer::{self, Answer, Refusal};
+use crate::call::{Call, shown};
+use crate::list::Gathering;
+use crate::listings::Asked;
+use crate::node::{Node, Whom};
+
+pub(super) const FILTERS: &[&str] = &["page", "limit", "_page", "_limit", "like_user_id", "is_superuser"];
+/// Limit for an MQTT password, in bytes.
+const MAX_LENGTH: usize = 65_535;
+/// One at a time: a hash takes 19 MiB and about 25 ms.
+static HASHING: Semaphore = Semaphore::const_new(1);
+
+/// Unknown fields are refused, because they might restrict a user.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Given {
+    /// Taken from the path, if it has the name.
+    user_id: Option<String>,
+    /// If missing, a secret is generated.
+    password: Option<String>,
+    #[serde(default)]
+    is_superuser: bool,
+    enable: Option<bool>,
+    /// Groups in the table of identities. EMQX has none.
+    groups: Option<Vec<String>>,
+}
+
+#[derive(Serialize)]
+struct User<'a> {
+    user_id: &'a str,
+    is_superuser: bool,
+    enable: bool,
+    groups: &'a [String],
+    /// Whether the user may do everything, because neither it nor its groups have rules. Earlier versions created such
+    /// users.
+    unrestricted: bool,
+    /// A generated secret, shown only once.
+    #[serde(skip_serializing_if = "str::is_empty")]
+    password: &'a str,
+}
+
+fn user(row: &Identity) -> User<'_> {
+    let groups = row.about.as_ref().map_or(&[][..], |about| &about.groups);
+    let (user_id, enable, unrestricted) = (row.name.as_str(), !row.is_disabled, row.is_unrestricted);
+    User { user_id, is_superuser: false, enable, groups, unrestricted, password: "" }
+}
+
+pub(super) async fn list(node: &Node, call: &Call) -> Result<Answer, Refusal> {
+    check(node, call)?;
+    let like = call.one("like_user_id")?.unwrap_or_default();
+    let is_wanted = call.flag("is_superuser")? != Some(true);
+    let (asked, mut gathering, mut after) = (Asked::of("users", call)?, Gathering::default(), String::new());
+    if let Some(page) = node.listings.again(&asked) {
+        return Ok(page);
+    }
+    loop {
+        let (rows, next) = look(node, IdentityQuestion { after, ..IdentityQuestion::default() }).await?;
+        for row in rows.iter().filter(|row| is_wanted && row.name.contains(like)) {
+            gathering.push(user(row))?;
+        }
+        if next.is_empty() {
+            return Ok(node.listings.first(&asked, gathering));
+        }
+        after = next;
+    }
+}
+
+pub(super) async fn one(node: &Node, call: &Call) -> Result<Answer, Refusal> {
+    check(node, call)?;
+    let found = find(node, name(call)).await?;
+    Ok(answer::ok(&user(&found)))
+}
+
+pub(super) async fn add(node: &Node, call: &Call) -> Result<Answer, Refusal> {
+    check(node, call)?;
+    let Given { user_id, password, is_superuser, enable, groups } = call.json()?;
+    let user_id = user_id.ok_or_else(|| Refusal::bad("the body has no `user_id`"))?;
+    check_user_name(&user_id).map_err(|why| Refusal::bad(format!("`user_id`: {why}")))?;
+    if enable == Some(false) {
+        return Err(Refusal::bad(
+            "nothing was done: new users are enabled: create it, then set `enable` to false with PUT",
+        ));
+    }
+    let hash = hashed(password, is_superuser).await?;
+    let about = groups.map(|groups| IdentityAbout { groups, ..IdentityAbout::default() });
+    let changed = order(node, What::Add, &user_id, |order| (order.hash, order.about) = (hash, about)).await?;
+    if changed.why.is_empty() {
+        let made = find(node, &user_id).await?;
+        return Ok(answer::json(StatusCode::CREATED, &User { password: &changed.secret, ..user(&made) }));
+    }
+    if find(node, &user_id).await.is_ok() {
+        return Err(Refusal::new(StatusCode::CONFLICT, "ALREADY_EXISTS", changed.why));
+    }
+    Err(Refusal::bad(changed.why))
+}
+
+/// Changes the given fields: whether the user may connect, its groups, its password.
+pub(super) async fn change(node: &Node, call: &Call) -> Result<Answer, Refusal> {
+    check(node, call)?;
+    let Given { password, is_superuser, enable, groups, .. } = call.json()?;
+    let former = find(node, name(call)).await?;
+    if password.is_none() && enable.is_none() && groups.is_none() {
+        return Err(Refusal::bad("nothing was done: the body needs `password`, `enable` or `groups`"));
+    }
+    if let Some(groups) = groups {
+        let about = IdentityAbout { groups, ..former.about.clone().unwrap_or_default() };
+        let edit = |order: &mut IdentityOrder| (order.about, order.seen) = (Some(about), former.edited.clone());
+        done(order(node, What::Edit, &former.name, edit).await?)?;
+    }
+    if let Some(enable) = enable.filter(|enable| *enable == former.is_disabled) {
+        let what = if enable { What::Enable } else { What::Disable };
+        done(order(node, what, &former.name, |_| {}).await?)?;
+    }
+    if password.is_some() {
+        give_password(node, &former, hashed(password, is_superuser).await?).await?;
+    }
+    Ok(answer::ok(&user(&find(node, &former.name).await?)))
+}
+
+pub(super) fn done(changed: IdentityChanged) -> Result<(), Refusal> {
+    if changed.why.is_empty() { Ok(()) } else { Err(Refusal::bad(changed.why)) }
+}
+
+/// Adds the new password before it revokes the old ones, so that the user is never locked out.
+async fn give_password(node: &Node, to: &Identity, hash: String) -> Result<(), Refusal> {
+    let end_old = |order: &mut IdentityOrder| (order.hash, order.old_until) = (hash, wall_millis());
+    done(order(node, What::Rotate, &to.name, end_old).await?)?;
+    for old in to.credentials.iter().filter(|old| old.state != "revoked") {
+        order(node, What::Revoke, &to.name, |order| order.credential.clone_from(&old.id)).await?;
+    }
+    Ok(())
+}
+
+pub(super) async fn remove(node: &Node, call: &Call) -> Result<Answer, Refusal> {
+    check(node, call)?;
+    check_user_name(name(call)).map_err(|_| unknown(name(call)))?;
+    let changed = order(node, What::Delete, name(call), |_| {}).await?;
+    if changed.why.is_empty() { Ok(answer::done()) } else { Err(unknown(name(call))) }
+}
+
+pub(super) fn name(call: &Call) -> &str {
+    call.parts.get(1).map_or("", String::as_str)
+}
+
+fn unknown(name: &str) -> Refusal {
+    Refusal::missing("NOT_FOUND", format!("there is no user `{}`", shown(name)))
+}
+
+pub(super) async fn find(node: &Node, name: &str) -> Result<Identity, Refusal> {
+    let question = IdentityQuestion { name: name.to_owned(), ..IdentityQuestion::default() };
+    let found = look(node, question).await?.0.pop();
+    found.filter(|found| !name.is_empty() && found.name == name).ok_or_else(|| unknown(name))
+}
+
+pub(super) async fn look(node: &Node, question: IdentityQuestion) -> Result<(Vec<Identity>, String), Refusal> {
+    let said = node.ask(Question::Identities(question), Whom::One(node.asker.name())).await?.pop();
+    match said {
+        Some((_, Said::Identities(found))) => Ok((found.rows, found.next)),
+        _ => Err(Refusal::bad("unsupported answer of another version")),
+    }
+}
+
+/// Sends the order to this node only. It informs the others, and absent ones once they return.
+pub(super) async fn order(
+    node: &Node,
+    what: What,
+    name: &str,
+    fill: impl FnOnce(&mut IdentityOrder),
+) -> Result<IdentityChanged, Refusal> {
+    let mut order = IdentityOrder { what: what.into(), names: vec![name.to_owned()], ..IdentityOrder::default() };
+    fill(&mut order);
+    for group in order.about.iter().flat_map(|about| &about.groups).filter(|group| !group.is_empty()) {
+        let question = IdentityQuestion { kind: "group".into(), name: group.clone(), ..IdentityQuestion::default() };
+        if look(node, question).await?.0.is_empty() {
+            return Err(Refusal::missing("NOT_FOUND", format!("there is no group `{}`", shown(group))));
+        }
+    }
+    let said = node.order(Question::Identity(order), Whom::One(node.asker.name()))?.all().await?.pop();
+    match said {
+        Some((_, Said::IdentitiesChanged(mut changed))) if !changed.rows.is_empty() => Ok(changed.rows.remove(0)),
+        _ => Err(Refusal::bad("unsupported answer of another version")),
+    }
+}
+
+/// Returns an empty text without a password.
+pub(super) async fn hashed(password: Option<String>, is_superuser: bool) -> Result<String, Refusal> {
+    if is_superuser {
+        return Err(Refusal::bad(
+            "nothing was done: superusers are not supported: use a group with the rule `allow all all #`",
+        ));
+    }
+    let Some(password) = password else { return Ok(String::new()) };
+    if password.is_empty() || password.len() > MAX_LENGTH {
+        return Err(Refusal::bad(format!("a password must have 1 to {MAX_LENGTH} bytes")));
+    }
+    let _turn = HASHING.acquire().await;
+    let hash = brokerd_base::blocking(move || {
+        let hash: Result<PasswordHash, _> = argon2::Argon2::default().hash_password(password.as_bytes());
+        hash.map(|hash| hash.to_string())
+    });
+    hash.await.ok().and_then(Result::ok).ok_or_else(|| Refusal::bad("cannot hash the password"))
+}

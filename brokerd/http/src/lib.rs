@@ -1,0 +1,315 @@
+//! The part of EMQX 5's REST API that scripts use, and the dashboard, for the whole cluster. Runs on its own thread.
+//! The control runtime must serve links, which fail after 2 s, and a list of 10,000 clients takes a while. Requests go
+//! to `admin`, and answers have EMQX's format.
+
+mod answer;
+mod api;
+mod call;
+mod dashboard_users;
+mod files;
+mod gate;
+mod history;
+mod keys;
+mod links;
+mod list;
+mod listings;
+mod live;
+mod logins;
+mod node;
+mod record;
+mod routes;
+mod serve;
+mod token;
+mod tryout;
+mod watch;
+
+use std::collections::HashMap;
+use std::io;
+use std::net::{SocketAddr, TcpListener};
+use std::path::PathBuf;
+use std::sync::{Arc, OnceLock, Weak};
+
+use brokerd_admin::grpc::{Asker, Dashboard, Take};
+use brokerd_admin::health::Subject;
+use brokerd_base::datadir::Entry;
+use brokerd_base::sockets::{self, Sockets};
+use brokerd_base::time::wall_millis;
+use brokerd_config::{self as config, Listen};
+use brokerd_engine::listener::Service;
+use brokerd_engine::worker::Workers;
+use dashboard_users::DashboardUsers;
+use gate::Gate;
+use history::History;
+use keys::Keys;
+use links::Links;
+use listings::Listings;
+use live::Live;
+use node::Node;
+use parking_lot::Mutex;
+use proto::admin::HistoryQuestion;
+use tokio::runtime::{Handle, Runtime};
+use tokio::sync::Semaphore;
+use tokio_util::sync::CancellationToken;
+
+/// The served node. Until it is set, the answer is `the node is starting`.
+struct Stage {
+    node: OnceLock<Arc<Node>>,
+}
+
+/// The API and the dashboard. Dropping it closes them.
+pub struct Http {
+    bound: Listen,
+    stage: Arc<Stage>,
+    gate: Mutex<Option<Gate>>,
+    has_identities: bool,
+    tryout: tryout::Tryout,
+    directory: PathBuf,
+    runtime: Handle,
+    tls: Option<Arc<Service>>,
+    stop: CancellationToken,
+}
+
+/// The sockets and files of an API that does not answer yet.
+#[doc(hidden)]
+pub struct Bound {
+    gate: Gate,
+    tls: Option<Arc<Service>>,
+    listeners: Vec<TcpListener>,
+    bound: Listen,
+}
+
+fn unavailable(listen: Listen, error: &io::Error) -> String {
+    format!("cannot bind `http.listen` = `{listen}`: {}", config::unavailable("http.listen", listen.address(), error))
+}
+
+impl Http {
+    /// Loads keys and users, binds `http.listen`, and reports that the node is starting. `None` if the key is not set.
+    ///
+    /// # Errors
+    /// If a resource is unavailable. The message names its key.
+    pub fn start(all: &config::Config) -> Result<Option<Self>, String> {
+        Self::bind(all)?.map(|bound| Self::open(bound, all)).transpose()
+    }
+
+    /// The part of a start that a dry run can try.
+    #[doc(hidden)]
+    pub fn bind(all: &config::Config) -> Result<Option<Bound>, String> {
+        let (config, secret) = (&all.http, all.cluster.secret.as_ref());
+        let Some(listen) = config.listen else { return Ok(None) };
+        let gate = Gate::new(config, secret.map(config::Secret::expose))?;
+        let tls = certificate(config)?;
+        let (listeners, bound) =
+            sockets::std_listeners("http.listen", listen).map_err(|it| unavailable(listen, &it))?;
+        Ok(Some(Bound { gate, tls, listeners, bound }))
+    }
+
+    #[doc(hidden)]
+    pub fn open(Bound { gate, tls, listeners, bound }: Bound, all: &config::Config) -> Result<Self, String> {
+        let unavailable = |error| unavailable(bound, &error);
+        let (stage, stop) = (Arc::new(Stage { node: OnceLock::new() }), CancellationToken::new());
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(unavailable)?;
+        let (handle, directory) = (runtime.handle().clone(), Entry::History.path(&all.node.data_dir));
+        let serving = run(runtime, listeners, tls.clone(), stage.clone(), stop.clone());
+        std::thread::Builder::new().name("http".into()).spawn(serving).map_err(unavailable)?;
+        let has_identities = all.auth.identities;
+        Ok(Self {
+            bound,
+            stage,
+            gate: Mutex::new(Some(gate)),
+            has_identities,
+            tryout: tryout::Tryout::new(all),
+            directory,
+            runtime: handle,
+            tls,
+            stop,
+        })
+    }
+
+    #[must_use]
+    pub fn problems(config: &config::Http) -> Vec<String> {
+        let (keys, dashboard_users) = (Keys::load(config.api_key_file.as_deref()), DashboardUsers::load(config));
+        keys.err().into_iter().chain(dashboard_users.err()).chain(certificate(config).err()).collect()
+    }
+
+    #[must_use]
+    pub const fn address(&self) -> SocketAddr {
+        self.bound.address()
+    }
+
+    #[must_use]
+    pub const fn bound(&self) -> Listen {
+        self.bound
+    }
+
+    /// The certificate, if there is one, for monitoring and reloads.
+    #[must_use]
+    pub const fn certificate(&self) -> Option<&Arc<Service>> {
+        self.tls.as_ref()
+    }
+
+    /// Reads keys and users again. They take effect when the returned function is called.
+    ///
+    /// # Errors
+    /// If they are invalid. Nothing has changed then.
+    pub fn reread(&self) -> Result<Take, String> {
+        reread(self.stage.node.get().cloned())
+    }
+
+    #[doc(hidden)]
+    pub fn reload(&self) -> Result<(), String> {
+        reload(self.stage.node.get().cloned())
+    }
+
+    #[doc(hidden)]
+    pub fn reload_keys(&self) -> Result<(), String> {
+        self.stage.node.get().map_or(Ok(()), |node| read_keys(node.clone()).map(|take| take()))
+    }
+
+    #[must_use]
+    pub fn reloadable(&self) -> Reloadable {
+        Reloadable { stage: self.stage.clone(), tryout: self.tryout.clone() }
+    }
+
+    /// Starts to serve the node.
+    pub fn serves(&self, asker: Asker, subject: Arc<dyn Subject>, workers: Workers) {
+        if let Some(gate) = self.gate.lock().take() {
+            let _ = gate.asker.set(asker.clone());
+            let (links, history, live) = (Links::default(), History::default(), Live::default());
+            let has_identities = self.has_identities;
+            let node = Arc::new(Node {
+                runtime: self.runtime.clone(),
+                asker,
+                has_identities,
+                subject,
+                gate,
+                links,
+                workers,
+                live,
+                history,
+                listings: Listings::default(),
+                watchers: Arc::new(Semaphore::new(watch::WATCHERS)),
+                tryout: self.tryout.clone(),
+            });
+            node.asker.shows(Arc::new(Shown { at: opened_by(self.address()), node: Arc::downgrade(&node) }));
+            self.runtime.spawn(brokerd_base::boxed(logins::keep_telling(node.clone(), self.stop.clone())));
+            let directory = self.directory.clone();
+            self.runtime.spawn(brokerd_base::boxed(history::remember(node.clone(), directory, self.stop.clone())));
+            let _ = self.stage.node.set(node);
+        }
+    }
+}
+
+/// The parts of the API that follow a reload of the configuration.
+pub struct Reloadable {
+    stage: Arc<Stage>,
+    tryout: tryout::Tryout,
+}
+
+impl Reloadable {
+    /// Like [`Http::reread`]. The returned function also applies the login sources of `config`.
+    ///
+    /// # Errors
+    /// If keys or users are invalid. Nothing has changed then.
+    pub fn prepare(&self, config: &config::Config) -> Result<Take, String> {
+        let (take, tryout, config) = (reread(self.stage.node.get().cloned())?, self.tryout.clone(), config.clone());
+        Ok(Box::new(move || {
+            take();
+            tryout.reconfigure(&config);
+        }))
+    }
+}
+
+impl Drop for Http {
+    fn drop(&mut self) {
+        self.stop.cancel();
+    }
+}
+
+/// The dashboard's answers to requests from nodes. Weak, because the node holds this object indirectly.
+struct Shown {
+    at: SocketAddr,
+    node: Weak<Node>,
+}
+
+impl Dashboard for Shown {
+    fn link(&self) -> Option<String> {
+        let node = self.node.upgrade()?;
+        let scheme = if node.gate.config.tls.is_some() { "https" } else { "http" };
+        Some(format!("{scheme}://{}/#/link/{}", self.at, node.links.make(wall_millis())?))
+    }
+    fn history(&self, question: &HistoryQuestion) -> proto::admin::History {
+        self.node.upgrade().map(|node| node.history.tell(question)).unwrap_or_default()
+    }
+    fn reread(&self) -> Result<Take, String> {
+        reread(self.node.upgrade())
+    }
+    fn reload(&self) -> Result<(), String> {
+        reload(self.node.upgrade())
+    }
+    fn logins_ended(&self, ended: &HashMap<String, u64>) -> HashMap<String, u64> {
+        self.node.upgrade().map(|node| node.gate.tokens.join(ended, wall_millis())).unwrap_or_default()
+    }
+}
+
+fn reread(node: Option<Arc<Node>>) -> Result<Take, String> {
+    let Some(node) = node else { return Ok(Box::new(|| {})) };
+    let takes = [read_keys(node.clone())?, read_users(node)?];
+    Ok(Box::new(move || takes.into_iter().for_each(|take| take())))
+}
+
+/// One invalid file does not block the other.
+fn reload(node: Option<Arc<Node>>) -> Result<(), String> {
+    let Some(node) = node else { return Ok(()) };
+    let [keys, users] = [read_keys(node.clone()), read_users(node)].map(|read| read.map(|take| take()));
+    keys.and(users)
+}
+
+fn read_keys(node: Arc<Node>) -> Result<Take, String> {
+    let keys = Keys::load(node.gate.config.api_key_file.as_deref())?;
+    Ok(Box::new(move || *node.gate.keys.write() = keys))
+}
+
+fn read_users(node: Arc<Node>) -> Result<Take, String> {
+    let dashboard_users = DashboardUsers::read(&node.gate.config)?;
+    Ok(Box::new(move || {
+        let now = wall_millis();
+        let others: Vec<_> =
+            node.gate.dashboard_users.take(dashboard_users).into_iter().map(|name| (name, now)).collect();
+        if !others.is_empty() {
+            // Revoke the logins here at once, and on other nodes in the background.
+            others.iter().for_each(|(name, until)| node.gate.tokens.end(name, *until));
+            let runtime = node.runtime.clone();
+            runtime.spawn(brokerd_base::boxed(async move { logins::end(&node, &others).await }));
+        }
+    }))
+}
+
+fn opened_by(mut address: SocketAddr) -> SocketAddr {
+    if address.ip().is_unspecified() {
+        address.set_ip(std::net::Ipv4Addr::LOCALHOST.into());
+    }
+    address
+}
+
+fn certificate(config: &config::Http) -> Result<Option<Arc<Service>>, String> {
+    config.tls.as_ref().map(Service::of_http).transpose()
+}
+
+fn run(
+    runtime: Runtime,
+    listeners: Vec<TcpListener>,
+    tls: Option<Arc<Service>>,
+    stage: Arc<Stage>,
+    stop: CancellationToken,
+) -> impl FnOnce() {
+    move || {
+        let served = runtime.block_on(async {
+            serve::run(Sockets::from_std(listeners)?, tls, stage, stop).await;
+            io::Result::Ok(())
+        });
+        if let Err(error) = served {
+            tracing::error!(%error, "the HTTP API ended");
+        }
+        runtime.shutdown_background(); // do not wait for a disk that hangs
+    }
+}

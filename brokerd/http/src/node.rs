@@ -1,0 +1,141 @@
+//! The node and its requests to the cluster. If a member is up but silent, a request fails. It never returns a partial
+//! answer.
+
+use std::sync::Arc;
+
+use brokerd_admin::grpc::{Asker, Parts};
+use brokerd_admin::health::Subject;
+use brokerd_engine::worker::Workers;
+use hyper::StatusCode;
+use proto::admin::ask_part::Part;
+use proto::admin::node_answer::Answer as Said;
+use proto::admin::node_question::Question;
+use proto::admin::{AskRequest, NodeAnswer, NodeQuestion};
+use tokio::runtime::Handle;
+use tokio::sync::Semaphore;
+use tonic::Code;
+
+use super::answer::Refusal;
+use super::call::shown;
+use super::gate::Gate;
+use super::history::History;
+use super::links::Links;
+use super::listings::Listings;
+use super::live::Live;
+use super::tryout::Tryout;
+
+pub(super) struct Node {
+    pub(super) runtime: Handle,
+    pub(super) asker: Asker,
+    pub(super) has_identities: bool,
+    pub(super) subject: Arc<dyn Subject>,
+    pub(super) gate: Gate,
+    pub(super) links: Links,
+    pub(super) workers: Workers,
+    pub(super) live: Live,
+    pub(super) history: History,
+    pub(super) listings: Listings,
+    /// Permits for traces in the dashboard.
+    pub(super) watchers: Arc<Semaphore>,
+    /// The listener for test clients of the dashboard.
+    pub(super) tryout: Tryout,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Whom<'a> {
+    All,
+    One(&'a str),
+}
+
+pub(super) struct Pages(Parts);
+
+impl Pages {
+    /// The next page, with the name of its node.
+    pub(super) async fn next(&mut self) -> Result<Option<(String, NodeAnswer)>, Refusal> {
+        let Some(part) = self.0.recv().await else {
+            return Err(Refusal::new(
+                StatusCode::INTERNAL_SERVER_ERROR,
+                "INTERNAL_ERROR",
+                "the answer was interrupted",
+            ));
+        };
+        let part = part.map_err(|status| refused(&status))?;
+        match part.part {
+            Some(Part::Answer(answer)) => Ok(Some((part.node, answer))),
+            Some(Part::Summary(summary)) => match summary.silent.first() {
+                None => Ok(None),
+                Some(silent) => {
+                    let (code, what) = match silent.refused {
+                        true => ("INTERNAL_ERROR", "refuses"),
+                        false => ("NODE_DOWN", "did not answer"),
+                    };
+                    let why = format!("`{}` {what}: {}", silent.node, shown(&silent.reason));
+                    Err(Refusal::new(StatusCode::INTERNAL_SERVER_ERROR, code, why))
+                }
+            },
+            None => Err(Refusal::new(
+                StatusCode::INTERNAL_SERVER_ERROR,
+                "INTERNAL_ERROR",
+                "unsupported answer of another version",
+            )),
+        }
+    }
+
+    pub(super) async fn all(mut self) -> Result<Vec<(String, Said)>, Refusal> {
+        let mut answers = Vec::new();
+        while let Some((node, answer)) = self.next().await? {
+            answers.extend(answer.answer.map(|answer| (node, answer)));
+        }
+        Ok(answers)
+    }
+}
+
+fn refused(status: &tonic::Status) -> Refusal {
+    match status.code() {
+        Code::NotFound => Refusal::missing("NOT_FOUND", status.message()),
+        Code::Unavailable => Refusal::new(StatusCode::INTERNAL_SERVER_ERROR, "NODE_DOWN", status.message()),
+        _ => Refusal::bad(status.message()),
+    }
+}
+
+impl Node {
+    /// Requests up to `limit` rows of each node. 0 means all.
+    pub(super) fn pages(&self, question: Question, whom: Whom<'_>, limit: u64) -> Result<Pages, Refusal> {
+        self.asker.ask(request(question, whom, limit)).map(Pages).map_err(|status| refused(&status))
+    }
+
+    pub(super) async fn ask(&self, question: Question, whom: Whom<'_>) -> Result<Vec<(String, Said)>, Refusal> {
+        self.pages(question, whom, 0)?.all().await
+    }
+
+    /// Sends a request that changes something.
+    pub(super) fn order(&self, question: Question, whom: Whom<'_>) -> Result<Pages, Refusal> {
+        self.asker.order(request(question, whom, 0)).map(Pages).map_err(|status| refused(&status))
+    }
+}
+
+/// The answers, and the silent nodes with the reasons.
+pub(super) type Heard = (Vec<(String, Said)>, Vec<(String, String)>);
+
+/// Requests data for a live display, with a deadline in milliseconds. Silent nodes are reported and are no error.
+pub(super) async fn hear(node: &Node, question: Question, millis: u32) -> Heard {
+    let (mut said, mut silent) = (Vec::new(), Vec::new());
+    let request = AskRequest { timeout_ms: millis, ..request(question, Whom::All, 0) };
+    let Ok(mut parts) = node.asker.ask(request) else { return (said, silent) };
+    while let Some(Ok(part)) = parts.recv().await {
+        match part.part {
+            Some(Part::Answer(answer)) => said.extend(answer.answer.map(|answer| (part.node, answer))),
+            Some(Part::Summary(summary)) => silent.extend(summary.silent.into_iter().map(|it| (it.node, it.reason))),
+            None => {}
+        }
+    }
+    (said, silent)
+}
+
+fn request(question: Question, whom: Whom<'_>, limit: u64) -> AskRequest {
+    let node = match whom {
+        Whom::All => String::new(),
+        Whom::One(node) => node.to_owned(),
+    };
+    AskRequest { question: Some(NodeQuestion { question: Some(question) }), node, limit, ..AskRequest::default() }
+}

@@ -1,0 +1,105 @@
+//! Finds the route of a request: method, path, rights and parameters. Anything else is refused.
+
+use std::sync::Arc;
+
+use brokerd_admin::grpc::Need;
+use brokerd_base::registry::Boxed;
+use hyper::{Method, StatusCode};
+
+use super::answer::{Answer, Refusal};
+use super::api::ROUTES;
+use super::call::{self, Call};
+use super::node::Node;
+
+pub(super) type Handler = for<'a> fn(&'a Arc<Node>, &'a Call) -> Boxed<'a, Result<Answer, Refusal>>;
+
+pub(super) struct Route {
+    pub(super) method: Method,
+    /// The path below `/api/v5`. `{}` matches any single part.
+    pub(super) path: &'static str,
+    pub(super) need: Need,
+    pub(super) takes: &'static [&'static str],
+    pub(super) run: Handler,
+}
+
+pub(super) const BASE: &str = "/api/v5";
+
+pub(super) fn find(method: &Method, path: &str) -> Result<(&'static Route, Vec<String>), Refusal> {
+    // Scripts that wait for a broker also request `/status` without the prefix.
+    let inner = path.strip_prefix(BASE).filter(|rest| rest.starts_with('/')).or((path == "/status").then_some(path));
+    let method = if *method == Method::HEAD { &Method::GET } else { method };
+    let mut others = Vec::new();
+    for route in ROUTES {
+        let Some(parts) = inner.and_then(|path| matches(route.path, path)) else { continue };
+        if route.method == *method {
+            return Ok((route, parts));
+        }
+        others.push(route.method.as_str());
+    }
+    if others.is_empty() {
+        let why = format!("there is no `{}`: docs/http-api.md lists all paths", call::shown(path));
+        return Err(Refusal::missing("NOT_FOUND", why));
+    }
+    let why = format!("this path supports {}", others.join(", "));
+    Err(Refusal::new(StatusCode::METHOD_NOT_ALLOWED, "METHOD_NOT_ALLOWED", why))
+}
+
+fn matches(pattern: &str, path: &str) -> Option<Vec<String>> {
+    let (mut wanted, mut given, mut parts) = (pattern.split('/'), path.split('/'), Vec::new());
+    loop {
+        match (wanted.next(), given.next()) {
+            (None, None) => return Some(parts),
+            (Some("{}"), Some(part)) if !part.is_empty() => parts.push(call::part(part)?),
+            (Some(wanted), Some(part)) if wanted == part => {}
+            _ => return None,
+        }
+    }
+}
+
+impl Route {
+    /// Refuses unknown keys. They may be filters, and must not be ignored.
+    pub(super) fn check(&self, query: &[(String, String)]) -> Result<(), Refusal> {
+        let Some((unknown, _)) = query.iter().find(|(name, _)| !self.takes.contains(&name.as_str())) else {
+            return Ok(());
+        };
+        let takes = if self.takes.is_empty() { "nothing".to_owned() } else { self.takes.join(", ") };
+        Err(Refusal::parameter(format!("unknown parameter `{}`: this path takes {takes}", call::shown(unknown))))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, clippy::expect_used)]
+    use super::*;
+
+    #[test]
+    fn paths_are_taken_apart_before_they_are_decoded() {
+        assert_eq!(matches("/clients/{}", "/clients/a%2Fb%3Ac"), Some(vec!["a/b:c".to_owned()]));
+        assert_eq!(matches("/clients/{}", "/clients/"), None);
+        assert_eq!(matches("/clients/{}", "/clients/a/b"), None);
+        assert_eq!(matches("/clients", "/clients/"), None);
+    }
+
+    #[test]
+    fn another_method_is_told_which_there_are() {
+        let told = |method, path| find(&method, path).err().map(|refusal| (refusal.status.as_u16(), refusal.message));
+        assert!(told(Method::GET, "/api/v5/clients").is_none() && told(Method::HEAD, "/api/v5/status").is_none());
+        assert_eq!(told(Method::PUT, "/api/v5/clients"), Some((405, "this path supports GET".into())));
+        assert_eq!(told(Method::GET, "/api/v5/nothing").unwrap().0, 404);
+    }
+
+    #[test]
+    fn no_route_stands_in_the_table_twice() {
+        for (at, route) in ROUTES.iter().enumerate() {
+            let same = |other: &Route| other.path == route.path && other.method == route.method;
+            assert!(!ROUTES[..at].iter().any(same), "{} {}", route.method, route.path);
+        }
+    }
+
+    #[test]
+    fn only_what_reads_goes_without_rights() {
+        for route in ROUTES.iter().filter(|route| route.need == Need::Nothing) {
+            assert!(route.method == Method::GET || route.path == "/login", "{} {}", route.method, route.path);
+        }
+    }
+}

@@ -1,0 +1,178 @@
+//! Connections and requests of the API, with limits for their number, size and time.
+
+use std::convert::Infallible;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use brokerd_admin::grpc::Need;
+use brokerd_base::sockets::Sockets;
+use brokerd_base::time::wall_millis;
+use brokerd_engine::listener::Service;
+use bytes::Bytes;
+use http_body_util::{BodyExt, Empty, Limited};
+use hyper::body::Incoming;
+use hyper::header::{HOST, HeaderName, HeaderValue};
+use hyper::server::conn::{http1, http2};
+use hyper::service::service_fn;
+use hyper::{HeaderMap, Method, Request, StatusCode, Version};
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use rustls::ServerConfig;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
+use tokio::sync::Semaphore;
+use tokio_rustls::TlsAcceptor;
+use tokio_util::sync::CancellationToken;
+
+use super::answer::{Answer, Refusal};
+use super::call::{self, Call};
+use super::gate::Caller;
+use super::node::Node;
+use super::record::PendingAuditEntry;
+use super::{Stage, api, files, routes, tryout};
+
+/// Limit for connections. Further ones are closed at once.
+const CONNECTIONS: usize = 64;
+/// Limit for the request line and the headers, in bytes. A client id in a path can have 64 KiB, with three characters
+/// for each byte.
+const HEAD: usize = 256 * 1024;
+const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
+const STREAMS: u32 = 16;
+/// Vanished clients are detected after twice this time.
+const KEEP_ALIVE: Duration = Duration::from_secs(30);
+const BODY: usize = 1 << 20;
+const BODY_TIMEOUT: Duration = Duration::from_secs(30);
+/// The pause after a failed accept, most likely for lack of file descriptors.
+const PAUSE: Duration = Duration::from_millis(100);
+
+pub(super) async fn run(sockets: Sockets, tls: Option<Arc<Service>>, stage: Arc<Stage>, stop: CancellationToken) {
+    let places = Arc::new(Semaphore::new(CONNECTIONS));
+    let mut connections = tokio::task::JoinSet::new();
+    loop {
+        while connections.try_join_next().is_some() {}
+        let accepted = tokio::select! {
+            () = stop.cancelled() => return,
+            accepted = sockets.accept() => accepted,
+        };
+        let Ok((stream, from)) = accepted else {
+            tokio::time::sleep(PAUSE).await;
+            continue;
+        };
+        let Ok(place) = places.clone().try_acquire_owned() else { continue };
+        let (stage, tls) = (stage.clone(), tls.as_ref().map(|tls| tls.config()));
+        connections.spawn(brokerd_base::boxed(async move {
+            let _ = stream.set_nodelay(true);
+            match tls {
+                Some(tls) => encrypted(stream, tls, from, stage).await,
+                None => connection(stream, false, from, stage).await,
+            }
+            drop(place);
+        }));
+    }
+}
+
+/// Serves a client after its TLS handshake. With HTTP/2, a page needs only one connection.
+async fn encrypted(stream: TcpStream, tls: Arc<ServerConfig>, from: SocketAddr, stage: Arc<Stage>) {
+    let greeting = TlsAcceptor::from(tls).accept(stream);
+    let Ok(Ok(stream)) = tokio::time::timeout(HEAD_TIMEOUT, greeting).await else { return };
+    let is_second = stream.get_ref().1.alpn_protocol() == Some(b"h2");
+    connection(stream, is_second, from, stage).await;
+}
+
+async fn connection<S>(stream: S, is_second: bool, from: SocketAddr, stage: Arc<Stage>)
+where
+    S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
+{
+    let service = service_fn(move |request| {
+        let stage = stage.clone();
+        async move { Ok::<_, Infallible>(answer(request, from, &stage).await) }
+    });
+    if is_second {
+        let mut builder = http2::Builder::new(TokioExecutor::new());
+        builder.timer(TokioTimer::new()).max_concurrent_streams(STREAMS).max_header_list_size(HEAD as u32);
+        builder.keep_alive_interval(Some(KEEP_ALIVE)).keep_alive_timeout(KEEP_ALIVE);
+        let _ = builder.serve_connection(TokioIo::new(stream), service).await;
+        return;
+    }
+    let mut builder = http1::Builder::new();
+    builder.timer(TokioTimer::new()).header_read_timeout(HEAD_TIMEOUT).max_buf_size(HEAD);
+    // A client that disconnects or does not speak HTTP gets no answer.
+    let _ = builder.serve_connection(TokioIo::new(stream), service).with_upgrades().await;
+}
+
+async fn answer(mut request: Request<Incoming>, from: SocketAddr, stage: &Stage) -> Answer {
+    // HTTP/2 sends the host as `:authority`.
+    let authority = request.uri().authority().and_then(|authority| HeaderValue::from_str(authority.as_str()).ok());
+    if let (Some(host), false) = (authority, request.headers().contains_key(HOST)) {
+        request.headers_mut().insert(HOST, host);
+    }
+    let has_no_body = request.method() == Method::HEAD && request.version() == Version::HTTP_2;
+    let starting = || Refusal::new(StatusCode::SERVICE_UNAVAILABLE, "NOT_READY", "the node is starting");
+    let answer = match stage.node.get() {
+        Some(node) => handle(request, from, node).await.unwrap_or_else(|refusal| refusal.answer()),
+        None => starting().answer(),
+    };
+    // hyper omits the body itself in HTTP/1.
+    if has_no_body { answer.map(|_| Empty::new().boxed()) } else { answer }
+}
+
+/// Checks the caller's rights before it reads the body, so that strangers cannot fill the memory.
+async fn handle(request: Request<Incoming>, from: SocketAddr, node: &Arc<Node>) -> Result<Answer, Refusal> {
+    if request.uri().path() == tryout::PATH {
+        return tryout::open(request, from, node).await;
+    }
+    let (head, body) = request.into_parts();
+    if let Some(file) = files::find(&head.method, head.uri.path()) {
+        node.gate.check_host(&head.headers)?;
+        return Ok(file.answer(&head.headers));
+    }
+    let (route, parts) = routes::find(&head.method, head.uri.path())?;
+    let caller = match route.need {
+        Need::Nothing => None,
+        _ => Some(admit(route.need, node.gate.caller(&head.method, &head.headers, wall_millis())?)?),
+    };
+    let query = call::query(head.uri.query())?;
+    route.check(&query)?;
+    let body = read(body).await?;
+    let from = origin(from, &head.headers, node.gate.config.behind_proxy);
+    let call = Call { parts, query, headers: head.headers, body, caller, from };
+    let pending_audit_entry = PendingAuditEntry::of(route, &call);
+    let mut answer = (route.run)(node, &call).await;
+    if let Some(pending_audit_entry) = pending_audit_entry {
+        pending_audit_entry.end(node, route, &call, head.uri.path(), &answer);
+    } else if let Ok(answer) = &mut answer {
+        api::renew(node, &call, answer);
+    }
+    answer
+}
+
+pub(super) fn admit(need: Need, caller: Option<Caller>) -> Result<Caller, Refusal> {
+    let Some(caller) = caller else {
+        let why = "log in with an API key (Basic) or a token of POST /api/v5/login (Bearer)";
+        return Err(Refusal::new(StatusCode::UNAUTHORIZED, "AUTHORIZATION_HEADER_ERROR", why));
+    };
+    if caller.role.may(need) {
+        return Ok(caller);
+    }
+    let why =
+        format!("`{}` has the role {}, which does not permit this", call::shown(&caller.name), caller.role.name());
+    Err(Refusal::new(StatusCode::FORBIDDEN, "UNAUTHORIZED_ROLE", why))
+}
+
+async fn read(body: Incoming) -> Result<Bytes, Refusal> {
+    match tokio::time::timeout(BODY_TIMEOUT, Limited::new(body, BODY).collect()).await {
+        Ok(Ok(body)) => Ok(body.to_bytes()),
+        Ok(Err(error)) => {
+            let why = format!("cannot read the body: {error}; the limit is 1 MiB");
+            Err(Refusal::new(StatusCode::PAYLOAD_TOO_LARGE, "BAD_REQUEST", why))
+        }
+        Err(_) => Err(Refusal::new(StatusCode::REQUEST_TIMEOUT, "BAD_REQUEST", "timed out waiting for the body")),
+    }
+}
+
+/// The address of the caller. Behind a proxy, only the last forwarded address is reliable, because the proxy added it.
+pub(super) fn origin(from: SocketAddr, headers: &HeaderMap, is_behind_proxy: bool) -> std::net::IpAddr {
+    let forwarded = headers.get(HeaderName::from_static("x-forwarded-for")).filter(|_| is_behind_proxy);
+    let last = forwarded.and_then(|value| value.to_str().ok()).and_then(|value| value.rsplit(',').next());
+    last.and_then(|address| address.trim().parse().ok()).unwrap_or_else(|| from.ip()).to_canonical()
+}
