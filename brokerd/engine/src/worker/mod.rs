@@ -1,35 +1,35 @@
 //! Worker threads, which own connections and sessions. A worker never waits for a store, a peer or another worker.
 
-mod close;
 mod connect;
-mod deliver;
+mod handle;
 mod journal;
+mod mailbox;
 mod manage;
-mod receive;
+mod parts;
 mod sessions;
+mod settings;
 mod shard;
+mod shared;
 mod start;
-mod step;
-mod subscribe;
-mod takeover;
-#[cfg(test)]
-mod tests;
+mod transfer;
+mod turn;
+mod workers;
 
-pub use deliver::delayed::delayed_topic;
-pub use deliver::publish::Published;
 pub use manage::bridges::{BridgeQueue, Lookahead};
 pub use manage::explain::{AccessRequest, Explanation};
 pub use manage::import::ImportPause;
 pub use manage::named::Placed;
-pub use manage::redirect_clients::{Places, Redirect};
+pub use manage::publish::Published;
+pub use manage::redirect_clients::Places;
 pub use manage::retained::Cleaned;
-pub use manage::review::Reviewed;
 pub use manage::view;
+pub use parts::delayed::delayed_topic;
+pub use parts::intake::EchoCheck;
 pub use sessions::history::RefusedRequest;
-pub use shard::intake::EchoCheck;
-pub use shard::own_queues::{BRIDGE_NOTES, DEAD_LETTERS};
-pub use shard::workers::{Cursor, Page, Workers};
+pub use settings::own_queues::{BRIDGE_NOTES, DEAD_LETTERS};
+pub use shard::operate::Redirect;
+pub use shard::restore::{CameBack, Restored};
+pub use shard::review::Reviewed;
 pub use start::Parts;
-pub use takeover::batch::Movable;
-pub use takeover::older::CameBack;
-pub use takeover::restore::Restored;
+pub use transfer::batch::give::Movable;
+pub use workers::{Cursor, Page, Workers};

@@ -8,10 +8,10 @@ use mqtt::session::Negotiated;
 use tokio::time::{Instant, sleep_until};
 
 use crate::listener::Connected;
-use crate::worker::close::refusal::Refusal;
-use crate::worker::deliver::with_rules::RULE;
-use crate::worker::shard::handle::Handle;
-use crate::worker::shard::own_queues::DEAD_LETTERS;
+use crate::worker::handle::Handle;
+use crate::worker::parts::client_log::refusal::Refusal;
+use crate::worker::parts::rule_runner::RULE;
+use crate::worker::settings::own_queues::DEAD_LETTERS;
 
 /// Minimum time from CONNECT to the refusal of a wrong password. Hides whether the user exists, because it exceeds the
 /// time for that check.
@@ -21,7 +21,7 @@ const REFUSAL_DELAY: Duration = Duration::from_millis(250);
 ///
 /// # Errors
 /// The address is banned. The client gets no answer, because it does not speak MQTT yet.
-pub(super) fn address(shard: &Handle, connected: &Connected) -> Result<(), Option<String>> {
+pub(crate) fn address(shard: &Handle, connected: &Connected) -> Result<(), Option<String>> {
     let shard = shard.borrow();
     let Some(ban) = shard.rules.ban_of_address(connected.peer().ip()) else { return Ok(()) };
     shard.counters.inc(Metric::ClientsBanned);
@@ -32,7 +32,7 @@ pub(super) fn address(shard: &Handle, connected: &Connected) -> Result<(), Optio
 ///
 /// # Errors
 /// Returns the answer for the client, and the cause for the log.
-pub(super) fn pass(shard: &Handle, connected: &Connected, client: &Negotiated) -> Result<(), (Refusal, String)> {
+pub(crate) fn pass(shard: &Handle, connected: &Connected, client: &Negotiated) -> Result<(), (Refusal, String)> {
     if connected.through().is_of_bridges() {
         return Ok(());
     }
@@ -54,7 +54,7 @@ pub(super) fn pass(shard: &Handle, connected: &Connected, client: &Negotiated) -
 
 /// Delays the refusal of a wrong password. Like all clients without a CONNACK, waiting clients use part of
 /// `mqtt.max_partial_bytes`, which limits their number.
-pub(super) async fn delay_refusal(shard: &Handle, came: Instant) {
+pub(crate) async fn delay_refusal(shard: &Handle, came: Instant) {
     let is_wanted = shard.borrow().shared.access.slows_guesses();
     if is_wanted {
         sleep_until(came + REFUSAL_DELAY).await;

@@ -7,28 +7,22 @@ use std::time::Duration;
 use brokerd_access::auth::Identity;
 use brokerd_base::metrics::Metric;
 use brokerd_base::registry::{Claim, Epoch, Grant, Loss, Refusal, Service};
-use brokerd_base::time::wall_millis;
-use mqtt::session::{Closing, Negotiated};
-use mqtt::{ReasonCode, codec};
-use store::{Sid, State, StoreError};
+use mqtt::ReasonCode;
+use mqtt::session::Negotiated;
+use store::{Sid, StoreError};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep_until};
 
-use super::refuse::refuse;
-use crate::listener::Connected;
 use crate::transport::Transport;
-use crate::worker::deliver::undecided;
-use crate::worker::sessions::connection::Conn;
-use crate::worker::sessions::history::History;
-use crate::worker::sessions::table::SessionHandle;
-use crate::worker::shard::handle::Handle;
-use crate::worker::shard::new_connections::{Client, Handover};
-use crate::worker::shard::refusals::{ANOTHERS, Caller, REVOKED};
-use crate::worker::shard::{Shard, Shared};
-use crate::worker::subscribe::review;
-use crate::worker::takeover::claiming::{By, Claiming};
-use crate::worker::takeover::queue::{self, InProgress, NotAdmitted};
-use crate::worker::takeover::{locate, resume, shared_store, transfer};
+use crate::worker::connect::refuse::refuse;
+use crate::worker::handle::Handle;
+use crate::worker::mailbox::new_connections::{Client, Handover};
+use crate::worker::parts::client_log::{ANOTHERS, Caller, REVOKED};
+use crate::worker::parts::takeover::claims::By;
+use crate::worker::shared::Shared;
+use crate::worker::transfer::claiming::Claiming;
+use crate::worker::transfer::queue::{InProgress, NotAdmitted};
+use crate::worker::transfer::{queue, replicated, resume, shared_store, unreplicated};
 
 /// The shortest pause between two attempts of a CONNECT.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -235,109 +229,7 @@ async fn settle(
         Some(store) if store.caps().is_shared => {
             shared_store::ready(shard, &store, negotiated, claim, grant, claiming).await
         }
-        Some(store) if claim.needs_registrar => transfer::ready(shard, &store, negotiated, grant).await,
-        store => locate::ready(shard, store.as_ref(), negotiated, grant).await,
-    }
-}
-
-impl Shard {
-    /// Returns the session's slot, or `None` if a later CONNECT with the same client id came first.
-    fn attach(
-        &mut self,
-        mut transport: Transport,
-        mut negotiated: Negotiated,
-        connected: Connected,
-        mut identity: Identity,
-        epoch: Epoch,
-        place: Option<Sid>,
-    ) -> Option<u32> {
-        self.rules.renew_client_rules(&negotiated.client_id, &mut identity);
-        let existing = self.sessions.find(&negotiated.client_id);
-        if existing.and_then(|slot| self.sessions.at(slot)).is_some_and(|entry| entry.epoch > epoch) {
-            self.counters.inc(Metric::SessionDiscarded);
-            return None;
-        }
-        // CONNACK promises that the session exists, or that the old one is gone. It waits for all changes of its turn, so
-        // during an outage it would fail with those of other clients.
-        let promises = place.is_some()
-            || existing.and_then(|slot| self.sessions.at(slot)?.sid()).is_some()
-            || self.shared.store.as_ref().is_some_and(|store| !matches!(store.state(), State::Down(_)));
-        // A place in the store was claimed for a new session. A session that another CONNECT started meanwhile does not
-        // have it.
-        let is_new = negotiated.clean_start || place.is_some();
-        let resumed = existing.and_then(|slot| self.prepare_existing(slot, is_new));
-        undecided::client_has_returned(self, &negotiated.client_id);
-        let now = wall_millis();
-        let slot = match resumed {
-            Some(slot) => {
-                self.counters.inc(Metric::SessionResumed);
-                self.trace_session(slot, "a client resumes its session");
-                slot
-            }
-            None => self.create(&negotiated.client_id, negotiated.version, identity.clone(), History::new(now, now)),
-        };
-        let terms = negotiated.clone();
-        let (connack, limit) = (terms.connack(resumed.is_some()), terms.maximum_packet_size);
-        let entry = self.sessions.at_mut(slot)?;
-        // Do this before writing or closing, because both register the socket by this number.
-        let is_broken = transport.name(&self.registry, slot).is_err();
-        entry.conn = Some(Conn { is_broken, ..Conn::new(transport, connected) });
-        if !entry.is_bridge() {
-            self.shared.connected.add();
-        }
-        (entry.epoch, entry.will_epoch) = (epoch, epoch);
-        entry.history.connected(now, negotiated.username.clone(), &identity.principal);
-        entry.clean_start = negotiated.clean_start;
-        entry.identity = identity;
-        self.set_quota(slot);
-        let version = negotiated.version;
-        let needs_review = resumed.is_some() && self.rules.restricts_subscribers();
-        if resumed.is_some() && !needs_review {
-            self.members_return(slot);
-        }
-        self.keep(slot, place, negotiated.session_expiry > 0);
-        self.step(slot, |session, limits, now, out| {
-            out.promises = promises;
-            codec::connack(&mut out.wire, version, &connack, limit);
-            match needs_review {
-                true => session.attach_on_hold(&mut negotiated, limits, now),
-                false => session.attach(&mut negotiated, limits, now, out),
-            }
-        });
-        if needs_review {
-            review::begin(self, slot);
-        }
-        self.keep_will(slot);
-        for metric in [Metric::ConnackSent, Metric::PacketsSent, Metric::ClientConnected] {
-            self.counters.inc(metric);
-        }
-        self.save(slot);
-        self.arm(slot);
-        self.log_connected(slot, resumed.is_some());
-        self.tell_connected(slot);
-        Some(slot)
-    }
-
-    fn begin_after_answers(&mut self, session: SessionHandle) {
-        self.auto_subscribe(session.slot, Self::begin_after_answers);
-        self.read_on(session);
-    }
-
-    /// Handles bytes that arrived after the CONNECT, and schedules another read if necessary.
-    fn begin(&mut self, slot: u32, rest: &[u8]) {
-        self.auto_subscribe(slot, Self::begin_after_answers);
-        if !rest.is_empty() {
-            self.begin_turn();
-            let used = self.packets(slot, rest, 0);
-            self.keep_partial(slot, &rest[used..], true);
-        }
-        let Some(entry) = self.sessions.at_mut(slot) else { return };
-        let session = entry.handle(slot);
-        let Some(conn) = &mut entry.conn else { return };
-        if conn.is_broken {
-            self.close(slot, Closing::Lost);
-        } else if conn.transport.has_input() {
-            self.intake.look_again(conn, session);
-        }
+        Some(store) if claim.needs_registrar => replicated::ready(shard, &store, negotiated, grant).await,
+        store => unreplicated::ready(shard, store.as_ref(), negotiated, grant).await,
     }
 }

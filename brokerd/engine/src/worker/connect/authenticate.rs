@@ -6,20 +6,20 @@ use std::sync::Arc;
 use brokerd_access::auth::{Credentials, Mechanism, Proven, Step};
 use brokerd_base::metrics::Metric;
 use brokerd_config::Authenticator;
-use mqtt::codec::{self, Limits, Violation};
+use mqtt::codec::{Limits, Violation};
 use mqtt::packet::Packet;
 use mqtt::session::{Authentication, Negotiated};
-use mqtt::{ReasonCode, Time, Version};
+use mqtt::{ReasonCode, Time, Version, codec};
 use tokio::time::{Instant, timeout_at};
 
-use super::admission;
-use super::greet::is_servable;
-use super::greeting::{Greeting, Unread};
 use crate::listener::Connected;
 use crate::transport::Transport;
-use crate::worker::close::refusal::Refusal;
+use crate::worker::connect::admission;
+use crate::worker::connect::greet::is_servable;
+use crate::worker::connect::greeting::{Greeting, Unread};
+use crate::worker::handle::Handle;
+use crate::worker::parts::client_log::refusal::Refusal;
 use crate::worker::shard::Shard;
-use crate::worker::shard::handle::Handle;
 
 pub(crate) struct Applicant<'a> {
     pub(crate) transport: &'a Transport,

@@ -7,25 +7,25 @@ use brokerd_access::auth::{
     Action, Check, Credentials, Denied, Identity, Known, Mechanism, Principal, Proven, Rules, Verdict,
 };
 use brokerd_base::metrics::Metric;
-use mqtt::ReasonCode;
-use mqtt::codec::{self, Limits, Recipient, Violation};
+use mqtt::codec::{Limits, Recipient, Violation};
 use mqtt::session::{Negotiated, Will, negotiate};
+use mqtt::{ReasonCode, codec};
 use tokio::time::{Instant, timeout_at};
 
-use super::authenticate::{self, Applicant};
-use super::refuse::refuse;
-use super::transport_layers::set_up_layers;
 use crate::listener::Connected;
 use crate::transport::Transport;
-use crate::worker::close::refusal::Refusal;
-use crate::worker::receive::partials::PreConnectMemory;
+use crate::worker::connect::authenticate::Applicant;
+use crate::worker::connect::refuse::refuse;
+use crate::worker::connect::transport_layers::set_up_layers;
+use crate::worker::connect::{admission, attach, authenticate};
+use crate::worker::handle::Handle;
+use crate::worker::mailbox::Mail;
+use crate::worker::mailbox::new_connections::{Accepted, Client, Handover};
+use crate::worker::parts::client_log::refusal::Refusal;
+use crate::worker::parts::client_log::{Caller, REFUSED, WILL_DENIED, limit_texts};
+use crate::worker::parts::intake::PreConnectMemory;
 use crate::worker::sessions::access::describe;
-use crate::worker::shard::handle::Handle;
-use crate::worker::shard::limit_texts;
-use crate::worker::shard::mailbox::Mail;
-use crate::worker::shard::new_connections::{Accepted, Client, Handover};
-use crate::worker::shard::refusals::{Caller, REFUSED, WILL_DENIED};
-use crate::worker::shard::rewrite::Who;
+use crate::worker::settings::rewrite::Who;
 
 /// No client gives up sooner.
 const SLOW_LOGIN: std::time::Duration = std::time::Duration::from_millis(100);
@@ -51,7 +51,7 @@ pub(crate) async fn greet(shard: Handle, mut accepted: Accepted) {
     let shared = shard.borrow().shared.clone();
     let worker = shared.boxes.worker_of(&client.negotiated.client_id);
     if worker == shard.borrow().worker {
-        super::attach::attach(shard, transport, client).await;
+        attach::attach(shard, transport, client).await;
     } else if let Ok(transport) = transport.detach() {
         shared.boxes.of(worker).post(Mail::Attach(Box::new(Handover { transport, client })));
     }
@@ -88,7 +88,7 @@ async fn receive(
             return None;
         }
     };
-    if let Err((refusal, cause)) = super::admission::pass(shard, &connected, &negotiated) {
+    if let Err((refusal, cause)) = admission::pass(shard, &connected, &negotiated) {
         let caller = Caller::of(&connected, &negotiated.client_id, negotiated.username.as_deref());
         refuse(shard, transport, negotiated.recipient(), Caller { cause: Some(&cause), ..caller }, &refusal).await;
         return None;
@@ -118,7 +118,7 @@ async fn receive(
         Err(refusal) => {
             let refusal = refusal?;
             if refusal.reason == ReasonCode::BadUserNameOrPassword {
-                super::admission::delay_refusal(shard, came).await;
+                admission::delay_refusal(shard, came).await;
             }
             let pause = (refusal.reason == ReasonCode::ConnectionRateExceeded).then_some(TO_PAUSE);
             let caller = Caller::of(&connected, &negotiated.client_id, negotiated.username.as_deref());

@@ -1,15 +1,16 @@
 //! Reads the packets before CONNACK, one at a time. Does not decode them.
 
-use std::io::{self, ErrorKind};
+use std::io;
+use std::io::ErrorKind;
 
 use brokerd_base::metrics::Metric;
 use bytes::{Buf, BytesMut};
-use mqtt::Version;
-use mqtt::codec::{self, Framed, Limits, Violation};
+use mqtt::codec::{Framed, Limits, Violation};
+use mqtt::{Version, codec};
 
 use crate::transport::Transport;
-use crate::worker::receive::partials::PreConnectMemory;
-use crate::worker::shard::handle::Handle;
+use crate::worker::handle::Handle;
+use crate::worker::parts::intake::PreConnectMemory;
 
 pub(crate) enum Unread {
     Gone,

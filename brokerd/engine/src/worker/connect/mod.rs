@@ -1,12 +1,11 @@
 //! The steps from an accepted socket to a session with a connection.
 
-pub(super) mod admission;
-pub(super) mod attach;
-pub(super) mod authenticate;
-pub(super) mod bridges;
-pub(super) mod greet;
-pub(super) mod greeting;
-pub(super) mod objection;
-pub(super) mod refuse;
-pub(super) mod tls;
-pub(super) mod transport_layers;
+pub(crate) mod admission;
+pub(crate) mod attach;
+pub(crate) mod authenticate;
+pub(crate) mod greet;
+pub(crate) mod greeting;
+pub(crate) mod parting;
+pub(crate) mod refuse;
+pub(crate) mod tls;
+pub(crate) mod transport_layers;

@@ -3,15 +3,15 @@
 use std::time::Duration;
 
 use brokerd_base::metrics::Metric;
-use mqtt::ReasonCode;
-use mqtt::codec::{self, ConnAck, Recipient};
+use mqtt::codec::{ConnAck, Recipient};
+use mqtt::{ReasonCode, codec};
 use tokio::time::timeout;
 
 use crate::transport::Transport;
-use crate::worker::close::parting::close_without_session;
-use crate::worker::close::refusal::Refusal;
-use crate::worker::shard::handle::Handle;
-use crate::worker::shard::refusals::{Caller, REFUSED};
+use crate::worker::connect::parting::close_without_session;
+use crate::worker::handle::Handle;
+use crate::worker::parts::client_log::refusal::Refusal;
+use crate::worker::parts::client_log::{Caller, REFUSED};
 
 /// Refuses a client, logs the reason, and closes the connection. The answer is one small packet into an empty socket
 /// buffer, so a short timeout is enough.

@@ -1,14 +1,15 @@
 //! Performs the TLS handshake of a connection. A client takes one of the listener's places only while the node computes
 //! a step. Slow or silent clients therefore block nobody.
 
-use std::io::{self, ErrorKind};
+use std::io;
+use std::io::ErrorKind;
 
 use brokerd_base::metrics::Metric;
 
 use crate::listener::Listener;
 use crate::transport::Transport;
-use crate::worker::receive::partials::PreConnectMemory;
-use crate::worker::shard::handle::Handle;
+use crate::worker::handle::Handle;
+use crate::worker::parts::intake::PreConnectMemory;
 
 /// Performs the handshake and counts its result.
 ///

@@ -5,17 +5,17 @@ use std::io::ErrorKind;
 use brokerd_base::metrics::Metric;
 use mqtt::codec;
 
-use super::greet::limits_before_connack;
-use super::greeting::{Greeting, Unread};
-use super::tls::shake_hands;
 use crate::listener::Connected;
-use crate::transport::proxy::{self, Header};
-use crate::transport::{NoUpgrade, StdSocket, Transport};
-use crate::worker::close::parting::close_without_session;
-use crate::worker::receive::partials::PreConnectMemory;
-use crate::worker::shard::handle::Handle;
-use crate::worker::shard::limit_texts;
-use crate::worker::shard::refusals::Caller;
+use crate::transport::proxy::Header;
+use crate::transport::{NoUpgrade, StdSocket, Transport, proxy};
+use crate::worker::connect::admission;
+use crate::worker::connect::greet::limits_before_connack;
+use crate::worker::connect::greeting::{Greeting, Unread};
+use crate::worker::connect::parting::close_without_session;
+use crate::worker::connect::tls::shake_hands;
+use crate::worker::handle::Handle;
+use crate::worker::parts::client_log::{Caller, limit_texts};
+use crate::worker::parts::intake::PreConnectMemory;
 
 /// Sets up each layer on top of the previous one. Bytes that one layer read too far are passed to the next.
 ///
@@ -34,7 +34,7 @@ pub(crate) async fn set_up_layers(
         early = read_proxy_header(shard, &transport, connected).await?;
     }
     if let Some(config) = listener.tls() {
-        super::admission::address(shard, connected)?;
+        admission::address(shard, connected)?;
         let secured = transport.secured(config, std::mem::take(&mut early));
         transport = secured.map_err(|error| Some(error.to_string()))?;
         if let Err(why) = shake_hands(shard, &transport, &listener, &mut pre_connect_memory).await {

@@ -7,7 +7,7 @@ use mqtt::{MessageId, Qos};
 use platform::hash::HashMap;
 use store::{Batch, Body, Entry, Op, Outcome, StoreError};
 
-use super::transaction::Transaction;
+use crate::worker::journal::transaction::Transaction;
 
 /// Minimum payload for storing a body once for several sessions. Smaller messages are stored inline, because a separate
 /// record costs more.
@@ -46,15 +46,15 @@ pub(crate) struct Kept {
 
 /// Confirmations of deliveries that are stored here, while the node has no majority and so no replica. A refusal would
 /// make the publisher repeat a message that is not lost. They fail if the node is fenced or stops.
-pub(crate) struct Undecided(pub(crate) Vec<Arc<OnDelivered>>);
+pub(crate) struct UnreplicatedReceipts(pub(crate) Vec<Arc<OnDelivered>>);
 
-impl Undecided {
+impl UnreplicatedReceipts {
     pub(crate) fn into_receipts(mut self) -> Vec<Arc<OnDelivered>> {
         std::mem::take(&mut self.0)
     }
 }
 
-impl Drop for Undecided {
+impl Drop for UnreplicatedReceipts {
     fn drop(&mut self) {
         self.0.iter().for_each(|receipt| receipt.fail());
     }

@@ -2,13 +2,16 @@
 //! neither reaches the store. The store passes through the same states as without the delay, less those messages.
 //! docs/contributing/decisions/0039-a-batch-waits-for-acknowledgements.md
 
+#[cfg(test)]
+mod tests;
+
 use std::collections::VecDeque;
 
 use mqtt::Time;
 use platform::hash::HashMap;
 use store::{Op, Sid};
 
-use super::batches::Changes;
+use crate::worker::journal::batches::Changes;
 
 /// For how many milliseconds after the last delayed batch a worker expects another one.
 const EXPECTED: u64 = 20;
@@ -143,6 +146,3 @@ impl WriteDelay {
         self.due().or_else(|| (now < self.expected_until).then(|| now.after_millis(self.length(now, configured))))
     }
 }
-
-#[cfg(test)]
-mod tests;

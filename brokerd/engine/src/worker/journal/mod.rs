@@ -1,13 +1,12 @@
 //! Collects the changes of a turn to stored sessions into a batch, and tracks earlier batches. `step/submit` hands them
 //! to the store, and `receive/acknowledge` handles the answers.
 
-pub(super) mod batches;
-pub(super) mod delay;
-pub(super) mod moves;
-pub(super) mod passing;
-pub(super) mod records;
-pub(super) mod transaction;
-pub(super) mod transactions;
+pub(crate) mod batches;
+pub(crate) mod delay;
+pub(crate) mod moves;
+pub(crate) mod records;
+pub(crate) mod transaction;
+pub(crate) mod transactions;
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
@@ -17,83 +16,83 @@ use platform::hash::HashSet;
 use store::Op;
 use tokio::sync::oneshot;
 
-use self::batches::{Ready, Undecided};
-use self::delay::WriteDelay;
-use self::moves::Moves;
-use self::transaction::Transaction;
-use self::transactions::Transactions;
+use crate::worker::journal::batches::{Ready, UnreplicatedReceipts};
+use crate::worker::journal::delay::WriteDelay;
+use crate::worker::journal::moves::Moves;
+use crate::worker::journal::transaction::Transaction;
+use crate::worker::journal::transactions::Transactions;
 use crate::worker::sessions::table::SessionHandle;
 
 /// The changes of this turn, and everything that waits for earlier ones.
 #[derive(Default)]
-pub(super) struct Journal {
-    pub(super) ops: Vec<Op>,
+pub(crate) struct Journal {
+    pub(crate) ops: Vec<Op>,
     /// Sessions whose records are saved at the end of the turn.
-    pub(super) unsaved: HashSet<SessionHandle>,
+    pub(crate) unsaved: HashSet<SessionHandle>,
     /// Confirmations for deliveries from elsewhere that this turn has performed.
-    pub(super) receipts: Vec<Arc<OnDelivered>>,
-    pub(super) undecided: Vec<Undecided>,
+    pub(crate) receipts: Vec<Arc<OnDelivered>>,
+    pub(crate) undecided: Vec<UnreplicatedReceipts>,
     /// Callers that wait for the answer to a batch.
-    pub(super) awaited: VecDeque<(u64, oneshot::Sender<bool>)>,
+    pub(crate) awaited: VecDeque<(u64, oneshot::Sender<bool>)>,
     /// The numbers of the last created and the last answered batch.
-    pub(super) last: u64,
-    pub(super) answered: u64,
+    pub(crate) last: u64,
+    pub(crate) answered: u64,
     /// Whether this turn has QoS 2 changes that must be committed together with those of other workers.
     has_transaction: bool,
     /// Shared by all workers. `None` without a store, or with a single worker.
     transactions: Option<Arc<Transactions>>,
     opened: Option<Arc<Transaction>>,
     /// Transactions that must reach the store before the next batch.
-    pub(super) joined: Vec<Arc<Transaction>>,
+    pub(crate) joined: Vec<Arc<Transaction>>,
     /// Batches that wait for PUBACKs. They are later than those in `ready`.
-    pub(super) delay: WriteDelay,
+    pub(crate) delay: WriteDelay,
     /// Batches of which nothing was left to write. Each counts as answered once the one before it is.
-    pub(super) unwritten: VecDeque<u64>,
+    pub(crate) unwritten: VecDeque<u64>,
     /// Batches that wait for their transactions, or behind one that the store refused for lack of room. Transactions take only as
     /// long as other workers need to read their mail.
-    pub(super) ready: VecDeque<Ready>,
+    pub(crate) ready: VecDeque<Ready>,
     /// Callers that wait until a batch has reached the store.
     waiting: Vec<(u64, oneshot::Sender<()>)>,
-    pub(super) has_submitted: bool,
+    pub(crate) has_submitted: bool,
     /// Whether the store refused the first batch in `ready`. The worker tries again once the store has taken operations
     /// from its queue.
-    pub(super) is_stuck: bool,
-    pub(super) awaits_room: bool,
+    pub(crate) is_stuck: bool,
+    pub(crate) awaits_room: bool,
     /// Whether the store is behind, so that publishers are not read.
-    pub(super) is_congested: bool,
+    pub(crate) is_congested: bool,
     /// Whether the store failed to commit the last batch, or its result is unknown.
-    pub(super) has_failed: bool,
-    pub(super) outside: VecDeque<(u64, Vec<Weak<OnDelivered>>)>,
+    pub(crate) has_failed: bool,
+    pub(crate) outside: VecDeque<(u64, Vec<Weak<OnDelivered>>)>,
     /// Connections with held bytes, by the batch that they wait for.
-    pub(super) held: VecDeque<(u64, Vec<SessionHandle>)>,
-    pub(super) moves: Moves,
+    pub(crate) held: VecDeque<(u64, Vec<SessionHandle>)>,
+    pub(crate) moves: Moves,
 }
 
 impl Journal {
-    pub(super) fn new(is_store_shared: bool, transactions: Option<Arc<Transactions>>) -> Self {
+    pub(crate) fn new(is_store_shared: bool, transactions: Option<Arc<Transactions>>) -> Self {
         Self { moves: Moves::new(is_store_shared), transactions, ..Self::default() }
     }
 
     /// The batch that must be committed before output written now may leave.
-    pub(super) fn pending(&self) -> Option<u64> {
+    pub(crate) fn pending(&self) -> Option<u64> {
         (self.last > self.answered).then_some(self.last)
     }
 
-    pub(super) const fn last(&self) -> u64 {
+    pub(crate) const fn last(&self) -> u64 {
         self.last
     }
 
-    pub(super) const fn has_answered(&self, batch: u64) -> bool {
+    pub(crate) const fn has_answered(&self, batch: u64) -> bool {
         self.answered >= batch
     }
 
     /// Marks the current end of the changes, for [`Self::join`].
-    pub(super) const fn mark(&self) -> usize {
+    pub(crate) const fn mark(&self) -> usize {
         self.ops.len()
     }
 
     /// Commits the changes since `mark` together with a transaction of another worker.
-    pub(super) fn join(&mut self, transaction: Arc<Transaction>, worker: u16, mark: usize) {
+    pub(crate) fn join(&mut self, transaction: Arc<Transaction>, worker: u16, mark: usize) {
         if let Some(transactions) = &self.transactions {
             transactions.join(&transaction, worker, transaction::split_added(&mut self.ops, mark, |_| true));
             self.joined.push(transaction);
@@ -102,12 +101,12 @@ impl Journal {
 
     /// Opens a transaction for a QoS 2 publication. This also happens if all receivers are on this worker. The publisher's
     /// next message may have others, and must be stored after this one.
-    pub(super) const fn begin_transaction(&mut self) {
+    pub(crate) const fn begin_transaction(&mut self) {
         self.has_transaction = self.transactions.is_some();
     }
 
     /// Moves the changes by QoS 2 publications of this turn into its transaction. `by` identifies this node and worker.
-    pub(super) fn split_transaction(&mut self, by: (u64, u16)) {
+    pub(crate) fn split_transaction(&mut self, by: (u64, u16)) {
         if self.has_transaction
             && let Some(transactions) = &self.transactions
         {
@@ -117,12 +116,12 @@ impl Journal {
         }
     }
 
-    pub(super) const fn transaction(&self) -> Option<&Arc<Transaction>> {
+    pub(crate) const fn transaction(&self) -> Option<&Arc<Transaction>> {
         self.opened.as_ref()
     }
 
     /// Ends the turn's transaction, to which no further workers are invited. Returns whether there was one.
-    pub(super) fn close_transaction(&mut self, worker: u16) -> bool {
+    pub(crate) fn close_transaction(&mut self, worker: u16) -> bool {
         self.has_transaction = false;
         let transaction = self.opened.take();
         if let (Some(transactions), Some(transaction)) = (&self.transactions, &transaction) {
@@ -132,20 +131,20 @@ impl Journal {
     }
 
     /// Returns a receiver that fires when all current changes have reached the store, or `None` if they have.
-    pub(super) fn when_submitted(&mut self) -> Option<oneshot::Receiver<()>> {
+    pub(crate) fn when_submitted(&mut self) -> Option<oneshot::Receiver<()>> {
         let last = self.delay.last().or(self.ready.back().map(|last| last.number))?;
         let (tell, told) = oneshot::channel();
         self.waiting.push((last, tell));
         Some(told)
     }
 
-    pub(super) fn submitted(&mut self, number: u64) {
+    pub(crate) fn submitted(&mut self, number: u64) {
         for (_, tell) in self.waiting.extract_if(.., |(up_to, _)| *up_to <= number) {
             let _ = tell.send(());
         }
     }
 
-    pub(super) fn hold(&mut self, batch: u64, connection: SessionHandle) {
+    pub(crate) fn hold(&mut self, batch: u64, connection: SessionHandle) {
         match self.held.back_mut() {
             Some((last, held)) if *last == batch => held.push(connection),
             _ => self.held.push_back((batch, vec![connection])),

@@ -10,7 +10,7 @@ use platform::hash::HashMap;
 use store::{Op, Sid};
 use tokio::sync::oneshot;
 
-use super::transaction::Transaction;
+use crate::worker::journal::transaction::Transaction;
 
 /// The store's answer to a batch, while messages refused by it are still on their way.
 pub(crate) struct Answer {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use brokerd_access::auth::{Identity, Principal};
 use brokerd_base::time::Reading;
+use bytes::Bytes;
 use mqtt::Message;
 use mqtt::session::{Delivery, Kept};
 use store::{Body, Op, SessionRecord, Stored, UnixMillis};
@@ -91,4 +92,17 @@ pub(crate) fn kept(record: SessionRecord, clock: Reading) -> (Identity, Kept) {
 
 pub(crate) fn received(ops: &[Op]) -> Vec<Op> {
     ops.iter().filter(|op| matches!(op, Op::Received { .. })).cloned().collect()
+}
+
+pub(crate) fn decode_delivery(bytes: &[u8], clock: Reading) -> Option<Delivery> {
+    let entry = store::decode_entry(bytes).ok()?;
+    let Body::Inline(message) = &entry.body else { return None };
+    let message = message.clone();
+    Some(delivery(store::Stored { seq: 0, entry, message }, clock))
+}
+
+pub(crate) fn encode_entry(entry: &store::Entry) -> Bytes {
+    let mut bytes = Vec::new();
+    store::encode_entry(entry, &mut bytes);
+    bytes.into()
 }

@@ -12,8 +12,8 @@ use mqtt::{MessageId, Qos};
 use parking_lot::Mutex;
 use store::{Batch, Body, Op, Outcome, Sid, StoreError};
 
-use super::batches::share_bodies;
-use super::records;
+use crate::worker::journal::batches::share_bodies;
+use crate::worker::journal::records;
 
 const OPEN: u8 = 0;
 const SUBMITTED: u8 = 1;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use store::{Op, Outcome, Store};
 
-use super::transaction::{Transaction, Whole};
+use crate::worker::journal::transaction::{Transaction, Whole};
 
 pub(crate) struct Transactions {
     waiting: Mutex<Waiting>,

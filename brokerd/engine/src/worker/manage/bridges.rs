@@ -2,16 +2,13 @@
 
 use std::sync::Arc;
 
-use brokerd_base::router::Outcome;
 use mqtt::session::Delivery;
-use mqtt::{Message, PacketId, Qos, ReasonCode, Receipt};
-use tokio::sync::oneshot;
+use mqtt::{Message, PacketId, Receipt};
 
 use crate::worker::journal::records;
+use crate::worker::parts::intake::EchoCheck;
 use crate::worker::shard::Shard;
-use crate::worker::shard::intake::EchoCheck;
-use crate::worker::shard::turn::Waiting;
-use crate::worker::shard::workers::Workers;
+use crate::worker::workers::Workers;
 
 /// The messages that one turn of a worker looks at.
 const PIECE: usize = 16_384;
@@ -115,38 +112,5 @@ impl Workers {
         for worker in (0..2).flat_map(|_| (0..).take(self.workers())) {
             let _ = self.ask_a_piece(worker, Shard::disconnect_clients).await; // a worker that has ended has no clients
         }
-    }
-}
-
-impl Shard {
-    fn enqueue(&mut self, slot: u32, messages: Vec<Message>) -> Option<oneshot::Receiver<bool>> {
-        self.begin_turn();
-        if self.store_trouble().is_some() || self.sessions.at(slot)?.is_moving() {
-            return None;
-        }
-        for mut message in messages {
-            self.identify(&mut message);
-            let (message, qos, subscription_ids) = (Arc::new(message), Qos::AtLeastOnce, Box::default());
-            let delivery = Delivery { message, qos, retain: false, subscription_ids, shared: None };
-            self.step(slot, |session, limits, now, out| session.deliver(&delivery, limits, now, out));
-        }
-        let (told, stored) = oneshot::channel();
-        if self.shared.store.is_some() {
-            let ticket = self.turn.wait(self.worker, Waiting::Published { told, remaining: 1, worst: Outcome::Done });
-            self.confirm_with_batch(Some(ticket));
-        } else {
-            let _ = told.send(true); // the receiver is right here
-        }
-        Some(stored)
-    }
-
-    fn disconnect_clients(&mut self) {
-        self.begin_turn();
-        let was_stopping = std::mem::replace(&mut self.is_stopping, true);
-        let is_client = |slot: &u32| self.sessions.at(*slot).is_some_and(|it| it.conn.is_some() && !it.is_bridge());
-        for slot in self.sessions.slots().filter(is_client).collect::<Vec<_>>() {
-            self.say_and_drop(slot, ReasonCode::ServerShuttingDown);
-        }
-        self.is_stopping = was_stopping;
     }
 }

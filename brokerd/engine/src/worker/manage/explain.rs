@@ -4,10 +4,11 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use brokerd_access::auth::{Action, Check, Explained, Identity, Verdict};
 
+use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::history::RefusedRequest;
-use crate::worker::shard::rewrite::Who;
-use crate::worker::shard::workers::Workers;
-use crate::worker::shard::{Entry, Shard};
+use crate::worker::settings::rewrite::Who;
+use crate::worker::shard::Shard;
+use crate::worker::workers::Workers;
 
 /// A PUBLISH or SUBSCRIBE that an operator describes. A session that fits the description supplies its login.
 #[derive(Clone, Debug, Default)]

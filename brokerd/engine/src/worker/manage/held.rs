@@ -1,8 +1,9 @@
 //! Counts the messages that this node holds for clients. A worker visits a limited number of sessions per turn.
 
-use super::view::Held;
-use crate::worker::shard::workers::Workers;
-use crate::worker::shard::{Entry, Shared};
+use crate::worker::manage::view::Held;
+use crate::worker::sessions::entry::Entry;
+use crate::worker::shared::Shared;
+use crate::worker::workers::Workers;
 
 const SESSIONS: usize = 4096;
 

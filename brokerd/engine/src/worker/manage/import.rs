@@ -1,20 +1,17 @@
 //! The workers' part in the import of an archive: they pause, and add archived queues to sessions that already exist.
 
-use std::num::NonZeroU32;
 use std::sync::Arc;
-use std::time::Duration;
 
-use brokerd_base::metrics::Metric;
-use mqtt::session::{Delivery, Granted, Session};
-use mqtt::topic;
+use mqtt::session::Granted;
 use store::{SessionRecord, Stored};
 
-use crate::worker::deliver::after_crash::AT_ONCE;
 use crate::worker::journal::records;
-use crate::worker::shard::workers::Workers;
-use crate::worker::shard::{Entry, Shard, Shared};
+use crate::worker::sessions::entry::Entry;
+use crate::worker::shard::Shard;
+use crate::worker::shard::wills::MAX_EVENTS_PER_TURN;
+use crate::worker::shared::Shared;
+use crate::worker::workers::{POLL_INTERVAL, Workers};
 
-const POLL_INTERVAL: Duration = Duration::from_millis(2);
 const PAGE: usize = 4096;
 
 /// While this value exists, the workers accept no CONNECT, read no client and run no timer. So no message, will or delayed
@@ -41,7 +38,7 @@ impl Workers {
         while self.has_arriving().await {
             tokio::time::sleep(POLL_INTERVAL).await; // each CONNECT has its own deadline
         }
-        self.on_each(stop_reading).await;
+        self.on_each(Shard::stop_reading).await;
         let (mut client_ids, mut from) = (Vec::new(), None);
         loop {
             let row = |entry: &Entry, _: &Shared, rows: &mut Vec<_>| rows.push(entry.session.client_id().clone());
@@ -57,7 +54,7 @@ impl Workers {
     /// Publishes `disconnected` for the restored sessions that had a connection, without waiting for their clients.
     pub async fn publish_interrupted(&self) {
         let publish = |shard: &mut Shard| {
-            let rest = shard.wakeup.interrupted.len().saturating_sub(AT_ONCE);
+            let rest = shard.wakeup.interrupted.len().saturating_sub(MAX_EVENTS_PER_TURN);
             for (client_id, epoch) in shard.wakeup.interrupted.split_off(rest) {
                 shard.tell_failure_of(&client_id, epoch);
             }
@@ -89,52 +86,6 @@ impl Workers {
 
     /// Queues archived messages after [`Self::merge_subscriptions`]. Returns how many the session has got.
     pub async fn merge_messages(&self, client_id: &str, messages: Vec<Stored>) -> u64 {
-        self.on_session(client_id, |shard, slot| merge(shard, slot, messages)).await.unwrap_or(0)
+        self.on_session(client_id, |shard, slot| shard.merge_messages(slot, messages)).await.unwrap_or(0)
     }
-}
-
-/// The timers that end these pauses are due at once, but wait for the import.
-fn stop_reading(shard: &mut Shard) {
-    for slot in shard.slots_where(|entry| entry.conn.as_ref().is_some_and(|conn| !conn.is_paced)) {
-        let Some(entry) = shard.sessions.at_mut(slot) else { continue };
-        entry.conn.iter_mut().for_each(|conn| conn.is_paced = true);
-        shard.intake.paced.until.set(shard.turn.now, entry.handle(slot));
-    }
-}
-
-fn merge(shard: &mut Shard, slot: u32, messages: Vec<Stored>) -> u64 {
-    shard.begin_turn();
-    let Some(entry) = shard.sessions.at(slot) else { return 0 };
-    let (clock, all, is_offline) = (shard.shared.clock(), messages.len(), entry.conn.is_none());
-    let mut deliveries: Vec<_> = messages.into_iter().map(|stored| records::delivery(stored, clock)).collect();
-    deliveries.retain_mut(|delivery| entry.is_bridge() || assign_subscriptions(delivery, &entry.session));
-    for metric in [Metric::DeliveryDropped, Metric::DeliveryDroppedForbidden] {
-        shard.counters.add(metric, (all - deliveries.len()) as u64);
-    }
-    deliveries.iter_mut().for_each(|delivery| shard.identify(Arc::make_mut(&mut delivery.message)));
-    shard.step(slot, |session, limits, now, out| {
-        // Each of the two queues was within its limits, and nobody could take messages meanwhile.
-        let mut limits = limits.clone();
-        (limits.queue.depth, limits.queue.bytes, limits.queue.flowing_bytes) = (usize::MAX, usize::MAX, 0);
-        deliveries.iter().for_each(|delivery| session.deliver(delivery, &limits, now, out));
-        out.fills = true;
-    });
-    if is_offline {
-        crate::worker::deliver::redistribute::note_member(shard, slot, false);
-    }
-    deliveries.len() as u64
-}
-
-/// Returns false if no subscription matches. Nothing shows then that the client may have the message.
-fn assign_subscriptions(delivery: &mut Delivery, session: &Session) -> bool {
-    let brings = |granted: &&Granted| {
-        let filter = topic::parse_share(granted.plain()).map_or(granted.plain(), |(_, inner)| inner);
-        granted.is_shared() == delivery.shared.is_some() && topic::matches(filter, delivery.message.topic())
-    };
-    let most = if delivery.shared.is_some() { 1 } else { usize::MAX };
-    let matching: Vec<_> = session.subscriptions().filter(brings).take(most).collect();
-    let Some(first) = matching.first() else { return false };
-    delivery.shared = delivery.shared.and(NonZeroU32::new(first.serial));
-    delivery.subscription_ids = matching.iter().map(|granted| granted.id).filter(|id| *id != 0).collect();
-    true
 }

@@ -1,17 +1,19 @@
 //! Queries and commands of operators. They process a limited number of sessions per turn.
 
-pub(super) mod bridges;
-pub(super) mod explain;
-pub(super) mod held;
-pub(super) mod import;
-mod leftovers;
-pub(super) mod named;
-pub(super) mod query;
-mod reconfigure;
-pub(super) mod redirect_clients;
-pub(super) mod retained;
-pub(super) mod review;
-mod revoked;
-mod subscribe;
+pub(crate) mod bridges;
+pub(crate) mod cluster;
+pub(crate) mod explain;
+pub(crate) mod failover;
+pub(crate) mod held;
+pub(crate) mod import;
+pub(crate) mod named;
+pub(crate) mod publish;
+pub(crate) mod query;
+pub(crate) mod reconfigure;
+pub(crate) mod redirect_clients;
+pub(crate) mod restore;
+pub(crate) mod retained;
+pub(crate) mod review;
+pub(crate) mod subscribe;
 pub mod view;
-mod watch_topics;
+pub(crate) mod watch_topics;

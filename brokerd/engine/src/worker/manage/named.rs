@@ -2,10 +2,12 @@
 
 use std::sync::Arc;
 
-use super::query::{client_view, subscription_views};
-use super::view::{ClientView, SubscriptionView};
-use crate::worker::shard::workers::Workers;
-use crate::worker::shard::{Entry, Shard, Shared};
+use crate::worker::manage::query::{client_view, subscription_views};
+use crate::worker::manage::view::{ClientView, SubscriptionView};
+use crate::worker::sessions::entry::Entry;
+use crate::worker::shard::Shard;
+use crate::worker::shared::Shared;
+use crate::worker::workers::Workers;
 
 const IDS: usize = 4096;
 
@@ -79,7 +81,7 @@ impl Workers {
         self.of_named(client_ids, limit, views).await
     }
 
-    async fn of_named<T: Send + 'static>(
+    pub(crate) async fn of_named<T: Send + 'static>(
         &self,
         client_ids: &[Arc<str>],
         limit: usize,

@@ -7,13 +7,15 @@ use brokerd_base::metrics::Metric;
 use brokerd_base::registry::{Epoch, Holder, Owned, OwnedPage};
 use mqtt::Version;
 
-use super::view::{ClientView, Count, SubscriptionView};
 use crate::listener::Connected;
+use crate::worker::manage::view::{ClientView, Count, SubscriptionView};
+use crate::worker::parts::takeover::claims::holder_of;
+use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::history::{History, Last};
-use crate::worker::shard::claims::holder_of;
-use crate::worker::shard::own_queues::DEAD_LETTERS;
-use crate::worker::shard::workers::{Cursor, Page, Workers};
-use crate::worker::shard::{Entry, Shard, Shared};
+use crate::worker::settings::own_queues::DEAD_LETTERS;
+use crate::worker::shard::Shard;
+use crate::worker::shared::Shared;
+use crate::worker::workers::{Cursor, Page, Workers};
 
 impl Workers {
     pub async fn clients(&self, from: Option<Cursor>, limit: usize) -> Page<ClientView> {
@@ -39,7 +41,7 @@ impl Workers {
     }
 
     /// Like [`Self::page`], without the sessions of bridges.
-    pub(super) async fn page_of_clients<T: Send + 'static>(
+    pub(crate) async fn page_of_clients<T: Send + 'static>(
         &self,
         from: Option<Cursor>,
         limit: usize,
@@ -110,7 +112,7 @@ impl Workers {
         self.count_sessions(false).await
     }
 
-    async fn count_sessions(&self, with_bridges: bool) -> Count {
+    pub(crate) async fn count_sessions(&self, with_bridges: bool) -> Count {
         let of_worker = move |shard: &mut Shard| {
             let hidden = || shard.sessions.bridges().filter(|_| !with_bridges);
             let offline = shard.offline.here().saturating_sub(hidden().filter(|entry| entry.conn.is_none()).count());
@@ -142,7 +144,7 @@ impl Workers {
         self.end_session(client_id, true).await
     }
 
-    async fn end_session(&self, client_id: &str, even_of_bridge: bool) -> bool {
+    pub(crate) async fn end_session(&self, client_id: &str, even_of_bridge: bool) -> bool {
         let kick = move |shard: &mut Shard, slot: u32| {
             shard.begin_turn();
             shard.say_and_drop(slot, mqtt::ReasonCode::AdministrativeAction);
@@ -153,7 +155,7 @@ impl Workers {
         self.on_session(client_id, kick).await.is_some()
     }
 
-    pub(super) async fn on_session<T: Send + 'static>(
+    pub(crate) async fn on_session<T: Send + 'static>(
         &self,
         client_id: &str,
         question: impl FnOnce(&mut Shard, u32) -> T + Send + 'static,
@@ -226,7 +228,7 @@ impl Workers {
     }
 }
 
-pub(super) fn client_view(entry: &Entry, shared: &Shared) -> ClientView {
+pub(crate) fn client_view(entry: &Entry, shared: &Shared) -> ClientView {
     let Entry { session, history, conn, .. } = entry;
     let (in_flight, awaiting_release, queued, queued_bytes) = session.depths();
     let (connected, last) = (conn.as_ref().map(|conn| &conn.connected), history.last());
@@ -266,7 +268,7 @@ pub(super) fn client_view(entry: &Entry, shared: &Shared) -> ClientView {
     }
 }
 
-pub(super) fn subscription_views(entry: &Entry) -> impl Iterator<Item = SubscriptionView> + '_ {
+pub(crate) fn subscription_views(entry: &Entry) -> impl Iterator<Item = SubscriptionView> + '_ {
     entry.session.subscriptions().map(|granted| SubscriptionView {
         client_id: entry.session.client_id().clone(),
         filter: mqtt::topic::abbreviated(&granted.filter),

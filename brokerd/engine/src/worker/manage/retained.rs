@@ -1,26 +1,17 @@
 //! Deletes retained messages and loads imported data, a page at a time, because workers have other work.
 
-use std::sync::Arc;
-
-use brokerd_base::retain::What;
-use mqtt::Message;
-use store::{Batch, Op, Outcome, Stamp, Store, StoreError};
+use store::{Batch, Op, Outcome, Store, StoreError};
 use tokio::sync::oneshot;
 
 use crate::worker::shard::Shard;
-use crate::worker::shard::workers::Workers;
-use crate::worker::takeover::restore::Restored;
+use crate::worker::shard::operate::Removed;
+use crate::worker::shard::restore::Restored;
+use crate::worker::workers::Workers;
 
 #[derive(Debug, Default)]
 pub struct Cleaned {
     pub messages: usize,
     pub next: Option<String>,
-}
-
-struct Removed {
-    ops: Vec<Op>,
-    next: Option<String>,
-    store: Option<Arc<Store>>,
 }
 
 impl Workers {
@@ -67,30 +58,4 @@ async fn commit(store: &Store, ops: Vec<Op>) -> Result<Outcome, StoreError> {
     let done = Box::new(move |result| drop(answer.send(result)));
     store.submit(Batch { ops, done }).map_err(|_| StoreError::Full)?;
     answered.await.unwrap_or_else(|_| Err(StoreError::Down("it is closed".into())))
-}
-
-impl Shard {
-    fn remove_retained(&mut self, filter: Option<&str>, after: Option<&str>, limit: usize) -> Removed {
-        self.refresh_now();
-        let (retained, now) = (&self.shared.retained, self.turn.now);
-        let page = match filter {
-            Some(filter) => retained.matching(filter, after, limit, now),
-            None => retained.all(after, limit, now),
-        };
-        let mut ops = Vec::with_capacity(page.messages.len());
-        for message in page.messages {
-            // A message without payload deletes the retained one, which always succeeds. Peers learn of the deletion
-            // when they compare retained messages.
-            let mut deletion = Message::new(message.topic(), &[], &[]);
-            deletion.id.origin = self.shared.origin;
-            let set = retained.set_at(Arc::new(deletion), |floor| self.shared.hybrid.above(floor));
-            let Ok((stamp, what)) = set else { continue };
-            let (topic, stamp) = (message.topic().into(), Stamp { hlc: stamp.hlc, node: stamp.node });
-            ops.push(match what {
-                What::Deleted => Op::PutRetained { topic, stamp, message: None, expires_at: None },
-                _ => Op::DropRetained { topic, stamp },
-            });
-        }
-        Removed { ops, next: page.next, store: self.shared.store.clone() }
-    }
 }

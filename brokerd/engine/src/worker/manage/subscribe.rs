@@ -3,12 +3,10 @@
 
 use brokerd_access::auth::{Action, Check, Known, Recheck};
 use mqtt::packet::{Subscription, SubscriptionOptions};
-use mqtt::session::Granted;
 use mqtt::{Qos, topic};
 
 use crate::worker::shard::Shard;
-use crate::worker::shard::workers::Workers;
-use crate::worker::subscribe::review;
+use crate::worker::workers::Workers;
 
 impl Workers {
     /// Returns the reason if the subscription was refused, or `None` if the client has no session here.
@@ -17,7 +15,7 @@ impl Workers {
     }
 
     /// A subscription that `is_restored` was allowed before, so an outage only puts its session on hold.
-    pub(super) async fn add_subscription(
+    pub(crate) async fn add_subscription(
         &self,
         client_id: &str,
         filter: String,
@@ -61,7 +59,7 @@ impl Workers {
                     (entry.epoch, requested.iter().flat_map(|it| &it.outcome).map(|it| it.serial).collect());
                 shard.make_live(slot, epoch, None, requested, serials);
                 shard.claim_exclusives(slot);
-                review::begin(shard, slot);
+                shard.begin_review(slot);
                 return Ok(());
             }
             shard.permissions.for_operator = Some(decisions);
@@ -89,11 +87,5 @@ impl Workers {
             true
         };
         self.on_session(client_id, unsubscribe).await
-    }
-}
-
-impl Shard {
-    fn subscribed(&self, slot: u32, filter: &str) -> Option<Granted> {
-        self.sessions.at(slot)?.session.subscription_to(filter).cloned()
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use brokerd_base::trace::sampler::{Samples, TooManyWatches};
 
 use crate::worker::shard::Shard;
-use crate::worker::shard::workers::Workers;
+use crate::worker::workers::Workers;
 
 impl Workers {
     /// The samples of each worker since the last call with this `watch`. The first call starts the watch.

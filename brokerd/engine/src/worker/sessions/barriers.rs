@@ -4,14 +4,14 @@ use std::collections::VecDeque;
 
 /// Positions in the write buffer. To keep the order, nothing after the first one may leave.
 #[derive(Debug, Default)]
-pub(crate) struct Held {
+pub(crate) struct Barriers {
     /// Batch numbers, and the positions of the bytes that wait for them. Both increase.
     barriers: VecDeque<(u64, usize)>,
     /// The position of this turn's first promise. Its batch does not exist yet.
     promised: Option<usize>,
 }
 
-impl Held {
+impl Barriers {
     /// Notes a promise after the first `at` bytes. Returns whether it is the first of this turn.
     pub(crate) const fn promise(&mut self, at: usize) -> bool {
         let is_first = self.promised.is_none();
@@ -60,7 +60,7 @@ mod tests {
 
     #[test]
     fn promised_output_waits_for_its_batch() {
-        let mut held = Held::default();
+        let mut held = Barriers::default();
         assert_eq!(held.free(100), 100);
         held.promise(10);
         held.promise(20);

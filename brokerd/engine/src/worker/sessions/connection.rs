@@ -3,11 +3,11 @@
 use mio::Registry;
 use mqtt::session::Large;
 
-use super::access::AccessState;
-use super::barriers::Held;
-use super::partials::Partial;
 use crate::listener::Connected;
 use crate::transport::Transport;
+use crate::worker::sessions::access::AccessState;
+use crate::worker::sessions::barriers::Barriers;
+use crate::worker::sessions::partials::Partial;
 
 pub(crate) struct Conn {
     pub(crate) transport: Transport,
@@ -19,7 +19,7 @@ pub(crate) struct Conn {
     pub(crate) is_followed: bool,
     /// Whether any bytes have left. The first ones are the CONNACK.
     pub(crate) has_begun: bool,
-    pub(crate) held: Option<Box<Held>>,
+    pub(crate) held: Option<Box<Barriers>>,
     pub(crate) partial: Option<Box<Partial>>,
     pub(crate) is_dirty: bool,
     /// Whether the kernel takes no more output. Epoll reports when it does.

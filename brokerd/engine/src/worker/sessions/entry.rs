@@ -7,11 +7,11 @@ use mqtt::session::Session;
 use mqtt::{Qos, Time};
 use store::Sid;
 
-use super::access::{AccessState, describe};
-use super::connection::Conn;
-use super::history::History;
-use super::replays::Replays;
-use super::table::SessionHandle;
+use crate::worker::sessions::access::{AccessState, describe};
+use crate::worker::sessions::connection::Conn;
+use crate::worker::sessions::history::History;
+use crate::worker::sessions::replays::Replays;
+use crate::worker::sessions::table::SessionHandle;
 
 pub(crate) struct Entry {
     pub(crate) session: Session,

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use brokerd_access::auth::Principal;
 
-use super::promptness::Promptness;
 use crate::listener::{Connected, Listener};
+use crate::worker::sessions::promptness::Promptness;
 
 /// Milliseconds since 1970, stored in six bytes to save memory. They last until the year 10889.
 #[derive(Clone, Copy, Debug, Default)]

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use tokio::sync::Notify;
 
-use super::table::SessionHandle;
+use crate::worker::sessions::table::SessionHandle;
 
 #[derive(Clone)]
 pub(crate) enum Holder {

@@ -1,6 +1,6 @@
 //! Reasons for not reading a connection: exceeded rates, full queues, or too much unsent output.
 
-use super::connection::Conn;
+use crate::worker::sessions::connection::Conn;
 
 impl Conn {
     pub(crate) const fn is_paused(&self) -> bool {

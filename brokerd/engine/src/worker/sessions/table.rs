@@ -9,10 +9,10 @@ use platform::hash::HashMap;
 use slab::Slab;
 use store::Sid;
 
-use super::entry::{Entry, NEVER};
-use super::history::History;
-use super::ids::Ids;
-use super::replays::Replays;
+use crate::worker::sessions::entry::{Entry, NEVER, Stay};
+use crate::worker::sessions::history::History;
+use crate::worker::sessions::ids::Ids;
+use crate::worker::sessions::replays::Replays;
 
 /// Identifies a session beyond the current step, when another session may have its slot. Within a step, `slot` is
 /// enough.
@@ -92,7 +92,7 @@ impl Sessions {
             history,
             armed: NEVER,
             is_departing: false,
-            stay: super::entry::Stay::Settled,
+            stay: Stay::Settled,
             clean_start: false,
             confirmed_at: 0,
         }));

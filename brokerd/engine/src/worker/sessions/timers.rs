@@ -5,7 +5,7 @@ use std::collections::BinaryHeap;
 
 use mqtt::Time;
 
-use super::table::SessionHandle;
+use crate::worker::sessions::table::SessionHandle;
 
 /// Entries may be stale. The session then reports that nothing is due.
 #[derive(Debug, Default)]

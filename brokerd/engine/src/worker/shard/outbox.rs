@@ -1,197 +1,270 @@
-//! The state of a worker's outbox. `deliver::outbox` commits and routes its rows.
+//! Routes messages through the outbox, in a cluster with replicas.
 
-use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
+use std::time::Duration;
 
-use brokerd_base::registry::Replayed;
-use brokerd_base::router::{ForGroup, Ticket};
+use brokerd_base::metrics::Metric;
+use brokerd_base::registry::{
+    Audience, Replayed, Service, group_hash, is_delayed, is_from_outbox, is_sent_once, outbox_id,
+};
+use brokerd_base::router::{Chosen, ForGroup, Mailboxes, OnDelivered, Outcome, Ticket};
 use mqtt::message::SharedMessage;
+use mqtt::{MessageId, Qos};
+use store::{Groups, Missed, Note, NoteKey, Op, Unsettled};
 
-use super::proofs::Proofs;
+use crate::worker::journal::records;
+use crate::worker::mailbox::Mail;
+use crate::worker::parts::outbox::{Receivers, Row};
 use crate::worker::sessions::table::SessionHandle;
+use crate::worker::shard::route::Routed;
+use crate::worker::shard::{Shard, wills};
+use crate::worker::turn::Waiting;
 
-/// The limit for waiting messages, and the one for messages that offline stores have missed.
-const MAX_BYTES: usize = 8 << 20;
+/// How often parked messages check whether their member has moved.
+const PARKING_INTERVAL: Duration = Duration::from_millis(20);
 
-/// A message that is not routed yet.
-pub(crate) struct Row {
-    pub(crate) message: SharedMessage,
-    pub(crate) receivers: Receivers,
-    /// The batch that stores it. `None` if it only waits for its turn.
-    pub(crate) batch: Option<u64>,
-}
+impl Shard {
+    /// A row is routed in a later turn, which cannot pause its publisher any more.
+    #[cold]
+    pub(crate) fn full_peers(&self, topic: &str) -> Option<brokerd_base::router::PeerSet> {
+        let mut matches = brokerd_base::router::Matches::default();
+        self.shared.index.matches(topic, &mut matches);
+        let peers = matches.remote.union(self.shared.index.groups().sole_peers(topic, self.turn.living));
+        self.shared.forward.is_any_congested(peers).then_some(peers)
+    }
 
-pub(crate) enum Receivers {
-    All {
+    /// Whether a message has to go through the outbox.
+    pub(crate) fn must_queue(&self, message: &SharedMessage) -> bool {
+        let must_wait = !self.turn.may_route || self.outbox.has_waiting() && !self.is_stopping;
+        message.qos != Qos::AtMostOnce && (must_wait || needs_commit(message))
+    }
+
+    /// Takes a message in place of [`Shard::route`]. `ticket` is settled when all receivers have it.
+    #[inline(never)]
+    pub(crate) fn queue(
+        &mut self,
+        message: &SharedMessage,
         retained_at: u64,
-        from: Option<SessionHandle>,
-        publisher: Option<u64>,
+        (from, publisher): (Option<u32>, Option<u64>),
         ticket: Option<Ticket>,
-    },
-    Group(ForGroup),
-    /// The plain subscribers of other nodes.
-    Peers,
-}
-
-/// A message that an offline store has missed, with the groups that have got it.
-type Missed = (Replayed, Vec<Arc<str>>);
-
-#[derive(Default)]
-pub(crate) struct Outbox {
-    /// In the order in which they are routed.
-    waiting: VecDeque<Row>,
-    /// Of the waiting and the parked messages.
-    bytes: usize,
-    /// Messages for a shared group that wait until a member's session has moved.
-    parked: Vec<(SessionHandle, Row)>,
-    missed: Vec<Missed>,
-    missed_bytes: usize,
-    last: u64,
-    /// The numbers of the rows that the store may have, and whether they are for all subscribers.
-    stored: BTreeMap<u64, bool>,
-    /// Settled rows, by the batch that deletes them.
-    deleting: VecDeque<(u64, u64)>,
-    pub(crate) proofs: Proofs,
-}
-
-impl Outbox {
-    pub(crate) fn has_waiting(&self) -> bool {
-        !self.waiting.is_empty()
+    ) -> Routed {
+        let is_stored = needs_commit(message);
+        let is_full = self.outbox.is_full();
+        self.counters.add(Metric::OutboxFull, is_full.into());
+        if is_full && !is_stored && self.turn.service == Service::Refusing {
+            // A will or an event has no publisher that could be paused, and a majority may be days away.
+            self.shared.boxes.settled(self.worker, ticket.iter().map(|ticket| (ticket.token, Outcome::Full)).collect());
+            return Routed { ticket, ..Routed::default() };
+        }
+        let receivers =
+            Receivers::All { retained_at, from: from.and_then(|slot| self.sessions.handle(slot)), publisher, ticket };
+        let row = if is_stored {
+            self.store_row(message, receivers)
+        } else {
+            Row { message: message.clone(), receivers, batch: None }
+        };
+        self.outbox.push(row);
+        if self.shared.forward.is_congested()
+            && let Some(peers) = self.full_peers(message.topic())
+        {
+            self.pause_feeder(from, peers);
+        } else if self.outbox.is_full() {
+            self.turn.under_pressure = from;
+        }
+        Routed { ticket, is_all_here: is_stored, is_in_outbox: is_stored }
     }
 
-    /// Whether publishers must not be read.
-    pub(crate) const fn is_full(&self) -> bool {
-        self.bytes > MAX_BYTES
+    /// The same for a message that is committed in this turn, whatever its QoS.
+    pub(crate) fn queue_stored(&mut self, message: &SharedMessage, retained_at: u64, ticket: Option<Ticket>) -> Routed {
+        let row = self.store_row(message, Receivers::All { retained_at, from: None, publisher: None, ticket });
+        self.outbox.push(row);
+        Routed { ticket, is_all_here: true, is_in_outbox: true }
     }
 
-    pub(crate) fn push(&mut self, row: Row) {
-        self.bytes += row.message.heap_size();
-        self.waiting.push_back(row);
-    }
-
-    /// The next row, unless it waits for its commit.
-    pub(crate) fn pop(&mut self, is_committed: impl Fn(u64) -> bool) -> Option<Row> {
-        let row = self.waiting.pop_front_if(|row| row.batch.is_none_or(is_committed))?;
-        self.bytes -= row.message.heap_size();
-        Some(row)
-    }
-
-    /// Removes waiting rows, and returns the tickets of their publishers.
-    pub(crate) fn refuse(&mut self, is_refused: impl Fn(&Row) -> bool) -> Vec<Ticket> {
-        let mut tickets = Vec::new();
-        for row in std::mem::take(&mut self.waiting) {
-            if !is_refused(&row) {
-                self.waiting.push_back(row);
-                continue;
-            }
-            self.bytes -= row.message.heap_size();
-            if let Receivers::All { ticket, .. } = row.receivers {
-                tickets.extend(ticket);
+    /// Takes a message for another member of a group. With `moving`, it first waits until that session has moved.
+    pub(crate) fn queue_for_group(
+        &mut self,
+        message: &SharedMessage,
+        for_group: &ForGroup,
+        moving: Option<SessionHandle>,
+        done: Option<&Arc<OnDelivered>>,
+    ) {
+        self.note_receipt(message, for_group);
+        let hops = if moving.is_some() { 0 } else { for_group.hops };
+        let row = self.store_row(message, Receivers::Group(ForGroup { hops, ..for_group.clone() }));
+        self.receipt(done.cloned());
+        match moving {
+            None => self.outbox.push(row),
+            Some(session) => {
+                if !self.outbox.has_parked() {
+                    self.later(PARKING_INTERVAL, Self::unpark);
+                }
+                self.outbox.park(session, row);
             }
         }
-        tickets
     }
 
-    pub(crate) const fn has_parked(&self) -> bool {
-        !self.parked.is_empty()
+    /// Takes a will or last event that this node has held for a failed one. That node may have sent it to some nodes only.
+    /// Returns whether this node is one of them. The message then goes to the others, which drop a second copy.
+    pub(crate) fn complete_broadcast(&mut self, message: &mqtt::Message) -> bool {
+        let has_seen = self.turn.service.is_replicated() && self.shared.elsewhere.has_seen(message.id);
+        if has_seen {
+            self.outbox.push(Row { message: Arc::new(message.clone()), receivers: Receivers::Peers, batch: None });
+            self.route_outbox();
+        }
+        has_seen
     }
 
-    pub(crate) fn park(&mut self, member: SessionHandle, row: Row) {
-        self.bytes += row.message.heap_size();
-        self.parked.push((member, row));
+    pub(crate) fn unpark(&mut self) {
+        self.outbox.unpark(|member| self.sessions.get(member).is_none_or(|entry| !entry.is_moving()));
+        if self.outbox.has_parked() {
+            self.later(PARKING_INTERVAL, Self::unpark);
+        }
+        self.route_outbox();
     }
 
-    pub(crate) fn unpark(&mut self, has_moved: impl Fn(SessionHandle) -> bool) {
-        self.waiting.extend(self.parked.extract_if(.., |(member, _)| has_moved(*member)).map(|(_, row)| row));
+    pub(crate) fn store_row(&mut self, message: &SharedMessage, receivers: Receivers) -> Row {
+        let number = self.outbox.open_row(!matches!(receivers, Receivers::Group(_)));
+        let mut message = (**message).clone();
+        message.id = outbox_id(self.shared.origin, self.worker, number);
+        let (expires_at, message) = (records::expiry(&message, self.shared.clock()), Arc::new(message));
+        let (retained_at, publisher, group) = match &receivers {
+            Receivers::All { retained_at, publisher, .. } => (*retained_at, publisher.unwrap_or(0), None),
+            Receivers::Group(for_group) => (0, for_group.key, Some((*for_group.group).into())),
+            Receivers::Peers => (0, 0, None),
+        };
+
+        let unsettled = Unsettled { message: message.clone(), expires_at, retained_at, publisher, group };
+        self.note(Op::PutNote(Box::new(Note::Outbox(unsettled))));
+        Row { message, receivers, batch: Some(self.journal.last() + 1) }
     }
 
-    /// Returns the number for a row that is about to be stored.
-    pub(crate) fn open_row(&mut self, is_for_all: bool) -> u64 {
-        self.last += 1;
-        self.stored.insert(self.last, is_for_all);
-        self.last
-    }
-
-    /// Returns whether `batch` has to delete the row. The row stays open until that batch is committed.
-    pub(crate) fn settle(&mut self, number: u64, batch: u64) -> bool {
-        let is_stored = self.stored.contains_key(&number);
-        self.deleting.extend(is_stored.then_some((batch, number)));
-        is_stored
-    }
-
-    pub(crate) fn close_deleted(&mut self, is_committed: impl Fn(u64) -> bool) {
-        while let Some((_, number)) = self.deleting.pop_front_if(|(batch, _)| is_committed(*batch)) {
-            self.stored.remove(&number);
+    /// Routes the messages whose commit has been answered, unless the node is paused.
+    pub(crate) fn route_outbox(&mut self) {
+        self.outbox.close_deleted(|batch| self.journal.has_answered(batch));
+        if !self.outbox.has_waiting() {
+            return;
+        }
+        self.begin_turn();
+        let (was_full, under_pressure) = (self.outbox.is_full(), self.turn.under_pressure);
+        while self.turn.may_route
+            && let Some(row) = self.outbox.pop(|batch| self.journal.has_answered(batch))
+        {
+            self.route_row(row);
+        }
+        self.turn.under_pressure = under_pressure;
+        if was_full && !self.outbox.is_full() {
+            self.resume_paused();
         }
     }
 
-    pub(crate) const fn last(&self) -> u64 {
-        self.last
-    }
-
-    pub(crate) fn open_rows(&self) -> impl Iterator<Item = u64> {
-        self.stored.keys().copied()
-    }
-
-    /// Whether a row for all subscribers is open, with a number up to `last`.
-    pub(crate) fn has_open_for_all(&self, last: u64) -> bool {
-        self.stored.range(..=last).any(|(_, is_for_all)| *is_for_all)
-    }
-
-    /// No message below this number is ever routed again.
-    pub(crate) fn floor(&self) -> u64 {
-        self.stored.first_key_value().map_or(self.last + 1, |(first, _)| *first)
-    }
-
-    /// Returns false at the limit.
-    pub(crate) fn keep_missed(&mut self, missed: Missed) -> bool {
-        let fits = self.missed_bytes <= MAX_BYTES;
-        if fits {
-            self.missed_bytes += missed.0.message.heap_size();
-            self.missed.push(missed);
+    pub(crate) fn route_row(&mut self, Row { mut message, receivers, batch }: Row) {
+        if batch.is_none() && !is_sent_once(message.id) {
+            self.identify(Arc::make_mut(&mut message)); // later messages have overtaken its number
         }
-        fits
+        let id = message.id;
+        match receivers {
+            Receivers::Peers => {
+                wills::repeat_for_recovered(&self.shared.boxes, &message);
+                self.hand_to_peers(&message, 0, self.turn.up, None, None, |_, _| None);
+            }
+            Receivers::All { ticket, .. } if !self.shared.elsewhere.is_current(id) => {
+                self.shared.boxes.settled(self.worker, ticket.iter().map(|it| (it.token, Outcome::Done)).collect());
+            }
+            Receivers::Group(for_group) => {
+                let (boxes, worker) = (self.shared.boxes.clone(), self.worker);
+                let done = OnDelivered::patient(move |outcome| {
+                    let settle = move |shard: &mut Self| {
+                        shard.count_not_kept(outcome.is_refusal().into());
+                        shard.settle_row(id);
+                    };
+                    boxes.of(worker).post(Mail::Ask(Box::new(settle)));
+                });
+                self.choose_again(&message, &ForGroup { floor: self.outbox.floor(), ..for_group }, Some(&done));
+            }
+            Receivers::All { retained_at, from, publisher, ticket } => {
+                let from = from.filter(|from| self.sessions.get(*from).is_some()).map(|from| from.slot);
+                let wait = |shard: &mut Self, remaining| {
+                    Some(shard.turn.wait(shard.worker, Waiting::Outbox { id, ticket, remaining, worst: Outcome::Done }))
+                };
+                let routed = self.route_now(&message, message.topic(), retained_at, from, publisher, wait);
+                if batch.is_some() {
+                    self.hear_one(id);
+                }
+                if routed.ticket.is_none() {
+                    self.settle_row(id);
+                    self.confirm_with_batch(ticket); // all receivers are in it
+                }
+            }
+        }
     }
 
-    pub(crate) fn take_missed(&mut self) -> Vec<Missed> {
-        self.missed_bytes = 0;
-        std::mem::take(&mut self.missed)
+    /// All receivers have answered.
+    pub(crate) fn settle_row(&mut self, id: MessageId) {
+        if is_from_outbox(id) && self.outbox.settle(id.sequence, self.journal.last() + 1) {
+            self.note(Op::DropNote(NoteKey::Outbox(id)));
+        }
     }
 
-    /// Leaves all rows to the next owner of the store. Their numbers are never used again.
-    pub(crate) fn clear(&mut self) {
-        *self = Self { last: self.last, ..Self::default() };
+    /// Refuses the waiting messages that `is_refused` selects.
+    pub(crate) fn refuse_rows(&mut self, is_refused: impl Fn(&Row) -> bool) {
+        let refused = self.outbox.refuse(is_refused).iter().map(|ticket| (ticket.token, Outcome::Full)).collect();
+        self.shared.boxes.settled(self.worker, refused);
+        self.resume_paused();
+    }
+
+    /// Notes that a group has got a message. The commit of the delivery contains the receipt.
+    pub(crate) fn note_receipt(&mut self, message: &SharedMessage, for_group: &ForGroup) {
+        if message.qos == Qos::ExactlyOnce && is_from_outbox(message.id) {
+            self.outbox.proofs.add_receipt(
+                message.id,
+                group_hash(&for_group.group),
+                for_group.floor,
+                &mut self.journal.ops,
+            );
+            self.flush_soon();
+        }
+    }
+
+    /// Why the node cannot take a message at QoS 1 or 2 for this topic now.
+    pub(crate) fn cluster_trouble(&self, topic: &str) -> Option<mqtt::ReasonCode> {
+        match self.turn.service {
+            Service::Refusing => Some(mqtt::ReasonCode::ImplementationSpecificError),
+            Service::Degraded if self.may_concern_offline_store(topic) => Some(mqtt::ReasonCode::QuotaExceeded),
+            _ => None,
+        }
+    }
+
+    /// The round in which the store returns replays the message. Its note outlives this process.
+    #[cold]
+    pub(crate) fn keep_for_offline_store(&mut self, message: &SharedMessage, publisher: u64, served: &[Chosen]) {
+        let replayed = Replayed { message: message.clone(), publisher, retained_at: 0, audience: Audience::Recovered };
+        let served: Vec<Arc<str>> = served.iter().map(|chosen| chosen.group.clone()).collect();
+        if !self.outbox.keep_missed((replayed, served.clone())) {
+            return self.counters.inc(Metric::DroppedPeerDown);
+        }
+        self.note(Op::PutNote(Box::new(Note::Missed(Missed {
+            message: message.clone(),
+            expires_at: records::expiry(message, self.shared.clock()),
+            publisher,
+            is_only_for_groups: false,
+            groups: Groups::AllBut(served),
+            node: None,
+        }))));
+    }
+
+    pub(crate) fn may_concern_offline_store(&self, topic: &str) -> bool {
+        let Some(offline) = self.shared.forward.offline() else { return true };
+        let (mut matches, groups) = (brokerd_base::router::Matches::default(), self.shared.index.groups());
+        self.shared.index.matches(topic, &mut matches);
+        let terms = |peers, here| brokerd_base::router::Terms { topic, key: 0, peers, here };
+        groups.choose(&terms(offline, false), &mut matches.shared);
+        let has_no_other = |chosen: &Chosen| groups.choose_in(&chosen.group, &terms(self.turn.living, true)).is_none();
+        !matches.remote.intersection(offline).is_empty() || matches.shared.iter().any(has_no_other)
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn row(batch: Option<u64>, bytes: usize) -> Row {
-        Row { message: Arc::new(mqtt::Message::new("t", &[], &vec![0; bytes])), receivers: Receivers::Peers, batch }
-    }
-
-    #[test]
-    fn uncommitted_row_holds_back_later_ones() {
-        let mut outbox = Outbox::default();
-        outbox.push(row(Some(7), MAX_BYTES));
-        outbox.push(row(None, 1));
-        assert!(outbox.pop(|batch| batch < 7).is_none() && outbox.is_full());
-        assert_eq!(outbox.pop(|_| true).map(|row| row.batch), Some(Some(7)));
-        assert!(!outbox.is_full() && outbox.pop(|_| false).is_some());
-    }
-
-    #[test]
-    fn floor_rises_only_with_committed_deletions() {
-        let mut outbox = Outbox::default();
-        let [first, second] = [true, false].map(|is_for_all| outbox.open_row(is_for_all));
-        assert!(outbox.settle(first, 5));
-        outbox.close_deleted(|batch| batch < 5);
-        assert_eq!((outbox.floor(), outbox.has_open_for_all(second)), (first, true));
-        outbox.close_deleted(|_| true);
-        assert_eq!((outbox.floor(), outbox.has_open_for_all(second)), (second, false));
-        outbox.clear();
-        assert!(!outbox.settle(second, 6) && outbox.open_row(true) > second);
-    }
+/// Wills of clean sessions and events keep their identity instead, because a second node may send them.
+fn needs_commit(message: &SharedMessage) -> bool {
+    is_delayed(message.id) || message.qos == Qos::ExactlyOnce && !is_sent_once(message.id)
 }

@@ -1,8 +1,6 @@
 //! Starts and stops the worker threads, and runs their main loop.
 
-pub(super) mod rounds;
-pub(super) mod sweep;
-pub(super) mod timers;
+pub(crate) mod rounds;
 
 use std::num::NonZeroU64;
 use std::sync::Arc;
@@ -13,34 +11,28 @@ use brokerd_base::BackgroundThread;
 use brokerd_base::alarms::Repeats;
 use brokerd_base::metrics::{Counters, Metrics};
 use brokerd_base::overload::Overload;
-use brokerd_base::registry::{
-    Boxed, Clock, Deletion, Elsewhere, Epoch, Fetch, Fetched, Holder, LastWill, Loss, Owned, OwnedPage, Owners,
-    Reception, Relayed, WillPage, exclusive_filter,
-};
+use brokerd_base::registry::{Clock, Elsewhere};
 use brokerd_base::retain::Retained;
 use brokerd_base::router::{Forward, Index};
 use brokerd_base::time::NodeClock;
 use brokerd_config::Config;
-use mqtt::message::SharedMessage;
 use platform::simulation;
 use store::Store;
 use tokio::sync::{Notify, oneshot};
 use tokio_util::sync::CancellationToken;
 
-use super::shard::{Shard, Shared};
-use crate::listener::{Clients, Connected, Place};
-use crate::transport::{SharedThread, Sockets, StdSocket};
-use crate::worker::close::parting;
-use crate::worker::connect::{attach, greet};
+use crate::transport::{SharedThread, Sockets};
+use crate::worker::connect::{attach, greet, parting};
+use crate::worker::handle::Handle;
 use crate::worker::journal::transactions::Transactions;
-use crate::worker::shard::handle::Handle;
-use crate::worker::shard::mailbox::{Mail, Mailbox};
-use crate::worker::shard::new_connections::Accepted;
-use crate::worker::shard::rewrite::{Automatic, Rewrite};
-use crate::worker::shard::settings::settings;
-use crate::worker::shard::workers::Workers;
-use crate::worker::takeover::restore::Restored;
-use crate::worker::takeover::{evacuate, relay, resume, serve, shared_store, unclaimed};
+use crate::worker::mailbox::{Mail, Mailbox};
+use crate::worker::settings::rewrite::{Automatic, Rewrite};
+use crate::worker::settings::settings;
+use crate::worker::shard::Shard;
+use crate::worker::shard::restore::Restored;
+use crate::worker::shared::Shared;
+use crate::worker::transfer::{evacuate, relay, resume, serve, shared_store, unclaimed};
+use crate::worker::workers::Workers;
 
 pub struct Parts {
     pub index: Arc<Index>,
@@ -164,121 +156,6 @@ impl Workers {
     }
 }
 
-impl Workers {
-    fn next_in_turn(&self) -> &Mailbox {
-        let turn = self.next.fetch_add(1, Ordering::Relaxed);
-        self.boxes.of(u16::try_from(turn % self.boxes.iter().len()).unwrap_or(0))
-    }
-}
-
-impl Clients for Workers {
-    fn run(&self, accepting: Boxed<'static, ()>) {
-        self.next_in_turn().post(Mail::Run(accepting));
-    }
-
-    fn accept(&self, socket: StdSocket, connected: Connected, place: Option<Place>) {
-        self.next_in_turn().post(Mail::Accepted(Accepted { socket, connected, place }));
-    }
-
-    fn send_cut_off_away(&self) -> Boxed<'_, ()> {
-        Box::pin(async {
-            for worker in 0..self.boxes.iter().len() {
-                let worker = u16::try_from(worker).unwrap_or(0);
-                let _ = self.ask(worker, Shard::send_cut_off_away).await; // a worker that has ended has no clients
-            }
-        })
-    }
-
-    fn close_revoked(&self) -> Boxed<'_, u64> {
-        Box::pin(self.close_revoked_connections())
-    }
-}
-
-impl Owners for Workers {
-    fn superseded(&self, client_id: &Arc<str>, loss: Loss) -> Boxed<'_, ()> {
-        self.supersede(client_id, loss)
-    }
-
-    fn relayed(&self, relayed: Relayed) -> Boxed<'_, Reception> {
-        Box::pin(self.take_relayed(relayed))
-    }
-
-    fn rematched(&self, messages: Vec<SharedMessage>) -> Boxed<'_, bool> {
-        Box::pin(self.rematch_all(messages))
-    }
-
-    fn end_turns(&self) -> Boxed<'_, ()> {
-        Box::pin(self.end_all_turns())
-    }
-
-    fn may_have(&self, client_id: &Arc<str>) -> Boxed<'_, bool> {
-        Box::pin(self.knows_session(client_id.clone()))
-    }
-
-    fn let_go(&self, client_id: &Arc<str>, epoch: Epoch) -> Boxed<'_, ()> {
-        Box::pin(self.let_go_of(client_id.clone(), epoch))
-    }
-
-    fn settle_outboxes(&self) -> Boxed<'_, ()> {
-        Box::pin(self.await_outboxes())
-    }
-
-    fn delete(&self, client_id: &Arc<str>, epoch: Epoch) -> Boxed<'_, Option<Deletion>> {
-        Box::pin(self.delete_moved(client_id.clone(), epoch))
-    }
-
-    fn wills(&self, cursor: u64, limit: usize) -> Boxed<'_, WillPage> {
-        Box::pin(self.wills_page(cursor, limit))
-    }
-
-    fn send_will(&self, last: LastWill) -> Boxed<'_, ()> {
-        Box::pin(self.send_will_of(last))
-    }
-
-    fn fetched(&self, fetch: Fetch) -> Boxed<'_, Fetched> {
-        Box::pin(self.page_of(fetch))
-    }
-
-    fn taken(&self, owned: Owned, session_expiry: u32, from: String) -> Boxed<'_, bool> {
-        Box::pin(self.take_given(owned, session_expiry, from))
-    }
-
-    fn owned(&self, cursor: u64, limit: usize) -> Boxed<'_, OwnedPage> {
-        Box::pin(self.owned_page(cursor, limit))
-    }
-
-    fn owned_one(&self, client_id: &Arc<str>) -> Boxed<'_, Option<(Epoch, Holder)>> {
-        let client_id = client_id.clone();
-        Box::pin(async move {
-            match exclusive_filter(&client_id) {
-                Some(_) => self.exclusives.owned_one(&client_id),
-                None => self.session_owned(&client_id).await,
-            }
-        })
-    }
-    fn repeated(&self, message: &mqtt::Message) {
-        crate::worker::deliver::wills::repeat_for_recovered(&self.boxes, &Arc::new(message.clone()));
-    }
-    fn owned_among(&self, ids: Vec<Arc<str>>) -> Boxed<'_, Vec<Owned>> {
-        Box::pin(self.find_owned(ids))
-    }
-    fn batches(&self) -> Option<&dyn brokerd_base::registry::batch::Sessions> {
-        Some(self)
-    }
-    fn has_later(&self, client_id: &Arc<str>, epoch: Epoch) -> Boxed<'_, Option<bool>> {
-        let (worker, client_id) = (self.boxes.worker_of(client_id), client_id.clone());
-        Box::pin(async move { self.ask(worker, move |shard| shard.has_later_than(&client_id, epoch)).await? })
-    }
-    fn is_stopping(&self) -> bool {
-        self.is_stopping.load(Ordering::Acquire)
-    }
-    fn is_awaited(&self, client_id: &Arc<str>) -> Boxed<'_, bool> {
-        let (worker, client_id) = (self.boxes.worker_of(client_id), client_id.clone());
-        let ask = self.ask(worker, move |shard| shard.claims.pending.has(&client_id));
-        Box::pin(async { ask.await.unwrap_or(false) }) // a worker that has ended has no clients
-    }
-}
-
 fn run(
     worker: u16,
     shared: &Arc<Shared>,
@@ -392,84 +269,6 @@ async fn hand_over_all(shard: &Handle, shared: &Shared) {
         match &shared.store {
             Some(store) if !is_taken => store.taken().await,
             _ => return,
-        }
-    }
-}
-
-impl Shard {
-    /// Handles small mail on another thread while the worker sleeps. Returns whether the worker must still wake up.
-    pub(super) fn handle_while_asleep(&mut self, mail: Mail) -> bool {
-        self.handle(mail);
-        self.end_turn();
-        self.is_to_wake()
-    }
-
-    fn handle(&mut self, mail: Mail) {
-        self.refresh_now();
-        match mail {
-            Mail::Deliver(batch, done, transaction) => self.delivered(batch, done, transaction),
-            Mail::Joined => self.submit_ready(),
-            Mail::Settled(tickets) => self.settled(tickets),
-            Mail::Kept(kept) => self.kept(kept),
-            Mail::Room => self.room(),
-            Mail::Late => self.late(),
-            Mail::Uncongested => {
-                self.resume_paused();
-                self.route_outbox();
-            }
-            Mail::Superseded(client_id, loss, done) => self.superseded(&client_id, loss, done),
-            Mail::Ask(question) => question(self),
-            // `live` handles these, because they need the runtime.
-            Mail::Run(_)
-            | Mail::Spawn(_)
-            | Mail::Accepted(_)
-            | Mail::Attach(_)
-            | Mail::Shutdown(_)
-            | Mail::Rematch(..)
-            | Mail::Unclaimed
-            | Mail::LoadedMembers(_)
-            | Mail::Adopt(..) => {}
-            Mail::Fetch(..) | Mail::Take(..) => {}
-        }
-    }
-
-    fn send_cut_off_away(&mut self) {
-        self.begin_turn();
-        let conn = |slot: u32| self.sessions.at(slot).and_then(|entry| entry.conn.as_ref());
-        let is_cut_off = |slot: &u32| conn(*slot).is_some_and(|conn| conn.connected.is_cut_off());
-        let slots: Vec<u32> = self.sessions.slots().filter(is_cut_off).collect();
-        for slot in slots {
-            self.say_and_drop(slot, mqtt::ReasonCode::ServerShuttingDown);
-        }
-    }
-
-    /// Disconnects all clients. Their wills leave with this last turn.
-    fn shut_down(&mut self) {
-        self.begin_turn();
-        self.is_stopping = true;
-        let slots: Vec<u32> = self.sessions.slots().collect();
-        for slot in slots {
-            self.say_and_drop(slot, mqtt::ReasonCode::ServerShuttingDown);
-            self.send_last_will(slot);
-        }
-        super::deliver::undecided::stop(self);
-        self.forget_wills_under_way();
-        self.flush_all();
-    }
-
-    /// Publishes the will of a session that exists only in memory, because it ends with the process [MQTT-3.1.2-8].
-    fn send_last_will(&mut self, slot: u32) {
-        let Some(entry) = self.sessions.at_mut(slot) else {
-            return; // it ended with its connection
-        };
-        if entry.sid().is_some() || entry.is_departing {
-            return; // the session and its will return with the node, or belong to another node
-        }
-        let will = entry.session.take_will(self.turn.now);
-        let (client_id, identity) = (entry.session.client_id().clone(), entry.identity.clone());
-        let epoch = entry.will_epoch;
-        if let Some(will) = will {
-            self.send_will(&client_id, &identity, epoch, will, false);
         }
     }
 }

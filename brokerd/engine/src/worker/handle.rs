@@ -1,0 +1,68 @@
+//! Lends a sleeping worker's state to other threads. They can then do small tasks at once, because waking a thread
+//! costs more than the work.
+
+use std::cell::{Ref, RefCell, RefMut};
+use std::rc::Rc;
+
+use parking_lot::Mutex;
+
+use crate::worker::shard::Shard;
+
+const AWAKE: &str = "tasks run only while their worker is awake, and has its shard";
+
+/// The state of a sleeping worker. Empty while it is awake, and after it has ended.
+pub(crate) type Lent = Mutex<Option<Box<Shard>>>;
+
+/// Gives a worker's tasks access to its state. Never hold a borrow across an await.
+#[derive(Clone)]
+pub(crate) struct Handle(Rc<RefCell<Option<Box<Shard>>>>);
+
+impl Handle {
+    pub(crate) fn new(shard: Shard) -> Self {
+        Self(Rc::new(RefCell::new(Some(Box::new(shard)))))
+    }
+
+    pub(crate) fn borrow(&self) -> Ref<'_, Shard> {
+        Ref::map(self.0.borrow(), |shard| shard.as_deref().unwrap_or_else(|| unreachable!("{AWAKE}")))
+    }
+
+    /// For a step. Refreshes the turn's clock, because the last step may be long ago.
+    pub(crate) fn borrow_mut(&self) -> RefMut<'_, Shard> {
+        let mut shard = self.look();
+        shard.refresh_now();
+        shard
+    }
+
+    /// For cheap checks. Does not read the clock.
+    pub(crate) fn look(&self) -> RefMut<'_, Shard> {
+        RefMut::map(self.0.borrow_mut(), |shard| shard.as_deref_mut().unwrap_or_else(|| unreachable!("{AWAKE}")))
+    }
+
+    /// For code that may run while the worker is being dropped.
+    pub(crate) fn try_borrow_mut(&self) -> Option<RefMut<'_, Shard>> {
+        RefMut::filter_map(self.0.try_borrow_mut().ok()?, Option::as_deref_mut).ok()
+    }
+
+    pub(crate) fn lend<T>(&self, lent: &Lent, sleep: impl FnOnce() -> T) -> T {
+        *lent.lock() = self.0.take();
+        let slept = sleep();
+        self.0.replace(lent.lock().take()); // waits for a thread that is using the state
+        slept
+    }
+}
+
+/// Lends the state like [`Handle::lend`], until this is dropped. For a worker that sleeps in an await.
+pub(crate) struct Loan<'a>(&'a Handle, &'a Lent);
+
+impl<'a> Loan<'a> {
+    pub(crate) fn new(shard: &'a Handle, lent: &'a Lent) -> Self {
+        *lent.lock() = shard.0.take();
+        Self(shard, lent)
+    }
+}
+
+impl Drop for Loan<'_> {
+    fn drop(&mut self) {
+        self.0.0.replace(self.1.lock().take());
+    }
+}

@@ -1,0 +1,278 @@
+//! Mailboxes, through which other threads reach a worker. Posting never blocks. If a mailbox exceeds its limit in
+//! bytes, senders stop reading from their clients.
+
+pub(crate) mod alarm;
+pub(crate) mod new_connections;
+
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+
+use brokerd_base::registry::{Boxed, Fetch, Fetched, Loss, Owned};
+use brokerd_base::router::{Delivery, Mailboxes, OnDelivered, Outcome, Ticket};
+use mqtt::message::SharedMessage;
+use parking_lot::Mutex;
+use store::SessionHead;
+use tokio::sync::{Notify, oneshot};
+
+use crate::worker::handle::{Handle, Lent};
+use crate::worker::journal::batches::Kept;
+use crate::worker::journal::transaction::Transaction;
+use crate::worker::mailbox::alarm::Alarm;
+use crate::worker::mailbox::new_connections::{Accepted, Handover};
+use crate::worker::sessions::table::SessionHandle;
+use crate::worker::shard::Shard;
+
+/// Limits for work on behalf of a sleeping worker. Waking it costs as much as a few writes. For more work, two threads
+/// are better than one.
+const SMALL: usize = 4;
+const SMALL_BYTES: usize = 16 << 10;
+/// After this many batches of mail in a row, a worker serves its sockets, timers and tasks. A steady sender would
+/// starve them otherwise. Short exchanges still fit into one round, and share its writes.
+const MAX_STREAK: u8 = 8;
+
+pub(crate) enum Mail {
+    Run(Boxed<'static, ()>),
+    /// Starts a task that needs the state of the worker.
+    Spawn(Box<dyn FnOnce(Handle) + Send>),
+    Accepted(Accepted),
+    /// A connection whose session belongs to this worker.
+    Attach(Box<Handover>),
+    Deliver(Vec<Delivery>, Option<Arc<OnDelivered>>, Option<Arc<Transaction>>),
+    /// The store has a transaction that this worker has joined.
+    Joined,
+    Settled(Vec<(u64, Outcome)>),
+    /// Queues to peers and mailboxes have room again.
+    Uncongested,
+    Kept(Kept),
+    Room,
+    /// The store does not respond, and batches have waited too long.
+    Late,
+    /// Another node owns the client id now. The sender is notified when earlier changes are stored.
+    Superseded(Arc<str>, Loss, oneshot::Sender<()>),
+    Ask(Box<dyn FnOnce(&mut Shard) + Send>),
+    /// Messages of a lost node for sessions that moved here. The answer says whether they are stored.
+    Rematch(Vec<SharedMessage>, oneshot::Sender<bool>),
+    /// Sessions that their new owners have not fetched wait for a decision.
+    Unclaimed,
+    /// Offline members of shared groups were loaded without the bodies of their messages.
+    LoadedMembers(Vec<SessionHandle>),
+    /// Adopts a session of a lost node. The answer is sent when other nodes know its routes.
+    Adopt(Box<SessionHead>, oneshot::Sender<bool>),
+    /// Another node owns a session now, and requests a page of it.
+    Fetch(Box<Fetch>, oneshot::Sender<Fetched>),
+    /// A departing node gives this one a session, with its expiry and the node's name. The answer says whether it has
+    /// arrived.
+    Take(Box<Owned>, u32, String, oneshot::Sender<bool>),
+    /// Disconnects all clients, then notifies the sender.
+    Shutdown(oneshot::Sender<()>),
+}
+
+pub(crate) struct Mailbox {
+    mail: Mutex<Vec<Mail>>,
+    bytes: AtomicUsize,
+    bound: usize,
+    wake: Notify,
+    pub(crate) alarm: Arc<Alarm>,
+    pub(crate) lent: Lent,
+}
+
+impl Mailbox {
+    fn new(bound: usize) -> Self {
+        let (alarm, lent) = (Arc::default(), Lent::default());
+        Self { mail: Mutex::default(), bytes: AtomicUsize::new(0), bound, wake: Notify::new(), alarm, lent }
+    }
+
+    pub(crate) fn post(&self, mail: Mail) {
+        let was_empty = {
+            let mut all = self.mail.lock();
+            all.push(mail);
+            all.len() == 1
+        };
+        if was_empty {
+            self.wake.notify_one();
+        }
+    }
+
+    /// Performs small work directly if the worker sleeps. Otherwise posts it.
+    fn give(&self, mail: Mail, bytes: usize, is_small: bool) {
+        let left = if is_small { self.carry_out(mail) } else { Some(mail) };
+        if let Some(mail) = left {
+            self.bytes.fetch_add(bytes, Ordering::AcqRel);
+            self.post(mail);
+        }
+    }
+
+    /// Handles mail on behalf of a sleeping worker. Returns the mail if the worker is awake, or has earlier mail.
+    pub(crate) fn carry_out(&self, mail: Mail) -> Option<Mail> {
+        let Some(mut lent) = self.lent.try_lock() else { return Some(mail) };
+        let Some(shard) = lent.as_mut().filter(|_| self.mail.lock().is_empty()) else { return Some(mail) };
+        let handle_while_asleep = shard.shared.handle_while_asleep;
+        if handle_while_asleep(shard, mail) {
+            self.alarm.ring();
+        }
+        None
+    }
+
+    /// Waits for mail. `streak` counts the batches since the worker last did anything else.
+    pub(crate) async fn arrival(&self, streak: &mut u8) {
+        if *streak == MAX_STREAK {
+            tokio::task::yield_now().await;
+            *streak = 0;
+        }
+        let mut notified = pin!(self.wake.notified());
+        std::future::poll_fn(|context| {
+            let poll = notified.as_mut().poll(context);
+            *streak = if poll.is_ready() { *streak + 1 } else { 0 };
+            poll
+        })
+        .await;
+    }
+
+    /// Takes all mail in the order of posting. Returns whether the mailbox had exceeded its limit.
+    pub(crate) fn take(&self, into: &mut Vec<Mail>) -> bool {
+        std::mem::swap(&mut *self.mail.lock(), into);
+        self.bytes.swap(0, Ordering::AcqRel) > self.bound
+    }
+
+    fn is_full(&self) -> bool {
+        self.bytes.load(Ordering::Acquire) > self.bound
+    }
+}
+
+pub(crate) struct Boxes {
+    boxes: Vec<Mailbox>,
+    drained: Notify,
+    /// Whether stored sessions are restored. Before that, messages from peers would find no subscribers.
+    is_open: AtomicBool,
+}
+
+impl Boxes {
+    pub(crate) fn new(workers: usize, bound: usize) -> Self {
+        let boxes = (0..workers).map(|_| Mailbox::new(bound)).collect();
+        Self { boxes, drained: Notify::new(), is_open: AtomicBool::new(false) }
+    }
+
+    pub(crate) fn of(&self, worker: u16) -> &Mailbox {
+        &self.boxes[usize::from(worker)]
+    }
+
+    pub(crate) fn iter(&self) -> impl ExactSizeIterator<Item = &Mailbox> {
+        self.boxes.iter()
+    }
+
+    /// The worker of a client id. The hash is fixed, so that a client finds its session.
+    pub(crate) fn worker_of(&self, client_id: &str) -> u16 {
+        worker_among(client_id, self.boxes.len())
+    }
+
+    /// Delivers messages to a worker. Its changes are committed with `transaction`, if given.
+    pub(crate) fn deliver_in_transaction(
+        &self,
+        worker: u16,
+        batch: Vec<Delivery>,
+        done: Option<Arc<OnDelivered>>,
+        transaction: Option<Arc<Transaction>>,
+    ) {
+        let mailbox = self.of(worker);
+        let bytes: usize = batch.iter().map(|delivery| delivery.message.heap_size()).sum();
+        let receivers: usize = batch.iter().map(|delivery| delivery.subscribers.len()).sum();
+        let is_small = receivers <= SMALL && bytes * receivers <= SMALL_BYTES;
+        mailbox.give(Mail::Deliver(batch, done, transaction), bytes, is_small);
+    }
+
+    /// Reports to the waiting worker once a batch is stored. All tickets must belong to the same worker.
+    pub(crate) fn receipt(self: &Arc<Self>, tickets: Vec<Ticket>) -> Arc<OnDelivered> {
+        let boxes = self.clone();
+        OnDelivered::patient(move |outcome| {
+            let Some(worker) = tickets.first().map(|ticket| ticket.worker) else { return };
+            boxes.settled(worker, tickets.into_iter().map(|ticket| (ticket.token, outcome)).collect());
+        })
+    }
+
+    pub(crate) fn open(&self) {
+        self.is_open.store(true, Ordering::Release);
+        self.drained.notify_waiters();
+    }
+
+    fn takes_all(&self) -> bool {
+        Mailboxes::is_open(self) && !self.boxes.iter().any(Mailbox::is_full)
+    }
+
+    pub(crate) fn announce_drained(&self) {
+        self.drained.notify_waiters();
+        self.uncongested();
+    }
+}
+
+impl Mailboxes for Boxes {
+    fn workers(&self) -> usize {
+        self.boxes.len()
+    }
+
+    fn deliver(&self, worker: u16, batch: Vec<Delivery>, done: Option<Arc<OnDelivered>>) {
+        self.deliver_in_transaction(worker, batch, done, None);
+    }
+
+    fn settled(&self, worker: u16, tickets: Vec<(u64, Outcome)>) {
+        let is_small = tickets.len() <= SMALL;
+        self.of(worker).give(Mail::Settled(tickets), 0, is_small);
+    }
+
+    fn is_full(&self, worker: u16) -> bool {
+        !self.is_open() || self.of(worker).is_full()
+    }
+
+    fn is_open(&self) -> bool {
+        self.is_open.load(Ordering::Acquire)
+    }
+
+    fn drained(&self) -> Pin<Box<dyn Future<Output = ()> + Send + '_>> {
+        Box::pin(async move {
+            loop {
+                let drained = self.drained.notified(); // registered before the check, so that no notification is missed
+                tokio::pin!(drained);
+                drained.as_mut().enable();
+                if self.takes_all() {
+                    return;
+                }
+                drained.await;
+            }
+        })
+    }
+
+    fn uncongested(&self) {
+        for mailbox in &self.boxes {
+            mailbox.post(Mail::Uncongested);
+        }
+    }
+}
+
+/// Stored watermarks rely on this hash too.
+pub(crate) fn worker_among(client_id: &str, workers: usize) -> u16 {
+    let mut hash = 0xcbf2_9ce4_8422_2325_u64; // FNV-1a
+    for byte in client_id.bytes() {
+        hash = (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
+    }
+    // Mix the bits, because FNV-1a changes only the low ones if ids differ in the last character.
+    let mixed = (hash ^ (hash >> 32)).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32;
+    u16::try_from(mixed % workers.max(1) as u64).unwrap_or(0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Boxes;
+
+    #[test]
+    fn clients_with_like_names_are_spread_over_the_workers() {
+        for workers in 2..5 {
+            let boxes = Boxes::new(workers, 0);
+            let mut counts = vec![0; workers];
+            (0..100).for_each(|number| counts[usize::from(boxes.worker_of(&format!("sensor-{number}")))] += 1);
+            assert!(counts.iter().all(|count| *count > 100 / workers / 2), "{counts:?}");
+            let first: std::collections::BTreeSet<u16> =
+                (0..8).map(|n| boxes.worker_of(&format!("pump-{n}"))).collect();
+            assert!(first.len() > 1, "eight pumps are all on one of {workers} workers");
+        }
+    }
+}

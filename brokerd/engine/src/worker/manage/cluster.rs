@@ -1,0 +1,258 @@
+//! What the cluster and the listeners ask of the workers.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use brokerd_access::auth::{Identity, Principal};
+use brokerd_base::registry::{
+    Boxed, ClientEvent, Deletion, Epoch, Fetch, Fetched, Holder, LastWill, Loss, Owned, OwnedPage, Owners, Reception,
+    Relayed, WillPage, exclusive_filter, will_id,
+};
+use brokerd_base::time::wall_millis;
+use mqtt::message::SharedMessage;
+use tokio::sync::oneshot;
+
+use crate::listener::{Clients, Connected, Place};
+use crate::transport::StdSocket;
+use crate::worker::mailbox::new_connections::Accepted;
+use crate::worker::mailbox::{Mail, Mailbox};
+use crate::worker::shard::rules::Sender;
+use crate::worker::shard::{Shard, wills};
+use crate::worker::workers::{POLL_INTERVAL, Workers};
+
+impl Clients for Workers {
+    fn run(&self, accepting: Boxed<'static, ()>) {
+        self.next_in_turn().post(Mail::Run(accepting));
+    }
+
+    fn accept(&self, socket: StdSocket, connected: Connected, place: Option<Place>) {
+        self.next_in_turn().post(Mail::Accepted(Accepted { socket, connected, place }));
+    }
+
+    fn send_cut_off_away(&self) -> Boxed<'_, ()> {
+        Box::pin(async {
+            for worker in 0..self.boxes.iter().len() {
+                let worker = u16::try_from(worker).unwrap_or(0);
+                let _ = self.ask(worker, Shard::send_cut_off_away).await; // a worker that has ended has no clients
+            }
+        })
+    }
+
+    fn close_revoked(&self) -> Boxed<'_, u64> {
+        Box::pin(self.close_revoked_connections())
+    }
+}
+
+impl Owners for Workers {
+    fn superseded(&self, client_id: &Arc<str>, loss: Loss) -> Boxed<'_, ()> {
+        self.supersede(client_id, loss)
+    }
+
+    fn relayed(&self, relayed: Relayed) -> Boxed<'_, Reception> {
+        Box::pin(self.take_relayed(relayed))
+    }
+
+    fn rematched(&self, messages: Vec<SharedMessage>) -> Boxed<'_, bool> {
+        Box::pin(self.rematch_all(messages))
+    }
+
+    fn end_turns(&self) -> Boxed<'_, ()> {
+        Box::pin(self.end_all_turns())
+    }
+
+    fn may_have(&self, client_id: &Arc<str>) -> Boxed<'_, bool> {
+        Box::pin(self.knows_session(client_id.clone()))
+    }
+
+    fn let_go(&self, client_id: &Arc<str>, epoch: Epoch) -> Boxed<'_, ()> {
+        Box::pin(self.let_go_of(client_id.clone(), epoch))
+    }
+
+    fn settle_outboxes(&self) -> Boxed<'_, ()> {
+        Box::pin(self.await_outboxes())
+    }
+
+    fn delete(&self, client_id: &Arc<str>, epoch: Epoch) -> Boxed<'_, Option<Deletion>> {
+        Box::pin(self.delete_moved(client_id.clone(), epoch))
+    }
+
+    fn wills(&self, cursor: u64, limit: usize) -> Boxed<'_, WillPage> {
+        Box::pin(self.wills_page(cursor, limit))
+    }
+
+    fn send_will(&self, last: LastWill) -> Boxed<'_, ()> {
+        Box::pin(self.send_will_of(last))
+    }
+
+    fn fetched(&self, fetch: Fetch) -> Boxed<'_, Fetched> {
+        Box::pin(self.page_of(fetch))
+    }
+
+    fn taken(&self, owned: Owned, session_expiry: u32, from: String) -> Boxed<'_, bool> {
+        Box::pin(self.take_given(owned, session_expiry, from))
+    }
+
+    fn owned(&self, cursor: u64, limit: usize) -> Boxed<'_, OwnedPage> {
+        Box::pin(self.owned_page(cursor, limit))
+    }
+
+    fn owned_one(&self, client_id: &Arc<str>) -> Boxed<'_, Option<(Epoch, Holder)>> {
+        let client_id = client_id.clone();
+        Box::pin(async move {
+            match exclusive_filter(&client_id) {
+                Some(_) => self.exclusives.owned_one(&client_id),
+                None => self.session_owned(&client_id).await,
+            }
+        })
+    }
+    fn repeated(&self, message: &mqtt::Message) {
+        wills::repeat_for_recovered(&self.boxes, &Arc::new(message.clone()));
+    }
+    fn owned_among(&self, ids: Vec<Arc<str>>) -> Boxed<'_, Vec<Owned>> {
+        Box::pin(self.find_owned(ids))
+    }
+    fn batches(&self) -> Option<&dyn brokerd_base::registry::batch::Sessions> {
+        Some(self)
+    }
+    fn has_later(&self, client_id: &Arc<str>, epoch: Epoch) -> Boxed<'_, Option<bool>> {
+        let (worker, client_id) = (self.boxes.worker_of(client_id), client_id.clone());
+        Box::pin(async move { self.ask(worker, move |shard| shard.has_later_than(&client_id, epoch)).await? })
+    }
+    fn is_stopping(&self) -> bool {
+        self.is_stopping.load(Ordering::Acquire)
+    }
+    fn is_awaited(&self, client_id: &Arc<str>) -> Boxed<'_, bool> {
+        let (worker, client_id) = (self.boxes.worker_of(client_id), client_id.clone());
+        let ask = self.ask(worker, move |shard| shard.claims.pending.has(&client_id));
+        Box::pin(async { ask.await.unwrap_or(false) }) // a worker that has ended has no clients
+    }
+}
+
+impl Workers {
+    pub(crate) fn next_in_turn(&self) -> &Mailbox {
+        let turn = self.next.fetch_add(1, Ordering::Relaxed);
+        self.boxes.of(u16::try_from(turn % self.boxes.iter().len()).unwrap_or(0))
+    }
+
+    pub(crate) async fn wills_page(&self, cursor: u64, limit: usize) -> WillPage {
+        let worker = u16::try_from(cursor >> 32).unwrap_or(u16::MAX);
+        let place = u32::try_from(cursor & u64::from(u32::MAX)).unwrap_or(u32::MAX);
+        if usize::from(worker) >= self.boxes.iter().len() {
+            return (Vec::new(), None);
+        }
+        let question = move |shard: &mut Shard| {
+            let mut wills = Vec::new();
+            let next = shard.sessions.walk(place, limit, |slot, entry| {
+                wills.extend(shard.entrusted(entry).into_iter().chain(shard.event_to_entrust(slot, entry)));
+            });
+            (wills, next)
+        };
+        let (wills, next) = self.ask(worker, question).await.unwrap_or_default();
+        let next = next.map_or((u64::from(worker) + 1) << 32, |place| u64::from(worker) << 32 | u64::from(place));
+        (wills, Some(next))
+    }
+
+    pub(crate) async fn send_will_of(&self, last: LastWill) {
+        if let Some(client) = last.event_of() {
+            return self.send_event_of(client.to_owned(), last).await;
+        }
+        let principal = last.user.map_or(Principal::Anonymous, |name| Principal::User((&*name).into()));
+        let (client_id, epoch, identity) = (last.client_id, last.epoch, Identity::new(principal, last.ip));
+        let (worker, will) = (self.boxes.worker_of(&client_id), last.will);
+        let (done, is_done) = oneshot::channel();
+        let send = move |shard: &mut Shard| {
+            shard.begin_turn();
+            let mut message = will.publish(shard.turn.now);
+            message.id = will_id(&client_id, epoch);
+            let identity = shard.rules.detach_login(&identity, &mut message);
+            if !shard.complete_broadcast(&message) {
+                shard.send_will(&client_id, &identity, epoch, message, false);
+            } else if let Some(ruled) =
+                shard.run_rules(&message, message.topic(), Sender::Absent(&client_id, &identity))
+            {
+                // The will has arrived here, but its outputs may not have left its node.
+                shard.route_outputs_alone(*ruled, None);
+            }
+            shard.claims.wills.hold(&client_id, &Arc::new(done));
+        };
+        self.boxes.of(worker).post(Mail::Ask(Box::new(send)));
+        let _ = is_done.await; // the sender is dropped when the will is delivered, or when the worker ends
+    }
+
+    /// Publishes the last event about a client of a node that has failed.
+    pub(crate) async fn send_event_of(&self, client: String, last: LastWill) {
+        let Some(event) = ClientEvent::from_json(last.will.message.payload()) else { return };
+        let event = ClientEvent { at: wall_millis(), ..event };
+        let send = move |shard: &mut Shard| {
+            shard.begin_turn();
+            if !shard.complete_broadcast(&shard.numbered(event.clone(), last.epoch, None)) {
+                shard.publish_event(event, last.epoch, None, None);
+            }
+        };
+        let _ = self.ask(self.worker_of(&client), send).await; // the node may stop meanwhile
+    }
+
+    /// Completes when the messages that are now in the outboxes are settled. Those for one group only do not count: they
+    /// may wait for the move that waits here.
+    pub(crate) async fn await_outboxes(&self) {
+        for worker in self.numbers() {
+            let last = self.ask(worker, |shard| shard.outbox.last()).await.unwrap_or(0);
+            let has_open = move |shard: &mut Shard| shard.outbox.has_open_for_all(last);
+            while self.ask(worker, has_open).await == Some(true) {
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+        }
+    }
+
+    pub(crate) fn supersede(&self, client_id: &Arc<str>, loss: Loss) -> Boxed<'_, ()> {
+        if let Some(filter) = exclusive_filter(client_id) {
+            if let Some(loser) = self.exclusives.superseded(client_id, loss.epoch) {
+                let (worker, filter) = (self.boxes.worker_of(&loser), filter.to_owned());
+                let lose = move |shard: &mut Shard| shard.exclusive_lost(&loser, &filter);
+                self.boxes.of(worker).post(Mail::Ask(Box::new(lose)));
+            }
+            return Box::pin(std::future::ready(()));
+        }
+        let (done, is_done) = oneshot::channel();
+        let worker = self.boxes.worker_of(client_id);
+        self.boxes.of(worker).post(Mail::Superseded(client_id.clone(), loss, done));
+        if loss.is_awaited || self.is_store_shared.load(Ordering::Relaxed) {
+            Box::pin(async { drop(is_done.await) }) // a worker that has ended has disconnected its clients
+        } else {
+            Box::pin(std::future::ready(()))
+        }
+    }
+
+    /// Ends the current turn of every worker, so that all routed messages are in the queues to workers and peers.
+    pub(crate) async fn end_all_turns(&self) {
+        for worker in 0..self.boxes.iter().len() {
+            let worker = u16::try_from(worker).unwrap_or(0);
+            let _ = self.ask(worker, Shard::flush).await; // a worker that has ended has no messages
+        }
+    }
+
+    pub(crate) async fn knows_session(&self, client_id: Arc<str>) -> bool {
+        let worker = self.boxes.worker_of(&client_id);
+        let knows =
+            move |shard: &mut Shard| shard.sessions.find(&client_id).is_some() || shard.claims.pending.has(&client_id);
+        self.ask(worker, knows).await == Some(true)
+    }
+
+    pub(crate) async fn let_go_of(&self, client_id: Arc<str>, epoch: Epoch) {
+        self.end_all_turns().await;
+        let worker = self.boxes.worker_of(&client_id);
+        let mut last = None;
+        loop {
+            let client_id = client_id.clone();
+            let look = move |shard: &mut Shard| {
+                let is_gone = shard.has_gone(&client_id, epoch, &mut last);
+                (is_gone, last)
+            };
+            match self.ask(worker, look).await {
+                Some((false, known)) => last = known,
+                Some((true, _)) | None => return,
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+}

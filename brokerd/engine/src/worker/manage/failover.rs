@@ -1,0 +1,184 @@
+//! The workers' part in a change of the view: they pause, load sessions, take replayed messages, and resume. The crate
+//! `handoff` calls these steps in order.
+
+use std::sync::Arc;
+
+use brokerd_base::registry::{Candidate, Replayed, outbox_id};
+use brokerd_base::router::{ForGroup, Mailboxes, Outcome, Terms, Ticket};
+use mqtt::MessageId;
+use mqtt::message::SharedMessage;
+use store::{Receipts, SessionHead};
+use tokio::sync::oneshot;
+
+use crate::worker::shard::Shard;
+use crate::worker::shard::failover::candidate;
+use crate::worker::turn::Waiting;
+use crate::worker::workers::{POLL_INTERVAL, Workers};
+
+impl Workers {
+    /// Acts on a new [`Service`].
+    pub fn follow_service(&self) {
+        self.numbers().for_each(|worker| drop(self.ask_a_piece(worker, Shard::follow_service)));
+    }
+
+    /// Completes when no persistent session is about to begin or move, and all routed messages are in their queues.
+    pub async fn quiesce(&self) {
+        while self.on_each(|shard| shard.claims.takeovers.connect_queue().has_in_progress()).await.contains(&true) {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        self.on_each(Shard::flush).await; // what the other workers have just handed over
+    }
+
+    /// Takes the messages that offline stores have missed, each with the shared groups that have got it.
+    pub async fn take_missed(&self) -> Vec<(Replayed, Vec<Arc<str>>)> {
+        self.on_each(|shard| shard.outbox.take_missed()).await.into_iter().flatten().collect()
+    }
+
+    /// The stored messages that the workers still have in their outboxes, and will route themselves.
+    pub async fn outbox_rows(&self) -> Vec<MessageId> {
+        let list = |shard: &mut Shard| -> Vec<MessageId> {
+            shard.outbox.open_rows().map(|number| outbox_id(shard.shared.origin, shard.worker, number)).collect()
+        };
+        self.on_each(list).await.into_iter().flatten().collect()
+    }
+
+    /// Returns whether everything that the workers have changed is committed.
+    pub async fn commit(&self) -> bool {
+        let mut is_committed = true;
+        for committed in self.on_each(Shard::when_committed).await {
+            is_committed &= committed.await == Ok(true);
+        }
+        is_committed
+    }
+
+    /// Names this node's ownership of its store, before anything is loaded.
+    pub async fn begin_tenure(&self, tenure: u64) {
+        self.on_each(move |shard| shard.outbox.proofs.begin_tenure(tenure)).await;
+    }
+
+    /// Loads stored sessions. They take messages, but wait for [`Self::resume`] in all else.
+    pub async fn load_sessions(&self, heads: Vec<SessionHead>, receipts: Arc<Receipts>) {
+        let load = move |shard: &mut Shard, heads: Vec<SessionHead>| {
+            heads.into_iter().for_each(|head| shard.load_session(head, &receipts))
+        };
+        self.on_parts(heads, |head| &head.client_id, load).await;
+    }
+
+    pub async fn load_delayed(&self, delayed: Vec<store::Delayed>) {
+        self.on_parts(delayed, |kept| &kept.client_id, |shard, delayed| shard.recovered.add_delayed(delayed)).await;
+    }
+
+    /// Returns whether every peer knows the present routes of this node, or sends it all messages.
+    pub async fn await_routes(&self, version: u64) -> bool {
+        let (known_tx, known) = oneshot::channel();
+        let wait = move |shard: &mut Shard| {
+            let ticket = shard.turn.wait(shard.worker, Waiting::Arrived(known_tx));
+            if shard.shared.forward.when_live(version, ticket) {
+                shard.settled(vec![(ticket.token, Outcome::Done)]);
+            }
+        };
+        self.ask(0, wait).await;
+        known.await != Ok(Outcome::TimedOut)
+    }
+
+    /// The stored sessions that another store may have too: those that were loaded or moving, or else `all`.
+    pub async fn candidates(&self, all: bool) -> Vec<Candidate> {
+        let list = move |shard: &mut Shard| {
+            let mut found = Vec::new();
+            shard.sessions.walk(0, usize::MAX, |_, entry| {
+                found.extend((entry.sid().is_some() && (all || entry.is_moving())).then(|| candidate(entry)));
+            });
+            found
+        };
+        self.on_each(list).await.into_iter().flatten().collect()
+    }
+
+    /// Compares sessions of another store with those here, and deletes the own ones that lose. Returns the others that lose.
+    pub async fn contest(&self, theirs: Vec<Candidate>, wins_ties: bool, counts_loss: bool) -> Vec<Candidate> {
+        let contest = move |shard: &mut Shard, mut theirs: Vec<Candidate>| {
+            theirs.retain(|other| {
+                let Some(slot) = shard.sessions.find(&other.client_id) else { return false };
+                if counts_loss {
+                    shard.prefer_longer_bridge_queue(slot, other);
+                }
+                let Some(own) = shard.sessions.at(slot).map(candidate) else { return false };
+                let wins = (own.epoch, own.queued, wins_ties) > (other.epoch, other.queued, !wins_ties);
+                if !wins {
+                    shard.lose(slot, counts_loss);
+                }
+                wins
+            });
+            theirs
+        };
+        self.on_parts(theirs, |candidate| &candidate.client_id, contest).await.into_iter().flatten().collect()
+    }
+
+    /// Deletes sessions that have lost against those of another store.
+    pub async fn concede(&self, losers: Vec<Candidate>, counts_loss: bool) {
+        let concede = move |shard: &mut Shard, losers: Vec<Candidate>| {
+            for Candidate { client_id, epoch, .. } in losers {
+                let has_lost = |slot: &u32| shard.sessions.at(*slot).is_some_and(|entry| entry.epoch == epoch);
+                if let Some(slot) = shard.sessions.find(&client_id).filter(has_lost) {
+                    shard.lose(slot, counts_loss);
+                }
+            }
+        };
+        self.on_parts(losers, |candidate| &candidate.client_id, concede).await;
+    }
+
+    /// Delivers messages to the plain subscribers that lack them. Returns the shared groups that have got them here: the
+    /// place of each message, and the hash of the group.
+    pub async fn replay(&self, messages: Arc<[Replayed]>) -> Vec<(usize, u64)> {
+        self.on_each(move |shard| shard.replay(&messages)).await.into_iter().flatten().collect()
+    }
+
+    /// The shared groups that match a topic and have a member on any node.
+    pub async fn groups(&self, messages: Vec<SharedMessage>) -> Vec<Vec<Arc<str>>> {
+        let list = move |shard: &mut Shard| {
+            let groups = |message: &SharedMessage| {
+                let (terms, mut chosen) = (
+                    Terms { topic: message.topic(), key: 0, peers: shard.shared.forward.up(), here: true },
+                    Vec::new(),
+                );
+                shard.shared.index.groups().choose(&terms, &mut chosen);
+                chosen.into_iter().map(|chosen| chosen.group).collect()
+            };
+            messages.iter().map(groups).collect()
+        };
+        self.ask(0, list).await.unwrap_or_default()
+    }
+
+    /// Puts messages into an outbox, each for one member of a group. The last value is the key of the publisher.
+    pub async fn pass_to_groups(&self, messages: Vec<(SharedMessage, Arc<str>, u64)>) {
+        let pass = move |shard: &mut Shard| {
+            shard.begin_turn();
+            for (message, group, key) in messages {
+                shard.redispatch(&message, &ForGroup { group, key, hops: 0, floor: 0 }, None);
+            }
+        };
+        self.ask(0, pass).await;
+    }
+
+    /// Ends the waits for messages that a former member did not acknowledge.
+    pub fn settle_tickets(&self, tickets: Vec<(Ticket, Outcome)>) {
+        for worker in self.numbers() {
+            let own = tickets.iter().filter(|(ticket, _)| ticket.worker == worker);
+            self.boxes.settled(worker, own.map(|(ticket, outcome)| (ticket.token, *outcome)).collect());
+        }
+    }
+
+    /// Ends a change of the view. Outboxes that are not in `origins` never route a message again. `None` means that any
+    /// may, because a store is offline.
+    pub async fn resume(&self, origins: Option<Vec<u64>>) {
+        let origins: Option<Arc<[u64]>> = origins.map(Into::into);
+        self.on_each(move |shard| shard.resume(origins.as_deref())).await;
+    }
+
+    /// Closes all connections, and removes the stored sessions from memory, because this node has been fenced. The store
+    /// keeps them.
+    pub async fn evict(&self) {
+        self.on_each(Shard::close_all).await;
+        self.quiesce().await;
+        self.on_each(Shard::evict).await;
+    }
+}

@@ -1,0 +1,71 @@
+//! Messages of operators and of event rules. Permissions do not apply to them. The result comes when all receivers have
+//! the message.
+
+use std::collections::VecDeque;
+
+use brokerd_base::registry::ClientEvent;
+use mqtt::{Message, MessageId, ReasonCode};
+
+use crate::worker::parts::rule_runner::event_contexts;
+use crate::worker::shard::Shard;
+use crate::worker::shard::rules::EventBatch;
+use crate::worker::workers::Workers;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Published {
+    /// All subscribers have received the message, or it waits in their queues. A delayed message waits on this node.
+    Delivered(MessageId),
+    /// Nobody is subscribed. The message may still have been retained.
+    Unheard,
+    /// The broker or a receiver refused the message, for lack of room or because of the store.
+    Refused(ReasonCode),
+}
+
+impl Workers {
+    /// Publishes a message that expires after `expires_in` seconds. Messages with the same `name` keep their order,
+    /// because `name` selects the worker like a client id. Returns `None` if the node stops meanwhile.
+    pub async fn publish(&self, name: &str, message: Message, expires_in: Option<u32>) -> Option<Published> {
+        let publish = move |shard: &mut Shard| shard.publish_of_operator(message, expires_in);
+        let (heard, kept) = match self.ask(self.worker_of(name), publish).await? {
+            Ok(routed) => routed,
+            Err(reason) => return Some(Published::Refused(reason)),
+        };
+        let is_kept = match kept {
+            Some(kept) => kept.await.ok()?,
+            None => true,
+        };
+        Some(match heard {
+            _ if !is_kept => Published::Refused(ReasonCode::QuotaExceeded),
+            Some(id) => Published::Delivered(id),
+            None => Published::Unheard,
+        })
+    }
+
+    /// Runs the rules for events in order. Each event has its unique id and its JSON. Returns how many of the first ones are
+    /// done, with all their outputs confirmed, and why the others are not.
+    pub async fn run_event_rules(&self, events: &[(u128, &[u8])]) -> (usize, Option<ReasonCode>) {
+        let (mut rest, mut ends) = (VecDeque::new(), Vec::new());
+        for &(id, json) in events {
+            rest.extend(ClientEvent::from_json(json).iter().flat_map(|event| event_contexts(event, id)));
+            ends.push(rest.len());
+        }
+        let (mut confirmations, mut refusal) = (Vec::new(), None);
+        while !rest.is_empty() && refusal.is_none() {
+            let stopping = EventBatch { refusal: Some(ReasonCode::ServerShuttingDown), ..EventBatch::default() };
+            let piece = self.ask(0, move |shard| shard.run_event_rules(rest)).await.unwrap_or(stopping);
+            confirmations.extend(piece.confirmations);
+            (rest, refusal) = (piece.rest, piece.refusal);
+        }
+        let mut done = 0;
+        for confirmation in confirmations {
+            if let Some(confirmation) = confirmation
+                && confirmation.await != Ok(true)
+            {
+                refusal = Some(ReasonCode::QuotaExceeded);
+                break;
+            }
+            done += 1;
+        }
+        (ends.partition_point(|end| *end <= done), refusal)
+    }
+}

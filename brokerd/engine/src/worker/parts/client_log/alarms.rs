@@ -1,0 +1,192 @@
+//! Reports repeated errors of clients to operators as alarms. Runs only after an error, never for successful
+//! deliveries.
+
+use std::fmt::Display;
+
+use brokerd_access::auth::{Action, Known, Remedy};
+use brokerd_base::alarms::{Description, Repeated, named};
+use tokio::time::Instant;
+
+use crate::listener::Connected;
+use crate::worker::parts::client_log::{ANOTHERS, Caller, WILL_DENIED};
+use crate::worker::sessions::table::SessionHandle;
+use crate::worker::shard::Shard;
+
+const SHOWN: usize = 100;
+const NOBODY: &str = "no user name";
+
+impl Shard {
+    pub(crate) fn report_wrong_login(&self, caller: Caller<'_>, reason: &str) {
+        let Caller { listener, peer, client, user, .. } = caller;
+        let from = listener.peername(peer);
+        let told = || {
+            let client = client.unwrap_or_default();
+            let shown = short(client);
+            let who = match user {
+                Some(user) => format!("clients of user `{}`", short(user)),
+                None => "clients without a user name".to_owned(),
+            };
+            let (mend, next) = match reason {
+                ANOTHERS => ("Give each client its own id.".to_owned(), show(client)),
+                WILL_DENIED => (
+                    "Change the topic of its will, or allow it to publish there.".to_owned(),
+                    named("brokerctl trace client", client, "brokerctl clients list"),
+                ),
+                _ => {
+                    let Remedy { what, next } = self.shared.access.login_remedy(&listener.config, user, client);
+                    (what, next)
+                }
+            };
+            let remedy = format!("The last one was `{shown}` from {from}. {mend}");
+            (Description::new(format!("{who} are repeatedly refused: {reason}"), remedy), next)
+        };
+        self.shared.repeats.note(Repeated::Login, short(user.unwrap_or(NOBODY)), Instant::now(), told);
+    }
+
+    /// A client was refused for its certificate, before it could send a CONNECT.
+    pub(crate) fn report_bad_certificate(&self, connected: &Connected, why: &dyn Display) {
+        let address = connected.peer().ip().to_canonical().to_string();
+        let told = || {
+            let listener = connected.through().id();
+            let why = why.to_string();
+            let (mend, next) = if why.contains("not in client_ca") {
+                let mend = "Give them a certificate of a CA in `client_ca`. Or add their CA to that file, which admits \
+                            all certificates of that CA, and reload it.";
+                (mend, "brokerctl tls reload")
+            } else {
+                ("If these are your clients, give them a valid certificate.", "brokerctl tls list")
+            };
+            let what = format!("clients at {address} are repeatedly refused by listener {listener}: {why}");
+            (Description::new(what, mend), next.to_owned())
+        };
+        self.shared.repeats.note(Repeated::Certificate, &address, Instant::now(), told);
+    }
+
+    /// A connection ends because another one uses its client id. Sessions without a connection are ignored, because
+    /// they only move.
+    pub(crate) fn report_takeover(&self, slot: u32) {
+        let Some(entry) = self.sessions.at(slot) else { return };
+        let Some(conn) = &entry.conn else { return };
+        let id = entry.session.client_id();
+        let told = || {
+            let from = conn.connected.peername();
+            let what = Description::new(
+                format!("two clients use the client id `{}` and disconnect each other", short(id)),
+                format!("The last one disconnected was at {from}. Give each client its own id."),
+            );
+            (what, show(id))
+        };
+        self.shared.repeats.note(Repeated::Takeover, short(id), Instant::now(), told);
+    }
+
+    pub(crate) fn report_denied(&self, slot: u32, action: Action<'_>, qos: mqtt::Qos, retain: bool) {
+        let Some(entry) = self.sessions.at(slot) else { return };
+        let id = entry.session.client_id();
+        let told = || {
+            let (verb, topic) = match action {
+                Action::Publish(topic) => ("publish", topic),
+                Action::Subscribe(filter) | Action::Receive(filter) => ("subscribe", filter),
+            };
+            let user = entry.username().map_or_else(String::new, |user| format!(" (user `{}`)", short(user)));
+            let known = entry.decisions().map_or_else(Known::default, Known::any);
+            let Remedy { what, next } = self.rules.remedy_for(&entry.check(action, qos, retain), known);
+            let statement = format!(
+                "client `{}`{user} repeatedly tries to {verb} to `{}` without permission",
+                short(id),
+                short(topic)
+            );
+            (Description::new(statement, what), next)
+        };
+        self.shared.repeats.note(Repeated::Forbidden, short(id), Instant::now(), told);
+    }
+
+    pub(crate) fn report_lost_messages(&self, session: SessionHandle) {
+        // A bridge has alarms of its own.
+        let Some(entry) = self.sessions.get(session).filter(|entry| !entry.is_bridge()) else { return };
+        let id = entry.session.client_id();
+        let told = || {
+            let why = if entry.conn.is_some() { "reads too slowly" } else { "is offline" };
+            let limit = self.queue_limit(session.slot);
+            let what = Description::new(
+                format!("client `{}` is losing messages: it {why}, and its queue is full", short(id)),
+                format!("Check the client, or raise the limit ({limit})."),
+            )
+            .field("queued_messages", entry.session.depths().2);
+            (what, show(id))
+        };
+        self.shared.repeats.note(Repeated::Lost, short(id), Instant::now(), told);
+    }
+
+    /// A connected client hardly reads, and its queue is half full.
+    pub(crate) fn report_slow_reader(&self, slot: u32) {
+        let Some(entry) = self.sessions.at(slot) else { return };
+        let Some(conn) = &entry.conn else { return };
+        let id = entry.session.client_id();
+        let told = || {
+            let (from, waiting) = (conn.connected.peername(), entry.session.depths().2);
+            let what = Description::new(
+                format!("client `{}` at {from} reads its messages too slowly", short(id)),
+                "The broker drops messages once its queue is full (persistence.queue_depth, queue_bytes). Check the \
+                 client and its network, or run `brokerctl clients kick`, which also deletes its session with these \
+                 messages.",
+            )
+            .field("queued_messages", waiting);
+            (what, show(id))
+        };
+        self.shared.repeats.note(Repeated::Slow, short(id), Instant::now(), told);
+    }
+
+    /// A client's request exceeded a limit. `limit_texts` supplies the text.
+    pub(crate) fn report_limit(&self, caller: Caller<'_>, limit: &str) {
+        let from = caller.listener.peername(caller.peer);
+        let address = caller.peer.ip().to_string();
+        let who = short(caller.client.unwrap_or(&address));
+        let told = || {
+            let what = Description::new(
+                format!("requests of `{who}` at {from} are repeatedly refused: {limit}"),
+                "Fix the client, or raise that limit.",
+            );
+            (what, caller.client.map_or_else(|| "brokerctl clients list".to_owned(), show))
+        };
+        self.shared.repeats.note(Repeated::Limit, who, Instant::now(), told);
+    }
+
+    /// The node has reached a limit, whichever client the request came from.
+    pub(crate) fn report_node_limit(&self, subject: &str, limit: &str) {
+        let told = || {
+            let what = Description::new(
+                format!("no more {subject} are accepted: {limit}"),
+                "Delete some, or raise that limit.",
+            );
+            (what, "brokerctl broker stats".to_owned())
+        };
+        self.shared.repeats.note(Repeated::Limit, subject, Instant::now(), told);
+    }
+
+    /// A client exceeds its rate, or sends as fast as the worker can read.
+    pub(crate) fn report_flood(&self, slot: u32) {
+        let Some(entry) = self.sessions.at(slot) else { return };
+        let id = entry.session.client_id();
+        let told = || {
+            let connected = |connected: &Connected| (connected.peername(), connected.through().id());
+            let (from, listener) = entry.conn.as_ref().map(|conn| connected(&conn.connected)).unwrap_or_default();
+            let what = Description::new(
+                format!("client `{}` at {from} sends faster than the broker reads from it", short(id)),
+                format!(
+                    "Limit such clients with `messages_rate` of listener {listener}, or disconnect this one with \
+                     `brokerctl clients kick`, which also deletes its session."
+                ),
+            );
+            (what, show(id))
+        };
+        self.shared.repeats.note(Repeated::Flood, short(id), Instant::now(), told);
+    }
+}
+
+pub(crate) fn short(text: &str) -> &str {
+    text.char_indices().nth(SHOWN).map_or(text, |(end, _)| &text[..end])
+}
+
+fn show(client_id: &str) -> String {
+    named("brokerctl clients show", client_id, "brokerctl clients list")
+}

@@ -1,0 +1,161 @@
+//! Describes which configured limit a client has reached: the actual value, the key and the limit. Runs only after a
+//! refusal.
+
+use brokerd_base::retain::Retained;
+use mqtt::codec::{Framed, Limits, Violation};
+use mqtt::packet::{Connect, Packet};
+use mqtt::{ReasonCode, Version, codec, topic};
+
+use crate::listener::Listener;
+use crate::worker::settings::Settings;
+use crate::worker::shard::Shard;
+
+/// For decoding a packet that was refused because of a limit.
+const BOUNDLESS: Limits = Limits {
+    max_packet_size: u32::MAX,
+    max_topic_len: usize::MAX,
+    max_filter_len: usize::MAX,
+    max_topic_levels: usize::MAX,
+    max_user_properties: usize::MAX,
+};
+
+impl Shard {
+    pub(crate) fn subscription_limit(&self, slot: u32, reason: ReasonCode) -> Option<String> {
+        let settings = &self.shared.settings;
+        if reason != ReasonCode::QuotaExceeded {
+            return of_reason(reason, settings);
+        }
+        let count = self.sessions.at(slot)?.session.subscriptions().count();
+        let (most, bytes) = (settings.session.max_subscriptions, settings.session.max_subscription_bytes);
+        if most != 0 && count >= most {
+            return Some(allows(&format!("{count} subscriptions"), "mqtt.max_subscriptions", most as u64));
+        }
+        // With exclusive subscriptions, the reason may also be that another client has the filter.
+        let is_exclusive = settings.server.capabilities.exclusive;
+        let what = format!("{count} subscriptions with too many bytes");
+        (!is_exclusive).then(|| allows(&what, "mqtt.max_subscription_bytes", bytes as u64))
+    }
+
+    pub(crate) fn delayed_limit(&self, size: usize) -> String {
+        let (held, limits) = (&self.shared.delayed, self.shared.settings.delayed);
+        if held.messages() >= limits.messages {
+            let what = format!("{} messages are delayed", held.messages());
+            return allows(&what, "mqtt.max_delayed", limits.messages as u64);
+        }
+        let what = format!("{} bytes are delayed, one more message has {size}", held.bytes());
+        allows(&what, "mqtt.max_delayed_bytes", limits.bytes as u64)
+    }
+
+    pub(crate) fn queue_limit(&self, slot: u32) -> String {
+        let Some(entry) = self.sessions.at(slot) else { return String::new() };
+        let (_, _, messages, bytes) = entry.session.depths();
+        if entry.own_queue() != 0 {
+            let most = self.shared.settings.own_queues.at(entry.own_queue()).queue.bytes;
+            let id = &**entry.session.client_id();
+            let key = match id.strip_prefix("$bridge/") {
+                Some(name) => format!("bridges.{name}.queue_bytes"),
+                None => format!("[[queue]] of {id}"),
+            };
+            return allows(&format!("{bytes} bytes wait"), &key, most as u64);
+        }
+        let queue = &self.limits.queue;
+        if messages >= queue.depth {
+            return allows(&format!("{messages} messages wait"), "persistence.queue_depth", queue.depth as u64);
+        }
+        allows(&format!("{bytes} bytes wait"), "persistence.queue_bytes", queue.bytes as u64)
+    }
+}
+
+fn allows(what: &str, key: &str, most: impl Into<u64>) -> String {
+    format!("{what}, and `{key}` allows {}", most.into())
+}
+
+/// The configured limit that a packet exceeds, if any. `packet` contains the bytes received so far, and `limits` those
+/// that applied. `version` is `None` before CONNECT.
+pub(crate) fn of_packet(
+    violation: Violation,
+    packet: &[u8],
+    version: Option<Version>,
+    limits: &Limits,
+    settings: &Settings,
+    listener: &Listener,
+) -> Option<String> {
+    let server = &settings.server;
+    Some(match violation {
+        Violation::PacketTooLarge => {
+            let size = match codec::frame(packet, version, &BOUNDLESS).ok()? {
+                Framed::Packet { len } | Framed::Incomplete { needed: len } => len,
+            };
+            let own = listener.max_packet_size();
+            let key = match own {
+                _ if version.is_none() && limits.max_packet_size < own.unwrap_or(settings.decode.max_packet_size) => {
+                    "mqtt.max_connect_size".to_owned()
+                }
+                Some(_) => format!("listeners.{}.max_packet_size", listener.id().replacen(':', ".", 1)),
+                None => "mqtt.max_packet_size".to_owned(),
+            };
+            allows(&format!("a packet of {size} bytes"), &key, limits.max_packet_size)
+        }
+        Violation::TopicTooLong | Violation::FilterTooLong => of_names(packet, version, limits)?,
+        Violation::UserPropertiesTooMany => {
+            allows("more user properties", "mqtt.max_user_properties", limits.max_user_properties as u64)
+        }
+        Violation::ReceiveMaximumExceeded => {
+            allows("more publications in flight", "mqtt.receive_maximum", server.receive_maximum)
+        }
+        Violation::TopicAliasTooLarge => {
+            allows("a higher topic alias", "mqtt.topic_alias_maximum", server.topic_alias_maximum)
+        }
+        other => return of_reason(other.reason(), settings),
+    })
+}
+
+fn of_names(packet: &[u8], version: Option<Version>, limits: &Limits) -> Option<String> {
+    let name = |name: &str| of_name("a topic name", name, ("mqtt.max_topic_len", limits.max_topic_len), limits);
+    let filter =
+        |name: &str| of_name("a topic filter", name, ("mqtt.max_subscription_len", limits.max_filter_len), limits);
+    let Some(version) = version else {
+        let connect: Connect<'_> = codec::decode_connect(packet, &BOUNDLESS).ok()?;
+        return name(connect.will?.topic);
+    };
+    match codec::decode(version, packet, &BOUNDLESS).ok()? {
+        Packet::Publish(publish) => name(publish.topic),
+        Packet::Subscribe(subscribe) => subscribe.filters().find_map(|one| filter(one.filter)),
+        Packet::Unsubscribe(unsubscribe) => unsubscribe.filters().find_map(filter),
+        _ => None,
+    }
+}
+
+fn of_name(what: &str, name: &str, (key, longest): (&str, usize), limits: &Limits) -> Option<String> {
+    let levels = topic::levels(topic::parse_share_or_queue(name).map_or(name, |(_, inner)| inner));
+    if name.len() > longest {
+        return Some(allows(&format!("{what} of {} bytes", name.len()), key, longest as u64));
+    }
+    let most = limits.max_topic_levels;
+    (levels > most).then(|| allows(&format!("{what} of {levels} levels"), "mqtt.max_topic_levels", most as u64))
+}
+
+/// The disabled feature behind a reason code, if any.
+pub(crate) fn of_reason(reason: ReasonCode, settings: &Settings) -> Option<String> {
+    let key = match reason {
+        ReasonCode::QosNotSupported => {
+            return Some(allows("a higher QoS", "mqtt.max_qos", settings.server.capabilities.max_qos as u8));
+        }
+        ReasonCode::RetainNotSupported => "retain_available",
+        ReasonCode::SharedSubscriptionsNotSupported => "shared_subscription",
+        ReasonCode::WildcardSubscriptionsNotSupported => "wildcard_subscription",
+        ReasonCode::SubscriptionIdentifiersNotSupported => "subscription_identifiers",
+        _ => return None,
+    };
+    Some(format!("`mqtt.{key}` is false"))
+}
+
+pub(crate) fn of_retained(retained: &Retained, size: usize) -> String {
+    let (limits, counts) = (retained.limits(), retained.counts());
+    if counts.messages >= limits.max_messages {
+        let what = format!("{} messages are retained", counts.messages);
+        return allows(&what, "persistence.max_retained", limits.max_messages as u64);
+    }
+    let what = format!("{} bytes are retained, one more message has {size}", counts.bytes);
+    allows(&what, "persistence.max_retained_bytes", limits.max_bytes as u64)
+}

@@ -1,0 +1,239 @@
+//! Logs and traces clients from CONNECT to disconnection. Problems appear at the usual level, within a rate limit.
+//! Normal connections use `debug` and a target of their own, because there may be millions.
+
+pub(crate) mod alarms;
+pub(crate) mod limit_texts;
+pub(crate) mod rate_limit;
+pub(crate) mod refusal;
+
+use std::fmt::Display;
+use std::net::SocketAddr;
+
+use brokerd_base::time::wall_millis;
+use brokerd_base::trace;
+use brokerd_base::trace::About;
+use mqtt::packet::Connect;
+use mqtt::session::Closing;
+use tracing::Level;
+
+use crate::listener::{Connected, Listener};
+use crate::worker::shard::Shard;
+
+/// The log target for normal connections and disconnections: `log.filter = "info,brokerd::clients=debug"`.
+const CLIENTS: &str = "brokerd::clients";
+/// Milliseconds. An earlier takeover suggests two clients with the same id, or one that does not wait for its CONNACK.
+const SOON: u64 = 10_000;
+pub(crate) const REFUSED: &str = "a client is refused";
+pub(crate) const OUT_OF_REACH: &str = "its session may be on a node that this one does not reach";
+pub(crate) const ANOTHERS: &str = "another user has a session of this client id";
+pub(crate) const REVOKED: &str = "its certificate or its CA was revoked";
+pub(crate) const WILL_DENIED: &str = "not authorized to publish the will";
+
+#[derive(Clone, Copy)]
+pub(crate) struct Caller<'a> {
+    pub(crate) listener: &'a Listener,
+    pub(crate) peer: SocketAddr,
+    pub(crate) client: Option<&'a str>,
+    pub(crate) user: Option<&'a str>,
+    /// Details for the log that the client must not learn.
+    pub(crate) cause: Option<&'a str>,
+}
+
+impl<'a> Caller<'a> {
+    /// A client that has not sent a CONNECT yet.
+    pub(crate) const fn at(listener: &'a Listener, peer: SocketAddr) -> Self {
+        Self { listener, peer, client: None, user: None, cause: None }
+    }
+
+    pub(crate) fn of(connected: &'a Connected, client: &'a str, user: Option<&'a str>) -> Self {
+        Self { client: Some(client), user, ..Self::at(connected.through(), connected.peer()) }
+    }
+}
+
+impl Shard {
+    #[cold]
+    pub(crate) fn trace_connect(&self, connected: &Connected, connect: &Connect<'_>) {
+        let client = Some(connect.client_id).filter(|id| !id.is_empty());
+        let about = About { client, user: connect.username, ip: Some(connected.peer().ip()), ..About::default() };
+        self.watching.traces.tell(&about, "received", |fields| {
+            trace::connect(connect, fields);
+            fields.text("peer", connected.peername());
+            fields.text("listener", connected.listener());
+        });
+    }
+
+    #[cold]
+    pub(crate) fn trace_refused(&self, caller: Caller<'_>, reason: &dyn Display) {
+        let Caller { listener, peer, client, user, cause } = caller;
+        let about = About { client, user, ip: Some(peer.ip()), ..About::default() };
+        self.watching.traces.tell(&about, "refused", |fields| {
+            fields.text("reason", reason.to_string());
+            fields.text_if("cause", cause);
+            fields.text_if("user", user);
+            fields.text("peer", listener.peername(peer));
+            fields.text("listener", listener.id());
+        });
+    }
+
+    pub(crate) fn log_connected(&self, slot: u32, session_present: bool) {
+        let is_logged = tracing::enabled!(target: CLIENTS, Level::DEBUG);
+        if !is_logged && !self.watching.traces.are_on() {
+            return;
+        }
+        let Some(entry) = self.sessions.at(slot) else { return };
+        let Some(conn) = &entry.conn else { return };
+        let (client, user, waiting) = (&**entry.session.client_id(), entry.username(), entry.session.depths().2);
+        let (peer, listener) = (conn.connected.peername(), conn.connected.listener());
+        if is_logged {
+            tracing::debug!(target: CLIENTS, client, user, peer, listener, session_present, waiting, "client connected");
+        }
+        self.trace(slot, "connected", None, |fields| {
+            fields.text_if("user", user);
+            fields.text("peer", &*peer);
+            fields.text("listener", &*listener);
+            fields.flag("session_present", session_present);
+            fields.number_if("waiting", Some(waiting as u64).filter(|waiting| *waiting > 0));
+        });
+    }
+
+    pub(crate) fn log_disconnected(&self, slot: u32, closing: Closing) {
+        let is_logged = tracing::enabled!(target: CLIENTS, Level::DEBUG);
+        if !is_logged && !self.watching.traces.are_on() {
+            return;
+        }
+        let Some(entry) = self.sessions.at(slot) else { return };
+        let Some(conn) = &entry.conn else { return };
+        let (by, reason) = ending(closing);
+        let (client, user) = (&**entry.session.client_id(), entry.username());
+        let (peer, listener) = (conn.connected.peername(), conn.connected.listener());
+        let seconds = wall_millis().saturating_sub(entry.history.since()) / 1000;
+        if is_logged {
+            tracing::debug!(target: CLIENTS, client, user, peer, listener, by, reason, seconds, "client disconnected");
+        }
+        self.trace(slot, "closed", None, |fields| {
+            fields.text("by", by);
+            fields.text("reason", &*reason);
+            fields.number("seconds", seconds);
+            fields.text("peer", &*peer);
+        });
+    }
+
+    #[cold]
+    pub(crate) fn log_denied(&self, slot: u32, action: &str, topic: &str, result: &str, cause: &str) {
+        let reason = mqtt::ReasonCode::NotAuthorized.text();
+        if self.watching.traces.are_on() {
+            self.trace(slot, "denied", Some(topic), |fields| {
+                fields.text("action", action);
+                fields.text("reason", reason);
+                fields.text("result", result);
+                fields.text("cause", cause);
+            });
+        }
+        let Some(unsaid) = self.shared.refusals.denied.allows(self.shared.now()) else { return };
+        let Some(Caller { client, user, peer, listener, .. }) = self.caller(slot) else { return };
+        let (peer, listener) = (listener.peername(peer), listener.id());
+        tracing::info!(
+            client,
+            user,
+            peer,
+            listener,
+            action,
+            topic,
+            reason,
+            result,
+            cause,
+            unsaid,
+            "a client is denied a topic"
+        );
+    }
+
+    /// A request of a connected client exceeded a limit. `limit_texts` supplies the text.
+    #[cold]
+    pub(crate) fn log_limit_exceeded(&self, slot: u32, what: &str, limit: &str) {
+        if self.watching.traces.are_on() {
+            self.trace(slot, "limit", None, |fields| fields.text("reason", limit));
+        }
+        let Some(caller) = self.caller(slot) else { return };
+        self.report_limit(caller, limit);
+        let Some(unsaid) = self.shared.refusals.denied.allows(self.shared.now()) else { return };
+        let Caller { client, user, peer, listener, .. } = caller;
+        let (peer, listener) = (listener.peername(peer), listener.id());
+        tracing::info!(client, user, peer, listener, reason = limit, unsaid, "{what}");
+    }
+
+    /// The node has reached a limit. `limit_texts` supplies the text.
+    #[cold]
+    pub(crate) fn log_node_limit(&self, subject: &str, limit: &str) {
+        self.report_node_limit(subject, limit);
+        let Some(unsaid) = self.shared.refusals.losing.allows(self.shared.now()) else { return };
+        tracing::info!(reason = limit, unsaid, "refusing more {subject}");
+    }
+
+    /// Logs a takeover soon after the client connected. Two clients with the same id disconnect each other again and
+    /// again.
+    pub(crate) fn log_takeover(&self, slot: u32) {
+        let since = self.sessions.at(slot).map_or(0, |entry| entry.history.since());
+        let lasted = wall_millis().saturating_sub(since);
+        if lasted >= SOON {
+            return;
+        }
+        let Some(unsaid) = self.shared.refusals.losing.allows(self.shared.now()) else { return };
+        let Some(Caller { client, user, peer, listener, .. }) = self.caller(slot) else { return };
+        let (peer, listener, seconds) = (listener.peername(peer), listener.id(), lasted / 1000);
+        let reason = "another connection uses its client id: perhaps two clients have the same one";
+        tracing::info!(client, user, peer, listener, seconds, reason, unsaid, "a client is taken over soon");
+    }
+
+    /// Logs messages lost to a full queue: a client's first, tenth, hundredth, and so on.
+    #[cold]
+    pub(crate) fn log_lost_messages(&mut self, slot: u32) {
+        let (all, told) =
+            (self.out.tally.queue_full, std::mem::replace(&mut self.turn.told_full, self.out.tally.queue_full));
+        let Some(entry) = self.sessions.at(slot) else { return };
+        self.turn.loser = Some(entry.handle(slot));
+        let (dropped, before) = (entry.history.dropped(), entry.history.dropped().saturating_sub(all - told));
+        if dropped.checked_ilog10() == before.checked_ilog10() {
+            return;
+        }
+        let Some(unsaid) = self.shared.refusals.losing.allows(self.shared.now()) else { return };
+        let (client, user) = (&**entry.session.client_id(), entry.username());
+        let (connected, waiting, reason) = (entry.conn.is_some(), entry.session.depths().2, "queue_full");
+        let limit = self.queue_limit(slot);
+        tracing::info!(client, user, connected, dropped, waiting, reason, limit, unsaid, "a client loses messages");
+    }
+
+    pub(crate) fn caller(&self, slot: u32) -> Option<Caller<'_>> {
+        let entry = self.sessions.at(slot)?;
+        Some(Caller::of(&entry.conn.as_ref()?.connected, entry.session.client_id(), entry.username()))
+    }
+
+    pub(crate) fn log_closed_client(&self, slot: u32, reason: &dyn Display) {
+        if let Some(caller) = self.caller(slot) {
+            self.tell("a client is closed", caller, reason);
+        }
+    }
+
+    /// Logs a client's refusal or disconnection, within the rate limit. Text from clients goes into quoted fields. So
+    /// it cannot forge log lines or send control characters to a terminal.
+    pub(crate) fn tell(&self, what: &str, caller: Caller<'_>, reason: &dyn Display) {
+        if what == REFUSED && self.watching.traces.are_on() {
+            self.trace_refused(caller, reason);
+        }
+        let Some(unsaid) = self.shared.refusals.refused.allows(self.shared.now()) else { return };
+        let Caller { listener, peer, client, user, cause } = caller;
+        let (peer, listener, reason) = (listener.peername(peer), listener.id(), reason.to_string());
+        tracing::info!(client, user, peer, listener, reason, cause, unsaid, "{what}");
+    }
+}
+
+/// Who has ended a connection, and why.
+pub(crate) fn ending(closing: Closing) -> (&'static str, String) {
+    match closing {
+        Closing::Normal => ("client", trace::ended(mqtt::ReasonCode::Success).to_owned()),
+        Closing::WithWill => ("client", trace::ended(mqtt::ReasonCode::DisconnectWithWill).to_owned()),
+        Closing::Violation(violation) => ("node", violation.to_string()),
+        Closing::Server(reason) => ("node", reason.text().to_owned()),
+        Closing::Redirected => ("node", "the client must connect to another node".to_owned()),
+        Closing::Lost => ("network", "the connection was lost without a DISCONNECT".to_owned()),
+    }
+}

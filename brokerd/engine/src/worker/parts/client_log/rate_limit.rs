@@ -1,0 +1,78 @@
+//! Rate limits for log lines that clients can cause, so that they cannot fill the disk.
+
+use mqtt::Time;
+use parking_lot::Mutex;
+
+/// Separate limits for each kind of line, so that frequent refusals do not suppress the others.
+#[derive(Debug)]
+pub(crate) struct LogLimits {
+    /// Refused and disconnected clients.
+    pub(crate) refused: LogLimit,
+    pub(crate) denied: LogLimit,
+    /// Lost messages, and frequent takeovers.
+    pub(crate) losing: LogLimit,
+}
+
+impl Default for LogLimits {
+    fn default() -> Self {
+        let bound = |at_once, pause| LogLimit { at_once, pause, lines: Mutex::default() };
+        Self { refused: bound(100, 1_000), denied: bound(20, 10_000), losing: bound(20, 10_000) }
+    }
+}
+
+/// Allows a burst of `at_once` lines, then one per `pause` milliseconds.
+#[derive(Debug)]
+pub(crate) struct LogLimit {
+    pub(crate) at_once: u64,
+    pub(crate) pause: u64,
+    pub(crate) lines: Mutex<Lines>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Lines {
+    /// Lines of the current burst, reduced by one after each pause.
+    pub(crate) recent: u64,
+    pub(crate) since: Time,
+    pub(crate) unsaid: u64,
+}
+
+impl LogLimit {
+    /// Returns the number of omitted lines if another line may be written now.
+    pub(crate) fn take(&self, now: Time) -> Option<u64> {
+        let mut lines = self.lines.lock();
+        let pauses = now.since(lines.since) / self.pause;
+        lines.recent = lines.recent.saturating_sub(pauses);
+        lines.since = if lines.recent == 0 { now } else { lines.since.after_millis(pauses * self.pause) };
+        if lines.recent == self.at_once {
+            lines.unsaid += 1;
+            return None;
+        }
+        lines.recent += 1;
+        Some(std::mem::take(&mut lines.unsaid))
+    }
+
+    /// The same, but with `None` instead of 0 omitted lines, for a log field.
+    pub(crate) fn allows(&self, now: Time) -> Option<Option<u64>> {
+        self.take(now).map(|unsaid| Some(unsaid).filter(|unsaid| *unsaid > 0))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn log_burst_is_limited() {
+        let refusals = LogLimits::default().refused;
+        let start = Time(5_000);
+        let said = (0..1_000_000).filter(|_| refusals.take(start).is_some()).count();
+        assert_eq!(said, 100);
+        assert_eq!(refusals.take(start.after_millis(999)), None);
+        assert_eq!(refusals.take(start.after_millis(1_500)), Some(999_901));
+        assert_eq!(refusals.take(start.after_millis(1_999)), None);
+        assert_eq!(refusals.take(start.after_millis(2_000)), Some(1), "half seconds are not lost");
+        let later = start.after_secs(3_600);
+        let said = (0..1_000).filter(|_| refusals.take(later).is_some()).count();
+        assert_eq!(said, 100, "an hour of peace earns no more than that");
+    }
+}

@@ -1,0 +1,103 @@
+//! Pending changes of the subscription index. Large ones are spread over several turns.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use brokerd_base::registry::Epoch;
+use mqtt::session::{Ended, Granted, Long, Requested};
+use mqtt::{PacketId, ReasonCode};
+
+use crate::worker::sessions::table::SessionHandle;
+
+/// Maximum number of changes per turn, which take about a millisecond.
+pub(crate) const MAX_CHANGES_PER_TURN: usize = 1024;
+/// Maximum number of these for one client, if several clients wait.
+pub(crate) const MAX_CHANGES_PER_CLIENT: usize = 256;
+
+#[derive(Default)]
+pub(crate) struct Indexing {
+    /// The number of changes since the last flush.
+    pub(crate) made: usize,
+    pub(crate) waiting: VecDeque<Late>,
+}
+
+pub(crate) enum Late {
+    Live(Box<Making>),
+    Ending(Ending),
+    /// Subscriptions of an ended session in this slot.
+    Gone(u32, Ended),
+    /// No change of the index, but a client whose rules have used the steps of a turn.
+    Deferred(SessionHandle),
+}
+
+impl Indexing {
+    /// Whether the index may still contain ended subscriptions.
+    pub(crate) fn is_behind(&self) -> bool {
+        !self.waiting.is_empty()
+    }
+
+    /// Whether a SUBSCRIBE or UNSUBSCRIBE of this session is unfinished. Its later packets must wait.
+    pub(crate) fn is_busy_with(&self, session: SessionHandle) -> bool {
+        self.is_behind()
+            && self.waiting.iter().any(|late| match late {
+                Late::Live(making) => making.session == session,
+                Late::Ending(ending) => ending.session == session,
+                Late::Deferred(deferred) => *deferred == session,
+                Late::Gone(..) => false,
+            })
+    }
+
+    /// Makes the other packets of a client wait for the next turn.
+    pub(crate) fn defer(&mut self, session: SessionHandle) {
+        self.waiting.push_back(Late::Deferred(session));
+    }
+
+    /// Reserves changes for this turn. Returns how many of the wanted ones may be made now.
+    pub(crate) fn begin(&mut self, wanted: usize) -> usize {
+        let count = wanted.min(MAX_CHANGES_PER_TURN - self.made);
+        self.made += count;
+        count
+    }
+
+    pub(crate) fn go_on_later(&mut self, making: Making) {
+        self.waiting.push_back(Late::Live(Box::new(making)));
+    }
+
+    pub(crate) fn end_later(&mut self, ending: Ending) {
+        self.waiting.push_back(Late::Ending(ending));
+    }
+}
+
+pub(crate) struct PendingSuback {
+    /// `None` if the broker subscribed the client automatically, so that there is no SUBACK.
+    pub(crate) packet_id: Option<PacketId>,
+    /// The epoch of the requesting connection.
+    pub(crate) epoch: Epoch,
+    pub(crate) codes: Vec<ReasonCode>,
+    /// Subscriptions that get retained messages.
+    pub(crate) replays: Vec<Granted>,
+    /// The filters for an event about the client, if there are such events.
+    pub(crate) filters: Vec<(Arc<str>, mqtt::Qos)>,
+    /// The serials of subscriptions that were allowed with external sources. A later change reaches them by a review.
+    pub(crate) allowed: platform::hash::HashSet<u32>,
+    /// The existing subscriptions that the request has ended, because they are denied now.
+    pub(crate) revoked: Vec<Granted>,
+}
+
+pub(crate) struct Making {
+    pub(crate) session: SessionHandle,
+    pub(crate) requested: std::vec::IntoIter<Requested>,
+    /// The unprocessed part of a large request.
+    pub(crate) long: Option<Box<Long>>,
+    pub(crate) answer: PendingSuback,
+    /// The version of the newest route added so far.
+    pub(crate) version: u64,
+}
+
+/// An UNSUBSCRIBE in progress, with many filters.
+pub(crate) struct Ending {
+    pub(crate) session: SessionHandle,
+    /// The epoch of the requesting connection.
+    pub(crate) epoch: Epoch,
+    pub(crate) long: Box<Long>,
+}

@@ -1,0 +1,17 @@
+//! The parts of a worker. Each owns its state, and knows neither `Shard` nor the mailboxes. A part takes what it needs
+//! as arguments, and returns what the worker has to do.
+
+pub(crate) mod authorizer;
+pub(crate) mod backpressure;
+pub(crate) mod client_log;
+pub(crate) mod delayed;
+pub(crate) mod exclusives;
+pub(crate) mod group_members;
+pub(crate) mod indexing;
+pub(crate) mod intake;
+pub(crate) mod outbox;
+pub(crate) mod presence;
+pub(crate) mod rule_runner;
+pub(crate) mod sent_wills;
+pub(crate) mod takeover;
+pub(crate) mod tracer;

@@ -1,0 +1,227 @@
+//! Detects duplicate messages for a session that has moved here from another node.
+
+use std::collections::BTreeSet;
+
+use brokerd_base::registry::is_sent_once;
+use brokerd_base::router::NodeTag;
+use mqtt::MessageId;
+use mqtt::session::CopyId;
+use platform::hash::HashMap;
+
+use crate::worker::parts::takeover::gaps::{Gaps, MAX_RECEIVED};
+use crate::worker::parts::takeover::seen::{Noted, Seen};
+use crate::worker::parts::takeover::watermarks::Watermarks;
+use crate::worker::sessions::table::SessionHandle;
+
+/// The single ids that move with a session.
+const MAX_MOVING_IDS: usize = 8_192;
+
+/// Names an unreachable node among the watermarks of a page. Older nodes ignore the sequence 0.
+pub(crate) const fn gap_marker(node: NodeTag) -> MessageId {
+    MessageId { origin: node.origin(0), worker: u16::MAX, sequence: 0 }
+}
+
+fn is_gap_marker(id: &MessageId) -> bool {
+    *id == gap_marker(NodeTag::of_message(*id))
+}
+
+/// The watermarks of a page. Gap markers and single ids may follow them.
+pub(crate) fn watermarks_among(marks: &[MessageId]) -> impl Iterator<Item = MessageId> {
+    marks.iter().copied().take_while(|id| !is_gap_marker(id))
+}
+
+#[derive(Default)]
+pub(crate) struct Arrivals {
+    recent: HashMap<SessionHandle, Arrival>,
+    /// The last message that this worker has received from each worker of each node.
+    heard: Watermarks,
+    gaps: Gaps,
+}
+
+impl Arrivals {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.recent.is_empty() && self.gaps.is_empty()
+    }
+
+    pub(crate) const fn gaps(&mut self) -> &mut Gaps {
+        &mut self.gaps
+    }
+
+    pub(crate) fn begin(&mut self, session: SessionHandle, after: u64, serials: u32, is_collecting: bool) {
+        let (seen, marks, collected) = (Seen::default(), Watermarks::default(), Vec::new());
+        self.recent.insert(
+            session,
+            Arrival {
+                after,
+                serials,
+                seen,
+                marks,
+                is_collecting,
+                collected,
+                is_read: false,
+                unreachable: BTreeSet::new(),
+            },
+        );
+    }
+
+    pub(crate) fn end(&mut self, session: SessionHandle) {
+        self.recent.remove(&session);
+    }
+
+    /// Keeps what a session had before it arrived in the watermarks of this worker, or a partition log would repeat it after
+    /// the next move. By now, this worker has all earlier messages of the nodes that it reaches.
+    pub(crate) fn absorb(&mut self, session: SessionHandle, unreachable: &[NodeTag]) {
+        let Some(arrival) = self.recent.get(&session) else { return };
+        for id in arrival.marks.all().chain(arrival.seen.plain().map(|(_, last)| last)) {
+            let node = NodeTag::of_message(id);
+            if !unreachable.contains(&node) && !self.gaps.has(node, session) {
+                self.heard.hear(id);
+            }
+        }
+    }
+
+    pub(crate) fn get(&self, session: SessionHandle) -> Option<&Arrival> {
+        self.recent.get(&session)
+    }
+
+    pub(crate) fn get_mut(&mut self, session: SessionHandle) -> Option<&mut Arrival> {
+        self.recent.get_mut(&session)
+    }
+
+    pub(crate) fn hear(&mut self, id: MessageId) {
+        self.heard.hear(id);
+    }
+
+    pub(crate) fn has_heard(&self, id: MessageId) -> bool {
+        self.heard.has(id)
+    }
+
+    pub(crate) fn forget_watermarks(&mut self, session: SessionHandle) {
+        if let Some(arrival) = self.get_mut(session) {
+            arrival.marks = Watermarks::default();
+        }
+    }
+
+    /// What a departing session has received: everything that this worker has received, and what the session had before
+    /// it arrived here. `own` is the last message of this worker.
+    ///
+    /// The watermarks of this worker do not hold for an open gap.
+    pub(crate) fn watermarks(&self, session: SessionHandle, own: MessageId, is_unreplicated: bool) -> Vec<MessageId> {
+        let (arrival, open) = (self.get(session), self.gaps.open_of(session).collect::<Vec<_>>());
+        let mut late = Watermarks::default();
+        if let Some(arrival) = arrival.filter(|_| is_unreplicated) {
+            arrival.seen.plain().for_each(|(_, last)| late.hear(last));
+        }
+        let before = arrival.into_iter().flat_map(|arrival| arrival.marks.all());
+        let all = self.heard.all().chain(before).chain(late.all()).chain([own]);
+        let mut marks: Vec<_> = all.filter(|id| !open.contains(&NodeTag::of_message(*id))).collect();
+        marks.extend(self.gaps.watermarks(session));
+        marks.extend(open.into_iter().map(gap_marker));
+        marks.extend(self.gaps.received(session).take(MAX_MOVING_IDS));
+        marks
+    }
+
+    /// Whether a session still needs the partition log of a node.
+    pub(crate) fn has_open_gap(&self, session: SessionHandle) -> bool {
+        self.gaps.open_of(session).next().is_some()
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct Arrival {
+    /// Queue numbers above this one were assigned on this node.
+    after: u64,
+    /// The number of subscriptions that moved with the session. Other nodes may forward messages only for these,
+    /// because they did not know later ones.
+    serials: u32,
+    seen: Seen,
+    /// What the session had received on its previous node.
+    marks: Watermarks,
+    /// Whether the previous owner still forwards messages.
+    is_collecting: bool,
+    /// The messages that it has forwarded meanwhile. Only its order holds for a publisher that changes nodes too.
+    collected: Vec<CopyId>,
+    /// Whether `seen` contains the messages that were queued at the arrival.
+    is_read: bool,
+    /// The nodes whose messages the move may have missed.
+    unreachable: BTreeSet<NodeTag>,
+}
+
+impl Arrival {
+    /// Sets what the session had received on its previous node.
+    pub(crate) fn set_received(&mut self, marks: Watermarks, seen: Seen) {
+        (self.marks, self.seen) = (marks, seen);
+    }
+
+    /// Notes the gap markers of a page, and the single ids after them.
+    pub(crate) fn note_gaps(&mut self, marks: &[MessageId]) {
+        for id in marks.iter().skip_while(|id| !is_gap_marker(id)) {
+            if is_gap_marker(id) {
+                self.unreachable.insert(NodeTag::of_message(*id));
+            } else {
+                self.seen.note((*id, None));
+            }
+        }
+    }
+
+    pub(crate) fn unreachable(&self) -> BTreeSet<NodeTag> {
+        self.unreachable.clone()
+    }
+
+    /// The nodes from which the session has got messages during its move.
+    pub(crate) fn senders(&self) -> BTreeSet<NodeTag> {
+        self.seen.plain().filter(|(_, id)| !is_sent_once(*id)).map(|(_, id)| NodeTag::of_message(id)).collect()
+    }
+
+    /// What the session has of the messages in a node's partition log: watermarks, and single ids beyond them.
+    pub(crate) fn received_from(&self, node: NodeTag) -> (Watermarks, BTreeSet<MessageId>) {
+        let mut marks = Watermarks::default();
+        self.marks.all().filter(|id| NodeTag::of_message(*id) == node).for_each(|id| marks.hear(id));
+        let ids = self.ids(|id| NodeTag::of_message(id) == node || is_sent_once(id));
+        (marks, ids.take(MAX_RECEIVED).collect())
+    }
+
+    fn ids(&self, is_wanted: impl Fn(MessageId) -> bool) -> impl Iterator<Item = MessageId> {
+        let ranges = self.seen.plain().filter(move |(_, last)| is_wanted(*last));
+        ranges.flat_map(|(first, last)| (first..=last.sequence).map(move |sequence| MessageId { sequence, ..last }))
+    }
+
+    pub(crate) fn had_before(&self, id: MessageId) -> bool {
+        self.marks.has(id)
+    }
+
+    pub(crate) fn note(&mut self, copy: CopyId) -> Noted {
+        self.seen.note(copy)
+    }
+
+    pub(crate) const fn serials(&self) -> u32 {
+        self.serials
+    }
+
+    pub(crate) const fn is_collecting(&self) -> bool {
+        self.is_collecting
+    }
+
+    pub(crate) fn note_collected(&mut self, copy: CopyId) {
+        if self.is_collecting {
+            self.collected.push(copy);
+        }
+    }
+
+    /// Returns the queue number after which to sort, and the order of the previous owner.
+    pub(crate) fn end_collecting(&mut self) -> (u64, Vec<CopyId>) {
+        self.is_collecting = false;
+        (self.after, std::mem::take(&mut self.collected))
+    }
+
+    pub(crate) const fn is_read(&self) -> bool {
+        self.is_read
+    }
+
+    pub(crate) fn note_read(&mut self, queued: Vec<CopyId>) {
+        self.is_read = true;
+        for copy in queued {
+            self.seen.note(copy); // a full filter is counted with the next delivery
+        }
+    }
+}

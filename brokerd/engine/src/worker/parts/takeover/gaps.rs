@@ -1,0 +1,247 @@
+//! Sessions that have moved here during a network partition. Such a session has a *gap* in the messages of each node that
+//! was unreachable. `takeover::catch_up` fills the gap from the partition log of that node. Newer messages of the node are
+//! held until then.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use brokerd_base::registry::{event_order, is_sent_once};
+use brokerd_base::router::{NodeTag, OnDelivered, PeerSet};
+use mqtt::message::SharedMessage;
+use mqtt::{MessageId, Qos};
+use platform::hash::{HashMap, HashSet};
+use tokio::time::Instant;
+
+use crate::worker::parts::takeover::watermarks::Watermarks;
+use crate::worker::sessions::table::SessionHandle;
+
+const MAX_GAPS: usize = 1 << 20;
+/// Several times the messages that fit into the default `cluster.offline_queue`.
+const MAX_HELD: usize = 1 << 20;
+/// Single ids of a gap.
+pub(crate) const MAX_RECEIVED: usize = 1 << 16;
+
+/// A message, and the slot of its publisher if that matters for No Local.
+pub(crate) type HeldMessage = (SharedMessage, Option<u32>);
+
+#[derive(Default)]
+pub(crate) struct Gaps(BTreeMap<NodeTag, Source>);
+
+/// The gaps in the messages of one node.
+#[derive(Default)]
+pub(crate) struct Source {
+    /// A filled gap stays for a while, because the node's queue repeats messages of its log.
+    gaps: HashMap<SessionHandle, Gap>,
+    /// The sessions for which the log is being read. Later ones would miss its first pages.
+    reading: Readers,
+    waiting: Readers,
+    is_unreachable: bool,
+    unrecorded: u64,
+}
+
+struct Gap {
+    marks: Watermarks,
+    /// What the session has beyond `marks`.
+    received: BTreeSet<MessageId>,
+    /// When it was opened or filled.
+    since: Instant,
+}
+
+#[derive(Default)]
+struct Readers {
+    sessions: HashSet<SessionHandle>,
+    held: VecDeque<HeldMessage>,
+    /// The sender keeps the held messages until these are dropped.
+    receipts: Vec<Arc<OnDelivered>>,
+    needs_receipt: bool,
+}
+
+impl Gaps {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(crate) fn source(&mut self, node: NodeTag) -> Option<&mut Source> {
+        self.0.get_mut(&node)
+    }
+
+    /// Returns false if the table is full.
+    pub(crate) fn open(
+        &mut self,
+        node: NodeTag,
+        session: SessionHandle,
+        marks: Watermarks,
+        received: BTreeSet<MessageId>,
+    ) -> bool {
+        let count: usize = self.0.values().map(|source| source.gaps.len()).sum();
+        if count >= MAX_GAPS || self.0.len() > PeerSet::CAPACITY && !self.0.contains_key(&node) {
+            return false;
+        }
+        let source = self.0.entry(node).or_default();
+        source.gaps.insert(session, Gap { marks, received, since: Instant::now() });
+        source.waiting.sessions.insert(session);
+        source.is_unreachable = false; // until the next attempt
+        true
+    }
+
+    /// Returns whether the node has no gaps left.
+    pub(crate) fn remove_if_unused(&mut self, node: NodeTag) -> bool {
+        self.0.retain(|other, source| *other != node || !source.gaps.is_empty());
+        !self.0.contains_key(&node)
+    }
+
+    pub(crate) fn has(&self, node: NodeTag, session: SessionHandle) -> bool {
+        self.0.get(&node).is_some_and(|source| source.gaps.contains_key(&session))
+    }
+
+    /// The nodes whose logs a session has yet to read.
+    pub(crate) fn open_of(&self, session: SessionHandle) -> impl Iterator<Item = NodeTag> {
+        self.0.iter().filter(move |(_, source)| source.is_open(session)).map(|(node, _)| *node)
+    }
+
+    pub(crate) fn watermarks(&self, session: SessionHandle) -> impl Iterator<Item = MessageId> {
+        self.of(session).flat_map(|gap| gap.marks.all())
+    }
+
+    pub(crate) fn received(&self, session: SessionHandle) -> impl Iterator<Item = MessageId> {
+        self.of(session).flat_map(|gap| gap.received.iter().copied().filter(|id| !gap.marks.has(*id)))
+    }
+
+    fn of(&self, session: SessionHandle) -> impl Iterator<Item = &Gap> {
+        self.0.values().filter_map(move |source| source.gaps.get(&session))
+    }
+
+    /// Whether a routed message must not reach the session now. It is a duplicate, or is held.
+    pub(crate) fn intercept(&mut self, session: SessionHandle, message: &SharedMessage, from: Option<u32>) -> bool {
+        let id = message.id;
+        if message.qos == Qos::AtMostOnce || event_order(id).is_some() {
+            return false; // no log has these
+        }
+        if is_sent_once(id) {
+            return self.is_repeated(session, id);
+        }
+        let Some(source) = self.source(NodeTag::of_message(id)) else { return false };
+        let Some(gap) = source.gaps.get(&session) else { return false };
+        if gap.marks.has(id) || gap.received.contains(&id) {
+            return true;
+        }
+        let readers = [&mut source.reading, &mut source.waiting].into_iter().find(|it| it.sessions.contains(&session));
+        let Some(readers) = readers else { return false };
+        if readers.held.back().is_none_or(|(last, _)| last.id != id) {
+            readers.held.push_back((message.clone(), from));
+        }
+        readers.needs_receipt = true;
+        true
+    }
+
+    /// Notes a will or a delayed message. Its id does not show which logs have it.
+    fn is_repeated(&mut self, session: SessionHandle, id: MessageId) -> bool {
+        let is_repeated = self.of(session).any(|gap| gap.received.contains(&id));
+        for source in self.0.values_mut() {
+            match source.gaps.get_mut(&session) {
+                Some(gap) if gap.received.len() < MAX_RECEIVED => _ = gap.received.insert(id),
+                Some(_) => source.unrecorded += 1,
+                None => {}
+            }
+        }
+        is_repeated
+    }
+
+    /// Delays the acknowledgement of a batch if one of its messages was held.
+    pub(crate) fn hold_receipt(&mut self, done: Option<&Arc<OnDelivered>>) {
+        for readers in self.0.values_mut().flat_map(|source| [&mut source.reading, &mut source.waiting]) {
+            if std::mem::take(&mut readers.needs_receipt) {
+                readers.receipts.extend(done.cloned());
+            }
+        }
+    }
+
+    /// Whether a session reads the log of `node`, and lacks this message. It counts as received from now on.
+    pub(crate) fn admit(&mut self, node: NodeTag, session: SessionHandle, position: MessageId, id: MessageId) -> bool {
+        let source = self.source(node).filter(|source| source.reading.sessions.contains(&session));
+        let gap = source.and_then(|source| source.gaps.get_mut(&session));
+        let Some(gap) = gap.filter(|gap| !gap.marks.has(position)) else { return false };
+        gap.marks.hear(position);
+        if is_sent_once(id) { !self.is_repeated(session, id) } else { !gap.received.remove(&id) }
+    }
+}
+
+impl Source {
+    fn is_open(&self, session: SessionHandle) -> bool {
+        self.reading.sessions.contains(&session) || self.waiting.sessions.contains(&session)
+    }
+
+    pub(crate) fn may_fill_soon(&self, session: SessionHandle) -> bool {
+        !self.is_unreachable && self.is_open(session)
+    }
+
+    pub(crate) const fn set_unreachable(&mut self, is_unreachable: bool) {
+        self.is_unreachable = is_unreachable;
+    }
+
+    /// Lets the waiting sessions read. Returns false if there are none.
+    pub(crate) fn begin_read(&mut self) -> bool {
+        self.reading = std::mem::take(&mut self.waiting);
+        !self.reading.sessions.is_empty()
+    }
+
+    pub(crate) fn readers(&self) -> impl ExactSizeIterator<Item = SessionHandle> {
+        self.reading.sessions.iter().copied()
+    }
+
+    pub(crate) fn holds_messages(&self) -> bool {
+        !self.reading.held.is_empty() || !self.waiting.held.is_empty()
+    }
+
+    pub(crate) fn is_full(&self) -> bool {
+        self.reading.held.len().max(self.waiting.held.len()) > MAX_HELD
+    }
+
+    pub(crate) fn take_held(&mut self, most: usize) -> Vec<HeldMessage> {
+        self.reading.held.drain(..most.min(self.reading.held.len())).collect()
+    }
+
+    /// Marks the gaps of the readers as filled. Returns the receipts of their held messages.
+    pub(crate) fn end_read(&mut self, now: Instant) -> Vec<Arc<OnDelivered>> {
+        let Readers { sessions, receipts, .. } = std::mem::take(&mut self.reading);
+        for session in sessions {
+            self.gaps.entry(session).and_modify(|gap| gap.since = now);
+        }
+        receipts
+    }
+
+    /// Forgets sessions that are gone, and gaps that have been open for too long. Returns the number of the latter.
+    pub(crate) fn sweep(&mut self, longest: Duration, exists: impl Fn(SessionHandle) -> bool) -> u64 {
+        let (mut expired, now) = (0, Instant::now());
+        self.gaps.retain(|session, gap| {
+            let is_there = exists(*session);
+            let stays = is_there && now.saturating_duration_since(gap.since) < longest;
+            if !stays && (self.reading.sessions.remove(session) || self.waiting.sessions.remove(session)) {
+                expired += u64::from(is_there);
+            }
+            stays
+        });
+        expired
+    }
+
+    /// Forgets the gaps that were filled before this time. Returns the highest watermarks among them.
+    pub(crate) fn forget_filled(&mut self, before: Instant) -> Watermarks {
+        let mut marks = Watermarks::default();
+        self.gaps.retain(|session, gap| {
+            let stays = gap.since >= before
+                || self.reading.sessions.contains(session)
+                || self.waiting.sessions.contains(session);
+            if !stays {
+                gap.marks.all().chain(gap.received.iter().copied()).for_each(|id| marks.hear(id));
+            }
+            stays
+        });
+        marks
+    }
+
+    /// How many messages have not fitted into the duplicate filters since the last call.
+    pub(crate) fn take_unrecorded(&mut self) -> u64 {
+        std::mem::take(&mut self.unrecorded)
+    }
+}

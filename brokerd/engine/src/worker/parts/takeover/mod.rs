@@ -1,0 +1,285 @@
+//! Tracks claims and sessions that are moving between nodes. Does not move anything itself.
+
+pub(crate) mod arrivals;
+pub(crate) mod claims;
+pub(crate) mod connect_queue;
+pub(crate) mod gaps;
+pub(crate) mod late_messages;
+pub(crate) mod recovered;
+pub(crate) mod seen;
+pub(crate) mod watermarks;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use brokerd_base::registry::{Epoch, Fetch};
+use bytes::Bytes;
+use mqtt::Time;
+use platform::hash::HashMap;
+use tokio::time::Instant;
+
+use crate::worker::parts::takeover::connect_queue::ConnectQueue;
+use crate::worker::parts::takeover::late_messages::LateMessages;
+use crate::worker::sessions::table::SessionHandle;
+
+/// A session that changes owners faster than they can fetch it has few of them.
+const MAX_TAKERS: usize = 8;
+/// The most unfinished transfers to remember. Their clients try again.
+const MAX_UNFINISHED: usize = 1024;
+
+pub(crate) struct Takeovers {
+    connect_queue: ConnectQueue,
+    /// Claims without an answer. Their epochs may turn out lower than any other.
+    claiming: HashMap<Arc<str>, Vec<u64>>,
+    last_claim: u64,
+    /// The epochs under which this node is fetching each session.
+    coming: HashMap<Arc<str>, Vec<Epoch>>,
+    leaving: HashMap<Arc<str>, Leaving>,
+    /// Sessions whose transfer did not end in time.
+    unfinished: HashMap<Arc<str>, Unfinished>,
+    /// Sessions that their new owners did not fetch in time.
+    unclaimed: Vec<SessionHandle>,
+    /// Whether a task is deciding about them.
+    is_settling: bool,
+    late: LateMessages,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Unfinished {
+    /// The node that has the session.
+    pub(crate) node: String,
+    /// When its client was refused for the first time.
+    pub(crate) since: Instant,
+}
+
+/// A session that another node owns now.
+#[derive(Debug)]
+struct Leaving {
+    since: Time,
+    /// When the new owner last requested a page.
+    asked: Option<Time>,
+    /// The epochs under which other nodes have requested it.
+    takers: Vec<Epoch>,
+    /// The highest epoch under which a node has searched for it.
+    searcher: Epoch,
+    /// Whether the session is live on its new owner.
+    is_told: bool,
+    /// The session's record, kept while it is sent in pieces. Writing it again could give a different result.
+    record: Bytes,
+}
+
+impl Takeovers {
+    pub(crate) fn new(workers: usize) -> Self {
+        Self {
+            connect_queue: ConnectQueue::new(workers),
+            claiming: HashMap::default(),
+            last_claim: 0,
+            coming: HashMap::default(),
+            leaving: HashMap::default(),
+            unfinished: HashMap::default(),
+            unclaimed: Vec::new(),
+            is_settling: false,
+            late: LateMessages::default(),
+        }
+    }
+
+    pub(crate) const fn connect_queue(&mut self) -> &mut ConnectQueue {
+        &mut self.connect_queue
+    }
+
+    pub(crate) const fn late(&self) -> &LateMessages {
+        &self.late
+    }
+
+    pub(crate) const fn late_mut(&mut self) -> &mut LateMessages {
+        &mut self.late
+    }
+
+    pub(crate) const fn last_claim(&self) -> u64 {
+        self.last_claim
+    }
+
+    pub(crate) fn note_unfinished(&mut self, client_id: &Arc<str>, transfer: Unfinished) {
+        if self.unfinished.len() >= MAX_UNFINISHED {
+            // The registrar still knows the claims of these clients, so their next attempts search all nodes.
+            let oldest = self.unfinished.values().map(|one| one.since).min();
+            self.unfinished.retain(|_, one| Some(one.since) != oldest);
+        }
+        self.unfinished.insert(client_id.clone(), transfer);
+    }
+
+    pub(crate) fn take_unfinished(&mut self, client_id: &str) -> Option<Unfinished> {
+        self.unfinished.remove(client_id)
+    }
+
+    /// Returns whether the caller must start the task that decides about unclaimed sessions.
+    pub(crate) fn push_unclaimed(&mut self, session: SessionHandle) -> bool {
+        self.unclaimed.push(session);
+        !std::mem::replace(&mut self.is_settling, true)
+    }
+
+    pub(crate) fn pop_unclaimed(&mut self) -> Option<SessionHandle> {
+        self.unclaimed.pop()
+    }
+
+    pub(crate) const fn end_settling(&mut self) {
+        self.is_settling = false;
+    }
+
+    #[cfg(test)]
+    pub(crate) const fn is_settling(&self) -> bool {
+        self.is_settling
+    }
+
+    /// Whether an earlier owner on this node is still fetching the session.
+    pub(crate) fn has_earlier(&self, client_id: &str, epoch: Epoch) -> bool {
+        self.coming.get(client_id).is_some_and(|epochs| epochs.iter().any(|one| *one < epoch))
+    }
+
+    pub(crate) fn claims(&mut self, client_id: &Arc<str>) -> u64 {
+        self.last_claim += 1;
+        self.claiming.entry(client_id.clone()).or_default().push(self.last_claim);
+        self.last_claim
+    }
+
+    /// Notes the answer to a claim. The caller must register the grant before its next await.
+    pub(crate) fn claimed(&mut self, client_id: &str, claim: u64) {
+        let Some(claims) = self.claiming.get_mut(client_id) else { return };
+        claims.retain(|one| *one != claim);
+        if claims.is_empty() {
+            self.claiming.remove(client_id);
+        }
+    }
+
+    /// Whether a claim with a number up to `last` has no answer yet.
+    pub(crate) fn is_claiming(&self, client_id: &str, last: u64) -> bool {
+        self.claiming.get(client_id).is_some_and(|claims| claims.iter().any(|one| *one <= last))
+    }
+
+    /// Whether an earlier owner on this node is fetching the session, or may be about to.
+    pub(crate) fn is_busy(&self, client_id: &str, epoch: Epoch) -> bool {
+        self.has_earlier(client_id, epoch) || self.claiming.contains_key(client_id)
+    }
+
+    pub(crate) fn begin(&mut self, client_id: &Arc<str>, epoch: Epoch) {
+        self.coming.entry(client_id.clone()).or_default().push(epoch);
+    }
+
+    pub(crate) fn end(&mut self, client_id: &str, epoch: Epoch) {
+        let Some(epochs) = self.coming.get_mut(client_id) else { return };
+        epochs.retain(|one| *one != epoch);
+        if epochs.is_empty() {
+            self.coming.remove(client_id);
+        }
+    }
+
+    pub(crate) fn leaves(&mut self, client_id: &Arc<str>, now: Time) {
+        let (asked, takers, is_told, record) = (None, Vec::new(), false, Bytes::new());
+        let leaving = Leaving { since: now, asked, takers, searcher: Epoch::default(), is_told, record };
+        self.leaving.insert(client_id.clone(), leaving);
+    }
+
+    /// Notes a request for a page. Returns for how many milliseconds the session has been leaving. A request with
+    /// `is_drained` shows that the session is live on its new owner.
+    pub(crate) fn asked(&mut self, fetch: &Fetch, now: Time) -> u64 {
+        let Some(leaving) = self.leaving.get_mut(&fetch.client_id) else { return 0 };
+        leaving.asked = Some(now);
+        // After a mere look, this session is no part of the later one. Its messages would arrive a second time.
+        if fetch.after == Fetch::NO_MESSAGE {
+            leaving.searcher = leaving.searcher.max(fetch.epoch);
+        } else if !leaving.takers.contains(&fetch.epoch) {
+            leaving.takers.truncate(MAX_TAKERS - 1);
+            leaving.takers.insert(0, fetch.epoch);
+        }
+        leaving.is_told |= fetch.is_drained;
+        if !fetch.is_head {
+            leaving.record = Bytes::new(); // the new owner has the whole record
+        }
+        now.since(leaving.since)
+    }
+
+    /// The highest epoch under which a node has begun to fetch the session. That node may have a later state of it.
+    pub(crate) fn last_taker(&self, client_id: &str) -> Option<Epoch> {
+        self.leaving.get(client_id)?.takers.iter().copied().max()
+    }
+
+    /// Whether a request may begin a transfer. A second taker has to search first, or the session could fork. A search
+    /// waits for the earlier takers, and finds their copies.
+    pub(crate) fn may_begin(&self, fetch: &Fetch) -> bool {
+        let has_searched = self.leaving.get(&fetch.client_id).is_some_and(|leaving| leaving.searcher == fetch.epoch);
+        self.last_taker(&fetch.client_id).is_none_or(|taker| {
+            taker == fetch.epoch || taker < fetch.epoch && (has_searched || fetch.after == Fetch::NO_MESSAGE)
+        })
+    }
+
+    /// Whether a node has begun to fetch the session under this epoch.
+    pub(crate) fn has_begun(&self, client_id: &str, epoch: Epoch) -> bool {
+        self.leaving.get(client_id).is_some_and(|leaving| leaving.takers.contains(&epoch))
+    }
+
+    /// Returns the session's record from `offset` on. Offset 0 writes the record anew.
+    pub(crate) fn record(&mut self, client_id: &str, offset: usize, write: impl FnOnce() -> Bytes) -> Bytes {
+        let record = match self.leaving.get_mut(client_id) {
+            None => write(),
+            Some(leaving) => {
+                if offset == 0 {
+                    leaving.record = write();
+                }
+                leaving.record.clone()
+            }
+        };
+        record.slice(offset.min(record.len())..)
+    }
+
+    /// The time since the last request, or `None` without any request.
+    pub(crate) fn silence(&self, client_id: &str, now: Time) -> Option<Duration> {
+        self.leaving.get(client_id)?.asked.map(|asked| Duration::from_millis(now.since(asked)))
+    }
+
+    pub(crate) fn has_leaving(&self) -> bool {
+        !self.leaving.is_empty()
+    }
+
+    pub(crate) fn end_departure(&mut self, client_id: &str) {
+        self.leaving.remove(client_id);
+    }
+
+    /// Whether the session is live on its new owner.
+    pub(crate) fn is_told(&self, client_id: &str) -> bool {
+        self.leaving.get(client_id).is_some_and(|leaving| leaving.is_told)
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum TransferResult {
+    /// The session, or a later one, is on this node.
+    Here,
+    Gone,
+    Late,
+    /// The session exists, but its transfer did not end in time.
+    Unfinished,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn second_taker_has_to_search_and_be_later() {
+        let (mut takeovers, client_id, now) = (Takeovers::new(1), Arc::<str>::from("pump"), Time::default());
+        let take = |epoch| {
+            let (client_id, epoch) = (client_id.clone(), Epoch(epoch));
+            Fetch { client_id, epoch, after: 0, is_head: true, is_drained: false, offset: 0 }
+        };
+        let search = |epoch| Fetch { after: Fetch::NO_MESSAGE, ..take(epoch) };
+        takeovers.leaves(&client_id, now);
+        takeovers.asked(&search(4), now);
+        assert!(takeovers.may_begin(&take(3)) && takeovers.may_begin(&take(5)), "a search takes nothing");
+        takeovers.asked(&take(5), now);
+        assert!(takeovers.may_begin(&take(5)), "a record may have several pages");
+        assert!(!takeovers.may_begin(&take(4)) && !takeovers.may_begin(&search(4)));
+        assert!(!takeovers.may_begin(&take(6)) && takeovers.may_begin(&search(6)));
+        takeovers.asked(&search(6), now);
+        assert!(takeovers.may_begin(&take(6)) && !takeovers.may_begin(&take(7)));
+    }
+}

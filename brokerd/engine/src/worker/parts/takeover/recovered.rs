@@ -1,0 +1,98 @@
+//! What a worker has loaded in the current change of the view.
+
+use std::sync::Arc;
+
+use brokerd_base::registry::{Audience, Epoch, is_from_outbox};
+use mqtt::MessageId;
+use platform::hash::HashMap;
+use store::{Delayed, Receipts};
+
+use crate::worker::mailbox::worker_among;
+use crate::worker::parts::takeover::seen::{Noted, Seen};
+use crate::worker::sessions::table::SessionHandle;
+
+/// The clients that were connected when their node failed.
+type Connected = Vec<(Arc<str>, Epoch)>;
+
+#[derive(Default)]
+pub(crate) struct Recovered {
+    sessions: HashMap<u32, Session>,
+    /// The sessions that have come to this worker since a store went offline. The worker's watermarks do not say which
+    /// messages from that store's outbox they have.
+    newcomers: HashMap<u32, Session>,
+    delayed: Vec<Delayed>,
+    connected: Connected,
+    /// The sessions of the last change, while other nodes send the wills of the failed one.
+    recent: HashMap<u32, SessionHandle>,
+    changes: u64,
+}
+
+struct Session {
+    handle: SessionHandle,
+    /// What it had received before the failure.
+    receipts: Arc<Receipts>,
+    /// What was replayed to it since. A change of the view may begin again.
+    replayed: Option<Box<Seen>>,
+}
+
+impl Recovered {
+    pub(crate) fn add_session(&mut self, handle: SessionHandle, receipts: Arc<Receipts>) {
+        self.sessions.insert(handle.slot, Session { handle, receipts, replayed: None });
+    }
+
+    pub(crate) fn add_newcomer(&mut self, handle: SessionHandle) {
+        self.newcomers.insert(handle.slot, Session { handle, receipts: Arc::default(), replayed: None });
+    }
+
+    pub(crate) fn add_connected(&mut self, client_id: Arc<str>, epoch: Epoch) {
+        self.connected.push((client_id, epoch));
+    }
+
+    pub(crate) fn add_delayed(&mut self, delayed: Vec<Delayed>) {
+        self.delayed.extend(delayed);
+    }
+
+    /// Whether a session lacks a replayed message. `None` if the worker's watermarks decide. Call this once for each replay.
+    pub(crate) fn lacks(
+        &mut self,
+        handle: SessionHandle,
+        client_id: &str,
+        id: MessageId,
+        audience: Audience,
+    ) -> Option<bool> {
+        let newcomer = self.newcomers.get_mut(&handle.slot).filter(|_| audience != Audience::Recovered);
+        let session =
+            self.sessions.get_mut(&handle.slot).into_iter().chain(newcomer).find(|one| one.handle == handle)?;
+        let is_stored =
+            is_from_outbox(id) && session.receipts.has(id, |workers| worker_among(client_id, workers.into()));
+        Some(!is_stored && session.replayed.get_or_insert_default().note((id, None)) != Noted::Duplicate)
+    }
+
+    pub(crate) fn is_recent(&self, handle: SessionHandle) -> bool {
+        self.recent.get(&handle.slot) == Some(&handle)
+            || self.sessions.get(&handle.slot).is_some_and(|one| one.handle == handle)
+    }
+
+    pub(crate) const fn changes(&self) -> u64 {
+        self.changes
+    }
+
+    /// Does nothing if a later change has ended since.
+    pub(crate) fn forget_recent(&mut self, changes: u64) {
+        if self.changes == changes {
+            self.recent = HashMap::default();
+        }
+    }
+
+    /// Ends the change of the view, and returns what has waited for that.
+    pub(crate) fn finish(&mut self, has_offline_store: bool) -> (Vec<Delayed>, Connected) {
+        let Self { sessions, newcomers, delayed, connected, mut recent, changes } = std::mem::take(self);
+        recent.extend(sessions.iter().map(|(slot, one)| (*slot, one.handle)));
+        (self.recent, self.changes) = (recent, changes + 1);
+        if has_offline_store {
+            self.newcomers = newcomers;
+            self.newcomers.extend(sessions);
+        }
+        (delayed, connected)
+    }
+}

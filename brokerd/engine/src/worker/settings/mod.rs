@@ -1,0 +1,137 @@
+//! Converts the validated configuration for the workers.
+
+pub(crate) mod own_queues;
+pub(crate) mod rewrite;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use brokerd_config as config;
+use brokerd_config::Config;
+use mqtt::codec::Limits;
+use mqtt::session::{Capabilities, Priorities, QueueLimits, ServerLimits, SessionLimits, WhenFull};
+
+use crate::worker::parts::delayed::DelayLimits;
+use crate::worker::settings::own_queues::{OwnQueues, QueueTroubles};
+
+/// How long duplicates are filtered after a session has arrived.
+const ARRIVAL: Duration = Duration::from_secs(30);
+
+pub(crate) fn settings(config: &Config, queue_troubles: Arc<QueueTroubles>) -> Settings {
+    let (mqtt, persistence) = (&config.mqtt, &config.persistence);
+    let capabilities = Capabilities {
+        max_qos: mqtt::Qos::from_bits(mqtt.max_qos).unwrap_or_default(),
+        retain: mqtt.retain_available,
+        wildcards: mqtt.wildcard_subscription,
+        subscription_ids: mqtt.subscription_identifiers,
+        shared: mqtt.shared_subscription,
+        exclusive: mqtt.exclusive_subscription,
+    };
+    let session = SessionLimits {
+        queue: QueueLimits {
+            depth: persistence.queue_depth,
+            bytes: persistence.queue_bytes,
+            // As much as can be on its way at a time.
+            flowing_bytes: match persistence.queue_wait.is_zero() {
+                true => 0,
+                false => persistence.queue_bytes.saturating_add(mqtt.max_partial_bytes),
+            },
+            when_full: match persistence.when_full {
+                config::WhenFull::DropOldest => WhenFull::DropOldest,
+                config::WhenFull::DropNewest => WhenFull::DropNewest,
+            },
+            qos0: persistence.queue_qos0,
+            slow_qos0: true,
+            priorities: priorities(config),
+        },
+        write_buffer: mqtt.write_buffer,
+        max_subscriptions: mqtt.max_subscriptions,
+        max_subscription_bytes: mqtt.max_subscription_bytes,
+        capabilities,
+        forward_control_characters: mqtt.forward_control_characters,
+        gets_publishers: false,
+        auth_timeout: u64::try_from(mqtt.connect_timeout.as_millis()).unwrap_or(u64::MAX),
+    };
+    let own_queues = OwnQueues::new(config, &session, queue_troubles);
+    Settings {
+        decode: Limits {
+            max_packet_size: mqtt.max_packet_size,
+            max_topic_len: usize::from(mqtt.max_topic_len),
+            max_filter_len: usize::from(mqtt.max_subscription_len),
+            max_topic_levels: usize::from(mqtt.max_topic_levels),
+            max_user_properties: mqtt.max_user_properties,
+        },
+        server: ServerLimits {
+            receive_maximum: mqtt.receive_maximum,
+            max_inflight: mqtt.max_inflight,
+            max_packet_size: mqtt.max_packet_size,
+            topic_alias_maximum: mqtt.topic_alias_maximum,
+            topic_alias_out: mqtt.topic_alias_out,
+            max_keep_alive: mqtt.max_keep_alive,
+            session_expiry: mqtt.session_expiry,
+            max_session_expiry: mqtt.max_session_expiry,
+            max_client_id_len: usize::from(mqtt.max_client_id_len),
+            capabilities,
+            response_information: Some(mqtt.response_information.as_str())
+                .filter(|text| !text.is_empty())
+                .map(Into::into),
+        },
+        session,
+        delayed: DelayLimits { messages: mqtt.max_delayed, bytes: mqtt.max_delayed_bytes },
+        max_connect_size: mqtt.max_connect_size,
+        max_partial_bytes: mqtt.max_partial_bytes,
+        connect_timeout: mqtt.connect_timeout,
+        arrival: ARRIVAL,
+        offline_time: config.cluster.away_time,
+        has_replicas: persistence.copies > 0 && config.cluster.secret.is_some(),
+        max_offline_sessions: persistence.max_offline_sessions,
+        queue_wait: u64::try_from(persistence.queue_wait.as_millis()).unwrap_or(u64::MAX),
+        commit_delay: persistence.commit_delay,
+        write_delay: match persistence.commit {
+            config::Commit::None => 0, // publishers wait for no store, so a delay would only widen the loss
+            _ => u64::try_from(persistence.write_delay.as_millis()).unwrap_or(u64::MAX),
+        },
+        presence: mqtt.presence,
+        deny_disconnects: mqtt.deny_action == config::DenyAction::Disconnect,
+        own_queues,
+        publishers_wanted: (config.bridges.iter().filter(|bridge| bridge.target != config::Target::Mqtt))
+            .flat_map(|bridge| bridge.topics.iter().map(|line| line.here.filter.clone()))
+            .collect(),
+    }
+}
+
+fn priorities(config: &Config) -> Priorities {
+    let rules = config.queue_priority.iter().map(|rule| (rule.topic.as_str().into(), rule.priority));
+    Priorities::new(rules, config.persistence.default_priority == config::DefaultPriority::Highest)
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Settings {
+    pub(crate) decode: Limits,
+    pub(crate) server: ServerLimits,
+    pub(crate) session: SessionLimits,
+    pub(crate) delayed: DelayLimits,
+    pub(crate) max_connect_size: u32,
+    /// For all workers together.
+    pub(crate) max_partial_bytes: usize,
+    pub(crate) connect_timeout: Duration,
+    /// How long copies of a message are told apart after a session has arrived.
+    pub(crate) arrival: Duration,
+    /// How long a moved session waits for the messages of an unreachable node.
+    pub(crate) offline_time: Duration,
+    /// Whether other nodes can serve this node's sessions from a replica.
+    pub(crate) has_replicas: bool,
+    pub(crate) max_offline_sessions: usize,
+    /// How many milliseconds publishers wait for a slow consumer.
+    pub(crate) queue_wait: u64,
+    /// How many milliseconds a batch waits for the PUBACKs of its messages while writes are fast.
+    pub(crate) write_delay: u64,
+    pub(crate) commit_delay: std::time::Duration,
+    /// Whether to publish events about clients.
+    pub(crate) presence: bool,
+    /// Whether an unauthorized publication disconnects MQTT 3 clients.
+    pub(crate) deny_disconnects: bool,
+    pub(crate) own_queues: OwnQueues,
+    /// The filters of bridges that write the publisher of a message into its JSON.
+    pub(crate) publishers_wanted: Vec<String>,
+}

@@ -1,0 +1,197 @@
+//! Handles the answers of the store and of peers. Held output leaves in the order of its batches once these are
+//! committed. If a commit fails, the connections are closed instead. Batches are never undone, because their result may
+//! be unknown.
+
+use std::sync::Weak;
+
+use brokerd_base::metrics::{Metric, Span};
+use brokerd_base::router::Outcome;
+use mqtt::packet::AckKind;
+use mqtt::session::Closing;
+use mqtt::{ReasonCode, Version};
+
+use crate::worker::journal::moves::Answer;
+use crate::worker::sessions::table::SessionHandle;
+use crate::worker::shard::Shard;
+use crate::worker::turn::Waiting;
+
+impl Shard {
+    /// Releases the output that waited for answered batches, or closes its connections after a failure.
+    pub(crate) fn finish_answers(&mut self) {
+        let unreceived = self.journal.moves.unreceived(self.journal.last() + 1);
+        if !unreceived.is_empty() {
+            self.journal.ops.extend(unreceived);
+            self.submit();
+        }
+        self.journal.moves.release_receipts();
+        while let Some(Answer { number, failure, .. }) = self.journal.moves.next_answer() {
+            self.journal.has_failed = failure.is_some();
+            self.journal.delay.write_ends(number, self.turn.now);
+            self.finish(number, failure);
+            self.finish_unwritten();
+        }
+    }
+
+    /// Ends the write delay of the batches that are due. If subscribers have acknowledged all messages of a batch, that
+    /// confirms it.
+    pub(crate) fn release_batches(&mut self) {
+        while let Some(changes) = self.journal.delay.pop(self.turn.now) {
+            if !changes.is_empty() || !self.journal.ready.is_empty() {
+                self.hand_to_store(changes);
+                continue;
+            }
+            self.journal.submitted(changes.number);
+            self.journal.unwritten.push_back(changes.number);
+            self.finish_unwritten();
+            self.settled(changes.tickets.into_iter().map(|ticket| (ticket.token, Outcome::Done)));
+        }
+    }
+
+    pub(crate) fn finish_unwritten(&mut self) {
+        while let Some(number) = self.journal.unwritten.pop_front_if(|number| *number == self.journal.answered + 1) {
+            self.journal.moves.copies_of(number);
+            self.finish(number, None);
+        }
+    }
+
+    pub(crate) fn finish(&mut self, number: u64, failure: Option<ReasonCode>) {
+        self.journal.answered = number;
+        self.journal.moves.tell_flushed(number);
+        while let Some((_, tell)) = self.journal.awaited.pop_front_if(|(batch, _)| *batch <= number) {
+            let _ = tell.send(failure.is_none()); // the caller may have given up
+        }
+        while self.journal.outside.pop_front_if(|(batch, _)| *batch <= number).is_some() {}
+        while self.journal.held.front().is_some_and(|(batch, _)| *batch <= number) {
+            let held = self.journal.held.pop_front().map(|(_, held)| held).unwrap_or_default();
+            for session in held {
+                self.release_or_close(session, number, failure);
+            }
+        }
+        self.route_outbox();
+    }
+
+    pub(crate) fn release_or_close(&mut self, session: SessionHandle, number: u64, failure: Option<ReasonCode>) {
+        let Some(entry) = self.sessions.get_mut(session) else { return };
+        let Some(conn) = &mut entry.conn else { return };
+        match failure {
+            // The held output is not true. The client repeats its request after reconnecting.
+            Some(reason) if conn.is_held_by(number) => self.close(session.slot, Closing::Server(reason)),
+            Some(_) => {}
+            None => {
+                conn.release(number);
+                entry.confirmed_at = self.turn.now.0 as u8;
+                self.note_dirty(session.slot);
+            }
+        }
+    }
+
+    /// Sends the acknowledgement of a publication, and those waiting behind it.
+    pub(crate) fn settle(&mut self, session: SessionHandle, token: Option<u64>, reason: ReasonCode) {
+        let Some(token) = token else { return };
+        if self.sessions.get_mut(session).is_some() {
+            self.step(session.slot, |session, _, _, out| session.routed(token, reason, out));
+            self.resume_reading(session.slot);
+        }
+    }
+
+    /// Like [`Self::settle`], once the store and all other receivers have confirmed the publication. A PUBACK then waits for
+    /// no later batch. A PUBREC does, because its packet identifier may be in it.
+    pub(crate) fn confirm(&mut self, session: SessionHandle, token: u64) {
+        if let Some(entry) = self.sessions.get_mut(session) {
+            entry.confirmed_at = self.turn.now.0 as u8;
+            self.step(session.slot, |session, _, _, out| {
+                let pubrecs = out.tally.acks_sent[AckKind::PubRec as usize];
+                session.routed(token, ReasonCode::Success, out);
+                out.promises &= out.tally.acks_sent[AckKind::PubRec as usize] != pubrecs;
+            });
+            self.resume_reading(session.slot);
+        }
+    }
+
+    /// Refuses a publication that was not stored. MQTT 5 clients see this in the acknowledgement. MQTT 3 has no such
+    /// code, so the connection is closed without one.
+    pub(crate) fn refuse(&mut self, session: SessionHandle, token: Option<u64>, reason: ReasonCode) {
+        self.count_not_kept(1);
+        self.turn_away(session, token, reason);
+    }
+
+    pub(crate) fn turn_away(&mut self, session: SessionHandle, token: Option<u64>, reason: ReasonCode) {
+        let is_v5 = self.sessions.get_mut(session).is_some_and(|entry| entry.session.version() == Version::V5);
+        if !is_v5 {
+            self.close(session.slot, Closing::Server(reason));
+        }
+        self.settle(session, token, reason);
+    }
+
+    /// Only sessions on a node with a full disk lack this publication. MQTT 5 clients see this in the acknowledgement.
+    /// MQTT 3 clients get a normal one. Otherwise they would repeat the message to all other receivers until the disk
+    /// has room.
+    pub(crate) fn tell_full_there(&mut self, session: SessionHandle, token: u64) {
+        self.count_not_kept(1);
+        let is_v5 = self.sessions.get(session).is_some_and(|entry| entry.session.version() == Version::V5);
+        self.settle(session, Some(token), if is_v5 { ReasonCode::QuotaExceeded } else { ReasonCode::Success });
+    }
+
+    pub(crate) fn settled(&mut self, tickets: impl IntoIterator<Item = (u64, Outcome)>) {
+        for (token, outcome) in tickets {
+            let Some(waiting) = self.turn.waiting.get_mut(&token) else { continue };
+            if let Some((remaining, worst)) = waiting.progress() {
+                (*remaining, *worst) = (remaining.saturating_sub(1), outcome.max(*worst));
+                if *remaining > 0 {
+                    continue;
+                }
+            }
+            match self.turn.waiting.remove(&token) {
+                Some(Waiting::Routed { session, token, worst: Outcome::Full, .. }) => {
+                    self.refuse(session, Some(token), ReasonCode::QuotaExceeded);
+                }
+                Some(Waiting::Routed { session, token, worst: Outcome::FullThere, .. }) => {
+                    self.tell_full_there(session, token);
+                }
+                Some(Waiting::Routed { session, token, since, .. }) => {
+                    self.counters.took(Span::Forward, since.elapsed());
+                    self.confirm(session, token);
+                }
+                Some(Waiting::Released { id, size, worst, .. }) => {
+                    self.count_not_kept(u64::from(worst.is_refusal()));
+                    self.released(id, size);
+                }
+                Some(Waiting::Live { session, answer }) => self.answer_subscribe(session, *answer),
+                Some(Waiting::Published { told, worst, .. }) => drop(told.send(!worst.is_refusal())),
+                Some(Waiting::Outbox { id, ticket, worst, .. }) => {
+                    self.settle_row(id);
+                    if let Some(ticket) = ticket {
+                        self.settled([(ticket.token, worst)]);
+                    }
+                }
+                Some(Waiting::Arrived(known)) => drop(known.send(outcome)), // its CONNECT may have been abandoned
+                Some(Waiting::Redispatched { done: Some(done), worst, .. }) if worst.is_refusal() => done.fail(),
+                Some(Waiting::Redispatched { done: None, worst, .. }) if worst.is_refusal() => self.count_not_kept(1),
+                Some(Waiting::Redispatched { .. }) | None => {}
+            }
+        }
+    }
+
+    /// The store does not respond. Clients that wait for it are disconnected, and other nodes that wait get a refusal.
+    /// Nothing is undone: the store keeps trying, and this worker's state includes the changes. When a local publisher
+    /// repeats its message, the message is recognized and waits for the same batch.
+    pub(crate) fn late(&mut self) {
+        self.begin_turn();
+        self.journal.has_failed = true;
+        let held = std::mem::take(&mut self.journal.held);
+        let mut waiting: Vec<SessionHandle> = held.into_iter().flat_map(|(_, held)| held).collect();
+        waiting.extend(self.turn.waiting.values().filter_map(|one| match one {
+            Waiting::Routed { session, .. } => Some(*session),
+            _ => None,
+        }));
+        for session in waiting {
+            if self.sessions.get(session).is_some_and(|entry| entry.conn.is_some()) {
+                self.counters.inc(Metric::StoreLate);
+                self.close(session.slot, Closing::Server(ReasonCode::ImplementationSpecificError));
+            }
+        }
+        for (_, outside) in std::mem::take(&mut self.journal.outside) {
+            outside.iter().filter_map(Weak::upgrade).for_each(|receipt| receipt.give_up());
+        }
+    }
+}

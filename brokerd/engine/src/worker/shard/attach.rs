@@ -1,0 +1,201 @@
+//! Attaches a connection to its session, unless its client may not use the client id.
+
+use std::sync::Arc;
+
+use brokerd_access::auth::{Identity, Standing};
+use brokerd_base::metrics::Metric;
+use brokerd_base::overload::Step;
+use brokerd_base::registry::{Claim, Epoch};
+use brokerd_base::time::wall_millis;
+use mqtt::session::{Closing, Negotiated};
+use mqtt::{ReasonCode, codec};
+use store::{Sid, State};
+
+use crate::listener;
+use crate::listener::Connected;
+use crate::transport::Transport;
+use crate::worker::parts::client_log::{ANOTHERS, Caller};
+use crate::worker::parts::takeover::claims::holder_of;
+use crate::worker::sessions::connection::Conn;
+use crate::worker::sessions::history::History;
+use crate::worker::sessions::table::SessionHandle;
+use crate::worker::shard::Shard;
+use crate::worker::shard::route::is_notice;
+
+impl Shard {
+    /// Returns the session's slot, or `None` if a later CONNECT with the same client id came first.
+    pub(crate) fn attach(
+        &mut self,
+        mut transport: Transport,
+        mut negotiated: Negotiated,
+        connected: Connected,
+        mut identity: Identity,
+        epoch: Epoch,
+        place: Option<Sid>,
+    ) -> Option<u32> {
+        self.rules.renew_client_rules(&negotiated.client_id, &mut identity);
+        let existing = self.sessions.find(&negotiated.client_id);
+        if existing.and_then(|slot| self.sessions.at(slot)).is_some_and(|entry| entry.epoch > epoch) {
+            self.counters.inc(Metric::SessionDiscarded);
+            return None;
+        }
+        // CONNACK promises that the session exists, or that the old one is gone. It waits for all changes of its turn, so
+        // during an outage it would fail with those of other clients.
+        let promises = place.is_some()
+            || existing.and_then(|slot| self.sessions.at(slot)?.sid()).is_some()
+            || self.shared.store.as_ref().is_some_and(|store| !matches!(store.state(), State::Down(_)));
+        // A place in the store was claimed for a new session. A session that another CONNECT started meanwhile does not
+        // have it.
+        let is_new = negotiated.clean_start || place.is_some();
+        let resumed = existing.and_then(|slot| self.prepare_existing(slot, is_new));
+        self.outdate_pending_wills(&negotiated.client_id);
+        let now = wall_millis();
+        let slot = match resumed {
+            Some(slot) => {
+                self.counters.inc(Metric::SessionResumed);
+                self.trace_session(slot, "a client resumes its session");
+                slot
+            }
+            None => self.create(&negotiated.client_id, negotiated.version, identity.clone(), History::new(now, now)),
+        };
+        let terms = negotiated.clone();
+        let (connack, limit) = (terms.connack(resumed.is_some()), terms.maximum_packet_size);
+        let entry = self.sessions.at_mut(slot)?;
+        // Do this before writing or closing, because both register the socket by this number.
+        let is_broken = transport.name(&self.registry, slot).is_err();
+        entry.conn = Some(Conn { is_broken, ..Conn::new(transport, connected) });
+        if !entry.is_bridge() {
+            self.shared.connected.add();
+        }
+        (entry.epoch, entry.will_epoch) = (epoch, epoch);
+        entry.history.connected(now, negotiated.username.clone(), &identity.principal);
+        entry.clean_start = negotiated.clean_start;
+        entry.identity = identity;
+        self.set_quota(slot);
+        let version = negotiated.version;
+        let needs_review = resumed.is_some() && self.rules.restricts_subscribers();
+        if resumed.is_some() && !needs_review {
+            self.members_return(slot);
+        }
+        self.keep(slot, place, negotiated.session_expiry > 0);
+        self.step(slot, |session, limits, now, out| {
+            out.promises = promises;
+            codec::connack(&mut out.wire, version, &connack, limit);
+            match needs_review {
+                true => session.attach_on_hold(&mut negotiated, limits, now),
+                false => session.attach(&mut negotiated, limits, now, out),
+            }
+        });
+        if needs_review {
+            self.begin_review(slot);
+        }
+        self.keep_will(slot);
+        for metric in [Metric::ConnackSent, Metric::PacketsSent, Metric::ClientConnected] {
+            self.counters.inc(metric);
+        }
+        self.save(slot);
+        self.arm(slot);
+        self.log_connected(slot, resumed.is_some());
+        self.tell_connected(slot);
+        Some(slot)
+    }
+
+    pub(crate) fn begin_after_answers(&mut self, session: SessionHandle) {
+        self.auto_subscribe(session.slot, Self::begin_after_answers);
+        self.read_on(session);
+    }
+
+    /// Handles bytes that arrived after the CONNECT, and schedules another read if necessary.
+    pub(crate) fn begin(&mut self, slot: u32, rest: &[u8]) {
+        self.auto_subscribe(slot, Self::begin_after_answers);
+        if !rest.is_empty() {
+            self.begin_turn();
+            let used = self.packets(slot, rest, 0);
+            self.keep_partial(slot, &rest[used..], true);
+        }
+        let Some(entry) = self.sessions.at_mut(slot) else { return };
+        let session = entry.handle(slot);
+        let Some(conn) = &mut entry.conn else { return };
+        if conn.is_broken {
+            self.close(slot, Closing::Lost);
+        } else if conn.transport.has_input() {
+            self.intake.look_again(conn, session);
+        }
+    }
+
+    /// Why a client gets no session. Under memory pressure, clients with an existing session may still connect, because
+    /// they drain its queue.
+    pub(crate) fn refusal(&self, client_id: &str, identity: &Identity) -> Option<(ReasonCode, Option<&'static str>)> {
+        if let Some(objection) = self.objection(client_id, identity) {
+            return Some((ReasonCode::NotAuthorized, Some(objection)));
+        }
+        if self.shared.overload.sheds(Step::NewClients) && self.sessions.find(client_id).is_none() {
+            self.counters.inc(Metric::ClientsShed);
+            return Some((ReasonCode::ServerBusy, None));
+        }
+        None
+    }
+
+    /// Why this node is the wrong place for a client's session at the moment.
+    pub(crate) fn unavailability(&self, connected: &Connected) -> Option<&'static str> {
+        if connected.through().state() == listener::State::Drained {
+            return Some("its listener was drained before its CONNECT arrived"); // the node may be about to leave
+        }
+        self.wakeup.is_importing.then_some("the node imports an archive")
+    }
+
+    /// Why a client may not use this client id: another user's session has it, or the client's identity is no longer
+    /// valid for it.
+    pub(crate) fn objection(&self, client_id: &str, identity: &Identity) -> Option<&'static str> {
+        let existing = self.sessions.find(client_id).and_then(|slot| self.sessions.at(slot));
+        if existing.is_some_and(|entry| entry.identity.principal != identity.principal) {
+            return Some(ANOTHERS);
+        }
+        let stands = self.rules.standing(client_id, identity) == Standing::Stands;
+        (!stands).then_some("its user was deleted, disabled or banned, or may not use this client id")
+    }
+
+    /// Whether the session belongs to a deleted user who had the same name.
+    pub(crate) fn has_former_session(&self, client_id: &str) -> bool {
+        let entry = self.sessions.find(client_id).and_then(|slot| self.sessions.at(slot));
+        entry.is_some_and(|entry| self.rules.is_of_former(client_id, &entry.identity))
+    }
+
+    /// Returns a granted claim that the client could not use, so that the registrar and this node agree again. With `is_elsewhere`,
+    /// the claim stays: it tells the next node that there is a session.
+    pub(crate) fn return_claim(&mut self, client_id: &Arc<str>, epoch: Epoch, is_elsewhere: bool) {
+        let is_store_shared = self.journal.moves.is_store_shared;
+        let slot = self.sessions.find(client_id);
+        match slot.and_then(|slot| self.sessions.at_mut(slot)) {
+            Some(entry) if entry.is_departing && !is_store_shared => {} // another node may be fetching it with a lower epoch
+            Some(entry) => entry.epoch = entry.epoch.max(epoch),
+            None if !is_store_shared && (is_elsewhere || self.claims.takeovers.has_earlier(client_id, epoch)) => {}
+            None => self.shared.elsewhere.release(client_id, epoch),
+        }
+    }
+
+    /// Drops the will if it is a bridge's status notice. Returns false for any other will, which the client must learn
+    /// about.
+    pub(crate) fn drop_notice(&self, connected: &Connected, negotiated: &mut Negotiated) -> bool {
+        let Some(will) = negotiated.will.take_if(|will| is_notice(will.message.topic())) else { return false };
+        self.counters.inc(Metric::WillsDropped);
+        let caller = Caller::of(connected, &negotiated.client_id, negotiated.username.as_deref());
+        let reason = format_args!("only the broker can publish to `{}`", will.message.topic()).to_string();
+        self.tell("dropped the will of a bridge", caller, &reason);
+        true
+    }
+
+    pub(crate) fn claim(&self, negotiated: &Negotiated, identity: &Identity) -> Claim {
+        let slot = self.sessions.find(&negotiated.client_id);
+        let known = slot.and_then(|slot| self.sessions.at(slot)).map(|entry| entry.epoch);
+        Claim {
+            client_id: negotiated.client_id.clone(),
+            holder: holder_of(&identity.principal),
+            needs_registrar: false,
+            is_orphan: false,
+            clean_start: negotiated.clean_start,
+            session_expiry: negotiated.session_expiry,
+            known: known.unwrap_or_default(),
+        }
+    }
+}

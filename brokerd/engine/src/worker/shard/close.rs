@@ -1,0 +1,223 @@
+//! Closes connections and ends sessions. Never waits for a client.
+
+use brokerd_base::metrics::Metric;
+use brokerd_base::time::wall_millis;
+use mqtt::session::{Closing, Due, Granted};
+use mqtt::{ReasonCode, Version, codec};
+
+use crate::worker::parts::client_log::refusal::Refusal;
+use crate::worker::sessions::entry::Entry;
+use crate::worker::shard::Shard;
+
+/// Minimum bytes per second of an unfinished packet for its client to count as alive. Even the slowest modems exceed
+/// this.
+const SLOWEST: u64 = 128;
+
+impl Shard {
+    /// Closes a connection. MQTT 5 clients get a DISCONNECT with the reason. Flushes the buffer once without waiting,
+    /// because a client that does not read could otherwise keep its connection forever.
+    pub(crate) fn close(&mut self, slot: u32, closing: Closing) {
+        self.rescue_last_messages(slot, closing);
+        let Some(entry) = self.sessions.at_mut(slot) else {
+            return;
+        };
+        if entry.conn.is_none() {
+            return;
+        }
+        let mut is_unanswered = false;
+        if let Some(conn) = &mut entry.conn {
+            conn.drop_held();
+            is_unanswered = conn.is_unanswered();
+        }
+        let version = entry.session.version();
+        let said = match closing {
+            Closing::Violation(violation) => Some(Refusal::from(violation)),
+            Closing::Server(reason) => Some(Refusal::from(reason)),
+            Closing::Normal | Closing::WithWill | Closing::Redirected | Closing::Lost => None,
+        };
+        if let Some(Refusal { reason, text, .. }) = said.filter(|_| version == Version::V5 && !is_unanswered) {
+            self.counters.inc(Metric::DisconnectSent);
+            self.counters.inc(Metric::PacketsSent);
+            self.step(slot, |session, _, _, out| {
+                let limit = session.connection().map(|connection| connection.maximum_packet_size);
+                codec::disconnect(&mut out.wire, Version::V5, reason, Some(&text), limit);
+            });
+        }
+        if self.watching.traces.are_on() {
+            self.show_last(slot);
+        }
+        self.write(slot);
+        self.log_disconnected(slot, closing);
+        self.drop_conn(slot, closing);
+    }
+
+    pub(crate) fn say_and_drop(&mut self, slot: u32, reason: ReasonCode) {
+        if reason == ReasonCode::SessionTakenOver {
+            self.report_takeover(slot);
+        }
+        self.close(slot, Closing::Server(reason));
+    }
+
+    pub(crate) fn drop_conn(&mut self, slot: u32, closing: Closing) {
+        let now = self.turn.now;
+        let event = self.event(slot, "disconnected");
+        if self.sessions.at(slot).is_some_and(|entry| entry.history.received > 0) {
+            self.hurry_to_peers();
+        }
+        let Some(entry) = self.sessions.at_mut(slot) else {
+            return;
+        };
+        let Some(mut conn) = entry.conn.take() else { return };
+        if closing != Closing::Normal && entry.session.will().is_some() {
+            entry.identity.note_certificate(|| conn.connected.chain(&conn.transport));
+        }
+        conn.transport.close();
+        if let Some(ticket) = conn.partial.take().and_then(|partial| partial.ticket) {
+            self.intake.partials.lock().release(ticket);
+        }
+        let offline = self.offline.add();
+        let keep_alive = entry.session.connection().map_or(0, |connection| connection.keep_alive);
+        entry.history.disconnected(wall_millis(), &conn.connected, keep_alive);
+        self.intake.paced.forget(entry.handle(slot));
+        self.intake.greedy -= usize::from(conn.is_greedy);
+        let (client_id, identity) = (entry.session.client_id().clone(), entry.identity.clone());
+        let (had_will, epoch, is_stored) = (entry.session.will().is_some(), entry.will_epoch, entry.sid().is_some());
+        let will = entry.session.detach(closing, now);
+        let will_is_deleted = had_will && will.is_none() && entry.session.will().is_none();
+        let (is_over, has_own_queue) = (entry.session.expiry() == 0, entry.own_queue() != 0);
+        self.counters.inc(Metric::ClientDisconnected);
+        if !entry.is_bridge() {
+            self.shared.connected.remove();
+        }
+        self.buffer_pool.keep(std::mem::take(&mut conn.wire));
+        // A client that has disconnected reads nothing more, so its socket can close at once.
+        let has_left = !matches!(closing, Closing::Violation(_) | Closing::Server(_));
+        if !has_left || !conn.transport.is_plain() {
+            self.intake.parted.push(conn.transport);
+        }
+        drop(conn.connected);
+        self.caught_up(slot);
+        self.tell_disconnected(slot, event, closing);
+        match will {
+            // The new owner of the session waits for this will.
+            Some(will) if closing == Closing::Server(ReasonCode::SessionTakenOver) => {
+                self.send_will(&client_id, &identity, epoch, will, is_stored);
+            }
+            Some(will) => self.send_own_will(&client_id, &identity, epoch, will, is_stored),
+            None if will_is_deleted => self.withdraw_will(&client_id, epoch),
+            None => self.will_waits(slot),
+        }
+        // After a takeover, the client is already connected again, so the limit for offline sessions does not apply.
+        let is_staying = closing != Closing::Server(ReasonCode::SessionTakenOver);
+        let most = self.shared.settings.max_offline_sessions;
+        let is_crowded = !is_over && is_staying && offline > most && !has_own_queue;
+        if is_crowded {
+            let limit = format!("`persistence.max_offline_sessions` allows {most}");
+            self.log_node_limit("sessions without a connection", &limit);
+        }
+        if is_over || is_crowded {
+            self.end(slot, Metric::SessionTerminated);
+        } else {
+            if is_staying {
+                self.members_away(slot);
+                self.unload(slot);
+            }
+            self.save(slot);
+            self.arm(slot);
+        }
+    }
+
+    /// Ends a session without a connection. Publishes its pending will and removes its subscriptions.
+    pub(crate) fn end(&mut self, slot: u32, why: Metric) {
+        let Some(entry) = self.sessions.at_mut(slot) else {
+            return;
+        };
+        let will = entry.session.take_will(self.turn.now);
+        let (client_id, identity) = (entry.session.client_id().clone(), entry.identity.clone());
+        let of_others: Vec<Granted> = entry.session.subscriptions_of_others().cloned().collect();
+        let gone = entry.session.end_subscriptions();
+        let (epoch, will_epoch, is_stored) = (entry.epoch, entry.will_epoch, entry.sid().is_some());
+        self.turn.paused.remove(&entry.handle(slot));
+        if entry.is_departing {
+            self.claims.takeovers.end_departure(&client_id);
+        }
+        let left = self.reclaim(slot, of_others.iter().cloned(), true);
+        self.forget(slot);
+        self.unindex_all(slot, &of_others, gone);
+        self.sessions.remove(slot);
+        self.offline.remove();
+        self.counters.inc(why);
+        self.pass_on(slot, left);
+        if let Some(will) = will {
+            self.send_own_will(&client_id, &identity, will_epoch, will, is_stored);
+        }
+        if !self.claims.wills.ends(&client_id, epoch) {
+            self.shared.elsewhere.release(&client_id, epoch);
+        }
+        self.sweep_timers();
+    }
+
+    pub(crate) fn session_due(&mut self, slot: u32) {
+        let (now, write_buffer) = (self.turn.now, self.shared.settings.session.write_buffer);
+        let Some(entry) = self.sessions.at_mut(slot).filter(|entry| !entry.is_moving()) else {
+            return;
+        };
+        match entry.session.due(now) {
+            Due::Nothing => {}
+            // A client that the worker does not read is not silent.
+            Due::KeepAlive if entry.conn.as_ref().is_some_and(|conn| conn.is_kept_waiting(write_buffer)) => {
+                entry.session.heard(now);
+            }
+            Due::KeepAlive if is_sending(entry) => entry.session.heard(now),
+            Due::KeepAlive => self.close(slot, Closing::Server(ReasonCode::KeepAliveTimeout)),
+            Due::Unauthenticated => self.close(slot, Closing::Server(ReasonCode::NotAuthorized)),
+            Due::Will(message) => {
+                let (client_id, identity) = (entry.session.client_id().clone(), entry.identity.clone());
+                let (epoch, is_stored) = (entry.will_epoch, entry.sid().is_some());
+                // Its client was never connected to this node.
+                let is_adopted = is_stored && self.turn.service.is_replicated() && entry.history.last().is_none();
+                self.counters.add(Metric::WillsSent, is_adopted.into());
+                self.send_own_will(&client_id, &identity, epoch, message, is_stored);
+                self.save(slot);
+            }
+            Due::Expired => self.end(slot, Metric::SessionTerminated),
+        }
+    }
+
+    /// Closes a connection whose client has connected again. Event rules learn whether that was a clean start.
+    pub(crate) fn drop_taken_over(&mut self, slot: u32, is_clean: bool) {
+        self.ruling.is_discarding = is_clean;
+        self.say_and_drop(slot, ReasonCode::SessionTakenOver);
+        self.ruling.is_discarding = false;
+    }
+
+    /// Prepares the existing session for a CONNECT. Closes its connection, and ends it for a clean start. Returns its
+    /// slot if it continues.
+    pub(crate) fn prepare_existing(&mut self, slot: u32, clean_start: bool) -> Option<u32> {
+        let entry = self.sessions.at(slot)?;
+        if entry.conn.is_some() {
+            self.counters.inc(Metric::SessionTakenover);
+            self.log_takeover(slot);
+            self.drop_taken_over(slot, clean_start); // [MQTT-3.1.4-3]
+        } else {
+            self.session_due(slot); // its will or expiry may be due before its timer has run
+        }
+        // A session with expiry 0 has just ended with its connection.
+        self.sessions.at(slot)?;
+        if clean_start {
+            self.end(slot, Metric::SessionDiscarded);
+            return None;
+        }
+        self.delete_will(slot);
+        self.offline.remove();
+        Some(slot)
+    }
+}
+
+/// Whether the client has been sending one large packet. It may take many keep alive periods and leaves no room for a
+/// PINGREQ.
+fn is_sending(entry: &mut Entry) -> bool {
+    let keep_alive = entry.session.connection().map_or(0, |connection| connection.keep_alive);
+    let partial = entry.conn.as_mut().and_then(|conn| conn.partial.as_mut());
+    partial.is_some_and(|partial| partial.news() as u64 * 2 >= u64::from(keep_alive) * 3 * SLOWEST)
+}

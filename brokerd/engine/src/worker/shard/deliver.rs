@@ -1,0 +1,396 @@
+//! Delivers messages to sessions of this worker, one copy for each session. Queued and retained messages follow as fast
+//! as the client takes them.
+
+use std::sync::Arc;
+
+use brokerd_base::metrics::Metric;
+use brokerd_base::registry::{is_from_outbox, is_will};
+use brokerd_base::router;
+use brokerd_base::router::{OnDelivered, Subscriber, publisher_key};
+use brokerd_base::time::wall_millis;
+use brokerd_base::trace::About;
+use mqtt::message::SharedMessage;
+use mqtt::session::{CopyId, Delivery, Session};
+use mqtt::{MessageId, Receipt};
+
+use crate::worker::journal::transaction::Transaction;
+use crate::worker::parts::takeover::arrivals::Arrival;
+use crate::worker::parts::takeover::seen::Noted;
+use crate::worker::parts::tracer::deliveries::Fates;
+use crate::worker::settings::own_queues::NEEDS_RECEIPT;
+use crate::worker::shard::Shard;
+
+pub(crate) const REPLAY_PAGE_SIZE: usize = 64;
+/// Pages per client before other clients get their turn.
+const MAX_REPLAY_PAGES: usize = 8;
+
+pub(crate) enum ReplayProgress {
+    All,
+    /// Sent a full page, or as much as there was room for.
+    Some,
+    /// Found less than a page, because few topics match. Other clients get their turn first.
+    Sought,
+}
+
+impl Shard {
+    pub(crate) fn delivered(
+        &mut self,
+        batch: Vec<router::Delivery>,
+        done: Option<Arc<OnDelivered>>,
+        transaction: Option<Arc<Transaction>>,
+    ) {
+        let mark = self.journal.mark();
+        self.out.overflows = false;
+        self.hear(&batch);
+        for delivery in batch {
+            match &delivery.shared {
+                None if !self.event_order.admits(delivery.message.id, &self.counters) => {}
+                None => {
+                    let own = self.own_among(&delivery.subscribers, delivery.publisher);
+                    self.deliver_here(&delivery.message, &delivery.subscribers, own, true);
+                    if !is_will(delivery.message.id) {
+                        self.hold_for(&delivery.subscribers, done.as_ref());
+                    }
+                }
+                Some(shared) => {
+                    let member = delivery.subscribers.first();
+                    self.deliver_to_member(&delivery.message, member, shared, done.as_ref());
+                }
+            }
+        }
+        if !self.arrivals.is_empty() {
+            self.arrivals.gaps().hold_receipt(done.as_ref());
+        }
+        if let Some(done) = done.as_ref().filter(|_| self.out.overflows) {
+            done.fail(); // the publishers were accepted too late
+        }
+        if let Some(transaction) = transaction {
+            self.journal.join(transaction, self.worker, mark);
+            self.flush_soon();
+        }
+        self.receipt(done);
+    }
+
+    /// The publisher's own session, if it has moved here and uses No Local.
+    pub(crate) fn own_among(&self, subscribers: &[Subscriber], publisher: u64) -> Option<u32> {
+        let is_own = |one: &&Subscriber| {
+            let entry = self.sessions.at(one.session);
+            one.flags & Subscriber::NO_LOCAL != 0
+                && entry.is_some_and(|entry| publisher_key(entry.session.client_id()) == publisher)
+        };
+        subscribers.iter().filter(|_| publisher != 0).find(is_own).map(|one| one.session)
+    }
+
+    /// Delivers to sessions of this worker. `subscribers` is sorted by session if a session can appear twice. `check`
+    /// looks up each subscription again, because it may have ended while the delivery was on its way.
+    pub(crate) fn deliver_here(
+        &mut self,
+        message: &SharedMessage,
+        subscribers: &[Subscriber],
+        from: Option<u32>,
+        check: bool,
+    ) {
+        if let Some(message_trace) = self.message_trace(message) {
+            let deliver = |shard: &mut Self| shard.deliver_to(message, subscribers, from, check);
+            return self.note_delivery(message_trace, message, subscribers.len(), deliver);
+        }
+        self.deliver_to(message, subscribers, from, check);
+    }
+
+    #[inline]
+    pub(crate) fn deliver_to(
+        &mut self,
+        message: &SharedMessage,
+        subscribers: &[Subscriber],
+        from: Option<u32>,
+        check: bool,
+    ) {
+        if self.watching.traces.are_on() {
+            return self.deliver_traced(message, subscribers, from, check);
+        }
+        self.deliver_untraced(message, subscribers, from, check);
+    }
+
+    pub(crate) fn deliver_untraced(
+        &mut self,
+        message: &SharedMessage,
+        subscribers: &[Subscriber],
+        from: Option<u32>,
+        check: bool,
+    ) {
+        let mut delivery = Delivery {
+            message: message.clone(),
+            qos: message.qos,
+            retain: false,
+            subscription_ids: Box::default(),
+            shared: None,
+        };
+        for of_session in subscribers.chunk_by(|a, b| a.session == b.session) {
+            let slot = of_session[0].session;
+            let Some(entry) = self.sessions.at(slot) else {
+                continue;
+            };
+            if !merge(&mut delivery, of_session, from == Some(slot), check.then_some(&entry.session)) {
+                self.counters.add(Metric::DeliveryDroppedNoLocal, u64::from(from == Some(slot)));
+                continue;
+            }
+            if !self.arrivals.is_empty() && self.arrival_has(slot, &delivery, from) {
+                continue;
+            }
+            self.step(slot, |session, limits, now, out| session.deliver(&delivery, limits, now, out));
+        }
+    }
+
+    #[cold]
+    pub(crate) fn deliver_traced(
+        &mut self,
+        message: &SharedMessage,
+        subscribers: &[Subscriber],
+        from: Option<u32>,
+        check: bool,
+    ) {
+        let about = About { topic: Some(message.topic()), message: message.id, ..About::default() };
+        let (is_followed, mut fates) = (self.watching.traces.concern(&about), Fates::default());
+        if !is_followed && !self.watching.traces.concern_any(subscribers.iter().map(|one| self.about(one.session))) {
+            return self.deliver_untraced(message, subscribers, from, check);
+        }
+        for of_session in subscribers.chunk_by(|a, b| a.session == b.session) {
+            let slot = of_session[0].session;
+            let before = self.before(slot);
+            self.deliver_untraced(message, of_session, from, check);
+            let fate = self.fate(slot, &before, message);
+            if is_followed && let Some(entry) = self.sessions.at(slot) {
+                fates.add(entry.session.client_id(), fate);
+                let matched = of_session.iter().filter_map(|one| entry.session.subscription(one.serial));
+                matched.for_each(|granted| fates.matched(&granted.filter));
+            }
+        }
+        if is_followed {
+            self.tell_fates(message, &fates, None);
+        }
+    }
+
+    /// Sends queued messages, then retained ones, as far as there is room.
+    pub(crate) fn refill(&mut self, slot: u32) {
+        self.step(slot, |session, limits, now, out| session.pump(limits, now, out));
+        for _ in 0..MAX_REPLAY_PAGES {
+            if !self.has_room(slot) {
+                return;
+            }
+            match self.replay_page(slot) {
+                ReplayProgress::All => return,
+                ReplayProgress::Some => {}
+                ReplayProgress::Sought => break,
+            }
+        }
+        self.note_dirty(slot);
+    }
+
+    /// Whether the write buffer and the queue would let a message leave at once.
+    pub(crate) fn has_room(&self, slot: u32) -> bool {
+        let room = self.shared.settings.session.write_buffer;
+        self.sessions.at(slot).is_some_and(|entry| {
+            entry.conn.as_ref().is_some_and(|conn| conn.wire.len() < room && conn.large.is_none())
+                && !entry.session.has_backlog()
+        })
+    }
+
+    /// Sends a page of retained messages, as far as there is room. The rest stays in the store. One message is always
+    /// sent, because the queue may be shorter than a page.
+    pub(crate) fn replay_page(&mut self, slot: u32) -> ReplayProgress {
+        let Some(entry) = self.sessions.at(slot) else {
+            return ReplayProgress::All;
+        };
+        let Some((serial, replay)) = entry.replays.first() else {
+            return ReplayProgress::All;
+        };
+        // The subscription may have been replaced or revoked since the replay began.
+        let Some(granted) = entry.session.subscription(serial).cloned() else {
+            self.forget_replay(slot, serial);
+            return ReplayProgress::Some;
+        };
+        let (now, needs_receipts) = (self.turn.now, entry.is_bridge() && granted.id != 0);
+        let page = self.shared.retained_for(granted.plain()).matching(
+            granted.plain(),
+            replay.after.as_deref(),
+            replay.page,
+            now,
+        );
+        let (mut after, mut sent, count) = (page.next, 0, page.messages.len());
+        let is_sparse = after.is_some() && count < replay.page;
+        for message in page.messages {
+            let qos = message.qos.min(granted.options.qos);
+            let subscription_ids = if granted.id == 0 { Box::default() } else { Box::from([granted.id]) };
+            // Messages for a new subscription have RETAIN 1 [MQTT-3.3.1-8].
+            let mut delivery = Delivery { message: message.clone(), qos, retain: true, subscription_ids, shared: None };
+            if needs_receipts {
+                Receipt::sign(&mut delivery, wall_millis());
+            }
+            self.step(slot, |session, limits, now, out| session.deliver(&delivery, limits, now, out));
+            sent += 1;
+            if sent < count && !self.has_room(slot) {
+                after = Some(message.topic().to_owned());
+                break;
+            }
+        }
+        if let Some(entry) = self.sessions.at_mut(slot) {
+            let is_cut = sent < count;
+            match (after, entry.replays.get_mut(serial)) {
+                (Some(after), Some(replay)) => {
+                    (replay.after, replay.page) = (Some(after), if is_cut { sent } else { REPLAY_PAGE_SIZE });
+                }
+                _ => self.forget_replay(slot, serial),
+            }
+        }
+        if is_sparse { ReplayProgress::Sought } else { ReplayProgress::Some }
+    }
+
+    pub(crate) fn forget_replay(&mut self, slot: u32, serial: u32) {
+        if let Some(entry) = self.sessions.at_mut(slot) {
+            entry.replays.remove(serial);
+        }
+    }
+
+    pub(crate) fn arrived(&mut self, slot: u32, after: u64, is_collecting: bool) {
+        let Some(entry) = self.sessions.at_mut(slot) else { return };
+        let session = entry.handle(slot);
+        self.arrivals.begin(session, after, entry.session.serials(), is_collecting);
+        self.later(self.shared.settings.arrival, move |shard| {
+            if !shard.shared.settings.has_replicas && !shard.journal.moves.is_store_shared {
+                shard.arrivals.absorb(session, &shard.shared.forward.unreachable(0));
+            }
+            shard.arrivals.end(session);
+        });
+    }
+
+    /// The filter of a session that has arrived recently. Costs one check if there are none.
+    pub(crate) fn arrival(&self, slot: u32) -> Option<&Arrival> {
+        if self.arrivals.is_empty() { None } else { self.arrivals.get(self.sessions.handle(slot)?) }
+    }
+
+    pub(crate) fn has_arrived(&self, client_id: &str) -> bool {
+        self.sessions.find(client_id).is_some_and(|slot| self.arrival(slot).is_some())
+    }
+
+    pub(crate) fn arrival_mut(&mut self, slot: u32) -> Option<&mut Arrival> {
+        if self.arrivals.is_empty() { None } else { self.arrivals.get_mut(self.sessions.handle(slot)?) }
+    }
+
+    /// Logs what a session has, for those who look for a message.
+    pub(crate) fn trace_session(&self, slot: u32, what: &'static str) {
+        let Some(entry) = self.sessions.at(slot) else { return };
+        let (in_flight, _, queued, _) = entry.session.depths();
+        tracing::debug!(client = &**entry.session.client_id(), epoch = entry.epoch.0, in_flight, queued, "{what}");
+    }
+
+    /// Starts the filter for a session that was restored with its node. Other nodes may hold messages for it.
+    pub(crate) fn start_duplicate_filter(&mut self, slot: u32) {
+        let last = self.sessions.at(slot).map(|entry| entry.session.kept().last_seq);
+        self.arrived(slot, last.unwrap_or_default(), false);
+    }
+
+    /// Whether other nodes may forward messages for a subscription of this session.
+    pub(crate) fn accepts_forwarded(&self, slot: u32, serial: u32) -> bool {
+        let is_of_first = |arrival: &Arrival| {
+            let entry = self.sessions.at(slot);
+            entry.is_some_and(|entry| entry.session.is_of_first(arrival.serials(), serial))
+        };
+        self.arrival(slot).is_none_or(is_of_first)
+    }
+
+    /// Like [`Self::is_second_copy`], but also true for a message that reached the session's previous node sooner, or
+    /// that has to wait for earlier ones.
+    // These lookups are rare, so they stay out of the loop of a fan-out.
+    #[cold]
+    #[inline(never)]
+    pub(crate) fn arrival_has(&mut self, slot: u32, delivery: &Delivery, from: Option<u32>) -> bool {
+        self.arrival(slot).is_some_and(|arrival| arrival.had_before(delivery.message.id))
+            || self.sessions.handle(slot).is_some_and(|it| self.arrivals.gaps().intercept(it, &delivery.message, from))
+            || self.is_second_copy(slot, delivery.copy_id())
+    }
+
+    /// Notes how far the messages of other workers have arrived. A node without peers skips this, because no session
+    /// can move.
+    pub(crate) fn hear(&mut self, batch: &[router::Delivery]) {
+        // The last turn may have begun before the first peer was up.
+        if self.turn.up.is_empty()
+            && !self.turn.is_logging
+            && !self.shared.settings.has_replicas
+            && self.shared.forward.up().is_empty()
+        {
+            return;
+        }
+        let worker = |delivery: &router::Delivery| (delivery.message.id.origin, delivery.message.id.worker);
+        let runs = batch.chunk_by(|one, next| worker(one) == worker(next));
+        // A group's message may have come by way of another member, ahead of earlier messages.
+        let last = |run: &[router::Delivery]| {
+            run.iter().filter(|one| one.shared.is_none()).map(|one| one.message.id).max_by_key(|id| id.sequence)
+        };
+        runs.filter_map(last).for_each(|id| self.hear_one(id));
+    }
+
+    pub(crate) fn hear_one(&mut self, id: MessageId) {
+        self.arrivals.hear(id);
+        if is_from_outbox(id) {
+            self.outbox.proofs.advance(id);
+        }
+    }
+
+    /// What a departing session has received.
+    pub(crate) fn watermarks_of(&self, slot: u32) -> Vec<MessageId> {
+        let own = MessageId { origin: self.shared.origin, worker: self.worker, sequence: self.last_sequence };
+        self.sessions
+            .handle(slot)
+            .map(|session| self.arrivals.watermarks(session, own, !self.shared.settings.has_replicas))
+            .unwrap_or_default()
+    }
+
+    /// Whether a recently arrived session already has this message. Call this once for each copy.
+    pub(crate) fn is_second_copy(&mut self, slot: u32, copy: CopyId) -> bool {
+        let Some(arrival) = self.arrival_mut(slot).filter(|_| copy.0.sequence != 0) else { return false };
+        let noted = arrival.note(copy);
+        self.counters.add(Metric::DuplicateFilterFull, u64::from(noted == Noted::Unrecorded));
+        noted == Noted::Duplicate
+    }
+}
+
+/// Merges a session's matching subscriptions into one delivery, with the highest QoS and every identifier
+/// [MQTT-3.3.4-2, -3]. Returns false if none remains: subscriptions may have ended, or exclude the client's own
+/// messages by No Local.
+// This runs once per delivery. Without forced inlining, the compiler sometimes emits a call, which adds 45 instructions
+// to the 640 per delivery of a fan-out.
+#[inline(always)]
+fn merge(delivery: &mut Delivery, of_session: &[Subscriber], is_own: bool, check: Option<&Session>) -> bool {
+    let standing = || active_subscriptions(of_session, is_own, check);
+    let Some(qos) = standing().map(|subscriber| subscriber.qos).max() else { return false };
+    let flags = standing().fold(0, |flags, subscriber| flags | subscriber.flags);
+    delivery.qos = delivery.message.qos.min(qos);
+    delivery.retain = delivery.message.retain && flags & Subscriber::RETAIN_AS_PUBLISHED != 0; // [MQTT-3.3.1-12, -13]
+    let has_ids = standing().any(|subscriber| subscriber.subscription_id != 0);
+    if has_ids || !delivery.subscription_ids.is_empty() {
+        set_subscription_ids(delivery, of_session, is_own, check);
+    }
+    true
+}
+
+#[inline(always)]
+fn active_subscriptions<'s>(
+    of_session: &'s [Subscriber],
+    is_own: bool,
+    check: Option<&'s Session>,
+) -> impl Iterator<Item = &'s Subscriber> {
+    of_session.iter().filter(move |subscriber| {
+        let is_echo = is_own && subscriber.flags & Subscriber::NO_LOCAL != 0; // [MQTT-3.8.3-3]
+        !is_echo && check.is_none_or(|session| session.is_subscribed(subscriber.serial))
+    })
+}
+
+/// Sets the Subscription Identifiers, which few clients have.
+#[inline(never)]
+fn set_subscription_ids(delivery: &mut Delivery, of_session: &[Subscriber], is_own: bool, check: Option<&Session>) {
+    if of_session.iter().any(|subscriber| subscriber.flags & NEEDS_RECEIPT != 0) {
+        return Receipt::sign(delivery, wall_millis());
+    }
+    let ids = active_subscriptions(of_session, is_own, check).map(|subscriber| subscriber.subscription_id);
+    delivery.subscription_ids = ids.filter(|id| *id != 0).collect();
+}

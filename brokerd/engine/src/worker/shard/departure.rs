@@ -1,0 +1,473 @@
+//! Gives up a session that another node owns now. The session stays until that node has it, and accepts late messages.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use brokerd_base::metrics::Metric;
+use brokerd_base::registry::batch::Moved;
+use brokerd_base::registry::{Claim, Deletion, Epoch, Fetch, Fetched, Loss, MovingPage, Owned};
+use brokerd_base::time::Reading;
+use mqtt::session::{Granted, Moving};
+use mqtt::{ReasonCode, Time};
+use store::Sid;
+use tokio::sync::oneshot;
+
+use crate::worker::journal::records;
+use crate::worker::mailbox::Mail;
+use crate::worker::parts::takeover::TransferResult;
+use crate::worker::parts::takeover::arrivals::gap_marker;
+use crate::worker::parts::takeover::claims::holder_of;
+use crate::worker::sessions::entry::{Entry, Stay};
+use crate::worker::sessions::table::SessionHandle;
+use crate::worker::shard::Shard;
+use crate::worker::workers::POLL_INTERVAL;
+
+/// How long a transferred session stays if its new owner does not confirm it.
+const MAX_DEPARTURE: Duration = Duration::from_secs(10);
+/// Microseconds after which no CONNECT waits for the previous node any more.
+const LATE: u64 = 1_000_000;
+/// How long a session stays after it moved, and how long its new owner may take to request it.
+pub(crate) const DEPARTURE_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long it stays after the last request, if the transfer did not end: its client was refused and tries again.
+const UNFINISHED_TIMEOUT: Duration = Duration::from_secs(15);
+/// How many milliseconds the transfer waits for the routing of the client's own publications.
+pub(super) const ROUTING_TIMEOUT: u64 = 1_000;
+pub(crate) const PAGE_MESSAGES: usize = 1_024;
+/// Bytes per page. Larger messages are split.
+pub(crate) const PAGE_BYTES: usize = MovingPage::BYTES;
+
+/// A page whose message bodies may still have to be read from the store.
+pub(crate) struct Draft {
+    pub(crate) page: MovingPage,
+    pub(crate) sid: Option<Sid>,
+    pub(crate) messages: Vec<Moving>,
+    pub(crate) has_more: bool,
+    /// The page lacks the messages that went to other members of a group. Until that is committed, the replica has them only in
+    /// this session, which a failover would delete in favour of the new copy.
+    pub(crate) needs_commit: bool,
+    /// Whether the store is known to have its messages.
+    pub(crate) is_stored: bool,
+    pub(crate) clock: Reading,
+}
+
+impl Shard {
+    /// Handles the news that another node owns the client id. `done` is dropped when all receivers have the will of the
+    /// old connection. If the session moves, `done` also waits until the store has all its changes.
+    pub(crate) fn superseded(&mut self, client_id: &str, loss: Loss, done: oneshot::Sender<()>) {
+        let done = Arc::new(done);
+        self.begin_turn();
+        self.claims.takeovers.take_unfinished(client_id); // another node finds the session now
+        let is_late = self.is_late(loss);
+        self.decide_will(client_id, !is_late);
+        // With replicas, a client gets its stored session only from this node. So it has sent no newer messages yet.
+        let may_stay = self.turn.service.is_replicated() && !loss.is_clean;
+        let is_stored = |slot| self.sessions.at(slot).is_some_and(|it| it.sid().is_some());
+        if is_late && let Some(slot) = self.sessions.find(client_id).filter(|slot| !(may_stay && is_stored(*slot))) {
+            self.delete_will(slot);
+        }
+        self.let_go_to(client_id, loss, &done);
+        self.outdate_pending_wills(client_id);
+        self.claims.wills.hold(client_id, &done);
+    }
+
+    /// Whether the client connected elsewhere long ago. Its will would then arrive after its newer messages. Clocks may
+    /// differ, so the age alone is not enough. In addition, nobody must be waiting for this node, or this node must
+    /// have been out of contact.
+    pub(crate) fn is_late(&self, loss: Loss) -> bool {
+        let age = self.shared.hybrid.now().saturating_sub(loss.epoch.0);
+        age > LATE && (!loss.is_awaited || self.shared.forward.may_have_been_away())
+    }
+
+    pub(crate) fn let_go_to(&mut self, client_id: &str, loss: Loss, done: &Arc<oneshot::Sender<()>>) {
+        self.claims.pending.superseded(client_id, loss.epoch);
+        self.claims.adopting.superseded(client_id, loss.epoch);
+        if loss.is_clean {
+            self.claims.pending.note_clean_start(client_id, loss.epoch);
+        }
+        let Some(slot) = self.sessions.find(client_id) else { return };
+        let Some(entry) = self.sessions.at(slot).filter(|entry| entry.epoch < loss.epoch) else { return };
+        if entry.stay == Stay::Incomplete {
+            return; // its move is aborted
+        }
+        let (session, is_stored) = (entry.handle(slot), entry.sid().is_some());
+        if entry.conn.is_some() {
+            self.counters.inc(Metric::SessionTakenover);
+            self.drop_taken_over(slot, loss.is_clean);
+        }
+        let is_store_shared = self.journal.moves.is_store_shared;
+        // A session without a store entry ends with its connection, unless nodes have separate stores. Then it is
+        // transferred like a stored one.
+        let is_kept = self.sessions.get(session).is_some_and(|entry| entry.sid().is_some() || !is_store_shared);
+        if is_kept && !loss.is_clean {
+            self.depart(slot);
+            if is_store_shared {
+                self.flush_departed(session, done.clone(), self.turn.now);
+            }
+        } else if is_kept && self.claims.takeovers.is_told(client_id) {
+            self.drop_moved(slot); // its new node ends it
+        } else if self.sessions.get(session).is_some() {
+            self.end(slot, Metric::SessionDiscarded);
+            if self.turn.service.is_replicated() && is_stored {
+                self.submit(); // the session must not return with a failover
+                self.journal.moves.flushes.push_back((self.journal.last(), done.clone()));
+            }
+        }
+    }
+
+    /// Drops `done` when the shared store has all changes of a session. The packet identifier of a QoS 2 PUBLISH is stored only
+    /// after its routing.
+    pub(crate) fn flush_departed(&mut self, session: SessionHandle, done: Arc<oneshot::Sender<()>>, since: Time) {
+        self.begin_turn();
+        let is_owed = self.sessions.get(session).is_some_and(|entry| entry.session.owed() > 0);
+        if is_owed && self.turn.now.since(since) < ROUTING_TIMEOUT {
+            return self.later(POLL_INTERVAL, move |shard| shard.flush_departed(session, done, since));
+        }
+        self.submit();
+        let last = self.journal.last();
+        if !self.journal.has_answered(last) {
+            self.journal.moves.flushes.push_back((last, done));
+        }
+    }
+
+    /// Marks an offline session as owned by another node. It stays while messages for it may still arrive here.
+    pub(crate) fn depart(&mut self, slot: u32) {
+        let is_store_shared = self.journal.moves.is_store_shared;
+        if is_store_shared {
+            self.remove_passing(slot);
+        }
+        self.submit();
+        let Some(entry) = self.sessions.at_mut(slot).filter(|entry| !entry.is_departing) else { return };
+        entry.is_departing = true;
+        self.trace_session(slot, "another node owns a session now");
+        let Some(entry) = self.sessions.at_mut(slot) else { return };
+        let (session, worker) = (entry.handle(slot), self.worker);
+        if !is_store_shared {
+            return self.await_fetches(session);
+        }
+        entry.session.unload();
+        self.delete_will(slot); // its new owner has it
+        self.members_away(slot);
+        self.later(MAX_DEPARTURE, move |shard| {
+            let is_there = shard.sessions.get(session).is_some_and(|entry| entry.is_departing);
+            if is_there {
+                tracing::debug!(worker, slot, "no node confirmed a transferred session: deleting it here");
+                shard.drop_moved(slot);
+            }
+        });
+    }
+
+    /// Deletes this node's copy of a session that lives on another node. Publishes no will, and does not delete the
+    /// session from a shared store.
+    pub(crate) fn drop_moved(&mut self, slot: u32) {
+        self.begin_turn();
+        if !self.journal.moves.is_store_shared {
+            self.forget(slot);
+            self.delete_will(slot); // its new owner has it
+            self.claims.takeovers.end_departure(&self.sessions.client_id(slot));
+        }
+        self.trace_session(slot, "deleted a session that has moved");
+        let Some((client_id, epoch)) = self.take_away(slot) else { return };
+        self.counters.inc(Metric::SessionMoved);
+        // If the registrar did not learn of the new owner, it still lists this node.
+        self.shared.elsewhere.release(&client_id, epoch);
+    }
+
+    /// Removes a session without a connection from this worker. The store and other nodes are not told.
+    pub(crate) fn take_away(&mut self, slot: u32) -> Option<(Arc<str>, Epoch)> {
+        let entry = self.sessions.at_mut(slot)?;
+        let (client_id, session, epoch) = (entry.session.client_id().clone(), entry.handle(slot), entry.epoch);
+        entry.session.keep(false);
+        let of_others: Vec<Granted> = entry.session.subscriptions_of_others().cloned().collect();
+        let gone = entry.session.end_subscriptions();
+        self.turn.paused.remove(&session);
+        self.unindex_all(slot, &of_others, gone);
+        self.sessions.remove(slot);
+        self.offline.remove();
+        self.sweep_timers();
+        Some((client_id, epoch))
+    }
+
+    /// Keeps a session that was about to leave, unless it was live elsewhere and has ended there. Returns whether there
+    /// was one.
+    pub(crate) fn keep_departing_session(&mut self, client_id: &str, outcome: TransferResult) -> bool {
+        let is_told = self.claims.takeovers.is_told(client_id);
+        let Some(slot) = self.sessions.find(client_id).filter(|_| !is_told || outcome == TransferResult::Late) else {
+            return false;
+        };
+        self.stay(slot)
+    }
+
+    /// Ends the departure of a session. Returns whether there was one.
+    pub(crate) fn stay(&mut self, slot: u32) -> bool {
+        let Some(entry) = self.sessions.at_mut(slot).filter(|entry| entry.is_departing) else { return false };
+        entry.is_departing = false;
+        if entry.sid().is_none() {
+            entry.session.unnumber();
+        }
+        let client_id = self.sessions.client_id(slot);
+        if self.claims.takeovers.is_told(&client_id) {
+            for granted in self.groups_of(slot) {
+                self.index(slot, &granted);
+            }
+            self.members_away(slot);
+        }
+        self.claims.takeovers.end_departure(&client_id);
+        self.arm(slot);
+        true
+    }
+
+    pub(crate) fn groups_of(&self, slot: u32) -> Vec<Granted> {
+        self.sessions.at(slot).map(|entry| entry.session.shared_subscriptions().cloned().collect()).unwrap_or_default()
+    }
+
+    /// Withdraws a departing session from its shared groups. A plain subscriber gets later messages on both nodes, but
+    /// a group's message goes to one member only, and would be deleted with the session here.
+    pub(crate) fn leave_groups(&self, slot: u32) {
+        for granted in self.groups_of(slot) {
+            self.unindex(slot, &granted.filter);
+        }
+    }
+
+    /// Deletes the outdated copy of a session that continued on another node and has ended.
+    pub(crate) fn drop_copy(&mut self, client_id: &str) {
+        let Some(slot) = self.sessions.find(client_id) else { return };
+        if self.sessions.at(slot).is_some_and(|entry| entry.is_departing) {
+            self.drop_moved(slot);
+        }
+    }
+
+    /// Whether a transferred session is gone. It stays until the store has answered for all its messages.
+    pub(crate) fn has_gone(&mut self, client_id: &str, epoch: Epoch, last: &mut Option<u64>) -> bool {
+        let is_store_shared = self.journal.moves.is_store_shared;
+        if is_store_shared && self.claims.takeovers.has_earlier(client_id, epoch) {
+            return false; // an earlier CONNECT is about to give up
+        }
+        let Some(slot) = self.sessions.find(client_id) else { return true };
+        let Some(entry) = self.sessions.at(slot) else { return true };
+        if !is_store_shared && self.arrival(slot).is_some_and(|arrival| arrival.is_collecting()) {
+            return false; // it has just arrived, and still collects messages from its previous owner
+        }
+        if !entry.is_departing || entry.epoch >= epoch {
+            return true; // it belongs to this node, possibly again
+        }
+        if last.is_none() {
+            self.flush();
+        }
+        let last = *last.get_or_insert(self.journal.last());
+        let is_over = self.journal.has_answered(last);
+        if is_over {
+            self.drop_moved(slot);
+        }
+        is_over
+    }
+
+    pub(crate) fn draft(&mut self, fetch: &Fetch) -> Result<Draft, Fetched> {
+        self.begin_turn();
+        if self.claims.takeovers.is_busy(&fetch.client_id, fetch.epoch) || self.lacks_late(&fetch.client_id) {
+            return Err(Fetched::Busy); // it is still arriving here, and can move on afterwards
+        }
+        self.claims.pending.superseded(&fetch.client_id, fetch.epoch);
+        if self.turn.service.is_replicated() {
+            let entry = self.sessions.find(&fetch.client_id).and_then(|slot| self.sessions.at(slot));
+            // "Not here" would count as proof that there is no session.
+            if !self.turn.service.is_serving()
+                || entry.is_some_and(|entry| entry.stay != Stay::Settled || entry.epoch >= fetch.epoch)
+            {
+                return Err(Fetched::Busy);
+            }
+        } else if fetch.is_head && !self.claims.takeovers.may_begin(fetch) {
+            return Err(Fetched::NotHere);
+        }
+        let slot = self.sessions.find(&fetch.client_id).ok_or(Fetched::NotHere)?;
+        let entry = self.sessions.at(slot).filter(|entry| entry.epoch < fetch.epoch);
+        let (session, is_connected) =
+            entry.map(|entry| (entry.handle(slot), entry.conn.is_some())).ok_or(Fetched::NotHere)?;
+        // The other node may want the rest of a transfer to one that has died. Without such a transfer, this session is outdated.
+        let has_begun = self.claims.takeovers.has_begun(&fetch.client_id, fetch.epoch);
+        if !(fetch.is_head || fetch.is_drained || has_begun) {
+            return Err(Fetched::NotHere);
+        }
+        if is_connected {
+            self.counters.inc(Metric::SessionTakenover);
+            self.say_and_drop(slot, ReasonCode::SessionTakenOver);
+        } else if self.wakeup.has_begun {
+            self.session_due(slot); // it may have expired before its timer has run
+        }
+        if self.sessions.get(session).is_none() {
+            return Err(Fetched::NotHere); // it has ended
+        }
+        self.depart(slot);
+        let waited = self.claims.takeovers.asked(fetch, self.turn.now);
+        if fetch.is_drained {
+            self.leave_groups(slot); // this is the last fetch, and every node knows the member on its new node
+        }
+        let clock = self.shared.clock();
+        // A QoS 2 PUBLISH counts as received only after its routing.
+        let is_owed = self.sessions.get(session).is_some_and(|entry| entry.session.owed() > 0);
+        if fetch.is_head && is_owed && waited < ROUTING_TIMEOUT {
+            return Err(Fetched::Busy);
+        }
+        let mut page = MovingPage { wall: clock.wall, ..MovingPage::default() };
+        if fetch.is_head {
+            self.write_head(slot, fetch, clock, &mut page);
+        }
+        if fetch.is_head || fetch.is_drained {
+            page.marks.extend(self.shared.forward.unreachable(0).into_iter().map(gap_marker));
+        }
+        let entry = self.sessions.get(session).ok_or(Fetched::NotHere)?;
+        let (messages, has_more) = match page.record_missing {
+            0 => entry.session.page(fetch.after, PAGE_MESSAGES, PAGE_BYTES),
+            _ => (Vec::new(), true),
+        };
+        let is_member = entry.session.shared_subscriptions().next().is_some();
+        let needs_commit = is_member && self.turn.service.is_replicated() && fetch.after != Fetch::NO_MESSAGE;
+        Ok(Draft { page, sid: entry.sid(), messages, has_more, needs_commit, is_stored: false, clock })
+    }
+
+    /// Adds the session without its messages. The record may span several pages, because clients may have many
+    /// subscriptions. The remaining data follows with its last piece.
+    pub(crate) fn write_head(&mut self, slot: u32, fetch: &Fetch, clock: Reading, page: &mut MovingPage) {
+        let Some(entry) = self.sessions.at(slot) else { return };
+        let write = || {
+            let mut record = Vec::new();
+            store::encode_session(&records::record(entry, clock), &mut record);
+            record.into()
+        };
+        let record = self.claims.takeovers.record(&fetch.client_id, fetch.offset, write);
+        page.record = record.slice(..record.len().min(PAGE_BYTES));
+        page.record_missing = record.len() - page.record.len();
+        if page.record_missing == 0 {
+            page.epoch = entry.epoch;
+            page.received = entry.session.received_ids().map(mqtt::PacketId::get).collect();
+            page.marks = self.watermarks_of(slot);
+            page.unfetched = self.claims.takeovers.late().unfetched(&fetch.client_id);
+        }
+    }
+
+    pub(crate) fn await_fetches(&mut self, session: SessionHandle) {
+        self.members_away(session.slot);
+        let (client_id, now) = (self.sessions.client_id(session.slot), self.turn.now);
+        if let Some(entry) = self.sessions.get_mut(session).filter(|entry| entry.sid().is_none()) {
+            entry.session.number();
+        }
+        self.claims.takeovers.leaves(&client_id, now);
+        self.look_after(session, DEPARTURE_TIMEOUT);
+    }
+
+    pub(crate) fn look_after(&self, session: SessionHandle, patience: Duration) {
+        self.later(patience, move |shard| {
+            shard.begin_turn();
+            let now = shard.turn.now;
+            let is_there = shard.sessions.get_mut(session).is_some_and(|entry| entry.is_departing);
+            if !is_there {
+                return;
+            }
+            let client_id = shard.sessions.client_id(session.slot);
+            let takeovers = &shard.claims.takeovers;
+            let patience = if takeovers.is_told(&client_id) { DEPARTURE_TIMEOUT } else { UNFINISHED_TIMEOUT };
+            match takeovers.silence(&client_id, now) {
+                Some(silence) if silence < patience => shard.look_after(session, patience - silence),
+                _ => shard.queue_unclaimed(session),
+            }
+        });
+    }
+
+    pub(crate) fn queue_unclaimed(&mut self, session: SessionHandle) {
+        if self.claims.takeovers.push_unclaimed(session) {
+            self.shared.boxes.of(self.worker).post(Mail::Unclaimed);
+        }
+    }
+
+    /// See [`brokerd_base::registry::Owners::has_later`].
+    pub(crate) fn has_later_than(&self, client_id: &str, epoch: Epoch) -> Option<bool> {
+        match self.sessions.find(client_id).and_then(|slot| self.sessions.at(slot)) {
+            Some(entry) if entry.epoch > epoch => (entry.stay == Stay::Settled).then_some(true),
+            _ => Some(false),
+        }
+    }
+
+    /// The claim with which this node takes a departing session back.
+    pub(crate) fn claim_back(&mut self, session: SessionHandle) -> Option<Claim> {
+        let entry = self.sessions.get_mut(session).filter(|entry| entry.is_departing)?;
+        Some(Claim {
+            client_id: entry.session.client_id().clone(),
+            holder: holder_of(&entry.identity.principal),
+            needs_registrar: true,
+            is_orphan: true,
+            clean_start: false,
+            session_expiry: entry.session.expiry(),
+            known: entry.epoch,
+        })
+    }
+
+    pub(crate) fn take_session_back(&mut self, session: SessionHandle, epoch: Epoch) {
+        self.begin_turn();
+        let Some(entry) = self.sessions.get_mut(session).filter(|entry| entry.is_departing) else { return };
+        entry.epoch = entry.epoch.max(epoch);
+        self.stay(session.slot);
+        self.save(session.slot);
+    }
+
+    pub(crate) fn abandon(&mut self, session: SessionHandle) {
+        self.begin_turn();
+        let Some(entry) = self.sessions.get_mut(session).filter(|entry| entry.is_departing) else {
+            return;
+        };
+        let (in_flight, _, queued, _) = entry.session.depths();
+        let lost = (in_flight + queued) as u64;
+        let client_id = entry.session.client_id().clone();
+        if self.claims.takeovers.is_told(&client_id) {
+            return self.drop_moved(session.slot); // the new owner has them, but was late to say so
+        }
+        tracing::warn!(client = &*client_id, lost, "deleted a session that another node owns and did not request");
+        self.counters.add(Metric::DeliveryDropped, lost);
+        self.counters.add(Metric::DroppedSuperseded, lost);
+        self.end(session.slot, Metric::SessionTerminated);
+    }
+
+    /// Whether a session would end with this node, although the node that has claimed it may not have it.
+    pub(crate) fn is_only_claimed(&self, entry: &Entry) -> bool {
+        entry.is_departing
+            && !self.turn.service.is_replicated()
+            && !self.claims.takeovers.is_told(entry.session.client_id())
+    }
+
+    /// Deals with the sessions that are still here after their offer. This node takes them back if nobody else has them.
+    pub(crate) fn conclude_offer(&mut self, sessions: Vec<(Owned, Moved)>) {
+        for (Owned { client_id, epoch, .. }, moved) in sessions {
+            let Some(slot) = self.sessions.find(&client_id) else { continue };
+            let entry = self.sessions.at(slot).filter(|entry| entry.epoch == epoch && entry.conn.is_none());
+            match (entry.map(|entry| entry.handle(slot)), moved) {
+                (Some(_), Moved::Yes) => self.drop_moved(slot), // the request to delete it was lost
+                (Some(session), Moved::Unknown) => {
+                    self.depart(slot);
+                    self.queue_unclaimed(session);
+                }
+                _ => {}
+            }
+        }
+    }
+
+    pub(crate) fn delete_offered(&mut self, Owned { client_id, epoch, .. }: &Owned) -> Deletion {
+        let Some(slot) = self.sessions.find(client_id) else { return Deletion::Deleted };
+        if !self.sessions.at(slot).is_some_and(|entry| entry.is_departing && entry.epoch < *epoch) {
+            return Deletion::Refused;
+        }
+        self.delete_will(slot); // its new owner has it
+        self.discard(slot);
+        self.counters.inc(Metric::SessionMoved);
+        Deletion::Deleted
+    }
+
+    pub(crate) fn delete_moved(&mut self, client_id: &str, epoch: Epoch) -> Deletion {
+        self.begin_turn();
+        let Some(slot) = self.sessions.find(client_id) else { return Deletion::Deleted };
+        match self.sessions.at(slot) {
+            Some(entry) if entry.is_departing && entry.epoch < epoch => self.drop_moved(slot),
+            // A clean session has taken its place.
+            Some(entry) if entry.sid().is_none() => {}
+            _ => return Deletion::Refused,
+        }
+        Deletion::Deleted
+    }
+}

@@ -1,0 +1,215 @@
+//! Exclusive subscriptions, `$exclusive/filter`: only one client in the cluster can have each of them. A SUBSCRIBE
+//! first claims the filter from this node's table and from its registrar.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use brokerd_access::auth::Verdict;
+use brokerd_base::metrics::Metric;
+use brokerd_base::registry::{Claim, Epoch, Holder, Service, exclusive_key};
+use mqtt::session::{Granted, Requested};
+use mqtt::{PacketId, ReasonCode};
+use platform::hash::HashSet;
+use tokio::time::Instant;
+
+use crate::worker::mailbox::Mail;
+use crate::worker::parts::exclusives::Reserved;
+use crate::worker::sessions::table::SessionHandle;
+use crate::worker::shard::Shard;
+
+/// Time limit for all claims of one SUBSCRIBE. Filters not claimed by then are refused.
+const CLAIM_TIMEOUT: Duration = Duration::from_secs(2);
+/// How often a claim checks whether a pause of the cluster has ended.
+const RETRY_DELAY: Duration = Duration::from_millis(25);
+
+pub(crate) struct ExclusiveClaim {
+    session: SessionHandle,
+    /// The epoch of the requesting connection.
+    epoch: Epoch,
+    packet_id: Option<PacketId>,
+    requested: Vec<Requested>,
+    allowed: HashSet<u32>,
+    keys: HashSet<Arc<str>>,
+}
+
+impl Shard {
+    /// Activates the subscriptions of a SUBSCRIBE, after claiming the exclusive ones.
+    pub(crate) fn subscribe(&mut self, slot: u32, packet_id: Option<PacketId>, mut requested: Vec<Requested>) {
+        self.counters.add(Metric::SubscribeReceived, u64::from(packet_id.is_some()));
+        let Some(entry) = self.sessions.at(slot) else {
+            return;
+        };
+        let (epoch, session) = (entry.epoch, entry.handle(slot));
+        // The cache may lose the answers while the subscriptions wait for a claim or for their turn.
+        let granted = requested.iter().filter_map(|one| one.outcome.as_ref().ok());
+        let allowed = granted.filter(|it| {
+            self.rules.has_authorizers() && self.check_subscription(slot, it.plain(), it.options.qos) == Verdict::Allow
+        });
+        let allowed = allowed.map(|granted| granted.serial).collect();
+        let keys = self.reserve(slot, &mut requested);
+        if keys.is_empty() {
+            return self.make_live(slot, epoch, packet_id, requested, allowed);
+        }
+        let client_id = self.sessions.client_id(slot);
+        let claiming = ExclusiveClaim { session, epoch, packet_id, requested, allowed, keys };
+        let (shared, worker) = (self.shared.clone(), self.worker);
+        self.runtime.spawn(brokerd_base::boxed(async move {
+            let (until, mut outcomes) = (Instant::now() + CLAIM_TIMEOUT, Vec::new());
+            for key in &claiming.keys {
+                while shared.forward.service() == Service::Paused && Instant::now() < until {
+                    tokio::time::sleep(RETRY_DELAY).await;
+                }
+                // The holder may be in a store that no node has loaded.
+                let knows_holders = matches!(shared.forward.service(), Service::Unreplicated | Service::Serving);
+                let may_claim = knows_holders && Instant::now() < until && shared.exclusives.owned_one(key).is_none();
+                let granted =
+                    if may_claim { shared.elsewhere.claim(exclusive_claim(key, &client_id)).await.ok() } else { None };
+                outcomes.push(granted.map(|grant| grant.epoch));
+            }
+            let settle = move |shard: &mut Self| shard.claimed(claiming, &outcomes);
+            shared.boxes.of(worker).post(Mail::Ask(Box::new(settle)));
+        }));
+    }
+
+    /// Holds the exclusive filters of a session from a store, under its epoch. The registrars learn them with the sessions of
+    /// this node, before they grant anything.
+    pub(crate) fn hold_exclusives(&self, slot: u32) {
+        let Some(entry) = self.sessions.at(slot) else { return };
+        for key in entry.session.subscriptions().filter_map(Granted::exclusive).map(exclusive_key) {
+            self.shared.exclusives.restore(&key, entry.session.client_id(), entry.epoch);
+        }
+    }
+
+    /// Claims the exclusive filters of a session that has arrived from another node. The session loses filters that
+    /// another client has claimed meanwhile.
+    pub(crate) fn claim_exclusives(&mut self, slot: u32) {
+        let Some(entry) = self.sessions.at(slot) else { return };
+        let client_id = entry.session.client_id().clone();
+        let filters: Vec<String> =
+            entry.session.subscriptions().filter_map(|granted| granted.exclusive().map(str::to_owned)).collect();
+        for filter in filters {
+            let key = exclusive_key(&filter);
+            match self.shared.exclusives.reserve(&key, &client_id) {
+                Reserved::Held => continue,
+                Reserved::Taken => {
+                    self.exclusive_lost(&client_id, &filter);
+                    continue;
+                }
+                Reserved::Claim => {}
+            }
+            let claim = exclusive_claim(&key, &client_id);
+            let (shared, worker, client_id) = (self.shared.clone(), self.worker, client_id.clone());
+            self.runtime.spawn(brokerd_base::boxed(async move {
+                let granted = shared.elsewhere.claim(claim).await.ok().map(|grant| grant.epoch);
+                let settle = move |shard: &mut Self| {
+                    if shard.shared.exclusives.settle(&key, granted) {
+                        return;
+                    }
+                    if let Some(epoch) = granted {
+                        shard.shared.elsewhere.release(&key, epoch);
+                    }
+                    shard.exclusive_lost(&client_id, &filter);
+                };
+                shared.boxes.of(worker).post(Mail::Ask(Box::new(settle)));
+            }));
+        }
+    }
+
+    /// Returns the keys to claim. Refuses filters that other clients of this node have. Unauthorized filters are not
+    /// reserved, and are refused later.
+    pub(crate) fn reserve(&mut self, slot: u32, requested: &mut [Requested]) -> HashSet<Arc<str>> {
+        let mut keys = HashSet::default();
+        if !self.shared.settings.session.capabilities.exclusive {
+            return keys;
+        }
+        let client_id = self.sessions.client_id(slot);
+        for one in requested {
+            let Ok(granted) = &one.outcome else { continue };
+            let filter = granted
+                .exclusive()
+                .filter(|filter| self.check_subscription(slot, filter, granted.options.qos) == Verdict::Allow);
+            let (Some(filter), Some(entry)) = (filter, self.sessions.at_mut(slot)) else { continue };
+            let key = exclusive_key(filter);
+            match self.shared.exclusives.reserve(&key, &client_id) {
+                Reserved::Held => {}
+                Reserved::Claim => drop(keys.insert(key)),
+                Reserved::Taken if keys.contains(&key) => {} // twice in one SUBSCRIBE
+                Reserved::Taken => {
+                    self.counters.inc(Metric::ExclusiveRefused);
+                    refuse_subscription(one, |filter| entry.session.forget_subscription(filter));
+                }
+            }
+        }
+        keys
+    }
+
+    pub(crate) fn claimed(&mut self, claiming: ExclusiveClaim, outcomes: &[Option<Epoch>]) {
+        self.begin_turn();
+        let ExclusiveClaim { session, epoch, packet_id, mut requested, allowed, keys } = claiming;
+        let mut refused = HashSet::default();
+        for (key, granted) in keys.into_iter().zip(outcomes) {
+            if !self.shared.exclusives.settle(&key, *granted) {
+                if let Some(epoch) = granted {
+                    self.shared.elsewhere.release(&key, *epoch);
+                }
+                refused.insert(key);
+            }
+        }
+        self.counters.add(Metric::ExclusiveRefused, refused.len() as u64);
+        let Some(entry) = self.sessions.get_mut(session) else {
+            return; // the end of the session has released the claims
+        };
+        for one in &mut requested {
+            let exclusive = one.outcome.as_ref().ok().and_then(Granted::exclusive);
+            if exclusive.is_some_and(|filter| refused.contains(&exclusive_key(filter))) {
+                refuse_subscription(one, |filter| entry.session.forget_subscription(filter));
+            }
+        }
+        self.make_live(session.slot, epoch, packet_id, requested, allowed);
+    }
+
+    /// Releases an exclusive filter, so that another client can subscribe to it.
+    pub(crate) fn let_go(&self, slot: u32, filter: &str) {
+        let key = exclusive_key(filter);
+        if let Some(epoch) = self.shared.exclusives.let_go(&key, &self.sessions.client_id(slot)) {
+            self.shared.elsewhere.release(&key, epoch);
+        }
+    }
+
+    /// Another node got the filter under a higher epoch, so the subscription ends here. MQTT has no way to tell the
+    /// client.
+    pub(crate) fn exclusive_lost(&mut self, client_id: &str, filter: &str) {
+        self.begin_turn();
+        let Some(slot) = self.sessions.find(client_id) else { return };
+        if self.shared.exclusives.is_held_by(&exclusive_key(filter), client_id) {
+            return; // the client has won it back meanwhile
+        }
+        let Some(entry) = self.sessions.at_mut(slot) else { return };
+        let lost = entry.session.subscriptions().find(|granted| granted.exclusive() == Some(filter)).cloned();
+        let Some(lost) = lost else { return };
+        tracing::warn!(client_id, filter, "another client on another node holds the exclusive subscription");
+        entry.session.forget_subscription(&lost.filter);
+        self.unsubscribe(slot, &[lost]);
+        self.counters.inc(Metric::ExclusiveLost);
+    }
+}
+
+fn exclusive_claim(key: &Arc<str>, client_id: &str) -> Claim {
+    Claim {
+        client_id: key.clone(),
+        holder: Holder::of(client_id),
+        needs_registrar: true,
+        is_orphan: false,
+        clean_start: false,
+        session_expiry: 0,
+        known: Epoch(0),
+    }
+}
+
+/// Refuses a subscription. If it replaces an earlier one, the session keeps that.
+fn refuse_subscription(one: &mut Requested, forget: impl FnOnce(&str)) {
+    let outcome = std::mem::replace(&mut one.outcome, Err(ReasonCode::QuotaExceeded));
+    if let Some(granted) = outcome.ok().filter(|_| one.is_new) {
+        forget(&granted.filter);
+    }
+}

@@ -1,0 +1,182 @@
+//! The steps of a worker in a change of the view.
+
+use std::sync::Arc;
+
+use brokerd_base::metrics::Metric;
+use brokerd_base::registry::{Audience, Candidate, Epoch, Replayed, Service, is_sent_once};
+use brokerd_base::router::{Matches, Subscriber};
+use mqtt::{MessageId, ReasonCode};
+use store::{Op, Receipts, SessionHead};
+
+use crate::worker::parts::outbox::Receivers;
+use crate::worker::parts::takeover::recovered::Recovered;
+use crate::worker::sessions::entry::{Entry, Stay};
+use crate::worker::shard::Shard;
+
+impl Shard {
+    pub(crate) fn slots_where(&self, is_wanted: impl Fn(&Entry) -> bool) -> Vec<u32> {
+        let mut slots = Vec::new();
+        self.sessions.walk(0, usize::MAX, |slot, entry| slots.extend(is_wanted(entry).then_some(slot)));
+        slots
+    }
+
+    pub(crate) fn follow_service(&mut self) {
+        self.begin_turn();
+        if self.turn.service == Service::Refusing {
+            let needs_majority =
+                |entry: &Entry| entry.conn.is_some() && (entry.sid().is_some() || entry.session.owed() > 0);
+            for slot in self.slots_where(needs_majority) {
+                self.say_and_drop(slot, ReasonCode::ServerBusy);
+            }
+            self.refuse_rows(|row| {
+                let has_publisher = matches!(row.receivers, Receivers::All { from: Some(_), .. });
+                row.batch.is_none() && has_publisher && !is_sent_once(row.message.id) // nobody would repeat a will
+            });
+        }
+        self.confirm_undecided();
+        self.route_outbox();
+    }
+
+    pub(crate) fn load_session(&mut self, head: SessionHead, receipts: &Arc<Receipts>) {
+        let (client_id, epoch) = (Arc::<str>::from(&*head.client_id), Epoch(head.epoch));
+        let existing = self.sessions.find(&client_id);
+        let has_later = existing.and_then(|slot| self.sessions.at(slot)).is_some_and(|entry| entry.epoch > epoch);
+        let has_ended = self.shared.elsewhere.clean_since(&client_id) > epoch;
+        self.counters.add(Metric::SessionDiscarded, has_ended.into());
+        if has_later || has_ended {
+            return self.note(Op::DropSession { sid: head.sid, epoch: head.epoch }); // a clean start has ended it
+        }
+        if let Some(slot) = existing {
+            self.lose(slot, false);
+        }
+        let was_connected = head.record.as_ref().is_some_and(|record| record.detached_at.is_none());
+        let Some(handle) = self.restore_session(head, Stay::Loaded).and_then(|(slot, _)| self.sessions.handle(slot))
+        else {
+            return;
+        };
+        self.hold_exclusives(handle.slot);
+        self.delete_watermarks();
+        self.recovered.add_session(handle, receipts.clone());
+        if was_connected && self.ruling.has_events {
+            self.recovered.add_connected(client_id, epoch);
+        }
+    }
+
+    /// The stored watermarks do not speak for a session from another store. After a further failure, they would hide the
+    /// messages of an offline store from it. Without them, the other sessions may get these messages twice.
+    pub(crate) fn delete_watermarks(&mut self) {
+        self.outbox.proofs.retain_watermarks(&[], self.receiver(), &mut self.journal.ops);
+        self.flush_soon();
+    }
+
+    /// A node that has run alone has begun its own session for each bridge. That one is later, but has fewer messages.
+    pub(crate) fn prefer_longer_bridge_queue(&mut self, slot: u32, other: &Candidate) {
+        let is_passed = |entry: &&mut Entry| {
+            entry.is_bridge() && entry.epoch <= other.epoch && candidate(entry).queued >= other.queued
+        };
+        if let Some(entry) = self.sessions.at_mut(slot).filter(is_passed) {
+            entry.epoch = Epoch(self.shared.hybrid.above(other.epoch.0));
+            self.save(slot);
+        }
+    }
+
+    /// Deletes a session because another store has a later one.
+    pub(crate) fn lose(&mut self, slot: u32, counts_loss: bool) {
+        let Some(session) = self.sessions.handle(slot) else { return };
+        if self.sessions.at(slot).is_some_and(|entry| entry.conn.is_some()) {
+            self.counters.inc(Metric::SessionTakenover);
+            self.say_and_drop(slot, ReasonCode::SessionTakenOver);
+        }
+        let Some(Candidate { client_id, queued, .. }) = self.sessions.get(session).map(candidate) else { return };
+        if counts_loss && queued > 0 {
+            tracing::warn!(
+                client = &*client_id,
+                lost = queued,
+                "deleted a session, because another node has a later one"
+            );
+            self.counters.add(Metric::DeliveryDropped, queued);
+            self.counters.add(Metric::DroppedSuperseded, queued);
+        }
+        self.drop_moved(slot);
+    }
+
+    pub(crate) fn replay(&mut self, messages: &[Replayed]) -> Vec<(usize, u64)> {
+        let (mut matches, mut receipts) = (Matches::default(), Vec::new());
+        for (place, Replayed { message, publisher, audience, .. }) in messages.iter().enumerate() {
+            receipts.extend(self.outbox.proofs.groups(message.id).map(|group| (place, group)));
+            if *audience == Audience::Nobody || !self.shared.elsewhere.is_current(message.id) {
+                continue;
+            }
+            matches.clear();
+            self.shared.index.matches(message.topic(), &mut matches);
+            matches.local.retain(|one| one.worker == self.worker);
+            matches.local.sort_unstable_by_key(|one| (one.session, one.serial));
+            let of_sessions = matches.local.chunk_by(|one, next| one.session == next.session);
+            let lacking = of_sessions.filter(|of| self.lacks_replayed(of[0].session, message.id, *audience));
+            let subscribers: Vec<Subscriber> = lacking.flatten().copied().collect();
+            self.deliver_here(message, &subscribers, self.own_among(&subscribers, *publisher), true);
+            if *audience == Audience::Everybody {
+                self.hear_one(message.id);
+            }
+        }
+        receipts
+    }
+
+    /// Whether a session lacks a replayed message. Call this once for each replay.
+    pub(crate) fn lacks_replayed(&mut self, slot: u32, id: MessageId, audience: Audience) -> bool {
+        let Some(entry) = self.sessions.at(slot) else { return false };
+        let handle = entry.handle(slot);
+        let Some(lacks) = self.recovered.lacks(handle, entry.session.client_id(), id, audience) else {
+            return audience == Audience::Everybody && !self.arrivals.has_heard(id);
+        };
+        self.arrivals.forget_watermarks(handle); // it may have been a newcomer on its previous node too
+        lacks
+    }
+
+    pub(crate) fn resume(&mut self, origins: Option<&[u64]>) {
+        let (delayed, connected) = self.recovered.finish(origins.is_none());
+        let changes = self.recovered.changes();
+        self.later(self.shared.settings.arrival, move |shard| shard.recovered.forget_recent(changes));
+        for slot in self.slots_where(Entry::is_moving) {
+            self.settle_stay(slot);
+            if let Some(entry) = self.sessions.at(slot).filter(|entry| entry.is_departing) {
+                self.queue_unclaimed(entry.handle(slot)); // its registrar may name the node that has claimed it
+            }
+        }
+        delayed.into_iter().for_each(|kept| self.restore_delayed(kept));
+        self.tell_failure_soon(connected);
+        let Some(origins) = origins else { return };
+        self.outbox.proofs.retain_watermarks(origins, self.receiver(), &mut self.journal.ops);
+        self.outbox.proofs.retain_receipts(origins, &mut self.journal.ops);
+        self.flush_soon();
+    }
+
+    pub(crate) fn close_all(&mut self) {
+        for slot in self.slots_where(|entry| entry.conn.is_some()) {
+            self.say_and_drop(slot, ReasonCode::ServerBusy);
+        }
+    }
+
+    pub(crate) fn evict(&mut self) {
+        self.submit();
+        for slot in self.slots_where(|entry| entry.sid().is_some()) {
+            if let Some((client_id, _)) = self.take_away(slot) {
+                self.claims.takeovers.end_departure(&client_id);
+            }
+        }
+        // The next owner of the store routes its outbox, and keeps the messages for offline stores. The majority has sent the
+        // wills of clean sessions.
+        self.journal.undecided.clear();
+        self.refuse_rows(|_| true);
+        self.outbox.clear();
+        self.recovered = Recovered::default();
+        self.evict_pending();
+        self.delayed.taken_up.clear();
+        self.delayed.heap.drain().for_each(|held| self.shared.delayed.give_back(held.message.heap_size()));
+    }
+}
+
+pub(crate) fn candidate(entry: &Entry) -> Candidate {
+    let (in_flight, _, queued, _) = entry.session.depths();
+    Candidate { client_id: entry.session.client_id().clone(), epoch: entry.epoch, queued: (in_flight + queued) as u64 }
+}

@@ -1,0 +1,233 @@
+//! The end of a turn: one write for each connection, and one batch for each worker and peer. Output that depends on a
+//! commit is held back.
+
+use std::collections::VecDeque;
+use std::io::ErrorKind;
+
+use brokerd_base::metrics::{Metric, Span};
+use tokio::sync::oneshot;
+
+use crate::worker::sessions::connection::Conn;
+use crate::worker::sessions::table::SessionHandle;
+use crate::worker::shard::Shard;
+
+/// Connections written per turn, and as many again of those left over from earlier turns. Without this limit, a message
+/// to ten thousand clients would delay everything else by as many writes.
+const MAX_WRITES_PER_TURN: usize = 128;
+
+impl Shard {
+    pub(crate) fn flush(&mut self) {
+        self.turn.steps = 0; // later steps may need another flush
+        self.indexing.made = 0;
+        self.count_steps();
+        self.end_batch();
+        self.hold_promises();
+        self.post_to_workers();
+        self.turn.is_urgent = false;
+        self.forward_to_peers();
+        let mut dirty = std::mem::take(&mut self.turn.dirty);
+        if dirty.len() > MAX_WRITES_PER_TURN {
+            self.turn.late.extend(dirty.drain(MAX_WRITES_PER_TURN..));
+        }
+        if self.watching.traces.are_on() {
+            self.flush_traced(&mut dirty);
+        }
+        for session in dirty.drain(..) {
+            self.flush_dirty(session);
+        }
+        if self.turn.dirty.is_empty() {
+            self.turn.dirty = dirty;
+        }
+        if !self.turn.late.is_empty() {
+            self.flush_late(MAX_WRITES_PER_TURN);
+        }
+        if let Some(took) = self.turn.watch.stop() {
+            self.counters.took(Span::Turn, took);
+        }
+    }
+
+    /// Whether anything waits for [`Self::flush`]. Too slow for each turn, which is why [`Self::flush_soon`] exists.
+    pub(crate) fn needs_flush(&self) -> bool {
+        let (turn, journal) = (&self.turn, &self.journal);
+        let has_changes = !(journal.ops.is_empty() && journal.unsaved.is_empty() && journal.joined.is_empty());
+        (has_changes && self.shared.store.is_some())
+            || !(journal.receipts.is_empty() && turn.receipts.iter().all(Vec::is_empty))
+            || !(turn.peers_waiting.is_empty() && turn.to_workers.iter().all(Vec::is_empty))
+            || !(turn.dirty.is_empty() && turn.late.is_empty() && turn.promised.is_empty())
+    }
+
+    /// Reports whether everything that this worker has changed so far is committed, with replicas on both nodes.
+    pub(crate) fn when_committed(&mut self) -> oneshot::Receiver<bool> {
+        let (tell, told) = oneshot::channel();
+        if self.journal.pending().is_some() || self.journal.has_failed {
+            self.note_empty_change();
+        }
+        self.flush();
+        match self.journal.pending() {
+            Some(batch) => self.journal.awaited.push_back((batch, tell)),
+            None => drop(tell.send(true)),
+        }
+        told
+    }
+
+    /// Writes to connections left over from earlier turns, oldest first.
+    pub(crate) fn flush_late(&mut self, most: usize) {
+        let mut count = self.turn.late.len().min(most);
+        if self.watching.traces.are_on() {
+            self.flush_late_traced(std::mem::take(&mut count));
+        }
+        for _ in 0..count {
+            if let Some(session) = self.turn.late.pop_front() {
+                self.flush_dirty(session);
+            }
+        }
+        if self.turn.late.is_empty() {
+            self.turn.late = VecDeque::new();
+        } else {
+            self.flush_soon();
+        }
+    }
+
+    pub(crate) fn flush_all(&mut self) {
+        self.flush();
+        self.flush_late(usize::MAX);
+    }
+
+    pub(crate) fn flush_dirty(&mut self, session: SessionHandle) {
+        if let Some(conn) = self.sessions.get_mut(session).and_then(|entry| entry.conn.as_mut()) {
+            conn.is_dirty = false;
+            self.flush_one(session.slot);
+        }
+    }
+
+    /// Writes a connection's buffer and refills it from the session's queue, for a few rounds while the kernel takes
+    /// everything.
+    pub(crate) fn flush_one(&mut self, slot: u32) {
+        const ROUNDS: usize = 4;
+        for _ in 0..ROUNDS {
+            if !self.write(slot) {
+                return;
+            }
+            let Some(entry) = self.sessions.at(slot) else {
+                return;
+            };
+            if !entry.session.has_backlog() && entry.replays.is_empty() {
+                return;
+            }
+            self.refill(slot);
+            if self.watching.traces.are_on() {
+                self.show_refilled(slot);
+            }
+            let is_filled =
+                self.sessions.at(slot).is_some_and(|entry| entry.conn.as_ref().is_some_and(|conn| !conn.is_drained()));
+            if !is_filled {
+                return;
+            }
+        }
+    }
+
+    /// Holds back this turn's promises until the store has answered.
+    pub(crate) fn hold_promises(&mut self) {
+        let was_dirty = std::mem::take(&mut self.journal.has_submitted);
+        let pending = self.journal.pending();
+        let mut is_held = false;
+        let mut promised = std::mem::take(&mut self.turn.promised);
+        for session in promised.drain(..) {
+            let Some(entry) = self.sessions.get_mut(session) else { continue };
+            let depends = was_dirty || entry.sid().is_some();
+            let from = entry.conn.as_mut().and_then(Conn::take_promised);
+            if let (Some(from), Some(batch)) = (from, pending.filter(|_| depends)) {
+                if let Some(conn) = &mut entry.conn {
+                    conn.hold(batch, from);
+                }
+                self.journal.hold(batch, session);
+                is_held = true;
+            }
+        }
+        self.turn.promised = promised;
+        // An urgent batch of this turn has ended the commit delay of the earlier ones already.
+        if is_held && self.turn.is_urgent && !was_dirty {
+            self.shared.store.iter().for_each(|store| store.hurry());
+        }
+    }
+
+    /// Writes a connection's buffer. Returns whether all of it left. A failed write does not close the connection,
+    /// because input that arrived earlier must still be read.
+    pub(crate) fn write(&mut self, slot: u32) -> bool {
+        let write_buffer = self.shared.settings.session.write_buffer;
+        let Some(entry) = self.sessions.at_mut(slot) else { return false };
+        let session = entry.handle(slot);
+        let Some(conn) = &mut entry.conn else { return false };
+        if conn.large.is_some() && !std::mem::replace(&mut conn.is_followed, true) {
+            conn.transport.hold_little();
+        }
+        let mut taken = 0;
+        while !conn.is_broken {
+            // TLS and WebSocket may have taken bytes without sending them, so flush those too.
+            let outcome = match conn.next(taken) {
+                [] => match conn.transport.flush() {
+                    Ok(()) => break,
+                    Err(error) => Err(error),
+                },
+                bytes => conn.transport.try_write(bytes),
+            };
+            match outcome {
+                Ok(written) => {
+                    taken += conn.sent(taken, written);
+                    conn.has_begun |= written > 0;
+                    self.counters.add(Metric::BytesSent, written as u64);
+                    if !self.backlog.is_empty() {
+                        self.backlog.took(slot, written);
+                    }
+                }
+                Err(error) if error.kind() == ErrorKind::Interrupted => {}
+                Err(error) if error.kind() == ErrorKind::WouldBlock => {
+                    conn.block(&self.registry, slot);
+                    conn.drain(taken); // so that its length shows what still waits
+                    return false;
+                }
+                Err(_) => {
+                    conn.is_broken = true;
+                    self.intake.look_again(conn, session);
+                    break;
+                }
+            }
+        }
+        if taken > 0 && conn.wire.len() > 2 * write_buffer {
+            self.intake.look_again(conn, session); // the client may have been paused because of this output
+        }
+        if conn.held.is_some() && !conn.is_broken && conn.free() < conn.wire.len() {
+            conn.drain(taken);
+            return false; // the rest waits for the store
+        }
+        (conn.held, conn.large) = (None, None);
+        let is_broken = conn.is_broken;
+        let buffer = std::mem::take(&mut conn.wire);
+        self.buffer_pool.keep(buffer);
+        !is_broken
+    }
+
+    /// Traces and writes the output of traced connections, and removes them from `dirty`.
+    #[cold]
+    pub(crate) fn flush_traced(&mut self, dirty: &mut Vec<SessionHandle>) {
+        if !self.watching.traces.concern_any(dirty.iter().map(|session| self.about(session.slot))) {
+            return;
+        }
+        dirty.retain(|session| {
+            let is_traced = self.sessions.get(*session).is_some() && self.show(session.slot);
+            if is_traced {
+                self.flush_dirty(*session);
+                self.note_shown(session.slot);
+            }
+            !is_traced
+        });
+    }
+
+    /// The same for connections left over from earlier turns. Also writes to the untraced ones.
+    #[cold]
+    pub(crate) fn flush_late_traced(&mut self, count: usize) {
+        let mut next: Vec<_> = self.turn.late.drain(..count).collect();
+        self.flush_traced(&mut next);
+        next.into_iter().for_each(|session| self.flush_dirty(session));
+    }
+}

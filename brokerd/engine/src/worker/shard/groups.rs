@@ -1,0 +1,244 @@
+//! Delivers messages to members of shared groups, and redirects a message if its member cannot take it.
+//! `router::Groups` chooses the members.
+
+use std::num::NonZeroU32;
+use std::sync::Arc;
+
+use brokerd_base::metrics::Metric;
+use brokerd_base::router;
+use brokerd_base::router::{
+    Chosen, ForGroup, Mailboxes, OnDelivered, Outbound, PeerSet, PeerSlot, Presence, Share, Subscriber, Target, Terms,
+    Ticket, publisher_key,
+};
+use mqtt::Qos;
+use mqtt::message::SharedMessage;
+use mqtt::session::Delivery;
+
+use crate::worker::shard::Shard;
+use crate::worker::turn::Waiting;
+
+/// After so many hops, a message stays with any member, even if another one is in a better state.
+const CHOOSY_HOPS: u8 = 4;
+/// Ends the search for a group whose last member has gone. Each hop follows a member that has moved or left, so a group
+/// with members needs far fewer.
+const MAX_HOPS: u8 = 32;
+
+impl Shard {
+    /// Chooses a member of each matching group. Returns the publisher's key, which `known` may already contain.
+    pub(crate) fn choose_members(
+        &self,
+        topic: &str,
+        from: Option<u32>,
+        known: Option<u64>,
+        up: PeerSet,
+        chosen: &mut Vec<Chosen>,
+    ) -> u64 {
+        let groups = self.shared.index.groups();
+        if groups.is_empty() {
+            return known.unwrap_or(0);
+        }
+        let publisher = from.filter(|_| groups.goes_by_publisher()).and_then(|slot| self.sessions.at(slot));
+        let key = known.or_else(|| Some(publisher_key(publisher?.session.client_id()))).unwrap_or(0);
+        groups.choose(&Terms { topic, key, peers: up, here: true }, chosen);
+        key
+    }
+
+    pub(crate) fn serve_members(
+        &mut self,
+        message: &SharedMessage,
+        chosen: &[Chosen],
+        key: u64,
+        from: Option<u32>,
+        ticket: Option<Ticket>,
+    ) {
+        for Chosen { group, target } in chosen {
+            if let Target::Here(member) = target {
+                let for_group = ForGroup { group: group.clone(), key, hops: 0, floor: self.outbox.floor() };
+                if member.worker == self.worker {
+                    self.deliver_to_member(message, Some(member), &for_group, None);
+                } else {
+                    self.hand_over(member.worker, message, &[*member], Some(for_group), from, ticket);
+                }
+            }
+        }
+    }
+
+    /// Keeps a message for the matching groups that have members only on nodes that are down. The members' sessions return
+    /// with their node, or from its replica. Adds these groups to `chosen`, so that no flooded peer serves them too.
+    pub(crate) fn serve_members_of_away_peers(&mut self, message: &SharedMessage, key: u64, chosen: &mut Vec<Chosen>) {
+        let first = chosen.len();
+        self.choose_remaining_members(message.topic(), key, self.turn.away, chosen);
+        for Chosen { group, target } in &chosen[first..] {
+            if let Target::There(peer) = *target {
+                self.keep_for_member(peer, message, ForGroup { group: group.clone(), key, hops: 0, floor: 0 });
+            }
+        }
+    }
+
+    /// Adds a member on one of these peers for each matching group that `chosen` lacks.
+    #[cold]
+    pub(crate) fn choose_remaining_members(&self, topic: &str, key: u64, peers: PeerSet, chosen: &mut Vec<Chosen>) {
+        let mut found = Vec::new();
+        self.shared.index.groups().choose(&Terms { topic, key, peers, here: false }, &mut found);
+        found.retain(|one| chosen.iter().all(|other| other.group != one.group));
+        chosen.append(&mut found);
+    }
+
+    pub(crate) fn keep_for_member(&mut self, peer: PeerSlot, message: &SharedMessage, for_group: ForGroup) {
+        let ForGroup { group, key, hops, floor } = for_group;
+        let share = Share { serve: vec![group], key, hops, floor, only_groups: true, waits: true, ..Share::default() };
+        let outbound =
+            Outbound { message: message.clone(), ticket: None, share: Some(Arc::new(share)), retained_at: 0 };
+        self.turn.send(peer, outbound);
+        self.flush_soon();
+    }
+
+    /// Delivers to a member. Another member gets the message if this one has left, or if another is in a better state.
+    pub(crate) fn deliver_to_member(
+        &mut self,
+        message: &SharedMessage,
+        member: Option<&Subscriber>,
+        for_group: &ForGroup,
+        done: Option<&Arc<OnDelivered>>,
+    ) {
+        let mut is_offline = false;
+        let is_here = |member: &&Subscriber| {
+            let entry = self.sessions.at(member.session);
+            entry.is_some_and(|entry| {
+                is_offline = entry.conn.is_none();
+                let better = match entry.conn {
+                    None => Some(Presence::Behind),
+                    Some(_) => self.is_passed_over(member.session).then_some(Presence::Ready),
+                };
+                let is_others = for_group.hops < CHOOSY_HOPS && better.is_some_and(|it| self.has(&for_group.group, it));
+                let has_left = entry.is_departing && self.claims.takeovers.is_told(entry.session.client_id());
+                entry.session.is_subscribed(member.serial) && !is_others && !has_left
+            })
+        };
+        let Some(member) = member.filter(is_here) else {
+            return self.redispatch(message, for_group, done);
+        };
+        if self.turn.service.is_replicated() && message.qos != Qos::AtMostOnce {
+            // Of the two sessions that exist during a move, one is deleted.
+            if let Some(entry) = self.sessions.at(member.session).filter(|entry| entry.is_moving()) {
+                return self.queue_for_group(message, for_group, Some(entry.handle(member.session)), done);
+            }
+            self.note_receipt(message, for_group);
+            self.receipt(done.cloned());
+        }
+        if is_offline {
+            self.note_offline_message(&for_group.group, member.session);
+        }
+        let retain = message.retain && member.flags & Subscriber::RETAIN_AS_PUBLISHED != 0;
+        let subscription_ids =
+            if member.subscription_id == 0 { Box::default() } else { [member.subscription_id].into() };
+        let (qos, shared) = (message.qos.min(member.qos), NonZeroU32::new(member.serial));
+        let delivery = Delivery { message: message.clone(), qos, retain, subscription_ids, shared };
+        let before = self.watching.traces.are_on().then(|| self.before(member.session));
+        let give = |shard: &mut Self| {
+            shard.step(member.session, |session, limits, now, out| session.deliver(&delivery, limits, now, out));
+        };
+        match self.message_trace(message) {
+            None => give(self),
+            Some(message_trace) => self.note_delivery(message_trace, message, 1, give),
+        }
+        if let Some(before) = before {
+            self.trace_member(member.session, &before, message, &for_group.group);
+        }
+    }
+
+    /// Sends a message to another member than the chosen one. `done` waits for the delivery.
+    pub(crate) fn redispatch(
+        &mut self,
+        message: &SharedMessage,
+        for_group: &ForGroup,
+        done: Option<&Arc<OnDelivered>>,
+    ) {
+        if self.turn.service.is_replicated() && message.qos != Qos::AtMostOnce {
+            self.queue_for_group(message, for_group, None, done);
+        } else {
+            self.choose_again(message, for_group, done);
+        }
+    }
+
+    pub(crate) fn choose_again(
+        &mut self,
+        message: &SharedMessage,
+        for_group: &ForGroup,
+        done: Option<&Arc<OnDelivered>>,
+    ) {
+        let ForGroup { group, key, hops, floor } = for_group;
+        let (groups, forward) = (self.shared.index.groups(), &self.shared.forward);
+        // Read first, so that a peer that is returning right now is in one of the two sets.
+        let away = if message.qos == Qos::AtMostOnce { PeerSet::default() } else { forward.away() };
+        let terms = Terms { topic: message.topic(), key: *key, peers: forward.up(), here: !self.is_stopping };
+        let target = groups.choose_in(group, &terms);
+        if target.is_none()
+            && let Some(Target::There(peer)) = groups.choose_in(group, &Terms { peers: away, here: false, ..terms })
+        {
+            return self.keep_for_member(peer, message, for_group.clone());
+        }
+        // A member may have moved to a peer whose latest routes have not arrived. That peer may still count as down.
+        let target = target.or_else(|| forward.flood().iter().next().map(Target::There));
+        if target.is_none()
+            && *hops < MAX_HOPS
+            && let Some(peer) = away.iter().next()
+        {
+            return self.keep_for_member(peer, message, ForGroup { hops: hops + 1, ..for_group.clone() });
+        }
+        let Some(target) = target.filter(|_| *hops < MAX_HOPS) else {
+            tracing::debug!(
+                group = &**group,
+                hops,
+                topic = message.topic(),
+                "dropped a message: its group has no member"
+            );
+            self.counters.inc(Metric::MessagesDropped);
+            self.counters.inc(Metric::DroppedNoSubscribers);
+            return;
+        };
+        self.counters.inc(Metric::SharedRedispatched);
+        let for_group = ForGroup { group: group.clone(), key: *key, hops: hops + 1, floor: *floor };
+        match target {
+            Target::Here(member) if member.worker == self.worker => {
+                self.deliver_to_member(message, Some(&member), &for_group, done);
+            }
+            Target::Here(member) => {
+                let subscribers = [member].into();
+                let shared = Some(for_group);
+                let delivery = router::Delivery { message: message.clone(), subscribers, shared, publisher: 0 };
+                self.shared.boxes.deliver(member.worker, vec![delivery], done.cloned());
+            }
+            Target::There(peer) => {
+                let waiting = Waiting::redispatched(done.cloned(), 1);
+                let ticket = (message.qos != Qos::AtMostOnce).then(|| self.turn.wait(self.worker, waiting));
+                let ForGroup { group, key, hops, floor } = for_group;
+                let share = Share { serve: vec![group], key, hops, floor, only_groups: true, ..Share::default() };
+                let outbound =
+                    Outbound { message: message.clone(), ticket, share: Some(Arc::new(share)), retained_at: 0 };
+                self.turn.send(peer, outbound);
+                self.flush_soon();
+            }
+        }
+    }
+}
+
+/// Tells a peer which groups to serve. `plain` are the peers with known plain subscribers. `flooded` are those that get all
+/// messages, because this node is not in sync with them.
+pub(crate) fn share_for_peer(
+    peer: PeerSlot,
+    plain: PeerSet,
+    flooded: PeerSet,
+    chosen: &[Chosen],
+    (key, floor): (u64, u64),
+) -> Option<Arc<Share>> {
+    let is_its = |chosen: &&Chosen| chosen.target == Target::There(peer);
+    let serve: Vec<Arc<str>> = chosen.iter().filter(is_its).map(|chosen| chosen.group.clone()).collect();
+    if !flooded.contains(peer) {
+        let share = Share { serve, key, floor, only_groups: !plain.contains(peer), ..Share::default() };
+        return (!share.serve.is_empty()).then(|| Arc::new(share));
+    }
+    let served = chosen.iter().filter(|chosen| !is_its(chosen)).map(|chosen| chosen.group.clone()).collect();
+    let is_guess = serve.is_empty() && !plain.contains(peer);
+    Some(Arc::new(Share { serve, served, flooded, is_guess, key, floor, ..Share::default() }))
+}

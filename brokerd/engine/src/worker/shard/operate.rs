@@ -1,0 +1,230 @@
+//! The steps of a worker for operators and bridges: new settings, redirects, deletions and imports.
+
+use std::num::NonZeroU32;
+use std::sync::Arc;
+
+use brokerd_base::metrics::Metric;
+use brokerd_base::retain::What;
+use brokerd_base::router::Outcome;
+use mqtt::session::{Closing, Delivery, Granted, Session};
+use mqtt::{Message, Qos, ReasonCode, Version, codec, topic};
+use store::{Op, Stamp, Store, Stored};
+use tokio::sync::oneshot;
+
+use crate::worker::journal::records;
+use crate::worker::shard::Shard;
+use crate::worker::shard::review::MAX_CLOSED_PER_TURN;
+use crate::worker::shared::Shared;
+use crate::worker::turn::Waiting;
+
+/// Sessions checked per turn.
+const LISTENER_PAGE_SIZE: usize = 10_000;
+/// Sessions visited per turn, which takes about a millisecond.
+const SCAN_LIMIT: usize = 64 * 1024;
+
+/// What the DISCONNECT for MQTT 5 clients contains. MQTT 3 clients are just closed.
+#[derive(Clone, Debug)]
+pub struct Redirect {
+    /// 0x9C for a temporary move, 0x9D for a permanent one.
+    pub reason: ReasonCode,
+    /// Server References, distributed among the clients. May be empty.
+    pub references: Vec<String>,
+}
+
+pub(crate) struct Removed {
+    pub(crate) ops: Vec<Op>,
+    pub(crate) next: Option<String>,
+    pub(crate) store: Option<Arc<Store>>,
+}
+
+impl Shard {
+    pub(crate) fn reconfigure(&mut self, new: Arc<Shared>) {
+        self.begin_turn();
+        let old = std::mem::replace(&mut self.shared, new.clone());
+        let slow_qos0 = self.limits.queue.slow_qos0; // off under memory pressure
+        self.limits = new.settings.session.clone();
+        self.limits.queue.slow_qos0 = slow_qos0;
+        self.intake.partials.lock().most = new.settings.max_partial_bytes / new.boxes.iter().len();
+        // The tags are places in the table, so they must change in the same step as the table.
+        for client_id in old.settings.own_queues.client_ids().chain(new.settings.own_queues.client_ids()) {
+            if let Some(slot) = self.sessions.find(client_id) {
+                self.retag(slot);
+            }
+        }
+    }
+
+    pub(crate) fn retag(&mut self, slot: u32) {
+        let (Some(entry), queues) = (self.sessions.at_mut(slot), &self.shared.settings.own_queues) else { return };
+        entry.session.tag = queues.find(entry.session.client_id(), &entry.identity);
+        if entry.own_queue() == 0 {
+            return self.accept_again(slot);
+        }
+        if !queues.at(entry.own_queue()).queue.refuses(entry.session.depths().3) {
+            self.accept_again(slot);
+        }
+        self.caught_up(slot); // no publisher waits for a client with its own queue
+        self.follow_own_queue(slot);
+    }
+
+    pub(crate) fn follow_listeners(&mut self, place: u32) -> (Option<u32>, u64) {
+        self.begin_turn();
+        let (mut slots, mut closed) = (Vec::new(), 0);
+        let next = self.sessions.walk(place, LISTENER_PAGE_SIZE, |slot, _| slots.push(slot));
+        for slot in slots {
+            if closed >= MAX_CLOSED_PER_TURN {
+                return (Some(slot), closed);
+            }
+            let Some(entry) = self.sessions.at_mut(slot) else { continue };
+            let Some(conn) = &mut entry.conn else { continue };
+            conn.connected.follow_reload();
+            if self.rules.needs_login(&entry.identity, conn.connected.allows_anonymous()) {
+                self.say_and_drop(slot, ReasonCode::NotAuthorized);
+                closed += 1;
+            }
+        }
+        (next, closed)
+    }
+
+    /// Returns how many clients were disconnected, and the slot to continue from.
+    pub(crate) fn send_away(&mut self, from: u32, at_most: usize, to: &Redirect) -> (usize, u32) {
+        if at_most == 0 {
+            return (0, from);
+        }
+        self.begin_turn();
+        let (mut slots, mut looked, mut next) = (Vec::new(), 0, 0);
+        for at in from..self.sessions.places() {
+            if slots.len() == at_most || looked == SCAN_LIMIT {
+                next = at;
+                break;
+            }
+            looked += 1;
+            if self.sessions.at(at).is_some_and(|entry| entry.conn.is_some()) {
+                slots.push(at);
+            }
+        }
+        for slot in &slots {
+            self.redirect_client(*slot, to);
+        }
+        (slots.len(), next)
+    }
+
+    /// Keeps the will, because a server's DISCONNECT does not delete it (MQTT 5, 3.1.2.5). Without a delay, the will is
+    /// published now. Otherwise it waits for the client to reconnect to any node.
+    pub(crate) fn redirect_client(&mut self, slot: u32, to: &Redirect) {
+        let Some(entry) = self.sessions.at_mut(slot) else { return };
+        let Some(conn) = &mut entry.conn else { return };
+        conn.drop_held();
+        if entry.session.version() == Version::V5 && !conn.is_unanswered() {
+            let reference = to.references.get(slot as usize % to.references.len().max(1)).map(String::as_str);
+            self.counters.inc(Metric::DisconnectSent);
+            self.counters.inc(Metric::PacketsSent);
+            self.step(slot, |session, _, _, out| {
+                let limit = session.connection().map(|connection| connection.maximum_packet_size);
+                codec::redirect(&mut out.wire, to.reason, reference, limit);
+            });
+        }
+        self.counters.inc(Metric::ClientSentAway);
+        self.close(slot, Closing::Redirected);
+    }
+
+    pub(crate) fn remove_retained(&mut self, filter: Option<&str>, after: Option<&str>, limit: usize) -> Removed {
+        self.refresh_now();
+        let (retained, now) = (&self.shared.retained, self.turn.now);
+        let page = match filter {
+            Some(filter) => retained.matching(filter, after, limit, now),
+            None => retained.all(after, limit, now),
+        };
+        let mut ops = Vec::with_capacity(page.messages.len());
+        for message in page.messages {
+            // A message without payload deletes the retained one, which always succeeds. Peers learn of the deletion
+            // when they compare retained messages.
+            let mut deletion = Message::new(message.topic(), &[], &[]);
+            deletion.id.origin = self.shared.origin;
+            let set = retained.set_at(Arc::new(deletion), |floor| self.shared.hybrid.above(floor));
+            let Ok((stamp, what)) = set else { continue };
+            let (topic, stamp) = (message.topic().into(), Stamp { hlc: stamp.hlc, node: stamp.node });
+            ops.push(match what {
+                What::Deleted => Op::PutRetained { topic, stamp, message: None, expires_at: None },
+                _ => Op::DropRetained { topic, stamp },
+            });
+        }
+        Removed { ops, next: page.next, store: self.shared.store.clone() }
+    }
+
+    pub(crate) fn enqueue(&mut self, slot: u32, messages: Vec<Message>) -> Option<oneshot::Receiver<bool>> {
+        self.begin_turn();
+        if self.store_trouble().is_some() || self.sessions.at(slot)?.is_moving() {
+            return None;
+        }
+        for mut message in messages {
+            self.identify(&mut message);
+            let (message, qos, subscription_ids) = (Arc::new(message), Qos::AtLeastOnce, Box::default());
+            let delivery = Delivery { message, qos, retain: false, subscription_ids, shared: None };
+            self.step(slot, |session, limits, now, out| session.deliver(&delivery, limits, now, out));
+        }
+        let (told, stored) = oneshot::channel();
+        if self.shared.store.is_some() {
+            let ticket = self.turn.wait(self.worker, Waiting::Published { told, remaining: 1, worst: Outcome::Done });
+            self.confirm_with_batch(Some(ticket));
+        } else {
+            let _ = told.send(true); // the receiver is right here
+        }
+        Some(stored)
+    }
+
+    pub(crate) fn disconnect_clients(&mut self) {
+        self.begin_turn();
+        let was_stopping = std::mem::replace(&mut self.is_stopping, true);
+        let is_client = |slot: &u32| self.sessions.at(*slot).is_some_and(|it| it.conn.is_some() && !it.is_bridge());
+        for slot in self.sessions.slots().filter(is_client).collect::<Vec<_>>() {
+            self.say_and_drop(slot, ReasonCode::ServerShuttingDown);
+        }
+        self.is_stopping = was_stopping;
+    }
+
+    /// The timers that end these pauses are due at once, but wait for the import.
+    pub(crate) fn stop_reading(&mut self) {
+        for slot in self.slots_where(|entry| entry.conn.as_ref().is_some_and(|conn| !conn.is_paced)) {
+            let Some(entry) = self.sessions.at_mut(slot) else { continue };
+            entry.conn.iter_mut().for_each(|conn| conn.is_paced = true);
+            self.intake.paced.until.set(self.turn.now, entry.handle(slot));
+        }
+    }
+
+    pub(crate) fn merge_messages(&mut self, slot: u32, messages: Vec<Stored>) -> u64 {
+        self.begin_turn();
+        let Some(entry) = self.sessions.at(slot) else { return 0 };
+        let (clock, all, is_offline) = (self.shared.clock(), messages.len(), entry.conn.is_none());
+        let mut deliveries: Vec<_> = messages.into_iter().map(|stored| records::delivery(stored, clock)).collect();
+        deliveries.retain_mut(|delivery| entry.is_bridge() || assign_subscriptions(delivery, &entry.session));
+        for metric in [Metric::DeliveryDropped, Metric::DeliveryDroppedForbidden] {
+            self.counters.add(metric, (all - deliveries.len()) as u64);
+        }
+        deliveries.iter_mut().for_each(|delivery| self.identify(Arc::make_mut(&mut delivery.message)));
+        self.step(slot, |session, limits, now, out| {
+            // Each of the two queues was within its limits, and nobody could take messages meanwhile.
+            let mut limits = limits.clone();
+            (limits.queue.depth, limits.queue.bytes, limits.queue.flowing_bytes) = (usize::MAX, usize::MAX, 0);
+            deliveries.iter().for_each(|delivery| session.deliver(delivery, &limits, now, out));
+            out.fills = true;
+        });
+        if is_offline {
+            self.note_offline_member(slot, false);
+        }
+        deliveries.len() as u64
+    }
+}
+
+/// Returns false if no subscription matches. Nothing shows then that the client may have the message.
+fn assign_subscriptions(delivery: &mut Delivery, session: &Session) -> bool {
+    let brings = |granted: &&Granted| {
+        let filter = topic::parse_share(granted.plain()).map_or(granted.plain(), |(_, inner)| inner);
+        granted.is_shared() == delivery.shared.is_some() && topic::matches(filter, delivery.message.topic())
+    };
+    let most = if delivery.shared.is_some() { 1 } else { usize::MAX };
+    let matching: Vec<_> = session.subscriptions().filter(brings).take(most).collect();
+    let Some(first) = matching.first() else { return false };
+    delivery.shared = delivery.shared.and(NonZeroU32::new(first.serial));
+    delivery.subscription_ids = matching.iter().map(|granted| granted.id).filter(|id| *id != 0).collect();
+    true
+}

@@ -1,0 +1,168 @@
+//! Passes packets to their session, and performs what the session requests. Re-authentication runs in a task.
+
+use std::time::Duration;
+
+use brokerd_access::auth::{Conversation, Credentials, Identity, Standing, Step};
+use brokerd_base::metrics::Metric;
+use brokerd_base::registry::Epoch;
+use mqtt::packet::{AckKind, Packet};
+use mqtt::session::{Closing, Event, Verdict};
+use tokio::time::timeout;
+
+use crate::worker::mailbox::Mail;
+use crate::worker::sessions::table::SessionHandle;
+use crate::worker::settings::rewrite::Who;
+use crate::worker::shard::Shard;
+
+impl Shard {
+    pub(crate) fn handle_packet(&mut self, slot: u32, packet: Packet<'_>) {
+        self.count_packet(&packet);
+        self.step(slot, |session, limits, now, out| session.packet(packet, limits, now, out));
+        self.carry_out(slot);
+    }
+
+    pub(crate) fn carry_out(&mut self, slot: u32) {
+        let mut events = std::mem::take(&mut self.out.events);
+        for event in events.drain(..) {
+            match event {
+                Event::Publish(message, token) => self.publish(slot, message, token),
+                Event::Subscribe(packet_id, requested) => self.subscribe(slot, Some(packet_id), requested),
+                Event::SubscribeLong(long) => self.subscribe_long(slot, long),
+                Event::Unsubscribe(gone) => self.unsubscribe(slot, &gone),
+                Event::UnsubscribeLong(long) => self.unsubscribe_long(slot, long),
+                Event::Authenticate { begins, data } => self.authenticate(slot, begins, data),
+                Event::Close(Closing::Violation(violation)) => self.violated(slot, violation, &[]),
+                Event::Close(closing) => self.close(slot, closing),
+            }
+        }
+        self.out.events = events;
+    }
+
+    pub(crate) fn count_packet(&self, packet: &Packet<'_>) {
+        self.counters.inc(match packet {
+            Packet::Ack(ack) => match ack.kind {
+                AckKind::PubAck => Metric::PubackReceived,
+                AckKind::PubRec => Metric::PubrecReceived,
+                AckKind::PubRel => Metric::PubrelReceived,
+                AckKind::PubComp => Metric::PubcompReceived,
+            },
+            Packet::Unsubscribe(_) => Metric::UnsubscribeReceived,
+            Packet::PingReq => Metric::PingreqReceived,
+            Packet::Disconnect(_) => Metric::DisconnectReceived,
+            Packet::Connect(_) => Metric::ConnectReceived,
+            Packet::Publish(_) | Packet::Subscribe(_) | Packet::Auth(_) => return, // counted where they are handled
+        });
+        match packet {
+            Packet::Unsubscribe(_) => self.counters.inc(Metric::UnsubackSent),
+            Packet::PingReq => self.counters.inc(Metric::PingrespSent),
+            _ => return,
+        }
+        self.counters.inc(Metric::PacketsSent);
+    }
+
+    /// Rewrites topics before the session processes the packet.
+    pub(crate) fn packet(&mut self, slot: u32, packet: Packet<'_>) {
+        if self.shared.rewrite.is_empty() {
+            return self.handle_packet(slot, packet);
+        }
+        let (shared, client_id) = (self.shared.clone(), self.sessions.client_id(slot));
+        let username = self.sessions.at(slot).and_then(|entry| entry.username().map(str::to_owned));
+        let who = Who { client_id: &client_id, username: username.as_deref() };
+        let (rewrite, mut bytes) = (&shared.rewrite, Vec::new());
+        match packet {
+            Packet::Publish(publish) => match rewrite.name(publish.topic, who) {
+                Some(topic) => {
+                    self.handle_packet(slot, Packet::Publish(mqtt::packet::Publish { topic: &topic, ..publish }))
+                }
+                None => self.handle_packet(slot, packet),
+            },
+            Packet::Subscribe(subscribe) => {
+                let renamed = subscribe.renamed(|filter| rewrite.filter(filter, who), &mut bytes);
+                self.handle_packet(slot, Packet::Subscribe(renamed));
+            }
+            Packet::Unsubscribe(unsubscribe) => {
+                let renamed = unsubscribe.renamed(|filter| rewrite.filter(filter, who), &mut bytes);
+                self.handle_packet(slot, Packet::Unsubscribe(renamed));
+            }
+            other => self.handle_packet(slot, other),
+        }
+    }
+
+    pub(crate) fn authenticate(&mut self, slot: u32, begins: bool, data: Option<Box<[u8]>>) {
+        self.counters.inc(Metric::AuthReceived);
+        let shared = self.shared.clone();
+        let Some(entry) = self.sessions.at_mut(slot) else {
+            return;
+        };
+        let method = entry.session.connection().and_then(|connection| connection.authentication_method());
+        let mechanism = method.and_then(|method| shared.access.mechanism(method));
+        let kept = entry.conn.as_mut().and_then(|conn| conn.access.as_mut()?.conversation.take());
+        let who = entry.conn.as_ref().map(|conn| {
+            let (connected, client_id) = (&conn.connected, entry.session.client_id().clone());
+            Credentials::of_stranger(&connected.through().config, client_id, connected.peer().ip())
+        });
+        let conversation = match begins {
+            true => mechanism.map(|mechanism| mechanism.begin_with(who.unwrap_or_default())),
+            false => kept,
+        };
+        let (session, epoch) = (entry.handle(slot), entry.epoch);
+        let Some(mut conversation) = conversation else {
+            return self.answered(slot, Verdict::Failure);
+        };
+        let (worker, most) = (self.worker, Duration::from_millis(shared.settings.session.auth_timeout));
+        let asking = async move {
+            let step = timeout(most, conversation.step(data.as_deref())).await.unwrap_or(Step::Failure);
+            let tell = move |shard: &mut Self| shard.mechanism_said(session, epoch, conversation, step);
+            shared.boxes.of(worker).post(Mail::Ask(Box::new(tell)));
+        };
+        // Only one task per connection, because a further AUTH before the answer is a protocol error.
+        drop(self.runtime.spawn(brokerd_base::boxed(asking)));
+        self.arm(slot);
+    }
+
+    pub(crate) fn mechanism_said(
+        &mut self,
+        session: SessionHandle,
+        epoch: Epoch,
+        conversation: Box<dyn Conversation>,
+        step: Step,
+    ) {
+        self.begin_turn();
+        let entry = self.sessions.get_mut(session).filter(|entry| entry.epoch == epoch);
+        let Some(entry) = entry else { return };
+        let Some(conn) = &mut entry.conn else { return };
+        let verdict = match step {
+            Step::Continue(data) => {
+                conn.access.get_or_insert_default().conversation = Some(conversation);
+                Verdict::Continue(data)
+            }
+            // The identity must not change, because the session belongs to its first owner.
+            Step::Success { principal, data } if principal == entry.identity.principal => Verdict::Success(data),
+            Step::Proven { proven, data } if proven.principal == entry.identity.principal => {
+                let mut identity = Identity::proven(proven, entry.identity.ip());
+                self.rules.add_client_rules(entry.session.client_id(), &mut identity);
+                // The identity may have been revoked while the mechanism was working.
+                if self.rules.standing(entry.session.client_id(), &identity) == Standing::Stands {
+                    entry.identity = identity; // the previous token or certificate may expire now
+                    self.set_quota(session.slot);
+                    self.begin_review(session.slot);
+                    Verdict::Success(data)
+                } else {
+                    Verdict::Failure
+                }
+            }
+            Step::Success { .. } | Step::Proven { .. } | Step::Failure | Step::Denied(_) => Verdict::Failure,
+        };
+        self.answered(session.slot, verdict);
+    }
+
+    pub(crate) fn answered(&mut self, slot: u32, verdict: Verdict) {
+        self.counters.inc(match &verdict {
+            Verdict::Continue(_) => Metric::AuthSent,
+            Verdict::Success(_) => Metric::AuthenticationSuccess,
+            Verdict::Failure => Metric::AuthenticationFailure,
+        });
+        self.step(slot, |session, _, _, out| session.authenticated(verdict, out));
+        self.carry_out(slot);
+    }
+}

@@ -1,0 +1,297 @@
+//! Processes a publication of a client or an operator: counts, authorizes, retains and routes it.
+
+use std::net::{IpAddr, Ipv4Addr};
+use std::sync::Arc;
+
+use brokerd_access::auth::{Action, Identity, Principal, Verdict};
+use brokerd_base::metrics::Metric;
+use brokerd_base::router::Outcome;
+use mqtt::message::SharedMessage;
+use mqtt::session::Closing;
+use mqtt::{Message, MessageId, Qos, ReasonCode, Version, topic};
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+
+use crate::worker::parts::delayed::OPERATOR;
+use crate::worker::parts::rule_runner::Ruled;
+use crate::worker::sessions::table::SessionHandle;
+use crate::worker::shard::Shard;
+use crate::worker::shard::route::{Routed, is_notice};
+use crate::worker::shard::rules::Sender;
+use crate::worker::turn::Waiting;
+
+/// The message id if there are subscribers, and a receiver for the result if some of them still have to confirm.
+type OperatorRouted = (Option<MessageId>, Option<oneshot::Receiver<bool>>);
+
+impl Shard {
+    /// Routes a client's publication. `token` identifies the acknowledgement in the session.
+    pub(crate) fn publish(&mut self, slot: u32, mut message: SharedMessage, token: Option<u64>) {
+        self.count_received(&message);
+        if let Some(own) = Arc::get_mut(&mut message) {
+            self.identify(own);
+        }
+        if !self.shared.settings.publishers_wanted.is_empty() {
+            self.name_publisher_of(slot, &mut message);
+        }
+        let Some(entry) = self.sessions.at_mut(slot) else {
+            return;
+        };
+        entry.history.received += 1;
+        let session = entry.handle(slot);
+        let can_be_refused = token.is_some() && entry.session.version() == Version::V5;
+        let topic = message.topic(); // call this once, because it validates UTF-8 each time
+        let is_allowed = match self.rules.has_authorizers() {
+            true => self.permissions.publication == Verdict::Allow,
+            false => self.rules.authorize(entry.session.client_id(), &entry.identity, Action::Publish(topic)),
+        };
+        if !self.count_decision(is_allowed) {
+            return self.deny_publish(session, token, &message);
+        }
+        if token.is_some()
+            && self.turn.service.is_replicated()
+            && let Some(reason) = self.cluster_trouble(topic)
+        {
+            return self.refuse(session, token, reason);
+        }
+        if self.intake.is_echo.is_some() && !message.properties().is_empty() && self.drops_as_echo(slot, &message) {
+            return self.settle(session, token, ReasonCode::Success);
+        }
+        if topic::is_delayed(topic) {
+            return self.publish_delayed(slot, &message, token);
+        }
+        if let Some(reason) = token.and_then(|_| self.store_trouble()) {
+            return self.refuse(session, token, reason);
+        }
+        if token.is_some() && self.shared.index.has_full_queues() && self.is_refused(topic, Some(slot)) {
+            return self.turn_away(session, token, ReasonCode::QuotaExceeded);
+        }
+        if let Some(ruled) = self.run_rules(&message, topic, Sender::Connected(slot)) {
+            return self.publish_with_outputs(session, &message, token, *ruled);
+        }
+        let retained_at = if message.retain { self.retain(&message) } else { Some(0) };
+        if retained_at.is_none() && can_be_refused {
+            return self.settle(session, token, ReasonCode::QuotaExceeded);
+        }
+        let ticket = |turn: &mut Self, remaining| {
+            token.map(|token| {
+                let since = Instant::now();
+                let waiting = Waiting::Routed { session, token, remaining, worst: Outcome::Done, since };
+                turn.turn.wait(turn.worker, waiting)
+            })
+        };
+        // If the message could not be retained and the client cannot be told, at least deliver it to current
+        // subscribers.
+        let routed = self.route(&message, topic, retained_at.unwrap_or(0), Some(slot), None, ticket);
+        self.after_routing(session, token, &routed);
+        self.out.messages.give_back(message);
+    }
+
+    #[inline(never)]
+    pub(crate) fn drops_as_echo(&self, slot: u32, message: &Message) -> bool {
+        // A bridge of this broker decides by itself which retained messages it fetches back.
+        let is_fetched = message.retain && self.sessions.at(slot).is_some_and(|entry| entry.is_bridge());
+        let is_echo = !is_fetched && self.intake.is_echo.as_ref().is_some_and(|is_echo| is_echo(message));
+        self.counters.add(Metric::MessagesDropped, is_echo.into());
+        is_echo
+    }
+
+    #[inline(always)]
+    pub(crate) fn after_routing(&mut self, session: SessionHandle, token: Option<u64>, routed: &Routed) {
+        if let Some(token) = token.filter(|_| routed.is_all_here) {
+            self.step(session.slot, |session, _, _, out| session.received(token, out));
+        }
+        if self.is_store_behind() {
+            self.turn.under_pressure = Some(session.slot);
+        }
+        match token.filter(|_| routed.ticket.is_none()) {
+            // A held acknowledgement would block the later messages to this client, whose PUBACKs the batch may wait for.
+            Some(token) if self.journal.delay.delays_turn() => self.wait_for_batch(session, token),
+            token => self.settle(session, token, ReasonCode::Success),
+        }
+    }
+
+    /// Acknowledges a publication once the batch of this turn is confirmed.
+    pub(crate) fn wait_for_batch(&mut self, session: SessionHandle, token: u64) {
+        let waiting = Waiting::Routed { session, token, remaining: 1, worst: Outcome::Done, since: Instant::now() };
+        let ticket = self.turn.wait(self.worker, waiting);
+        self.confirm_with_batch(Some(ticket));
+    }
+
+    /// The rest of [`Self::publish`] for a message that rules have rejected, or have made outputs of.
+    #[inline(never)]
+    pub(crate) fn publish_with_outputs(
+        &mut self,
+        session: SessionHandle,
+        message: &SharedMessage,
+        token: Option<u64>,
+        mut ruled: Ruled,
+    ) {
+        let from = Some(session.slot);
+        let is_v5 = self.sessions.get(session).is_some_and(|entry| entry.session.version() == Version::V5);
+        if ruled.is_rejected {
+            self.route_outputs_alone(ruled, from);
+            if let Some(entry) = self.sessions.get_mut(session) {
+                entry.history.refused("publish", message.topic(), "rejected", "a rule has rejected the message");
+            }
+            if !is_v5 && self.shared.settings.deny_disconnects {
+                self.log_closed_client(session.slot, &"a rule has rejected its message (`mqtt.deny_action`)");
+                return self.close(session.slot, Closing::Server(ReasonCode::PayloadFormatInvalid));
+            }
+            return self.settle(session, token, ReasonCode::PayloadFormatInvalid);
+        }
+        if token.is_none() {
+            self.drop_refused_outputs(&mut ruled);
+        } else if let Some(reason) = self.refusal_of_outputs(&ruled) {
+            return self.turn_away(session, token, reason);
+        }
+        let retained_at = if message.retain { self.retain(message) } else { Some(0) };
+        if retained_at.is_none() && token.is_some() && is_v5 {
+            return self.settle(session, token, ReasonCode::QuotaExceeded);
+        }
+        let waiting =
+            |token| Waiting::Routed { session, token, remaining: 1, worst: Outcome::Done, since: Instant::now() };
+        let ticket =
+            token.map(|token| self.turn.wait(self.worker, waiting(token))).or_else(|| self.ticket_of_nobody(&ruled));
+        let routed = self.route_with_outputs(ruled, from, ticket, |shard, ticket| {
+            shard.route(message, message.topic(), retained_at.unwrap_or(0), from, None, ticket)
+        });
+        self.after_routing(session, token, &routed);
+    }
+
+    pub(crate) fn publish_delayed(&mut self, slot: u32, message: &Message, token: Option<u64>) {
+        let Some(entry) = self.sessions.at_mut(slot) else {
+            return;
+        };
+        if let Some(conn) = &entry.conn {
+            entry.identity.note_certificate(|| conn.connected.chain(&conn.transport));
+        }
+        let (session, is_v5) = (entry.handle(slot), entry.session.version() == Version::V5);
+        let (client_id, identity) = (entry.session.client_id().clone(), entry.identity.clone());
+        let reason = self.delay(client_id, identity, message);
+        // The packet identifier belongs into the message's commit, although earlier acknowledgements may still wait.
+        if let Some(token) = token.filter(|_| reason == ReasonCode::Success) {
+            self.step(slot, |session, _, _, out| session.received(token, out));
+            if self.waits_for_itself(Some(slot), 0) {
+                return self.wait_for_batch(session, token);
+            }
+        }
+        // MQTT 3 cannot express a refusal.
+        self.settle(session, token, if is_v5 { reason } else { ReasonCode::Success });
+    }
+
+    /// Refuses a publication. MQTT 5 clients see this in the acknowledgement. MQTT 3 clients get a normal one, or are
+    /// closed if configured. A bridge's status notice never closes the connection, because bridges send it right after
+    /// connecting.
+    #[cold]
+    pub(crate) fn deny_publish(&mut self, session: SessionHandle, token: Option<u64>, message: &Message) {
+        let (topic, is_notice) = (message.topic(), is_notice(message.topic()));
+        if !is_notice {
+            self.report_denied(session.slot, Action::Publish(topic), message.qos, message.retain);
+            let verdict = if self.rules.has_authorizers() { self.permissions.publication } else { Verdict::Deny };
+            self.record_denial(session.slot, Action::Publish(topic), (message.qos, message.retain), verdict);
+        }
+        self.counters.inc(Metric::PublishAuthError);
+        self.counters.inc(Metric::MessagesDropped);
+        let is_v5 = self.sessions.at(session.slot).is_some_and(|entry| entry.session.version() == Version::V5);
+        // A normal acknowledgement would lose a message that is allowed after the outage.
+        if !is_v5 && token.is_some() && self.rules.has_authorizers() && self.permissions.publication == Verdict::Failed
+        {
+            self.log_closed_client(session.slot, &"a source of permissions has not answered about its message");
+            return self.turn_away(session, token, ReasonCode::NotAuthorized);
+        }
+        if !is_v5 && self.shared.settings.deny_disconnects && !is_notice {
+            self.log_closed_client(session.slot, &"it published to a topic without permission (`mqtt.deny_action`)");
+            return self.close(session.slot, Closing::Server(ReasonCode::NotAuthorized));
+        }
+        self.settle(session, token, ReasonCode::NotAuthorized);
+    }
+
+    pub(crate) fn count_received(&self, message: &Message) {
+        let by_qos = match message.qos {
+            Qos::AtMostOnce => Metric::MessagesQos0Received,
+            Qos::AtLeastOnce => Metric::MessagesQos1Received,
+            Qos::ExactlyOnce => Metric::MessagesQos2Received,
+        };
+        for metric in [Metric::PublishReceived, Metric::MessagesReceived, Metric::MessagesPublish, by_qos] {
+            self.counters.inc(metric);
+        }
+        self.counters.add(Metric::PayloadReceived, message.payload().len() as u64);
+    }
+
+    pub(crate) fn publish_of_operator(
+        &mut self,
+        mut message: Message,
+        expires_in: Option<u32>,
+    ) -> Result<OperatorRouted, ReasonCode> {
+        self.begin_turn();
+        if self.wakeup.is_importing {
+            return Err(ReasonCode::ServerBusy);
+        }
+        if let Some(reason) = self
+            .store_trouble()
+            .or_else(|| self.cluster_trouble(message.topic()))
+            .filter(|_| message.qos != Qos::AtMostOnce)
+        {
+            return Err(reason);
+        }
+        self.identify(&mut message);
+        message.expires_at = expires_in.map(|seconds| self.turn.now.after_secs(seconds.into()));
+        let is_delayed = topic::is_delayed(message.topic());
+        if is_delayed {
+            let nobody = Identity::new(Principal::Anonymous, IpAddr::V4(Ipv4Addr::UNSPECIFIED));
+            match self.delay(OPERATOR.into(), nobody, &message) {
+                ReasonCode::Success => {}
+                reason => return Err(reason),
+            }
+        }
+        let is_kept = message.qos != Qos::AtMostOnce && !is_delayed;
+        if is_kept && self.shared.index.has_full_queues() && self.is_refused(message.topic(), None) {
+            return Err(ReasonCode::QuotaExceeded);
+        }
+        let mut ruled = if is_delayed { None } else { self.run_rules(&message, message.topic(), Sender::Operator) };
+        if let Some(ruled) = ruled.take_if(|ruled| ruled.is_rejected) {
+            self.route_outputs_alone(*ruled, None);
+            return Err(ReasonCode::PayloadFormatInvalid);
+        }
+        if let Some(reason) = ruled.as_ref().and_then(|ruled| self.refusal_of_outputs(ruled)) {
+            return Err(reason);
+        }
+        let message = Arc::new(self.with_publisher(&message, None).unwrap_or(message));
+        let heard = (is_delayed || ruled.is_some() || self.has_subscribers(message.topic())).then_some(message.id);
+        let retained_at = match message.retain && !is_delayed {
+            true => self.retain(&message).ok_or(ReasonCode::QuotaExceeded)?,
+            false => 0,
+        };
+        let (told, kept) = oneshot::channel();
+        let mut told = Some(told);
+        let mut wait = |shard: &mut Self, remaining| {
+            let waiting = Waiting::Published { told: told.take()?, remaining, worst: Outcome::Done };
+            Some(shard.turn.wait(shard.worker, waiting))
+        };
+        if let Some(ruled) = ruled {
+            let ticket = wait(self, 1);
+            let routed = self.route_with_outputs(*ruled, None, ticket, |shard, ticket| {
+                shard.route(&message, message.topic(), retained_at, None, None, ticket)
+            });
+            return Ok((heard, routed.ticket.map(|_| kept)));
+        }
+        if !is_delayed && self.route(&message, message.topic(), retained_at, None, None, &mut wait).ticket.is_some() {
+            return Ok((heard, Some(kept)));
+        }
+        // A client's acknowledgement waits for the turn's batch in the store anyway. This answer must wait for it
+        // explicitly.
+        if message.qos == Qos::AtMostOnce || self.shared.store.is_none() {
+            return Ok((heard, None));
+        }
+        let ticket = wait(self, 1);
+        self.confirm_with_batch(ticket);
+        Ok((heard, Some(kept)))
+    }
+
+    pub(crate) fn has_subscribers(&self, topic: &str) -> bool {
+        let mut matches = brokerd_base::router::Matches::default();
+        self.shared.index.matches(topic, &mut matches);
+        let elsewhere = matches.remote.intersection(self.turn.up).union(self.turn.flood);
+        !matches.local.is_empty() || !matches.shared.is_empty() || !elsewhere.is_empty()
+    }
+}

@@ -1,0 +1,446 @@
+//! Reads from sockets, splits the input into packets, and applies rate limits.
+
+use std::io;
+use std::io::ErrorKind;
+use std::time::Duration;
+
+use brokerd_base::metrics::Metric;
+use brokerd_base::overload::Step;
+use mqtt::codec::{Framed, Limits, Violation};
+use mqtt::session::Closing;
+use mqtt::{ReasonCode, codec};
+
+use crate::listener::Pace;
+use crate::transport::{Ready, Taken};
+use crate::worker::parts::client_log::limit_texts;
+use crate::worker::parts::intake::{FLOOD_REPORT_INTERVAL, HOLD, LEAST_SHARE, TURN, at_once};
+use crate::worker::sessions::partials::Holder;
+use crate::worker::sessions::table::SessionHandle;
+use crate::worker::shard::Shard;
+
+impl Shard {
+    /// Handles a report from epoll. It may concern a previous socket in the same slot.
+    pub(crate) fn socket_is_ready(&mut self, slot: u32, ready: Ready) {
+        let Some(conn) = self.sessions.at_mut(slot).and_then(|entry| entry.conn.as_mut()) else { return };
+        conn.has_ended |= ready.has_ended;
+        if conn.is_blocked && ready.is_writable {
+            self.begin_turn();
+            self.unblock(slot);
+        }
+        if ready.is_readable {
+            self.read(slot);
+        }
+    }
+
+    /// Reads connections that had more input than their share, or were paused.
+    pub(crate) fn read_again(&mut self) {
+        for session in std::mem::take(&mut self.intake.again) {
+            let conn = self.sessions.get_mut(session).and_then(|entry| entry.conn.as_mut());
+            if let Some(conn) = conn {
+                conn.is_read_again = false;
+                self.read(session.slot);
+            }
+        }
+    }
+
+    pub(crate) fn read(&mut self, slot: u32) {
+        let write_buffer = self.shared.settings.session.write_buffer;
+        let Some(conn) = self.sessions.at(slot).and_then(|entry| entry.conn.as_ref()) else { return };
+        if (conn.is_paused() || conn.is_stuffed(write_buffer)) && (!conn.is_broken || conn.is_asking) {
+            return; // the end of the pause schedules another read
+        }
+        let has_more = self.read_turn(slot);
+        let Some(entry) = self.sessions.at_mut(slot) else { return };
+        let session = entry.handle(slot);
+        let Some(conn) = &mut entry.conn else { return };
+        if !conn.is_blocked && conn.transport.wants_write() {
+            conn.block(&self.registry, slot); // a TLS message or a pong is waiting
+        }
+        if has_more || conn.has_ended || conn.transport.has_input() {
+            self.intake.look_again(conn, session);
+        }
+    }
+
+    /// Reads a socket once and processes all complete packets. Returns whether the read reached its limit, so that
+    /// there may be more input.
+    pub(crate) fn read_turn(&mut self, slot: u32) -> bool {
+        let share = self.share();
+        let Some(entry) = self.sessions.at(slot) else { return false };
+        let Some(conn) = &entry.conn else { return false };
+        let partial = conn.partial.as_ref().map_or(&[][..], |partial| &partial.bytes);
+        let kept = partial.len();
+        if kept >= self.intake.buffer.len() / 2 {
+            return self.read_large(slot);
+        }
+        let end = kept + at_once(conn, &self.shared.overload, share.min(self.intake.buffer.len() - kept));
+        self.intake.buffer[..kept].copy_from_slice(partial);
+        match conn.transport.try_read(&mut self.intake.buffer[kept..end]) {
+            Ok(Taken { bytes: read, framing, is_full }) => {
+                self.counters.add(Metric::BytesReceived, read as u64);
+                self.begin_turn(); // after the read, so that leases are checked against the current time
+                let buffer = std::mem::take(&mut self.intake.buffer);
+                let used = self.packets(slot, &buffer[..kept + read], framing);
+                self.keep_partial(slot, &buffer[used..kept + read], used > 0);
+                self.intake.buffer = buffer;
+                return self.note_greedy(slot, is_full);
+            }
+            Err(error) if error.kind() == ErrorKind::WouldBlock => self.note_empty(slot),
+            Err(error) if error.kind() == ErrorKind::Interrupted => return true,
+            Err(error) => self.lost(slot, &error),
+        }
+        self.note_greedy(slot, false)
+    }
+
+    /// Reads more of a packet that is larger than the read buffer. The memory grows with the received data, not with
+    /// the length in the packet's header.
+    pub(crate) fn read_large(&mut self, slot: u32) -> bool {
+        let end = self.share();
+        let Some(conn) = self.sessions.at_mut(slot).and_then(|entry| entry.conn.as_mut()) else {
+            return false;
+        };
+        let mut partial = conn.partial.as_mut().map(|partial| std::mem::take(&mut partial.bytes)).unwrap_or_default();
+        let Taken { bytes: read, framing, is_full } = match conn.transport.try_read(&mut self.intake.buffer[..end]) {
+            Ok(taken) => taken,
+            Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => {
+                self.put_back(slot, partial);
+                self.note_empty(slot);
+                return self.note_greedy(slot, false) || error.kind() == ErrorKind::Interrupted;
+            }
+            Err(error) => {
+                self.lost(slot, &error);
+                return false;
+            }
+        };
+        self.counters.add(Metric::BytesReceived, read as u64);
+        partial.extend_from_slice(&self.intake.buffer[..read]);
+        self.begin_turn();
+        let used = self.packets(slot, &partial, framing);
+        if used > 0 {
+            partial.drain(..used);
+            partial.shrink_to_fit();
+        }
+        self.put_back(slot, partial);
+        self.note_partial(slot, used > 0);
+        self.after_packets(slot);
+        self.note_greedy(slot, is_full)
+    }
+
+    /// The read found nothing, not even the end of the stream. The reported end belonged to a previous socket in this
+    /// slot.
+    pub(crate) fn note_empty(&mut self, slot: u32) {
+        if let Some(conn) = self.sessions.at_mut(slot).and_then(|entry| entry.conn.as_mut()) {
+            conn.has_ended = false;
+        }
+    }
+
+    pub(crate) fn lost(&mut self, slot: u32, error: &io::Error) {
+        if error.kind() == ErrorKind::InvalidData {
+            self.log_closed_client(slot, error);
+        }
+        self.close(slot, Closing::Lost);
+    }
+
+    pub(crate) fn put_back(&mut self, slot: u32, partial: Vec<u8>) {
+        if let Some(conn) = self.sessions.at_mut(slot).and_then(|entry| entry.conn.as_mut()) {
+            conn.partial.get_or_insert_default().bytes = partial;
+        }
+    }
+
+    /// Keeps the start of an incomplete packet. An idle connection keeps no memory. `is_another` means that a complete
+    /// packet preceded it.
+    pub(crate) fn keep_partial(&mut self, slot: u32, rest: &[u8], is_another: bool) {
+        if let Some(conn) = self.sessions.at_mut(slot).and_then(|entry| entry.conn.as_mut()) {
+            if !rest.is_empty() {
+                let partial = conn.partial.get_or_insert_default();
+                partial.bytes.clear();
+                partial.bytes.extend_from_slice(rest);
+            } else if let Some(partial) = &mut conn.partial {
+                partial.bytes = Vec::new();
+            }
+        }
+        self.note_partial(slot, is_another);
+        self.after_packets(slot);
+    }
+
+    /// Processes the complete packets in `bytes`. `framing` counts the bytes of lower layers. Returns the length of the
+    /// processed packets.
+    pub(crate) fn packets(&mut self, slot: u32, bytes: &[u8], framing: usize) -> usize {
+        self.close_all_after_pause();
+        let limits = self.limits_of(slot);
+        let (mut used, published) = (0, self.counters.get(Metric::PublishReceived));
+        while let Some(entry) = self.sessions.at(slot) {
+            if entry.conn.is_none() || self.indexing.is_busy_with(entry.handle(slot)) {
+                break;
+            }
+            let version = entry.session.version();
+            let packet = match codec::frame(&bytes[used..], Some(version), &limits) {
+                Ok(Framed::Packet { len }) => &bytes[used..used + len],
+                Ok(Framed::Incomplete { .. }) => break,
+                Err(violation) => {
+                    self.violated(slot, violation, &bytes[used..]);
+                    break;
+                }
+            };
+            let decoded = codec::decode(version, packet, &limits);
+            if self.rules.has_authorizers() && decoded.as_ref().is_ok_and(|packet| !self.is_decided(slot, packet)) {
+                break;
+            }
+            used += packet.len();
+            self.counters.inc(Metric::PacketsReceived);
+            match decoded {
+                Ok(packet) => {
+                    if self.watching.traces.are_on() {
+                        self.trace_received(slot, &packet);
+                    }
+                    self.packet(slot, packet);
+                }
+                Err(violation) => self.violated(slot, violation, packet),
+            }
+        }
+        self.pace(slot, self.counters.get(Metric::PublishReceived) - published, used + framing);
+        used
+    }
+
+    #[inline]
+    pub(crate) fn limits_of(&self, slot: u32) -> Limits {
+        let mut limits = self.shared.settings.decode;
+        let conn = self.sessions.at(slot).and_then(|entry| entry.conn.as_ref());
+        if let Some(limit) = conn.and_then(|conn| conn.connected.through().max_packet_size()) {
+            limits.max_packet_size = limit;
+        }
+        limits
+    }
+
+    /// Closes a client after a protocol error. `packet` is the offending packet or its start, if that helps to explain
+    /// the error.
+    #[cold]
+    pub(crate) fn violated(&mut self, slot: u32, violation: Violation, packet: &[u8]) {
+        self.counters.inc(Metric::ProtocolErrors);
+        let (limits, version) = (self.limits_of(slot), self.sessions.at(slot).map(|entry| entry.session.version()));
+        let exceeded = self.caller(slot).and_then(|caller| {
+            let settings = &self.shared.settings;
+            let limit = limit_texts::of_packet(violation, packet, version, &limits, settings, caller.listener)?;
+            self.report_limit(caller, &limit);
+            Some(limit)
+        });
+        match exceeded {
+            Some(limit) => {
+                if self.watching.traces.are_on() {
+                    self.trace(slot, "limit", None, |fields| fields.text("reason", &*limit));
+                }
+                self.log_closed_client(slot, &format_args!("{violation}: {limit}"));
+            }
+            None => self.log_closed_client(slot, &violation),
+        }
+        self.close(slot, Closing::Violation(violation));
+    }
+
+    /// Pauses the client if it published to a full queue, or if the broker owes it too many answers.
+    pub(crate) fn after_packets(&mut self, slot: u32) {
+        let is_congested = self.turn.published_under_pressure(slot);
+        let Some(entry) = self.sessions.at_mut(slot) else {
+            return;
+        };
+        let is_owed = entry.session.owes_too_many() || self.indexing.is_busy_with(entry.handle(slot));
+        if let Some(conn) = &mut entry.conn {
+            conn.is_owed = is_owed;
+            if is_congested {
+                self.counters.add(Metric::StorePaused, u64::from(self.journal.is_congested));
+                conn.is_congested = true;
+                self.turn.paused.insert(entry.handle(slot));
+            }
+        }
+    }
+
+    /// Continues with the packets after a long SUBSCRIBE or UNSUBSCRIBE, or after answers about permissions.
+    pub(crate) fn read_on(&mut self, session: SessionHandle) {
+        let conn = self.sessions.get_mut(session).and_then(|entry| entry.conn.as_mut());
+        let Some(partial) = conn.and_then(|conn| conn.partial.as_mut()) else {
+            return self.resume_reading(session.slot);
+        };
+        let bytes = std::mem::take(&mut partial.bytes);
+        self.begin_turn();
+        let used = self.packets(session.slot, &bytes, 0);
+        self.keep_partial(session.slot, &bytes[used..], used > 0);
+        self.resume_reading(session.slot);
+    }
+
+    pub(crate) fn unblock(&mut self, slot: u32) {
+        let (now, write_buffer) = (self.turn.now, self.shared.settings.session.write_buffer);
+        let is_traced = self.watching.traces.are_on() && self.show(slot);
+        let Some(entry) = self.sessions.at_mut(slot) else {
+            return;
+        };
+        if let Some(conn) = &mut entry.conn {
+            // The client is alive, because it takes output. While it was not read, or received a large message, it may
+            // have been unable to send anything.
+            if conn.is_stuffed(write_buffer) || conn.large.is_some() {
+                entry.session.heard(now);
+            }
+            conn.is_blocked = false;
+            self.flush_one(slot);
+        }
+        if is_traced {
+            self.note_shown(slot);
+        }
+    }
+
+    /// Updates the memory of a connection's incomplete packet. `is_another` means that this packet is a new one.
+    pub(crate) fn note_partial(&mut self, slot: u32, is_another: bool) {
+        let Some(entry) = self.sessions.at_mut(slot) else {
+            return;
+        };
+        let holder = Holder::Session(entry.handle(slot));
+        let Some(conn) = &mut entry.conn else { return };
+        let Some(partial) = &mut conn.partial else { return };
+        let bytes = partial.bytes.capacity();
+        if is_another {
+            partial.seen = 0;
+        }
+        if (is_another || bytes == 0)
+            && let Some(ticket) = partial.ticket.take()
+        {
+            self.intake.partials.lock().release(ticket);
+        }
+        if bytes == 0 {
+            conn.partial = None;
+            return;
+        }
+        partial.ticket = Some(self.intake.partials.lock().hold(partial.ticket, &holder, bytes));
+        self.close_oldest_partials();
+    }
+
+    /// Closes connections with the oldest incomplete packets until the rest is within the limit.
+    pub(crate) fn close_oldest_partials(&mut self) {
+        loop {
+            let excess = self.intake.partials.lock().excess();
+            let Some(holder) = excess else { return };
+            self.counters.inc(Metric::PartialDropped);
+            match holder {
+                Holder::Session(session) => {
+                    if self.sessions.get(session).is_some() {
+                        self.begin_turn();
+                        let most = self.shared.settings.max_partial_bytes;
+                        let why = "incomplete packets have reached `mqtt.max_partial_bytes`";
+                        self.log_closed_client(
+                            session.slot,
+                            &format_args!("{why}, {most}, and this client's began first"),
+                        );
+                        self.say_and_drop(session.slot, ReasonCode::QuotaExceeded);
+                    }
+                }
+                Holder::PreConnect(sent_away) => sent_away.notify_one(),
+            }
+        }
+    }
+
+    /// The equal share per read of clients that send constantly.
+    pub(crate) fn share(&self) -> usize {
+        (TURN / self.intake.greedy.max(1)).max(LEAST_SHARE).min(self.intake.buffer.len())
+    }
+
+    /// Notes whether a read reached its limit, and returns the same value.
+    pub(crate) fn note_greedy(&mut self, slot: u32, is_greedy: bool) -> bool {
+        let conn = self.sessions.at_mut(slot).and_then(|entry| entry.conn.as_mut());
+        if let Some(conn) = conn.filter(|conn| conn.is_greedy != is_greedy) {
+            conn.is_greedy = is_greedy;
+            self.intake.greedy = if is_greedy { self.intake.greedy + 1 } else { self.intake.greedy - 1 };
+        }
+        if is_greedy && self.turn.now >= self.turn.floods_from {
+            self.turn.floods_from = self.turn.now.after_millis(FLOOD_REPORT_INTERVAL);
+            self.report_flood(slot);
+        }
+        is_greedy
+    }
+
+    /// Applies the rate limits after a read with `messages` publications and `bytes` bytes.
+    pub(crate) fn pace(&mut self, slot: u32, messages: u64, bytes: usize) {
+        let is_held = messages > 0 && self.shared.overload.sheds(Step::Publishers);
+        let Some(entry) = self.sessions.at_mut(slot) else {
+            return;
+        };
+        let session = entry.handle(slot);
+        let Some(conn) = &mut entry.conn else { return };
+        let (now, mut wait, mut is_over) = (self.turn.now, Duration::ZERO, false);
+        if let Some(pace) = conn.connected.through().pace() {
+            let sent = self.intake.paced.sent.entry(session).or_default();
+            let pause = pace.count(sent, messages, bytes as u64, Duration::from_millis(now.0));
+            self.counters.add(Metric::ClientPaced, u64::from(!pause.own.is_zero()));
+            self.counters.add(Metric::ListenerPaced, u64::from(!pause.total.is_zero()));
+            wait = pause.own.max(pause.total);
+            is_over = !pause.own.is_zero();
+        }
+        if conn.at_once > 0
+            && let Some((pace, sent)) = self.intake.paced.quotas.get_mut(&session)
+        {
+            let pause = pace.count(sent, messages, bytes as u64, Duration::from_millis(now.0)).own;
+            self.counters.add(Metric::ClientPaced, u64::from(!pause.is_zero()));
+            (wait, is_over) = (wait.max(pause), is_over || !pause.is_zero());
+        }
+        if is_held {
+            self.counters.inc(Metric::PublishersHeld);
+            wait = wait.max(HOLD);
+        }
+        if !wait.is_zero() {
+            conn.is_paced = true;
+            let millis = u64::try_from(wait.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX);
+            self.intake.paced.until.set(now.after_millis(millis), session);
+        }
+        if is_over {
+            self.report_flood(slot);
+        }
+    }
+
+    pub(crate) fn release_paced(&mut self) {
+        let now = self.turn.now;
+        while let Some((_, session)) = self.intake.paced.until.pop_due(now) {
+            if let Some(entry) = self.sessions.get_mut(session)
+                && let Some(conn) = &mut entry.conn
+            {
+                conn.is_paced = false;
+                self.intake.look_again(conn, session);
+                entry.session.heard(now);
+            }
+        }
+    }
+
+    /// Applies the current rate limits of the identity to the connection.
+    pub(crate) fn set_quota(&mut self, slot: u32) {
+        let Some(entry) = self.sessions.at_mut(slot) else { return };
+        let session = entry.handle(slot);
+        let Some(conn) = &mut entry.conn else { return };
+        let pace = Pace::of_client(entry.identity.rates());
+        if pace.is_none() && conn.at_once == 0 {
+            return;
+        }
+        conn.at_once = pace.as_ref().map_or(0, |pace| u16::try_from(pace.at_once()).unwrap_or(u16::MAX));
+        // Keep the usage so far. Otherwise each change would allow another burst.
+        let sent = self.intake.paced.quotas.remove(&session).map(|(_, sent)| sent).unwrap_or_default();
+        self.intake.paced.quotas.extend(pace.map(|pace| (session, (pace, sent))));
+    }
+
+    /// Call this between a read and the use of its bytes, because a pause can begin at any moment.
+    #[inline]
+    pub(crate) fn close_all_after_pause(&mut self) {
+        if self.shared.settings.has_replicas {
+            let pause = self.shared.forward.last_pause();
+            if std::mem::replace(&mut self.wakeup.last_pause, pause) != pause {
+                self.close_all_unread();
+            }
+        }
+    }
+
+    #[cold]
+    pub(crate) fn close_all_unread(&mut self) {
+        self.begin_turn();
+        let mut slots = Vec::new();
+        self.sessions.walk(0, usize::MAX, |slot, entry| slots.extend(entry.conn.is_some().then_some(slot)));
+        if !slots.is_empty() {
+            tracing::warn!(connections = slots.len(), "this node was suspended: closing its connections unread");
+        }
+        self.counters.add(Metric::PauseClosed, slots.len() as u64);
+        for slot in slots {
+            self.close(slot, Closing::Server(ReasonCode::ServerBusy));
+        }
+    }
+}

@@ -1,0 +1,448 @@
+//! Routes a publication: directly to sessions of this worker, and in batches at the end of the turn to other workers
+//! and peers. During a network partition, it also goes into the partition log.
+
+use std::sync::Arc;
+
+use brokerd_access::auth::{Identity, Known, Recheck};
+use brokerd_base::metrics::Metric;
+use brokerd_base::registry::{Service, event_order, is_sent_once, is_will};
+use brokerd_base::retain::Full;
+use brokerd_base::router;
+use brokerd_base::router::{
+    Chosen, ForGroup, LogEntry, Mailboxes, Matches, Outbound, PeerSet, PeerSlot, Share, Subscriber, Target, Ticket,
+    publisher_key,
+};
+use brokerd_base::time::wall_nanos;
+use mqtt::message::SharedMessage;
+use mqtt::publisher::Publisher;
+use mqtt::{Message, MessageId, Qos, topic};
+
+use crate::worker::parts::client_log::limit_texts;
+use crate::worker::parts::delayed::OPERATOR;
+use crate::worker::parts::rule_runner::RULE;
+use crate::worker::shard::Shard;
+use crate::worker::shard::groups::share_for_peer;
+use crate::worker::shard::rules::Sender;
+
+#[derive(Default)]
+pub(crate) struct Routed {
+    /// Identifies the publication in later confirmations, if any are awaited.
+    pub(crate) ticket: Option<Ticket>,
+    /// Whether all receivers are on this node, and none is a shared group member, which might pass the message on.
+    pub(crate) is_all_here: bool,
+    /// Whether this turn commits the message to the outbox.
+    pub(crate) is_in_outbox: bool,
+}
+
+impl Shard {
+    pub(crate) fn count_decision(&self, is_allowed: bool) -> bool {
+        self.counters.inc(Metric::ClientAuthorize);
+        self.counters.inc(if is_allowed { Metric::AuthorizationAllow } else { Metric::AuthorizationDeny });
+        is_allowed
+    }
+
+    /// Publishes a will or a delayed message, if the client still has the right to. That right was last checked when
+    /// the client sent the message, possibly long ago. The message already has its id. For `ticket`, see
+    /// [`Self::route`].
+    pub(crate) fn publish_late(
+        &mut self,
+        client_id: &str,
+        identity: &Identity,
+        message: Message,
+        ticket: impl FnOnce(&mut Self, u32) -> Option<Ticket>,
+    ) -> Routed {
+        let is_allowed = |shard: &Self| {
+            // The caller has asked the external sources.
+            let result = shard.recheck_publication(client_id, identity, &message, Known::default());
+            matches!(result, Recheck::Allow | Recheck::Ask(_))
+        };
+        let sender = match client_id {
+            OPERATOR => Some(Sender::Operator),
+            RULE => None,
+            _ => Some(Sender::Absent(client_id, identity)),
+        };
+        let is_of_client = matches!(sender, Some(Sender::Absent(..)));
+        if is_of_client && !self.count_decision(is_allowed(self)) {
+            self.counters.inc(Metric::PublishAuthError);
+            return Routed::default();
+        }
+        if topic::is_delayed(message.topic()) {
+            self.delay(client_id.into(), identity.clone(), &message);
+            return Routed::default();
+        }
+        let ruled = match sender.and_then(|sender| self.run_rules(&message, message.topic(), sender)) {
+            Some(ruled) if ruled.is_rejected => {
+                self.route_outputs_alone(*ruled, None);
+                return Routed::default();
+            }
+            ruled => ruled,
+        };
+        let publisher = is_of_client.then(|| Publisher { client_id, username: identity.principal.name() });
+        let message = Arc::new(self.with_publisher(&message, publisher).unwrap_or(message));
+        let retained_at = if message.retain { self.retain(&message).unwrap_or(0) } else { 0 };
+        // For No Local: the client's session may be on another node by now.
+        let (own, publisher) = (self.sessions.find(client_id), Some(publisher_key(client_id)));
+        let under_pressure = self.turn.under_pressure;
+        let routed = match ruled {
+            None => self.route(&message, message.topic(), retained_at, own, publisher, ticket),
+            Some(ruled) => {
+                let awaited = ticket(self, 1);
+                let ticket = awaited.or_else(|| self.ticket_of_nobody(&ruled));
+                let routed = self.route_with_outputs(*ruled, None, ticket, |shard, ticket| {
+                    shard.route(&message, message.topic(), retained_at, own, publisher, ticket)
+                });
+                Routed { ticket: routed.ticket.and(awaited), ..routed }
+            }
+        };
+        self.turn.under_pressure = under_pressure; // the publisher is gone, so it cannot be paused
+        routed
+    }
+
+    /// A copy that names the publisher if a bridge wants it, and names nobody else. `None` if the message is right as it is.
+    pub(crate) fn with_publisher(&self, message: &Message, publisher: Option<Publisher<'_>>) -> Option<Message> {
+        let (wanted, name) = (&self.shared.settings.publishers_wanted, message.topic());
+        let publisher = publisher.filter(|_| wanted.iter().any(|filter| topic::matches(filter, name)));
+        (publisher.is_some() || message.has_publisher()).then(|| message.with_publisher(publisher))
+    }
+
+    #[inline(never)]
+    pub(crate) fn name_publisher_of(&self, slot: u32, message: &mut SharedMessage) {
+        let entry = self.sessions.at(slot).filter(|entry| !entry.is_bridge());
+        let publisher =
+            entry.map(|entry| Publisher { client_id: entry.session.client_id(), username: entry.username() });
+        if let Some(named) = self.with_publisher(message, publisher) {
+            *Arc::make_mut(message) = named;
+        }
+    }
+
+    /// Retains a message on this node. Returns its timestamp, under which peers retain it too.
+    pub(crate) fn retain(&mut self, message: &SharedMessage) -> Option<u64> {
+        self.counters.inc(Metric::MessagesRetained);
+        let clock = &self.shared.hybrid;
+        match self.shared.retained.set_at(message.clone(), |floor| clock.above(floor)) {
+            Ok((stamp, what)) => {
+                if self.shared.store.is_some() {
+                    self.note_retained(message, stamp, &what);
+                }
+                Some(stamp.hlc)
+            }
+            Err(Full) => {
+                self.counters.inc(Metric::RetainedFull);
+                let limit = limit_texts::of_retained(&self.shared.retained, message.heap_size());
+                self.log_node_limit("retained messages", &limit);
+                None
+            }
+        }
+    }
+
+    /// Sends a message to all subscribers. A retained message also goes to all connected peers; others get it when they
+    /// compare their retained messages with this node. `retained_at` is its timestamp, or 0. Peers learn the key of
+    /// `publisher`, whose session they may have. `ticket` registers the awaited confirmations of peers, workers and the
+    /// store. It is called only if there are any.
+    pub(crate) fn route(
+        &mut self,
+        message: &SharedMessage,
+        topic: &str,
+        retained_at: u64,
+        from: Option<u32>,
+        publisher: Option<u64>,
+        ticket: impl FnOnce(&mut Self, u32) -> Option<Ticket>,
+    ) -> Routed {
+        if self.turn.service.is_replicated() && self.must_queue(message) {
+            let ticket = ticket(self, 1);
+            return self.queue(message, retained_at, (from, publisher), ticket);
+        }
+        self.route_now(message, topic, retained_at, from, publisher, ticket)
+    }
+
+    #[inline]
+    pub(crate) fn route_now(
+        &mut self,
+        message: &SharedMessage,
+        topic: &str,
+        retained_at: u64,
+        from: Option<u32>,
+        publisher: Option<u64>,
+        ticket: impl FnOnce(&mut Self, u32) -> Option<Ticket>,
+    ) -> Routed {
+        let message_trace = self.message_trace(message).map(|message_trace| (message_trace, wall_nanos()));
+        if self.watching.topics.is_on() {
+            self.watching.topics.note(topic, message, self.turn.now);
+        }
+        let mut matches = std::mem::take(&mut self.turn.matches);
+        matches.clear();
+        self.shared.index.matches(topic, &mut matches);
+        if matches.local_filters > 1 {
+            matches.local.sort_unstable_by_key(|subscriber| (subscriber.worker, subscriber.session, subscriber.serial));
+        } else if self.shared.boxes.workers() > 1 {
+            // Group the subscribers into one batch per worker.
+            matches.local.sort_unstable_by_key(|subscriber| subscriber.worker);
+        }
+        let key = self.choose_members(topic, from, publisher, self.turn.living, &mut matches.shared);
+        if self.turn.living != self.turn.up && message.qos != Qos::AtMostOnce {
+            // A group may have members only on failed nodes. Its message then waits for their sessions.
+            let held = self.turn.living.iter().fold(self.turn.up, PeerSet::without);
+            self.choose_remaining_members(topic, key, held, &mut matches.shared);
+        }
+        let with_members = matches.shared.iter().fold(PeerSet::default(), |peers, chosen| match chosen.target {
+            Target::There(peer) => peers.with(peer),
+            Target::Here(_) => peers,
+        });
+        let plain = matches.remote.intersection(self.turn.up);
+        let peers = plain.union(self.turn.flood).union(with_members);
+        if self.turn.is_logging && message.qos != Qos::AtMostOnce {
+            self.log_for_partition(message, &mut matches, publisher.unwrap_or(key));
+        }
+        let is_kept = !self.turn.away.is_empty()
+            && message.qos != Qos::AtMostOnce
+            && self.keep_for_away_peers(message, &mut matches, retained_at, key, publisher);
+        if matches.local.is_empty() && matches.shared.is_empty() && peers.is_empty() && !is_kept {
+            self.counters.inc(Metric::MessagesDropped);
+            self.counters.inc(Metric::DroppedNoSubscribers);
+        }
+        if self.watching.traces.are_on() {
+            self.trace_routed(message, from, &matches, peers);
+        }
+        // Read this after retaining the message here. Peers that connect later find it in their comparison.
+        let peers = if retained_at == 0 { peers } else { peers.union(retaining_peers(&*self.shared.forward)) };
+        if let Some(message_trace) = message_trace {
+            self.note_received(message_trace, message, from, &matches, peers);
+        }
+        if self.turn.service == Service::Degraded
+            && message.qos != Qos::AtMostOnce
+            && self.may_concern_offline_store(topic)
+        {
+            // A will, an event, or a message that was accepted before the store went offline.
+            self.keep_for_offline_store(message, publisher.unwrap_or(key), &matches.shared);
+        }
+        let is_all_here = peers.is_empty() && !is_kept && matches.shared.is_empty();
+        let elsewhere = self.kept_elsewhere(&matches);
+        if message.qos == Qos::ExactlyOnce && !self.turn.service.is_replicated() {
+            self.journal.begin_transaction();
+        }
+        let count = peers.len() + elsewhere;
+        // A will does not wait for slow consumers, because a CONNECT may wait for the will.
+        let is_will = is_will(message.id);
+        let is_filling = self.shared.backlogs.count() > 0 && !is_will;
+        let mut held = if is_filling { self.slow_receivers(&matches, from) } else { Vec::new() };
+        if message.qos == Qos::AtMostOnce {
+            held.clear(); // QoS 0 has no acknowledgement that could wait
+        }
+        let count = count + u32::try_from(held.len()).unwrap_or(u32::MAX);
+        if self.shared.store.is_some() && self.is_urgent(message, from) {
+            self.turn.is_urgent = true;
+        }
+        let waits_for_itself = self.waits_for_itself(from, count);
+        let count = count + u32::from(waits_for_itself);
+        let is_awaited = count > 0 && (message.qos != Qos::AtMostOnce || is_will);
+        let ticket = if is_awaited { ticket(self, count) } else { None };
+        for of_worker in matches.local.chunk_by(|a, b| a.worker == b.worker) {
+            let worker = of_worker[0].worker;
+            if worker != self.worker {
+                self.hand_over(worker, message, of_worker, None, from, ticket);
+            } else if self.event_order.admits(message.id, &self.counters) {
+                self.deliver_here(message, of_worker, from, self.indexing.is_behind());
+            }
+        }
+        self.serve_members(message, &matches.shared, key, from, ticket);
+        if !peers.is_empty() {
+            let told = publisher.map(|key| Arc::new(Share { key, ..Share::default() }));
+            let floor = self.outbox.floor();
+            let share = |peer, flooded| {
+                share_for_peer(peer, plain, flooded, &matches.shared, (key, floor)).or_else(|| told.clone())
+            };
+            self.hand_to_peers(message, retained_at, peers, ticket, from, share);
+        }
+        self.wait_for(&held, ticket);
+        if waits_for_itself {
+            self.confirm_with_batch(ticket);
+        }
+        self.turn.matches = matches;
+        Routed { ticket, is_all_here, is_in_outbox: false }
+    }
+
+    /// Keeps a message for the sessions of peers that are down. Returns whether they may have plain subscribers.
+    #[cold]
+    pub(crate) fn keep_for_away_peers(
+        &mut self,
+        message: &SharedMessage,
+        matches: &mut Matches,
+        retained_at: u64,
+        key: u64,
+        publisher: Option<u64>,
+    ) -> bool {
+        self.serve_members_of_away_peers(message, key, &mut matches.shared);
+        let served = || matches.shared.iter().map(|chosen| chosen.group.clone()).collect();
+        let unmet = self.shared.forward.unmet().intersection(self.turn.away);
+        let peers = matches.remote.intersection(self.turn.away).union(unmet);
+        for peer in peers.iter() {
+            let share = match unmet.contains(peer) {
+                // Its groups are unknown here, as those of a flooded peer are.
+                true => Some(Share { served: served(), flooded: unmet, key, ..Share::default() }),
+                false => publisher.map(|key| Share { key, ..Share::default() }),
+            };
+            let share = share.map(Arc::new);
+            self.turn.send(peer, Outbound { message: message.clone(), ticket: None, share, retained_at });
+            self.flush_soon();
+        }
+        !peers.is_empty()
+    }
+
+    /// Whether the acknowledgement needs a confirmation of this worker's own batch. An acknowledgement that leaves in
+    /// this turn waits for the batch anyway. One that waits for others, or queues behind such an acknowledgement,
+    /// leaves in a later turn.
+    pub(crate) fn waits_for_itself(&self, from: Option<u32>, others: u32) -> bool {
+        let owed = || from.and_then(|slot| self.sessions.at(slot)).map_or(0, |entry| entry.session.owed());
+        self.shared.store.is_some() && (others > 0 || owed() > 1)
+    }
+
+    /// How many deliveries other workers must confirm as stored.
+    pub(crate) fn kept_elsewhere(&self, matches: &Matches) -> u32 {
+        if self.shared.store.is_none() {
+            return 0;
+        }
+        let others = matches.local.chunk_by(|a, b| a.worker == b.worker).filter(|of| of[0].worker != self.worker);
+        let is_other = |chosen: &&Chosen| matches!(chosen.target, Target::Here(member) if member.worker != self.worker);
+        let count = others.count() + matches.shared.iter().filter(is_other).count();
+        u32::try_from(count).unwrap_or(u32::MAX)
+    }
+
+    pub(crate) fn hand_over(
+        &mut self,
+        worker: u16,
+        message: &SharedMessage,
+        subscribers: &[Subscriber],
+        shared: Option<ForGroup>,
+        from: Option<u32>,
+        ticket: Option<Ticket>,
+    ) {
+        if self.shared.boxes.is_full(worker) {
+            self.turn.under_pressure = from;
+        }
+        let (message, subscribers) = (message.clone(), subscribers.into());
+        let delivery = router::Delivery { message, subscribers, shared, publisher: 0 };
+        self.turn.to_workers[usize::from(worker)].push(delivery);
+        if self.shared.store.is_some() {
+            self.turn.receipts[usize::from(worker)].extend(ticket);
+        }
+        self.flush_soon();
+    }
+
+    /// Whether a message must wait for neither the link delay nor the commit delay, because that could limit the rate of its
+    /// publisher.
+    pub(crate) fn is_urgent(&self, message: &Message, from: Option<u32>) -> bool {
+        let publisher = from.and_then(|slot| self.sessions.at(slot));
+        message.qos == Qos::ExactlyOnce || publisher.is_none_or(|entry| entry.has_just_got_puback(self.turn.now))
+    }
+
+    pub(crate) fn hand_to_peers(
+        &mut self,
+        message: &SharedMessage,
+        retained_at: u64,
+        peers: PeerSet,
+        ticket: Option<Ticket>,
+        from: Option<u32>,
+        share: impl Fn(PeerSlot, PeerSet) -> Option<Arc<Share>>,
+    ) {
+        if self.shared.forward.is_any_congested(peers) {
+            self.pause_feeder(from, peers);
+        }
+        if self.is_urgent(message, from) {
+            self.turn.urgent_peers = self.turn.urgent_peers.union(peers);
+        }
+        let flooded = peers.intersection(self.turn.flood);
+        for peer in peers.iter() {
+            let share = share(peer, flooded);
+            self.turn.send(peer, Outbound { message: message.clone(), ticket, share, retained_at });
+        }
+        self.counters.add(Metric::Floods, u64::from(flooded.len()));
+        self.flush_soon();
+    }
+
+    pub(crate) fn post_to_workers(&mut self) {
+        for (worker, batch) in self.turn.to_workers.iter_mut().enumerate() {
+            if !batch.is_empty() {
+                let transaction = self.journal.transaction().inspect(|transaction| transaction.invite()).cloned();
+                let tickets = std::mem::take(&mut self.turn.receipts[worker]);
+                let done = (!tickets.is_empty()).then(|| self.shared.boxes.receipt(tickets));
+                done.iter().filter(|_| !self.turn.is_urgent).for_each(|done| done.allow_delay());
+                let worker = u16::try_from(worker).unwrap_or(0);
+                self.shared.boxes.deliver_in_transaction(worker, std::mem::take(batch), done, transaction);
+            }
+        }
+        if self.journal.close_transaction(self.worker) {
+            self.submit_ready(); // no other worker takes part, or all have already joined
+        }
+    }
+
+    pub(crate) fn forward_to_peers(&mut self) {
+        for peer in std::mem::take(&mut self.turn.peers_waiting).iter() {
+            let batch = &mut self.turn.to_peers[usize::from(peer.0)];
+            if self.turn.urgent_peers.contains(peer) {
+                self.shared.forward.forward(peer, batch);
+                self.turn.urgent_peers = self.turn.urgent_peers.without(peer);
+                self.turn.delayed_peers = self.turn.delayed_peers.without(peer);
+            } else {
+                self.shared.forward.forward_soon(peer, batch);
+                self.turn.delayed_peers = self.turn.delayed_peers.with(peer);
+            }
+        }
+    }
+
+    /// Ends the link delay when a publisher disconnects. Its next messages may come through another node, and would overtake.
+    pub(crate) fn hurry_to_peers(&mut self) {
+        let peers = self.turn.delayed_peers.intersection(self.turn.up).union(self.turn.peers_waiting);
+        if !peers.is_empty() {
+            (self.turn.peers_waiting, self.turn.urgent_peers) = (peers, peers);
+            self.forward_to_peers();
+        }
+    }
+
+    pub(crate) fn count_not_kept(&self, messages: u64) {
+        self.counters.add(Metric::MessagesDropped, messages);
+        self.counters.add(Metric::StoreRefused, messages);
+    }
+
+    #[cold]
+    #[inline(never)]
+    pub(crate) fn log_for_partition(&mut self, message: &SharedMessage, matches: &mut Matches, key: u64) {
+        self.serve_withdrawn_groups(message, &mut matches.shared, key);
+        if event_order(message.id).is_some() {
+            return; // it could follow the event of a later connection
+        }
+        let mut position = message.id;
+        if is_sent_once(position) {
+            self.last_sequence += 1;
+            position = MessageId { origin: self.shared.origin, worker: self.worker, sequence: self.last_sequence };
+        }
+        let is_expected = !matches.remote.intersection(self.turn.away.union(self.turn.flood)).is_empty();
+        self.shared.forward.log(LogEntry::new(position, message.clone(), key), is_expected);
+    }
+
+    /// The last member of such a group may be on any unreachable peer. The chosen peer passes the message on if it has none.
+    pub(crate) fn serve_withdrawn_groups(&mut self, message: &SharedMessage, chosen: &mut Vec<Chosen>, key: u64) {
+        let (flood, away) = (self.turn.flood, self.turn.away);
+        let Some(peer) = flood.iter().chain(away.iter()).next() else { return };
+        for group in self.shared.forward.withdrawn_groups(message.topic()) {
+            let has_away_member = || !self.shared.index.groups().holders(&group).1.intersection(away).is_empty();
+            if chosen.iter().any(|one| one.group == group) || has_away_member() {
+                continue;
+            }
+            if flood.is_empty() {
+                self.keep_for_member(peer, message, ForGroup { group: group.clone(), key, hops: 0, floor: 0 });
+            }
+            chosen.push(Chosen { group, target: Target::There(peer) });
+        }
+    }
+}
+
+/// Where bridges of mosquitto publish their status, also as a will (`notifications`, on by default).
+pub(crate) fn is_notice(topic: &str) -> bool {
+    topic.starts_with("$SYS/broker/connection/")
+}
+
+/// The peers that get every retained message. A fenced node catches up when it returns.
+fn retaining_peers(forward: &dyn router::Forward) -> PeerSet {
+    let fenced = if forward.routes_during_import() { forward.held() } else { PeerSet::default() };
+    fenced.iter().fold(forward.up(), PeerSet::without)
+}

@@ -1,0 +1,330 @@
+//! The steps of a worker for sessions that move between nodes with a shared store. The epoch in the store determines
+//! the owner. Messages that the store refuses for a moved session are relayed to its owner.
+
+use std::sync::Arc;
+
+use brokerd_base::metrics::Metric;
+use brokerd_base::registry::{Epoch, Reception, Relayed, Service};
+use brokerd_base::router::{Matches, OnDelivered, Subscriber};
+use mqtt::ReasonCode;
+use mqtt::message::SharedMessage;
+use mqtt::session::Negotiated;
+use platform::hash::HashMap;
+use store::{Claimed, SessionHead, Sid, StoreError};
+
+use crate::worker::journal::batches::Kept;
+use crate::worker::journal::moves::Answer;
+use crate::worker::journal::records::{decode_delivery, encode_entry};
+use crate::worker::mailbox::Mail;
+use crate::worker::sessions::entry::Stay;
+use crate::worker::sessions::table::SessionHandle;
+use crate::worker::shard::Shard;
+
+pub(crate) enum ClaimStep {
+    /// Another CONNECT of the client came first.
+    Stale,
+    Claim(store::Claim),
+}
+
+impl Shard {
+    /// Whether this client has no session here, and is not connecting.
+    pub(crate) fn lacks_session(&self, client_id: &str) -> bool {
+        let entry = self.sessions.find(client_id).and_then(|slot| self.sessions.at(slot));
+        entry.is_none_or(|entry| entry.is_departing) && !self.claims.pending.has(client_id)
+    }
+
+    /// A CONNECT that has lost the client id must leave the session alone.
+    pub(crate) fn check_latest(&self, client_id: &str, epoch: Epoch) -> Result<(), StoreError> {
+        if self.claims.pending.is_superseded(client_id, epoch) {
+            return Err(StoreError::Unavailable("a later CONNECT takes the session".into()));
+        }
+        Ok(())
+    }
+
+    /// Submits earlier changes before the claim. Later changes of the session carry the new epoch.
+    pub(crate) fn begin_taking(&mut self, negotiated: &Negotiated, epoch: Epoch, is_clean: bool) -> ClaimStep {
+        self.begin_turn();
+        self.submit();
+        let slot = self.sessions.find(&negotiated.client_id);
+        let now = self.turn.now;
+        let entry = slot.and_then(|slot| self.sessions.at_mut(slot)).filter(|entry| !entry.is_departing);
+        let (mut is_clean, mut held) = (is_clean, None);
+        if let Some(entry) = entry {
+            if entry.epoch > epoch {
+                return ClaimStep::Stale;
+            }
+            let is_over = entry.session.expiry() == 0 || (entry.conn.is_none() && entry.session.is_over(now));
+            is_clean |= entry.sid().is_some() && is_over;
+            // A session that ends releases its epoch. The registrar must not take that for the end of the new one.
+            if entry.sid().is_some() && !is_clean {
+                held = Some(std::mem::replace(&mut entry.epoch, epoch).0);
+            }
+        }
+        ClaimStep::Claim(store::Claim {
+            client_id: (&*negotiated.client_id).into(),
+            epoch: epoch.0,
+            node: (&*self.shared.node).into(),
+            is_clean,
+            held,
+        })
+    }
+
+    /// Another node has owned the session meanwhile, so the copy here is outdated. Releases the copy, unless another
+    /// CONNECT has already claimed a higher epoch.
+    pub(crate) fn was_elsewhere(&mut self, client_id: &str, epoch: Epoch) {
+        let slot = self.sessions.find(client_id);
+        let entry = slot.and_then(|slot| self.sessions.at(slot)).filter(|entry| entry.epoch <= epoch);
+        if let Some(sid) = entry.and_then(|entry| entry.sid()) {
+            self.lost_to_another(sid);
+        }
+    }
+
+    /// The store has no earlier data of the session, or has deleted it. So this node's copy is no longer stored.
+    pub(crate) fn begins_anew(&mut self, client_id: &str, sid: Sid) {
+        let Some(slot) = self.sessions.find(client_id) else { return };
+        let Some(entry) = self.sessions.at_mut(slot) else { return };
+        if entry.is_departing {
+            return self.drop_moved(slot);
+        }
+        if entry.sid().is_some_and(|old| old != sid) {
+            entry.session.keep(false);
+            self.sessions.set_sid(slot, None);
+        }
+    }
+
+    /// Restores a claimed session, unless it was here all the time. Returns the handle of an arrived session, and the
+    /// version of its routes.
+    pub(crate) fn take_in(
+        &mut self,
+        client_id: &Arc<str>,
+        claimed: Claimed,
+        epoch: Epoch,
+        is_connecting: bool,
+    ) -> Option<(SessionHandle, u64)> {
+        self.begin_turn();
+        if let Some(slot) = self.sessions.find(client_id) {
+            let entry = self.sessions.at_mut(slot)?;
+            if entry.sid() == Some(claimed.sid) && !entry.is_departing {
+                return None;
+            }
+            if entry.conn.is_some() {
+                self.say_and_drop(slot, mqtt::ReasonCode::SessionTakenOver);
+            }
+            if self.sessions.find(client_id) == Some(slot) {
+                self.drop_moved(slot);
+            }
+        }
+        let Claimed { sid, record, queue, received } = claimed;
+        self.submit();
+        let last = self.journal.last();
+        self.journal.moves.note_arrival(sid, last);
+        let head = SessionHead {
+            sid,
+            client_id: (&**client_id).into(),
+            epoch: epoch.0,
+            node: (&*self.shared.node).into(),
+            record,
+            queue,
+            received,
+        };
+        let (slot, version) = self.restore_session(head, Stay::Settled)?;
+        let entry = self.sessions.at_mut(slot)?;
+        if is_connecting {
+            let _ = entry.session.missing(); // from now on, new messages keep their bodies in memory
+        }
+        let (after, session) = (entry.session.kept().last_seq, entry.handle(slot));
+        self.arrived(slot, after, is_connecting);
+        Some((session, version))
+    }
+
+    /// Sorts the queue after loading. A node that was killed while it collected messages may have stored late ones out
+    /// of order.
+    pub(crate) fn sort_loaded(&mut self, client_id: &str) {
+        self.begin_turn();
+        let Some(slot) = self.sessions.find(client_id) else { return };
+        let is_away = self.sessions.at(slot).is_some_and(|entry| entry.conn.is_none() && !entry.is_departing);
+        if is_away {
+            self.step(slot, |session, limits, _, out| session.arrange(0, limits, out));
+        }
+    }
+
+    /// All messages from the previous owner have arrived. Sorts them for each publisher, and removes duplicates.
+    pub(crate) fn end_collecting(&mut self, session: SessionHandle) {
+        self.begin_turn();
+        if self.sessions.get_mut(session).is_none() {
+            return; // another session may have its slot
+        }
+        let Some(arrival) = self.arrival_mut(session.slot) else { return };
+        let (after, collected) = arrival.end_collecting();
+        self.step(session.slot, |session, limits, _, out| session.arrange_like(after, &collected, limits, out));
+    }
+
+    /// Handles sessions that another node owns, according to the store. Releases them here, and forwards their messages
+    /// of this batch. Returns how many forwards are pending.
+    pub(crate) fn relay_fenced(&mut self, batch: u64, fenced: &[Sid]) -> usize {
+        if !self.journal.moves.is_store_shared {
+            return 0;
+        }
+        let copies = self.journal.moves.copies_of(batch);
+        let mut relays: HashMap<Sid, Relayed> = HashMap::default();
+        for copy in copies.into_iter().filter(|copy| fenced.contains(&copy.sid)) {
+            let relayed = relays.entry(copy.sid).or_insert_with(|| Relayed {
+                client_id: copy.client_id.clone(),
+                sid: copy.sid.0,
+                entries: Vec::new(),
+            });
+            relayed.entries.push(encode_entry(&copy.entry));
+        }
+        for sid in fenced {
+            if !self.journal.moves.came_after(*sid, batch) {
+                self.lost_to_another(*sid);
+            }
+        }
+        let count = relays.len();
+        for (_, relayed) in relays {
+            self.counters.add(Metric::MessagesRelayed, relayed.entries.len() as u64);
+            self.relay(batch, relayed);
+        }
+        count
+    }
+
+    pub(crate) fn relay(&self, batch: u64, relayed: Relayed) {
+        let (shared, worker) = (self.shared.clone(), self.worker);
+        drop(self.runtime.spawn(brokerd_base::boxed(async move {
+            let is_done = shared.elsewhere.relay(relayed).await;
+            let tell = move |shard: &mut Self| {
+                shard.begin_turn();
+                shard.journal.moves.relayed(batch, is_done);
+                shard.finish_answers();
+            };
+            shared.boxes.of(worker).post(Mail::Ask(Box::new(tell)));
+        })));
+    }
+
+    /// Releases a session that turned out to belong to another node. This node was not told, because it was
+    /// disconnected or suspended.
+    pub(crate) fn lost_to_another(&mut self, sid: Sid) {
+        let Some(slot) = self.sessions.find_kept(sid) else { return };
+        let Some(entry) = self.sessions.at_mut(slot).filter(|entry| !entry.is_departing) else { return };
+        let session = entry.handle(slot);
+        entry.session.cancel_will(); // only the new owner may publish it
+        self.counters.inc(Metric::SessionFenced);
+        tracing::info!(
+            client = &*self.sessions.client_id(slot),
+            "this node no longer owns the session in the store: another node has it, or it was lost in a failover"
+        );
+        let is_connected = self.sessions.at(slot).is_some_and(|entry| entry.conn.is_some());
+        if is_connected {
+            self.say_and_drop(slot, ReasonCode::SessionTakenOver);
+        }
+        if self.sessions.get(session).is_some() {
+            self.depart(slot);
+        }
+    }
+
+    /// Accepts messages that another node had for a session of this one. `done` is dropped when they are stored.
+    pub(crate) fn take_relayed(&mut self, relayed: &Relayed, done: Arc<OnDelivered>) -> Option<Reception> {
+        self.begin_turn();
+        let is_claimed = self.claims.pending.has(&relayed.client_id);
+        let slot = self.sessions.find(&relayed.client_id);
+        let Some((slot, entry)) = slot.and_then(|slot| Some((slot, self.sessions.at(slot)?))) else {
+            return Some(Reception::NotHere);
+        };
+        if entry.is_departing || (is_claimed && entry.sid() != Some(Sid(relayed.sid))) {
+            return Some(Reception::NotHere);
+        }
+        if entry.sid() != Some(Sid(relayed.sid)) {
+            return Some(Reception::Gone);
+        }
+        let clock = self.shared.clock();
+        for bytes in &relayed.entries {
+            let Some(delivery) = decode_delivery(bytes, clock) else {
+                tracing::warn!(client = &*relayed.client_id, "cannot read an entry from another node");
+                continue;
+            };
+            let is_wanted = self.was_subscribed(slot, delivery.message.topic());
+            if is_wanted && !self.is_second_copy(slot, delivery.copy_id()) {
+                self.step(slot, |session, limits, now, out| session.deliver(&delivery, limits, now, out));
+            }
+        }
+        self.receipt(Some(done));
+        None
+    }
+
+    /// Whether the session still has a subscription that moved with it and matches the topic. The client may have
+    /// unsubscribed or resubscribed since the message was routed.
+    pub(crate) fn was_subscribed(&self, slot: u32, topic: &str) -> bool {
+        let matches = |filter: &str| {
+            let inner = mqtt::topic::parse_share(filter).map_or(filter, |(_, inner)| inner);
+            mqtt::topic::matches(inner.strip_prefix("$exclusive/").unwrap_or(inner), topic)
+        };
+        let Some(entry) = self.sessions.at(slot) else { return false };
+        let mut granted = entry.session.subscriptions();
+        granted.any(|one| matches(&one.filter) && self.accepts_forwarded(slot, one.serial))
+    }
+
+    /// Recently arrived sessions that match these messages, and whose queued messages have not been read for comparison
+    /// yet.
+    pub(crate) fn unread(&mut self, messages: &[SharedMessage]) -> Vec<(SessionHandle, Sid)> {
+        let mut slots: Vec<u32> = Vec::new();
+        for message in messages {
+            let mut matches = Matches::default();
+            self.shared.index.matches(message.topic(), &mut matches);
+            slots.extend(matches.local.iter().filter(|one| one.worker == self.worker).map(|one| one.session));
+        }
+        slots.sort_unstable();
+        slots.dedup();
+        let unread = |slot: u32| {
+            let entry = self.sessions.at(slot)?;
+            let is_unread = self.arrival(slot).is_some_and(|arrival| !arrival.is_read());
+            Some((entry.handle(slot), entry.sid()?)).filter(|_| is_unread)
+        };
+        slots.into_iter().filter_map(unread).collect()
+    }
+
+    /// Delivers these messages to recently arrived sessions that lack them.
+    pub(crate) fn rematch(&mut self, messages: &[SharedMessage], done: Arc<OnDelivered>) {
+        self.begin_turn();
+
+        for message in messages {
+            let mut matches = Matches::default();
+            self.shared.index.matches(message.topic(), &mut matches);
+            let came = |one: &Subscriber| {
+                let is_here = one.worker == self.worker && self.arrival(one.session).is_some();
+                is_here && self.accepts_forwarded(one.session, one.serial)
+            };
+            matches.local.retain(came);
+            matches.local.sort_unstable_by_key(|one| (one.session, one.serial));
+            self.deliver_here(message, &matches.local, None, true);
+        }
+
+        self.receipt(Some(done));
+    }
+
+    /// Handles the store's answer to a batch. If the store refused messages because their session has moved, they are
+    /// forwarded first.
+    pub(crate) fn kept(&mut self, kept: Kept) {
+        self.begin_turn();
+        let Kept { number, result, receipts, transactions, unreceived } = kept;
+        let failure = match &result {
+            Ok(outcome) if outcome.is_full => Some(ReasonCode::QuotaExceeded),
+            Ok(_) => None,
+            Err(StoreError::Full) => Some(ReasonCode::QuotaExceeded),
+            // A fenced node has lost its replica. It closes all other connections with this code too.
+            Err(_) if self.turn.service == Service::Refusing => Some(ReasonCode::ServerBusy),
+            Err(_) => Some(ReasonCode::ImplementationSpecificError),
+        };
+        let fenced = result.map(|outcome| outcome.fenced).unwrap_or_default();
+        let relays = self.relay_fenced(number, &fenced);
+        self.journal.moves.answered(Answer {
+            number,
+            failure,
+            receipts,
+            relays,
+            transactions,
+            unreceived,
+            after: None,
+        });
+        self.finish_answers();
+    }
+}

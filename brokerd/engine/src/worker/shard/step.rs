@@ -1,0 +1,219 @@
+//! Runs single steps of sessions, and collects their output and their changes for the store.
+
+use std::sync::Arc;
+
+use brokerd_base::metrics::Metric;
+use brokerd_base::retain;
+use brokerd_base::retain::What;
+use brokerd_base::router::{OnDelivered, Ticket};
+use mqtt::message::SharedMessage;
+use mqtt::session::{Change, Outputs, Session, SessionLimits, Tally};
+use mqtt::{Qos, Time};
+use store::{Op, Stamp};
+
+use crate::worker::journal::{Journal, records};
+use crate::worker::shard::Shard;
+
+impl Shard {
+    /// Runs one step of a session. During the step, `out.wire` is the connection's own buffer, which avoids a copy.
+    /// Afterwards the connection is scheduled for the flush.
+    pub(crate) fn step(&mut self, slot: u32, step: impl FnOnce(&mut Session, &SessionLimits, Time, &mut Outputs)) {
+        let Some(entry) = self.sessions.at_mut(slot) else {
+            return;
+        };
+        let out = &mut self.out;
+        if let Some(conn) = &mut entry.conn {
+            std::mem::swap(&mut conn.wire, &mut out.wire);
+            if conn.large.is_some() {
+                out.large = conn.large.take();
+            }
+            if out.wire.capacity() == 0 {
+                out.wire = self.buffer_pool.take();
+            }
+        }
+        let (before, published, dropped) = (out.wire.len(), out.tally.all_published(), out.tally.all_dropped());
+        let acked = out.tally.acked;
+        let limits = match entry.own_queue() {
+            0 => &self.limits,
+            own => self.shared.settings.own_queues.at(own),
+        };
+        step(&mut entry.session, limits, self.turn.now, out);
+        entry.history.delivered += out.tally.all_published() - published;
+        entry.history.lost(out.tally.all_dropped() - dropped);
+        self.is_stirred |= !entry.session.is_at_rest();
+        let promises = std::mem::take(&mut out.promises) && self.shared.store.is_some();
+        let (has_changes, whose) = (!out.changes.is_empty(), entry.handle(slot));
+        if let Some(conn) = &mut entry.conn {
+            std::mem::swap(&mut conn.wire, &mut out.wire);
+            if out.large.is_some() {
+                conn.large = out.large.take();
+            }
+            if promises && conn.promise(before) {
+                self.turn.promised.push(whose);
+            }
+            if conn.is_drained() {
+                self.buffer_pool.keep(std::mem::take(&mut conn.wire));
+            } else if !conn.is_blocked && !std::mem::replace(&mut conn.is_dirty, true) {
+                self.turn.dirty.push(whose);
+            }
+        } else {
+            out.wire.clear();
+            out.large = None;
+        }
+        self.flush_soon(); // even without output, because the flush also updates the counters
+        if has_changes {
+            self.note_step(slot, self.out.tally.acked != acked);
+        }
+        if self.out.fills || !self.backlog.is_empty() {
+            self.out.fills = false;
+            self.follow(slot);
+        }
+    }
+
+    /// Adds the results of all steps since the last call to the counters.
+    pub(crate) fn count_steps(&mut self) {
+        const SENT: [Metric; 4] = [Metric::PubackSent, Metric::PubrecSent, Metric::PubrelSent, Metric::PubcompSent];
+        const MISSED: [Metric; 4] =
+            [Metric::PubackMissed, Metric::PubrecMissed, Metric::PubrelMissed, Metric::PubcompMissed];
+        const BY_QOS: [Metric; 3] = [Metric::MessagesQos0Sent, Metric::MessagesQos1Sent, Metric::MessagesQos2Sent];
+        let tally = std::mem::take(&mut self.out.tally);
+        self.turn.told_full = 0;
+        if tally == Tally::default() {
+            return;
+        }
+        let counters = &self.counters;
+        let published = tally.all_published();
+        counters.add(Metric::PublishSent, published);
+        counters.add(Metric::MessagesSent, published);
+        counters.add(Metric::MessagesDelivered, published);
+        counters.add(Metric::PayloadSent, tally.payload_sent);
+        for (metric, count) in BY_QOS.iter().zip(tally.published) {
+            counters.add(*metric, count);
+        }
+        for (metric, count) in SENT.iter().zip(tally.acks_sent).chain(MISSED.iter().zip(tally.acks_missed)) {
+            counters.add(*metric, count);
+        }
+        counters.add(Metric::PacketsSent, published + tally.acks_sent.iter().sum::<u64>());
+        counters.add(Metric::MessagesAcked, tally.acked);
+        counters.add(Metric::DeliveryDropped, tally.all_dropped());
+        counters.add(Metric::DeliveryDroppedQueueFull, tally.queue_full);
+        counters.add(Metric::DeliveryDroppedQos0, tally.qos0_away);
+        counters.add(Metric::DeliveryDroppedTooLarge, tally.too_large);
+        counters.add(Metric::DeliveryDroppedExpired, tally.expired);
+        if tally.control_character + tally.properties_omitted > 0 {
+            counters.add(Metric::DeliveryDroppedControlCharacter, tally.control_character);
+            counters.add(Metric::DeliveryPropertiesOmitted, tally.properties_omitted);
+        }
+        if let Some(session) = self.turn.loser.take() {
+            self.report_lost_messages(session);
+        }
+    }
+
+    /// Notes the changes of the last step, if the session is stored.
+    pub(crate) fn note_changes(&mut self, slot: u32) {
+        self.note_step(slot, false);
+    }
+
+    /// `is_acknowledgement` means that the client has acknowledged a message. Messages that other steps remove may be on
+    /// their way to another session, so their write is never saved.
+    pub(crate) fn note_step(&mut self, slot: u32, is_acknowledgement: bool) {
+        let now = self.turn.now;
+        let limit = self.journal.delay.length(now, self.shared.settings.write_delay);
+        let Some(entry) = self.sessions.at_mut(slot) else {
+            return self.out.changes.clear();
+        };
+        let Some(sid) = entry.sid() else { return self.out.changes.clear() };
+        let (epoch, Journal { ops, moves, delay, last, .. }) = (entry.epoch.0, &mut self.journal);
+        // A bridge also acknowledges the messages that it moves to its dead-letter queue.
+        let may_delay = limit > 0 && entry.conn.is_some() && !entry.is_bridge();
+        let mut promptness = may_delay.then_some(&mut entry.history.promptness);
+        for change in self.out.changes.drain(..) {
+            match change {
+                Change::Queued { seq, delivery, id } => {
+                    // A QoS 2 message is stored together with its packet identifier or watermark.
+                    if delivery.qos == Qos::AtLeastOnce
+                        && delivery.message.qos == Qos::AtLeastOnce
+                        && promptness.as_mut().is_some_and(|promptness| promptness.expects(seq, now, limit))
+                    {
+                        delay.expect(sid, seq, *last + 1);
+                    }
+                    let queued = records::entry(delivery, || self.shared.clock());
+                    if moves.is_store_shared {
+                        moves.copy(sid, entry.session.client_id(), &queued);
+                    }
+                    ops.push(Op::Enqueue { sid, epoch, seq, entry: queued });
+                    ops.extend(id.map(|packet_id| Op::Sent { sid, epoch, seq, packet_id }));
+                }
+                Change::Sent { seq, id } => ops.push(Op::Sent { sid, epoch, seq, packet_id: id }),
+                Change::Released { seq, id } => ops.push(Op::Released { sid, epoch, seq, packet_id: id }),
+                Change::Gone { seq } => {
+                    if is_acknowledgement {
+                        promptness.iter_mut().for_each(|promptness| promptness.acknowledged(seq, now, limit));
+                        self.counters.add(Metric::StoreSkipped, delay.acknowledge(sid, seq).into());
+                    }
+                    ops.push(Op::Ack { sid, epoch, seq });
+                }
+                Change::Received(id) => ops.push(Op::Received { sid, epoch, packet_id: id }),
+                Change::Finished(id) => ops.push(Op::ReceivedReleased { sid, epoch, packet_id: id }),
+            }
+        }
+        self.flush_soon();
+        self.changes_behind(slot);
+    }
+
+    pub(crate) fn save(&mut self, slot: u32) {
+        if let Some(entry) = self.sessions.at(slot).filter(|entry| entry.sid().is_some()) {
+            self.journal.unsaved.insert(entry.handle(slot));
+            self.flush_soon();
+            self.changes_behind(slot);
+        }
+    }
+
+    pub(crate) fn note(&mut self, op: Op) {
+        self.journal.ops.push(op);
+        self.flush_soon();
+    }
+
+    pub(crate) fn note_retained(&mut self, message: &SharedMessage, stamp: retain::Stamp, what: &What) {
+        let clock = self.shared.clock();
+        let (topic, stamp) = (message.topic().into(), Stamp { hlc: stamp.hlc, node: stamp.node });
+        let expires_at = records::expiry(message, clock);
+        self.note(match what {
+            What::Message(message) => Op::PutRetained { topic, stamp, message: Some(message.clone()), expires_at },
+            What::Deleted => Op::PutRetained { topic, stamp, message: None, expires_at: None },
+            What::Forgotten => Op::DropRetained { topic, stamp },
+        });
+    }
+
+    pub(crate) fn forget(&mut self, slot: u32) {
+        let Some(entry) = self.sessions.at_mut(slot) else { return };
+        let Some(sid) = entry.sid() else { return };
+        entry.session.keep(false);
+        let (epoch, session) = (entry.epoch.0, entry.handle(slot));
+        self.sessions.set_sid(slot, None);
+        self.journal.unsaved.remove(&session);
+        self.note(Op::DropSession { sid, epoch });
+    }
+
+    /// Confirms deliveries from elsewhere once this turn's batch is committed.
+    pub(crate) fn receipt(&mut self, done: Option<Arc<OnDelivered>>) {
+        if let Some(done) = done.filter(|_| self.shared.store.is_some()) {
+            self.turn.is_urgent |= done.is_urgent();
+            self.journal.receipts.push(done);
+            self.flush_soon();
+        }
+    }
+
+    /// Confirms a ticket of this worker once the batch of this turn is committed, also if that batch is empty.
+    pub(crate) fn confirm_with_batch(&mut self, ticket: Option<Ticket>) {
+        self.turn.receipts[usize::from(self.worker)].extend(ticket);
+        self.flush_soon();
+    }
+
+    /// Drops the message bodies of an offline session that the store has.
+    pub(crate) fn unload(&mut self, slot: u32) {
+        if let Some(entry) = self.sessions.at_mut(slot).filter(|entry| entry.sid().is_some()) {
+            entry.session.unload();
+        }
+    }
+}

@@ -1,0 +1,261 @@
+//! Hands the changes of each turn to the store, in one batch and in order. Batches for which the store has no room stay
+//! here, followed by all later ones.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use brokerd_base::registry::Service;
+use brokerd_base::router::OnDelivered;
+use mqtt::ReasonCode;
+use store::{Batch, Done, Op, Outcome, State, Store, StoreError};
+
+use crate::worker::journal::batches::{Changes, Kept, Ready, UnreplicatedReceipts, are_plain_messages, share_bodies};
+use crate::worker::journal::records;
+use crate::worker::journal::transaction::Transaction;
+use crate::worker::mailbox::Mail;
+use crate::worker::sessions::entry::{NEVER, Stay};
+use crate::worker::shard::Shard;
+
+/// Batches that may wait before the worker refuses a CONNECT that needs the store. Connected clients are not read
+/// meanwhile, so only work in progress adds more.
+const MAX_BEHIND: usize = 64;
+
+impl Shard {
+    /// Turns the changes into a batch, and hands over all batches that may go, without the write delay. The store's answer
+    /// arrives as mail.
+    pub(crate) fn submit(&mut self) {
+        self.end_batch();
+        self.end_delay();
+    }
+
+    pub(crate) fn end_delay(&mut self) {
+        while let Some(changes) = self.journal.delay.pop(NEVER) {
+            self.hand_to_store(changes);
+        }
+    }
+
+    /// Like [`Self::submit`], but the batch may wait for the PUBACKs of its messages.
+    pub(crate) fn end_batch(&mut self) {
+        if self.shared.store.is_none() {
+            return self.journal.receipts.clear();
+        }
+        for session in std::mem::take(&mut self.journal.unsaved) {
+            let clock = self.shared.clock();
+            let Some(entry) = self.sessions.get(session).filter(|entry| entry.stay != Stay::Incomplete) else {
+                continue;
+            };
+            let Some(sid) = entry.sid() else { continue };
+            let op = Op::SaveSession { sid, epoch: entry.epoch.0, record: Box::new(records::record(entry, clock)) };
+            self.journal.ops.push(op);
+        }
+        if self.outbox.proofs.has_unsaved() && !self.journal.ops.is_empty() {
+            self.outbox.proofs.save_watermarks(self.receiver(), &mut self.journal.ops);
+        }
+        self.journal.split_transaction((self.shared.origin, self.worker));
+        let journal = &mut self.journal;
+        let mut changes = Changes {
+            number: journal.last + 1,
+            ops: std::mem::take(&mut journal.ops),
+            tickets: std::mem::take(&mut self.turn.receipts[usize::from(self.worker)]),
+            receipts: std::mem::take(&mut journal.receipts),
+            transactions: std::mem::take(&mut journal.joined),
+            is_urgent: self.turn.is_urgent,
+        };
+        let is_delayed = journal.delay.delays_turn() || !journal.delay.is_empty();
+        if !is_delayed {
+            journal.delay.strike_out(&mut changes.ops);
+        }
+        if changes.is_empty() {
+            // No delivery changed stored data.
+            journal.ops = changes.ops;
+            if !changes.tickets.is_empty() {
+                drop(self.shared.boxes.receipt(changes.tickets));
+            }
+            return;
+        }
+        journal.last = changes.number;
+        journal.has_submitted = true;
+        journal.moves.submitted(changes.number);
+        match is_delayed {
+            true => journal.delay.push(changes, self.turn.now, self.shared.settings.write_delay),
+            false => self.hand_to_store(changes),
+        }
+    }
+
+    pub(crate) fn hand_to_store(&mut self, changes: Changes) {
+        let Changes { number, mut ops, tickets, mut receipts, transactions, is_urgent } = changes;
+        let may_wait = !is_urgent && transactions.is_empty() && are_plain_messages(&ops);
+        if !tickets.is_empty() {
+            receipts.push(self.shared.boxes.receipt(tickets));
+        }
+        let journal = &mut self.journal;
+        journal.delay.write_begins(number, self.turn.now);
+        if !receipts.is_empty() {
+            journal.outside.push_back((number, receipts.iter().map(Arc::downgrade).collect()));
+        }
+        share_bodies(&mut ops);
+        let received = if journal.moves.is_store_shared { records::received(&ops) } else { Vec::new() };
+        let done = self.answer_to(number, receipts, transactions.clone(), received);
+        self.journal.ready.push_back(Ready { number, batch: Batch { ops, done }, transactions, may_wait });
+        self.submit_ready();
+    }
+
+    pub(crate) fn receiver(&self) -> store::Receiver {
+        let count = u16::try_from(self.shared.boxes.iter().len()).unwrap_or(u16::MAX);
+        store::Receiver { tenure: self.outbox.proofs.tenure(), count, worker: self.worker }
+    }
+
+    pub(crate) fn answer_to(
+        &self,
+        number: u64,
+        receipts: Vec<Arc<OnDelivered>>,
+        mut transactions: Vec<Arc<Transaction>>,
+        received: Vec<Op>,
+    ) -> Done {
+        let (worker, boxes) = (self.worker, self.shared.boxes.clone());
+        Box::new(move |mut result: Result<Outcome, StoreError>| {
+            let mut unreceived = Vec::new();
+            if let Ok(outcome) = &mut result {
+                outcome.is_full |= !transactions.iter().all(|transaction| transaction.is_kept());
+                outcome.fenced.extend(
+                    transactions.iter().filter_map(|transaction| transaction.refused()).flat_map(|one| &one.fenced),
+                );
+                unreceived = if outcome.is_unreceived { received } else { unreceived };
+            }
+            transactions.retain(|transaction| transaction.refused().is_some());
+            let lacks_replica = result.as_ref().is_err_and(StoreError::only_lacks_replica);
+            let (receipts, undecided) = if lacks_replica { (Vec::new(), receipts) } else { (receipts, Vec::new()) };
+            if !matches!(&result, Ok(outcome) if !outcome.is_full) {
+                receipts.iter().for_each(|receipt| receipt.fail());
+            }
+            // If the store refused entries because their session has moved, the messages must first reach the new
+            // owner.
+            let has_moved = matches!(&result, Ok(outcome) if !outcome.fenced.is_empty());
+            let receipts = if has_moved { receipts } else { Vec::new() };
+            if !undecided.is_empty() {
+                let undecided = UnreplicatedReceipts(undecided);
+                boxes.of(worker).post(Mail::Ask(Box::new(move |shard| {
+                    shard.journal.undecided.push(undecided);
+                    shard.begin_turn();
+                    shard.confirm_undecided();
+                })));
+            }
+            boxes.of(worker).post(Mail::Kept(Kept { number, result, receipts, transactions, unreceived }));
+        })
+    }
+
+    /// Once the node has a majority again, the next commit confirms the deliveries that the replica has missed.
+    pub(crate) fn confirm_undecided(&mut self) {
+        if self.turn.service != Service::Refusing && !self.journal.undecided.is_empty() {
+            let undecided = std::mem::take(&mut self.journal.undecided);
+            self.journal.receipts.extend(undecided.into_iter().flat_map(UnreplicatedReceipts::into_receipts));
+            self.note_empty_change();
+            self.flush_soon();
+        }
+    }
+
+    /// Makes a batch of this turn, so that its answer follows the earlier ones.
+    pub(crate) fn note_empty_change(&mut self) {
+        self.note(Op::DropDelayed(mqtt::MessageId::default()));
+    }
+
+    /// Hands over batches in order, each after its transactions.
+    pub(crate) fn submit_ready(&mut self) {
+        let Some(store) = self.shared.store.clone() else { return };
+        let may_go = |ready: &mut Ready| ready.transactions.iter().all(|transaction| transaction.is_submitted());
+        while !self.journal.is_stuck
+            && let Some(ready) = self.journal.ready.pop_front_if(may_go)
+        {
+            self.submit_one(&store, ready);
+        }
+        if self.journal.is_stuck || store.is_full() {
+            self.await_room(&store);
+        }
+    }
+
+    /// Hands over all batches, because the worker ends. Transactions that are still incomplete are neither stored nor
+    /// acknowledged. Returns false if the store had no room, so that the caller must try again.
+    pub(crate) fn submit_all(&mut self) -> bool {
+        let Some(store) = self.shared.store.clone() else { return true };
+        self.end_delay();
+        self.journal.is_stuck = false;
+        while !self.journal.is_stuck
+            && let Some(ready) = self.journal.ready.pop_front()
+        {
+            self.submit_one(&store, ready);
+        }
+        !self.journal.is_stuck
+    }
+
+    /// A refused batch stays at the front, so that answers keep the order of turns.
+    pub(crate) fn submit_one(&mut self, store: &Store, Ready { number, batch, transactions, may_wait }: Ready) {
+        let delay = if may_wait { self.shared.settings.commit_delay } else { Duration::ZERO };
+        match store.submit_soon(batch, delay) {
+            Ok(()) => self.journal.submitted(number),
+            Err(batch) => {
+                self.journal.ready.push_front(Ready { number, batch, transactions, may_wait });
+                self.journal.is_stuck = true;
+            }
+        }
+    }
+
+    /// Pauses publishers until the store has taken enough from its queue.
+    pub(crate) fn await_room(&mut self, store: &Store) {
+        self.journal.is_congested = true;
+        if !std::mem::replace(&mut self.journal.awaits_room, true) {
+            let (worker, boxes) = (self.worker, self.shared.boxes.clone());
+            store.when_taken(move || boxes.of(worker).post(Mail::Room));
+        }
+    }
+
+    pub(crate) fn room(&mut self) {
+        (self.journal.awaits_room, self.journal.is_stuck) = (false, false);
+        self.submit_ready();
+        if self.journal.is_congested && !self.journal.awaits_room {
+            self.journal.is_congested = false;
+            self.resume_paused();
+        }
+    }
+
+    /// Pauses the client of a changed session while earlier changes wait for the store.
+    pub(crate) const fn changes_behind(&mut self, slot: u32) {
+        if self.journal.is_stuck {
+            self.turn.under_pressure = Some(slot);
+        }
+    }
+
+    /// Whether so many batches wait that clients needing the store are refused.
+    pub(crate) fn is_far_behind(&self) -> bool {
+        self.journal.is_stuck && self.journal.ready.len() >= MAX_BEHIND
+    }
+
+    /// Whether publishers must pause because the store is behind. Also checks the store itself, because other workers
+    /// may have filled its queue.
+    pub(crate) fn is_store_behind(&mut self) -> bool {
+        if !self.journal.is_congested
+            && let Some(store) = self.shared.store.as_ref().filter(|store| store.is_full()).cloned()
+        {
+            self.await_room(&store);
+        }
+        self.journal.is_congested
+    }
+
+    /// The reason why the store cannot take publications now, if any.
+    pub(crate) fn store_trouble(&mut self) -> Option<ReasonCode> {
+        let store = self.shared.store.as_ref()?;
+        if store.is_out_of_room() {
+            return Some(ReasonCode::QuotaExceeded); // refuse publications early, before the store refuses a whole batch
+        }
+        if !self.journal.has_failed {
+            return None;
+        }
+        match store.state() {
+            State::Ok => {
+                self.journal.has_failed = false;
+                None
+            }
+            State::Full => Some(ReasonCode::QuotaExceeded),
+            State::Down(_) => Some(ReasonCode::ImplementationSpecificError),
+        }
+    }
+}

@@ -1,0 +1,416 @@
+//! Processes SUBSCRIBE and UNSUBSCRIBE: updates the index, waits for the peers, and answers. Many changes are spread
+//! over several turns. Automatic subscriptions are authorized, counted and stored like the client's own.
+
+use std::sync::Arc;
+
+use brokerd_access::auth::{Action, Recheck, Verdict};
+use brokerd_base::metrics::Metric;
+use brokerd_base::overload::Step;
+use brokerd_base::registry::Epoch;
+use brokerd_base::router::{Subscriber, is_of_full_queues};
+use mqtt::packet::{Subscription, SubscriptionOptions};
+use mqtt::session::{Ended, Granted, Long, Requested};
+use mqtt::topic::{abbreviate_queue, is_shared, parse_exclusive};
+use mqtt::{PacketId, Qos, ReasonCode, RetainHandling, topic};
+use platform::hash::HashSet;
+
+use crate::worker::parts::authorizer::review::Findings;
+use crate::worker::parts::indexing::{
+    Ending, Late, MAX_CHANGES_PER_CLIENT, MAX_CHANGES_PER_TURN, Making, PendingSuback,
+};
+use crate::worker::sessions::entry::Entry;
+use crate::worker::sessions::replays::Replay;
+use crate::worker::sessions::table::SessionHandle;
+use crate::worker::settings::own_queues::{BRIDGE_NOTES, NEEDS_RECEIPT};
+use crate::worker::settings::rewrite::{Who, fill};
+use crate::worker::shard::Shard;
+use crate::worker::shard::authorize::Then;
+use crate::worker::shard::deliver::REPLAY_PAGE_SIZE;
+use crate::worker::turn::Waiting;
+
+type Wanted = (String, SubscriptionOptions);
+
+impl Shard {
+    /// Activates the subscriptions of a SUBSCRIBE. `epoch` identifies the requesting connection. The SUBACK waits until
+    /// every peer knows the routes or sends this node everything. This applies even if no route changed: another
+    /// client's change of the same route may still be on its way (trap 2).
+    pub(crate) fn make_live(
+        &mut self,
+        slot: u32,
+        epoch: Epoch,
+        packet_id: Option<PacketId>,
+        requested: Vec<Requested>,
+        allowed: HashSet<u32>,
+    ) {
+        let Some(entry) = self.sessions.at(slot) else { return };
+        let answer = PendingSuback {
+            packet_id,
+            epoch,
+            codes: Vec::with_capacity(requested.len()),
+            replays: Vec::new(),
+            filters: Vec::new(),
+            revoked: Vec::new(),
+            allowed,
+        };
+        let most = self.indexing.begin(requested.len());
+        let session = entry.handle(slot);
+        let making = Making { session, requested: requested.into_iter(), long: None, answer, version: 0 };
+        self.make_some_live(making, most);
+    }
+
+    /// The same for a request that is too large for one step.
+    pub(crate) fn subscribe_long(&mut self, slot: u32, long: Box<Long>) {
+        self.counters.inc(Metric::SubscribeReceived);
+        let Some(entry) = self.sessions.at(slot) else { return };
+        let packet_id = Some(long.packet_id);
+        let answer = PendingSuback {
+            packet_id,
+            epoch: entry.epoch,
+            codes: Vec::new(),
+            replays: Vec::new(),
+            filters: Vec::new(),
+            revoked: Vec::new(),
+            allowed: HashSet::default(),
+        };
+        let (session, requested) = (entry.handle(slot), Vec::new().into_iter());
+        let most = self.indexing.begin(MAX_CHANGES_PER_TURN);
+        self.make_some_live(Making { session, requested, long: Some(long), answer, version: 0 }, most);
+    }
+
+    /// Activates up to `most` subscriptions, and postpones the rest. Returns how many were processed.
+    pub(crate) fn make_some_live(&mut self, mut making: Making, most: usize) -> usize {
+        let (session, slot) = (making.session, making.session.slot);
+        self.accept_again(slot);
+        let mut count = 0;
+        while count < most {
+            let Some(entry) = self.sessions.get_mut(session) else {
+                return count.max(1); // the session has ended meanwhile
+            };
+            if let Some(one) = making.requested.next() {
+                count += 1;
+                match self.subscribe_one(slot, one, &mut making.answer) {
+                    Ok(row) => making.version = making.version.max(row),
+                    Err(reason) => making.answer.codes.push(reason),
+                }
+                continue;
+            }
+            let is_waiting = entry.conn.is_some() && entry.epoch == making.answer.epoch;
+            let Some(long) = making.long.as_mut().filter(|long| is_waiting && !long.is_over()) else { break };
+            let limits = &self.shared.clone().settings.session;
+            let Some(entry) = self.sessions.get_mut(session) else { break };
+            making.requested =
+                entry.session.request_some(long, MAX_CHANGES_PER_CLIENT.min(most - count), limits).into_iter();
+        }
+        if making.requested.len() > 0 || making.long.as_ref().is_some_and(|long| !long.is_over()) {
+            self.indexing.go_on_later(making);
+            self.flush_soon();
+            return count;
+        }
+        if !making.answer.revoked.is_empty() {
+            self.clean_up_revoked(slot, &making.answer.revoked);
+        }
+        self.save(slot);
+        let Making { answer, version, .. } = making;
+        let waiting = Waiting::Live { session, answer: Box::new(answer) };
+        let ticket = self.turn.wait(self.worker, waiting);
+        if self.shared.forward.when_live(version, ticket)
+            && let Some(Waiting::Live { answer, .. }) = self.turn.give_up(ticket)
+        {
+            self.answer_subscribe(session, *answer);
+        }
+        count
+    }
+
+    /// Returns the version of the route, for which the SUBACK waits.
+    pub(crate) fn subscribe_one(
+        &mut self,
+        slot: u32,
+        one: Requested,
+        answer: &mut PendingSuback,
+    ) -> Result<u64, ReasonCode> {
+        let asked = one.outcome.inspect_err(|reason| {
+            // Report only the first of several equal refusals in a row.
+            if answer.codes.last() != Some(reason)
+                && let Some(limit) = self.subscription_limit(slot, *reason)
+            {
+                self.log_limit_exceeded(slot, "refused a subscription", &limit);
+                if let Some(entry) = self.sessions.at_mut(slot) {
+                    entry.history.refused("subscribe", "", "limit", &limit);
+                }
+            }
+        })?;
+        // An UNSUBSCRIBE or another SUBSCRIBE may have removed it meanwhile.
+        let present = self.sessions.at(slot).and_then(|entry| entry.session.subscription(asked.serial));
+        let granted = present.cloned().ok_or(ReasonCode::UnspecifiedError)?;
+        let verdict = match answer.allowed.contains(&asked.serial) {
+            true => Verdict::Allow,
+            false => self.check_subscription(slot, granted.plain(), granted.options.qos),
+        };
+        let refusal = if !self.count_decision(verdict == Verdict::Allow) {
+            self.report_denied(slot, Action::Subscribe(abbreviate_queue(granted.plain())), granted.options.qos, false);
+            Some((ReasonCode::NotAuthorized, Metric::SubscribeAuthError))
+        } else if one.is_new && self.shared.overload.sheds(Step::Publishers) {
+            Some((ReasonCode::QuotaExceeded, Metric::SubscriptionsShed))
+        } else {
+            None
+        };
+        if let Some((reason, metric)) = refusal {
+            self.counters.inc(metric);
+            if reason == ReasonCode::NotAuthorized {
+                let action = Action::Subscribe(abbreviate_queue(&granted.filter));
+                self.record_denial(slot, action, (granted.options.qos, false), verdict);
+                if !one.is_new && self.outlasts_refusal(slot, &granted) {
+                    return Err(reason);
+                }
+                answer.revoked.extend((!one.is_new).then(|| granted.clone()));
+            }
+            if let Some(entry) = self.sessions.at_mut(slot) {
+                entry.session.forget_subscription(&granted.filter);
+            }
+            self.unindex(slot, &granted.filter);
+            return Err(reason);
+        }
+        let version = self.index(slot, &granted);
+        answer.codes.push(match asked.options.qos {
+            mqtt::Qos::AtMostOnce => ReasonCode::Success,
+            mqtt::Qos::AtLeastOnce => ReasonCode::GrantedQos1,
+            mqtt::Qos::ExactlyOnce => ReasonCode::GrantedQos2,
+        });
+        if self.ruling.has_events {
+            answer.filters.push((granted.filter.clone(), asked.options.qos));
+        }
+        let wants_retained = match asked.options.retain_handling {
+            RetainHandling::Always => true,
+            RetainHandling::IfNew => one.is_new,
+            RetainHandling::Never => false,
+        };
+        if wants_retained && !granted.is_shared() {
+            // Shared subscriptions get no retained messages (MQTT 5, 4.8.2).
+            answer.replays.push(granted);
+        }
+        Ok(version)
+    }
+
+    /// Adds a subscription to the index. Returns the version of its route.
+    pub(crate) fn index(&self, slot: u32, granted: &Granted) -> u64 {
+        if is_of_full_queues(&granted.filter) {
+            return 0; // only the broker can refuse messages
+        }
+        let (shared, mut subscriber) = (&self.shared, subscriber(self.worker, slot, granted));
+        if granted.id != 0 && self.sessions.at(slot).is_some_and(Entry::is_bridge) {
+            if granted.filter.starts_with(BRIDGE_NOTES) {
+                return 0;
+            }
+            subscriber.flags |= NEEDS_RECEIPT;
+        }
+        if granted.is_shared() {
+            let announce = |weight| shared.forward.group_changed(&granted.filter, weight);
+            return shared.index.groups().subscribe(&granted.filter, subscriber, announce);
+        }
+        let filter = granted.exclusive().map_or_else(|| granted.filter.clone(), Arc::from);
+        let first = || shared.forward.route_changed(&filter, true);
+        shared.index.subscribe(&filter, subscriber, first)
+    }
+
+    pub(crate) fn answer_subscribe(&mut self, session: SessionHandle, answer: PendingSuback) {
+        let Some(entry) = self.sessions.get_mut(session) else {
+            return;
+        };
+        let is_waiting = entry.conn.is_some() && entry.epoch == answer.epoch;
+        for granted in answer.replays {
+            let replay = Replay { after: None, page: REPLAY_PAGE_SIZE };
+            if !entry.session.is_subscribed(granted.serial) {
+                continue;
+            }
+            if is_waiting {
+                entry.replays.made().insert(granted.serial, replay);
+            } else {
+                // The client may have subscribed again meanwhile.
+                entry.replays.made().entry(granted.serial).or_insert(replay);
+            }
+        }
+        if !is_waiting {
+            self.resume_reading(session.slot);
+            // The requesting connection has ended, but the session keeps the subscription.
+            return self.refill(session.slot);
+        }
+        self.tell_subscriptions(session.slot, "subscribed", answer.filters.iter().map(|(filter, qos)| (filter, *qos)));
+        if let Some(packet_id) = answer.packet_id {
+            self.counters.inc(Metric::SubackSent);
+            self.counters.inc(Metric::PacketsSent);
+            self.step(session.slot, |session, _, _, out| session.suback(packet_id, &answer.codes, out));
+        }
+        self.resume_reading(session.slot);
+        self.refill(session.slot);
+    }
+
+    pub(crate) fn unsubscribe(&mut self, slot: u32, gone: &[Granted]) {
+        let of_others: Vec<Granted> = gone.iter().filter(|granted| granted.concerns_others()).cloned().collect();
+        self.unindex_all(slot, &of_others, vec![gone.to_vec()].into_iter().flatten());
+        if let Some(entry) = self.sessions.at_mut(slot) {
+            for granted in gone {
+                entry.replays.remove(granted.serial);
+            }
+        }
+        self.save(slot);
+        self.tell_subscriptions(
+            slot,
+            "unsubscribed",
+            gone.iter().map(|granted| (&granted.filter, granted.options.qos)),
+        );
+        // Messages in flight stay, because the client already has them.
+        let left = self.reclaim(slot, gone.iter().cloned(), false);
+        self.pass_on(slot, left);
+    }
+
+    /// The same for a request that is too large for one step.
+    pub(crate) fn unsubscribe_long(&mut self, slot: u32, long: Box<Long>) {
+        let Some(entry) = self.sessions.at(slot) else { return };
+        let (session, epoch) = (entry.handle(slot), entry.epoch);
+        self.unsubscribe_some(Ending { session, epoch, long }, MAX_CHANGES_PER_CLIENT);
+    }
+
+    /// Ends up to `most` subscriptions, and postpones the rest. Returns how many were processed.
+    pub(crate) fn unsubscribe_some(&mut self, mut ending: Ending, most: usize) -> usize {
+        let Ending { session, epoch, .. } = ending;
+        // The requesting connection has ended. The client got no UNSUBACK, so it will repeat the request.
+        if !self.sessions.get(session).is_some_and(|entry| entry.conn.is_some() && entry.epoch == epoch) {
+            return 1;
+        }
+        let mut gone = Vec::new();
+        self.step(session.slot, |session, _, _, out| gone = session.unsubscribe_some(&mut ending.long, most, out));
+        self.unsubscribe(session.slot, &gone);
+        if !ending.long.is_over() {
+            self.indexing.end_later(ending);
+            self.flush_soon();
+        }
+        most
+    }
+
+    pub(crate) fn unindex(&self, slot: u32, filter: &Arc<str>) {
+        if is_shared(filter) {
+            let announce = |weight| self.shared.forward.group_changed(filter, weight);
+            self.shared.index.groups().unsubscribe(filter, self.worker, slot, announce);
+            return;
+        }
+        let exclusive = parse_exclusive(filter).map(Arc::from);
+        let plain = exclusive.as_ref().unwrap_or(filter);
+        let last = || {
+            self.shared.forward.route_changed(plain, false);
+        };
+        self.shared.index.unsubscribe(plain, self.worker, slot, last);
+        if let Some(filter) = &exclusive {
+            self.let_go(slot, filter);
+        }
+    }
+
+    /// Removes ended subscriptions from the index. Those that affect other clients are removed at once.
+    pub(crate) fn unindex_all(&mut self, slot: u32, of_others: &[Granted], gone: Ended) {
+        self.accept_again(slot);
+        for granted in of_others {
+            self.unindex(slot, &granted.filter);
+        }
+        let room = self.indexing.begin(MAX_CHANGES_PER_TURN);
+        let taken = self.take_out(slot, gone, room);
+        self.indexing.made -= room - taken;
+        if self.indexing.is_behind() {
+            self.flush_soon();
+        }
+    }
+
+    /// Removes up to `most` subscriptions, and postpones the rest. Returns how many it has visited.
+    pub(crate) fn take_out(&mut self, slot: u32, mut gone: Ended, most: usize) -> usize {
+        for count in 0..most {
+            let Some(granted) = gone.next() else { return count.max(1) };
+            if !granted.concerns_others() {
+                let last = || {
+                    self.shared.forward.route_changed(&granted.filter, false);
+                };
+                self.shared.index.end(&granted.filter, (self.worker, slot), granted.serial, last);
+            }
+        }
+        self.indexing.waiting.push_back(Late::Gone(slot, gone));
+        most
+    }
+
+    /// Makes the subscriptions after CONNACK, without a SUBACK. If external sources must be asked first, it makes none, and
+    /// `again` is called later.
+    pub(crate) fn auto_subscribe(&mut self, slot: u32, again: Then) {
+        let shared = self.shared.clone();
+        let wants = |entry: &&mut Entry| !shared.automatic.is_empty() && !entry.is_bridge();
+        let Some(entry) = self.sessions.at_mut(slot).filter(wants) else {
+            return;
+        };
+        let client_id = entry.session.client_id().clone();
+        let username = entry.username().map(str::to_owned);
+        let who = Who { client_id: &client_id, username: username.as_deref() };
+        let filled =
+            shared.automatic.iter().filter_map(|one| Some((fill(&one.filter, who)?.into_owned(), one.options)));
+        // Skip invalid filters, and No Local on shared subscriptions, which is a protocol error.
+        let filters: Vec<_> = filled
+            .filter(|(filter, options)| {
+                topic::valid_filter(filter) && !(options.no_local && topic::parse_share_or_queue(filter).is_some())
+            })
+            .collect();
+        let mut wanted = filters.iter().map(|(filter, options)| (filter.to_string(), options.qos));
+        if self.rules.has_authorizers() && !self.know_filters(slot, &mut wanted, again) {
+            return;
+        }
+        // The client gets no SUBACK, so it cannot repeat what an outage has prevented.
+        let (postponed, decided): (Vec<_>, _) = filters.into_iter().partition(|(filter, options)| {
+            let (plain, qos) = self.as_checked(filter, *options);
+            self.rules.has_authorizers() && self.check_subscription(slot, plain, qos) == Verdict::Failed
+        });
+        let needs_review = !postponed.is_empty();
+        self.subscribe_automatically(slot, &decided, postponed);
+        if needs_review {
+            self.schedule_review(slot);
+        }
+    }
+
+    /// Makes the postponed subscriptions about which the sources have answered.
+    pub(crate) fn subscribe_postponed(&mut self, slot: u32, findings: &mut Findings) {
+        let Some(entry) = self.sessions.at(slot) else { return };
+        let (decided, postponed): (Vec<_>, _) = entry.postponed().iter().cloned().partition(|(filter, options)| {
+            let (plain, qos) = self.as_checked(filter, *options);
+            let result =
+                self.rules.recheck(&entry.check(Action::Subscribe(plain), qos, false), self.known_answers(entry, None));
+            matches!(result, Recheck::Allow) || findings.note(result)
+        });
+        if !decided.is_empty() {
+            self.subscribe_automatically(slot, &decided, postponed);
+        }
+    }
+
+    pub(crate) fn as_checked<'a>(&self, filter: &'a str, options: SubscriptionOptions) -> (&'a str, Qos) {
+        (topic::parse_exclusive(filter).unwrap_or(filter), options.qos.min(self.limits.capabilities.max_qos))
+    }
+
+    pub(crate) fn subscribe_automatically(&mut self, slot: u32, decided: &[Wanted], postponed: Vec<Wanted>) {
+        let Some(entry) = self.sessions.at_mut(slot) else { return };
+        if let Some(access) = entry.access_mut() {
+            access.postponed = postponed.into();
+        }
+        let asked = decided.iter().map(|(filter, options)| Subscription { filter, options: *options });
+        let requested = entry.session.request(asked, &self.shared.settings.session);
+        self.subscribe(slot, None, requested);
+    }
+
+    pub(crate) fn subscribed(&self, slot: u32, filter: &str) -> Option<Granted> {
+        self.sessions.at(slot)?.session.subscription_to(filter).cloned()
+    }
+}
+
+fn subscriber(worker: u16, slot: u32, granted: &Granted) -> Subscriber {
+    let SubscriptionOptions { qos, no_local, retain_as_published, .. } = granted.options;
+    let no_local = if no_local { Subscriber::NO_LOCAL } else { 0 };
+    let as_published = if retain_as_published { Subscriber::RETAIN_AS_PUBLISHED } else { 0 };
+    Subscriber {
+        session: slot,
+        serial: granted.serial,
+        subscription_id: granted.id,
+        worker,
+        qos,
+        flags: no_local | as_published,
+    }
+}

@@ -1,0 +1,26 @@
+//! A worker divides its time between its mailbox, its sockets and its tasks.
+
+use std::sync::Weak;
+
+use super::*;
+use crate::worker::mailbox::Mail;
+
+/// Keeps mail in the worker's mailbox for as long as `flood` exists.
+fn repost(shard: &Shard, flood: Weak<()>) {
+    if flood.strong_count() > 0 {
+        shard.shared.boxes.of(shard.worker).post(Mail::Ask(Box::new(|shard| repost(shard, flood))));
+    }
+}
+
+#[test]
+fn endless_mail_does_not_starve_clients() {
+    let node = Node::new(&[]);
+    let mut client = node.id("device");
+    let flood = Arc::new(());
+    let weak = Arc::downgrade(&flood);
+    node.ask(node.worker_of("device"), |shard| repost(shard, weak));
+    client.send(packets::pingreq());
+    assert_eq!(client.line(), "PINGRESP");
+    // A CONNECT also needs a task of the worker.
+    node.id("device").until_pong();
+}

@@ -1,0 +1,89 @@
+//! What all workers of a node share.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
+
+use brokerd_access::auth::Access;
+use brokerd_base::BackgroundThread;
+use brokerd_base::alarms::Repeats;
+use brokerd_base::overload::Overload;
+use brokerd_base::registry::{Clock, Elsewhere};
+use brokerd_base::retain::Retained;
+use brokerd_base::router::{Forward, Index};
+use brokerd_base::time::{NodeClock, Reading};
+use brokerd_base::trace::Traces;
+use mqtt::Time;
+use store::Store;
+use tokio_util::sync::CancellationToken;
+
+use crate::worker::journal::transactions::Transactions;
+use crate::worker::mailbox::{Boxes, Mail};
+use crate::worker::parts::backpressure::AllBacklogs;
+use crate::worker::parts::client_log::rate_limit::LogLimits;
+use crate::worker::parts::delayed::DelayedBudget;
+use crate::worker::parts::exclusives::Exclusives;
+use crate::worker::sessions::connected::ConnectedClients;
+use crate::worker::settings::Settings;
+use crate::worker::settings::rewrite::{Automatic, Rewrite};
+use crate::worker::shard::Shard;
+
+/// A reload gives each worker a copy with new settings, so that no message takes a lock for them.
+#[derive(Clone)]
+pub(crate) struct Shared {
+    /// Handles small mail for a sleeping worker, see [`Shard::handle_while_asleep`]. Returns whether the worker must
+    /// still wake up.
+    pub(crate) handle_while_asleep: fn(&mut Shard, Mail) -> bool,
+    pub(crate) boxes: Arc<Boxes>,
+    pub(crate) index: Arc<Index>,
+    pub(crate) retained: Arc<Retained>,
+    /// This node's own values under `$SYS`.
+    pub(crate) system: Arc<Retained>,
+    pub(crate) forward: Arc<dyn Forward>,
+    pub(crate) elsewhere: Arc<dyn Elsewhere>,
+    pub(crate) exclusives: Arc<Exclusives>,
+    pub(crate) access: Access,
+    /// Which work to skip under memory pressure.
+    pub(crate) overload: Arc<Overload>,
+    /// Repeated client errors, for alarms.
+    pub(crate) repeats: Arc<Repeats>,
+    /// `None` if sessions live in memory only.
+    pub(crate) store: Option<Arc<Store>>,
+    /// Commits of several workers together. `None` without a store, or with a single worker.
+    pub(crate) transactions: Option<Arc<Transactions>>,
+    pub(crate) delayed: Arc<DelayedBudget>,
+    pub(crate) backlogs: Arc<AllBacklogs>,
+    /// The number of sessions without a connection, for all workers.
+    pub(crate) offline: Arc<AtomicUsize>,
+    pub(crate) connected: Arc<ConnectedClients>,
+    pub(crate) refusals: Arc<LogLimits>,
+    pub(crate) traces: Arc<Traces>,
+    pub(crate) rulebook: Arc<brokerd_base::rulebook::Rulebook>,
+    pub(crate) settings: Settings,
+    pub(crate) rewrite: Rewrite,
+    pub(crate) automatic: Vec<Automatic>,
+    pub(crate) time: NodeClock,
+    /// Cancelled when timers may run.
+    pub(crate) begins: CancellationToken,
+    /// A runtime for timers and for work that must not block a worker.
+    pub(crate) background: Arc<BackgroundThread>,
+    /// The hybrid clock for stamps of retained messages.
+    pub(crate) hybrid: Arc<Clock>,
+    pub(crate) node: Arc<str>,
+    /// Identifies this node and its generation in message ids.
+    pub(crate) origin: u64,
+}
+
+impl Shared {
+    pub(crate) fn now(&self) -> Time {
+        self.time.now()
+    }
+
+    pub(crate) fn clock(&self) -> Reading {
+        self.time.read()
+    }
+
+    /// The retained messages that a filter can match. Other filters never match `$SYS` topics [MQTT-4.7.2-1].
+    pub(crate) fn retained_for(&self, filter: &str) -> &Retained {
+        if filter.starts_with("$SYS/") { &self.system } else { &self.retained }
+    }
+}

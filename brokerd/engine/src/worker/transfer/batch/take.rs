@@ -1,0 +1,242 @@
+//! The side of the worker that takes a batch. Each session passes the states of a single move with replicas (`transfer`).
+//! A session whose client connects meanwhile drops out, and that CONNECT fetches it.
+
+use std::sync::Arc;
+
+use brokerd_base::registry::batch::{Moved, Peers};
+use brokerd_base::registry::{Deletion, Elsewhere, Fetch, Fetched, MovingPage, Owned};
+use store::{Coming, Op, Sid};
+use tokio::time::{Instant, sleep};
+
+use crate::worker::handle::Handle;
+use crate::worker::parts::takeover::claims::By;
+use crate::worker::sessions::entry::Stay;
+use crate::worker::sessions::table::SessionHandle;
+use crate::worker::shard::Shard;
+use crate::worker::transfer::assemble::Building;
+use crate::worker::transfer::claiming::Claiming;
+use crate::worker::transfer::fetch::{MAX_DURATION, Taking};
+use crate::worker::transfer::replicated::RETRY_DELAY;
+use crate::worker::transfer::shared_store::known_everywhere;
+use crate::worker::transfer::{assemble, queue, serve};
+
+/// A session that takes messages on both nodes.
+struct Arrived {
+    owned: Owned,
+    session: SessionHandle,
+    /// The last message that has come from the former node.
+    after: u64,
+    incoming: Option<Coming>,
+}
+
+struct Batch {
+    shard: Handle,
+    elsewhere: Arc<dyn Elsewhere>,
+    from: String,
+    is_replicated: bool,
+    arrived: Vec<Arrived>,
+}
+
+pub(crate) async fn take(shard: Handle, from: String, offered: Vec<Owned>) -> Vec<Moved> {
+    let (mut results, elsewhere) = (vec![Moved::No; offered.len()], shard.borrow().shared.elsewhere.clone());
+    let can_take = shard.borrow().shared.forward.service().is_serving() && shard.borrow().reaches_all();
+    let Some(peers) = elsewhere.batches().filter(|_| can_take && shard.borrow_mut().store_trouble().is_none()) else {
+        return results;
+    };
+    let Ok(in_progress) = queue::admit(&shard, Instant::now() + MAX_DURATION).await else { return results };
+    let mut claims = Vec::new();
+    for (place, one) in offered.iter().enumerate().filter(|(_, one)| is_unknown(&shard.borrow(), &one.client_id)) {
+        claims.push((place, Claiming::begin(&shard, one.client_id.clone(), By::Client)));
+    }
+    let grants = peers.claim(claims.iter().map(|(place, _)| offered[*place].clone()).collect()).await;
+    let mut granted = Vec::new();
+    for ((place, claiming), grant) in claims.iter_mut().zip(&grants) {
+        claiming.answered(grant.ok(), offered[*place].holder);
+        if let Ok(epoch) = *grant {
+            claiming.take_first_turn(epoch);
+            granted.push(Owned { epoch, ..offered[*place].clone() });
+        }
+    }
+    if !granted.is_empty() {
+        let (shard, elsewhere, is_replicated) = (shard.clone(), elsewhere.clone(), in_progress.is_replicated);
+        Batch { shard, elsewhere, from, is_replicated, arrived: Vec::new() }.run(peers, granted).await;
+    }
+    for ((place, claiming), grant) in claims.into_iter().zip(grants) {
+        let (client_id, ended) = (&offered[place].client_id, claiming.end(grant.ok()));
+        let mut shard = shard.borrow_mut();
+        let entry = shard.sessions.find(client_id).and_then(|slot| shard.sessions.at(slot));
+        let is_here = entry.is_some_and(|entry| entry.stay == Stay::Settled && Ok(entry.epoch) == grant);
+        results[place] = if is_here { Moved::Yes } else { grant.err().unwrap_or(Moved::Unknown) };
+        if let Err(loss) = ended {
+            shard.superseded(client_id, loss, tokio::sync::oneshot::channel().0);
+        }
+    }
+    results
+}
+
+fn is_unknown(shard: &Shard, client_id: &str) -> bool {
+    shard.sessions.find(client_id).is_none()
+        && !shard.claims.pending.has(client_id)
+        && !shard.claims.adopting.has(client_id)
+}
+
+fn fetch(Owned { client_id, epoch, .. }: &Owned, after: u64, is_head: bool) -> Fetch {
+    Fetch { client_id: client_id.clone(), epoch: *epoch, after, is_head, is_drained: false, offset: 0 }
+}
+
+impl Batch {
+    async fn run(mut self, peers: &dyn Peers, granted: Vec<Owned>) {
+        let is_complete = self.receive(peers, granted).await.is_some();
+        for one in std::mem::take(&mut self.arrived) {
+            let is_complete = is_complete && self.is_latest(&one.owned);
+            if self.is_in(&one, Stay::Incomplete) && self.shard.borrow_mut().end_fetch(one.session, is_complete) {
+                self.arrived.push(one);
+            }
+        }
+        if self.finish().await.is_none() {
+            // A change of the view must not wait for this. Its comparison of the stores decides instead.
+            drop(tokio::task::spawn_local(async move {
+                while self.finish().await.is_none() {
+                    sleep(RETRY_DELAY).await;
+                }
+            }));
+        }
+    }
+
+    fn is_in(&self, one: &Arrived, stay: Stay) -> bool {
+        self.shard.borrow().sessions.get(one.session).is_some_and(|entry| entry.stay == stay)
+    }
+
+    fn is_latest(&self, Owned { client_id, epoch, .. }: &Owned) -> bool {
+        let pending = &self.shard.borrow().claims.pending;
+        !pending.is_superseded(client_id, *epoch) && !pending.has_ended(client_id, *epoch)
+    }
+
+    /// `None` if a change of the view waits for this batch.
+    fn may_go_on(&self) -> Option<()> {
+        self.shard.borrow().shared.forward.service().is_serving().then_some(())
+    }
+
+    async fn barrier(&self, node: &str) -> Option<()> {
+        self.may_go_on()?;
+        self.elsewhere.barrier(node.to_owned()).await.then(|| self.may_go_on())?
+    }
+
+    async fn receive(&mut self, peers: &dyn Peers, granted: Vec<Owned>) -> Option<()> {
+        self.may_go_on()?;
+        let fetched = peers.fetch(self.from.clone(), granted.iter().map(|one| fetch(one, 0, true)).collect()).await?;
+        // This replaces the watermarks. No copy of a message that the sessions have had is on its way here afterwards.
+        let here = self.shard.borrow().shared.node.clone();
+        self.barrier(&here).await?;
+        let is_free = |one: &Owned| self.is_latest(one) && self.shard.borrow().sessions.find(&one.client_id).is_none();
+        let whole = |(one, fetched)| match fetched {
+            Fetched::Page(page) if page.is_last && page.unfetched.is_none() && is_free(&one) => Some((one, *page)),
+            _ => None,
+        };
+        let pages = granted.into_iter().zip(fetched).filter_map(whole).collect();
+        let version = self.build(pages).await?;
+        known_everywhere(&self.shard, version).await.then_some(())?;
+        self.barrier(&self.from).await?;
+        if self.fetch_rest(peers).await? {
+            // The watermarks of this node do not cover these messages, so no outbox may route them again.
+            self.barrier(&self.from).await?;
+        }
+        self.may_go_on().filter(|()| Shard::reaches_all(&self.shard.borrow()))
+    }
+
+    /// Stores the sessions without their records, and subscribes them. Returns the version of their routes.
+    async fn build(&mut self, pages: Vec<(Owned, MovingPage)>) -> Option<u64> {
+        let (shard, shared) = (self.shard.clone(), self.shard.borrow().shared.clone());
+        let claim = |(one, _): &(Owned, MovingPage)| store::Claim {
+            client_id: (*one.client_id).into(),
+            epoch: one.epoch.0,
+            node: (*shared.node).into(),
+            is_clean: true,
+            held: None,
+        };
+        let sids: Vec<Sid> = match &shared.store {
+            Some(store) => store.claim_many(pages.iter().map(claim).collect()).await.ok()?,
+            None => Vec::new(),
+        };
+        let (mut ops, mut built, mut version) = (Vec::new(), Vec::new(), 0);
+        for (place, (owned, page)) in pages.into_iter().enumerate() {
+            let (sid, mut building) = (
+                sids.get(place).copied(),
+                Building::new(&shard, shared.store.clone(), owned.client_id.clone(), owned.epoch),
+            );
+            let is_read = self.is_latest(&owned) && building.add_only_page(page, sid, &mut ops).await.is_ok();
+            built.push((owned, sid, is_read.then_some(building)));
+        }
+        let is_stored = assemble::commit(&shard, shared.store.as_deref(), ops).await.is_ok();
+        for (owned, sid, building) in built {
+            let building = building.filter(|_| is_stored && self.is_latest(&owned));
+            if let Some((after, Some((session, routes, incoming)))) = building.map(|it| (it.last_seq(), it.take_up())) {
+                version = version.max(routes);
+                self.arrived.push(Arrived { owned, session, after, incoming });
+            } else if let Some(sid) = sid {
+                shard.borrow_mut().note(Op::DropSession { sid, epoch: owned.epoch.0 });
+            }
+        }
+        self.may_go_on().filter(|()| is_stored).map(|()| version)
+    }
+
+    /// Fetches what the former node has got since the first page. Returns whether there was anything.
+    async fn fetch_rest(&mut self, peers: &dyn Peers) -> Option<bool> {
+        let fetches = self.arrived.iter().map(|one| fetch(&one.owned, one.after, false)).collect();
+        let (pages, until, mut has_any) =
+            (peers.fetch(self.from.clone(), fetches).await?, Instant::now() + MAX_DURATION, false);
+        for (one, fetched) in self.arrived.iter().zip(pages) {
+            let mut last = one.after;
+            match fetched {
+                Fetched::Page(page) if page.is_last && page.messages.is_empty() => {}
+                Fetched::Page(page) if page.is_last => {
+                    last = self.shard.borrow_mut().deliver_late_messages(one.session, *page, &mut Vec::new(), last).0
+                }
+                _ => {
+                    let taking = Taking::of(&self.shard, &one.owned.client_id, one.owned.epoch);
+                    if !self.is_latest(&one.owned)
+                        || taking.deliver_rest(&self.from, one.session, &mut last, false, until).await.is_err()
+                    {
+                        self.shard.borrow_mut().end_fetch(one.session, false);
+                    }
+                }
+            }
+            has_any |= last > one.after;
+        }
+        Some(has_any)
+    }
+
+    /// Commits the records, and has the former node delete its copies. `None` if that has to be repeated.
+    async fn finish(&mut self) -> Option<()> {
+        self.arrived =
+            std::mem::take(&mut self.arrived).into_iter().filter(|one| self.is_in(one, Stay::Complete)).collect();
+        if self.arrived.is_empty() {
+            return Some(());
+        }
+        self.may_go_on()?;
+        let deletions = match serve::is_committed(&self.shard).await {
+            true => self.ask_to_delete().await?,
+            false if self.is_replicated => return None,
+            false => vec![Deletion::Refused; self.arrived.len()],
+        };
+        for (one, deletion) in self.arrived.iter().zip(deletions).filter(|(one, _)| self.is_in(one, Stay::Complete)) {
+            let mut shard = self.shard.borrow_mut();
+            shard.end_move(one.session, deletion);
+            let Some(entry) = shard.sessions.get_mut(one.session).filter(|entry| !entry.is_departing) else { continue };
+            if entry.sid().is_none() {
+                entry.session.unnumber();
+            }
+            shard.unload(one.session.slot);
+            shard.will_waits(one.session.slot);
+        }
+        Some(())
+    }
+
+    async fn ask_to_delete(&mut self) -> Option<Vec<Deletion>> {
+        self.arrived.iter_mut().for_each(|one| one.incoming = None); // an export finds each session on one of the nodes
+        let sessions = self.arrived.iter().map(|one| one.owned.clone()).collect();
+        let deletions = self.elsewhere.batches()?.delete(self.from.clone(), sessions).await;
+        // Without replicas, the higher epoch wins as soon as the nodes meet again.
+        deletions.or_else(|| (!self.is_replicated).then(|| vec![Deletion::Deleted; self.arrived.len()]))
+    }
+}

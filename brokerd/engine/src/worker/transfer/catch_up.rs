@@ -1,0 +1,239 @@
+//! Gives sessions that have moved during a network partition the messages of the nodes that were unreachable. A worker has
+//! one task for each such node, which reads its partition log for many sessions at a time.
+//! docs/contributing/decisions/0052-moved-sessions-read-a-partition-log.md
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use brokerd_base::metrics::Metric;
+use brokerd_base::registry::is_sent_once;
+use brokerd_base::router::{LogEntry, LogRead, Matches, NodeTag, OnDelivered};
+use mqtt::MessageId;
+use mqtt::topic::is_shared;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::worker::handle::Handle;
+use crate::worker::parts::takeover::arrivals::Arrival;
+use crate::worker::parts::takeover::gaps::Source;
+use crate::worker::sessions::table::SessionHandle;
+use crate::worker::shard::Shard;
+use crate::worker::transfer::fetch::{GAP, MAX_DURATION};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// With more sessions or filters, the whole log is read.
+const MAX_FILTERS: usize = 64;
+/// Held messages in one step.
+const AT_ONCE: usize = 256;
+/// A node starts its log at the latest this long after a link has failed.
+const LEASE: Duration = Duration::from_secs(2);
+
+/// Reads logs while the previous node waits for a failed link. The session gets newer messages meanwhile, which would
+/// overtake if the link to this node failed too. Runs until it is dropped.
+pub(crate) async fn read_early<T>(shard: &Handle, session: SessionHandle) -> T {
+    for (delay, nodes) in [(GAP, Arrival::unreachable as fn(&Arrival) -> BTreeSet<NodeTag>), (LEASE, Arrival::senders)]
+    {
+        sleep(delay).await;
+        let nodes = shard.borrow().arrivals.get(session).map(nodes).unwrap_or_default();
+        for node in nodes {
+            read_for_one(shard, session, node).await;
+        }
+    }
+    std::future::pending().await
+}
+
+async fn read_for_one(handle: &Handle, session: SessionHandle, node: NodeTag) {
+    let forward = handle.borrow().shared.forward.clone();
+    let filters: Vec<_> = plain_filters(&handle.borrow(), session).take(MAX_FILTERS + 1).map(str::to_owned).collect();
+    let mut next = (1..=MAX_FILTERS).contains(&filters.len()).then(MessageId::default);
+    while let Some(after) = next {
+        let LogRead::Page(entries, rest) = forward.read_log(node, after, filters.clone()).await else { return };
+        next = rest;
+        let mut shard = handle.borrow_mut();
+        shard.begin_turn();
+        for entry in entries.iter().filter(|entry| !is_sent_once(entry.message.id)) {
+            let mut matches = Matches::default();
+            shard.shared.index.matches(entry.message.topic(), &mut matches);
+            matches
+                .local
+                .retain(|one| one.worker == shard.worker && shard.sessions.handle(one.session) == Some(session));
+            let from = shard.own_among(&matches.local, entry.publisher);
+            shard.deliver_here(&entry.message, &matches.local, from, true);
+        }
+    }
+}
+
+/// Opens the gaps of a session that has just arrived. `unreachable` adds to the nodes that its pages have named.
+pub(crate) async fn begin(shard: &Handle, session: SessionHandle, unreachable: Vec<NodeTag>) {
+    let until = Instant::now() + MAX_DURATION;
+    for node in open_gaps(shard, session, unreachable) {
+        let may_fill = || shard.look().arrivals.gaps().source(node).is_some_and(|it| it.may_fill_soon(session));
+        while may_fill() && Instant::now() < until {
+            sleep(GAP).await;
+        }
+    }
+}
+
+/// Returns the nodes from which the session has got messages during its move. Its client has to wait for their logs,
+/// because the queue can be sorted only before CONNACK.
+fn open_gaps(handle: &Handle, session: SessionHandle, unreachable: Vec<NodeTag>) -> Vec<NodeTag> {
+    let (shard, mut awaited) = (&mut *handle.borrow_mut(), Vec::new());
+    let mut nodes = shard.arrivals.get(session).map(Arrival::unreachable).unwrap_or_default();
+    nodes.extend(unreachable);
+    if plain_filters(shard, session).next().is_none() {
+        return awaited;
+    }
+    for node in nodes {
+        let Some((marks, received)) = shard.arrivals.get(session).map(|it| it.received_from(node)) else { break };
+        tracing::debug!(client = &*shard.sessions.client_id(session.slot), ?node, "a session needs a partition log");
+        if received.iter().any(|id| NodeTag::of_message(*id) == node) {
+            awaited.push(node);
+        }
+        let has_task = shard.arrivals.gaps().source(node).is_some();
+        if !shard.arrivals.gaps().open(node, session, marks, received) {
+            shard.counters.inc(Metric::LateMessagesMissed);
+            shard.log_node_limit("sessions that moved in a partition", "a worker waits for 1,048,576 logs at most");
+        } else if !has_task {
+            let reader = Reader { shard: handle.clone(), node, swept_at: Instant::now(), was_unreachable: true };
+            drop(tokio::task::spawn_local(reader.run()));
+        }
+    }
+    awaited
+}
+
+fn plain_filters(shard: &Shard, session: SessionHandle) -> impl Iterator<Item = &str> {
+    let granted = shard.sessions.get(session).into_iter().flat_map(|entry| entry.session.subscriptions());
+    let plain = granted.map(|granted| &*granted.filter).filter(|filter| !is_shared(filter));
+    plain.map(|filter| filter.strip_prefix("$exclusive/").unwrap_or(filter))
+}
+
+struct Reader {
+    shard: Handle,
+    node: NodeTag,
+    swept_at: Instant,
+    /// At any time since then.
+    was_unreachable: bool,
+}
+
+impl Reader {
+    async fn run(mut self) {
+        while !self.shard.look().arrivals.gaps().remove_if_unused(self.node) {
+            if self.source(Source::begin_read) {
+                if !self.read_log().await {
+                    self.count_missed(self.source(|source| source.readers().len() as u64));
+                }
+                self.release_held().await;
+            } else {
+                sleep(POLL_INTERVAL).await;
+            }
+            self.sweep();
+        }
+    }
+
+    fn source<T: Default>(&self, act: impl FnOnce(&mut Source) -> T) -> T {
+        self.shard.look().arrivals.gaps().source(self.node).map(act).unwrap_or_default()
+    }
+
+    /// Returns false if the node sends new messages, but not its log. Its publishers must not wait for ever.
+    async fn read_log(&mut self) -> bool {
+        let forward = self.shard.borrow().shared.forward.clone();
+        let (mut after, mut stalled_since) = (MessageId::default(), Instant::now());
+        while let Some(filters) = self.filters() {
+            if stalled_since.elapsed() > MAX_DURATION || self.source(|source| source.is_full()) {
+                return false;
+            }
+            let read = forward.read_log(self.node, after, filters.clone()).await;
+            let is_unreachable = matches!(read, LogRead::Unreachable);
+            self.source(|source| source.set_unreachable(is_unreachable));
+            match read {
+                // The page may lack the messages of a new subscription.
+                LogRead::Page(..) if self.filters().is_some_and(|now| now != filters) => {}
+                LogRead::Page(entries, next) => {
+                    self.deliver(entries.into_iter().map(|entry| (entry, None))).await;
+                    let Some(next) = next else { break };
+                    (after, stalled_since) = (next, Instant::now());
+                }
+                _ => {
+                    if is_unreachable || !self.source(|source| source.holds_messages()) {
+                        stalled_since = Instant::now();
+                    }
+                    sleep(POLL_INTERVAL).await;
+                    self.sweep();
+                }
+            }
+        }
+        true
+    }
+
+    /// The filters of the readers, or an empty list for all messages. `None` if they need no message.
+    fn filters(&self) -> Option<Vec<String>> {
+        let readers: Vec<_> = self.source(|source| source.readers().take(MAX_FILTERS + 1).collect());
+        let shard = self.shard.borrow();
+        let of_each = readers.iter().flat_map(|session| plain_filters(&shard, *session).take(MAX_FILTERS + 1));
+        let filters: BTreeSet<&str> = of_each.collect();
+        if readers.len().max(filters.len()) > MAX_FILTERS {
+            return Some(Vec::new());
+        }
+        (!filters.is_empty()).then(|| filters.into_iter().map(str::to_owned).collect())
+    }
+
+    async fn release_held(&self) {
+        loop {
+            let held = self.source(|source| source.take_held(AT_ONCE));
+            let is_last = held.len() < AT_ONCE;
+            let delivered = self.deliver(held.into_iter().map(|(it, from)| (LogEntry::new(it.id, it, 0), from)));
+            if is_last {
+                // In the same step, so that no further message is held.
+                let receipts = self.source(|source| source.end_read(Instant::now()));
+                return receipts.into_iter().for_each(|done| self.shard.look().receipt(Some(done)));
+            }
+            delivered.await;
+        }
+    }
+
+    /// Delivers at once. The result completes when the store and slow clients are ready for more.
+    fn deliver(&self, entries: impl Iterator<Item = (LogEntry, Option<u32>)>) -> impl Future<Output = ()> {
+        let (done_tx, done_rx) = oneshot::channel();
+        let done = OnDelivered::new(move |outcome| _ = done_tx.send(outcome));
+        let mut shard = self.shard.borrow_mut();
+        shard.begin_turn();
+        let count: u64 =
+            entries.map(|(entry, from)| u64::from(shard.deliver_log_entry(self.node, &entry, from, &done))).sum();
+        shard.receipt(Some(done).filter(|_| count > 0));
+        async move {
+            tokio::task::yield_now().await;
+            if matches!(timeout(MAX_DURATION, done_rx).await, Ok(Ok(outcome)) if outcome.is_refusal()) {
+                self.shard.borrow().count_not_kept(count);
+            }
+        }
+    }
+
+    fn sweep(&mut self) {
+        let mut borrowed = self.shard.look();
+        let Shard { arrivals, sessions, shared, counters, .. } = &mut *borrowed;
+        self.was_unreachable = self.was_unreachable || shared.forward.unreachable(0).contains(&self.node);
+        let is_due = self.swept_at.elapsed() >= shared.settings.arrival;
+        let Some(source) = arrivals.gaps().source(self.node).filter(|_| is_due) else { return };
+        let expired =
+            source.sweep(shared.settings.offline_time.max(shared.settings.arrival), |it| sessions.get(it).is_some());
+        counters.add(Metric::DuplicateFilterFull, source.take_unrecorded());
+        if !self.was_unreachable {
+            // The queue of the node has arrived by now, so these watermarks hold for all sessions.
+            let marks = source.forget_filled(self.swept_at);
+            marks.all().for_each(|id| arrivals.hear(id));
+        }
+        drop(borrowed);
+        (self.swept_at, self.was_unreachable) = (Instant::now(), false);
+        self.count_missed(expired);
+    }
+
+    fn count_missed(&self, sessions: u64) {
+        if sessions > 0 {
+            self.shard.borrow().counters.add(Metric::LateMessagesMissed, sessions);
+            tracing::warn!(
+                sessions,
+                "sessions that moved in a partition no longer wait for the messages of a silent node"
+            );
+        }
+    }
+}

@@ -1,0 +1,135 @@
+//! Transfers offline sessions from a departing node to others. The drain decides where they go.
+
+use std::sync::Arc;
+
+use brokerd_base::registry::{Claim, Holder, Owned};
+use tokio::sync::oneshot;
+
+use crate::worker::handle::Handle;
+use crate::worker::journal::records;
+use crate::worker::mailbox::Mail;
+use crate::worker::parts::takeover::claims::{By, holder_of};
+use crate::worker::sessions::entry::Entry;
+use crate::worker::shard::Shard;
+use crate::worker::shared::Shared;
+use crate::worker::transfer::claiming::Claiming;
+use crate::worker::transfer::fetch::Taking;
+use crate::worker::transfer::queue;
+use crate::worker::workers::{Cursor, Page, Workers};
+
+pub(crate) async fn take(shard: Handle, owned: Owned, session_expiry: u32, from: String, done: oneshot::Sender<bool>) {
+    let _ = done.send(take_one(&shard, owned, session_expiry, from).await); // the caller may have given up
+}
+
+async fn take_one(shard: &Handle, owned: Owned, session_expiry: u32, from: String) -> bool {
+    let Owned { client_id, epoch, holder } = owned;
+    if !shard.borrow().lacks_session(&client_id) || shard.borrow().claims.adopting.has(&client_id) {
+        return false; // or an earlier request is still trying
+    }
+    let until = tokio::time::Instant::now() + shard.borrow().shared.settings.connect_timeout;
+    let Ok(in_progress) = queue::admit(shard, until).await else { return false };
+    let claim = Claim {
+        client_id: client_id.clone(),
+        holder,
+        needs_registrar: true,
+        is_orphan: false,
+        clean_start: false,
+        session_expiry,
+        known: epoch,
+    };
+    let (claiming, granted) = Claiming::ask(shard, claim, By::Client).await;
+    if let Ok(grant) = &granted {
+        // Without the session, this node answers that it has not taken it.
+        let (taking, previous) =
+            (Taking::of(shard, &client_id, grant.epoch), grant.previous.as_deref().unwrap_or(&from));
+        let _ = if in_progress.is_replicated {
+            taking.transfer(Some(previous)).await
+        } else {
+            taking.run(Some(previous)).await
+        };
+    }
+    let ended = claiming.end(granted.as_ref().ok().map(|grant| grant.epoch));
+    if granted.is_err() {
+        return false;
+    }
+    let mut shard = shard.borrow_mut();
+    if let Err(loss) = ended {
+        shard.superseded(&client_id, loss, oneshot::channel().0);
+        return false;
+    }
+    let slot =
+        shard.sessions.find(&client_id).filter(|slot| shard.sessions.at(*slot).is_some_and(|entry| !entry.is_moving())); // without it, the first node takes the session back
+    if let Some(slot) = slot {
+        shard.unload(slot);
+        shard.will_waits(slot);
+    }
+    slot.is_some()
+}
+
+impl Workers {
+    /// Gives an offline session to another node, because this one leaves. The other node takes over everything:
+    /// subscriptions, queue, messages in flight, QoS 2 packet ids, will and expiry. Returns whether that succeeded;
+    /// otherwise the session stays. Takes about 10 s at most, and may run for many sessions in parallel. Connected
+    /// clients are skipped, because their sessions follow them. A bridge follows its session instead.
+    pub async fn give(&self, client_id: &Arc<str>, to: &str) -> bool {
+        let worker = self.boxes.worker_of(client_id);
+        let id = client_id.clone();
+        let offline = move |shard: &mut Shard| {
+            let slot = shard.sessions.find(&id)?;
+            let entry = shard.sessions.at(slot)?;
+            let is_free = (entry.conn.is_none() || entry.is_bridge())
+                && (!entry.is_moving() || shard.is_only_claimed(entry))
+                && !shard.claims.pending.has(&id);
+            let holder = holder_of(&entry.identity.principal);
+            let owned = Owned { client_id: id, epoch: entry.epoch, holder };
+            is_free.then(|| (owned, entry.session.expiry(), shard.shared.elsewhere.clone()))
+        };
+        match self.ask(worker, offline).await.flatten() {
+            Some((owned, session_expiry, elsewhere)) => elsewhere.give(owned, session_expiry, to.to_owned()).await,
+            None => false,
+        }
+    }
+
+    /// Whether a session is about to begin or arrive on this node.
+    pub async fn has_arriving(&self) -> bool {
+        self.any(|shard| !shard.claims.pending.is_empty() || !shard.claims.adopting.is_empty()).await
+    }
+
+    /// Whether this node still stores a session that another node has claimed.
+    pub async fn has_departing(&self) -> bool {
+        self.any(|shard| shard.claims.takeovers.has_leaving()).await
+    }
+
+    pub(crate) async fn any(&self, question: fn(&mut Shard) -> bool) -> bool {
+        for worker in 0..self.boxes.iter().len() {
+            if self.ask(u16::try_from(worker).unwrap_or(0), question).await == Some(true) {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// A page of client ids without a connection, for [`Self::give`].
+    pub async fn offline(&self, from: Option<Cursor>, limit: usize) -> Page<Arc<str>> {
+        let row = |entry: &Entry, _: &Shared, rows: &mut Vec<_>| {
+            if entry.conn.is_none() && !entry.is_departing {
+                rows.push(entry.session.client_id().clone());
+            }
+        };
+        self.page(from, limit, row).await
+    }
+
+    /// See [`brokerd_base::registry::Owners::taken`] .
+    pub(crate) async fn take_given(&self, owned: Owned, session_expiry: u32, from: String) -> bool {
+        let worker = self.boxes.worker_of(&owned.client_id);
+        let (done, is_done) = oneshot::channel();
+        self.boxes.of(worker).post(Mail::Take(Box::new(owned), session_expiry, from, done));
+        is_done.await.unwrap_or(false) // a worker that has ended takes nothing
+    }
+
+    /// The owner of a stored session, as other nodes identify it.
+    #[must_use]
+    pub fn holder(record: &store::SessionRecord) -> Holder {
+        holder_of(&records::identity(record.principal.clone(), record.ip).principal)
+    }
+}

@@ -1,0 +1,107 @@
+//! Collects messages for a session that has moved here, but that reached its previous node. Then that node deletes the
+//! session.
+
+use brokerd_base::metrics::Metric;
+use brokerd_base::registry::Fetch;
+use tokio::time::{Instant, sleep};
+
+use crate::worker::parts::takeover::TransferResult;
+use crate::worker::sessions::table::SessionHandle;
+use crate::worker::transfer::catch_up;
+use crate::worker::transfer::fetch::{GAP, Taking};
+use crate::worker::transfer::serve::settled;
+
+impl Taking {
+    /// Collects messages that reached the previous node before all nodes knew the new route. False if it did not answer: it keeps
+    /// them until it is asked again.
+    pub(crate) async fn collect(
+        &self,
+        node: &str,
+        session: SessionHandle,
+        (version, mut after): (u64, u64),
+        until: Instant,
+    ) -> bool {
+        let unreachable = self.shard.borrow().shared.forward.unreachable(version);
+        let elsewhere = self.shard.borrow().shared.elsewhere.clone();
+        // Newer messages are in the queue already. They can be sorted only before the client gets them.
+        let rest = async {
+            loop {
+                match self.deliver_rest(node, session, &mut after, true, until).await {
+                    Err(TransferResult::Unfinished) if Instant::now() < until && elsewhere.hears(node) => {
+                        sleep(GAP).await
+                    }
+                    result => break result,
+                }
+            }
+        };
+        let result = tokio::select! {
+            biased;
+            result = rest => result,
+            never = catch_up::read_early(&self.shard, session) => never,
+        };
+        catch_up::begin(&self.shard, session, unreachable).await;
+        let mut shard = self.shard.borrow_mut();
+        shard.counters.add(Metric::TakeoverFailed, u64::from(result.is_err()));
+        if result == Err(TransferResult::Unfinished) {
+            tracing::warn!(
+                client = &*self.client_id,
+                node,
+                "the previous node did not transfer the latest changes of a session yet: asking again"
+            );
+            shard.expect_late_messages(&self.client_id, node.into(), after);
+        }
+        shard.end_collecting(session);
+        shard.complete_transfer(session);
+        result.is_ok()
+    }
+
+    /// Asks the previous node again. False if it does not answer. `after` becomes the number of the last message.
+    pub(crate) async fn bring_late(&self, node: &str, session: SessionHandle, after: &mut u64, until: Instant) -> bool {
+        match self.deliver_rest(node, session, after, true, until).await {
+            Ok(()) => {
+                self.shard.borrow_mut().sort_loaded(&self.client_id);
+                self.release(node, None).await;
+            }
+            Err(outcome) => return outcome == TransferResult::Gone, // it has the session no more
+        }
+        true
+    }
+
+    /// Delivers the messages that `node` has for the session after number `after`, and raises that. See [`Fetch::is_drained`].
+    pub(crate) async fn deliver_rest(
+        &self,
+        node: &str,
+        session: SessionHandle,
+        after: &mut u64,
+        is_drained: bool,
+        until: Instant,
+    ) -> Result<(), TransferResult> {
+        let mut next = Fetch { is_drained, ..self.first(*after) };
+        let mut piece = Vec::new();
+        loop {
+            let page = self.page(node, next.clone(), until).await?;
+            next.is_drained = false;
+            let is_last = page.is_last;
+            (next.after, next.offset) =
+                self.shard.borrow_mut().deliver_late_messages(session, page, &mut piece, next.after);
+            *after = next.after;
+            if is_last {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Lets the previous node delete the session, once everything is stored here.
+    pub(crate) async fn release(&self, node: &str, incoming: Option<store::Coming>) {
+        if let Some(store) = &self.store
+            && let Err(error) = settled(&self.shard, store).await
+        {
+            return tracing::warn!(%error, client = &*self.client_id, "a transferred session is not stored yet");
+        }
+        drop(incoming); // before the previous node deletes the session
+        let elsewhere = self.shard.borrow().shared.elsewhere.clone();
+        let (node, client_id, epoch) = (node.to_owned(), self.client_id.clone(), self.epoch);
+        // The client does not wait for this.
+        drop(tokio::task::spawn_local(async move { elsewhere.collect(node, client_id, epoch).await }));
+    }
+}

@@ -1,0 +1,19 @@
+//! The tasks that bring a session to its client: from the store, or from another node. The registrar decides who owns a
+//! session.
+
+pub(crate) mod assemble;
+pub(crate) mod batch;
+pub(crate) mod catch_up;
+pub(crate) mod claiming;
+pub(crate) mod evacuate;
+pub(crate) mod fetch;
+pub(crate) mod late;
+pub(crate) mod queue;
+pub(crate) mod rejoin;
+pub(crate) mod relay;
+pub(crate) mod replicated;
+pub(crate) mod resume;
+pub(crate) mod serve;
+pub(crate) mod shared_store;
+pub(crate) mod unclaimed;
+pub(crate) mod unreplicated;

@@ -1,0 +1,88 @@
+//! The queue of CONNECTs with persistent sessions in a cluster. Each step of a move has a deadline. If all
+//! clients of a failed node moved at once, most would miss one, and begin again.
+//! docs/contributing/decisions/0043-a-reconnect-storm-waits-in-queues.md
+
+use std::time::Duration;
+
+use brokerd_base::metrics::Metric;
+use brokerd_base::registry::Service;
+use tokio::time::{Instant, sleep, timeout_at};
+
+use crate::worker::handle::Handle;
+use crate::worker::parts::client_log::OUT_OF_REACH;
+use crate::worker::parts::takeover::connect_queue::Attempt;
+
+/// How often the first in the queue checks whether the node serves again.
+const POLL_INTERVAL: Duration = Duration::from_millis(25);
+
+/// Holds a change of the view back until it is dropped.
+pub(crate) struct InProgress {
+    shard: Handle,
+    began: Instant,
+    pub(crate) is_replicated: bool,
+    /// Whether another node or the store did not answer in time.
+    pub(crate) has_failed: bool,
+}
+
+impl Drop for InProgress {
+    fn drop(&mut self) {
+        // If the worker is being dropped, its state may be borrowed. Nobody waits then.
+        if let Some(mut shard) = self.shard.try_borrow_mut() {
+            shard.claims.takeovers.connect_queue().end(if self.has_failed {
+                Attempt::Failed
+            } else {
+                Attempt::Took(self.began.elapsed())
+            });
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum NotAdmitted {
+    /// The node has no majority, or is still paused.
+    OutOfReach,
+    /// Earlier clients took all the time.
+    Busy,
+}
+
+impl NotAdmitted {
+    pub(crate) const fn cause(self) -> &'static str {
+        match self {
+            Self::OutOfReach => OUT_OF_REACH,
+            Self::Busy => "it waited behind other clients for `mqtt.connect_timeout`",
+        }
+    }
+}
+
+/// Waits until this node may begin or take a persistent session.
+pub(crate) async fn admit(shard: &Handle, until: Instant) -> Result<InProgress, NotAdmitted> {
+    let late = |_| Err(if service(shard).is_serving() { NotAdmitted::Busy } else { NotAdmitted::OutOfReach });
+    timeout_at(until, await_turn(shard)).await.unwrap_or_else(late).inspect_err(|refusal| {
+        shard.borrow().counters.inc(match refusal {
+            NotAdmitted::OutOfReach => Metric::NoQuorumRefused,
+            NotAdmitted::Busy => Metric::BusyRefused,
+        });
+    })
+}
+
+async fn await_turn(shard: &Handle) -> Result<InProgress, NotAdmitted> {
+    let (head, attempt_ended) = shard.look().claims.takeovers.connect_queue().signals();
+    let _first = head.lock().await;
+    loop {
+        match service(shard) {
+            Service::Refusing => return Err(NotAdmitted::OutOfReach),
+            Service::Paused => sleep(POLL_INTERVAL).await,
+            service if shard.look().claims.takeovers.connect_queue().try_begin() => {
+                let (began, is_replicated) = (Instant::now(), service.is_replicated());
+                return Ok(InProgress { shard: shard.clone(), began, is_replicated, has_failed: false });
+            }
+            _ => attempt_ended.notified().await,
+        }
+    }
+}
+
+fn service(shard: &Handle) -> Service {
+    let mut shard = shard.borrow_mut();
+    shard.begin_turn();
+    shard.turn.service
+}

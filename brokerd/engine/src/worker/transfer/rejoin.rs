@@ -1,0 +1,51 @@
+//! Sessions whose previous node still has messages for them. That node was too busy to send the latest
+//! ones, and this node fetches them as soon as it answers. Only in clusters without replicas.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep};
+
+use crate::worker::handle::Handle;
+use crate::worker::transfer::fetch::{MAX_DURATION, Taking};
+
+/// The most sessions that are asked for at a time.
+const AT_A_TIME: usize = 32;
+/// The pause before a busy node is asked again.
+const PAUSE: Duration = Duration::from_secs(1);
+
+/// Asks the node until it has no messages left, or has no link.
+pub(crate) async fn rejoin(shard: Handle, node: Arc<str>) {
+    let elsewhere = shard.borrow().shared.elsewhere.clone();
+    loop {
+        if !elsewhere.hears(&node) {
+            return shard.borrow_mut().claims.takeovers.late_mut().forget(&node);
+        }
+        let apart = shard.borrow_mut().claims.takeovers.late_mut().begin_requests(&node);
+        if apart.is_empty() {
+            return;
+        }
+        let mut asking = JoinSet::new();
+        for (client_id, after) in apart {
+            asking.spawn_local(fetch_late(shard.clone(), node.clone(), client_id, after));
+            if asking.len() >= AT_A_TIME {
+                let _ = asking.join_next().await; // a panic there was reported where it happened
+            }
+        }
+        while asking.join_next().await.is_some() {}
+        sleep(PAUSE).await; // it keeps the sessions that did not come, as long as it is asked for them
+    }
+}
+
+async fn fetch_late(shard: Handle, node: Arc<str>, client_id: Arc<str>, mut after: u64) {
+    let found = shard.borrow_mut().expects_late(&client_id, after);
+    let is_over = match found {
+        Some((session, epoch)) => {
+            let taking = Taking::of(&shard, &client_id, epoch);
+            taking.bring_late(&node, session, &mut after, Instant::now() + MAX_DURATION).await
+        }
+        None => true,
+    };
+    shard.borrow_mut().claims.takeovers.late_mut().end_request(&node, &client_id, after, is_over);
+}

@@ -1,0 +1,93 @@
+//! Forwards messages for sessions that have moved to another node, after the shared store has refused them here. Their
+//! publishers wait meanwhile. Also accepts such messages from other nodes.
+
+use brokerd_base::registry::{Reception, Relayed};
+use brokerd_base::router::{OnDelivered, Outcome};
+use mqtt::message::SharedMessage;
+use mqtt::session::CopyId;
+use store::{Sid, Store, StoreError};
+use tokio::sync::oneshot;
+
+use crate::worker::handle::Handle;
+use crate::worker::mailbox::Mail;
+use crate::worker::workers::{POLL_INTERVAL, Workers};
+
+/// Delivers messages that were meant for a lost node. Some may have reached it and be in the store already. Sessions
+/// that are arriving here right now are awaited, because no other node has them.
+pub(crate) async fn rematch(shard: Handle, messages: Vec<SharedMessage>, kept: oneshot::Sender<bool>) {
+    let store = shard.borrow().shared.store.clone();
+    let (connecting, adopted) = {
+        let claims = &shard.borrow().claims;
+        (claims.pending.last(), claims.adopting.last())
+    };
+    // Later claims do not count: a client that connects again and again would hold everybody's messages back.
+    let is_arriving = || {
+        let claims = &shard.borrow().claims;
+        claims.pending.has_earlier(connecting) || claims.adopting.has_earlier(adopted)
+    };
+    while is_arriving() {
+        tokio::time::sleep(POLL_INTERVAL).await; // the caller has its own deadline
+    }
+    let unread = shard.borrow_mut().unread(&messages);
+    for (session, sid) in unread {
+        let Some(store) = &store else { return }; // only stored sessions are unread
+        let Ok(known) = identities(store, sid).await else { return };
+        let mut shard = shard.borrow_mut();
+        // The session has moved on, possibly to a node that was asked before it arrived there. The caller must ask all
+        // nodes again.
+        if shard.sessions.get(session).is_none() {
+            return;
+        }
+        if let Some(arrival) = shard.arrival_mut(session.slot) {
+            arrival.note_read(known);
+        }
+    }
+    let done = OnDelivered::new(move |outcome| {
+        let _ = kept.send(outcome == Outcome::Done); // the caller may have given up
+    });
+    shard.borrow_mut().rematch(&messages, done);
+}
+
+pub(super) async fn identities(store: &Store, sid: Sid) -> Result<Vec<CopyId>, StoreError> {
+    const PAGE: usize = 256;
+    const PAGE_BYTES: usize = 1 << 20;
+    let (mut known, mut after) = (Vec::new(), 0);
+    loop {
+        let page = store.fetch(sid, after, PAGE, PAGE_BYTES).await?;
+        let Some(last) = page.last() else { return Ok(known) };
+        after = last.seq;
+        known.extend(page.iter().map(|stored| (stored.message.id, stored.entry.shared)));
+    }
+}
+
+impl Workers {
+    pub(crate) async fn rematch_all(&self, messages: Vec<SharedMessage>) -> bool {
+        let mut waits = Vec::new();
+        for mailbox in self.boxes.iter() {
+            let (kept, is_kept) = oneshot::channel();
+            mailbox.post(Mail::Rematch(messages.clone(), kept));
+            waits.push(is_kept);
+        }
+        let mut is_kept = true;
+        for wait in waits {
+            is_kept &= wait.await.unwrap_or(false);
+        }
+        is_kept
+    }
+
+    pub(crate) async fn take_relayed(&self, relayed: Relayed) -> Reception {
+        let worker = self.boxes.worker_of(&relayed.client_id);
+        let (done_tx, done) = oneshot::channel();
+        let handle = OnDelivered::new(move |outcome| {
+            let _ = done_tx.send(outcome); // a worker that has ended has already answered
+        });
+        match self.ask(worker, move |shard| shard.take_relayed(&relayed, handle)).await {
+            Some(Some(reception)) => reception,
+            Some(None) => match done.await {
+                Ok(Outcome::Done) => Reception::Kept,
+                _ => Reception::NotHere, // the sender tries again, or refuses the message
+            },
+            None => Reception::NotHere,
+        }
+    }
+}

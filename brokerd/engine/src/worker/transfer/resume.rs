@@ -1,0 +1,134 @@
+//! Prepares a stored session for its connection: reserves its place in the store, and loads message bodies. Only the
+//! connecting client waits for the store.
+
+use std::sync::Arc;
+
+use brokerd_base::metrics::Metric;
+use brokerd_base::registry::Epoch;
+use mqtt::session::Negotiated;
+use store::{Claim, Sid, Store, StoreError};
+use tokio::time::timeout;
+
+use crate::worker::handle::Handle;
+use crate::worker::sessions::table::SessionHandle;
+use crate::worker::shard::restore::Lacks;
+
+const PAGE: usize = 256;
+const PAGE_BYTES: usize = 1 << 20;
+
+/// Prepares the store for a CONNECT. Returns the place for a new stored session, if one is needed. The caller must use
+/// the result before its next await.
+///
+/// # Errors
+/// The store does not respond.
+pub(crate) async fn ready(
+    shard: &Handle,
+    store: &Arc<Store>,
+    negotiated: &Negotiated,
+    epoch: Epoch,
+) -> Result<Option<Sid>, StoreError> {
+    let needs_place = load_all(shard, store, negotiated).await?;
+    if needs_place { claim(shard, store, &negotiated.client_id, epoch).await.map(Some) } else { Ok(None) }
+}
+
+/// Reads committed messages. Recent ones may still wait for other workers and not be in the store's queue yet, so these
+/// are awaited first. Returns the number of the last message of the page.
+async fn load_page(
+    shard: &Handle,
+    store: &Store,
+    session: SessionHandle,
+    sid: Sid,
+    first: u64,
+) -> Result<u64, StoreError> {
+    let (submitted, last) = {
+        let mut shard = shard.borrow_mut();
+        let last = shard.sessions.get_mut(session).map_or(0, |entry| entry.session.kept().last_seq);
+        (shard.journal.when_submitted(), last)
+    };
+    if let Some(submitted) = submitted {
+        let _ = submitted.await; // cannot fail while this task runs
+    }
+    store.flush().await?;
+    let page = store.fetch(sid, first.saturating_sub(1), PAGE, PAGE_BYTES).await?;
+    Ok(shard.borrow_mut().load(session, first..=last, page))
+}
+
+/// Loads the messages of a session that is about to get a connection. Returns whether the client needs a new session in
+/// the store instead.
+///
+/// # Errors
+/// The store does not respond.
+pub(crate) async fn load_all(shard: &Handle, store: &Store, negotiated: &Negotiated) -> Result<bool, StoreError> {
+    let mut after = 0;
+    loop {
+        let lacks = shard.borrow_mut().lacks(negotiated, after);
+        match lacks {
+            Lacks::Nothing if after > 0 => after = 0, // a short connection may have unloaded earlier messages
+            Lacks::Nothing => return Ok(false),
+            Lacks::Place => return Ok(true),
+            Lacks::Bodies { session, sid, first } => {
+                after = in_time(shard, load_page(shard, store, session, sid, first)).await??;
+            }
+        }
+    }
+}
+
+/// Reads the messages of offline group members, a page at a time. Those of the groups stay in memory, so that other members
+/// can get them.
+pub(crate) async fn load_members(shard: Handle, members: Vec<SessionHandle>) {
+    let Some(store) = shard.borrow().shared.store.clone() else { return };
+    for session in members {
+        let mut after = 0;
+        loop {
+            let Some((sid, first)) = shard.borrow_mut().next_to_load(session, after) else { break };
+            let loaded = load_page(&shard, &store, session, sid, first).await;
+            let mut shard = shard.borrow_mut();
+            if shard.sessions.get(session).is_none_or(|entry| entry.conn.is_some()) {
+                break;
+            }
+            let is_unsettled = shard.sessions.get(session).is_some_and(|entry| shard.is_unsettled(entry));
+            let last = loaded.ok().filter(|_| !is_unsettled);
+            shard.note_offline_member(session.slot, last.is_none());
+            let Some(last) = last else { break };
+            after = last;
+            shard.unload(session.slot);
+        }
+    }
+}
+
+pub(crate) async fn claim(
+    shard: &Handle,
+    store: &Arc<Store>,
+    client_id: &Arc<str>,
+    epoch: Epoch,
+) -> Result<Sid, StoreError> {
+    let node = shard.borrow().shared.node.clone();
+    let claim =
+        Claim { client_id: (&**client_id).into(), epoch: epoch.0, node: (&*node).into(), is_clean: true, held: None };
+    let store = store.clone();
+    let mut claiming = Box::pin(async move { store.claim(claim).await });
+    let late = match in_time(shard, &mut claiming).await {
+        Ok(claimed) => return Ok(claimed?.sid),
+        Err(late) => late,
+    };
+    // The store will still execute the claim. Its queue limits how many of these tasks wait.
+    let (shard, client_id) = (shard.clone(), client_id.clone());
+    drop(tokio::task::spawn_local(async move {
+        if let Ok(claimed) = claiming.await {
+            shard.borrow_mut().drop_late_reservation(&client_id, claimed.sid, epoch);
+        }
+    }));
+    Err(late)
+}
+
+/// Limits each answer of the store to `mqtt.connect_timeout`, because a waiting client occupies a socket.
+///
+/// # Errors
+/// The answer did not arrive in time.
+pub(crate) async fn in_time<T>(shard: &Handle, answer: impl Future<Output = T>) -> Result<T, StoreError> {
+    let patience = shard.borrow().shared.settings.connect_timeout;
+    timeout(patience, answer).await.map_err(|_| {
+        shard.borrow().counters.inc(Metric::StoreLate);
+        StoreError::Unavailable(format!("no data within {patience:?}"))
+    })
+}

@@ -1,0 +1,140 @@
+//! Transfers a session to the node that its client has connected to, where nodes have separate stores. The session
+//! stays here until that node has it, and accepts late messages.
+
+use brokerd_base::metrics::Metric;
+use brokerd_base::registry::{Fetch, Fetched, MovingMessage};
+use mqtt::session::{Delivery, Moving, Stage};
+use platform::hash::HashMap;
+use store::{Store, StoreError};
+use tokio::sync::oneshot;
+
+use crate::worker::handle::Handle;
+use crate::worker::journal::records;
+use crate::worker::mailbox::Mail;
+use crate::worker::shard::departure::{Draft, PAGE_BYTES, PAGE_MESSAGES};
+use crate::worker::transfer::resume;
+use crate::worker::workers::Workers;
+
+pub(crate) async fn hand_over(shard: Handle, fetch: Fetch, answer: oneshot::Sender<Fetched>) {
+    let draft = shard.borrow_mut().draft(&fetch);
+    let fetched = match draft {
+        Ok(draft) if draft.needs_commit && !is_committed(&shard).await => Fetched::Busy,
+        // For a head request, the offset refers to the record, so messages start at 0.
+        Ok(draft) => fill(&shard, draft, if fetch.is_head { 0 } else { fetch.offset }).await,
+        Err(fetched) => fetched,
+    };
+    let _ = answer.send(fetched); // the caller may have given up
+}
+
+/// Like [`hand_over`], for a batch. All pages share one wait for the store.
+pub(crate) async fn pages(shard: Handle, fetches: Vec<Fetch>) -> Vec<Fetched> {
+    let drafts: Vec<_> = fetches.iter().map(|fetch| shard.borrow_mut().draft(fetch)).collect();
+    let has_messages = drafts.iter().flatten().any(|draft| !draft.messages.is_empty());
+    let store = shard.borrow().shared.store.clone();
+    if has_messages
+        && let Some(store) = store
+        && settled(&shard, &store).await.is_err()
+    {
+        return Vec::new();
+    }
+    let mut pages = Vec::with_capacity(drafts.len());
+    for draft in drafts {
+        pages.push(match draft {
+            Ok(mut draft) if !draft.needs_commit => {
+                (draft.page.marks, draft.is_stored) = (Vec::new(), true);
+                fill(&shard, draft, 0).await
+            }
+            Ok(_) => Fetched::Busy,
+            Err(fetched) => fetched,
+        });
+    }
+    pages
+}
+
+pub(crate) async fn is_committed(shard: &Handle) -> bool {
+    let committed = shard.borrow_mut().when_committed();
+    resume::in_time(shard, committed).await.is_ok_and(|committed| committed == Ok(true))
+}
+
+async fn fill(shard: &Handle, mut draft: Draft, offset: usize) -> Fetched {
+    if let Err(error) = read_bodies(shard, &mut draft).await {
+        tracing::warn!(%error, "cannot read a session that is to be transferred");
+        return Fetched::Busy; // the other node asks again until its deadline
+    }
+    let Draft { mut page, messages, has_more, clock, .. } = draft;
+    let (mut room, mut is_cut, mut lost) = (PAGE_BYTES - page.record.len(), false, 0);
+    for (message, body) in messages {
+        let (packet_id, is_released) = match message.stage {
+            Stage::Queued => (0, false),
+            Stage::Sent(id) => (id.get(), false),
+            Stage::Released(id) => (id.get(), true),
+        };
+        let entry = body.map(|delivery| records::encode_entry(&records::entry(delivery, || clock))).unwrap_or_default();
+        if entry.is_empty() && !is_released {
+            lost += 1;
+            page.up_to = message.seq;
+            continue;
+        }
+        let message = MovingMessage { seq: message.seq, packet_id, is_released, entry, missing: 0 };
+        if !page.add(message, offset, &mut room) {
+            is_cut = true;
+            break;
+        }
+    }
+    if lost > 0 {
+        shard.borrow().counters.add(Metric::StoreLost, lost);
+        tracing::warn!(lost, "queued messages of a session that is transferred were not found in the store");
+    }
+    page.is_last = !has_more && !is_cut;
+    Fetched::Page(Box::new(page))
+}
+
+/// Reads missing message bodies from the store. Bodies that the store lacks were damaged.
+async fn read_bodies(shard: &Handle, draft: &mut Draft) -> Result<(), StoreError> {
+    let lacks = |(message, body): &&Moving| body.is_none() && !matches!(message.stage, Stage::Released(_));
+    let Some(first) = draft.messages.iter().find(lacks).map(|(message, _)| message.seq) else { return Ok(()) };
+    let store = shard.borrow().shared.store.clone();
+    let (Some(store), Some(sid)) = (store, draft.sid) else { return Ok(()) };
+    if !draft.is_stored {
+        settled(shard, &store).await?;
+    }
+    let read = store.fetch(sid, first - 1, PAGE_MESSAGES, PAGE_BYTES).await?;
+    let last = read.last().map(|stored| stored.seq);
+    let clock = draft.clock;
+    let mut bodies: HashMap<u64, Delivery> =
+        read.into_iter().map(|stored| (stored.seq, records::delivery(stored, clock))).collect();
+    for (message, body) in &mut draft.messages {
+        if body.is_none() {
+            *body = bodies.remove(&message.seq);
+        }
+    }
+    // Messages that were not read this time go into the next page.
+    let unread = last.and_then(|last| draft.messages.iter().position(|one| lacks(&one) && one.0.seq > last));
+    if let Some(unread) = unread {
+        draft.messages.truncate(unread);
+        draft.has_more = true;
+    }
+    Ok(())
+}
+
+/// Waits until the store has committed all current changes of this worker.
+pub(crate) async fn settled(shard: &Handle, store: &Store) -> Result<(), StoreError> {
+    let submitted = {
+        let mut shard = shard.borrow_mut();
+        shard.submit();
+        shard.journal.when_submitted()
+    };
+    if let Some(submitted) = submitted {
+        let _ = submitted.await; // cannot fail while this task runs
+    }
+    store.flush().await
+}
+
+impl Workers {
+    pub(crate) async fn page_of(&self, fetch: Fetch) -> Fetched {
+        let worker = self.boxes.worker_of(&fetch.client_id);
+        let (answer, page) = oneshot::channel();
+        self.boxes.of(worker).post(Mail::Fetch(Box::new(fetch), answer));
+        page.await.unwrap_or(Fetched::NotHere) // a worker that has ended has no sessions
+    }
+}

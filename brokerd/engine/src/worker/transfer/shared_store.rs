@@ -1,0 +1,282 @@
+//! Moves sessions between nodes with a shared store. The epoch in the store determines the owner of a session, so a
+//! claim with a lower epoch fails. Only the connecting client waits for the store.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use brokerd_base::metrics::Metric;
+use brokerd_base::registry::{Claim, Epoch, Grant};
+use brokerd_base::time::wall_millis;
+use mqtt::session::Negotiated;
+use store::{Claimed, Op, SessionHead, Sid, State, Store, StoreError};
+use tokio::sync::oneshot;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use crate::worker::handle::Handle;
+use crate::worker::journal::records;
+use crate::worker::mailbox::Mail;
+use crate::worker::parts::takeover::claims::{By, holder_of};
+use crate::worker::shard::shared_store::ClaimStep;
+use crate::worker::transfer::claiming::Claiming;
+use crate::worker::transfer::resume;
+use crate::worker::turn::Waiting;
+use crate::worker::workers::Workers;
+
+/// How often to request a higher epoch from the registrar if the store has a newer one.
+const ATTEMPTS: usize = 4;
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// Prepares the store for a CONNECT. Returns the place for a new stored session, if one is needed. A session on another
+/// node is moved here with all its messages.
+///
+/// # Errors
+/// The store does not respond, or a later CONNECT takes the session.
+pub(crate) async fn ready(
+    shard: &Handle,
+    store: &Arc<Store>,
+    negotiated: &Negotiated,
+    claim: Claim,
+    grant: &mut Grant,
+    claiming: &mut Claiming,
+) -> Result<Option<Sid>, StoreError> {
+    let is_kept = negotiated.session_expiry > 0;
+    // A request would wait behind earlier ones that the store has not processed, so do not make one.
+    if let State::Down(reason) = store.state() {
+        let is_served = negotiated.clean_start && !is_kept;
+        return if is_served { Ok(None) } else { Err(StoreError::Unavailable(reason)) };
+    }
+    claiming.take_turn(grant.epoch).await?;
+    let claimed = match take(shard, store, negotiated, claim, grant).await {
+        Ok(Some(claimed)) => claimed,
+        Ok(None) => return Ok(None),
+        // Nothing of this session is stored, so the client may connect without the store.
+        Err(error) if negotiated.clean_start && !is_kept => {
+            tracing::debug!(%error, client = &*negotiated.client_id, "cannot delete the stored data of a session");
+            return Ok(None);
+        }
+        Err(error) => return Err(error),
+    };
+    let sid = claimed.sid;
+    if claimed.record.is_none() {
+        shard.borrow_mut().begins_anew(&negotiated.client_id, sid);
+        if !is_kept {
+            shard.borrow_mut().note(Op::DropSession { sid, epoch: grant.epoch.0 });
+        }
+        return Ok(is_kept.then_some(sid));
+    }
+    // A copy that has departed during the claim may have stored messages since. `claimed` would give their numbers to others.
+    let check_latest = || shard.borrow().check_latest(&negotiated.client_id, grant.epoch);
+    check_latest()?;
+    let came = shard.borrow_mut().take_in(&negotiated.client_id, claimed, grant.epoch, true);
+    if let Some((session, version)) = came {
+        let mut collecting = std::pin::pin!(collect(shard, &negotiated.client_id, grant, version));
+        while timeout(POLL_INTERVAL, &mut collecting).await.is_err() {
+            check_latest()?; // the messages go to the later CONNECT now, which may be waiting for this one
+        }
+        check_latest()?;
+        resume::load_all(shard, store, negotiated).await?;
+        shard.borrow_mut().end_collecting(session);
+    }
+    resume::load_all(shard, store, negotiated).await?;
+    shard.borrow_mut().sort_loaded(&negotiated.client_id);
+    Ok(None)
+}
+
+/// Completes when all nodes route to this one, and every former owner has passed on its messages. The registrar names only the last
+/// claimant, which may never have had the session. So all nodes are asked.
+async fn collect(shard: &Handle, client_id: &Arc<str>, grant: &Grant, version: u64) {
+    known_everywhere(shard, version).await;
+    let (elsewhere, mut answers) = (shard.borrow().shared.elsewhere.clone(), JoinSet::new());
+    for node in grant.previous.iter().flat_map(|_| elsewhere.others()) {
+        let (elsewhere, client_id, epoch) = (elsewhere.clone(), client_id.clone(), grant.epoch);
+        answers.spawn_local(brokerd_base::boxed(async move { elsewhere.collect(node, client_id, epoch).await }));
+    }
+    while answers.join_next().await.is_some() {}
+}
+
+/// Claims the session in the store. Returns `None` if another CONNECT of the client came first.
+async fn take(
+    shard: &Handle,
+    store: &Store,
+    negotiated: &Negotiated,
+    mut claim: Claim,
+    grant: &mut Grant,
+) -> Result<Option<Claimed>, StoreError> {
+    let mut is_clean = negotiated.clean_start;
+    let mut fenced = StoreError::Full;
+    for _ in 0..ATTEMPTS {
+        shard.borrow().check_latest(&negotiated.client_id, grant.epoch)?;
+        let (step, submitted) = {
+            let mut shard = shard.borrow_mut();
+            let step = shard.begin_taking(negotiated, grant.epoch, is_clean);
+            let ClaimStep::Claim(step) = step else { return Ok(None) };
+            (step, shard.journal.when_submitted())
+        };
+        if let Some(submitted) = submitted {
+            let _ = submitted.await; // earlier changes must reach the store first; cannot fail while this task runs
+        }
+        match store.claim(step).await {
+            Ok(claimed) => {
+                let has_ended = claimed.record.as_ref().is_some_and(has_ended);
+                if !has_ended {
+                    return Ok(Some(claimed));
+                }
+                is_clean = true; // the session expired while no node had it
+            }
+            Err(StoreError::Fenced { stored }) => {
+                fenced = StoreError::Fenced { stored };
+                shard.borrow_mut().was_elsewhere(&negotiated.client_id, grant.epoch);
+                shard.borrow().check_latest(&negotiated.client_id, grant.epoch)?;
+                claim.known = claim.known.max(Epoch(stored));
+                let elsewhere = shard.borrow().shared.elsewhere.clone();
+                let again = elsewhere.claim(claim.clone()).await.map_err(|_| fenced.clone())?;
+                let previous = again.previous.or_else(|| grant.previous.take());
+                *grant = Grant { epoch: again.epoch, previous };
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    Err(fenced)
+}
+
+fn has_ended(record: &store::SessionRecord) -> bool {
+    record.ends_at().is_some_and(|at| at <= wall_millis())
+}
+
+/// Waits until every peer routes to this node or sends it everything, or until `cluster.subscribe_timeout`.
+/// Returns false if a peer may not know them.
+pub(crate) async fn known_everywhere(shard: &Handle, version: u64) -> bool {
+    let (known_tx, known) = oneshot::channel();
+    {
+        let mut shard = shard.borrow_mut();
+        let ticket = {
+            let worker = shard.worker;
+            shard.turn.wait(worker, Waiting::Arrived(known_tx))
+        };
+        if shard.shared.forward.when_live(version, ticket) {
+            shard.turn.give_up(ticket);
+            return true;
+        }
+    }
+    known.await == Ok(brokerd_base::router::Outcome::Done)
+}
+
+/// Takes over a session of a lost node, unless its client has connected or is connecting here. `done` reports whether
+/// the lost node no longer owns the session. Otherwise that node may return and resume it, so its messages must still
+/// be kept for it.
+pub(crate) async fn adopt(shard: Handle, head: SessionHead, done: oneshot::Sender<bool>) {
+    let store = shard.borrow().shared.store.clone();
+    let is_settled = match store {
+        Some(store) => is_adopted(&shard, &store, &head).await,
+        None => true,
+    };
+    let _ = done.send(is_settled); // the caller may have stopped
+}
+
+async fn is_adopted(shard: &Handle, store: &Store, head: &SessionHead) -> bool {
+    let client_id: Arc<str> = (*head.client_id).into();
+    let Some(record) = &head.record else { return true };
+    let is_over = has_ended(record) && record.will.is_none();
+    if is_over || !shard.borrow().lacks_session(&client_id) {
+        return true;
+    }
+    match still(store, head).await {
+        Still::Orphan => {}
+        Still::Changed => return false,
+        Still::Elsewhere => return true,
+    }
+    let claim = Claim {
+        client_id: client_id.clone(),
+        holder: holder_of(&records::identity(record.principal.clone(), record.ip).principal),
+        needs_registrar: false,
+        is_orphan: true,
+        clean_start: false,
+        session_expiry: record.expiry,
+        known: Epoch(head.epoch),
+    };
+    let (claiming, granted) = Claiming::ask(shard, claim, By::Adoption).await;
+    let granted = granted.ok().map(|grant| grant.epoch);
+    let is_settled = match granted {
+        Some(epoch) => take_orphan(shard, store, &client_id, epoch, Epoch(head.epoch)).await,
+        None => false, // a live node owns it, which the store must show first
+    };
+    if let Err(loss) = claiming.end(granted) {
+        // Its client connected to another node, before this node had a session that could be released.
+        shard.borrow_mut().superseded(&client_id, loss, oneshot::channel().0);
+    }
+    is_settled
+}
+
+enum Still {
+    Orphan,
+    /// Its node is returning, or the store does not respond.
+    Changed,
+    /// Another node owns the session, or it has ended.
+    Elsewhere,
+}
+
+async fn still(store: &Store, head: &SessionHead) -> Still {
+    let Ok(page) = store.scan_sessions(head.sid.0.checked_sub(1).map(Sid), 1, false).await else {
+        return Still::Changed;
+    };
+    match page.items.into_iter().next().filter(|now| now.sid == head.sid && now.node == head.node) {
+        Some(now) if now.epoch == head.epoch => Still::Orphan,
+        Some(_) => Still::Changed,
+        None => Still::Elsewhere,
+    }
+}
+
+async fn take_orphan(shard: &Handle, store: &Store, client_id: &Arc<str>, epoch: Epoch, before: Epoch) -> bool {
+    if !shard.borrow().lacks_session(client_id) {
+        return true;
+    }
+    let node = shard.borrow().shared.node.clone();
+    let claim = store::Claim {
+        client_id: (&**client_id).into(),
+        epoch: epoch.0,
+        node: (&*node).into(),
+        is_clean: false,
+        held: None,
+    };
+    let claimed = match store.claim(claim).await {
+        Ok(claimed) => claimed,
+        Err(error) => {
+            tracing::debug!(%error, client = &**client_id, "cannot take over a session");
+            return false;
+        }
+    };
+    let came = {
+        let mut shard = shard.borrow_mut();
+        if !shard.lacks_session(client_id) {
+            return true; // its client has connected meanwhile, and claims it under a higher epoch
+        }
+        if claimed.record.is_none() {
+            shard.note(Op::DropSession { sid: claimed.sid, epoch: epoch.0 }); // it has ended meanwhile
+            return true;
+        }
+        shard.counters.inc(Metric::SessionAdopted);
+        let came = shard.take_in(client_id, claimed, epoch, false);
+        // The will belongs to the previous connection. With the same epoch, a second copy from a returning node is
+        // recognized as a duplicate.
+        if let Some(entry) = came.and_then(|(session, _)| shard.sessions.get_mut(session)) {
+            entry.will_epoch = before;
+        }
+        came
+    };
+    if let Some((_, version)) = came {
+        known_everywhere(shard, version).await;
+    }
+    true
+}
+
+impl Workers {
+    /// Takes over a session of a lost node. Completes when every node routes to it, or when another node owns it.
+    /// Returns false if the lost node may still own it.
+    pub async fn adopt(&self, head: SessionHead) -> bool {
+        let worker = self.worker_of(&head.client_id);
+        let (done, is_done) = oneshot::channel();
+        self.boxes.of(worker).post(Mail::Adopt(Box::new(head), done));
+        is_done.await.unwrap_or(false) // a worker that has ended takes over nothing
+    }
+}

@@ -1,0 +1,56 @@
+//! Sessions that another node claimed, but did not fetch. Its client may have begun a new session there, or that node may have died
+//! or given up. A session is only deleted if a later one exists. Otherwise this node takes it back.
+
+use brokerd_base::registry::Claim;
+use tokio::task::JoinSet;
+
+use crate::worker::handle::Handle;
+use crate::worker::parts::takeover::claims::By;
+use crate::worker::sessions::table::SessionHandle;
+use crate::worker::shard::departure::DEPARTURE_TIMEOUT;
+use crate::worker::transfer::claiming::Claiming;
+
+/// The most sessions that a worker decides about at a time.
+const AT_A_TIME: usize = 32;
+
+pub(crate) async fn settle_all(shard: Handle) {
+    let mut settling = JoinSet::new();
+    loop {
+        while settling.len() < AT_A_TIME
+            && let Some(session) = shard.borrow_mut().claims.takeovers.pop_unclaimed()
+        {
+            settling.spawn_local(settle(shard.clone(), session));
+        }
+        if settling.join_next().await.is_none() {
+            shard.borrow_mut().claims.takeovers.end_settling();
+            return;
+        }
+    }
+}
+
+async fn settle(shard: Handle, session: SessionHandle) {
+    let Some(claim) = shard.borrow_mut().claim_back(session) else { return };
+    let elsewhere = shard.borrow().shared.elsewhere.clone();
+    let is_settled = match elsewhere.is_outdated(&claim.client_id, claim.known).await {
+        // The client has been back meanwhile, so the later session may be this one.
+        Some(true) if shard.borrow().sessions.get(session).is_some_and(|entry| entry.epoch != claim.known) => false,
+        Some(true) => {
+            shard.borrow_mut().abandon(session);
+            true
+        }
+        Some(false) => take_back(&shard, session, claim).await,
+        None => false,
+    };
+    if !is_settled {
+        shard.borrow().look_after(session, DEPARTURE_TIMEOUT);
+    }
+}
+
+async fn take_back(shard: &Handle, session: SessionHandle, claim: Claim) -> bool {
+    let (claiming, granted) = Claiming::ask(shard, claim, By::Adoption).await;
+    let epoch = granted.ok().map(|grant| grant.epoch);
+    let ended = claiming.end(epoch);
+    let (Some(epoch), Ok(())) = (epoch, ended) else { return false }; // another node claims it again
+    shard.borrow_mut().take_session_back(session, epoch);
+    true
+}

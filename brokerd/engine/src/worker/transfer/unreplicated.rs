@@ -1,0 +1,222 @@
+//! Finds the session of a client that connects here, where nodes have separate stores: on the node that had it last, or on
+//! another one. `transfer` does this in a cluster with replicas.
+
+use std::sync::Arc;
+
+use brokerd_base::metrics::Metric;
+use brokerd_base::registry::{Epoch, Fetch, Fetched, Grant};
+use mqtt::session::Negotiated;
+use store::{Sid, Store, StoreError};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep};
+
+use crate::worker::handle::Handle;
+use crate::worker::parts::takeover::{TransferResult, Unfinished};
+use crate::worker::transfer::fetch::{GAP, MAX_DURATION, Taking};
+use crate::worker::transfer::resume;
+
+/// How often all nodes are asked, if the node that had the session does not deliver it.
+const MAX_SEARCHES: u8 = 3;
+
+/// The result of asking all nodes for a session.
+pub(crate) enum Search {
+    Found(String),
+    Nowhere,
+    /// This node is still receiving the session, or is too busy to answer.
+    Busy(String),
+}
+
+/// Prepares the session for a CONNECT by moving it here if necessary. Returns the same as [`resume::ready`].
+///
+/// # Errors
+/// The store does not respond, or a part of the session is still on another node.
+pub(crate) async fn ready(
+    shard: &Handle,
+    store: Option<&Arc<Store>>,
+    negotiated: &Negotiated,
+    grant: &Grant,
+) -> Result<Option<Sid>, StoreError> {
+    if !negotiated.clean_start && !negotiated.is_assigned {
+        let taking = Taking::of(shard, &negotiated.client_id, grant.epoch);
+        taking.run(grant.previous.as_deref()).await?;
+        if shard.borrow().lacks_late(&negotiated.client_id) {
+            return Err(StoreError::Unavailable("earlier messages of the session are still on another node".into()));
+        }
+    }
+    place(shard, store, negotiated, grant).await
+}
+
+/// Prepares the store for a session that is on this node, or is new.
+pub(crate) async fn place(
+    shard: &Handle,
+    store: Option<&Arc<Store>>,
+    negotiated: &Negotiated,
+    grant: &Grant,
+) -> Result<Option<Sid>, StoreError> {
+    match store {
+        Some(store) => {
+            let place = resume::ready(shard, store, negotiated, grant.epoch).await?;
+            // Messages that came late could not be sorted while the bodies of others were only in the store.
+            if !negotiated.clean_start && shard.borrow().has_arrived(&negotiated.client_id) {
+                resume::load_all(shard, store, negotiated).await?;
+                shard.borrow_mut().sort_loaded(&negotiated.client_id); // sorts the messages
+            }
+            Ok(place)
+        }
+        None => Ok(None),
+    }
+}
+
+/// Registers a transfer, and ends its registration when dropped.
+pub(crate) struct Transfer(Handle, Arc<str>, Epoch);
+
+impl Transfer {
+    pub(crate) fn register(shard: &Handle, client_id: &Arc<str>, epoch: Epoch) -> Self {
+        shard.borrow_mut().claims.takeovers.begin(client_id, epoch);
+        Self(shard.clone(), client_id.clone(), epoch)
+    }
+}
+
+impl Drop for Transfer {
+    fn drop(&mut self) {
+        // If the worker is being dropped, its state may be borrowed. Nobody needs the registration then.
+        if let Some(mut shard) = self.0.try_borrow_mut() {
+            shard.claims.takeovers.end(&self.1, self.2);
+        }
+    }
+}
+
+impl Taking {
+    /// Registers this transfer, and waits for those of earlier CONNECTs.
+    pub(crate) async fn begin(&self, until: Instant) -> Result<Transfer, StoreError> {
+        let transfer = Transfer::register(&self.shard, &self.client_id, self.epoch);
+        self.wait_for_earlier(until).await.map(|()| transfer)
+    }
+
+    /// `previous` names this node if the session was here, or if an earlier claim of this node did not get it.
+    ///
+    /// # Errors
+    /// The session exists on another node, and is not here yet. The client must not get an empty one.
+    pub(crate) async fn run(&self, previous: Option<&str>) -> Result<(), StoreError> {
+        let until = Instant::now() + MAX_DURATION;
+        let _transfer = self.begin(until).await?;
+        let unfinished = self.shard.borrow_mut().claims.takeovers.take_unfinished(&self.client_id);
+        let previous = previous.or(unfinished.as_ref().map(|unfinished| &*unfinished.node));
+        let since = unfinished.as_ref().map_or_else(Instant::now, |unfinished| unfinished.since);
+        tracing::debug!(
+            client = &*self.client_id,
+            previous,
+            epoch = self.epoch.0,
+            "looking for the session of a client"
+        );
+        let own = self.shard.borrow().shared.node.clone();
+        let source = previous.filter(|previous| **previous != *own);
+        let outcome = match (source, self.here()) {
+            (Some(source), _) => self.bring(source, until).await,
+            (None, Some((_, false))) => return Ok(()),
+            (None, None) if previous.is_none() => return Ok(()),
+            (None, _) => TransferResult::Gone,
+        };
+        let is_fetched = self.shard.borrow().claims.takeovers.last_taker(&self.client_id).is_some();
+        if outcome == TransferResult::Here || !is_fetched && self.keep_own(outcome) {
+            return Ok(());
+        }
+        let found = self.search(until).await;
+        if self.is_superseded() {
+            return Err(StoreError::Unavailable("a later CONNECT takes the session".into()));
+        }
+        // If the registrar names no other node, the taker of the own copy has failed.
+        if found.is_none() && self.keep_own(if source.is_some() { outcome } else { TransferResult::Late }) {
+            return Ok(());
+        }
+        self.conclude(found.unwrap_or(outcome), Unfinished { node: source.unwrap_or(&own).to_owned(), since })
+    }
+
+    fn conclude(&self, outcome: TransferResult, transfer: Unfinished) -> Result<(), StoreError> {
+        match outcome {
+            TransferResult::Here => {}
+            TransferResult::Gone => self.shard.borrow_mut().drop_copy(&self.client_id),
+            TransferResult::Late | TransferResult::Unfinished => {
+                self.shard.borrow().counters.inc(Metric::TakeoverFailed);
+                tracing::warn!(
+                    client = &*self.client_id,
+                    node = transfer.node,
+                    "the previous node did not transfer a session in time"
+                );
+            }
+        }
+        if outcome != TransferResult::Unfinished {
+            return Ok(());
+        }
+        self.shard.borrow_mut().claims.takeovers.note_unfinished(&self.client_id, transfer);
+        Err(StoreError::Unavailable("the session is still on another node".into()))
+    }
+
+    /// Keeps a session that was about to leave this node. Its new epoch keeps earlier claims from fetching it.
+    fn keep_own(&self, outcome: TransferResult) -> bool {
+        let mut shard = self.shard.borrow_mut();
+        let is_kept = shard.keep_departing_session(&self.client_id, outcome);
+        if is_kept && let Some(entry) = shard.sessions.find(&self.client_id).and_then(|it| shard.sessions.at_mut(it)) {
+            entry.epoch = entry.epoch.max(self.epoch);
+        }
+        is_kept
+    }
+
+    /// Waits for the transfer that an earlier CONNECT has started.
+    async fn wait_for_earlier(&self, until: Instant) -> Result<(), StoreError> {
+        let last = self.shard.borrow().claims.takeovers.last_claim();
+        let has_earlier = || self.shard.borrow().claims.takeovers.has_earlier(&self.client_id, self.epoch);
+        let is_claiming = || self.shard.borrow().claims.takeovers.is_claiming(&self.client_id, last);
+        while Instant::now() < until && (is_claiming() || has_earlier()) {
+            sleep(GAP).await;
+        }
+        if has_earlier() {
+            return Err(StoreError::Unavailable("the session is still arriving from another node".into()));
+        }
+        Ok(())
+    }
+
+    /// Fetches the latest session that any node has. The previous owner may not have received it itself. A claim that has
+    /// lost stops here: later sessions are hidden from it, so it would find an outdated copy.
+    async fn search(&self, until: Instant) -> Option<TransferResult> {
+        let mut searches = 1..MAX_SEARCHES;
+        while !self.is_superseded() {
+            match self.latest_elsewhere().await {
+                Search::Found(node) if !self.is_superseded() => match self.bring(&node, until).await {
+                    // The session has moved since the search, or its node has returned or failed.
+                    TransferResult::Gone | TransferResult::Late => _ = searches.next()?,
+                    found => return Some(found),
+                },
+                Search::Found(_) | Search::Nowhere => break,
+                Search::Busy(_) if Instant::now() >= until => return Some(TransferResult::Unfinished),
+                Search::Busy(_) => sleep(GAP).await,
+            }
+        }
+        None
+    }
+
+    /// The node with the latest session. With replicas, every member has to answer.
+    pub(crate) async fn latest_elsewhere(&self) -> Search {
+        let (elsewhere, needs_all) = {
+            let shard = self.shard.borrow();
+            (shard.shared.elsewhere.clone(), shard.turn.service.is_replicated())
+        };
+        let head = Fetch { is_head: true, ..self.first(Fetch::NO_MESSAGE) };
+        let mut asked = JoinSet::new();
+        for node in elsewhere.others() {
+            let (elsewhere, head) = (elsewhere.clone(), head.clone());
+            asked.spawn_local(async move { (elsewhere.fetch(node.clone(), head).await, node) });
+        }
+        let mut latest = None::<(Epoch, String)>;
+        for (fetched, node) in asked.join_all().await {
+            match fetched {
+                Some(Fetched::Page(page)) => latest = latest.max(Some((page.epoch, node))),
+                // These nodes may have a later session than any that was found.
+                Some(Fetched::Busy) => return Search::Busy(node),
+                None if needs_all => return Search::Busy(node),
+                Some(Fetched::NotHere) | None => {}
+            }
+        }
+        latest.map_or(Search::Nowhere, |(_, node)| Search::Found(node))
+    }
+}

@@ -1,0 +1,253 @@
+//! Collects the output of a turn for the flush: connections, batches for workers and peers, and waiting publications.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use brokerd_base::registry::{Epoch, Service};
+use brokerd_base::router;
+use brokerd_base::router::{Matches, OnDelivered, Outbound, Outcome, PeerSet, PeerSlot, Ticket};
+use mqtt::{MessageId, Time};
+use platform::hash::{HashMap, HashSet};
+use tokio::time::Instant;
+
+use crate::worker::parts::indexing::PendingSuback;
+use crate::worker::sessions::table::SessionHandle;
+
+pub(crate) struct Turn {
+    /// The time, read once per turn.
+    pub(crate) now: Time,
+    pub(crate) watch: Stopwatch,
+    /// How often a flush was requested since the last one.
+    pub(crate) steps: usize,
+    pub(crate) answers: Vec<Box<dyn FnOnce() + Send>>,
+    pub(crate) dirty: Vec<SessionHandle>,
+    /// Connections with output that earlier turns did not write to.
+    pub(crate) late: VecDeque<SessionHandle>,
+    pub(crate) promised: Vec<SessionHandle>,
+    /// Connections that are not read until there is room.
+    pub(crate) paused: HashSet<SessionHandle>,
+    /// Peers that are connected, and those that must get all messages. Read once per turn.
+    pub(crate) up: PeerSet,
+    /// The peers in `up` that are not considered lost.
+    pub(crate) living: PeerSet,
+    /// Peers that are down and may return.
+    pub(crate) away: PeerSet,
+    /// See [`brokerd_base::router::Forward::is_logging`].
+    pub(crate) is_logging: bool,
+    pub(crate) flood: PeerSet,
+    pub(crate) service: Service,
+    /// Whether messages at QoS 1 and 2 are routed: the node serves, or only waits for an import.
+    pub(crate) may_route: bool,
+    pub(crate) matches: Matches,
+    pub(crate) to_workers: Vec<Vec<router::Delivery>>,
+    /// For each worker, the tickets that wait until its batch is stored.
+    pub(crate) receipts: Vec<Vec<Ticket>>,
+    pub(crate) to_peers: Vec<Vec<Outbound>>,
+    pub(crate) peers_waiting: PeerSet,
+    /// Those of `peers_waiting` with a message that must leave at once.
+    pub(crate) urgent_peers: PeerSet,
+    /// Whether a message of this turn must not wait for the commit delay.
+    pub(crate) is_urgent: bool,
+    /// The peers whose links may still delay messages of this worker.
+    pub(crate) delayed_peers: PeerSet,
+    /// How many of this turn's messages lost to full queues are already attributed to a client.
+    pub(crate) told_full: u64,
+    /// The connection that published to a full queue while its packets were processed.
+    pub(crate) under_pressure: Option<u32>,
+    /// Whether a message has entered a peer's full queue. The outputs of rules have no connection of their own.
+    pub(crate) has_fed_full_peer: bool,
+    /// The paused publishers that wait for the queues of these peers. Space anywhere else does not help them.
+    pub(crate) feeders: HashMap<SessionHandle, PeerSet>,
+    /// A client that lost messages in this turn. If there were several, it is one of them.
+    pub(crate) loser: Option<SessionHandle>,
+    /// When to check again for clients that send without a pause.
+    pub(crate) floods_from: Time,
+    /// By ticket.
+    pub(crate) waiting: HashMap<u64, Waiting>,
+    last_token: u64,
+}
+
+/// Measures one turn in 64, because reading the clock costs as much as a small part of a delivery.
+#[derive(Default)]
+pub(crate) struct Stopwatch {
+    turns: u8,
+    begun: Option<Instant>,
+}
+
+impl Stopwatch {
+    pub(crate) fn start(&mut self) {
+        self.turns = self.turns.wrapping_add(1);
+        if self.turns.is_multiple_of(64) {
+            self.begun = Some(Instant::now());
+        }
+    }
+
+    /// Cancels the measurement, because the worker sleeps now.
+    pub(crate) const fn forget(&mut self) {
+        self.begun = None;
+    }
+
+    pub(crate) fn stop(&mut self) -> Option<Duration> {
+        self.begun.take().map(|begun| begun.elapsed())
+    }
+}
+
+/// What waits for confirmations by peers, workers or the store.
+pub(crate) enum Waiting {
+    /// A client's publication, until `remaining` receivers have confirmed it.
+    Routed {
+        session: SessionHandle,
+        token: u64,
+        remaining: u32,
+        worst: Outcome,
+        since: Instant,
+    },
+    /// A delayed message or will of this size, held until `remaining` receivers have confirmed it.
+    Released {
+        id: MessageId,
+        size: usize,
+        remaining: u32,
+        worst: Outcome,
+    },
+    /// An operator's message. `told` gets whether all receivers have confirmed it.
+    Published {
+        told: tokio::sync::oneshot::Sender<bool>,
+        remaining: u32,
+        worst: Outcome,
+    },
+    Live {
+        session: SessionHandle,
+        answer: Box<PendingSuback>,
+    },
+    /// A session that has arrived from another node, until all peers know its routes.
+    Arrived(tokio::sync::oneshot::Sender<Outcome>),
+    /// A message from the outbox, until `remaining` receivers have confirmed it. `ticket` waits for that.
+    Outbox {
+        id: MessageId,
+        ticket: Option<Ticket>,
+        remaining: u32,
+        worst: Outcome,
+    },
+    /// A message without a waiting publisher, such as that of a shared group on its way to another member. `done` waits with it.
+    Redispatched {
+        done: Option<Arc<OnDelivered>>,
+        remaining: u32,
+        worst: Outcome,
+    },
+}
+
+impl Waiting {
+    pub(crate) const fn redispatched(done: Option<Arc<OnDelivered>>, remaining: u32) -> Self {
+        Self::Redispatched { done, remaining, worst: Outcome::Done }
+    }
+
+    /// The number of confirmations that are missing, and the worst one so far. `None` if one is enough.
+    #[inline]
+    pub(crate) const fn progress(&mut self) -> Option<(&mut u32, &mut Outcome)> {
+        match self {
+            Self::Routed { remaining, worst, .. }
+            | Self::Released { remaining, worst, .. }
+            | Self::Published { remaining, worst, .. }
+            | Self::Outbox { remaining, worst, .. }
+            | Self::Redispatched { remaining, worst, .. } => Some((remaining, worst)),
+            Self::Live { .. } | Self::Arrived(_) => None,
+        }
+    }
+}
+
+impl Turn {
+    pub(crate) fn new(workers: usize) -> Self {
+        Self {
+            now: Time(0),
+            watch: Stopwatch::default(),
+            steps: 0,
+            answers: Vec::new(),
+            dirty: Vec::new(),
+            late: VecDeque::new(),
+            promised: Vec::new(),
+            paused: HashSet::default(),
+            up: PeerSet::default(),
+            living: PeerSet::default(),
+            away: PeerSet::default(),
+            is_logging: false,
+            service: Service::Unreplicated,
+            may_route: true,
+            flood: PeerSet::default(),
+            matches: Matches::default(),
+            to_workers: (0..workers).map(|_| Vec::new()).collect(),
+            receipts: (0..workers).map(|_| Vec::new()).collect(),
+            to_peers: (0..PeerSet::CAPACITY).map(|_| Vec::new()).collect(),
+            peers_waiting: PeerSet::default(),
+            urgent_peers: PeerSet::default(),
+            is_urgent: false,
+            delayed_peers: PeerSet::default(),
+            told_full: 0,
+            under_pressure: None,
+            has_fed_full_peer: false,
+            feeders: HashMap::default(),
+            loser: None,
+            floods_from: Time(0),
+            waiting: HashMap::default(),
+            last_token: 0,
+        }
+    }
+
+    /// Whether this connection has published to a full queue since the last call.
+    pub(crate) fn published_under_pressure(&mut self, slot: u32) -> bool {
+        self.under_pressure.take() == Some(slot)
+    }
+
+    pub(crate) fn wait(&mut self, worker: u16, waiting: Waiting) -> Ticket {
+        self.last_token += 1;
+        self.waiting.insert(self.last_token, waiting);
+        Ticket { worker, token: self.last_token }
+    }
+
+    pub(crate) fn wait_for_more(&mut self, ticket: Ticket, count: u32) {
+        if let Some((remaining, _)) = self.waiting.get_mut(&ticket.token).and_then(Waiting::progress) {
+            *remaining = remaining.saturating_add(count);
+        }
+    }
+
+    pub(crate) fn send(&mut self, peer: PeerSlot, outbound: Outbound) {
+        self.to_peers[usize::from(peer.0)].push(outbound);
+        self.peers_waiting = self.peers_waiting.with(peer);
+    }
+
+    pub(crate) fn give_up(&mut self, ticket: Ticket) -> Option<Waiting> {
+        self.waiting.remove(&ticket.token)
+    }
+}
+
+pub(crate) struct Wakeup {
+    pub(crate) until: Time,
+    pub(crate) has_begun: bool,
+    /// Whether timers and clients wait for an import.
+    pub(crate) is_importing: bool,
+    /// The connections that restored sessions had. Their last events wait for the end of the start or import.
+    pub(crate) interrupted: Vec<(Arc<str>, Epoch)>,
+    /// When the next sweep is due, and the slot where it continues.
+    pub(crate) sweep: (Time, u32),
+    /// The last pause of this node that the worker has handled.
+    pub(crate) last_pause: u64,
+}
+
+impl Wakeup {
+    pub(crate) const fn runs_timers(&self) -> bool {
+        self.has_begun && !self.is_importing
+    }
+}
+
+impl Default for Wakeup {
+    fn default() -> Self {
+        Self {
+            until: Time(0),
+            has_begun: false,
+            is_importing: false,
+            interrupted: Vec::new(),
+            sweep: (Time(0), 0),
+            last_pause: 0,
+        }
+    }
+}

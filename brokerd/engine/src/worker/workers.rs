@@ -1,0 +1,186 @@
+//! The interface of the workers to the rest of the node.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use brokerd_base::router::Mailboxes;
+use brokerd_base::rulebook::Rulebook;
+use brokerd_base::trace::Traces;
+use brokerd_config as config;
+use parking_lot::Mutex;
+use tokio::sync::oneshot;
+
+use crate::worker::mailbox::{Boxes, Mail};
+use crate::worker::parts::delayed::DelayedBudget;
+use crate::worker::parts::exclusives::Exclusives;
+use crate::worker::sessions::connected::ConnectedClients;
+use crate::worker::settings::own_queues::QueueTroubles;
+use crate::worker::shard::Shard;
+
+/// How often a task checks whether a worker has finished something.
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(2);
+
+/// A page of rows, and the start of the next one. Each worker answers from one of its turns, in no particular order.
+pub type Page<T> = (Vec<T>, Option<Cursor>);
+
+/// The position in a listing. A listing contains each remaining session once. Sessions that start or end meanwhile may
+/// be missing.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Cursor {
+    pub worker: u16,
+    pub place: u32,
+}
+
+/// A handle to all workers. Cheap to clone.
+#[derive(Clone)]
+pub struct Workers {
+    pub(crate) boxes: Arc<Boxes>,
+    pub(crate) threads: Arc<Mutex<Vec<JoinHandle<()>>>>,
+    pub(crate) next: Arc<std::sync::atomic::AtomicUsize>,
+    pub(crate) delayed: Arc<DelayedBudget>,
+    pub(crate) connected: Arc<ConnectedClients>,
+    pub(crate) exclusives: Arc<Exclusives>,
+    pub(crate) is_store_shared: Arc<AtomicBool>,
+    pub(crate) is_stopping: Arc<AtomicBool>,
+    pub(crate) traces: Arc<Traces>,
+    pub(crate) queue_troubles: Arc<QueueTroubles>,
+    pub(crate) rulebook: Arc<Rulebook>,
+}
+
+impl Workers {
+    /// Creates the mailboxes, so that other components can use them before the threads run.
+    #[must_use]
+    pub fn new(node: &config::Node) -> Self {
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
+        let count = if node.workers == 0 { cores } else { node.workers };
+        Self {
+            boxes: Arc::new(Boxes::new(count, node.worker_queue)),
+            threads: Arc::default(),
+            next: Arc::default(),
+            delayed: Arc::default(),
+            connected: Arc::default(),
+            exclusives: Arc::default(),
+            is_store_shared: Arc::default(),
+            is_stopping: Arc::default(),
+            traces: Arc::default(),
+            queue_troubles: Arc::default(),
+            rulebook: Arc::new(Rulebook::new(count)),
+        }
+    }
+
+    #[must_use]
+    pub const fn traces(&self) -> &Arc<Traces> {
+        &self.traces
+    }
+
+    /// The workers run a change of it after [`Self::follow_rules`].
+    #[must_use]
+    pub const fn rulebook(&self) -> &Arc<Rulebook> {
+        &self.rulebook
+    }
+
+    /// Completes when all workers run the present rules of the rulebook. The bridges of these rules must have their sessions.
+    pub async fn follow_rules(&self) {
+        for worker in self.numbers() {
+            let follow =
+                |shard: &mut Shard| shard.ruling.follow(shard.shared.rulebook.active(), shard.shared.settings.presence);
+            self.ask(worker, follow).await;
+        }
+    }
+
+    #[must_use]
+    pub fn workers(&self) -> usize {
+        self.boxes.iter().len()
+    }
+
+    #[must_use]
+    pub fn worker_of(&self, client_id: &str) -> u16 {
+        self.boxes.worker_of(client_id)
+    }
+
+    #[must_use]
+    pub fn delayed(&self) -> usize {
+        self.delayed.messages()
+    }
+
+    /// The maximum of simultaneously connected clients since the start.
+    #[must_use]
+    pub fn most_connected(&self) -> u64 {
+        self.connected.most()
+    }
+
+    #[must_use]
+    pub fn mailboxes(&self) -> Arc<dyn Mailboxes> {
+        self.boxes.clone()
+    }
+
+    pub(crate) fn numbers(&self) -> impl Iterator<Item = u16> + use<> {
+        (0..=u16::MAX).take(self.workers())
+    }
+
+    /// Runs a function on a worker and returns its result, or `None` if the worker has ended.
+    pub(crate) async fn ask<T: Send + 'static>(
+        &self,
+        worker: u16,
+        question: impl FnOnce(&mut Shard) -> T + Send + 'static,
+    ) -> Option<T> {
+        let (answer_tx, answer) = oneshot::channel();
+        let ask = move |shard: &mut Shard| drop(answer_tx.send(question(shard)));
+        self.boxes.of(worker).post(Mail::Ask(Box::new(ask)));
+        answer.await.ok()
+    }
+
+    /// The same for one piece of a long task, starting with this call. The answer comes at the end of the turn.
+    /// Otherwise the caller's next question could arrive at once, and clients would wait for all pieces.
+    pub(crate) fn ask_a_piece<T: Send + 'static>(
+        &self,
+        worker: u16,
+        question: impl FnOnce(&mut Shard) -> T + Send + 'static,
+    ) -> oneshot::Receiver<T> {
+        let (answer_tx, answer) = oneshot::channel();
+        let ask = move |shard: &mut Shard| {
+            let found = question(shard);
+            shard.turn.answers.push(Box::new(move || drop(answer_tx.send(found))));
+        };
+        self.boxes.of(worker).post(Mail::Ask(Box::new(ask)));
+        answer
+    }
+
+    /// Runs a step on all workers at once. Those that have ended give no result.
+    pub(crate) async fn on_each<T: Send + 'static>(
+        &self,
+        step: impl Fn(&mut Shard) -> T + Clone + Send + 'static,
+    ) -> Vec<T> {
+        let ask = |worker| {
+            let step = step.clone();
+            self.ask_a_piece(worker, move |shard| {
+                shard.begin_turn();
+                step(shard)
+            })
+        };
+        let mut results = Vec::new();
+        for answer in self.numbers().map(ask).collect::<Vec<_>>() {
+            results.extend(answer.await);
+        }
+        results
+    }
+
+    /// The same with a part of `items` for each worker, chosen by a client id.
+    pub(crate) async fn on_parts<I: Send + 'static, T: Send + 'static>(
+        &self,
+        items: Vec<I>,
+        client_id: fn(&I) -> &str,
+        step: impl Fn(&mut Shard, Vec<I>) -> T + Clone + Send + 'static,
+    ) -> Vec<T> {
+        let mut parts: Vec<Vec<I>> = self.numbers().map(|_| Vec::new()).collect();
+        items.into_iter().for_each(|item| parts[usize::from(self.worker_of(client_id(&item)))].push(item));
+        let parts = Arc::new(parking_lot::Mutex::new(parts));
+        let take = move |shard: &mut Shard| {
+            let part = std::mem::take(&mut parts.lock()[usize::from(shard.worker)]);
+            step(shard, part)
+        };
+        self.on_each(take).await
+    }
+}
