@@ -17,7 +17,7 @@ use store::Store;
 use tokio_util::sync::CancellationToken;
 
 use crate::worker::journal::transactions::Transactions;
-use crate::worker::mailbox::{Boxes, Mail};
+use crate::worker::mailbox::Boxes;
 use crate::worker::parts::backpressure::AllBacklogs;
 use crate::worker::parts::client_log::rate_limit::LogLimits;
 use crate::worker::parts::delayed::DelayedBudget;
@@ -25,14 +25,10 @@ use crate::worker::parts::exclusives::Exclusives;
 use crate::worker::sessions::connected::ConnectedClients;
 use crate::worker::settings::Settings;
 use crate::worker::settings::rewrite::{Automatic, Rewrite};
-use crate::worker::shard::Shard;
 
 /// A reload gives each worker a copy with new settings, so that no message takes a lock for them.
 #[derive(Clone)]
 pub(crate) struct Shared {
-    /// Handles small mail for a sleeping worker, see [`Shard::handle_while_asleep`]. Returns whether the worker must
-    /// still wake up.
-    pub(crate) handle_while_asleep: fn(&mut Shard, Mail) -> bool,
     pub(crate) boxes: Arc<Boxes>,
     pub(crate) index: Arc<Index>,
     pub(crate) retained: Arc<Retained>,

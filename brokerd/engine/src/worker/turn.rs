@@ -4,16 +4,17 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use brokerd_base::registry::{Epoch, Service};
+use brokerd_base::registry::Service;
 use brokerd_base::router;
 use brokerd_base::router::{Matches, OnDelivered, Outbound, Outcome, PeerSet, PeerSlot, Ticket};
 use mqtt::{MessageId, Time};
-use platform::hash::{HashMap, HashSet};
+use platform::hash::HashMap;
 use tokio::time::Instant;
 
 use crate::worker::parts::indexing::PendingSuback;
 use crate::worker::sessions::table::SessionHandle;
 
+#[derive(Default)]
 pub(crate) struct Turn {
     /// The time, read once per turn.
     pub(crate) now: Time,
@@ -25,8 +26,7 @@ pub(crate) struct Turn {
     /// Connections with output that earlier turns did not write to.
     pub(crate) late: VecDeque<SessionHandle>,
     pub(crate) promised: Vec<SessionHandle>,
-    /// Connections that are not read until there is room.
-    pub(crate) paused: HashSet<SessionHandle>,
+
     /// Peers that are connected, and those that must get all messages. Read once per turn.
     pub(crate) up: PeerSet,
     /// The peers in `up` that are not considered lost.
@@ -53,12 +53,7 @@ pub(crate) struct Turn {
     pub(crate) delayed_peers: PeerSet,
     /// How many of this turn's messages lost to full queues are already attributed to a client.
     pub(crate) told_full: u64,
-    /// The connection that published to a full queue while its packets were processed.
-    pub(crate) under_pressure: Option<u32>,
-    /// Whether a message has entered a peer's full queue. The outputs of rules have no connection of their own.
-    pub(crate) has_fed_full_peer: bool,
-    /// The paused publishers that wait for the queues of these peers. Space anywhere else does not help them.
-    pub(crate) feeders: HashMap<SessionHandle, PeerSet>,
+
     /// A client that lost messages in this turn. If there were several, it is one of them.
     pub(crate) loser: Option<SessionHandle>,
     /// When to check again for clients that send without a pause.
@@ -159,43 +154,12 @@ impl Waiting {
 impl Turn {
     pub(crate) fn new(workers: usize) -> Self {
         Self {
-            now: Time(0),
-            watch: Stopwatch::default(),
-            steps: 0,
-            answers: Vec::new(),
-            dirty: Vec::new(),
-            late: VecDeque::new(),
-            promised: Vec::new(),
-            paused: HashSet::default(),
-            up: PeerSet::default(),
-            living: PeerSet::default(),
-            away: PeerSet::default(),
-            is_logging: false,
-            service: Service::Unreplicated,
             may_route: true,
-            flood: PeerSet::default(),
-            matches: Matches::default(),
             to_workers: (0..workers).map(|_| Vec::new()).collect(),
             receipts: (0..workers).map(|_| Vec::new()).collect(),
             to_peers: (0..PeerSet::CAPACITY).map(|_| Vec::new()).collect(),
-            peers_waiting: PeerSet::default(),
-            urgent_peers: PeerSet::default(),
-            is_urgent: false,
-            delayed_peers: PeerSet::default(),
-            told_full: 0,
-            under_pressure: None,
-            has_fed_full_peer: false,
-            feeders: HashMap::default(),
-            loser: None,
-            floods_from: Time(0),
-            waiting: HashMap::default(),
-            last_token: 0,
+            ..Self::default()
         }
-    }
-
-    /// Whether this connection has published to a full queue since the last call.
-    pub(crate) fn published_under_pressure(&mut self, slot: u32) -> bool {
-        self.under_pressure.take() == Some(slot)
     }
 
     pub(crate) fn wait(&mut self, worker: u16, waiting: Waiting) -> Ticket {
@@ -220,13 +184,13 @@ impl Turn {
     }
 }
 
+#[derive(Default)]
 pub(crate) struct Wakeup {
     pub(crate) until: Time,
     pub(crate) has_begun: bool,
     /// Whether timers and clients wait for an import.
     pub(crate) is_importing: bool,
-    /// The connections that restored sessions had. Their last events wait for the end of the start or import.
-    pub(crate) interrupted: Vec<(Arc<str>, Epoch)>,
+
     /// When the next sweep is due, and the slot where it continues.
     pub(crate) sweep: (Time, u32),
     /// The last pause of this node that the worker has handled.
@@ -236,18 +200,5 @@ pub(crate) struct Wakeup {
 impl Wakeup {
     pub(crate) const fn runs_timers(&self) -> bool {
         self.has_begun && !self.is_importing
-    }
-}
-
-impl Default for Wakeup {
-    fn default() -> Self {
-        Self {
-            until: Time(0),
-            has_begun: false,
-            is_importing: false,
-            interrupted: Vec::new(),
-            sweep: (Time(0), 0),
-            last_pause: 0,
-        }
     }
 }

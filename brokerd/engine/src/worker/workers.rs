@@ -84,9 +84,7 @@ impl Workers {
     /// Completes when all workers run the present rules of the rulebook. The bridges of these rules must have their sessions.
     pub async fn follow_rules(&self) {
         for worker in self.numbers() {
-            let follow =
-                |shard: &mut Shard| shard.ruling.follow(shard.shared.rulebook.active(), shard.shared.settings.presence);
-            self.ask(worker, follow).await;
+            self.ask(worker, Shard::follow_rules).await;
         }
     }
 
@@ -128,7 +126,7 @@ impl Workers {
     ) -> Option<T> {
         let (answer_tx, answer) = oneshot::channel();
         let ask = move |shard: &mut Shard| drop(answer_tx.send(question(shard)));
-        self.boxes.of(worker).post(Mail::Ask(Box::new(ask)));
+        self.boxes.of(worker).post(Mail::Call(Box::new(ask)));
         answer.await.ok()
     }
 
@@ -142,9 +140,9 @@ impl Workers {
         let (answer_tx, answer) = oneshot::channel();
         let ask = move |shard: &mut Shard| {
             let found = question(shard);
-            shard.turn.answers.push(Box::new(move || drop(answer_tx.send(found))));
+            shard.at_end_of_turn(Box::new(move || drop(answer_tx.send(found))));
         };
-        self.boxes.of(worker).post(Mail::Ask(Box::new(ask)));
+        self.boxes.of(worker).post(Mail::Call(Box::new(ask)));
         answer
     }
 
@@ -178,7 +176,7 @@ impl Workers {
         items.into_iter().for_each(|item| parts[usize::from(self.worker_of(client_id(&item)))].push(item));
         let parts = Arc::new(parking_lot::Mutex::new(parts));
         let take = move |shard: &mut Shard| {
-            let part = std::mem::take(&mut parts.lock()[usize::from(shard.worker)]);
+            let part = std::mem::take(&mut parts.lock()[usize::from(shard.worker())]);
             step(shard, part)
         };
         self.on_each(take).await

@@ -23,8 +23,8 @@ const REFUSAL_DELAY: Duration = Duration::from_millis(250);
 /// The address is banned. The client gets no answer, because it does not speak MQTT yet.
 pub(crate) fn address(shard: &Handle, connected: &Connected) -> Result<(), Option<String>> {
     let shard = shard.borrow();
-    let Some(ban) = shard.rules.ban_of_address(connected.peer().ip()) else { return Ok(()) };
-    shard.counters.inc(Metric::ClientsBanned);
+    let Some(ban) = shard.policy().ban_of_address(connected.peer().ip()) else { return Ok(()) };
+    shard.counters().inc(Metric::ClientsBanned);
     Err(Some(format!("banned: {ban}")))
 }
 
@@ -44,9 +44,9 @@ pub(crate) fn pass(shard: &Handle, connected: &Connected, client: &Negotiated) -
     }
     let shard = shard.borrow();
     let (address, user) = (connected.peer().ip(), client.username.as_deref());
-    let of_tenant = || shard.rules.ban_of_tenant(&connected.through().config.tenant, &client.client_id, user);
-    if let Some(ban) = shard.rules.ban_of(address, &client.client_id, user).or_else(of_tenant) {
-        shard.counters.inc(Metric::ClientsBanned);
+    let of_tenant = || shard.policy().ban_of_tenant(&connected.through().config.tenant, &client.client_id, user);
+    if let Some(ban) = shard.policy().ban_of(address, &client.client_id, user).or_else(of_tenant) {
+        shard.counters().inc(Metric::ClientsBanned);
         return Err((ReasonCode::Banned.into(), ban.to_string()));
     }
     Ok(())
@@ -55,7 +55,7 @@ pub(crate) fn pass(shard: &Handle, connected: &Connected, client: &Negotiated) -
 /// Delays the refusal of a wrong password. Like all clients without a CONNACK, waiting clients use part of
 /// `mqtt.max_partial_bytes`, which limits their number.
 pub(crate) async fn delay_refusal(shard: &Handle, came: Instant) {
-    let is_wanted = shard.borrow().shared.access.slows_guesses();
+    let is_wanted = shard.borrow().shared().access.slows_guesses();
     if is_wanted {
         sleep_until(came + REFUSAL_DELAY).await;
     }

@@ -94,7 +94,7 @@ pub(crate) async fn attach(shard: Handle, transport: Transport, client: Client) 
     };
     let tenant = connected.through().config.tenant.clone();
     connected.follow_reload(); // a reload reaches only the connections that have a session
-    let needs_login = shard.borrow().rules.needs_login(&identity, connected.allows_anonymous());
+    let needs_login = shard.borrow().policy().needs_login(&identity, connected.allows_anonymous());
     let objection = shard.borrow().objection(&client_id, &identity).or(needs_login.then_some(NEEDS_LOGIN));
     let objection = objection.or_else(|| connected.is_revoked(&transport).then_some(REVOKED));
     if objection.is_some() {
@@ -110,7 +110,7 @@ pub(crate) async fn attach(shard: Handle, transport: Transport, client: Client) 
     };
     match attached {
         Some(slot) => {
-            shard.borrow().shared.access.note_connect(&tenant, &client_id);
+            shard.borrow().shared().access.note_connect(&tenant, &client_id);
             shard.borrow_mut().begin(slot, &rest);
         }
         None => given_up(),
@@ -137,11 +137,11 @@ async fn take_in_time(
 ) -> Result<(Taken, Option<InProgress>), &'static str> {
     let is_persistent = (!negotiated.clean_start && !negotiated.is_assigned) || negotiated.session_expiry > 0;
     let is_alone = |shared: &Shared| !shared.settings.has_replicas && shared.elsewhere.is_alone();
-    if !is_persistent || is_alone(&shard.borrow().shared) {
+    if !is_persistent || is_alone(&shard.borrow().shared()) {
         return Ok((take(shard, negotiated, identity, false).await, None));
     }
     let began = Instant::now();
-    let until = began + shard.borrow().shared.settings.connect_timeout;
+    let until = began + shard.borrow().shared().settings.connect_timeout;
     loop {
         let mut in_progress = queue::admit(shard, until).await.map_err(NotAdmitted::cause)?;
         // A client that has given up may have connected elsewhere. It must not lose that connection.
@@ -154,12 +154,12 @@ async fn take_in_time(
         }
         let is_silent = taken.granted == Err(Refusal::Silent);
         let has_failed = is_silent || matches!(taken.place, Err(StoreError::Unavailable(_))) && taken.ended.is_ok();
-        let may_pass = matches!(shard.borrow().shared.forward.service(), Service::Serving | Service::Paused);
+        let may_pass = matches!(shard.borrow().shared().forward.service(), Service::Serving | Service::Paused);
         in_progress.has_failed = has_failed && may_pass;
         // The pause grows, so that late answers do not multiply the claims.
         let again = Instant::now() + RETRY_DELAY.max(began.elapsed() / 4);
         if !in_progress.has_failed || again >= until {
-            shard.borrow().counters.add(Metric::NoQuorumRefused, is_silent.into());
+            shard.borrow().counters().add(Metric::NoQuorumRefused, is_silent.into());
             return (!is_silent).then_some((taken, Some(in_progress))).ok_or(NotAdmitted::OutOfReach.cause());
         }
         drop(in_progress);
@@ -170,7 +170,7 @@ async fn take_in_time(
 async fn take(shard: &Handle, negotiated: &Negotiated, identity: &Identity, is_replicated: bool) -> Taken {
     let (shared, claim) = {
         let shard = shard.borrow();
-        (shard.shared.clone(), Claim { needs_registrar: is_replicated, ..shard.claim(negotiated, identity) })
+        (shard.shared().clone(), Claim { needs_registrar: is_replicated, ..shard.claim(negotiated, identity) })
     };
     let (mut claiming, mut granted) = Claiming::ask(shard, claim.clone(), By::Client).await;
     let mut place = match &mut granted {
@@ -195,7 +195,7 @@ async fn take(shard: &Handle, negotiated: &Negotiated, identity: &Identity, is_r
 async fn entrust(shard: &Handle, negotiated: &Negotiated, identity: &Identity, epoch: Epoch) -> Epoch {
     let (will, elsewhere) = {
         let shard = shard.borrow();
-        (shard.to_entrust(negotiated, identity, epoch), shard.shared.elsewhere.clone())
+        (shard.to_entrust(negotiated, identity, epoch), shard.shared().elsewhere.clone())
     };
     let Some(will) = will else { return Epoch::default() };
     elsewhere.entrust(will).await;
@@ -204,7 +204,7 @@ async fn entrust(shard: &Handle, negotiated: &Negotiated, identity: &Identity, e
 
 fn withdraw(shard: &Handle, client_id: &Arc<str>, entrusted: Epoch) {
     if entrusted != Epoch::default() {
-        shard.borrow().shared.elsewhere.withdraw(client_id, entrusted);
+        shard.borrow().shared().elsewhere.withdraw(client_id, entrusted);
     }
 }
 
@@ -217,11 +217,11 @@ async fn settle(
 ) -> Result<Option<Sid>, StoreError> {
     let (store, is_far_behind) = {
         let shard = shard.borrow();
-        (shard.shared.store.clone(), shard.is_far_behind())
+        (shard.shared().store.clone(), shard.is_far_behind())
     };
     // The registrar names no other node if the session was here. But another node may have fetched it since.
     if claim.known != Epoch::default() && !claim.clean_start {
-        grant.previous.get_or_insert_with(|| shard.borrow().shared.node.to_string());
+        grant.previous.get_or_insert_with(|| shard.borrow().shared().node.to_string());
     }
     match store {
         // Clients that need nothing from the store may still connect.

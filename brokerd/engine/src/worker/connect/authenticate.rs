@@ -57,8 +57,8 @@ impl Applicant<'_> {
                 Step::Continue(question) => {
                     let mut wire = Vec::new();
                     exchange.go_on(&question, limit, &mut wire).map_err(refusal)?;
-                    shard.borrow().counters.inc(Metric::AuthSent);
-                    shard.borrow().counters.inc(Metric::PacketsSent);
+                    shard.borrow().counters().inc(Metric::AuthSent);
+                    shard.borrow().counters().inc(Metric::PacketsSent);
                     let written = timeout_at(self.deadline, self.transport.write_all(&wire)).await;
                     written.map_err(|_| None)?.map_err(|_| None)?;
                 }
@@ -86,7 +86,7 @@ impl Applicant<'_> {
         exchange: &mut Authentication,
     ) -> Result<Option<Box<[u8]>>, Option<Refusal>> {
         let violated = |violation: Violation| {
-            shard.borrow().counters.inc(Metric::ProtocolErrors);
+            shard.borrow().counters().inc(Metric::ProtocolErrors);
             refusal(violation)
         };
         let read = self.greeting.read(shard, self.transport, Some(Version::V5), &self.limits, may_come).await;
@@ -94,15 +94,15 @@ impl Applicant<'_> {
             Unread::Violated(violation) => violated(violation),
             Unread::Broken(_) | Unread::Gone => None,
         })?;
-        shard.borrow().counters.inc(Metric::PacketsReceived);
+        shard.borrow().counters().inc(Metric::PacketsReceived);
         match codec::decode(Version::V5, packet, &self.limits).map_err(violated)? {
             Packet::Auth(auth) => {
-                shard.borrow().counters.inc(Metric::AuthReceived);
+                shard.borrow().counters().inc(Metric::AuthReceived);
                 exchange.received(&auth, Time::default()).map_err(violated)?;
                 Ok(auth.data.map(Into::into))
             }
             Packet::Disconnect(_) => {
-                shard.borrow().counters.inc(Metric::DisconnectReceived);
+                shard.borrow().counters().inc(Metric::DisconnectReceived);
                 Err(None)
             }
             _ => Err(violated(Violation::BeforeConnack)),
@@ -120,6 +120,6 @@ fn may_come(first: u8) -> Result<(), Violation> {
 }
 
 pub(crate) fn mechanism(shard: &Shard, sources: &[Authenticator], method: &str) -> Result<Arc<dyn Mechanism>, Refusal> {
-    let found = shard.shared.access.mechanism(method).filter(|mechanism| mechanism.is_of(sources)).cloned();
+    let found = shard.shared().access.mechanism(method).filter(|mechanism| mechanism.is_of(sources)).cloned();
     found.ok_or_else(|| Violation::AuthMethodRefused.into()) // [MQTT-4.12.0-1]
 }

@@ -19,7 +19,7 @@ use crate::worker::connect::refuse::refuse;
 use crate::worker::connect::transport_layers::set_up_layers;
 use crate::worker::connect::{admission, attach, authenticate};
 use crate::worker::handle::Handle;
-use crate::worker::mailbox::Mail;
+use crate::worker::mailbox::command::Task;
 use crate::worker::mailbox::new_connections::{Accepted, Client, Handover};
 use crate::worker::parts::client_log::refusal::Refusal;
 use crate::worker::parts::client_log::{Caller, REFUSED, WILL_DENIED, limit_texts};
@@ -35,7 +35,8 @@ const TO_PAUSE: &str = "too many wrong passwords: it must wait for up to 30 s";
 pub(crate) async fn greet(shard: Handle, mut accepted: Accepted) {
     drop(accepted.place.take());
     let cutting = accepted.connected.cutting();
-    let pre_connect_memory = PreConnectMemory::of(&mut shard.borrow_mut());
+    let pre_connect_memory = PreConnectMemory::new(shard.look().intake_mut());
+    shard.borrow_mut().close_oldest_partials();
     let (sent_away, peer, listener) =
         (pre_connect_memory.sent_away(), accepted.connected.peer(), accepted.connected.through().clone());
     let received = tokio::select! {
@@ -44,16 +45,16 @@ pub(crate) async fn greet(shard: Handle, mut accepted: Accepted) {
         () = cutting.cancelled() => return, // its listener was stopped
         () = sent_away.notified() => {
             let reason = "its CONNECT was incomplete when `mqtt.max_partial_bytes` was reached";
-            return shard.borrow().tell(REFUSED, Caller::at(&listener, peer), &reason);
+            return shard.borrow().log().write(REFUSED, Caller::at(&listener, peer), &reason);
         }
     };
     let Some((transport, client)) = received else { return };
-    let shared = shard.borrow().shared.clone();
+    let shared = shard.borrow().shared().clone();
     let worker = shared.boxes.worker_of(&client.negotiated.client_id);
-    if worker == shard.borrow().worker {
+    if worker == shard.borrow().worker() {
         attach::attach(shard, transport, client).await;
     } else if let Ok(transport) = transport.detach() {
-        shared.boxes.of(worker).post(Mail::Attach(Box::new(Handover { transport, client })));
+        shared.boxes.of(worker).start(Task::Attach(Box::new(Handover { transport, client })));
     }
 }
 
@@ -63,14 +64,14 @@ async fn receive(
     pre_connect_memory: PreConnectMemory,
 ) -> Option<(Transport, Client)> {
     let mut connected = accepted.connected;
-    let deadline = Instant::now() + shard.borrow().shared.settings.connect_timeout;
+    let deadline = Instant::now() + shard.borrow().shared().settings.connect_timeout;
     let met = timeout_at(deadline, set_up_layers(shard, accepted.socket, &mut connected, pre_connect_memory)).await;
     let met = met.unwrap_or_else(|_| Err(Some("no complete CONNECT within `mqtt.connect_timeout`".into())));
     let (transport, mut greeting) = match met {
         Ok(met) => met,
         Err(why) => {
             let caller = Caller::at(connected.through(), connected.peer());
-            shard.borrow().tell(REFUSED, caller, &why?);
+            shard.borrow().log().write(REFUSED, caller, &why?);
             return None;
         }
     };
@@ -83,7 +84,7 @@ async fn receive(
             let caller = Caller { client, ..Caller::at(connected.through(), connected.peer()) };
             match recipient {
                 Some(recipient) => refuse(shard, transport, recipient, caller, &refusal).await,
-                None => shard.borrow().tell(REFUSED, caller, &refusal.text),
+                None => shard.borrow().log().write(REFUSED, caller, &refusal.text),
             }
             return None;
         }
@@ -97,7 +98,7 @@ async fn receive(
         _ if connected.through().is_of_bridges() => Ok(Principal::bridge().into()),
         Proof::Credentials(mut credentials) => {
             credentials.certificate = credentials.wants_certificate().then(|| transport.certificate()).flatten();
-            let has_backends = shard.borrow().shared.access.rules().has_login_backends();
+            let has_backends = shard.borrow().shared().access.rules().has_login_backends();
             credentials.connection = has_backends.then(|| describe(&connected, &transport, negotiated.version));
             identify(shard, credentials, deadline).await
         }
@@ -129,9 +130,9 @@ async fn receive(
     };
     let mut rest = greeting.rest().to_vec();
     let has_backends = |rules: &Rules| rules.has_login_backends() || rules.has_authorizers();
-    if came.elapsed() >= SLOW_LOGIN && has_backends(&shard.borrow().rules) && has_given_up(&transport, &mut rest) {
+    if came.elapsed() >= SLOW_LOGIN && has_backends(shard.borrow().policy()) && has_given_up(&transport, &mut rest) {
         let caller = Caller::of(&connected, &negotiated.client_id, negotiated.username.as_deref());
-        shard.borrow().tell(REFUSED, caller, &"it closed the connection while it waited for its login");
+        shard.borrow().log().write(REFUSED, caller, &"it closed the connection while it waited for its login");
         return None;
     }
     Some((transport, Client { negotiated, rest, connected, identity }))
@@ -158,14 +159,14 @@ enum Proof {
 }
 
 fn limits(shard: &Handle, connected: &Connected) -> Limits {
-    let limits = shard.borrow().shared.settings.decode;
+    let limits = shard.borrow().shared().settings.decode;
     let max_packet_size = connected.through().max_packet_size().unwrap_or(limits.max_packet_size);
     Limits { max_packet_size, ..limits }
 }
 
 pub(crate) fn limits_before_connack(shard: &Handle, connected: &Connected) -> Limits {
     let limits = limits(shard, connected);
-    let max_packet_size = limits.max_packet_size.min(shard.borrow().shared.settings.max_connect_size);
+    let max_packet_size = limits.max_packet_size.min(shard.borrow().shared().settings.max_connect_size);
     Limits { max_packet_size, ..limits }
 }
 
@@ -181,9 +182,9 @@ fn understand(
 ) -> Result<(Negotiated, Proof), (Option<Recipient>, Refusal)> {
     let limits = limits(shard, connected);
     let shard = shard.borrow();
-    shard.counters.inc(Metric::ConnectReceived);
-    shard.counters.inc(Metric::PacketsReceived);
-    let mut server = shard.shared.settings.server.clone();
+    shard.counters().inc(Metric::ConnectReceived);
+    shard.counters().inc(Metric::PacketsReceived);
+    let mut server = shard.shared().settings.server.clone();
     server.max_packet_size = limits.max_packet_size;
     if connected.through().is_of_bridges() {
         // A limit for clients must not end the queue of a bridge.
@@ -192,11 +193,11 @@ fn understand(
         server.receive_maximum = u16::MAX; // it decides how many QoS 2 messages wait for their PUBREL
     }
     let mut connect = codec::decode_connect(packet, &limits).map_err(|error| {
-        shard.counters.inc(Metric::ProtocolErrors);
+        shard.counters().inc(Metric::ProtocolErrors);
         let maximum_packet_size = error.maximum_packet_size.unwrap_or(u32::MAX);
         let to = |(version, _)| Recipient { maximum_packet_size, ..Recipient::of(version) };
         let mut refusal = Refusal::from(error.violation);
-        let (settings, listener) = (&shard.shared.settings, connected.through());
+        let (settings, listener) = (&shard.shared().settings, connected.through());
         if let Some(limit) = limit_texts::of_packet(error.violation, packet, None, &limits, settings, listener) {
             refusal.text = format!("{}: {limit}", refusal.text);
         }
@@ -207,11 +208,9 @@ fn understand(
         // Some clients always send the field. Elsewhere, an empty name remains a wrong name.
         connect.username = connect.username.filter(|name| !name.is_empty());
     }
-    if shard.watching.traces.are_on() {
-        shard.trace_connect(connected, &connect);
-    }
+    shard.log().connecting(connected, &connect);
     let who = Who { client_id: connect.client_id, username: connect.username };
-    let topic = connect.will.as_ref().and_then(|will| shard.shared.rewrite.name(will.topic, who));
+    let topic = connect.will.as_ref().and_then(|will| shard.shared().rewrite.name(will.topic, who));
     if let (Some(will), Some(topic)) = (&mut connect.will, &topic) {
         will.topic = topic;
     }
@@ -224,7 +223,7 @@ fn understand(
     let mechanism = mechanism.transpose().map_err(refused)?;
     let negotiated = negotiate(&connect, &server, assigned_client_id).map_err(|reason| {
         let (text, length, most) = (reason.text(), connect.client_id.len(), server.max_client_id_len);
-        let text = match limit_texts::of_reason(reason, &shard.shared.settings) {
+        let text = match limit_texts::of_reason(reason, &shard.shared().settings) {
             Some(limit) => format!("{text}: {limit}"),
             None if length > most => {
                 format!("{text}: it has {length} bytes, and `mqtt.max_client_id_len` allows {most}")
@@ -258,7 +257,7 @@ pub(crate) fn is_servable(negotiated: &Negotiated) -> bool {
 }
 
 async fn identify(shard: &Handle, credentials: Credentials, deadline: Instant) -> Result<Proven, Option<Refusal>> {
-    let access = shard.borrow().shared.access.clone();
+    let access = shard.borrow().shared().access.clone();
     let answer = timeout_at(deadline, access.identify(credentials)).await.unwrap_or(Err(Denied::Busy));
     answer.map_err(|denied| Some(Refusal { cause: denied.cause(), ..denied.reason().into() }))
 }
@@ -271,21 +270,21 @@ fn admit(
     negotiated: &mut Negotiated,
 ) -> Result<Identity, Option<Refusal>> {
     let shard = shard.borrow();
-    shard.counters.inc(Metric::ClientAuthenticate);
+    shard.counters().inc(Metric::ClientAuthenticate);
     let proven = proven.inspect_err(|refusal| {
-        shard.counters.inc(match refusal.as_ref().map(|refusal| refusal.reason) {
+        shard.counters().inc(match refusal.as_ref().map(|refusal| refusal.reason) {
             Some(ReasonCode::ServerBusy | ReasonCode::ServerUnavailable) => Metric::AuthenticationBusy,
             Some(ReasonCode::ConnectionRateExceeded) => Metric::AuthenticationThrottled,
             _ => Metric::AuthenticationFailure,
         });
     })?;
-    shard.counters.inc(Metric::AuthenticationSuccess);
+    shard.counters().inc(Metric::AuthenticationSuccess);
     if proven.principal == Principal::Anonymous {
-        shard.counters.inc(Metric::AuthenticationAnonymous);
-        shard.counters.inc(Metric::ClientAuthAnonymous);
+        shard.counters().inc(Metric::AuthenticationAnonymous);
+        shard.counters().inc(Metric::ClientAuthAnonymous);
     }
     let mut identity = Identity::proven(proven, connected.peer().ip());
-    shard.rules.add_client_rules(&negotiated.client_id, &mut identity);
+    shard.policy().add_client_rules(&negotiated.client_id, &mut identity);
     if let Some(name) = identity.principal.name().filter(|name| negotiated.username.as_deref() != Some(*name)) {
         negotiated.username = Some(name.into()); // a certificate or token defines the name, not the CONNECT
     }
@@ -300,8 +299,8 @@ async fn check_will(
     deadline: Instant,
 ) -> Result<Identity, Option<Refusal>> {
     let connection = || describe(connected, transport, negotiated.version);
-    shard.borrow().rules.note_connection(&mut identity, negotiated.username.as_deref(), connection);
-    shard.borrow().rules.confirm(&mut identity); // before the question, because the cache may be cleared meanwhile
+    shard.borrow().policy().note_connection(&mut identity, negotiated.username.as_deref(), connection);
+    shard.borrow().policy().confirm(&mut identity); // before the question, because the cache may be cleared meanwhile
     let Some(Will { message: will, delay, .. }) = &mut negotiated.will else { return Ok(identity) };
     // Any other will is due when this node fails. Its login would cost memory for a whole fleet.
     if *delay > 0 || mqtt::topic::is_delayed(will.topic()) || will.has_publisher() {
@@ -309,18 +308,18 @@ async fn check_will(
         *will = identity.attach_login(&negotiated.client_id, will);
     }
     let check = Check::new(&negotiated.client_id, &identity, Action::Publish(will.topic()));
-    let (check, rules) = (Check { qos: will.qos as u8, retain: will.retain, ..check }, shard.borrow().rules.clone());
+    let (check, rules) = (Check { qos: will.qos as u8, retain: will.retain, ..check }, shard.borrow().policy().clone());
     let mut verdict = rules.check(&check, Known::default());
     if verdict == Verdict::Unknown {
         let client = rules.credentials(negotiated.client_id.clone(), &identity, negotiated.username.as_deref());
-        shard.borrow().counters.inc(Metric::AuthorizationAsked);
+        shard.borrow().counters().inc(Metric::AuthorizationAsked);
         // Boxed, because every connection has this task, and few need this part.
         let asked = Box::pin(timeout_at(deadline, rules.ask_about(&check, client))).await;
         verdict = asked.map_or(Verdict::Failed, |decisions| rules.check(&check, Known::any(&decisions)));
     }
     let shard = shard.borrow();
     if verdict == Verdict::Failed {
-        shard.counters.inc(Metric::AuthorizationErrors);
+        shard.counters().inc(Metric::AuthorizationErrors);
         let cause = Some("a source of permissions has not answered about its will");
         return Err(Some(Refusal { cause, ..ReasonCode::ServerUnavailable.into() }));
     }

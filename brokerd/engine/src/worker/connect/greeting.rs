@@ -86,7 +86,7 @@ impl Greeting {
             if read == 0 {
                 return Err(Unread::Gone);
             }
-            shard.borrow().counters.add(Metric::BytesReceived, read as u64);
+            shard.borrow().counters().add(Metric::BytesReceived, read as u64);
         }
     }
 }

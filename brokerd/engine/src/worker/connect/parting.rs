@@ -26,7 +26,7 @@ pub(crate) fn close_without_session(shard: &Handle, transport: Transport) {
 }
 
 pub(crate) async fn part(shard: Handle, transport: Transport) {
-    let places = shard.look().intake.parting.clone();
+    let places = shard.look().intake_mut().parting.clone();
     if let Ok(_place) = places.try_acquire() {
         transport.end(); // only after all other work for the closed connection is done
         let _ = timeout(TIMEOUT, drop_rest(&shard, &transport)).await;
@@ -34,7 +34,7 @@ pub(crate) async fn part(shard: Handle, transport: Transport) {
 }
 
 pub(crate) async fn all_parted(shard: &Handle) {
-    let places = shard.look().intake.parting.clone();
+    let places = shard.look().intake_mut().parting.clone();
     let _ = timeout(LAST_TIMEOUT, places.acquire_many(PARTING)).await;
 }
 
@@ -42,7 +42,7 @@ async fn drop_rest(shard: &Handle, transport: &Transport) -> io::Result<()> {
     let mut left = LIMIT;
     loop {
         poll_fn(|cx| transport.poll_socket_ready(cx)).await?;
-        let read = transport.skip(&mut shard.look().intake.buffer);
+        let read = transport.skip(&mut shard.look().intake_mut().buffer);
         match read {
             Ok(0) => return Ok(()),
             Ok(read) => left = left.checked_sub(read).ok_or(io::ErrorKind::FileTooLarge)?,

@@ -22,13 +22,13 @@ pub(crate) async fn refuse(shard: &Handle, transport: Transport, to: Recipient, 
     codec::connack(&mut answer, to.version, &connack, Some(to.maximum_packet_size));
     {
         let shard = shard.borrow();
-        shard.counters.inc(Metric::ConnackError);
+        shard.counters().inc(Metric::ConnackError);
         if matches!(reason, ReasonCode::BadUserNameOrPassword | ReasonCode::NotAuthorized) {
-            shard.counters.inc(Metric::ConnackAuthError);
+            shard.counters().inc(Metric::ConnackAuthError);
             let why = caller.cause.unwrap_or(&refusal.text);
-            shard.report_wrong_login(caller, why);
+            shard.log().report_wrong_login(caller, why);
         }
-        shard.tell(REFUSED, caller, &refusal.text);
+        shard.log().write(REFUSED, caller, &refusal.text);
     }
     let _ = timeout(Duration::from_secs(1), transport.write_all(&answer)).await;
     close_without_session(shard, transport);

@@ -38,7 +38,8 @@ pub(crate) async fn shake_hands(
         Ok(())
     };
     let shaken: io::Result<()> = shaken.await;
-    let counters = &shard.borrow().counters;
+    let shard = shard.borrow();
+    let counters = shard.counters();
     if has_waited {
         counters.inc(Metric::TlsWaited);
     }

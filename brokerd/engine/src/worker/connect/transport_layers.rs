@@ -40,7 +40,7 @@ pub(crate) async fn set_up_layers(
         if let Err(why) = shake_hands(shard, &transport, &listener, &mut pre_connect_memory).await {
             close_without_session(shard, transport); // after the alert with the reason
             if let Some(why) = why.as_ref().filter(|why| why.kind() == ErrorKind::PermissionDenied) {
-                shard.borrow().report_bad_certificate(connected, why);
+                shard.borrow().log().report_bad_certificate(connected, why);
             }
             return Err(why.map(|why| format!("TLS handshake: {why}")));
         }
@@ -49,10 +49,10 @@ pub(crate) async fn set_up_layers(
         // WebSocket messages are not buffered and may contain many packets, so only the protocol's maximum applies.
         // MQTT itself refuses oversized packets.
         let most = codec::MAX_PACKET_LEN as u64;
-        let pages = listener.pages(shard.borrow().rules.has_users());
+        let pages = listener.pages(shard.borrow().policy().has_users());
         let upgraded = transport.upgraded(path, pages, most, std::mem::take(&mut early)).await;
         transport = upgraded.map_err(|refused| {
-            shard.borrow().counters.inc(Metric::WebSocketRefused);
+            shard.borrow().counters().inc(Metric::WebSocketRefused);
             let NoUpgrade { transport, why } = refused?;
             close_without_session(shard, transport);
             Some(format!("WebSocket upgrade: {why}"))
@@ -67,11 +67,11 @@ pub(crate) async fn set_up_layers(
         Err(Unread::Broken(error)) => error.to_string(),
         Err(Unread::Violated(violation)) => {
             let shard = shard.borrow();
-            shard.counters.inc(Metric::ProtocolErrors);
-            let settings = &shard.shared.settings;
+            shard.counters().inc(Metric::ProtocolErrors);
+            let settings = &shard.shared().settings;
             let limit = limit_texts::of_packet(violation, greeting.rest(), None, &limits, settings, &listener);
             if let Some(limit) = &limit {
-                shard.report_limit(Caller::at(&listener, connected.peer()), limit);
+                shard.log().report_limit(Caller::at(&listener, connected.peer()), limit);
             }
             match greeting.rest() {
                 [0x16, 3, ..] => format!("{violation}: the client uses TLS, but this listener does not"),
@@ -93,7 +93,7 @@ async fn read_proxy_header(
     connected: &mut Connected,
 ) -> Result<Vec<u8>, Option<String>> {
     let refused = |why: &str| {
-        shard.borrow().counters.inc(Metric::ProxyRefused);
+        shard.borrow().counters().inc(Metric::ProxyRefused);
         Err(Some(format!("PROXY protocol: {why}")))
     };
     if !connected.through().trusts(connected.peer().ip()) {

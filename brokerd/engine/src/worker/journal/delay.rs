@@ -38,7 +38,7 @@ struct Delayed {
 #[derive(Default)]
 pub(crate) struct WriteDelay {
     /// By session and number in its queue.
-    fates: HashMap<(Sid, u64), Fate>,
+    outcomes: HashMap<(Sid, u64), Fate>,
     /// Their numbers are consecutive.
     batches: VecDeque<Delayed>,
     /// How many PUBACKs the batch of this turn waits for.
@@ -75,14 +75,14 @@ impl WriteDelay {
 
     /// Makes the batch of this turn wait for the PUBACK of one of its messages.
     pub(crate) fn expect(&mut self, sid: Sid, seq: u64, batch: u64) {
-        self.fates.insert((sid, seq), Fate::Awaited(batch));
+        self.outcomes.insert((sid, seq), Fate::Awaited(batch));
         self.awaited += 1;
     }
 
     /// Notes that no session will ever need this message again. Returns whether that saves its write. The caller notes the
     /// [`Op::Ack`] in any case.
     pub(crate) fn acknowledge(&mut self, sid: Sid, seq: u64) -> bool {
-        let Some(fate) = self.fates.get_mut(&(sid, seq)) else { return false };
+        let Some(fate) = self.outcomes.get_mut(&(sid, seq)) else { return false };
         let Fate::Awaited(number) = std::mem::replace(fate, Fate::Acknowledged) else { return false };
         let first = self.batches.front().map_or(number, |first| first.changes.number);
         let batch = usize::try_from(number - first).ok().and_then(|place| self.batches.get_mut(place));
@@ -120,18 +120,18 @@ impl WriteDelay {
 
     /// Removes the changes of acknowledged messages. The other messages are written now, and so will be their deletion.
     pub(crate) fn strike_out(&mut self, ops: &mut Vec<Op>) {
-        if self.fates.is_empty() {
+        if self.outcomes.is_empty() {
             return;
         }
         ops.retain(|op| match *op {
-            Op::Enqueue { sid, seq, .. } => match self.fates.get(&(sid, seq)) {
+            Op::Enqueue { sid, seq, .. } => match self.outcomes.get(&(sid, seq)) {
                 Some(Fate::Acknowledged) => false,
-                Some(Fate::Awaited(_)) => self.fates.remove(&(sid, seq)).is_some(),
+                Some(Fate::Awaited(_)) => self.outcomes.remove(&(sid, seq)).is_some(),
                 None => true,
             },
             // `Awaited` is impossible from here on, because its `Enqueue` has passed.
-            Op::Sent { sid, seq, .. } => !self.fates.contains_key(&(sid, seq)),
-            Op::Ack { sid, seq, .. } => self.fates.remove(&(sid, seq)).is_none(),
+            Op::Sent { sid, seq, .. } => !self.outcomes.contains_key(&(sid, seq)),
+            Op::Ack { sid, seq, .. } => self.outcomes.remove(&(sid, seq)).is_none(),
             _ => true,
         });
     }

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use brokerd_access::auth::{Identity, Principal};
 use brokerd_base::time::Reading;
 use bytes::Bytes;
-use mqtt::Message;
 use mqtt::session::{Delivery, Kept};
+use mqtt::{Message, Time};
 use store::{Body, Op, SessionRecord, Stored, UnixMillis};
 
 use crate::worker::sessions::entry::Entry;
@@ -105,4 +105,16 @@ pub(crate) fn encode_entry(entry: &store::Entry) -> Bytes {
     let mut bytes = Vec::new();
     store::encode_entry(entry, &mut bytes);
     bytes.into()
+}
+
+pub(crate) fn put_delayed(message: &Message, due: Time, client_id: &str, identity: &Identity, clock: Reading) -> Op {
+    Op::PutDelayed(Box::new(store::Delayed {
+        id: message.id,
+        due: clock.to_wall(due),
+        message: Arc::new(identity.attach_login(client_id, message)),
+        expires_at: expiry(message, clock),
+        client_id: client_id.into(),
+        principal: principal(identity),
+        ip: ip(identity),
+    }))
 }

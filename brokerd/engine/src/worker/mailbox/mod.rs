@@ -2,25 +2,23 @@
 //! bytes, senders stop reading from their clients.
 
 pub(crate) mod alarm;
+pub(crate) mod command;
 pub(crate) mod new_connections;
 
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
-use brokerd_base::registry::{Boxed, Fetch, Fetched, Loss, Owned};
+use brokerd_base::registry::Loss;
 use brokerd_base::router::{Delivery, Mailboxes, OnDelivered, Outcome, Ticket};
-use mqtt::message::SharedMessage;
 use parking_lot::Mutex;
-use store::SessionHead;
 use tokio::sync::{Notify, oneshot};
 
-use crate::worker::handle::{Handle, Lent};
+use crate::worker::handle::Lent;
 use crate::worker::journal::batches::Kept;
 use crate::worker::journal::transaction::Transaction;
 use crate::worker::mailbox::alarm::Alarm;
-use crate::worker::mailbox::new_connections::{Accepted, Handover};
-use crate::worker::sessions::table::SessionHandle;
+use crate::worker::mailbox::command::{Command, Task};
 use crate::worker::shard::Shard;
 
 /// Limits for work on behalf of a sleeping worker. Waking it costs as much as a few writes. For more work, two threads
@@ -32,12 +30,6 @@ const SMALL_BYTES: usize = 16 << 10;
 const MAX_STREAK: u8 = 8;
 
 pub(crate) enum Mail {
-    Run(Boxed<'static, ()>),
-    /// Starts a task that needs the state of the worker.
-    Spawn(Box<dyn FnOnce(Handle) + Send>),
-    Accepted(Accepted),
-    /// A connection whose session belongs to this worker.
-    Attach(Box<Handover>),
     Deliver(Vec<Delivery>, Option<Arc<OnDelivered>>, Option<Arc<Transaction>>),
     /// The store has a transaction that this worker has joined.
     Joined,
@@ -50,20 +42,10 @@ pub(crate) enum Mail {
     Late,
     /// Another node owns the client id now. The sender is notified when earlier changes are stored.
     Superseded(Arc<str>, Loss, oneshot::Sender<()>),
-    Ask(Box<dyn FnOnce(&mut Shard) + Send>),
-    /// Messages of a lost node for sessions that moved here. The answer says whether they are stored.
-    Rematch(Vec<SharedMessage>, oneshot::Sender<bool>),
-    /// Sessions that their new owners have not fetched wait for a decision.
-    Unclaimed,
-    /// Offline members of shared groups were loaded without the bodies of their messages.
-    LoadedMembers(Vec<SessionHandle>),
-    /// Adopts a session of a lost node. The answer is sent when other nodes know its routes.
-    Adopt(Box<SessionHead>, oneshot::Sender<bool>),
-    /// Another node owns a session now, and requests a page of it.
-    Fetch(Box<Fetch>, oneshot::Sender<Fetched>),
-    /// A departing node gives this one a session, with its expiry and the node's name. The answer says whether it has
-    /// arrived.
-    Take(Box<Owned>, u32, String, oneshot::Sender<bool>),
+    Command(Box<Command>),
+    Task(Task),
+    /// A call of the shard's interface by another component, which waits for the result. See `Workers::ask`.
+    Call(Box<dyn FnOnce(&mut Shard) + Send>),
     /// Disconnects all clients, then notifies the sender.
     Shutdown(oneshot::Sender<()>),
 }
@@ -94,6 +76,14 @@ impl Mailbox {
         }
     }
 
+    pub(crate) fn send(&self, command: Command) {
+        self.post(Mail::Command(Box::new(command)));
+    }
+
+    pub(crate) fn start(&self, task: Task) {
+        self.post(Mail::Task(task));
+    }
+
     /// Performs small work directly if the worker sleeps. Otherwise posts it.
     fn give(&self, mail: Mail, bytes: usize, is_small: bool) {
         let left = if is_small { self.carry_out(mail) } else { Some(mail) };
@@ -107,8 +97,7 @@ impl Mailbox {
     pub(crate) fn carry_out(&self, mail: Mail) -> Option<Mail> {
         let Some(mut lent) = self.lent.try_lock() else { return Some(mail) };
         let Some(shard) = lent.as_mut().filter(|_| self.mail.lock().is_empty()) else { return Some(mail) };
-        let handle_while_asleep = shard.shared.handle_while_asleep;
-        if handle_while_asleep(shard, mail) {
+        if shard.handle_while_asleep(mail) {
             self.alarm.ring();
         }
         None

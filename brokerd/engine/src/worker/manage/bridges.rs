@@ -32,12 +32,12 @@ pub type Lookahead = Arc<dyn Fn(Option<PacketId>, &Delivery) -> Option<u32> + Se
 impl Workers {
     /// From now on, the workers acknowledge such messages, and do not route them.
     pub async fn drop_echoes(&self, is_echo: Option<EchoCheck>) {
-        self.on_each(move |shard| shard.intake.is_echo.clone_from(&is_echo)).await;
+        self.on_each(move |shard| shard.intake_mut().is_echo.clone_from(&is_echo)).await;
     }
 
     pub async fn bridge_queue(&self, session: &str) -> Option<BridgeQueue> {
         let count = |shard: &mut Shard, slot: u32| {
-            let entry = shard.sessions.at(slot)?;
+            let entry = shard.sessions().at(slot)?;
             let (in_flight, _, queued, bytes) = entry.session.depths();
             let (dropped, is_replaying) = (entry.history.dropped(), !entry.replays.is_empty());
             Some(BridgeQueue { waiting: (in_flight + queued) as u64, bytes: bytes as u64, dropped, is_replaying })
@@ -49,9 +49,9 @@ impl Workers {
     pub async fn oldest_waiting(&self, session: &str) -> Option<u64> {
         let at = |delivery: &Delivery| Receipt::of(&delivery.subscription_ids).map(|receipt| receipt.at);
         let first = move |shard: &mut Shard, slot: u32| {
-            let entry = shard.sessions.at(slot)?;
+            let entry = shard.sessions().at(slot)?;
             let (seq, _, body) = entry.session.waiting(0).next()?;
-            Some(body.map(at).ok_or_else(|| (shard.shared.store.clone(), entry.sid(), seq, shard.shared.clock())))
+            Some(body.map(at).ok_or_else(|| (shard.shared().store.clone(), entry.sid(), seq, shard.shared().clock())))
         };
         match self.on_session(session, first).await?? {
             Ok(at) => at,
@@ -69,7 +69,7 @@ impl Workers {
         loop {
             let (rank, client_id) = (rank.clone(), session.to_owned());
             let search = move |shard: &mut Shard| {
-                let entry = shard.sessions.at(shard.sessions.find(&client_id)?)?;
+                let entry = shard.sessions().at(shard.sessions().find(&client_id)?)?;
                 let (mut seen, mut best): (usize, Option<(u32, &Delivery)>) = (0, None);
                 for (_, id, body) in entry.session.waiting(from).take(PIECE) {
                     seen += 1;
@@ -101,7 +101,7 @@ impl Workers {
 
     /// The QoS 2 messages of a session that wait for PUBREL.
     pub async fn unreleased(&self, session: &str) -> Vec<PacketId> {
-        let ids = |shard: &mut Shard, slot: u32| Some(shard.sessions.at(slot)?.session.unreleased().collect());
+        let ids = |shard: &mut Shard, slot: u32| Some(shard.sessions().at(slot)?.session.unreleased().collect());
         self.on_session(session, ids).await.flatten().unwrap_or_default()
     }
 

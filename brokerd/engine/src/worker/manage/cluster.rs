@@ -3,36 +3,33 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use brokerd_access::auth::{Identity, Principal};
 use brokerd_base::registry::{
-    Boxed, ClientEvent, Deletion, Epoch, Fetch, Fetched, Holder, LastWill, Loss, Owned, OwnedPage, Owners, Reception,
-    Relayed, WillPage, exclusive_filter, will_id,
+    Boxed, Deletion, Epoch, Fetch, Fetched, Holder, LastWill, Loss, Owned, OwnedPage, Owners, Reception, Relayed,
+    WillPage, exclusive_filter,
 };
-use brokerd_base::time::wall_millis;
 use mqtt::message::SharedMessage;
 use tokio::sync::oneshot;
 
 use crate::listener::{Clients, Connected, Place};
 use crate::transport::StdSocket;
+use crate::worker::mailbox::command::{Command, Task};
 use crate::worker::mailbox::new_connections::Accepted;
 use crate::worker::mailbox::{Mail, Mailbox};
-use crate::worker::shard::rules::Sender;
 use crate::worker::shard::{Shard, wills};
 use crate::worker::workers::{POLL_INTERVAL, Workers};
 
 impl Clients for Workers {
     fn run(&self, accepting: Boxed<'static, ()>) {
-        self.next_in_turn().post(Mail::Run(accepting));
+        self.next_in_turn().start(Task::Listen(accepting));
     }
 
     fn accept(&self, socket: StdSocket, connected: Connected, place: Option<Place>) {
-        self.next_in_turn().post(Mail::Accepted(Accepted { socket, connected, place }));
+        self.next_in_turn().start(Task::Greet(Accepted { socket, connected, place }));
     }
 
     fn send_cut_off_away(&self) -> Boxed<'_, ()> {
         Box::pin(async {
-            for worker in 0..self.boxes.iter().len() {
-                let worker = u16::try_from(worker).unwrap_or(0);
+            for worker in self.numbers() {
                 let _ = self.ask(worker, Shard::send_cut_off_away).await; // a worker that has ended has no clients
             }
         })
@@ -123,7 +120,7 @@ impl Owners for Workers {
     }
     fn is_awaited(&self, client_id: &Arc<str>) -> Boxed<'_, bool> {
         let (worker, client_id) = (self.boxes.worker_of(client_id), client_id.clone());
-        let ask = self.ask(worker, move |shard| shard.claims.pending.has(&client_id));
+        let ask = self.ask(worker, move |shard| shard.takeovers().pending().has(&client_id));
         Box::pin(async { ask.await.unwrap_or(false) }) // a worker that has ended has no clients
     }
 }
@@ -140,64 +137,25 @@ impl Workers {
         if usize::from(worker) >= self.boxes.iter().len() {
             return (Vec::new(), None);
         }
-        let question = move |shard: &mut Shard| {
-            let mut wills = Vec::new();
-            let next = shard.sessions.walk(place, limit, |slot, entry| {
-                wills.extend(shard.entrusted(entry).into_iter().chain(shard.event_to_entrust(slot, entry)));
-            });
-            (wills, next)
-        };
+        let question = move |shard: &mut Shard| shard.wills_to_entrust(place, limit);
         let (wills, next) = self.ask(worker, question).await.unwrap_or_default();
         let next = next.map_or((u64::from(worker) + 1) << 32, |place| u64::from(worker) << 32 | u64::from(place));
         (wills, Some(next))
     }
 
     pub(crate) async fn send_will_of(&self, last: LastWill) {
-        if let Some(client) = last.event_of() {
-            return self.send_event_of(client.to_owned(), last).await;
-        }
-        let principal = last.user.map_or(Principal::Anonymous, |name| Principal::User((&*name).into()));
-        let (client_id, epoch, identity) = (last.client_id, last.epoch, Identity::new(principal, last.ip));
-        let (worker, will) = (self.boxes.worker_of(&client_id), last.will);
-        let (done, is_done) = oneshot::channel();
-        let send = move |shard: &mut Shard| {
-            shard.begin_turn();
-            let mut message = will.publish(shard.turn.now);
-            message.id = will_id(&client_id, epoch);
-            let identity = shard.rules.detach_login(&identity, &mut message);
-            if !shard.complete_broadcast(&message) {
-                shard.send_will(&client_id, &identity, epoch, message, false);
-            } else if let Some(ruled) =
-                shard.run_rules(&message, message.topic(), Sender::Absent(&client_id, &identity))
-            {
-                // The will has arrived here, but its outputs may not have left its node.
-                shard.route_outputs_alone(*ruled, None);
-            }
-            shard.claims.wills.hold(&client_id, &Arc::new(done));
-        };
-        self.boxes.of(worker).post(Mail::Ask(Box::new(send)));
+        let (worker, (done, is_done)) =
+            (self.worker_of(last.event_of().unwrap_or(&last.client_id)), oneshot::channel());
+        self.boxes.of(worker).send(Command::SendHeldWill(last, done));
         let _ = is_done.await; // the sender is dropped when the will is delivered, or when the worker ends
-    }
-
-    /// Publishes the last event about a client of a node that has failed.
-    pub(crate) async fn send_event_of(&self, client: String, last: LastWill) {
-        let Some(event) = ClientEvent::from_json(last.will.message.payload()) else { return };
-        let event = ClientEvent { at: wall_millis(), ..event };
-        let send = move |shard: &mut Shard| {
-            shard.begin_turn();
-            if !shard.complete_broadcast(&shard.numbered(event.clone(), last.epoch, None)) {
-                shard.publish_event(event, last.epoch, None, None);
-            }
-        };
-        let _ = self.ask(self.worker_of(&client), send).await; // the node may stop meanwhile
     }
 
     /// Completes when the messages that are now in the outboxes are settled. Those for one group only do not count: they
     /// may wait for the move that waits here.
     pub(crate) async fn await_outboxes(&self) {
         for worker in self.numbers() {
-            let last = self.ask(worker, |shard| shard.outbox.last()).await.unwrap_or(0);
-            let has_open = move |shard: &mut Shard| shard.outbox.has_open_for_all(last);
+            let last = self.ask(worker, |shard| shard.outbox_mut().last()).await.unwrap_or(0);
+            let has_open = move |shard: &mut Shard| shard.outbox_mut().has_open_for_all(last);
             while self.ask(worker, has_open).await == Some(true) {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
@@ -207,9 +165,8 @@ impl Workers {
     pub(crate) fn supersede(&self, client_id: &Arc<str>, loss: Loss) -> Boxed<'_, ()> {
         if let Some(filter) = exclusive_filter(client_id) {
             if let Some(loser) = self.exclusives.superseded(client_id, loss.epoch) {
-                let (worker, filter) = (self.boxes.worker_of(&loser), filter.to_owned());
-                let lose = move |shard: &mut Shard| shard.exclusive_lost(&loser, &filter);
-                self.boxes.of(worker).post(Mail::Ask(Box::new(lose)));
+                let mailbox = self.boxes.of(self.worker_of(&loser));
+                mailbox.send(Command::ExclusiveLost { client_id: loser, filter: filter.to_owned() });
             }
             return Box::pin(std::future::ready(()));
         }
@@ -225,16 +182,16 @@ impl Workers {
 
     /// Ends the current turn of every worker, so that all routed messages are in the queues to workers and peers.
     pub(crate) async fn end_all_turns(&self) {
-        for worker in 0..self.boxes.iter().len() {
-            let worker = u16::try_from(worker).unwrap_or(0);
+        for worker in self.numbers() {
             let _ = self.ask(worker, Shard::flush).await; // a worker that has ended has no messages
         }
     }
 
     pub(crate) async fn knows_session(&self, client_id: Arc<str>) -> bool {
         let worker = self.boxes.worker_of(&client_id);
-        let knows =
-            move |shard: &mut Shard| shard.sessions.find(&client_id).is_some() || shard.claims.pending.has(&client_id);
+        let knows = move |shard: &mut Shard| {
+            shard.sessions().find(&client_id).is_some() || shard.takeovers().pending().has(&client_id)
+        };
         self.ask(worker, knows).await == Some(true)
     }
 

@@ -42,12 +42,12 @@ impl AccessRequest {
     }
 
     fn identity(&self, shard: &Shard) -> Identity {
-        let entry = shard.sessions.find(&self.client_id).and_then(|slot| shard.sessions.at(slot));
+        let entry = shard.sessions().by_id(&self.client_id);
         if let Some(entry) = entry.filter(|entry| self.describes(entry)) {
             return entry.identity.clone();
         }
         let (tenant, ip) = (self.tenant.as_deref().unwrap_or_default(), self.ip.unwrap_or(Ipv4Addr::LOCALHOST.into()));
-        shard.rules.described(&self.client_id, tenant, &self.user, ip)
+        shard.policy().described(&self.client_id, tenant, &self.user, ip)
     }
 }
 
@@ -58,10 +58,10 @@ impl Workers {
         let prepare = move |shard: &mut Shard| {
             let who = Who { client_id: &asked.client_id, username: Some(&*asked.user).filter(|user| !user.is_empty()) };
             let rewritten = match asked.is_publish {
-                true => shard.shared.rewrite.name(&asked.topic, who),
-                false => shard.shared.rewrite.filter(&asked.topic, who),
+                true => shard.shared().rewrite.name(&asked.topic, who),
+                false => shard.shared().rewrite.filter(&asked.topic, who),
             };
-            (shard.rules.clone(), asked.identity(shard), rewritten, shard.limits.capabilities)
+            (shard.policy().clone(), asked.identity(shard), rewritten, shard.shared().settings.session.capabilities)
         };
         let (rules, identity, rewritten, capabilities) =
             self.ask(self.boxes.worker_of(&request.client_id), prepare).await?;
@@ -82,7 +82,7 @@ impl Workers {
 
     /// The recent refusals of a client, the oldest first.
     pub async fn refusals(&self, client_id: &str) -> Vec<RefusedRequest> {
-        let read = |shard: &mut Shard, slot| shard.sessions.at(slot).map(|entry| entry.history.refusals().to_vec());
+        let read = |shard: &mut Shard, slot| shard.sessions().at(slot).map(|entry| entry.history.refusals().to_vec());
         self.on_session(client_id, read).await.flatten().unwrap_or_default()
     }
 }

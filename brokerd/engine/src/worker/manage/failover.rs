@@ -3,16 +3,14 @@
 
 use std::sync::Arc;
 
-use brokerd_base::registry::{Candidate, Replayed, outbox_id};
+use brokerd_base::registry::{Candidate, Replayed};
 use brokerd_base::router::{ForGroup, Mailboxes, Outcome, Terms, Ticket};
 use mqtt::MessageId;
 use mqtt::message::SharedMessage;
 use store::{Receipts, SessionHead};
-use tokio::sync::oneshot;
 
 use crate::worker::shard::Shard;
 use crate::worker::shard::failover::candidate;
-use crate::worker::turn::Waiting;
 use crate::worker::workers::{POLL_INTERVAL, Workers};
 
 impl Workers {
@@ -23,7 +21,7 @@ impl Workers {
 
     /// Completes when no persistent session is about to begin or move, and all routed messages are in their queues.
     pub async fn quiesce(&self) {
-        while self.on_each(|shard| shard.claims.takeovers.connect_queue().has_in_progress()).await.contains(&true) {
+        while self.on_each(|shard| shard.takeovers_mut().connect_queue().has_in_progress()).await.contains(&true) {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
         self.on_each(Shard::flush).await; // what the other workers have just handed over
@@ -31,15 +29,12 @@ impl Workers {
 
     /// Takes the messages that offline stores have missed, each with the shared groups that have got it.
     pub async fn take_missed(&self) -> Vec<(Replayed, Vec<Arc<str>>)> {
-        self.on_each(|shard| shard.outbox.take_missed()).await.into_iter().flatten().collect()
+        self.on_each(|shard| shard.outbox_mut().take_missed()).await.into_iter().flatten().collect()
     }
 
     /// The stored messages that the workers still have in their outboxes, and will route themselves.
     pub async fn outbox_rows(&self) -> Vec<MessageId> {
-        let list = |shard: &mut Shard| -> Vec<MessageId> {
-            shard.outbox.open_rows().map(|number| outbox_id(shard.shared.origin, shard.worker, number)).collect()
-        };
-        self.on_each(list).await.into_iter().flatten().collect()
+        self.on_each(|shard| shard.outbox_mut().open_rows()).await.into_iter().flatten().collect()
     }
 
     /// Returns whether everything that the workers have changed is committed.
@@ -53,7 +48,7 @@ impl Workers {
 
     /// Names this node's ownership of its store, before anything is loaded.
     pub async fn begin_tenure(&self, tenure: u64) {
-        self.on_each(move |shard| shard.outbox.proofs.begin_tenure(tenure)).await;
+        self.on_each(move |shard| shard.begin_tenure(tenure)).await;
     }
 
     /// Loads stored sessions. They take messages, but wait for [`Self::resume`] in all else.
@@ -65,19 +60,12 @@ impl Workers {
     }
 
     pub async fn load_delayed(&self, delayed: Vec<store::Delayed>) {
-        self.on_parts(delayed, |kept| &kept.client_id, |shard, delayed| shard.recovered.add_delayed(delayed)).await;
+        self.on_parts(delayed, |kept| &kept.client_id, Shard::load_delayed).await;
     }
 
     /// Returns whether every peer knows the present routes of this node, or sends it all messages.
     pub async fn await_routes(&self, version: u64) -> bool {
-        let (known_tx, known) = oneshot::channel();
-        let wait = move |shard: &mut Shard| {
-            let ticket = shard.turn.wait(shard.worker, Waiting::Arrived(known_tx));
-            if shard.shared.forward.when_live(version, ticket) {
-                shard.settled(vec![(ticket.token, Outcome::Done)]);
-            }
-        };
-        self.ask(0, wait).await;
+        let Some(Some(known)) = self.ask(0, move |shard| shard.when_routes_known(version)).await else { return true };
         known.await != Ok(Outcome::TimedOut)
     }
 
@@ -85,7 +73,7 @@ impl Workers {
     pub async fn candidates(&self, all: bool) -> Vec<Candidate> {
         let list = move |shard: &mut Shard| {
             let mut found = Vec::new();
-            shard.sessions.walk(0, usize::MAX, |_, entry| {
+            shard.sessions().walk(0, usize::MAX, |_, entry| {
                 found.extend((entry.sid().is_some() && (all || entry.is_moving())).then(|| candidate(entry)));
             });
             found
@@ -95,21 +83,7 @@ impl Workers {
 
     /// Compares sessions of another store with those here, and deletes the own ones that lose. Returns the others that lose.
     pub async fn contest(&self, theirs: Vec<Candidate>, wins_ties: bool, counts_loss: bool) -> Vec<Candidate> {
-        let contest = move |shard: &mut Shard, mut theirs: Vec<Candidate>| {
-            theirs.retain(|other| {
-                let Some(slot) = shard.sessions.find(&other.client_id) else { return false };
-                if counts_loss {
-                    shard.prefer_longer_bridge_queue(slot, other);
-                }
-                let Some(own) = shard.sessions.at(slot).map(candidate) else { return false };
-                let wins = (own.epoch, own.queued, wins_ties) > (other.epoch, other.queued, !wins_ties);
-                if !wins {
-                    shard.lose(slot, counts_loss);
-                }
-                wins
-            });
-            theirs
-        };
+        let contest = move |shard: &mut Shard, theirs| shard.contest(theirs, wins_ties, counts_loss);
         self.on_parts(theirs, |candidate| &candidate.client_id, contest).await.into_iter().flatten().collect()
     }
 
@@ -117,8 +91,8 @@ impl Workers {
     pub async fn concede(&self, losers: Vec<Candidate>, counts_loss: bool) {
         let concede = move |shard: &mut Shard, losers: Vec<Candidate>| {
             for Candidate { client_id, epoch, .. } in losers {
-                let has_lost = |slot: &u32| shard.sessions.at(*slot).is_some_and(|entry| entry.epoch == epoch);
-                if let Some(slot) = shard.sessions.find(&client_id).filter(has_lost) {
+                let has_lost = |slot: &u32| shard.sessions().at(*slot).is_some_and(|entry| entry.epoch == epoch);
+                if let Some(slot) = shard.sessions().find(&client_id).filter(has_lost) {
                     shard.lose(slot, counts_loss);
                 }
             }
@@ -137,10 +111,10 @@ impl Workers {
         let list = move |shard: &mut Shard| {
             let groups = |message: &SharedMessage| {
                 let (terms, mut chosen) = (
-                    Terms { topic: message.topic(), key: 0, peers: shard.shared.forward.up(), here: true },
+                    Terms { topic: message.topic(), key: 0, peers: shard.shared().forward.up(), here: true },
                     Vec::new(),
                 );
-                shard.shared.index.groups().choose(&terms, &mut chosen);
+                shard.shared().index.groups().choose(&terms, &mut chosen);
                 chosen.into_iter().map(|chosen| chosen.group).collect()
             };
             messages.iter().map(groups).collect()

@@ -8,7 +8,6 @@ use store::{SessionRecord, Stored};
 use crate::worker::journal::records;
 use crate::worker::sessions::entry::Entry;
 use crate::worker::shard::Shard;
-use crate::worker::shard::wills::MAX_EVENTS_PER_TURN;
 use crate::worker::shared::Shared;
 use crate::worker::workers::{POLL_INTERVAL, Workers};
 
@@ -22,9 +21,7 @@ pub struct ImportPause(Workers);
 impl Drop for ImportPause {
     fn drop(&mut self) {
         for worker in self.0.numbers() {
-            drop(self.0.ask_a_piece(worker, |shard| {
-                (shard.wakeup.is_importing, shard.wakeup.interrupted) = (false, Vec::new());
-            }));
+            drop(self.0.ask_a_piece(worker, |shard| shard.set_importing(false)));
         }
     }
 }
@@ -33,7 +30,7 @@ impl Workers {
     /// Also returns the client ids of all sessions, with those of bridges.
     pub async fn pause_for_import(&self) -> (ImportPause, Vec<Arc<str>>) {
         let pause = ImportPause(self.clone());
-        self.on_each(|shard| shard.wakeup.is_importing = true).await;
+        self.on_each(|shard| shard.set_importing(true)).await;
         self.quiesce().await;
         while self.has_arriving().await {
             tokio::time::sleep(POLL_INTERVAL).await; // each CONNECT has its own deadline
@@ -53,14 +50,7 @@ impl Workers {
 
     /// Publishes `disconnected` for the restored sessions that had a connection, without waiting for their clients.
     pub async fn publish_interrupted(&self) {
-        let publish = |shard: &mut Shard| {
-            let rest = shard.wakeup.interrupted.len().saturating_sub(MAX_EVENTS_PER_TURN);
-            for (client_id, epoch) in shard.wakeup.interrupted.split_off(rest) {
-                shard.tell_failure_of(&client_id, epoch);
-            }
-            rest > 0
-        };
-        while self.on_each(publish).await.contains(&true) {
+        while self.on_each(Shard::publish_interrupted).await.contains(&true) {
             self.commit().await; // the store sets the pace
         }
         self.quiesce().await;
@@ -71,7 +61,7 @@ impl Workers {
     pub async fn merge_subscriptions(&self, record: SessionRecord) -> bool {
         let SessionRecord { client_id, principal, mut subscriptions, .. } = record;
         let missing = move |shard: &mut Shard, slot: u32| {
-            let entry = shard.sessions.at(slot)?;
+            let entry = shard.sessions().at(slot)?;
             let present: platform::hash::HashSet<_> = entry.session.subscriptions().map(|it| &it.filter).collect();
             // The configuration decides on the subscriptions of a bridge.
             subscriptions.retain(|granted| !entry.is_bridge() && !present.contains(&granted.filter));

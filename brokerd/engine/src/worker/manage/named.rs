@@ -88,8 +88,7 @@ impl Workers {
         rows_of: impl Fn(usize, &Entry, &Shared) -> Vec<T> + Clone + Send + 'static,
     ) -> Vec<Placed<T>> {
         let (mut answers, mut rows) = (Vec::new(), Vec::<Placed<T>>::new());
-        for worker in 0..self.boxes.iter().len() {
-            let worker = u16::try_from(worker).unwrap_or(0);
+        for worker in self.numbers() {
             let placed = client_ids.iter().cloned().enumerate();
             let own: Vec<_> = placed.filter(|(_, client_id)| self.boxes.worker_of(client_id) == worker).collect();
             if own.is_empty() {
@@ -99,9 +98,9 @@ impl Workers {
             let look = move |shard: &mut Shard| {
                 let mut rows = Vec::new();
                 for (place, client_id) in own {
-                    let slot = shard.sessions.find(&client_id);
-                    if let Some(entry) = slot.and_then(|slot| shard.sessions.at(slot)) {
-                        rows.extend(rows_of(place, entry, &shard.shared).into_iter().map(|row| (place, row)));
+                    let slot = shard.sessions().find(&client_id);
+                    if let Some(entry) = slot.and_then(|slot| shard.sessions().at(slot)) {
+                        rows.extend(rows_of(place, entry, shard.shared()).into_iter().map(|row| (place, row)));
                     }
                     // The first `limit` rows overall are among the first `limit` of each worker.
                     if rows.len() >= limit {

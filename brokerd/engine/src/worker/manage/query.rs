@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use brokerd_base::metrics::Metric;
 use brokerd_base::registry::{Epoch, Holder, Owned, OwnedPage};
-use mqtt::Version;
 
 use crate::listener::Connected;
 use crate::worker::manage::view::{ClientView, Count, SubscriptionView};
@@ -69,7 +68,7 @@ impl Workers {
         }
         let question = move |shard: &mut Shard| {
             let mut rows = Vec::new();
-            let next = shard.sessions.walk(place, limit, |_, entry| rows_of(entry, &shard.shared, &mut rows));
+            let next = shard.sessions().walk(place, limit, |_, entry| rows_of(entry, shard.shared(), &mut rows));
             (rows, next)
         };
         let (rows, next) = self.ask_a_piece(worker, question).await.unwrap_or_default();
@@ -83,20 +82,20 @@ impl Workers {
 
     pub async fn client(&self, client_id: &str) -> Option<ClientView> {
         let view =
-            |shard: &mut Shard, slot: u32| shard.sessions.at(slot).map(|entry| client_view(entry, &shard.shared));
+            |shard: &mut Shard, slot: u32| shard.sessions().at(slot).map(|entry| client_view(entry, shard.shared()));
         self.on_session(client_id, view).await?
     }
 
     pub async fn subscriptions_of(&self, client_id: &str) -> Option<Vec<SubscriptionView>> {
         let views =
-            |shard: &mut Shard, slot: u32| shard.sessions.at(slot).map(|entry| subscription_views(entry).collect());
+            |shard: &mut Shard, slot: u32| shard.sessions().at(slot).map(|entry| subscription_views(entry).collect());
         self.on_session(client_id, views).await?
     }
 
     /// Whether all workers respond. Never completes if a worker hangs.
     pub async fn answer(&self) -> bool {
-        for worker in 0..self.boxes.iter().len() {
-            if self.ask(u16::try_from(worker).unwrap_or(0), |_| ()).await.is_none() {
+        for worker in self.numbers() {
+            if self.ask(worker, |_| ()).await.is_none() {
                 return false;
             }
         }
@@ -113,14 +112,9 @@ impl Workers {
     }
 
     pub(crate) async fn count_sessions(&self, with_bridges: bool) -> Count {
-        let of_worker = move |shard: &mut Shard| {
-            let hidden = || shard.sessions.bridges().filter(|_| !with_bridges);
-            let offline = shard.offline.here().saturating_sub(hidden().filter(|entry| entry.conn.is_none()).count());
-            ((shard.sessions.len() - hidden().count()) as u64, offline as u64)
-        };
+        let of_worker = move |shard: &mut Shard| shard.count_sessions(with_bridges);
         let mut count = Count::default();
-        for worker in 0..self.boxes.iter().len() {
-            let worker = u16::try_from(worker).unwrap_or(0);
+        for worker in self.numbers() {
             let (total, offline) = self.ask(worker, of_worker).await.unwrap_or_default();
             count.total += total;
             count.connected += total.saturating_sub(offline);
@@ -137,7 +131,7 @@ impl Workers {
     /// Ends any session. The dead-letter queue of a bridge goes with it.
     pub async fn delete_session(&self, client_id: &str) -> bool {
         let is_of_bridge =
-            self.on_session(client_id, |shard, slot| shard.sessions.at(slot).is_some_and(Entry::is_bridge));
+            self.on_session(client_id, |shard, slot| shard.sessions().at(slot).is_some_and(Entry::is_bridge));
         if is_of_bridge.await == Some(true) {
             self.end_session(&format!("{client_id}{DEAD_LETTERS}"), true).await;
         }
@@ -148,7 +142,7 @@ impl Workers {
         let kick = move |shard: &mut Shard, slot: u32| {
             shard.begin_turn();
             shard.say_and_drop(slot, mqtt::ReasonCode::AdministrativeAction);
-            if even_of_bridge || !shard.sessions.at(slot).is_some_and(Entry::is_bridge) {
+            if even_of_bridge || !shard.sessions().at(slot).is_some_and(Entry::is_bridge) {
                 shard.end(slot, Metric::SessionDiscarded);
             }
         };
@@ -163,7 +157,7 @@ impl Workers {
         let worker = self.boxes.worker_of(client_id);
         let client_id: Arc<str> = client_id.into();
         let question = move |shard: &mut Shard| {
-            let slot = shard.sessions.find(&client_id)?;
+            let slot = shard.sessions().find(&client_id)?;
             Some(question(shard, slot))
         };
         self.ask(worker, question).await?
@@ -171,7 +165,7 @@ impl Workers {
 
     /// Whether this node has the session of a client, and no other node has taken it over.
     pub async fn has_session(&self, client_id: &str) -> bool {
-        let is_here = |shard: &mut Shard, slot: u32| shard.sessions.at(slot).is_some_and(|entry| !entry.is_departing);
+        let is_here = |shard: &mut Shard, slot: u32| shard.sessions().at(slot).is_some_and(|entry| !entry.is_departing);
         self.on_session(client_id, is_here).await.unwrap_or(false)
     }
 
@@ -194,7 +188,7 @@ impl Workers {
 
     pub(crate) async fn session_owned(&self, client_id: &str) -> Option<(Epoch, Holder)> {
         let owned = |shard: &mut Shard, slot: u32| {
-            let entry = shard.sessions.at(slot)?;
+            let entry = shard.sessions().at(slot)?;
             Some((entry.epoch, holder_of(&entry.identity.principal)))
         };
         self.on_session(client_id, owned).await?
@@ -217,7 +211,7 @@ impl Workers {
         // A registrar must also know the CONNECTs in progress that it has not granted itself. They are read first, because each of
         // them turns into a session.
         let granted = match place {
-            0 => self.ask(worker, |shard| shard.claims.pending.granted()).await,
+            0 => self.ask(worker, |shard| shard.takeovers().pending().granted()).await,
             _ => None,
         };
         let (mut rows, next) = self.page(Some(Cursor { worker, place }), limit, row).await;
@@ -242,11 +236,7 @@ pub(crate) fn client_view(entry: &Entry, shared: &Shared) -> ClientView {
         username: entry.username().map(Into::into),
         peername: connected.map(Connected::peername).or_else(|| last.map(Last::peername)).unwrap_or_default(),
         listener: connected.map(Connected::listener).or_else(|| last.map(Last::listener)).unwrap_or_default(),
-        protocol_level: match session.version() {
-            Version::V31 => 3,
-            Version::V311 => 4,
-            Version::V5 => 5,
-        },
+        protocol_level: entry.protocol_level(),
         clean_start: entry.clean_start,
         keepalive: keepalive.or_else(|| last.map(|last| last.keep_alive)).unwrap_or_default(),
         session_expiry_interval: session.expiry(),

@@ -14,7 +14,7 @@ impl Workers {
     /// Makes all workers use the limits and rewrite rules of `config`, and the current access rules. Keys that need a
     /// restart must have their running values.
     pub async fn reconfigure(&self, config: &Config) {
-        let Some(old) = self.ask(0, |shard| shard.shared.clone()).await else { return }; // the node is stopping
+        let Some(old) = self.ask(0, |shard| shard.shared().clone()).await else { return }; // the node is stopping
         let settings = settings(config, self.queue_troubles.clone());
         let rewrite = Rewrite::new(&config.rewrite, settings.decode);
         let automatic = config.auto_subscribe.iter().map(Automatic::new).collect();

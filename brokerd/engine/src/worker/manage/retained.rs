@@ -46,8 +46,7 @@ impl Workers {
     }
 
     pub async fn hand_changes_over(&self) {
-        for worker in 0..self.boxes.iter().len() {
-            let worker = u16::try_from(worker).unwrap_or(0);
+        for worker in self.numbers() {
             let _ = self.ask(worker, Shard::submit).await; // a worker that has ended has handed over everything
         }
     }

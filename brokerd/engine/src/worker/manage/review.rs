@@ -12,14 +12,13 @@ use crate::worker::workers::Workers;
 impl Workers {
     /// The rules that a worker currently uses, or `None` if it has ended.
     pub async fn rules(&self) -> Option<Arc<Rules>> {
-        self.ask(0, |shard| shard.rules.clone()).await
+        self.ask(0, |shard| shard.policy().clone()).await
     }
 
     /// Makes all workers adopt the current rules, and applies these to all sessions, page by page.
     pub async fn review(&self) -> Reviewed {
         let (mut sum, mut former) = (Reviewed::default(), Vec::new());
-        for worker in 0..self.boxes.iter().len() {
-            let worker = u16::try_from(worker).unwrap_or(0);
+        for worker in self.numbers() {
             let mut place = Some(0);
             while let Some(from) = place {
                 let answer = self.ask(worker, move |shard| (shard.exchange_rules(), shard.review(from))).await;

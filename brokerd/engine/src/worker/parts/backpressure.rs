@@ -1,69 +1,356 @@
-//! Sessions whose queues fill up, and the publishers that wait for them.
+//! Decides which publishers have to wait. Once a client's queue is half full, its publishers wait for their
+//! acknowledgements. At twice the message limit, or three quarters of the byte limit, they are not read either, whatever
+//! their QoS. What they have already sent still joins the queue. A client that hardly reads anything for
+//! `persistence.queue_wait` is slow: nobody waits for it until it has caught up. The session itself drops messages.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use brokerd_base::router::{OnDelivered, Ticket};
+use brokerd_base::router::{Matches, OnDelivered, Outcome, PeerSet, Subscriber, Target, Ticket};
 use mqtt::Time;
+use mqtt::session::QueueLimits;
 use parking_lot::Mutex;
-use platform::hash::HashMap;
+use platform::hash::{HashMap, HashSet};
 
+use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::sessions::timers::Timers;
 
-/// Such sessions of all workers, for publishers.
+/// Minimum milliseconds between checks of a slow session.
+const SLOW_CHECK_INTERVAL: u64 = 10_000;
+
+/// The sessions of all workers for which publishers wait, by worker and slot.
 #[derive(Default)]
 pub(crate) struct AllBacklogs {
     /// Usually 0, and then nobody takes the lock.
-    pub(crate) count: AtomicUsize,
-    pub(crate) sessions: Mutex<HashMap<(u16, u32), WaitingPublishers>>,
-}
-
-impl AllBacklogs {
-    pub(crate) fn count(&self) -> usize {
-        self.count.load(Ordering::Relaxed)
-    }
+    count: AtomicUsize,
+    sessions: Mutex<HashMap<(u16, u32), WaitingPublishers>>,
 }
 
 #[derive(Default)]
 pub(crate) struct WaitingPublishers {
-    pub(crate) is_nearly_full: bool,
+    /// Whether they are not read either.
+    pub(crate) are_paused: bool,
     pub(crate) tickets: Vec<Ticket>,
 }
 
-/// Such sessions of one worker.
-#[derive(Default)]
-pub(crate) struct Backpressure {
-    pub(crate) sessions: HashMap<u32, Flow>,
-    pub(crate) until: Timers,
-    /// Full queues that refuse messages, with the filters of this in the index.
-    pub(crate) full: HashMap<u32, Vec<Arc<str>>>,
-    /// Shared group members with waiting messages, and whether their groups skip them.
-    pub(crate) members: HashMap<SessionHandle, bool>,
-    /// Sessions whose queues grew in this turn, and whether they are half full.
-    pub(crate) to_watch: Vec<(u32, bool)>,
+/// A session's queue at one moment.
+#[derive(Clone, Copy)]
+pub(crate) struct QueueState {
+    pub(crate) messages: usize,
+    pub(crate) bytes: usize,
+    /// All messages that the client has got.
+    pub(crate) delivered: u64,
 }
 
-pub(crate) struct Flow {
+impl QueueState {
+    pub(crate) fn of(entry: &Entry) -> Self {
+        let (_, _, messages, bytes) = entry.session.depths();
+        Self { messages, bytes, delivered: entry.history.delivered }
+    }
+
+    pub(crate) const fn has_quarters(self, quarters: usize, limits: &QueueLimits) -> bool {
+        self.messages * 4 >= limits.depth * quarters || self.bytes * 4 >= limits.bytes * quarters
+    }
+
+    /// `delivered` after half of the waiting messages. These count as at least 1, and at most a quarter of the limit.
+    fn goal(self, limits: &QueueLimits) -> u64 {
+        self.delivered + (self.messages.min(limits.depth / 2) as u64).div_ceil(2).max(1)
+    }
+}
+
+/// What the worker has to do for a session.
+#[derive(Default)]
+#[must_use]
+pub(crate) struct FlowChange {
+    /// Whether its queue may exceed the limits from now on, because publishers wait for it.
+    pub(crate) is_flowing: Option<bool>,
+    pub(crate) released: WaitingPublishers,
+}
+
+struct Backlog {
     /// When to check the session again. Timers with another time are stale.
-    pub(crate) until: Time,
+    until: Time,
     /// How many messages it must have been sent by then, so that publishers continue to wait.
-    pub(crate) due: u64,
-    /// Bytes taken since the last check. This counts too, because large messages are few.
-    pub(crate) taken: usize,
-    /// Whether the session is slow, so that no publisher waits for it.
-    pub(crate) is_slow: bool,
-    pub(crate) held: Vec<Arc<OnDelivered>>,
+    goal: u64,
+    /// Bytes written since the last check. This counts too, because large messages are few.
+    written: usize,
+    /// Whether no publisher waits for the session.
+    is_slow: bool,
+    /// Deliveries from other nodes that wait for it.
+    receipts: Vec<Arc<OnDelivered>>,
+}
+
+#[derive(Default)]
+pub(crate) struct Backpressure {
+    worker: u16,
+    all: Arc<AllBacklogs>,
+    backlogs: HashMap<u32, Backlog>,
+    checks: Timers,
+    /// Full queues that refuse messages, with their filters in the index.
+    refusing: HashMap<u32, Vec<Arc<str>>>,
+    /// The connection that has published to a full queue while its packets were processed.
+    to_pause: Option<u32>,
+    /// Connections that are not read until there is room.
+    paused: HashSet<SessionHandle>,
+    /// The paused publishers that wait for the queues of these peers. Room anywhere else does not help them.
+    feeders: HashMap<SessionHandle, PeerSet>,
+    /// Whether a message has entered a peer's full queue. The outputs of rules have no connection of their own.
+    has_fed_full_peer: bool,
 }
 
 impl Backpressure {
-    pub(crate) fn took(&mut self, slot: u32, bytes: usize) {
-        if let Some(flow) = self.sessions.get_mut(&slot) {
-            flow.taken += bytes;
+    pub(crate) fn new(worker: u16, all: Arc<AllBacklogs>) -> Self {
+        Self { worker, all, ..Self::default() }
+    }
+
+    /// Whether no session of this worker has a backlog or refuses messages.
+    #[inline]
+    pub(crate) fn is_idle(&self) -> bool {
+        self.backlogs.is_empty() && self.refusing.is_empty()
+    }
+
+    #[inline]
+    pub(crate) fn backlogs_of_node(&self) -> usize {
+        self.all.count.load(Ordering::Relaxed)
+    }
+
+    /// Returns the receivers for which a publisher must wait. Also pauses `publisher` if one of them is nearly full.
+    pub(crate) fn awaited_receivers(&mut self, matches: &Matches, publisher: Option<u32>) -> Vec<(u16, u32)> {
+        let members = matches.shared.iter().filter_map(|chosen| match &chosen.target {
+            Target::Here(member) => Some(member),
+            Target::There(_) => None,
+        });
+        let (sessions, mut awaited) = (self.all.sessions.lock(), Vec::new());
+        for key in matches.local.iter().chain(members).map(|it| (it.worker, it.session)) {
+            let Some(waiting) = sessions.get(&key) else { continue };
+            awaited.push(key);
+            self.to_pause = publisher.filter(|_| waiting.are_paused).or(self.to_pause);
+        }
+        awaited
+    }
+
+    /// Makes a publication wait for these sessions. Returns the confirmations of those that have caught up meanwhile.
+    pub(crate) fn wait_for(&self, awaited: &[(u16, u32)], ticket: Ticket) -> Vec<(u64, Outcome)> {
+        let (mut sessions, mut confirmed) = (self.all.sessions.lock(), Vec::new());
+        for key in awaited {
+            match sessions.get_mut(key) {
+                Some(waiting) => waiting.tickets.push(ticket),
+                None => confirmed.push((ticket.token, Outcome::Done)),
+            }
+        }
+        confirmed
+    }
+
+    /// The same for publishers on other nodes, which wait for `done`.
+    pub(crate) fn hold_for(&mut self, subscribers: &[Subscriber], done: Option<&Arc<OnDelivered>>) {
+        let Some(done) = done.filter(|_| !self.is_idle()) else { return };
+        for subscriber in subscribers {
+            if let Some(backlog) = self.backlogs.get_mut(&subscriber.session).filter(|it| !it.is_slow) {
+                backlog.receipts.push(done.clone());
+            }
         }
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
-        self.sessions.is_empty() && self.full.is_empty()
+    pub(crate) fn note_written(&mut self, slot: u32, bytes: usize) {
+        if let Some(backlog) = self.backlogs.get_mut(&slot) {
+            backlog.written += bytes;
+        }
+    }
+
+    /// Follows a change of a connected client's queue. `wait` is `persistence.queue_wait` in milliseconds.
+    pub(crate) fn update(
+        &mut self,
+        session: SessionHandle,
+        queue: QueueState,
+        limits: &QueueLimits,
+        wait: u64,
+        now: Time,
+    ) -> Option<FlowChange> {
+        let key = (self.worker, session.slot);
+        match self.backlogs.get(&session.slot) {
+            None if queue.has_quarters(2, limits) && wait > 0 => {
+                let (until, goal) = (now.after_millis(wait), queue.goal(limits));
+                self.backlogs.insert(key.1, Backlog { until, goal, written: 0, is_slow: false, receipts: Vec::new() });
+                self.checks.set(until, session);
+                self.all.sessions.lock().insert(key, WaitingPublishers::default());
+                self.all.count.fetch_add(1, Ordering::Relaxed);
+            }
+            Some(_) if !queue.has_quarters(1, limits) => return self.end_backlog(session.slot),
+            Some(it) if !it.is_slow && (queue.messages >= limits.depth * 2 || queue.bytes * 4 >= limits.bytes * 3) => {
+                self.all.sessions.lock().entry(key).and_modify(|waiting| waiting.are_paused = true);
+            }
+            _ => {}
+        }
+        None
+    }
+
+    /// A session has caught up, or lost its connection.
+    pub(crate) fn end_backlog(&mut self, slot: u32) -> Option<FlowChange> {
+        Some(match self.backlogs.remove(&slot)?.is_slow {
+            true => FlowChange { is_flowing: Some(true), ..FlowChange::default() },
+            false => FlowChange { is_flowing: None, released: self.release_publishers(slot) },
+        })
+    }
+
+    pub(crate) fn first_check(&self) -> Option<Time> {
+        self.checks.first()
+    }
+
+    /// The next session that is due for a check, and has not kept up. `queue_of` takes a slot.
+    pub(crate) fn next_slow(
+        &mut self,
+        queue_of: impl Fn(u32) -> Option<QueueState>,
+        limits: &QueueLimits,
+        wait: u64,
+        now: Time,
+    ) -> Option<(u32, FlowChange)> {
+        loop {
+            let (until, session) = self.checks.pop_due(now)?;
+            let backlog = self.backlogs.get_mut(&session.slot).filter(|backlog| backlog.until == until);
+            let Some((backlog, queue)) = backlog.zip(queue_of(session.slot)) else { continue };
+            let written = std::mem::take(&mut backlog.written);
+            let keeps_up = !backlog.is_slow && (queue.delivered >= backlog.goal || written >= limits.bytes / 4);
+            // A slow client is checked again too, so that its alarm stays.
+            backlog.until = now.after_millis(if keeps_up { wait } else { wait.max(SLOW_CHECK_INTERVAL) });
+            self.checks.set(backlog.until, session);
+            if keeps_up {
+                backlog.goal = queue.goal(limits);
+            } else if std::mem::replace(&mut backlog.is_slow, true) {
+                return Some((session.slot, FlowChange::default()));
+            } else {
+                backlog.receipts = Vec::new();
+                let released = self.release_publishers(session.slot);
+                return Some((session.slot, FlowChange { is_flowing: Some(false), released }));
+            }
+        }
+    }
+
+    fn release_publishers(&self, slot: u32) -> WaitingPublishers {
+        let waiting = self.all.sessions.lock().remove(&(self.worker, slot));
+        waiting.inspect(|_| _ = self.all.count.fetch_sub(1, Ordering::Relaxed)).unwrap_or_default()
+    }
+
+    pub(crate) fn is_refusing(&self, slot: u32) -> bool {
+        self.refusing.contains_key(&slot)
+    }
+
+    pub(crate) fn begin_refusing(&mut self, slot: u32, filters: Vec<Arc<str>>) {
+        self.refusing.insert(slot, filters);
+    }
+
+    /// Returns the filters to remove from the index.
+    pub(crate) fn end_refusing(&mut self, slot: u32) -> Option<Vec<Arc<str>>> {
+        self.refusing.remove(&slot)
+    }
+
+    /// The connection to pause after its present packets.
+    pub(crate) const fn to_pause(&self) -> Option<u32> {
+        self.to_pause
+    }
+
+    pub(crate) const fn set_to_pause(&mut self, slot: Option<u32>) {
+        self.to_pause = slot;
+    }
+
+    /// A publisher has fed the full queue of one of these peers.
+    pub(crate) fn add_feeder(&mut self, publisher: Option<SessionHandle>, peers: PeerSet) {
+        (self.to_pause, self.has_fed_full_peer) = (publisher.map(|session| session.slot), true);
+        self.feeders.extend(publisher.map(|session| (session, peers)));
+    }
+
+    /// Whether [`Self::add_feeder`] was called since the last call of this method.
+    pub(crate) fn take_fed_full_peer(&mut self) -> bool {
+        std::mem::take(&mut self.has_fed_full_peer)
+    }
+
+    /// Whether this connection has published to a full queue since the last call.
+    #[inline]
+    pub(crate) fn must_pause(&mut self, slot: u32) -> bool {
+        self.to_pause.take() == Some(slot)
+    }
+
+    pub(crate) fn pause(&mut self, session: SessionHandle) {
+        self.paused.insert(session);
+    }
+
+    pub(crate) fn forget(&mut self, session: SessionHandle) {
+        self.paused.remove(&session);
+    }
+
+    #[cfg(test)]
+    pub(crate) fn paused(&self) -> usize {
+        self.paused.len()
+    }
+
+    /// Calls `resume` for each paused publisher, unless it has fed peers that are still congested.
+    pub(crate) fn resume_all(&mut self, is_congested: impl Fn(PeerSet) -> bool, mut resume: impl FnMut(SessionHandle)) {
+        self.feeders.retain(|session, peers| self.paused.contains(session) && is_congested(*peers));
+        for session in std::mem::take(&mut self.paused) {
+            if self.feeders.contains_key(&session) { self.pause(session) } else { resume(session) }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+
+    use brokerd_base::router::PeerSlot;
+
+    use super::*;
+    use crate::worker::parts::testing;
+
+    const READER: SessionHandle = SessionHandle { slot: 0, incarnation: 1 };
+    const TICKET: Ticket = Ticket { worker: 0, token: 7 };
+
+    const fn queue(messages: usize, delivered: u64) -> QueueState {
+        QueueState { messages, bytes: 0, delivered }
+    }
+
+    /// The reader's queue is half full, and one publication waits for it.
+    fn with_backlog() -> (Backpressure, QueueLimits, Matches) {
+        let (mut backpressure, mut matches) = (Backpressure::default(), Matches::default());
+        let limits = QueueLimits { depth: 100, ..testing::settings().session.queue };
+        matches.local.push(testing::subscriber(READER.slot));
+        assert!(backpressure.update(READER, queue(49, 0), &limits, 1000, Time(0)).is_none() && backpressure.is_idle());
+        assert!(backpressure.update(READER, queue(50, 0), &limits, 1000, Time(0)).is_none());
+        let awaited = backpressure.awaited_receivers(&matches, Some(1));
+        assert!(
+            awaited.len() == 1 && backpressure.wait_for(&awaited, TICKET).is_empty() && !backpressure.must_pause(1)
+        );
+        (backpressure, limits, matches)
+    }
+
+    #[test]
+    fn publishers_pause_at_twice_the_limit_and_resume_below_a_quarter() {
+        let (mut backpressure, limits, matches) = with_backlog();
+        assert!(backpressure.update(READER, queue(200, 0), &limits, 1000, Time(1)).is_none());
+        backpressure.awaited_receivers(&matches, Some(1));
+        assert!(backpressure.must_pause(1));
+        assert!(backpressure.update(READER, queue(25, 175), &limits, 1000, Time(2)).is_none());
+        let released = backpressure.update(READER, queue(24, 176), &limits, 1000, Time(3)).unwrap().released;
+        assert_eq!((released.tickets.len(), released.are_paused, backpressure.backlogs_of_node()), (1, true, 0));
+    }
+
+    #[test]
+    fn nobody_waits_for_a_reader_that_misses_its_goal() {
+        let (mut backpressure, limits, matches) = with_backlog();
+        assert!(backpressure.next_slow(|_| Some(queue(50, 25)), &limits, 1000, Time(1000)).is_none());
+        let (_, change) = backpressure.next_slow(|_| Some(queue(50, 49)), &limits, 1000, Time(2000)).unwrap();
+        assert_eq!((change.is_flowing, change.released.tickets.len()), (Some(false), 1));
+        assert!(backpressure.awaited_receivers(&matches, None).is_empty());
+        assert_eq!(backpressure.end_backlog(READER.slot).unwrap().is_flowing, Some(true));
+    }
+
+    #[test]
+    fn feeder_of_a_full_peer_stays_paused_until_that_peer_has_room() {
+        let (mut backpressure, mut resumed) = (Backpressure::default(), Vec::new());
+        backpressure.add_feeder(Some(READER), PeerSet::default().with(PeerSlot(1)));
+        [READER, SessionHandle { slot: 1, ..READER }].into_iter().for_each(|session| backpressure.pause(session));
+        for is_congested in [true, false] {
+            backpressure.resume_all(|_| is_congested, |session| resumed.push((is_congested, session.slot)));
+        }
+        assert_eq!(resumed, [(true, 1), (false, 0)]);
     }
 }

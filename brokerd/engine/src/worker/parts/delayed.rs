@@ -1,4 +1,5 @@
-//! Delayed messages of a worker, and the node's limits for them.
+//! Delayed publications to `$delayed/<seconds>/<topic>`. The receiving worker holds a message until it is due. The
+//! limits apply to the whole node.
 
 use std::cmp::Ordering;
 use std::collections::BinaryHeap;
@@ -11,67 +12,33 @@ use brokerd_base::time::wall_millis;
 use mqtt::{Message, MessageId, Time, topic};
 use platform::hash::HashSet;
 
+use crate::worker::parts::client_log::limit_texts::allows;
+
 /// The longest delay, 497 days as in EMQX. A larger number is a time in seconds since 1970.
 const MAX_VALUE: u64 = 42_949_670;
 /// How many milliseconds due messages wait for room in the store. After that they are published anyway, because they
 /// may be what fills the store.
-pub(crate) const WAIT_LIMIT: u64 = 60_000;
+const WAIT_LIMIT: u64 = 60_000;
 /// Stands for the client id in delayed messages of operators, to whom no rules apply. No client has an empty id.
 pub(crate) const OPERATOR: &str = "";
 
 /// The delayed messages of all workers together.
 #[derive(Debug, Default)]
 pub(crate) struct DelayedBudget {
-    pub(crate) messages: AtomicUsize,
-    pub(crate) bytes: AtomicUsize,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct DelayLimits {
-    pub(crate) messages: usize,
-    pub(crate) bytes: usize,
+    messages: AtomicUsize,
+    bytes: AtomicUsize,
 }
 
 impl DelayedBudget {
     pub(crate) fn messages(&self) -> usize {
         self.messages.load(Relaxed)
     }
+}
 
-    pub(crate) fn bytes(&self) -> usize {
-        self.bytes.load(Relaxed)
-    }
-
-    /// Reserves room for a message. Returns false if there is none.
-    pub(crate) fn take(&self, size: usize, limits: DelayLimits) -> bool {
-        let has_room = self.messages.fetch_add(1, Relaxed) < limits.messages && self.has_bytes(size, limits.bytes);
-        if !has_room {
-            self.messages.fetch_sub(1, Relaxed);
-        }
-        has_room
-    }
-
-    pub(crate) fn has_room(&self, size: usize, limits: DelayLimits) -> bool {
-        self.messages.load(Relaxed) < limits.messages && self.bytes.load(Relaxed).saturating_add(size) <= limits.bytes
-    }
-
-    fn has_bytes(&self, size: usize, most: usize) -> bool {
-        let fits = self.bytes.fetch_add(size, Relaxed).saturating_add(size) <= most;
-        if !fits {
-            self.bytes.fetch_sub(size, Relaxed);
-        }
-        fits
-    }
-
-    /// Reserves room for a message that was accepted earlier, even beyond the limits.
-    pub(crate) fn take_over(&self, size: usize) {
-        self.messages.fetch_add(1, Relaxed);
-        self.bytes.fetch_add(size, Relaxed);
-    }
-
-    pub(crate) fn give_back(&self, size: usize) {
-        self.messages.fetch_sub(1, Relaxed);
-        self.bytes.fetch_sub(size, Relaxed);
-    }
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct DelayLimits {
+    pub(crate) messages: usize,
+    pub(crate) bytes: usize,
 }
 
 /// A delayed message with its publisher, whose rights are checked again when the message is due.
@@ -109,30 +76,14 @@ impl Ord for DelayedMessage {
 
 #[derive(Default)]
 pub(crate) struct DelayedMessages {
-    pub(crate) heap: BinaryHeap<DelayedMessage>,
-    pub(crate) last_number: u64,
+    budget: Arc<DelayedBudget>,
+    heap: BinaryHeap<DelayedMessage>,
+    last_number: u64,
     /// Messages taken from the store, so that none is taken twice.
-    pub(crate) taken_up: HashSet<MessageId>,
+    restored: HashSet<MessageId>,
     /// Since when due messages wait for room in the store, and when to check again.
-    pub(crate) full_since: Option<Time>,
-    pub(crate) not_before: Time,
-}
-
-impl DelayedMessages {
-    pub(crate) fn first(&self) -> Option<Time> {
-        self.heap.peek().map(|held| held.at.max(self.not_before))
-    }
-
-    pub(crate) fn pop_due(&mut self, now: Time) -> Option<DelayedMessage> {
-        if self.first()? > now {
-            return None;
-        }
-        let held = self.heap.pop();
-        if self.heap.is_empty() {
-            self.heap = BinaryHeap::new(); // free the memory
-        }
-        held
-    }
+    full_since: Option<Time>,
+    not_before: Time,
 }
 
 /// The topic to which `name` publishes later. `None` if `name` is no valid `$delayed/...`, or the time is too far away.
@@ -148,17 +99,179 @@ pub(crate) fn parse_delay(name: &str, now: u64) -> Option<(u64, &str)> {
     (delay <= MAX_VALUE).then_some((delay, inner))
 }
 
+impl DelayedMessages {
+    pub(crate) fn new(budget: Arc<DelayedBudget>) -> Self {
+        Self { budget, ..Self::default() }
+    }
+
+    pub(crate) fn has_room(&self, size: usize, limits: DelayLimits) -> bool {
+        self.budget.messages() < limits.messages && self.budget.bytes.load(Relaxed).saturating_add(size) <= limits.bytes
+    }
+
+    /// Reserves room for a new message. An error describes the limit that the node has reached.
+    pub(crate) fn reserve(&self, size: usize, limits: DelayLimits) -> Result<(), String> {
+        let (messages, bytes) = self.charge(size);
+        if messages < limits.messages && bytes.saturating_add(size) <= limits.bytes {
+            return Ok(());
+        }
+        self.release(size);
+        Err(match messages >= limits.messages {
+            true => allows(&format!("{messages} messages are delayed"), "mqtt.max_delayed", limits.messages as u64),
+            false => {
+                let what = format!("{bytes} bytes are delayed, one more message has {size}");
+                allows(&what, "mqtt.max_delayed_bytes", limits.bytes as u64)
+            }
+        })
+    }
+
+    /// Counts a message that was accepted earlier, even beyond the limits. Returns the former messages and bytes.
+    pub(crate) fn charge(&self, size: usize) -> (usize, usize) {
+        (self.budget.messages.fetch_add(1, Relaxed), self.budget.bytes.fetch_add(size, Relaxed))
+    }
+
+    pub(crate) fn release(&self, size: usize) {
+        self.budget.messages.fetch_sub(1, Relaxed);
+        self.budget.bytes.fetch_sub(size, Relaxed);
+    }
+
+    pub(crate) fn push(&mut self, at: Time, message: Message, client_id: Arc<str>, identity: Identity) {
+        self.last_number += 1;
+        self.heap.push(DelayedMessage {
+            at,
+            number: self.last_number,
+            message,
+            client_id,
+            identity,
+            is_allowed: false,
+        });
+    }
+
+    pub(crate) fn put_back(&mut self, message: DelayedMessage) {
+        self.heap.push(message);
+    }
+
+    pub(crate) fn first(&self) -> Option<Time> {
+        self.heap.peek().map(|held| held.at.max(self.not_before))
+    }
+
+    pub(crate) fn pop_due(&mut self, now: Time) -> Option<DelayedMessage> {
+        if self.first()? > now {
+            return None;
+        }
+        let held = self.heap.pop();
+        if self.heap.is_empty() {
+            self.heap = BinaryHeap::new(); // free the memory
+        }
+        held
+    }
+
+    pub(crate) fn pause_until(&mut self, until: Time) {
+        self.not_before = self.not_before.max(until);
+    }
+
+    /// Pauses due messages while the store is full, because offline sessions would miss them. All of them wait, so that
+    /// their order is kept.
+    pub(crate) fn pause_for_store(&mut self, now: Time, is_full: impl FnOnce() -> bool) {
+        if self.first().is_none_or(|first| first > now) {
+            return;
+        }
+        if !is_full() {
+            self.full_since = None;
+        } else if now.since(*self.full_since.get_or_insert(now)) < WAIT_LIMIT {
+            self.not_before = now.after_secs(1);
+        }
+    }
+
+    /// Notes that the store has a message. Returns false if that was known.
+    pub(crate) fn add_restored(&mut self, id: MessageId) -> bool {
+        self.restored.insert(id)
+    }
+
+    pub(crate) fn is_restored(&self, id: MessageId) -> bool {
+        self.restored.contains(&id)
+    }
+
+    pub(crate) fn forget_restored(&mut self, id: MessageId) {
+        self.restored.remove(&id);
+    }
+
+    /// Makes the restored messages older, and calls `save` for each of them.
+    pub(crate) fn age(&mut self, millis: u64, mut save: impl FnMut(&DelayedMessage)) {
+        for mut held in std::mem::take(&mut self.heap) {
+            if self.is_restored(held.message.id) {
+                held.at = held.at.before_millis(millis);
+                held.message.expires_at = held.message.expires_at.map(|at| at.before_millis(millis));
+                save(&held);
+            }
+            self.heap.push(held);
+        }
+    }
+
+    /// Drops the messages that `is_dropped` selects, and returns their ids.
+    pub(crate) fn drop_where(&mut self, mut is_dropped: impl FnMut(&DelayedMessage) -> bool) -> Vec<MessageId> {
+        let mut dropped = Vec::new();
+        self.heap.retain(|held| {
+            !is_dropped(held) || {
+                dropped.push((held.message.id, held.message.heap_size()));
+                false
+            }
+        });
+        dropped.into_iter().inspect(|(_, size)| self.release(*size)).map(|(id, _)| id).collect()
+    }
+
+    pub(crate) fn clear(&mut self) {
+        self.restored.clear();
+        self.drop_where(|_| true);
+    }
+}
+
 #[cfg(test)]
 mod tests {
+    #![allow(clippy::unwrap_used)]
+
     use super::*;
+    use crate::worker::parts::testing;
+
+    fn push(delayed: &mut DelayedMessages, at: u64, topic: &str) {
+        delayed.push(Time(at), Message::new(topic, &[], b""), "pump".into(), testing::anonymous());
+    }
 
     #[test]
-    fn the_budget_holds_in_messages_and_in_bytes() {
-        let (budget, limits) = (DelayedBudget::default(), DelayLimits { messages: 2, bytes: 100 });
-        assert!(budget.take(60, limits) && !budget.take(41, limits) && budget.take(40, limits));
-        assert!(!budget.take(0, limits), "two are held");
-        budget.give_back(60);
-        assert_eq!(budget.messages(), 1);
-        assert!(!budget.take(61, limits) && budget.take(60, limits));
+    fn budget_limits_messages_and_bytes_of_all_workers() {
+        let (first, limits) = (DelayedMessages::default(), DelayLimits { messages: 2, bytes: 100 });
+        let second = DelayedMessages::new(first.budget.clone());
+        assert!(first.reserve(60, limits).is_ok());
+        assert!(second.reserve(41, limits).unwrap_err().contains("`mqtt.max_delayed_bytes` allows 100"));
+        assert!(second.reserve(40, limits).is_ok());
+        assert!(first.reserve(0, limits).unwrap_err().starts_with("2 messages"));
+        first.release(60);
+        assert!(!first.has_room(61, limits) && first.has_room(60, limits));
+    }
+
+    #[test]
+    fn full_store_delays_due_messages_in_order_up_to_a_limit() {
+        let mut delayed = DelayedMessages::default();
+        [(5, "second"), (5, "third"), (1, "first")].into_iter().for_each(|(at, topic)| push(&mut delayed, at, topic));
+        for (now, expected) in [(10, &[][..]), (10 + WAIT_LIMIT, &["first", "second", "third"])] {
+            delayed.pause_for_store(Time(now), || true);
+            let due: Vec<_> = std::iter::from_fn(|| delayed.pop_due(Time(now))).collect();
+            assert_eq!(due.iter().map(|it| it.message.topic()).collect::<Vec<_>>(), expected);
+        }
+    }
+
+    #[test]
+    fn delay_is_in_seconds_or_up_to_a_time() {
+        let now = 1_700_000_000;
+        for (name, expected) in [
+            ("$delayed/0/a", Some((0, "a"))),
+            ("$delayed/15/a/b", Some((15, "a/b"))),
+            ("$delayed/42949670/a", Some((42_949_670, "a"))),
+            ("$delayed/1700000060/a", Some((60, "a"))),
+            ("$delayed/1600000000/a", Some((0, "a"))),
+            ("$delayed/1800000000/a", None),
+            ("$delayed/99999999999999999999/a", None),
+        ] {
+            assert_eq!(parse_delay(name, now), expected, "{name}");
+        }
     }
 }

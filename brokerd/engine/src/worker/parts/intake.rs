@@ -13,7 +13,6 @@ use crate::worker::sessions::connection::Conn;
 use crate::worker::sessions::partials::{Holder, Partials, Ticket};
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::sessions::timers::Timers;
-use crate::worker::shard::Shard;
 
 const BUFFER: usize = 64 * 1024;
 /// Maximum number of closing sockets per worker. Further ones are closed at once.
@@ -97,10 +96,10 @@ pub(crate) struct PreConnectMemory {
 }
 
 impl PreConnectMemory {
-    pub(crate) fn of(shard: &mut Shard) -> Self {
-        let mut this = Self { partials: shard.intake.partials.clone(), sent_away: Arc::default(), ticket: None };
+    /// The caller must close the connections with the oldest packets afterwards.
+    pub(crate) fn new(intake: &Intake) -> Self {
+        let mut this = Self { partials: intake.partials.clone(), sent_away: Arc::default(), ticket: None };
         this.hold(0);
-        shard.close_oldest_partials();
         this
     }
 

@@ -14,4 +14,6 @@ pub(crate) mod presence;
 pub(crate) mod rule_runner;
 pub(crate) mod sent_wills;
 pub(crate) mod takeover;
+#[cfg(test)]
+pub(crate) mod testing;
 pub(crate) mod tracer;

@@ -1,15 +1,21 @@
-//! The rules that a worker runs, and the steps that they have taken for a client in this turn.
+//! Runs the rules for a message or an event. All outputs are computed first, and have no effect until the worker routes
+//! them.
 
 use std::sync::Arc;
 
+use brokerd_access::auth::{Identity, Principal};
+use brokerd_base::metrics::{Counters, Metric};
 use brokerd_base::registry::ClientEvent;
 use brokerd_base::rulebook::Active;
-use mqtt::Time;
-use rules::{Context, Event, Output};
+use brokerd_base::time::wall_millis;
+use brokerd_base::trace::{About, Traces};
+use mqtt::publisher::Publisher;
+use mqtt::{Message, ReasonCode, Receipt, Time, codec};
+use rules::{Context, Destination, Event, Input, Limits, Outcome, Output, Publication, Verdict};
 use serde_json::{Value, json};
 
 use crate::worker::parts::presence::NODE_FAILED;
-use crate::worker::sessions::table::SessionHandle;
+use crate::worker::sessions::table::{SessionHandle, Sessions};
 
 /// Well below the steps of a rule, so that two expensive messages never share a turn.
 const STEPS_OF_TURN: usize = rules::MAX_STEPS / 4;
@@ -17,22 +23,25 @@ const STEPS_OF_TURN: usize = rules::MAX_STEPS / 4;
 /// may have this id.
 pub(crate) const RULE: &str = rules::TOPIC_PREFIX;
 
-#[derive(Default)]
 pub(crate) struct RuleRunner {
-    pub(crate) active: Option<Arc<Active>>,
-    /// Whether events of clients are published. That goes on after the last event rule is removed, because other nodes hold
-    /// the last events of the connected clients.
-    pub(crate) has_events: bool,
-    /// Whether a clean start is closing the earlier connection of its client.
-    pub(crate) is_discarding: bool,
+    active: Option<Arc<Active>>,
     /// The last client with its turn, and its steps. A worker handles the packets of one read in a row.
     spent: Option<((Option<SessionHandle>, Time), usize)>,
+    worker: u16,
+    node: Arc<str>,
+    counters: Arc<Counters>,
+    traces: Arc<Traces>,
 }
 
 impl RuleRunner {
-    pub(crate) fn follow(&mut self, active: Option<Arc<Active>>, has_presence: bool) {
-        self.has_events |= has_presence || active.as_ref().is_some_and(|active| active.has_events());
+    pub(crate) const fn new(worker: u16, node: Arc<str>, counters: Arc<Counters>, traces: Arc<Traces>) -> Self {
+        Self { active: None, spent: None, worker, node, counters, traces }
+    }
+
+    /// Returns whether these rules need events about clients.
+    pub(crate) fn follow(&mut self, active: Option<Arc<Active>>) -> bool {
         self.active = active;
+        self.active.as_ref().is_some_and(|active| active.has_events())
     }
 
     /// Returns whether the other packets of this client must wait for the next turn. `None` stands for all senders
@@ -41,6 +50,137 @@ impl RuleRunner {
         let steps = steps + self.spent.filter(|(last, _)| *last == client).map_or(0, |(_, steps)| steps);
         self.spent = (steps < STEPS_OF_TURN).then_some((client, steps));
         self.spent.is_none()
+    }
+
+    #[inline]
+    pub(crate) fn may_match(&self, topic: &str, is_of_bridge: impl Fn() -> bool) -> bool {
+        self.active
+            .as_ref()
+            .is_some_and(|active| active.set.may_match(topic, is_of_bridge) || !active.trials.is_empty())
+    }
+
+    /// Returns the result and the number of steps. Without a result, the message goes on as without rules.
+    pub(crate) fn run(
+        &self,
+        sessions: &Sessions,
+        message: &Message,
+        topic: &str,
+        sender: Sender<'_>,
+        limits: &codec::Limits,
+        now: Time,
+    ) -> (Option<Box<Ruled>>, usize) {
+        let entry = if let Sender::Connected(slot) = sender { sessions.at(slot) } else { None };
+        let (client, port) = match sender {
+            Sender::Absent(client_id, identity) => (Some((client_id, identity)), None),
+            _ => (
+                entry.map(|entry| (&**entry.session.client_id(), &entry.identity)),
+                entry.and_then(|entry| Some(entry.conn.as_ref()?.connected.peer().port())),
+            ),
+        };
+        let username = |identity| entry.map_or(Principal::name(identity), |entry| entry.username());
+        let publication = Publication {
+            message,
+            topic,
+            id: Receipt::new(message.id, message.qos, 0).id,
+            publisher: client.map(|(client_id, it)| Publisher { client_id, username: username(&it.principal) }),
+            ip: client.map(|(_, identity)| identity.ip()),
+            port,
+            bridge: client.filter(|(_, it)| it.principal.is_bridge()).and_then(|(id, _)| id.strip_prefix("$bridge/")),
+            at: wall_millis(),
+            expires_in: message.seconds_left(now),
+            node: &self.node,
+        };
+        self.evaluate(Input::Message(&publication), limits, publication.at)
+    }
+
+    pub(crate) fn run_event(&self, event: &Context, limits: &codec::Limits) -> (Option<Box<Ruled>>, usize) {
+        self.evaluate(Input::Context(event), limits, wall_millis())
+    }
+
+    /// Returns an output if it has to be routed. One for the console goes to the log.
+    pub(crate) fn take_routable(&self, active: &Active, output: Output) -> Option<Output> {
+        let (rule, payload) = (output.rule, output.message.payload());
+        match output.destination {
+            Destination::Nowhere => self.count_failed(active, rule),
+            Destination::Console if active.stats[rule].may_log(wall_millis()) => {
+                const MAX_BYTES: usize = 2048;
+                let row = String::from_utf8_lossy(&payload[..payload.len().min(MAX_BYTES)]);
+                tracing::info!(rule = active.set.rules()[rule].id(), row = &*row, "a rule has a row");
+            }
+            Destination::Console => active.stats[rule].note_failed_action(self.worker),
+            _ => {
+                self.counters.inc(Metric::RulesOutputs);
+                return Some(output);
+            }
+        }
+        None
+    }
+
+    /// Returns the result, and the number of steps.
+    fn evaluate(&self, input: Input<'_>, decode: &codec::Limits, now: u64) -> (Option<Box<Ruled>>, usize) {
+        let Some(active) = &self.active else { return (None, 0) };
+        let limits = Limits {
+            max_packet_size: decode.max_packet_size as usize,
+            max_topic_len: decode.max_topic_len,
+            max_topic_levels: decode.max_topic_levels,
+        };
+        let mut observe = |place: usize, verdict: Verdict<'_>| {
+            let rule = active.set.rules()[place].id();
+            self.counters.inc(Metric::RulesMatched);
+            self.counters.add(Metric::RulesFailed, matches!(verdict, Verdict::Failed(_)).into());
+            if active.stats[place].note(self.worker, verdict, input.topic(), now)
+                && let Verdict::Failed(failure) = verdict
+            {
+                tracing::warn!(rule, error = %failure, "a rule has failed; `brokerctl rules show` lists further failures");
+            }
+            if self.traces.are_on() {
+                self.trace_rule(rule, input, verdict);
+            }
+        };
+        let Outcome { outputs, rejected_by, steps, .. } = active.set.run(input, &self.node, limits, &mut observe);
+        let (steps, is_rejected) = (
+            steps + active.trials.iter().map(|trial| trial.run(input, limits, now)).sum::<usize>(),
+            rejected_by.is_some(),
+        );
+        if is_rejected {
+            self.counters.inc(Metric::MessagesDropped);
+            self.counters.inc(Metric::DroppedRejected);
+        }
+        (
+            (is_rejected || !outputs.is_empty())
+                .then(|| Box::new(Ruled { active: active.clone(), outputs, is_rejected })),
+            steps,
+        )
+    }
+
+    #[cold]
+    fn trace_rule(&self, rule: &str, input: Input<'_>, verdict: Verdict<'_>) {
+        let (publisher, topic) = (input.publisher(), Some(input.topic()).filter(|topic| !topic.is_empty()));
+        let (client, user) = (publisher.map(|it| it.client_id), publisher.and_then(|it| it.username));
+        self.traces.tell(&About { client, user, topic, ..About::default() }, "rule", |fields| {
+            fields.text_if("topic", topic);
+            fields.text("rule", rule);
+            match verdict {
+                Verdict::Passed { actions } => fields.text("result", format!("passed, with {actions} actions")),
+                Verdict::NoResult => fields.text("result", "no result"),
+                Verdict::Failed(failure) => fields.text("result", format!("failed: {failure}")),
+            }
+        });
+    }
+
+    /// No publisher learns of this output, so it raises the rule's alarm.
+    pub(crate) fn note_lost(&self, active: &Active, rule: usize, output: &Message, reason: ReasonCode) {
+        self.count_failed(active, rule);
+        active.stats[rule].note_error(
+            &format_args!("an output was dropped: {}", reason.text()),
+            output.topic(),
+            wall_millis(),
+        );
+    }
+
+    pub(crate) fn count_failed(&self, active: &Active, rule: usize) {
+        self.counters.inc(Metric::RulesOutputsDropped);
+        active.stats[rule].note_failed_action(self.worker);
     }
 }
 
@@ -85,4 +225,52 @@ pub(crate) fn event_contexts(event: &ClientEvent, id: u128) -> Vec<Context> {
         Context { fields, payload: None, seed: id ^ number << 96 }
     };
     own.into_iter().zip(0..).map(context).collect()
+}
+
+/// Who has published a message.
+#[derive(Clone, Copy)]
+pub(crate) enum Sender<'s> {
+    Connected(u32),
+    /// The client of a will or a delayed message.
+    Absent(&'s str, &'s Identity),
+    Operator,
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+
+    use super::*;
+
+    #[test]
+    fn client_is_deferred_after_the_steps_of_a_turn() {
+        let mut runner =
+            RuleRunner::new(0, "n1".into(), brokerd_base::metrics::Metrics::default().block(), Arc::default());
+        let (pump, half) = (Some(SessionHandle { slot: 0, incarnation: 1 }), STEPS_OF_TURN / 2);
+        let turns = [(pump, 1), (pump, 1), (pump, 1), (pump, 2), (None, 2), (None, 2)];
+        assert_eq!(
+            turns.map(|(client, now)| runner.charge((client, Time(now)), half)),
+            [false, true, false, false, false, true]
+        );
+    }
+
+    #[test]
+    fn rule_has_outputs_only_for_matching_messages() {
+        let (rulebook, counters) =
+            (brokerd_base::rulebook::Rulebook::new(1), brokerd_base::metrics::Metrics::default().block());
+        let config = crate::worker::parts::testing::config(
+            r#"[rules.copy]
+            sql = 'SELECT * FROM "in/#"'
+            actions = [{ function = "republish", args = { topic = "out" } }]"#,
+        );
+        rulebook.configure(&config);
+        let mut runner = RuleRunner::new(0, "n1".into(), counters.clone(), Arc::default());
+        assert!(!runner.may_match("in/1", || false) && !runner.follow(rulebook.active()));
+        assert!(runner.may_match("in/1", || false) && !runner.may_match("other", || false));
+        let limits = crate::worker::settings::settings(&config, Arc::default()).decode;
+        let message = Message::new("in/1", &[], b"x");
+        let (ruled, steps) = runner.run(&Sessions::default(), &message, "in/1", Sender::Operator, &limits, Time(0));
+        let topics: Vec<_> = ruled.unwrap().outputs.iter().map(|output| output.message.topic().to_owned()).collect();
+        assert_eq!((topics, steps > 0, counters.get(Metric::RulesMatched)), (vec!["out".to_owned()], true, 1));
+    }
 }

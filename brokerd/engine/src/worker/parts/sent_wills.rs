@@ -14,7 +14,7 @@ pub(crate) struct SentWills {
     clients: HashMap<MessageId, Arc<str>>,
     awaited: HashMap<Arc<str>, Awaited>,
     /// Wills that another node may have sent. This node is asking the others.
-    pub(crate) doubted: HashMap<Arc<str>, (Identity, Epoch, Message)>,
+    doubted: HashMap<Arc<str>, DoubtedWill>,
 }
 
 #[derive(Default)]
@@ -25,7 +25,17 @@ struct Awaited {
     done: Vec<Arc<oneshot::Sender<()>>>,
 }
 
+type DoubtedWill = (Identity, Epoch, Message);
+
 impl SentWills {
+    pub(crate) fn doubt(&mut self, client_id: Arc<str>, will: DoubtedWill) {
+        self.doubted.insert(client_id, will);
+    }
+
+    pub(crate) fn take_doubted(&mut self, client_id: &str) -> Option<(Arc<str>, DoubtedWill)> {
+        self.doubted.remove_entry(client_id)
+    }
+
     pub(crate) fn sent(&mut self, id: MessageId, client_id: &str) {
         let client_id: Arc<str> = client_id.into();
         if self.clients.insert(id, client_id.clone()).is_none() {

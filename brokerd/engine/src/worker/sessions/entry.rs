@@ -4,7 +4,7 @@ use brokerd_access::auth::{Action, Check, Credentials, Decisions, Identity, Rule
 use brokerd_base::registry::Epoch;
 use mqtt::packet::SubscriptionOptions;
 use mqtt::session::Session;
-use mqtt::{Qos, Time};
+use mqtt::{Qos, Time, Version};
 use store::Sid;
 
 use crate::worker::sessions::access::{AccessState, describe};
@@ -115,6 +115,24 @@ impl Entry {
 
     pub(crate) fn username(&self) -> Option<&str> {
         self.history.username(&self.identity.principal)
+    }
+
+    pub(crate) fn protocol_level(&self) -> u8 {
+        match self.session.version() {
+            Version::V31 => 3,
+            Version::V311 => 4,
+            Version::V5 => 5,
+        }
+    }
+
+    /// Lets the new answers of external sources expire, unless something still waits to use them.
+    #[inline]
+    pub(crate) fn unpin_answers(&mut self) {
+        if let Some(conn) = &mut self.conn
+            && let Some(access) = conn.access.as_mut().filter(|access| !conn.is_asking && !access.is_in_review)
+        {
+            access.decisions.unpin();
+        }
     }
 }
 

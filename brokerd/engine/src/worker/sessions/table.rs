@@ -9,6 +9,7 @@ use platform::hash::HashMap;
 use slab::Slab;
 use store::Sid;
 
+use crate::worker::sessions::connection::Conn;
 use crate::worker::sessions::entry::{Entry, NEVER, Stay};
 use crate::worker::sessions::history::History;
 use crate::worker::sessions::ids::Ids;
@@ -156,5 +157,29 @@ impl Sessions {
     pub(crate) fn shrink_to_fit(&mut self) {
         self.places.shrink_to_fit();
         self.by_id.shrink_to_fit();
+    }
+
+    pub(crate) fn by_id(&self, client_id: &str) -> Option<&Entry> {
+        self.at(self.find(client_id)?)
+    }
+
+    pub(crate) fn by_id_mut(&mut self, client_id: &str) -> Option<&mut Entry> {
+        self.at_mut(self.find(client_id)?)
+    }
+
+    #[inline]
+    pub(crate) fn conn(&self, slot: u32) -> Option<&Conn> {
+        self.at(slot)?.conn.as_ref()
+    }
+
+    #[inline]
+    pub(crate) fn conn_mut(&mut self, slot: u32) -> Option<&mut Conn> {
+        self.at_mut(slot)?.conn.as_mut()
+    }
+
+    pub(crate) fn slots_where(&self, is_wanted: impl Fn(&Entry) -> bool) -> Vec<u32> {
+        let mut slots = Vec::new();
+        self.walk(0, usize::MAX, |slot, entry| slots.extend(is_wanted(entry).then_some(slot)));
+        slots
     }
 }

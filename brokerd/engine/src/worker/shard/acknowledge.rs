@@ -17,7 +17,7 @@ use crate::worker::turn::Waiting;
 
 impl Shard {
     /// Releases the output that waited for answered batches, or closes its connections after a failure.
-    pub(crate) fn finish_answers(&mut self) {
+    pub(super) fn finish_answers(&mut self) {
         let unreceived = self.journal.moves.unreceived(self.journal.last() + 1);
         if !unreceived.is_empty() {
             self.journal.ops.extend(unreceived);
@@ -34,7 +34,7 @@ impl Shard {
 
     /// Ends the write delay of the batches that are due. If subscribers have acknowledged all messages of a batch, that
     /// confirms it.
-    pub(crate) fn release_batches(&mut self) {
+    pub(super) fn release_batches(&mut self) {
         while let Some(changes) = self.journal.delay.pop(self.turn.now) {
             if !changes.is_empty() || !self.journal.ready.is_empty() {
                 self.hand_to_store(changes);
@@ -47,14 +47,14 @@ impl Shard {
         }
     }
 
-    pub(crate) fn finish_unwritten(&mut self) {
+    fn finish_unwritten(&mut self) {
         while let Some(number) = self.journal.unwritten.pop_front_if(|number| *number == self.journal.answered + 1) {
             self.journal.moves.copies_of(number);
             self.finish(number, None);
         }
     }
 
-    pub(crate) fn finish(&mut self, number: u64, failure: Option<ReasonCode>) {
+    pub(super) fn finish(&mut self, number: u64, failure: Option<ReasonCode>) {
         self.journal.answered = number;
         self.journal.moves.tell_flushed(number);
         while let Some((_, tell)) = self.journal.awaited.pop_front_if(|(batch, _)| *batch <= number) {
@@ -70,7 +70,7 @@ impl Shard {
         self.route_outbox();
     }
 
-    pub(crate) fn release_or_close(&mut self, session: SessionHandle, number: u64, failure: Option<ReasonCode>) {
+    fn release_or_close(&mut self, session: SessionHandle, number: u64, failure: Option<ReasonCode>) {
         let Some(entry) = self.sessions.get_mut(session) else { return };
         let Some(conn) = &mut entry.conn else { return };
         match failure {
@@ -86,7 +86,7 @@ impl Shard {
     }
 
     /// Sends the acknowledgement of a publication, and those waiting behind it.
-    pub(crate) fn settle(&mut self, session: SessionHandle, token: Option<u64>, reason: ReasonCode) {
+    pub(super) fn settle(&mut self, session: SessionHandle, token: Option<u64>, reason: ReasonCode) {
         let Some(token) = token else { return };
         if self.sessions.get_mut(session).is_some() {
             self.step(session.slot, |session, _, _, out| session.routed(token, reason, out));
@@ -96,7 +96,7 @@ impl Shard {
 
     /// Like [`Self::settle`], once the store and all other receivers have confirmed the publication. A PUBACK then waits for
     /// no later batch. A PUBREC does, because its packet identifier may be in it.
-    pub(crate) fn confirm(&mut self, session: SessionHandle, token: u64) {
+    fn confirm(&mut self, session: SessionHandle, token: u64) {
         if let Some(entry) = self.sessions.get_mut(session) {
             entry.confirmed_at = self.turn.now.0 as u8;
             self.step(session.slot, |session, _, _, out| {
@@ -110,12 +110,12 @@ impl Shard {
 
     /// Refuses a publication that was not stored. MQTT 5 clients see this in the acknowledgement. MQTT 3 has no such
     /// code, so the connection is closed without one.
-    pub(crate) fn refuse(&mut self, session: SessionHandle, token: Option<u64>, reason: ReasonCode) {
+    pub(super) fn refuse(&mut self, session: SessionHandle, token: Option<u64>, reason: ReasonCode) {
         self.count_not_kept(1);
         self.turn_away(session, token, reason);
     }
 
-    pub(crate) fn turn_away(&mut self, session: SessionHandle, token: Option<u64>, reason: ReasonCode) {
+    pub(super) fn turn_away(&mut self, session: SessionHandle, token: Option<u64>, reason: ReasonCode) {
         let is_v5 = self.sessions.get_mut(session).is_some_and(|entry| entry.session.version() == Version::V5);
         if !is_v5 {
             self.close(session.slot, Closing::Server(reason));
@@ -126,13 +126,13 @@ impl Shard {
     /// Only sessions on a node with a full disk lack this publication. MQTT 5 clients see this in the acknowledgement.
     /// MQTT 3 clients get a normal one. Otherwise they would repeat the message to all other receivers until the disk
     /// has room.
-    pub(crate) fn tell_full_there(&mut self, session: SessionHandle, token: u64) {
+    fn tell_full_there(&mut self, session: SessionHandle, token: u64) {
         self.count_not_kept(1);
         let is_v5 = self.sessions.get(session).is_some_and(|entry| entry.session.version() == Version::V5);
         self.settle(session, Some(token), if is_v5 { ReasonCode::QuotaExceeded } else { ReasonCode::Success });
     }
 
-    pub(crate) fn settled(&mut self, tickets: impl IntoIterator<Item = (u64, Outcome)>) {
+    pub(super) fn settled(&mut self, tickets: impl IntoIterator<Item = (u64, Outcome)>) {
         for (token, outcome) in tickets {
             let Some(waiting) = self.turn.waiting.get_mut(&token) else { continue };
             if let Some((remaining, worst)) = waiting.progress() {
@@ -175,7 +175,7 @@ impl Shard {
     /// The store does not respond. Clients that wait for it are disconnected, and other nodes that wait get a refusal.
     /// Nothing is undone: the store keeps trying, and this worker's state includes the changes. When a local publisher
     /// repeats its message, the message is recognized and waits for the same batch.
-    pub(crate) fn late(&mut self) {
+    pub(super) fn late(&mut self) {
         self.begin_turn();
         self.journal.has_failed = true;
         let held = std::mem::take(&mut self.journal.held);

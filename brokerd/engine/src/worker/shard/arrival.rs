@@ -1,21 +1,127 @@
 //! The steps of a worker for a session that arrives from another node's store. The tasks in `transfer` call them.
 
+use crate::worker::turn::Waiting;
 use std::sync::Arc;
 
+use brokerd_access::auth::Identity;
 use brokerd_base::metrics::Metric;
-use brokerd_base::registry::{Deletion, Epoch, MovingPage};
-use brokerd_base::router::{LogEntry, Matches, NodeTag, OnDelivered, Subscriber};
+use brokerd_base::registry::{Deletion, Epoch, MovingPage, Service, Unfetched};
+use brokerd_base::router::{LogEntry, NodeTag, OnDelivered, Outcome, Subscriber};
 use brokerd_base::time::Reading;
-use mqtt::session::Delivery;
+use mqtt::session::{Delivery, Session};
+use mqtt::{MessageId, ReasonCode};
 use store::{Op, Sid};
+use tokio::sync::oneshot;
+use tokio::time::Instant;
 
 use crate::worker::journal::records;
 use crate::worker::parts::takeover::late_messages::MAX_SESSIONS;
+use crate::worker::parts::takeover::seen::Seen;
+use crate::worker::parts::takeover::watermarks::Watermarks;
 use crate::worker::sessions::entry::Stay;
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;
 
+/// A session whose pages have all arrived.
+pub(crate) struct FetchedSession {
+    pub(crate) session: Session,
+    pub(crate) identity: Identity,
+    pub(crate) sid: Option<Sid>,
+    pub(crate) epoch: Epoch,
+    pub(crate) detached_at: store::UnixMillis,
+    /// The number of its last message.
+    pub(crate) after: u64,
+    /// What it has received. `page_marks` also names its gaps.
+    pub(crate) marks: Watermarks,
+    pub(crate) seen: Seen,
+    pub(crate) page_marks: Vec<MessageId>,
+    pub(crate) unfetched: Option<Unfetched>,
+    pub(crate) is_in_batch: bool,
+}
+
 impl Shard {
+    /// Makes a session live, unless a later one exists. Returns its handle, and the version of its routes.
+    pub(crate) fn insert_fetched(&mut self, fetched: FetchedSession) -> Option<(SessionHandle, u64)> {
+        self.begin_turn();
+        let FetchedSession { session, identity, sid, epoch, .. } = fetched;
+        let client_id = session.client_id().clone();
+        if self.sessions.by_id(&client_id).is_some_and(|entry| entry.epoch > epoch) {
+            sid.into_iter().for_each(|sid| self.note(Op::DropSession { sid, epoch: epoch.0 }));
+            return None;
+        }
+        self.drop_outdated(&client_id);
+        let stay =
+            if fetched.is_in_batch || self.turn.service.is_replicated() { Stay::Incomplete } else { Stay::Settled };
+        let (slot, version) = self.settle_in(session, identity, sid, (epoch, stay), fetched.detached_at);
+        self.save(slot);
+        self.arrived(slot, fetched.after, true);
+        if let Some(Unfetched { node, after }) = fetched.unfetched {
+            self.expect_late_messages(&client_id, node.into(), after);
+        }
+        self.log().session_state(slot, "a session has arrived from another node");
+        let session = self.sessions.handle(slot)?;
+        if let Some(arrival) = self.arrivals.get_mut(session) {
+            arrival.set_received(fetched.marks, fetched.seen);
+            arrival.note_gaps(&fetched.page_marks);
+        }
+        if self.turn.service == Service::Degraded {
+            self.recovered.add_newcomer(session);
+            self.delete_watermarks();
+        }
+        Some((session, version))
+    }
+
+    /// Makes room for a later session of the client, which has arrived from another node.
+    pub(super) fn drop_outdated(&mut self, client_id: &str) {
+        let Some(slot) = self.sessions.find(client_id) else { return };
+        self.say_and_drop(slot, ReasonCode::SessionTakenOver);
+        if self.sessions.find(client_id) == Some(slot) {
+            self.drop_moved(slot);
+        }
+    }
+
+    /// Returns a receiver that fires when every peer knows the routes of this version, or sends this node all messages.
+    /// `None` if they do already.
+    pub(crate) fn when_routes_known(&mut self, version: u64) -> Option<oneshot::Receiver<Outcome>> {
+        let (known_tx, known) = oneshot::channel();
+        let ticket = self.turn.wait(self.worker, Waiting::Arrived(known_tx));
+        let is_known = self.shared.forward.when_live(version, ticket);
+        if is_known {
+            self.turn.give_up(ticket);
+        }
+        (!is_known).then_some(known)
+    }
+
+    /// Ends the move of a session in a batch, after its former node has answered the request to delete it.
+    pub(crate) fn end_batch_move(&mut self, session: SessionHandle, deletion: Deletion) {
+        self.end_move(session, deletion);
+        let Some(entry) = self.sessions.get_mut(session).filter(|entry| !entry.is_departing) else { return };
+        if entry.sid().is_none() {
+            entry.session.unnumber();
+        }
+        self.unload(session.slot);
+        self.will_waits(session.slot);
+    }
+
+    /// Delivers an entry of a partition log to one session that is still moving here.
+    pub(crate) fn deliver_early(&mut self, session: SessionHandle, entry: &LogEntry) {
+        let mut subscribers = self.own_subscribers(entry.message.topic());
+        subscribers.retain(|one| self.sessions.handle(one.session) == Some(session));
+        self.deliver_here(&entry.message, &subscribers, self.own_among(&subscribers, entry.publisher), true);
+    }
+
+    /// Forgets the gaps in the messages of a node that are no longer needed. Returns how many have expired unfilled. With
+    /// `filled_before`, the queue of that node has arrived, so the watermarks of older gaps hold for all sessions.
+    pub(crate) fn sweep_gaps(&mut self, node: NodeTag, filled_before: Option<Instant>) -> Option<u64> {
+        let (source, settings) = (self.arrivals.gaps().source(node)?, &self.shared.settings);
+        let expired = source.sweep(settings.offline_time.max(settings.arrival), |it| self.sessions.get(it).is_some());
+        self.counters.add(Metric::DuplicateFilterFull, source.take_unrecorded());
+        if let Some(before) = filled_before {
+            source.forget_filled(before).all().for_each(|id| self.arrivals.hear(id));
+        }
+        Some(expired)
+    }
+
     /// Frees the place of an outdated session in the store. It goes on collecting messages until the later session is live.
     pub(crate) fn free_place(&mut self, client_id: &str) {
         let is_outdated = |slot: &u32| self.sessions.at(*slot).is_some_and(|entry| entry.is_departing);
@@ -26,16 +132,10 @@ impl Shard {
         }
     }
 
-    pub(crate) fn journal_drop(&mut self, sid: Option<Sid>, epoch: Epoch) {
-        if let Some(sid) = sid {
-            self.note(Op::DropSession { sid, epoch: epoch.0 });
-        }
-    }
-
     /// Whether the session here is newer than the one in the page. The other node did not learn that its session has
     /// ended.
     pub(crate) fn has_later(&self, client_id: &str, page: &MovingPage) -> bool {
-        let entry = self.sessions.find(client_id).and_then(|slot| self.sessions.at(slot));
+        let entry = self.sessions.by_id(client_id);
         entry.is_some_and(|entry| page.epoch != Epoch::default() && entry.epoch > page.epoch)
     }
 
@@ -55,7 +155,7 @@ impl Shard {
         }
         // No other member of the group has this copy.
         let is_wanted = |shard: &Self, one: &Delivery| {
-            one.shared.is_some() || shard.was_subscribed(session.slot, one.message.topic())
+            one.shared.is_some() || shard.arrivals.was_subscribed(&shard.sessions, session.slot, one.message.topic())
         };
         for message in page.messages {
             piece.extend_from_slice(&message.entry);
@@ -67,10 +167,10 @@ impl Shard {
             after = message.seq;
             let is_there = self.sessions.get_mut(session).is_some();
             let Some(delivery) = delivery.filter(|delivery| is_there && is_wanted(self, delivery)) else { continue };
-            if let Some(arrival) = self.arrival_mut(session.slot) {
+            if let Some(arrival) = self.arrivals.get_mut(session) {
                 arrival.note_collected(delivery.copy_id());
             }
-            if !self.is_second_copy(session.slot, delivery.copy_id()) {
+            if !self.arrivals.is_duplicate(session, delivery.copy_id(), &self.counters) {
                 self.step(session.slot, |session, limits, now, out| session.deliver(&delivery, limits, now, out));
             }
         }
@@ -111,7 +211,7 @@ impl Shard {
     }
 
     /// The session belongs to this node for certain.
-    pub(crate) fn settle_stay(&mut self, slot: u32) {
+    pub(super) fn settle_stay(&mut self, slot: u32) {
         let Some(entry) = self.sessions.at_mut(slot) else { return };
         entry.stay = Stay::Settled;
         if !entry.is_departing {
@@ -122,26 +222,26 @@ impl Shard {
     }
 
     /// Deletes a session that another store has. The registrar is not told, because the session has not ended.
-    pub(crate) fn discard(&mut self, slot: u32) {
-        self.trace_session(slot, "discarded a session that another node has");
+    pub(super) fn discard(&mut self, slot: u32) {
+        self.log().session_state(slot, "discarded a session that another node has");
         self.forget(slot);
         if let Some((client_id, _)) = self.take_away(slot) {
-            self.claims.takeovers.end_departure(&client_id);
+            self.takeovers.end_departure(&client_id);
         }
     }
 
     /// `node` still has messages for a session of this node, after number `after`.
     pub(crate) fn expect_late_messages(&mut self, client_id: &Arc<str>, node: Arc<str>, after: u64) {
-        if !self.claims.takeovers.late_mut().insert(client_id, node, after) {
+        if !self.takeovers.late_mut().insert(client_id, node, after) {
             self.counters.inc(Metric::LateMessagesMissed);
             let limit = format!("a worker fetches late messages for at most {MAX_SESSIONS} sessions");
-            self.log_node_limit("moved sessions that wait for their previous node", &limit);
+            self.log().node_limit("moved sessions that wait for their previous node", &limit);
         }
     }
 
     /// Whether messages for a session are still to come from a node that is linked. The session can move on afterwards.
     pub(crate) fn lacks_late(&self, client_id: &str) -> bool {
-        self.claims.takeovers.late().awaited(client_id).is_some_and(|node| self.shared.elsewhere.hears(node))
+        self.takeovers.late().awaited(client_id).is_some_and(|node| self.shared.elsewhere.hears(node))
     }
 
     /// Recognises from now on messages that reach the session on two paths. `None` if it has ended or moved on.
@@ -150,7 +250,7 @@ impl Shard {
         let slot = self.sessions.find(client_id)?;
         let entry = self.sessions.at(slot)?; // if it departs, its next node waits for these messages
         let found = (entry.handle(slot), entry.epoch);
-        if self.arrival(slot).is_none() {
+        if self.arrivals.at(&self.sessions, slot).is_none() {
             self.arrived(slot, after, false);
         }
         Some(found)
@@ -164,21 +264,18 @@ impl Shard {
         from: Option<u32>,
         done: &Arc<OnDelivered>,
     ) -> bool {
-        let mut matches = Matches::default();
-        self.shared.index.matches(entry.message.topic(), &mut matches);
-        matches.local.retain(|one| one.worker == self.worker);
-        matches.local.sort_unstable_by_key(|one| (one.session, one.serial));
+        let subscribers = self.own_subscribers(entry.message.topic());
         // The gaps must not intercept this delivery.
         let mut gaps = std::mem::take(self.arrivals.gaps());
         let lacks = |of: &&[Subscriber]| {
             self.sessions.handle(of[0].session).is_some_and(|it| gaps.admit(node, it, entry.position, entry.message.id))
         };
         let lacking: Vec<_> =
-            matches.local.chunk_by(|one, next| one.session == next.session).filter(lacks).flatten().copied().collect();
+            subscribers.chunk_by(|one, next| one.session == next.session).filter(lacks).flatten().copied().collect();
         if !lacking.is_empty() {
             let from = from.or_else(|| self.own_among(&lacking, entry.publisher));
             self.deliver_here(&entry.message, &lacking, from, true);
-            self.hold_for(&lacking, Some(done));
+            self.backpressure.hold_for(&lacking, Some(done));
         }
         *self.arrivals.gaps() = gaps;
         !lacking.is_empty()

@@ -18,7 +18,6 @@ use crate::worker::parts::client_log::{ANOTHERS, Caller};
 use crate::worker::parts::takeover::claims::holder_of;
 use crate::worker::sessions::connection::Conn;
 use crate::worker::sessions::history::History;
-use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;
 use crate::worker::shard::route::is_notice;
 
@@ -33,7 +32,7 @@ impl Shard {
         epoch: Epoch,
         place: Option<Sid>,
     ) -> Option<u32> {
-        self.rules.renew_client_rules(&negotiated.client_id, &mut identity);
+        self.authorizer.policy().renew_client_rules(&negotiated.client_id, &mut identity);
         let existing = self.sessions.find(&negotiated.client_id);
         if existing.and_then(|slot| self.sessions.at(slot)).is_some_and(|entry| entry.epoch > epoch) {
             self.counters.inc(Metric::SessionDiscarded);
@@ -53,7 +52,7 @@ impl Shard {
         let slot = match resumed {
             Some(slot) => {
                 self.counters.inc(Metric::SessionResumed);
-                self.trace_session(slot, "a client resumes its session");
+                self.log().session_state(slot, "a client resumes its session");
                 slot
             }
             None => self.create(&negotiated.client_id, negotiated.version, identity.clone(), History::new(now, now)),
@@ -73,7 +72,7 @@ impl Shard {
         entry.identity = identity;
         self.set_quota(slot);
         let version = negotiated.version;
-        let needs_review = resumed.is_some() && self.rules.restricts_subscribers();
+        let needs_review = resumed.is_some() && self.authorizer.policy().restricts_subscribers();
         if resumed.is_some() && !needs_review {
             self.members_return(slot);
         }
@@ -95,19 +94,14 @@ impl Shard {
         }
         self.save(slot);
         self.arm(slot);
-        self.log_connected(slot, resumed.is_some());
+        self.log().connected(slot, resumed.is_some());
         self.tell_connected(slot);
         Some(slot)
     }
 
-    pub(crate) fn begin_after_answers(&mut self, session: SessionHandle) {
-        self.auto_subscribe(session.slot, Self::begin_after_answers);
-        self.read_on(session);
-    }
-
     /// Handles bytes that arrived after the CONNECT, and schedules another read if necessary.
     pub(crate) fn begin(&mut self, slot: u32, rest: &[u8]) {
-        self.auto_subscribe(slot, Self::begin_after_answers);
+        self.auto_subscribe(slot);
         if !rest.is_empty() {
             self.begin_turn();
             let used = self.packets(slot, rest, 0);
@@ -147,18 +141,18 @@ impl Shard {
     /// Why a client may not use this client id: another user's session has it, or the client's identity is no longer
     /// valid for it.
     pub(crate) fn objection(&self, client_id: &str, identity: &Identity) -> Option<&'static str> {
-        let existing = self.sessions.find(client_id).and_then(|slot| self.sessions.at(slot));
+        let existing = self.sessions.by_id(client_id);
         if existing.is_some_and(|entry| entry.identity.principal != identity.principal) {
             return Some(ANOTHERS);
         }
-        let stands = self.rules.standing(client_id, identity) == Standing::Stands;
+        let stands = self.authorizer.policy().standing(client_id, identity) == Standing::Stands;
         (!stands).then_some("its user was deleted, disabled or banned, or may not use this client id")
     }
 
     /// Whether the session belongs to a deleted user who had the same name.
     pub(crate) fn has_former_session(&self, client_id: &str) -> bool {
-        let entry = self.sessions.find(client_id).and_then(|slot| self.sessions.at(slot));
-        entry.is_some_and(|entry| self.rules.is_of_former(client_id, &entry.identity))
+        let entry = self.sessions.by_id(client_id);
+        entry.is_some_and(|entry| self.authorizer.policy().is_of_former(client_id, &entry.identity))
     }
 
     /// Returns a granted claim that the client could not use, so that the registrar and this node agree again. With `is_elsewhere`,
@@ -169,7 +163,7 @@ impl Shard {
         match slot.and_then(|slot| self.sessions.at_mut(slot)) {
             Some(entry) if entry.is_departing && !is_store_shared => {} // another node may be fetching it with a lower epoch
             Some(entry) => entry.epoch = entry.epoch.max(epoch),
-            None if !is_store_shared && (is_elsewhere || self.claims.takeovers.has_earlier(client_id, epoch)) => {}
+            None if !is_store_shared && (is_elsewhere || self.takeovers.has_earlier(client_id, epoch)) => {}
             None => self.shared.elsewhere.release(client_id, epoch),
         }
     }
@@ -181,7 +175,7 @@ impl Shard {
         self.counters.inc(Metric::WillsDropped);
         let caller = Caller::of(connected, &negotiated.client_id, negotiated.username.as_deref());
         let reason = format_args!("only the broker can publish to `{}`", will.message.topic()).to_string();
-        self.tell("dropped the will of a bridge", caller, &reason);
+        self.log().write("dropped the will of a bridge", caller, &reason);
         true
     }
 

@@ -2,173 +2,96 @@
 //! messages. The index has the filters of full queues, so that every node refuses a message before anybody gets it.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use brokerd_base::metrics::Metric;
-use brokerd_base::router::{
-    Mailboxes, Matches, OnDelivered, Outcome, PeerSet, Subscriber, Target, Ticket, full_queue_filter,
-};
+use brokerd_base::router::{Mailboxes, Matches, Outcome, PeerSet, Subscriber, Ticket, full_queue_filter};
 use mqtt::session::Granted;
 use mqtt::{Qos, topic};
 
-use crate::worker::parts::backpressure::{Flow, WaitingPublishers};
+use crate::worker::parts::backpressure::{FlowChange, QueueState};
 use crate::worker::shard::Shard;
 
-/// Minimum milliseconds between checks of a slow session.
-const STILL: u64 = 10_000;
-
 impl Shard {
-    /// Returns the receivers for which the publisher must wait, by worker and slot. Also pauses the publisher if one of
-    /// them is nearly full.
-    pub(crate) fn slow_receivers(&mut self, matches: &Matches, from: Option<u32>) -> Vec<(u16, u32)> {
-        let members = matches.shared.iter().filter_map(|chosen| match &chosen.target {
-            Target::Here(member) => Some(member),
-            Target::There(_) => None,
-        });
+    /// Returns the receivers for which the publisher must wait, by worker and slot.
+    pub(super) fn slow_receivers(&mut self, matches: &Matches, from: Option<u32>) -> Vec<(u16, u32)> {
         // Keep reading a publisher that has messages in flight itself. Otherwise two clients that send to each other
         // could wait forever.
         let is_owing = |slot: u32| self.sessions.at(slot).is_some_and(|entry| entry.session.depths().0 > 0);
-        let may_pause = from.filter(|slot| !is_owing(*slot));
-        let sessions = self.shared.backlogs.sessions.lock();
-        let mut held = Vec::new();
-        for subscriber in matches.local.iter().chain(members) {
-            let place = (subscriber.worker, subscriber.session);
-            if let Some(awaited) = sessions.get(&place) {
-                held.push(place);
-                if awaited.is_nearly_full && may_pause.is_some() {
-                    self.turn.under_pressure = may_pause;
-                }
-            }
-        }
-        held
+        self.backpressure.awaited_receivers(matches, from.filter(|slot| !is_owing(*slot)))
     }
 
     /// Makes a publication wait for these sessions. Sessions that have caught up meanwhile confirm at once.
-    pub(crate) fn wait_for(&self, held: &[(u16, u32)], ticket: Option<Ticket>) {
+    pub(super) fn wait_for(&self, held: &[(u16, u32)], ticket: Option<Ticket>) {
         let Some(ticket) = ticket.filter(|_| !held.is_empty()) else { return };
         self.counters.inc(Metric::PublishersWaited);
-        let mut sessions = self.shared.backlogs.sessions.lock();
-        let mut answered = Vec::new();
-        for place in held {
-            match sessions.get_mut(place) {
-                Some(awaited) => awaited.tickets.push(ticket),
-                None => answered.push((ticket.token, Outcome::Done)),
-            }
-        }
-        drop(sessions);
-        if !answered.is_empty() {
-            self.shared.boxes.settled(ticket.worker, answered);
-        }
-    }
-
-    /// The same for publishers on other nodes, which wait for `done`.
-    pub(crate) fn hold_for(&mut self, subscribers: &[Subscriber], done: Option<&Arc<OnDelivered>>) {
-        let Some(done) = done.filter(|_| !self.backlog.is_empty()) else { return };
-        for subscriber in subscribers {
-            let flow = self.backlog.sessions.get_mut(&subscriber.session).filter(|flow| !flow.is_slow);
-            if let Some(flow) = flow {
-                flow.held.push(done.clone());
-            }
+        let confirmed = self.backpressure.wait_for(held, ticket);
+        if !confirmed.is_empty() {
+            self.shared.boxes.settled(ticket.worker, confirmed);
         }
     }
 
     /// Checks the queue of a session after a step that changed it.
-    pub(crate) fn follow(&mut self, slot: u32) {
-        if self.out.tally.queue_full > self.turn.told_full {
-            self.log_lost_messages(slot);
+    pub(super) fn follow(&mut self, slot: u32) {
+        let all_lost = self.out.tally.queue_full;
+        if all_lost > self.turn.told_full {
+            self.turn.loser = self.sessions.handle(slot).or(self.turn.loser);
+            let lost = all_lost - std::mem::replace(&mut self.turn.told_full, all_lost);
+            self.log().lost_messages(slot, lost);
         }
-        let (wait, limits) = (self.shared.settings.queue_wait, &self.limits.queue);
-        if self.sessions.at(slot).is_some_and(|entry| entry.own_queue() != 0) {
+        let Some(entry) = self.sessions.at(slot) else { return };
+        if entry.own_queue() != 0 {
             return self.follow_own_queue(slot);
         }
-        let Some(entry) = self.sessions.at_mut(slot).filter(|entry| entry.conn.is_some()) else { return };
-        let (_, _, messages, bytes) = entry.session.depths();
-        let is_over = |quarters: usize| messages * 4 >= limits.depth * quarters || bytes * 4 >= limits.bytes * quarters;
-        let is_half_full = is_over(2);
-        let place = (self.worker, slot);
-        match self.backlog.sessions.get(&slot) {
-            None if is_over(2) && wait > 0 => {
-                let until = self.turn.now.after_millis(wait);
-                let due = entry.history.delivered + half(messages, limits.depth);
-                self.backlog.sessions.insert(slot, Flow { until, due, taken: 0, is_slow: false, held: Vec::new() });
-                self.backlog.until.set(until, entry.handle(slot));
-                self.shared.backlogs.sessions.lock().insert(place, WaitingPublishers::default());
-                self.shared.backlogs.count.fetch_add(1, Ordering::Relaxed);
-            }
-            Some(_) if !is_over(1) => self.caught_up(slot),
-            Some(flow) if !flow.is_slow && (messages >= limits.depth * 2 || bytes * 4 >= limits.bytes * 3) => {
-                if let Some(awaited) = self.shared.backlogs.sessions.lock().get_mut(&place) {
-                    awaited.is_nearly_full = true;
-                }
-            }
-            _ => {}
+        if entry.conn.is_none() {
+            return;
         }
-        let look = (slot, is_half_full);
-        if messages > 0 && self.backlog.to_watch.last() != Some(&look) {
-            self.backlog.to_watch.push(look);
+        let (queue, limits, wait) = (QueueState::of(entry), &self.limits.queue, self.shared.settings.queue_wait);
+        if queue.messages > 0 {
+            self.members.check_soon(slot, queue.has_quarters(2, limits));
+        }
+        if let Some(change) = self.backpressure.update(entry.handle(slot), queue, limits, wait, self.turn.now) {
+            self.change_flow(slot, change);
         }
     }
 
     /// Releases the publishers of a session, because it has caught up or lost its connection.
-    pub(crate) fn caught_up(&mut self, slot: u32) {
-        let Some(flow) = self.backlog.sessions.remove(&slot) else { return };
-        if !flow.is_slow {
-            return self.release_publishers(slot);
-        }
-        if let Some(entry) = self.sessions.at_mut(slot) {
-            entry.session.flow(true);
+    pub(super) fn caught_up(&mut self, slot: u32) {
+        if let Some(change) = self.backpressure.end_backlog(slot) {
+            self.change_flow(slot, change);
         }
     }
 
     /// Checks the sessions that are still behind after `persistence.queue_wait`.
-    pub(crate) fn give_up_waiting(&mut self) {
-        let (now, wait) = (self.turn.now, self.shared.settings.queue_wait);
-        while let Some((until, session)) = self.backlog.until.pop_due(self.turn.now) {
-            let slot = session.slot;
-            let flow = self.backlog.sessions.get_mut(&slot).filter(|flow| flow.until == until);
-            let (Some(flow), Some(entry)) = (flow, self.sessions.at(slot)) else { continue };
-            let taken = std::mem::take(&mut flow.taken);
-            let keeps_up = entry.history.delivered >= flow.due || taken >= self.limits.queue.bytes / 4;
-            if !flow.is_slow && keeps_up {
-                flow.until = now.after_millis(wait);
-                flow.due = entry.history.delivered + half(entry.session.depths().2, self.limits.queue.depth);
-                self.backlog.until.set(flow.until, session);
-                continue;
-            }
-            // Check again later, so that the alarm stays while the client is slow.
-            flow.until = now.after_millis(wait.max(STILL));
-            self.backlog.until.set(flow.until, session);
-            if !std::mem::replace(&mut flow.is_slow, true) {
-                drop(std::mem::take(&mut flow.held));
-                if let Some(entry) = self.sessions.at_mut(slot) {
-                    entry.session.flow(false);
-                }
-                self.release_publishers(slot);
-            }
-            self.report_slow_reader(slot);
+    pub(super) fn give_up_waiting(&mut self) {
+        loop {
+            let (queue_of, wait) = (|slot| self.sessions.at(slot).map(QueueState::of), self.shared.settings.queue_wait);
+            let slow = self.backpressure.next_slow(queue_of, &self.limits.queue, wait, self.turn.now);
+            let Some((slot, change)) = slow else { return };
+            self.change_flow(slot, change);
+            self.log().report_slow_reader(slot);
         }
     }
 
-    pub(crate) fn release_publishers(&mut self, slot: u32) {
-        let Some(awaited) = self.shared.backlogs.sessions.lock().remove(&(self.worker, slot)) else { return };
-        self.shared.backlogs.count.fetch_sub(1, Ordering::Relaxed);
-        let mut tickets = awaited.tickets;
-        tickets.sort_unstable_by_key(|ticket| ticket.worker);
-        for of_worker in tickets.chunk_by(|a, b| a.worker == b.worker) {
+    fn change_flow(&mut self, slot: u32, FlowChange { is_flowing, mut released }: FlowChange) {
+        if let Some((entry, is_flowing)) = self.sessions.at_mut(slot).zip(is_flowing) {
+            entry.session.flow(is_flowing);
+        }
+        released.tickets.sort_unstable_by_key(|ticket| ticket.worker);
+        for of_worker in released.tickets.chunk_by(|a, b| a.worker == b.worker) {
             let settled = of_worker.iter().map(|ticket| (ticket.token, Outcome::Done)).collect();
             self.shared.boxes.settled(of_worker[0].worker, settled);
         }
-        if awaited.is_nearly_full {
+        if released.are_paused {
             self.shared.boxes.uncongested();
         }
     }
 
     /// Checks a queue with its own limits after a step that changed it. It accepts messages again when an eighth of it is
     /// free, because each change reaches all nodes.
-    pub(crate) fn follow_own_queue(&mut self, slot: u32) {
+    pub(super) fn follow_own_queue(&mut self, slot: u32) {
         let Some(entry) = self.sessions.at(slot) else { return };
         let (limits, bytes) = (&self.shared.settings.own_queues.at(entry.own_queue()).queue, entry.session.depths().3);
-        let is_full = self.backlog.full.contains_key(&slot);
+        let is_full = self.backpressure.is_refusing(slot);
         if is_full && bytes < limits.bytes - limits.bytes / 8 {
             self.accept_again(slot);
         } else if !is_full && limits.refuses(bytes) {
@@ -177,7 +100,7 @@ impl Shard {
     }
 
     #[cold]
-    pub(crate) fn refuse_from_now(&mut self, slot: u32) {
+    fn refuse_from_now(&mut self, slot: u32) {
         let Some(entry) = self.sessions.at(slot) else { return };
         // Other members get the messages of a shared subscription. QoS 0 is dropped and counted.
         let is_refused = |one: &&Granted| !one.is_shared() && one.options.qos != Qos::AtMostOnce;
@@ -197,16 +120,14 @@ impl Shard {
         }
         let (client, waiting) = (&**entry.session.client_id(), entry.session.depths().2);
         self.shared.settings.own_queues.troubles.full.lock().insert(client.to_owned());
-        if let Some(unsaid) = self.shared.refusals.losing.allows(self.shared.now()) {
-            tracing::warn!(client, waiting, unsaid, "a queue is full, and its publishers are refused");
-        }
-        self.backlog.full.insert(slot, filters);
+        self.log().queue_refuses(client, waiting);
+        self.backpressure.begin_refusing(slot, filters);
     }
 
     /// Accepts messages again, because there is room, or because the session or its subscriptions change. A queue that is
     /// still full refuses them again after the next message.
-    pub(crate) fn accept_again(&mut self, slot: u32) {
-        let Some(filters) = self.backlog.full.remove(&slot) else { return };
+    pub(super) fn accept_again(&mut self, slot: u32) {
+        let Some(filters) = self.backpressure.end_refusing(slot) else { return };
         for filter in filters {
             let last = || {
                 self.shared.forward.route_changed(&filter, false);
@@ -222,7 +143,7 @@ impl Shard {
     /// Whether a full queue refuses this topic. A client never waits for itself: a bridge could not empty its queue if
     /// that queue refused what the bridge fetches.
     #[cold]
-    pub(crate) fn is_refused(&mut self, topic: &str, from: Option<u32>) -> bool {
+    pub(super) fn is_refused(&mut self, topic: &str, from: Option<u32>) -> bool {
         let mut matches = std::mem::take(&mut self.turn.matches);
         matches.clear();
         self.shared.index.full_queues(topic, &mut matches);
@@ -237,7 +158,7 @@ impl Shard {
     }
 
     /// Resumes reading a client once the broker no longer owes it too many answers.
-    pub(crate) fn resume_reading(&mut self, slot: u32) {
+    pub(super) fn resume_reading(&mut self, slot: u32) {
         let Some(entry) = self.sessions.at_mut(slot) else {
             return;
         };
@@ -253,32 +174,23 @@ impl Shard {
     }
 
     /// Resumes reading publishers that were paused because a queue was full.
-    pub(crate) fn resume_paused(&mut self) {
-        let now = self.turn.now;
-        self.turn.feeders.retain(|session, peers| {
-            self.turn.paused.contains(session) && self.shared.forward.is_any_congested(*peers)
-        });
-        for session in std::mem::take(&mut self.turn.paused) {
-            if self.turn.feeders.contains_key(&session) {
-                self.turn.paused.insert(session);
-            } else if let Some(entry) = self.sessions.get_mut(session)
-                && let Some(conn) = &mut entry.conn
-            {
-                conn.is_congested = false;
-                self.intake.look_again(conn, session);
-                entry.session.heard(now);
-            }
-        }
+    pub(super) fn resume_paused(&mut self) {
+        self.backpressure.resume_all(
+            |peers| self.shared.forward.is_any_congested(peers),
+            |session| {
+                if let Some(entry) = self.sessions.get_mut(session)
+                    && let Some(conn) = &mut entry.conn
+                {
+                    conn.is_congested = false;
+                    self.intake.look_again(conn, session);
+                    entry.session.heard(self.turn.now);
+                }
+            },
+        );
     }
 
     #[cold]
-    pub(crate) fn pause_feeder(&mut self, from: Option<u32>, peers: PeerSet) {
-        (self.turn.under_pressure, self.turn.has_fed_full_peer) = (from, true);
-        self.turn.feeders.extend(from.and_then(|slot| self.sessions.handle(slot)).map(|session| (session, peers)));
+    pub(super) fn pause_feeder(&mut self, from: Option<u32>, peers: PeerSet) {
+        self.backpressure.add_feeder(from.and_then(|slot| self.sessions.handle(slot)), peers);
     }
-}
-
-/// Half of the waiting messages, but at least 1 and at most a quarter of the queue's limit.
-fn half(messages: usize, depth: usize) -> u64 {
-    (messages.min(depth / 2) as u64).div_ceil(2).max(1)
 }

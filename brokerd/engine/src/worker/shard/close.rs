@@ -16,7 +16,7 @@ const SLOWEST: u64 = 128;
 impl Shard {
     /// Closes a connection. MQTT 5 clients get a DISCONNECT with the reason. Flushes the buffer once without waiting,
     /// because a client that does not read could otherwise keep its connection forever.
-    pub(crate) fn close(&mut self, slot: u32, closing: Closing) {
+    pub(super) fn close(&mut self, slot: u32, closing: Closing) {
         self.rescue_last_messages(slot, closing);
         let Some(entry) = self.sessions.at_mut(slot) else {
             return;
@@ -43,24 +43,24 @@ impl Shard {
                 codec::disconnect(&mut out.wire, Version::V5, reason, Some(&text), limit);
             });
         }
-        if self.watching.traces.are_on() {
-            self.show_last(slot);
+        if self.tracer.is_on() {
+            self.tracer.last_output(&self.sessions, slot);
         }
         self.write(slot);
-        self.log_disconnected(slot, closing);
+        self.log().disconnected(slot, closing);
         self.drop_conn(slot, closing);
     }
 
     pub(crate) fn say_and_drop(&mut self, slot: u32, reason: ReasonCode) {
         if reason == ReasonCode::SessionTakenOver {
-            self.report_takeover(slot);
+            self.log().report_takeover(slot);
         }
         self.close(slot, Closing::Server(reason));
     }
 
-    pub(crate) fn drop_conn(&mut self, slot: u32, closing: Closing) {
+    fn drop_conn(&mut self, slot: u32, closing: Closing) {
         let now = self.turn.now;
-        let event = self.event(slot, "disconnected");
+        let event = self.sessions.at(slot).and_then(|entry| self.presence.event(entry, "disconnected"));
         if self.sessions.at(slot).is_some_and(|entry| entry.history.received > 0) {
             self.hurry_to_peers();
         }
@@ -113,7 +113,7 @@ impl Shard {
         let is_crowded = !is_over && is_staying && offline > most && !has_own_queue;
         if is_crowded {
             let limit = format!("`persistence.max_offline_sessions` allows {most}");
-            self.log_node_limit("sessions without a connection", &limit);
+            self.log().node_limit("sessions without a connection", &limit);
         }
         if is_over || is_crowded {
             self.end(slot, Metric::SessionTerminated);
@@ -137,9 +137,9 @@ impl Shard {
         let of_others: Vec<Granted> = entry.session.subscriptions_of_others().cloned().collect();
         let gone = entry.session.end_subscriptions();
         let (epoch, will_epoch, is_stored) = (entry.epoch, entry.will_epoch, entry.sid().is_some());
-        self.turn.paused.remove(&entry.handle(slot));
+        self.backpressure.forget(entry.handle(slot));
         if entry.is_departing {
-            self.claims.takeovers.end_departure(&client_id);
+            self.takeovers.end_departure(&client_id);
         }
         let left = self.reclaim(slot, of_others.iter().cloned(), true);
         self.forget(slot);
@@ -151,13 +151,13 @@ impl Shard {
         if let Some(will) = will {
             self.send_own_will(&client_id, &identity, will_epoch, will, is_stored);
         }
-        if !self.claims.wills.ends(&client_id, epoch) {
+        if !self.wills.ends(&client_id, epoch) {
             self.shared.elsewhere.release(&client_id, epoch);
         }
         self.sweep_timers();
     }
 
-    pub(crate) fn session_due(&mut self, slot: u32) {
+    pub(super) fn session_due(&mut self, slot: u32) {
         let (now, write_buffer) = (self.turn.now, self.shared.settings.session.write_buffer);
         let Some(entry) = self.sessions.at_mut(slot).filter(|entry| !entry.is_moving()) else {
             return;
@@ -185,19 +185,19 @@ impl Shard {
     }
 
     /// Closes a connection whose client has connected again. Event rules learn whether that was a clean start.
-    pub(crate) fn drop_taken_over(&mut self, slot: u32, is_clean: bool) {
-        self.ruling.is_discarding = is_clean;
+    pub(super) fn drop_taken_over(&mut self, slot: u32, is_clean: bool) {
+        self.presence.set_discarding(is_clean);
         self.say_and_drop(slot, ReasonCode::SessionTakenOver);
-        self.ruling.is_discarding = false;
+        self.presence.set_discarding(false);
     }
 
     /// Prepares the existing session for a CONNECT. Closes its connection, and ends it for a clean start. Returns its
     /// slot if it continues.
-    pub(crate) fn prepare_existing(&mut self, slot: u32, clean_start: bool) -> Option<u32> {
+    pub(super) fn prepare_existing(&mut self, slot: u32, clean_start: bool) -> Option<u32> {
         let entry = self.sessions.at(slot)?;
         if entry.conn.is_some() {
             self.counters.inc(Metric::SessionTakenover);
-            self.log_takeover(slot);
+            self.log().takeover(slot);
             self.drop_taken_over(slot, clean_start); // [MQTT-3.1.4-3]
         } else {
             self.session_due(slot); // its will or expiry may be due before its timer has run

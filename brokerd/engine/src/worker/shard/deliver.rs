@@ -6,17 +6,17 @@ use std::sync::Arc;
 use brokerd_base::metrics::Metric;
 use brokerd_base::registry::{is_from_outbox, is_will};
 use brokerd_base::router;
-use brokerd_base::router::{OnDelivered, Subscriber, publisher_key};
-use brokerd_base::time::wall_millis;
-use brokerd_base::trace::About;
+use brokerd_base::router::{Matches, OnDelivered, Subscriber, publisher_key};
+use brokerd_base::time::{wall_millis, wall_nanos};
+use brokerd_base::trace::Way;
 use mqtt::message::SharedMessage;
-use mqtt::session::{CopyId, Delivery, Session};
-use mqtt::{MessageId, Receipt};
+use mqtt::session::{Delivery, Session};
+use mqtt::{Message, MessageId, Receipt};
 
 use crate::worker::journal::transaction::Transaction;
-use crate::worker::parts::takeover::arrivals::Arrival;
-use crate::worker::parts::takeover::seen::Noted;
-use crate::worker::parts::tracer::deliveries::Fates;
+use crate::worker::mailbox::command::Command;
+use crate::worker::parts::tracer::deliveries::Before;
+use crate::worker::sessions::table::SessionHandle;
 use crate::worker::settings::own_queues::NEEDS_RECEIPT;
 use crate::worker::shard::Shard;
 
@@ -33,7 +33,7 @@ pub(crate) enum ReplayProgress {
 }
 
 impl Shard {
-    pub(crate) fn delivered(
+    pub(super) fn delivered(
         &mut self,
         batch: Vec<router::Delivery>,
         done: Option<Arc<OnDelivered>>,
@@ -44,12 +44,12 @@ impl Shard {
         self.hear(&batch);
         for delivery in batch {
             match &delivery.shared {
-                None if !self.event_order.admits(delivery.message.id, &self.counters) => {}
+                None if !self.presence.admits(delivery.message.id, &self.counters) => {}
                 None => {
                     let own = self.own_among(&delivery.subscribers, delivery.publisher);
                     self.deliver_here(&delivery.message, &delivery.subscribers, own, true);
                     if !is_will(delivery.message.id) {
-                        self.hold_for(&delivery.subscribers, done.as_ref());
+                        self.backpressure.hold_for(&delivery.subscribers, done.as_ref());
                     }
                 }
                 Some(shared) => {
@@ -72,7 +72,7 @@ impl Shard {
     }
 
     /// The publisher's own session, if it has moved here and uses No Local.
-    pub(crate) fn own_among(&self, subscribers: &[Subscriber], publisher: u64) -> Option<u32> {
+    pub(super) fn own_among(&self, subscribers: &[Subscriber], publisher: u64) -> Option<u32> {
         let is_own = |one: &&Subscriber| {
             let entry = self.sessions.at(one.session);
             one.flags & Subscriber::NO_LOCAL != 0
@@ -83,35 +83,29 @@ impl Shard {
 
     /// Delivers to sessions of this worker. `subscribers` is sorted by session if a session can appear twice. `check`
     /// looks up each subscription again, because it may have ended while the delivery was on its way.
-    pub(crate) fn deliver_here(
+    pub(super) fn deliver_here(
         &mut self,
         message: &SharedMessage,
         subscribers: &[Subscriber],
         from: Option<u32>,
         check: bool,
     ) {
-        if let Some(message_trace) = self.message_trace(message) {
+        if let Some(span) = self.tracer.span_of(message) {
             let deliver = |shard: &mut Self| shard.deliver_to(message, subscribers, from, check);
-            return self.note_delivery(message_trace, message, subscribers.len(), deliver);
+            return self.deliver_in_span(span, message, subscribers.len(), deliver);
         }
         self.deliver_to(message, subscribers, from, check);
     }
 
     #[inline]
-    pub(crate) fn deliver_to(
-        &mut self,
-        message: &SharedMessage,
-        subscribers: &[Subscriber],
-        from: Option<u32>,
-        check: bool,
-    ) {
-        if self.watching.traces.are_on() {
+    fn deliver_to(&mut self, message: &SharedMessage, subscribers: &[Subscriber], from: Option<u32>, check: bool) {
+        if self.tracer.is_on() {
             return self.deliver_traced(message, subscribers, from, check);
         }
         self.deliver_untraced(message, subscribers, from, check);
     }
 
-    pub(crate) fn deliver_untraced(
+    fn deliver_untraced(
         &mut self,
         message: &SharedMessage,
         subscribers: &[Subscriber],
@@ -134,7 +128,8 @@ impl Shard {
                 self.counters.add(Metric::DeliveryDroppedNoLocal, u64::from(from == Some(slot)));
                 continue;
             }
-            if !self.arrivals.is_empty() && self.arrival_has(slot, &delivery, from) {
+            if !self.arrivals.is_empty() && self.arrivals.withholds(entry.handle(slot), &delivery, from, &self.counters)
+            {
                 continue;
             }
             self.step(slot, |session, limits, now, out| session.deliver(&delivery, limits, now, out));
@@ -142,36 +137,20 @@ impl Shard {
     }
 
     #[cold]
-    pub(crate) fn deliver_traced(
-        &mut self,
-        message: &SharedMessage,
-        subscribers: &[Subscriber],
-        from: Option<u32>,
-        check: bool,
-    ) {
-        let about = About { topic: Some(message.topic()), message: message.id, ..About::default() };
-        let (is_followed, mut fates) = (self.watching.traces.concern(&about), Fates::default());
-        if !is_followed && !self.watching.traces.concern_any(subscribers.iter().map(|one| self.about(one.session))) {
+    fn deliver_traced(&mut self, message: &SharedMessage, subscribers: &[Subscriber], from: Option<u32>, check: bool) {
+        let Some(mut outcomes) = self.tracer.begin_delivery(&self.sessions, message, subscribers) else {
             return self.deliver_untraced(message, subscribers, from, check);
-        }
+        };
         for of_session in subscribers.chunk_by(|a, b| a.session == b.session) {
-            let slot = of_session[0].session;
-            let before = self.before(slot);
+            let before = Before::of(&self.sessions, of_session[0].session, self.out.tally);
             self.deliver_untraced(message, of_session, from, check);
-            let fate = self.fate(slot, &before, message);
-            if is_followed && let Some(entry) = self.sessions.at(slot) {
-                fates.add(entry.session.client_id(), fate);
-                let matched = of_session.iter().filter_map(|one| entry.session.subscription(one.serial));
-                matched.for_each(|granted| fates.matched(&granted.filter));
-            }
+            self.tracer.delivered(&self.sessions, of_session, (&before, &self.out.tally), message, &mut outcomes);
         }
-        if is_followed {
-            self.tell_fates(message, &fates, None);
-        }
+        self.tracer.end_delivery(message, &outcomes, None);
     }
 
     /// Sends queued messages, then retained ones, as far as there is room.
-    pub(crate) fn refill(&mut self, slot: u32) {
+    pub(super) fn refill(&mut self, slot: u32) {
         self.step(slot, |session, limits, now, out| session.pump(limits, now, out));
         for _ in 0..MAX_REPLAY_PAGES {
             if !self.has_room(slot) {
@@ -187,7 +166,7 @@ impl Shard {
     }
 
     /// Whether the write buffer and the queue would let a message leave at once.
-    pub(crate) fn has_room(&self, slot: u32) -> bool {
+    pub(super) fn has_room(&self, slot: u32) -> bool {
         let room = self.shared.settings.session.write_buffer;
         self.sessions.at(slot).is_some_and(|entry| {
             entry.conn.as_ref().is_some_and(|conn| conn.wire.len() < room && conn.large.is_none())
@@ -197,7 +176,7 @@ impl Shard {
 
     /// Sends a page of retained messages, as far as there is room. The rest stays in the store. One message is always
     /// sent, because the queue may be shorter than a page.
-    pub(crate) fn replay_page(&mut self, slot: u32) -> ReplayProgress {
+    fn replay_page(&mut self, slot: u32) -> ReplayProgress {
         let Some(entry) = self.sessions.at(slot) else {
             return ReplayProgress::All;
         };
@@ -245,73 +224,35 @@ impl Shard {
         if is_sparse { ReplayProgress::Sought } else { ReplayProgress::Some }
     }
 
-    pub(crate) fn forget_replay(&mut self, slot: u32, serial: u32) {
+    fn forget_replay(&mut self, slot: u32, serial: u32) {
         if let Some(entry) = self.sessions.at_mut(slot) {
             entry.replays.remove(serial);
         }
     }
 
-    pub(crate) fn arrived(&mut self, slot: u32, after: u64, is_collecting: bool) {
+    pub(super) fn arrived(&mut self, slot: u32, after: u64, is_collecting: bool) {
         let Some(entry) = self.sessions.at_mut(slot) else { return };
         let session = entry.handle(slot);
         self.arrivals.begin(session, after, entry.session.serials(), is_collecting);
-        self.later(self.shared.settings.arrival, move |shard| {
-            if !shard.shared.settings.has_replicas && !shard.journal.moves.is_store_shared {
-                shard.arrivals.absorb(session, &shard.shared.forward.unreachable(0));
-            }
-            shard.arrivals.end(session);
-        });
+        self.later(self.shared.settings.arrival, Command::EndArrival(session));
     }
 
-    /// The filter of a session that has arrived recently. Costs one check if there are none.
-    pub(crate) fn arrival(&self, slot: u32) -> Option<&Arrival> {
-        if self.arrivals.is_empty() { None } else { self.arrivals.get(self.sessions.handle(slot)?) }
-    }
-
-    pub(crate) fn has_arrived(&self, client_id: &str) -> bool {
-        self.sessions.find(client_id).is_some_and(|slot| self.arrival(slot).is_some())
-    }
-
-    pub(crate) fn arrival_mut(&mut self, slot: u32) -> Option<&mut Arrival> {
-        if self.arrivals.is_empty() { None } else { self.arrivals.get_mut(self.sessions.handle(slot)?) }
-    }
-
-    /// Logs what a session has, for those who look for a message.
-    pub(crate) fn trace_session(&self, slot: u32, what: &'static str) {
-        let Some(entry) = self.sessions.at(slot) else { return };
-        let (in_flight, _, queued, _) = entry.session.depths();
-        tracing::debug!(client = &**entry.session.client_id(), epoch = entry.epoch.0, in_flight, queued, "{what}");
+    pub(super) fn end_arrival(&mut self, session: SessionHandle) {
+        if !self.shared.settings.has_replicas && !self.journal.moves.is_store_shared {
+            self.arrivals.absorb(session, &self.shared.forward.unreachable(0));
+        }
+        self.arrivals.end(session);
     }
 
     /// Starts the filter for a session that was restored with its node. Other nodes may hold messages for it.
-    pub(crate) fn start_duplicate_filter(&mut self, slot: u32) {
+    pub(super) fn start_duplicate_filter(&mut self, slot: u32) {
         let last = self.sessions.at(slot).map(|entry| entry.session.kept().last_seq);
         self.arrived(slot, last.unwrap_or_default(), false);
     }
 
-    /// Whether other nodes may forward messages for a subscription of this session.
-    pub(crate) fn accepts_forwarded(&self, slot: u32, serial: u32) -> bool {
-        let is_of_first = |arrival: &Arrival| {
-            let entry = self.sessions.at(slot);
-            entry.is_some_and(|entry| entry.session.is_of_first(arrival.serials(), serial))
-        };
-        self.arrival(slot).is_none_or(is_of_first)
-    }
-
-    /// Like [`Self::is_second_copy`], but also true for a message that reached the session's previous node sooner, or
-    /// that has to wait for earlier ones.
-    // These lookups are rare, so they stay out of the loop of a fan-out.
-    #[cold]
-    #[inline(never)]
-    pub(crate) fn arrival_has(&mut self, slot: u32, delivery: &Delivery, from: Option<u32>) -> bool {
-        self.arrival(slot).is_some_and(|arrival| arrival.had_before(delivery.message.id))
-            || self.sessions.handle(slot).is_some_and(|it| self.arrivals.gaps().intercept(it, &delivery.message, from))
-            || self.is_second_copy(slot, delivery.copy_id())
-    }
-
     /// Notes how far the messages of other workers have arrived. A node without peers skips this, because no session
     /// can move.
-    pub(crate) fn hear(&mut self, batch: &[router::Delivery]) {
+    pub(super) fn hear(&mut self, batch: &[router::Delivery]) {
         // The last turn may have begun before the first peer was up.
         if self.turn.up.is_empty()
             && !self.turn.is_logging
@@ -329,15 +270,15 @@ impl Shard {
         runs.filter_map(last).for_each(|id| self.hear_one(id));
     }
 
-    pub(crate) fn hear_one(&mut self, id: MessageId) {
+    pub(super) fn hear_one(&mut self, id: MessageId) {
         self.arrivals.hear(id);
         if is_from_outbox(id) {
-            self.outbox.proofs.advance(id);
+            self.proofs.advance(id);
         }
     }
 
     /// What a departing session has received.
-    pub(crate) fn watermarks_of(&self, slot: u32) -> Vec<MessageId> {
+    pub(super) fn watermarks_of(&self, slot: u32) -> Vec<MessageId> {
         let own = MessageId { origin: self.shared.origin, worker: self.worker, sequence: self.last_sequence };
         self.sessions
             .handle(slot)
@@ -345,12 +286,27 @@ impl Shard {
             .unwrap_or_default()
     }
 
-    /// Whether a recently arrived session already has this message. Call this once for each copy.
-    pub(crate) fn is_second_copy(&mut self, slot: u32, copy: CopyId) -> bool {
-        let Some(arrival) = self.arrival_mut(slot).filter(|_| copy.0.sequence != 0) else { return false };
-        let noted = arrival.note(copy);
-        self.counters.add(Metric::DuplicateFilterFull, u64::from(noted == Noted::Unrecorded));
-        noted == Noted::Duplicate
+    #[cold]
+    pub(super) fn deliver_in_span(
+        &mut self,
+        span: Way,
+        message: &Message,
+        sessions: usize,
+        deliver: impl FnOnce(&mut Self),
+    ) {
+        let (begun, before) = (wall_nanos(), self.out.tally);
+        deliver(self);
+        let node = (self.shared.origin, &*self.shared.node);
+        self.tracer.record_delivery((span, begun), message, sessions, (&before, &self.out.tally), node);
+    }
+
+    /// The plain subscribers of a topic on this worker, sorted by session.
+    pub(super) fn own_subscribers(&self, topic: &str) -> Vec<Subscriber> {
+        let mut matches = Matches::default();
+        self.shared.index.matches(topic, &mut matches);
+        matches.local.retain(|one| one.worker == self.worker);
+        matches.local.sort_unstable_by_key(|one| (one.session, one.serial));
+        matches.local
     }
 }
 

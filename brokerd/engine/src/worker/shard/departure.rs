@@ -13,7 +13,7 @@ use store::Sid;
 use tokio::sync::oneshot;
 
 use crate::worker::journal::records;
-use crate::worker::mailbox::Mail;
+use crate::worker::mailbox::command::{Command, Task};
 use crate::worker::parts::takeover::TransferResult;
 use crate::worker::parts::takeover::arrivals::gap_marker;
 use crate::worker::parts::takeover::claims::holder_of;
@@ -56,7 +56,7 @@ impl Shard {
     pub(crate) fn superseded(&mut self, client_id: &str, loss: Loss, done: oneshot::Sender<()>) {
         let done = Arc::new(done);
         self.begin_turn();
-        self.claims.takeovers.take_unfinished(client_id); // another node finds the session now
+        self.takeovers.take_unfinished(client_id); // another node finds the session now
         let is_late = self.is_late(loss);
         self.decide_will(client_id, !is_late);
         // With replicas, a client gets its stored session only from this node. So it has sent no newer messages yet.
@@ -67,23 +67,19 @@ impl Shard {
         }
         self.let_go_to(client_id, loss, &done);
         self.outdate_pending_wills(client_id);
-        self.claims.wills.hold(client_id, &done);
+        self.wills.hold(client_id, &done);
     }
 
     /// Whether the client connected elsewhere long ago. Its will would then arrive after its newer messages. Clocks may
     /// differ, so the age alone is not enough. In addition, nobody must be waiting for this node, or this node must
     /// have been out of contact.
-    pub(crate) fn is_late(&self, loss: Loss) -> bool {
+    fn is_late(&self, loss: Loss) -> bool {
         let age = self.shared.hybrid.now().saturating_sub(loss.epoch.0);
         age > LATE && (!loss.is_awaited || self.shared.forward.may_have_been_away())
     }
 
-    pub(crate) fn let_go_to(&mut self, client_id: &str, loss: Loss, done: &Arc<oneshot::Sender<()>>) {
-        self.claims.pending.superseded(client_id, loss.epoch);
-        self.claims.adopting.superseded(client_id, loss.epoch);
-        if loss.is_clean {
-            self.claims.pending.note_clean_start(client_id, loss.epoch);
-        }
+    fn let_go_to(&mut self, client_id: &str, loss: Loss, done: &Arc<oneshot::Sender<()>>) {
+        self.takeovers.note_loss(client_id, loss);
         let Some(slot) = self.sessions.find(client_id) else { return };
         let Some(entry) = self.sessions.at(slot).filter(|entry| entry.epoch < loss.epoch) else { return };
         if entry.stay == Stay::Incomplete {
@@ -103,7 +99,7 @@ impl Shard {
             if is_store_shared {
                 self.flush_departed(session, done.clone(), self.turn.now);
             }
-        } else if is_kept && self.claims.takeovers.is_told(client_id) {
+        } else if is_kept && self.takeovers.is_told(client_id) {
             self.drop_moved(slot); // its new node ends it
         } else if self.sessions.get(session).is_some() {
             self.end(slot, Metric::SessionDiscarded);
@@ -116,11 +112,11 @@ impl Shard {
 
     /// Drops `done` when the shared store has all changes of a session. The packet identifier of a QoS 2 PUBLISH is stored only
     /// after its routing.
-    pub(crate) fn flush_departed(&mut self, session: SessionHandle, done: Arc<oneshot::Sender<()>>, since: Time) {
+    pub(super) fn flush_departed(&mut self, session: SessionHandle, done: Arc<oneshot::Sender<()>>, since: Time) {
         self.begin_turn();
         let is_owed = self.sessions.get(session).is_some_and(|entry| entry.session.owed() > 0);
         if is_owed && self.turn.now.since(since) < ROUTING_TIMEOUT {
-            return self.later(POLL_INTERVAL, move |shard| shard.flush_departed(session, done, since));
+            return self.later(POLL_INTERVAL, Command::FlushDeparted(session, done, since));
         }
         self.submit();
         let last = self.journal.last();
@@ -130,7 +126,7 @@ impl Shard {
     }
 
     /// Marks an offline session as owned by another node. It stays while messages for it may still arrive here.
-    pub(crate) fn depart(&mut self, slot: u32) {
+    pub(super) fn depart(&mut self, slot: u32) {
         let is_store_shared = self.journal.moves.is_store_shared;
         if is_store_shared {
             self.remove_passing(slot);
@@ -138,34 +134,36 @@ impl Shard {
         self.submit();
         let Some(entry) = self.sessions.at_mut(slot).filter(|entry| !entry.is_departing) else { return };
         entry.is_departing = true;
-        self.trace_session(slot, "another node owns a session now");
+        self.log().session_state(slot, "another node owns a session now");
         let Some(entry) = self.sessions.at_mut(slot) else { return };
-        let (session, worker) = (entry.handle(slot), self.worker);
+        let session = entry.handle(slot);
         if !is_store_shared {
             return self.await_fetches(session);
         }
         entry.session.unload();
         self.delete_will(slot); // its new owner has it
         self.members_away(slot);
-        self.later(MAX_DEPARTURE, move |shard| {
-            let is_there = shard.sessions.get(session).is_some_and(|entry| entry.is_departing);
-            if is_there {
-                tracing::debug!(worker, slot, "no node confirmed a transferred session: deleting it here");
-                shard.drop_moved(slot);
-            }
-        });
+        self.later(MAX_DEPARTURE, Command::DropDeparted(session));
+    }
+
+    pub(super) fn drop_departed(&mut self, session: SessionHandle) {
+        if self.sessions.get(session).is_some_and(|entry| entry.is_departing) {
+            let (worker, slot) = (self.worker, session.slot);
+            tracing::debug!(worker, slot, "no node confirmed a transferred session: deleting it here");
+            self.drop_moved(slot);
+        }
     }
 
     /// Deletes this node's copy of a session that lives on another node. Publishes no will, and does not delete the
     /// session from a shared store.
-    pub(crate) fn drop_moved(&mut self, slot: u32) {
+    pub(super) fn drop_moved(&mut self, slot: u32) {
         self.begin_turn();
         if !self.journal.moves.is_store_shared {
             self.forget(slot);
             self.delete_will(slot); // its new owner has it
-            self.claims.takeovers.end_departure(&self.sessions.client_id(slot));
+            self.takeovers.end_departure(&self.sessions.client_id(slot));
         }
-        self.trace_session(slot, "deleted a session that has moved");
+        self.log().session_state(slot, "deleted a session that has moved");
         let Some((client_id, epoch)) = self.take_away(slot) else { return };
         self.counters.inc(Metric::SessionMoved);
         // If the registrar did not learn of the new owner, it still lists this node.
@@ -173,13 +171,13 @@ impl Shard {
     }
 
     /// Removes a session without a connection from this worker. The store and other nodes are not told.
-    pub(crate) fn take_away(&mut self, slot: u32) -> Option<(Arc<str>, Epoch)> {
+    pub(super) fn take_away(&mut self, slot: u32) -> Option<(Arc<str>, Epoch)> {
         let entry = self.sessions.at_mut(slot)?;
         let (client_id, session, epoch) = (entry.session.client_id().clone(), entry.handle(slot), entry.epoch);
         entry.session.keep(false);
         let of_others: Vec<Granted> = entry.session.subscriptions_of_others().cloned().collect();
         let gone = entry.session.end_subscriptions();
-        self.turn.paused.remove(&session);
+        self.backpressure.forget(session);
         self.unindex_all(slot, &of_others, gone);
         self.sessions.remove(slot);
         self.offline.remove();
@@ -190,7 +188,7 @@ impl Shard {
     /// Keeps a session that was about to leave, unless it was live elsewhere and has ended there. Returns whether there
     /// was one.
     pub(crate) fn keep_departing_session(&mut self, client_id: &str, outcome: TransferResult) -> bool {
-        let is_told = self.claims.takeovers.is_told(client_id);
+        let is_told = self.takeovers.is_told(client_id);
         let Some(slot) = self.sessions.find(client_id).filter(|_| !is_told || outcome == TransferResult::Late) else {
             return false;
         };
@@ -198,31 +196,31 @@ impl Shard {
     }
 
     /// Ends the departure of a session. Returns whether there was one.
-    pub(crate) fn stay(&mut self, slot: u32) -> bool {
+    pub(super) fn stay(&mut self, slot: u32) -> bool {
         let Some(entry) = self.sessions.at_mut(slot).filter(|entry| entry.is_departing) else { return false };
         entry.is_departing = false;
         if entry.sid().is_none() {
             entry.session.unnumber();
         }
         let client_id = self.sessions.client_id(slot);
-        if self.claims.takeovers.is_told(&client_id) {
+        if self.takeovers.is_told(&client_id) {
             for granted in self.groups_of(slot) {
                 self.index(slot, &granted);
             }
             self.members_away(slot);
         }
-        self.claims.takeovers.end_departure(&client_id);
+        self.takeovers.end_departure(&client_id);
         self.arm(slot);
         true
     }
 
-    pub(crate) fn groups_of(&self, slot: u32) -> Vec<Granted> {
+    fn groups_of(&self, slot: u32) -> Vec<Granted> {
         self.sessions.at(slot).map(|entry| entry.session.shared_subscriptions().cloned().collect()).unwrap_or_default()
     }
 
     /// Withdraws a departing session from its shared groups. A plain subscriber gets later messages on both nodes, but
     /// a group's message goes to one member only, and would be deleted with the session here.
-    pub(crate) fn leave_groups(&self, slot: u32) {
+    fn leave_groups(&self, slot: u32) {
         for granted in self.groups_of(slot) {
             self.unindex(slot, &granted.filter);
         }
@@ -239,12 +237,12 @@ impl Shard {
     /// Whether a transferred session is gone. It stays until the store has answered for all its messages.
     pub(crate) fn has_gone(&mut self, client_id: &str, epoch: Epoch, last: &mut Option<u64>) -> bool {
         let is_store_shared = self.journal.moves.is_store_shared;
-        if is_store_shared && self.claims.takeovers.has_earlier(client_id, epoch) {
+        if is_store_shared && self.takeovers.has_earlier(client_id, epoch) {
             return false; // an earlier CONNECT is about to give up
         }
         let Some(slot) = self.sessions.find(client_id) else { return true };
         let Some(entry) = self.sessions.at(slot) else { return true };
-        if !is_store_shared && self.arrival(slot).is_some_and(|arrival| arrival.is_collecting()) {
+        if !is_store_shared && self.arrivals.at(&self.sessions, slot).is_some_and(|arrival| arrival.is_collecting()) {
             return false; // it has just arrived, and still collects messages from its previous owner
         }
         if !entry.is_departing || entry.epoch >= epoch {
@@ -263,19 +261,19 @@ impl Shard {
 
     pub(crate) fn draft(&mut self, fetch: &Fetch) -> Result<Draft, Fetched> {
         self.begin_turn();
-        if self.claims.takeovers.is_busy(&fetch.client_id, fetch.epoch) || self.lacks_late(&fetch.client_id) {
+        if self.takeovers.is_busy(&fetch.client_id, fetch.epoch) || self.lacks_late(&fetch.client_id) {
             return Err(Fetched::Busy); // it is still arriving here, and can move on afterwards
         }
-        self.claims.pending.superseded(&fetch.client_id, fetch.epoch);
+        self.takeovers.supersede(&fetch.client_id, fetch.epoch);
         if self.turn.service.is_replicated() {
-            let entry = self.sessions.find(&fetch.client_id).and_then(|slot| self.sessions.at(slot));
+            let entry = self.sessions.by_id(&fetch.client_id);
             // "Not here" would count as proof that there is no session.
             if !self.turn.service.is_serving()
                 || entry.is_some_and(|entry| entry.stay != Stay::Settled || entry.epoch >= fetch.epoch)
             {
                 return Err(Fetched::Busy);
             }
-        } else if fetch.is_head && !self.claims.takeovers.may_begin(fetch) {
+        } else if fetch.is_head && !self.takeovers.may_begin(fetch) {
             return Err(Fetched::NotHere);
         }
         let slot = self.sessions.find(&fetch.client_id).ok_or(Fetched::NotHere)?;
@@ -283,7 +281,7 @@ impl Shard {
         let (session, is_connected) =
             entry.map(|entry| (entry.handle(slot), entry.conn.is_some())).ok_or(Fetched::NotHere)?;
         // The other node may want the rest of a transfer to one that has died. Without such a transfer, this session is outdated.
-        let has_begun = self.claims.takeovers.has_begun(&fetch.client_id, fetch.epoch);
+        let has_begun = self.takeovers.has_begun(&fetch.client_id, fetch.epoch);
         if !(fetch.is_head || fetch.is_drained || has_begun) {
             return Err(Fetched::NotHere);
         }
@@ -297,7 +295,7 @@ impl Shard {
             return Err(Fetched::NotHere); // it has ended
         }
         self.depart(slot);
-        let waited = self.claims.takeovers.asked(fetch, self.turn.now);
+        let waited = self.takeovers.asked(fetch, self.turn.now);
         if fetch.is_drained {
             self.leave_groups(slot); // this is the last fetch, and every node knows the member on its new node
         }
@@ -326,61 +324,54 @@ impl Shard {
 
     /// Adds the session without its messages. The record may span several pages, because clients may have many
     /// subscriptions. The remaining data follows with its last piece.
-    pub(crate) fn write_head(&mut self, slot: u32, fetch: &Fetch, clock: Reading, page: &mut MovingPage) {
+    fn write_head(&mut self, slot: u32, fetch: &Fetch, clock: Reading, page: &mut MovingPage) {
         let Some(entry) = self.sessions.at(slot) else { return };
         let write = || {
             let mut record = Vec::new();
             store::encode_session(&records::record(entry, clock), &mut record);
             record.into()
         };
-        let record = self.claims.takeovers.record(&fetch.client_id, fetch.offset, write);
+        let record = self.takeovers.record(&fetch.client_id, fetch.offset, write);
         page.record = record.slice(..record.len().min(PAGE_BYTES));
         page.record_missing = record.len() - page.record.len();
         if page.record_missing == 0 {
             page.epoch = entry.epoch;
             page.received = entry.session.received_ids().map(mqtt::PacketId::get).collect();
             page.marks = self.watermarks_of(slot);
-            page.unfetched = self.claims.takeovers.late().unfetched(&fetch.client_id);
+            page.unfetched = self.takeovers.late().unfetched(&fetch.client_id);
         }
     }
 
-    pub(crate) fn await_fetches(&mut self, session: SessionHandle) {
+    fn await_fetches(&mut self, session: SessionHandle) {
         self.members_away(session.slot);
         let (client_id, now) = (self.sessions.client_id(session.slot), self.turn.now);
         if let Some(entry) = self.sessions.get_mut(session).filter(|entry| entry.sid().is_none()) {
             entry.session.number();
         }
-        self.claims.takeovers.leaves(&client_id, now);
-        self.look_after(session, DEPARTURE_TIMEOUT);
+        self.takeovers.leaves(&client_id, now);
+        self.later(DEPARTURE_TIMEOUT, Command::CheckDeparture(session));
     }
 
-    pub(crate) fn look_after(&self, session: SessionHandle, patience: Duration) {
-        self.later(patience, move |shard| {
-            shard.begin_turn();
-            let now = shard.turn.now;
-            let is_there = shard.sessions.get_mut(session).is_some_and(|entry| entry.is_departing);
-            if !is_there {
-                return;
-            }
-            let client_id = shard.sessions.client_id(session.slot);
-            let takeovers = &shard.claims.takeovers;
-            let patience = if takeovers.is_told(&client_id) { DEPARTURE_TIMEOUT } else { UNFINISHED_TIMEOUT };
-            match takeovers.silence(&client_id, now) {
-                Some(silence) if silence < patience => shard.look_after(session, patience - silence),
-                _ => shard.queue_unclaimed(session),
-            }
-        });
+    pub(super) fn check_departure(&mut self, session: SessionHandle) {
+        self.begin_turn();
+        let Some(entry) = self.sessions.get(session).filter(|entry| entry.is_departing) else { return };
+        let client_id = entry.session.client_id();
+        let timeout = if self.takeovers.is_told(client_id) { DEPARTURE_TIMEOUT } else { UNFINISHED_TIMEOUT };
+        match self.takeovers.silence(client_id, self.turn.now) {
+            Some(silence) if silence < timeout => self.later(timeout - silence, Command::CheckDeparture(session)),
+            _ => self.queue_unclaimed(session),
+        }
     }
 
-    pub(crate) fn queue_unclaimed(&mut self, session: SessionHandle) {
-        if self.claims.takeovers.push_unclaimed(session) {
-            self.shared.boxes.of(self.worker).post(Mail::Unclaimed);
+    pub(super) fn queue_unclaimed(&mut self, session: SessionHandle) {
+        if self.takeovers.push_unclaimed(session) {
+            self.shared.boxes.of(self.worker).start(Task::SettleUnclaimed);
         }
     }
 
     /// See [`brokerd_base::registry::Owners::has_later`].
     pub(crate) fn has_later_than(&self, client_id: &str, epoch: Epoch) -> Option<bool> {
-        match self.sessions.find(client_id).and_then(|slot| self.sessions.at(slot)) {
+        match self.sessions.by_id(client_id) {
             Some(entry) if entry.epoch > epoch => (entry.stay == Stay::Settled).then_some(true),
             _ => Some(false),
         }
@@ -416,7 +407,7 @@ impl Shard {
         let (in_flight, _, queued, _) = entry.session.depths();
         let lost = (in_flight + queued) as u64;
         let client_id = entry.session.client_id().clone();
-        if self.claims.takeovers.is_told(&client_id) {
+        if self.takeovers.is_told(&client_id) {
             return self.drop_moved(session.slot); // the new owner has them, but was late to say so
         }
         tracing::warn!(client = &*client_id, lost, "deleted a session that another node owns and did not request");
@@ -427,9 +418,7 @@ impl Shard {
 
     /// Whether a session would end with this node, although the node that has claimed it may not have it.
     pub(crate) fn is_only_claimed(&self, entry: &Entry) -> bool {
-        entry.is_departing
-            && !self.turn.service.is_replicated()
-            && !self.claims.takeovers.is_told(entry.session.client_id())
+        entry.is_departing && !self.turn.service.is_replicated() && !self.takeovers.is_told(entry.session.client_id())
     }
 
     /// Deals with the sessions that are still here after their offer. This node takes them back if nobody else has them.
@@ -469,5 +458,14 @@ impl Shard {
             _ => return Deletion::Refused,
         }
         Deletion::Deleted
+    }
+
+    /// Like [`Self::keep_departing_session`], under a new epoch that keeps earlier claims from fetching the session.
+    pub(crate) fn keep_under_epoch(&mut self, client_id: &str, outcome: TransferResult, epoch: Epoch) -> bool {
+        let is_kept = self.keep_departing_session(client_id, outcome);
+        if is_kept && let Some(entry) = self.sessions.by_id_mut(client_id) {
+            entry.epoch = entry.epoch.max(epoch);
+        }
+        is_kept
     }
 }

@@ -2,11 +2,14 @@
 
 use std::time::Duration;
 
+use brokerd_base::metrics::Metric;
 use brokerd_base::overload::Step;
+use brokerd_base::registry::exclusive_key;
 use mqtt::Time;
 
 use crate::transport::Sockets;
 use crate::worker::mailbox::Mail;
+use crate::worker::mailbox::command::Command;
 use crate::worker::parts::indexing::{Late, MAX_CHANGES_PER_CLIENT, MAX_CHANGES_PER_TURN};
 use crate::worker::sessions::entry::NEVER;
 use crate::worker::shard::Shard;
@@ -46,7 +49,7 @@ impl Shard {
     }
 
     /// Whether the worker must wake up after another thread has worked on its state.
-    pub(crate) fn is_to_wake(&self) -> bool {
+    fn is_to_wake(&self) -> bool {
         let is_early = |due: Option<Time>| due.is_some_and(|due| due < self.wakeup.until);
         self.has_more()
             || !self.intake.parted.is_empty()
@@ -54,14 +57,14 @@ impl Shard {
             || is_early(self.journal.delay.due())
     }
 
-    pub(crate) fn has_more(&self) -> bool {
+    fn has_more(&self) -> bool {
         // Any traffic hides a missing request, so only a quiet worker would show it, by never answering.
         debug_assert!(self.turn.steps > 0 || !self.needs_flush(), "output waits, but nobody has asked for a flush");
         self.turn.steps > 0 || self.indexing.is_behind() || !self.intake.again.is_empty()
     }
 
     /// Sends the output of the turn, then continues postponed index changes.
-    pub(crate) fn end_turn(&mut self) {
+    pub(super) fn end_turn(&mut self) {
         self.watch_members();
         if !self.journal.delay.is_empty() {
             self.release_batches();
@@ -78,7 +81,7 @@ impl Shard {
     }
 
     /// Makes postponed index changes, a few for each client in turn.
-    pub(crate) fn index_postponed(&mut self) {
+    fn index_postponed(&mut self) {
         let mut left = MAX_CHANGES_PER_TURN;
         while left > 0
             && let Some(late) = self.indexing.waiting.pop_front()
@@ -97,15 +100,15 @@ impl Shard {
         }
     }
 
-    pub(crate) fn first_due(&self) -> Option<Time> {
+    fn first_due(&self) -> Option<Time> {
         if !self.wakeup.runs_timers() {
             return None;
         }
-        let others = [self.intake.paced.until.first(), self.backlog.until.first()];
+        let others = [self.intake.paced.until.first(), self.backpressure.first_check()];
         [self.timers.first(), self.delayed.first()].into_iter().chain(others).flatten().min()
     }
 
-    pub(crate) fn run_due(&mut self) {
+    fn run_due(&mut self) {
         self.begin_turn();
         self.release_delayed();
         self.release_paced();
@@ -125,17 +128,17 @@ impl Shard {
         }
     }
 
-    pub(crate) fn sweep(&mut self) {
+    pub(super) fn sweep(&mut self) {
         let next = self.sweep_from(self.wakeup.sweep.1, SWEEP_BATCH);
         self.wakeup.sweep = (self.turn.now.after_millis(SWEEP_INTERVAL), next);
     }
 
     /// Sweeps from a slot on. Returns where the next run continues.
-    pub(crate) fn sweep_from(&mut self, from: u32, at_once: usize) -> u32 {
+    fn sweep_from(&mut self, from: u32, at_once: usize) -> u32 {
         if from == 0 {
             self.limits.queue.slow_qos0 = !self.shared.overload.sheds(Step::WaitingQos0);
             self.give_back();
-            self.watching.topics.expire(self.turn.now);
+            self.tracer.topic_sampler().expire(self.turn.now);
             if !std::mem::take(&mut self.is_stirred) {
                 return 0; // skip the scan if all sessions are idle
             }
@@ -160,7 +163,7 @@ impl Shard {
         slot
     }
 
-    pub(crate) fn give_back(&mut self) {
+    pub(super) fn give_back(&mut self) {
         self.buffer_pool.halve();
         let places = self.sessions.places() as usize;
         if places > MIN_SHRINK_SLOTS && self.sessions.len() < places / 8 {
@@ -190,24 +193,96 @@ impl Shard {
                 self.route_outbox();
             }
             Mail::Superseded(client_id, loss, done) => self.superseded(&client_id, loss, done),
-            Mail::Ask(question) => question(self),
-            // `live` handles these, because they need the runtime.
-            Mail::Run(_)
-            | Mail::Spawn(_)
-            | Mail::Accepted(_)
-            | Mail::Attach(_)
-            | Mail::Shutdown(_)
-            | Mail::Rematch(..)
-            | Mail::Unclaimed
-            | Mail::LoadedMembers(_)
-            | Mail::Adopt(..) => {}
-            Mail::Fetch(..) | Mail::Take(..) => {}
+            Mail::Command(command) => self.execute(*command),
+            Mail::Call(call) => call(self),
+            Mail::Task(_) | Mail::Shutdown(_) => {} // `start::live` handles these, because they need the runtime
         }
+    }
+
+    fn execute(&mut self, command: Command) {
+        match command {
+            Command::Permissions(purpose, answers) => self.permissions_answered(purpose, answers),
+            Command::StartReviews | Command::RetryReviews => {
+                self.begin_turn();
+                if matches!(command, Command::RetryReviews) {
+                    self.authorizer.reviews().retry();
+                }
+                self.start_reviews();
+            }
+            Command::CheckPending => self.check_pending(),
+            Command::RetryPending => {
+                self.authorizer.pending().retry_some();
+                self.check_pending();
+            }
+            Command::ContinuePending(key) => {
+                self.begin_turn();
+                self.decide_pending(key, None);
+                self.check_pending();
+            }
+            Command::Authenticated(session, epoch, conversation, step) => {
+                self.mechanism_said(session, epoch, conversation, *step)
+            }
+            Command::ExclusivesClaimed(claim, outcomes) => self.claimed(claim, &outcomes),
+            Command::ExclusiveReclaimed { client_id, filter, granted } => {
+                if !self.settle_exclusive(&exclusive_key(&filter), granted) {
+                    self.exclusive_lost(&client_id, &filter);
+                }
+            }
+            Command::ExclusiveLost { client_id, filter } => self.exclusive_lost(&client_id, &filter),
+            Command::CheckMember(member, due) => self.look_at_member(member, due),
+            Command::Redistribute => self.redistribute(),
+            Command::PassedOn { key, count, outcome } => self.passed_on(key, count, outcome),
+            Command::SettleGroupRow(id, outcome) => {
+                self.count_not_kept(outcome.is_refusal().into());
+                self.settle_row(id);
+            }
+            Command::Unpark => self.unpark(),
+            Command::AwaitReplica(receipts) => {
+                self.journal.undecided.push(receipts);
+                self.begin_turn();
+                self.confirm_undecided();
+            }
+            Command::Relayed { batch, is_done } => {
+                self.begin_turn();
+                self.journal.moves.relayed(batch, is_done);
+                self.finish_answers();
+            }
+            Command::DecideWill { client_id, is_due } => {
+                self.begin_turn();
+                self.decide_will(&client_id, is_due);
+            }
+            Command::SendHeldWill(last, done) => self.send_held_will(last, done),
+            Command::RepeatWill(will) => self.repeat_will(&will),
+            Command::PublishInterrupted(former) => self.tell_failure(former),
+            Command::EndArrival(session) => self.end_arrival(session),
+            Command::FlushDeparted(session, done, since) => self.flush_departed(session, done, since),
+            Command::CheckDeparture(session) => self.check_departure(session),
+            Command::DropDeparted(session) => self.drop_departed(session),
+            Command::ForgetRecovered(change) => self.recovered.forget_recent(change),
+            Command::AdoptDelayed(stored) => {
+                self.counters.inc(Metric::DelayedAdopted);
+                self.restore_delayed(stored);
+            }
+            Command::AgeDelayed(millis) => self.age_delayed(millis),
+            Command::AgeSessions(millis, sessions) => self.age_sessions(millis, &sessions),
+            Command::SaveAll => {
+                self.begin_turn();
+                self.sessions.slots_where(|_| true).into_iter().for_each(|slot| self.save(slot));
+                self.flush();
+            }
+        }
+    }
+
+    /// Lets timers run. In a cluster, the node first learns which sessions other nodes own.
+    pub(crate) fn begin_timers(&mut self) {
+        self.wakeup.has_begun = true;
+        let (interrupted, _) = self.presence.take_interrupted(usize::MAX);
+        self.tell_failure_soon(interrupted);
     }
 
     pub(crate) fn send_cut_off_away(&mut self) {
         self.begin_turn();
-        let conn = |slot: u32| self.sessions.at(slot).and_then(|entry| entry.conn.as_ref());
+        let conn = |slot: u32| self.sessions.conn(slot);
         let is_cut_off = |slot: &u32| conn(*slot).is_some_and(|conn| conn.connected.is_cut_off());
         let slots: Vec<u32> = self.sessions.slots().filter(is_cut_off).collect();
         for slot in slots {
@@ -230,7 +305,7 @@ impl Shard {
     }
 
     /// Publishes the will of a session that exists only in memory, because it ends with the process [MQTT-3.1.2-8].
-    pub(crate) fn send_last_will(&mut self, slot: u32) {
+    fn send_last_will(&mut self, slot: u32) {
         let Some(entry) = self.sessions.at_mut(slot) else {
             return; // it ended with its connection
         };
@@ -243,5 +318,9 @@ impl Shard {
         if let Some(will) = will {
             self.send_will(&client_id, &identity, epoch, will, false);
         }
+    }
+
+    pub(crate) fn at_end_of_turn(&mut self, answer: Box<dyn FnOnce() + Send>) {
+        self.turn.answers.push(answer);
     }
 }

@@ -12,7 +12,7 @@ use mqtt::{PacketId, ReasonCode};
 use platform::hash::HashSet;
 use tokio::time::Instant;
 
-use crate::worker::mailbox::Mail;
+use crate::worker::mailbox::command::Command;
 use crate::worker::parts::exclusives::Reserved;
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;
@@ -34,7 +34,7 @@ pub(crate) struct ExclusiveClaim {
 
 impl Shard {
     /// Activates the subscriptions of a SUBSCRIBE, after claiming the exclusive ones.
-    pub(crate) fn subscribe(&mut self, slot: u32, packet_id: Option<PacketId>, mut requested: Vec<Requested>) {
+    pub(super) fn subscribe(&mut self, slot: u32, packet_id: Option<PacketId>, mut requested: Vec<Requested>) {
         self.counters.add(Metric::SubscribeReceived, u64::from(packet_id.is_some()));
         let Some(entry) = self.sessions.at(slot) else {
             return;
@@ -43,7 +43,9 @@ impl Shard {
         // The cache may lose the answers while the subscriptions wait for a claim or for their turn.
         let granted = requested.iter().filter_map(|one| one.outcome.as_ref().ok());
         let allowed = granted.filter(|it| {
-            self.rules.has_authorizers() && self.check_subscription(slot, it.plain(), it.options.qos) == Verdict::Allow
+            self.authorizer.policy().has_authorizers()
+                && self.authorizer.check_subscription(self.sessions.at(slot), it.plain(), it.options.qos)
+                    == Verdict::Allow
         });
         let allowed = allowed.map(|granted| granted.serial).collect();
         let keys = self.reserve(slot, &mut requested);
@@ -52,8 +54,8 @@ impl Shard {
         }
         let client_id = self.sessions.client_id(slot);
         let claiming = ExclusiveClaim { session, epoch, packet_id, requested, allowed, keys };
-        let (shared, worker) = (self.shared.clone(), self.worker);
-        self.runtime.spawn(brokerd_base::boxed(async move {
+        let shared = self.shared.clone();
+        self.spawn(async move {
             let (until, mut outcomes) = (Instant::now() + CLAIM_TIMEOUT, Vec::new());
             for key in &claiming.keys {
                 while shared.forward.service() == Service::Paused && Instant::now() < until {
@@ -66,14 +68,13 @@ impl Shard {
                     if may_claim { shared.elsewhere.claim(exclusive_claim(key, &client_id)).await.ok() } else { None };
                 outcomes.push(granted.map(|grant| grant.epoch));
             }
-            let settle = move |shard: &mut Self| shard.claimed(claiming, &outcomes);
-            shared.boxes.of(worker).post(Mail::Ask(Box::new(settle)));
-        }));
+            Command::ExclusivesClaimed(claiming, outcomes)
+        });
     }
 
     /// Holds the exclusive filters of a session from a store, under its epoch. The registrars learn them with the sessions of
     /// this node, before they grant anything.
-    pub(crate) fn hold_exclusives(&self, slot: u32) {
+    pub(super) fn hold_exclusives(&self, slot: u32) {
         let Some(entry) = self.sessions.at(slot) else { return };
         for key in entry.session.subscriptions().filter_map(Granted::exclusive).map(exclusive_key) {
             self.shared.exclusives.restore(&key, entry.session.client_id(), entry.epoch);
@@ -82,7 +83,7 @@ impl Shard {
 
     /// Claims the exclusive filters of a session that has arrived from another node. The session loses filters that
     /// another client has claimed meanwhile.
-    pub(crate) fn claim_exclusives(&mut self, slot: u32) {
+    pub(super) fn claim_exclusives(&mut self, slot: u32) {
         let Some(entry) = self.sessions.at(slot) else { return };
         let client_id = entry.session.client_id().clone();
         let filters: Vec<String> =
@@ -98,26 +99,17 @@ impl Shard {
                 Reserved::Claim => {}
             }
             let claim = exclusive_claim(&key, &client_id);
-            let (shared, worker, client_id) = (self.shared.clone(), self.worker, client_id.clone());
-            self.runtime.spawn(brokerd_base::boxed(async move {
-                let granted = shared.elsewhere.claim(claim).await.ok().map(|grant| grant.epoch);
-                let settle = move |shard: &mut Self| {
-                    if shard.shared.exclusives.settle(&key, granted) {
-                        return;
-                    }
-                    if let Some(epoch) = granted {
-                        shard.shared.elsewhere.release(&key, epoch);
-                    }
-                    shard.exclusive_lost(&client_id, &filter);
-                };
-                shared.boxes.of(worker).post(Mail::Ask(Box::new(settle)));
-            }));
+            let (elsewhere, client_id) = (self.shared.elsewhere.clone(), client_id.clone());
+            self.spawn(async move {
+                let granted = elsewhere.claim(claim).await.ok().map(|grant| grant.epoch);
+                Command::ExclusiveReclaimed { client_id, filter, granted }
+            });
         }
     }
 
     /// Returns the keys to claim. Refuses filters that other clients of this node have. Unauthorized filters are not
     /// reserved, and are refused later.
-    pub(crate) fn reserve(&mut self, slot: u32, requested: &mut [Requested]) -> HashSet<Arc<str>> {
+    pub(super) fn reserve(&mut self, slot: u32, requested: &mut [Requested]) -> HashSet<Arc<str>> {
         let mut keys = HashSet::default();
         if !self.shared.settings.session.capabilities.exclusive {
             return keys;
@@ -125,9 +117,10 @@ impl Shard {
         let client_id = self.sessions.client_id(slot);
         for one in requested {
             let Ok(granted) = &one.outcome else { continue };
-            let filter = granted
-                .exclusive()
-                .filter(|filter| self.check_subscription(slot, filter, granted.options.qos) == Verdict::Allow);
+            let filter = granted.exclusive().filter(|filter| {
+                self.authorizer.check_subscription(self.sessions.at(slot), filter, granted.options.qos)
+                    == Verdict::Allow
+            });
             let (Some(filter), Some(entry)) = (filter, self.sessions.at_mut(slot)) else { continue };
             let key = exclusive_key(filter);
             match self.shared.exclusives.reserve(&key, &client_id) {
@@ -143,15 +136,12 @@ impl Shard {
         keys
     }
 
-    pub(crate) fn claimed(&mut self, claiming: ExclusiveClaim, outcomes: &[Option<Epoch>]) {
+    pub(super) fn claimed(&mut self, claiming: ExclusiveClaim, outcomes: &[Option<Epoch>]) {
         self.begin_turn();
         let ExclusiveClaim { session, epoch, packet_id, mut requested, allowed, keys } = claiming;
         let mut refused = HashSet::default();
         for (key, granted) in keys.into_iter().zip(outcomes) {
-            if !self.shared.exclusives.settle(&key, *granted) {
-                if let Some(epoch) = granted {
-                    self.shared.elsewhere.release(&key, *epoch);
-                }
+            if !self.settle_exclusive(&key, *granted) {
                 refused.insert(key);
             }
         }
@@ -169,7 +159,7 @@ impl Shard {
     }
 
     /// Releases an exclusive filter, so that another client can subscribe to it.
-    pub(crate) fn let_go(&self, slot: u32, filter: &str) {
+    pub(super) fn let_go(&self, slot: u32, filter: &str) {
         let key = exclusive_key(filter);
         if let Some(epoch) = self.shared.exclusives.let_go(&key, &self.sessions.client_id(slot)) {
             self.shared.elsewhere.release(&key, epoch);
@@ -178,7 +168,7 @@ impl Shard {
 
     /// Another node got the filter under a higher epoch, so the subscription ends here. MQTT has no way to tell the
     /// client.
-    pub(crate) fn exclusive_lost(&mut self, client_id: &str, filter: &str) {
+    pub(super) fn exclusive_lost(&mut self, client_id: &str, filter: &str) {
         self.begin_turn();
         let Some(slot) = self.sessions.find(client_id) else { return };
         if self.shared.exclusives.is_held_by(&exclusive_key(filter), client_id) {
@@ -191,6 +181,15 @@ impl Shard {
         entry.session.forget_subscription(&lost.filter);
         self.unsubscribe(slot, &[lost]);
         self.counters.inc(Metric::ExclusiveLost);
+    }
+
+    /// Returns whether the client has the filter now. Otherwise a granted claim is released.
+    pub(super) fn settle_exclusive(&self, key: &Arc<str>, granted: Option<Epoch>) -> bool {
+        let is_held = self.shared.exclusives.settle(key, granted);
+        if let Some(epoch) = granted.filter(|_| !is_held) {
+            self.shared.elsewhere.release(key, epoch);
+        }
+        is_held
     }
 }
 

@@ -8,24 +8,20 @@ use brokerd_base::router::{Matches, Subscriber};
 use mqtt::{MessageId, ReasonCode};
 use store::{Op, Receipts, SessionHead};
 
+use crate::worker::mailbox::command::Command;
 use crate::worker::parts::outbox::Receivers;
+use crate::worker::parts::outbox::proofs::Proofs;
 use crate::worker::parts::takeover::recovered::Recovered;
 use crate::worker::sessions::entry::{Entry, Stay};
 use crate::worker::shard::Shard;
 
 impl Shard {
-    pub(crate) fn slots_where(&self, is_wanted: impl Fn(&Entry) -> bool) -> Vec<u32> {
-        let mut slots = Vec::new();
-        self.sessions.walk(0, usize::MAX, |slot, entry| slots.extend(is_wanted(entry).then_some(slot)));
-        slots
-    }
-
     pub(crate) fn follow_service(&mut self) {
         self.begin_turn();
         if self.turn.service == Service::Refusing {
             let needs_majority =
                 |entry: &Entry| entry.conn.is_some() && (entry.sid().is_some() || entry.session.owed() > 0);
-            for slot in self.slots_where(needs_majority) {
+            for slot in self.sessions.slots_where(needs_majority) {
                 self.say_and_drop(slot, ReasonCode::ServerBusy);
             }
             self.refuse_rows(|row| {
@@ -57,20 +53,20 @@ impl Shard {
         self.hold_exclusives(handle.slot);
         self.delete_watermarks();
         self.recovered.add_session(handle, receipts.clone());
-        if was_connected && self.ruling.has_events {
+        if was_connected && self.presence.is_on() {
             self.recovered.add_connected(client_id, epoch);
         }
     }
 
     /// The stored watermarks do not speak for a session from another store. After a further failure, they would hide the
     /// messages of an offline store from it. Without them, the other sessions may get these messages twice.
-    pub(crate) fn delete_watermarks(&mut self) {
-        self.outbox.proofs.retain_watermarks(&[], self.receiver(), &mut self.journal.ops);
+    pub(super) fn delete_watermarks(&mut self) {
+        self.proofs.retain_watermarks(&[], self.receiver(), &mut self.journal.ops);
         self.flush_soon();
     }
 
     /// A node that has run alone has begun its own session for each bridge. That one is later, but has fewer messages.
-    pub(crate) fn prefer_longer_bridge_queue(&mut self, slot: u32, other: &Candidate) {
+    fn prefer_longer_bridge_queue(&mut self, slot: u32, other: &Candidate) {
         let is_passed = |entry: &&mut Entry| {
             entry.is_bridge() && entry.epoch <= other.epoch && candidate(entry).queued >= other.queued
         };
@@ -103,7 +99,7 @@ impl Shard {
     pub(crate) fn replay(&mut self, messages: &[Replayed]) -> Vec<(usize, u64)> {
         let (mut matches, mut receipts) = (Matches::default(), Vec::new());
         for (place, Replayed { message, publisher, audience, .. }) in messages.iter().enumerate() {
-            receipts.extend(self.outbox.proofs.groups(message.id).map(|group| (place, group)));
+            receipts.extend(self.proofs.groups(message.id).map(|group| (place, group)));
             if *audience == Audience::Nobody || !self.shared.elsewhere.is_current(message.id) {
                 continue;
             }
@@ -123,7 +119,7 @@ impl Shard {
     }
 
     /// Whether a session lacks a replayed message. Call this once for each replay.
-    pub(crate) fn lacks_replayed(&mut self, slot: u32, id: MessageId, audience: Audience) -> bool {
+    fn lacks_replayed(&mut self, slot: u32, id: MessageId, audience: Audience) -> bool {
         let Some(entry) = self.sessions.at(slot) else { return false };
         let handle = entry.handle(slot);
         let Some(lacks) = self.recovered.lacks(handle, entry.session.client_id(), id, audience) else {
@@ -136,8 +132,8 @@ impl Shard {
     pub(crate) fn resume(&mut self, origins: Option<&[u64]>) {
         let (delayed, connected) = self.recovered.finish(origins.is_none());
         let changes = self.recovered.changes();
-        self.later(self.shared.settings.arrival, move |shard| shard.recovered.forget_recent(changes));
-        for slot in self.slots_where(Entry::is_moving) {
+        self.later(self.shared.settings.arrival, Command::ForgetRecovered(changes));
+        for slot in self.sessions.slots_where(Entry::is_moving) {
             self.settle_stay(slot);
             if let Some(entry) = self.sessions.at(slot).filter(|entry| entry.is_departing) {
                 self.queue_unclaimed(entry.handle(slot)); // its registrar may name the node that has claimed it
@@ -146,22 +142,22 @@ impl Shard {
         delayed.into_iter().for_each(|kept| self.restore_delayed(kept));
         self.tell_failure_soon(connected);
         let Some(origins) = origins else { return };
-        self.outbox.proofs.retain_watermarks(origins, self.receiver(), &mut self.journal.ops);
-        self.outbox.proofs.retain_receipts(origins, &mut self.journal.ops);
+        self.proofs.retain_watermarks(origins, self.receiver(), &mut self.journal.ops);
+        self.proofs.retain_receipts(origins, &mut self.journal.ops);
         self.flush_soon();
     }
 
     pub(crate) fn close_all(&mut self) {
-        for slot in self.slots_where(|entry| entry.conn.is_some()) {
+        for slot in self.sessions.slots_where(|entry| entry.conn.is_some()) {
             self.say_and_drop(slot, ReasonCode::ServerBusy);
         }
     }
 
     pub(crate) fn evict(&mut self) {
         self.submit();
-        for slot in self.slots_where(|entry| entry.sid().is_some()) {
+        for slot in self.sessions.slots_where(|entry| entry.sid().is_some()) {
             if let Some((client_id, _)) = self.take_away(slot) {
-                self.claims.takeovers.end_departure(&client_id);
+                self.takeovers.end_departure(&client_id);
             }
         }
         // The next owner of the store routes its outbox, and keeps the messages for offline stores. The majority has sent the
@@ -169,10 +165,34 @@ impl Shard {
         self.journal.undecided.clear();
         self.refuse_rows(|_| true);
         self.outbox.clear();
+        self.proofs = Proofs::default();
         self.recovered = Recovered::default();
         self.evict_pending();
-        self.delayed.taken_up.clear();
-        self.delayed.heap.drain().for_each(|held| self.shared.delayed.give_back(held.message.heap_size()));
+        self.delayed.clear();
+    }
+
+    pub(crate) fn contest(&mut self, mut theirs: Vec<Candidate>, wins_ties: bool, counts_loss: bool) -> Vec<Candidate> {
+        theirs.retain(|other| {
+            let Some(slot) = self.sessions.find(&other.client_id) else { return false };
+            if counts_loss {
+                self.prefer_longer_bridge_queue(slot, other);
+            }
+            let Some(own) = self.sessions.at(slot).map(candidate) else { return false };
+            let wins = (own.epoch, own.queued, wins_ties) > (other.epoch, other.queued, !wins_ties);
+            if !wins {
+                self.lose(slot, counts_loss);
+            }
+            wins
+        });
+        theirs
+    }
+
+    pub(crate) const fn begin_tenure(&mut self, tenure: u64) {
+        self.proofs.begin_tenure(tenure);
+    }
+
+    pub(crate) fn load_delayed(&mut self, delayed: Vec<store::Delayed>) {
+        self.recovered.add_delayed(delayed);
     }
 }
 

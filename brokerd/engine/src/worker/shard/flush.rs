@@ -29,7 +29,7 @@ impl Shard {
         if dirty.len() > MAX_WRITES_PER_TURN {
             self.turn.late.extend(dirty.drain(MAX_WRITES_PER_TURN..));
         }
-        if self.watching.traces.are_on() {
+        if self.tracer.is_on() {
             self.flush_traced(&mut dirty);
         }
         for session in dirty.drain(..) {
@@ -47,7 +47,7 @@ impl Shard {
     }
 
     /// Whether anything waits for [`Self::flush`]. Too slow for each turn, which is why [`Self::flush_soon`] exists.
-    pub(crate) fn needs_flush(&self) -> bool {
+    pub(super) fn needs_flush(&self) -> bool {
         let (turn, journal) = (&self.turn, &self.journal);
         let has_changes = !(journal.ops.is_empty() && journal.unsaved.is_empty() && journal.joined.is_empty());
         (has_changes && self.shared.store.is_some())
@@ -71,9 +71,9 @@ impl Shard {
     }
 
     /// Writes to connections left over from earlier turns, oldest first.
-    pub(crate) fn flush_late(&mut self, most: usize) {
+    fn flush_late(&mut self, most: usize) {
         let mut count = self.turn.late.len().min(most);
-        if self.watching.traces.are_on() {
+        if self.tracer.is_on() {
             self.flush_late_traced(std::mem::take(&mut count));
         }
         for _ in 0..count {
@@ -88,12 +88,12 @@ impl Shard {
         }
     }
 
-    pub(crate) fn flush_all(&mut self) {
+    pub(super) fn flush_all(&mut self) {
         self.flush();
         self.flush_late(usize::MAX);
     }
 
-    pub(crate) fn flush_dirty(&mut self, session: SessionHandle) {
+    fn flush_dirty(&mut self, session: SessionHandle) {
         if let Some(conn) = self.sessions.get_mut(session).and_then(|entry| entry.conn.as_mut()) {
             conn.is_dirty = false;
             self.flush_one(session.slot);
@@ -102,7 +102,7 @@ impl Shard {
 
     /// Writes a connection's buffer and refills it from the session's queue, for a few rounds while the kernel takes
     /// everything.
-    pub(crate) fn flush_one(&mut self, slot: u32) {
+    pub(super) fn flush_one(&mut self, slot: u32) {
         const ROUNDS: usize = 4;
         for _ in 0..ROUNDS {
             if !self.write(slot) {
@@ -115,8 +115,8 @@ impl Shard {
                 return;
             }
             self.refill(slot);
-            if self.watching.traces.are_on() {
-                self.show_refilled(slot);
+            if self.tracer.is_on() {
+                self.tracer.refilled_output(&self.sessions, slot);
             }
             let is_filled =
                 self.sessions.at(slot).is_some_and(|entry| entry.conn.as_ref().is_some_and(|conn| !conn.is_drained()));
@@ -127,7 +127,7 @@ impl Shard {
     }
 
     /// Holds back this turn's promises until the store has answered.
-    pub(crate) fn hold_promises(&mut self) {
+    fn hold_promises(&mut self) {
         let was_dirty = std::mem::take(&mut self.journal.has_submitted);
         let pending = self.journal.pending();
         let mut is_held = false;
@@ -153,7 +153,7 @@ impl Shard {
 
     /// Writes a connection's buffer. Returns whether all of it left. A failed write does not close the connection,
     /// because input that arrived earlier must still be read.
-    pub(crate) fn write(&mut self, slot: u32) -> bool {
+    pub(super) fn write(&mut self, slot: u32) -> bool {
         let write_buffer = self.shared.settings.session.write_buffer;
         let Some(entry) = self.sessions.at_mut(slot) else { return false };
         let session = entry.handle(slot);
@@ -176,8 +176,8 @@ impl Shard {
                     taken += conn.sent(taken, written);
                     conn.has_begun |= written > 0;
                     self.counters.add(Metric::BytesSent, written as u64);
-                    if !self.backlog.is_empty() {
-                        self.backlog.took(slot, written);
+                    if !self.backpressure.is_idle() {
+                        self.backpressure.note_written(slot, written);
                     }
                 }
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
@@ -209,15 +209,15 @@ impl Shard {
 
     /// Traces and writes the output of traced connections, and removes them from `dirty`.
     #[cold]
-    pub(crate) fn flush_traced(&mut self, dirty: &mut Vec<SessionHandle>) {
-        if !self.watching.traces.concern_any(dirty.iter().map(|session| self.about(session.slot))) {
+    fn flush_traced(&mut self, dirty: &mut Vec<SessionHandle>) {
+        if !self.tracer.concerns_any(&self.sessions, dirty.iter().map(|session| session.slot)) {
             return;
         }
         dirty.retain(|session| {
-            let is_traced = self.sessions.get(*session).is_some() && self.show(session.slot);
+            let is_traced = self.sessions.get(*session).is_some() && self.tracer.output(&self.sessions, session.slot);
             if is_traced {
                 self.flush_dirty(*session);
-                self.note_shown(session.slot);
+                self.tracer.written(&self.sessions, session.slot);
             }
             !is_traced
         });
@@ -225,7 +225,7 @@ impl Shard {
 
     /// The same for connections left over from earlier turns. Also writes to the untraced ones.
     #[cold]
-    pub(crate) fn flush_late_traced(&mut self, count: usize) {
+    fn flush_late_traced(&mut self, count: usize) {
         let mut next: Vec<_> = self.turn.late.drain(..count).collect();
         self.flush_traced(&mut next);
         next.into_iter().for_each(|session| self.flush_dirty(session));

@@ -14,6 +14,7 @@ use mqtt::Qos;
 use mqtt::message::SharedMessage;
 use mqtt::session::Delivery;
 
+use crate::worker::parts::tracer::deliveries::Before;
 use crate::worker::shard::Shard;
 use crate::worker::turn::Waiting;
 
@@ -25,7 +26,7 @@ const MAX_HOPS: u8 = 32;
 
 impl Shard {
     /// Chooses a member of each matching group. Returns the publisher's key, which `known` may already contain.
-    pub(crate) fn choose_members(
+    pub(super) fn choose_members(
         &self,
         topic: &str,
         from: Option<u32>,
@@ -43,7 +44,7 @@ impl Shard {
         key
     }
 
-    pub(crate) fn serve_members(
+    pub(super) fn serve_members(
         &mut self,
         message: &SharedMessage,
         chosen: &[Chosen],
@@ -65,7 +66,7 @@ impl Shard {
 
     /// Keeps a message for the matching groups that have members only on nodes that are down. The members' sessions return
     /// with their node, or from its replica. Adds these groups to `chosen`, so that no flooded peer serves them too.
-    pub(crate) fn serve_members_of_away_peers(&mut self, message: &SharedMessage, key: u64, chosen: &mut Vec<Chosen>) {
+    pub(super) fn serve_members_of_away_peers(&mut self, message: &SharedMessage, key: u64, chosen: &mut Vec<Chosen>) {
         let first = chosen.len();
         self.choose_remaining_members(message.topic(), key, self.turn.away, chosen);
         for Chosen { group, target } in &chosen[first..] {
@@ -77,14 +78,14 @@ impl Shard {
 
     /// Adds a member on one of these peers for each matching group that `chosen` lacks.
     #[cold]
-    pub(crate) fn choose_remaining_members(&self, topic: &str, key: u64, peers: PeerSet, chosen: &mut Vec<Chosen>) {
+    pub(super) fn choose_remaining_members(&self, topic: &str, key: u64, peers: PeerSet, chosen: &mut Vec<Chosen>) {
         let mut found = Vec::new();
         self.shared.index.groups().choose(&Terms { topic, key, peers, here: false }, &mut found);
         found.retain(|one| chosen.iter().all(|other| other.group != one.group));
         chosen.append(&mut found);
     }
 
-    pub(crate) fn keep_for_member(&mut self, peer: PeerSlot, message: &SharedMessage, for_group: ForGroup) {
+    pub(super) fn keep_for_member(&mut self, peer: PeerSlot, message: &SharedMessage, for_group: ForGroup) {
         let ForGroup { group, key, hops, floor } = for_group;
         let share = Share { serve: vec![group], key, hops, floor, only_groups: true, waits: true, ..Share::default() };
         let outbound =
@@ -94,7 +95,7 @@ impl Shard {
     }
 
     /// Delivers to a member. Another member gets the message if this one has left, or if another is in a better state.
-    pub(crate) fn deliver_to_member(
+    pub(super) fn deliver_to_member(
         &mut self,
         message: &SharedMessage,
         member: Option<&Subscriber>,
@@ -108,10 +109,12 @@ impl Shard {
                 is_offline = entry.conn.is_none();
                 let better = match entry.conn {
                     None => Some(Presence::Behind),
-                    Some(_) => self.is_passed_over(member.session).then_some(Presence::Ready),
+                    Some(_) => {
+                        (self.members.is_skipped(entry.handle(member.session)) == Some(true)).then_some(Presence::Ready)
+                    }
                 };
                 let is_others = for_group.hops < CHOOSY_HOPS && better.is_some_and(|it| self.has(&for_group.group, it));
-                let has_left = entry.is_departing && self.claims.takeovers.is_told(entry.session.client_id());
+                let has_left = entry.is_departing && self.takeovers.is_told(entry.session.client_id());
                 entry.session.is_subscribed(member.serial) && !is_others && !has_left
             })
         };
@@ -134,16 +137,22 @@ impl Shard {
             if member.subscription_id == 0 { Box::default() } else { [member.subscription_id].into() };
         let (qos, shared) = (message.qos.min(member.qos), NonZeroU32::new(member.serial));
         let delivery = Delivery { message: message.clone(), qos, retain, subscription_ids, shared };
-        let before = self.watching.traces.are_on().then(|| self.before(member.session));
+        let before = self.tracer.is_on().then(|| Before::of(&self.sessions, member.session, self.out.tally));
         let give = |shard: &mut Self| {
             shard.step(member.session, |session, limits, now, out| session.deliver(&delivery, limits, now, out));
         };
-        match self.message_trace(message) {
+        match self.tracer.span_of(message) {
             None => give(self),
-            Some(message_trace) => self.note_delivery(message_trace, message, 1, give),
+            Some(span) => self.deliver_in_span(span, message, 1, give),
         }
         if let Some(before) = before {
-            self.trace_member(member.session, &before, message, &for_group.group);
+            self.tracer.delivered_to_member(
+                &self.sessions,
+                member.session,
+                (&before, &self.out.tally),
+                message,
+                &for_group.group,
+            );
         }
     }
 
@@ -161,7 +170,7 @@ impl Shard {
         }
     }
 
-    pub(crate) fn choose_again(
+    pub(super) fn choose_again(
         &mut self,
         message: &SharedMessage,
         for_group: &ForGroup,

@@ -12,7 +12,7 @@ use mqtt::message::SharedMessage;
 use mqtt::session::{Change, Granted};
 use store::Sid;
 
-use crate::worker::mailbox::Mail;
+use crate::worker::mailbox::command::{Command, Task};
 use crate::worker::sessions::entry::{Entry, Stay};
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;
@@ -34,7 +34,7 @@ pub(crate) struct Left {
 }
 
 impl Shard {
-    pub(crate) fn members_return(&mut self, slot: u32) {
+    pub(super) fn members_return(&mut self, slot: u32) {
         self.set_presence(slot, Presence::Ready);
         let (_, _, messages, bytes) = self.sessions.at(slot).map(|entry| entry.session.depths()).unwrap_or_default();
         if messages * 2 >= self.limits.queue.depth || bytes * 2 >= self.limits.queue.bytes {
@@ -44,55 +44,48 @@ impl Shard {
 
     /// A session has lost its connection but stays. Its groups give its messages to connected members, if there are
     /// any.
-    pub(crate) fn members_away(&mut self, slot: u32) {
+    pub(super) fn members_away(&mut self, slot: u32) {
         self.set_presence(slot, Presence::Away);
         self.leave_to_others(slot, Presence::Behind, true);
         self.note_offline_member(slot, false);
     }
 
-    pub(crate) fn watch_members(&mut self) {
-        while let Some((slot, is_half_full)) = self.backlog.to_watch.pop() {
+    pub(super) fn watch_members(&mut self) {
+        while let Some((slot, is_half_full)) = self.members.next_to_check() {
             self.watch_member(slot, is_half_full);
         }
     }
 
     /// Marks a group member as slow once its queue is half full. Also schedules a check whether it keeps up.
-    pub(crate) fn watch_member(&mut self, slot: u32, is_half_full: bool) {
+    fn watch_member(&mut self, slot: u32, is_half_full: bool) {
         let Some(entry) = self.sessions.at(slot) else { return };
         // With a hash strategy, messages stay with their member to keep their order, even in a burst.
         let is_passed_over = is_half_full && !self.shared.index.groups().goes_by_key();
         let member = entry.handle(slot);
-        match self.backlog.members.get(&member) {
-            Some(was_passed_over) if *was_passed_over || !is_passed_over => return,
+        match self.members.is_skipped(member) {
+            Some(was_passed_over) if was_passed_over || !is_passed_over => return,
             None if entry.session.shared_subscriptions().next().is_none() => return,
             Some(_) => {}
             None => self.look_later(member),
         }
-        self.backlog.members.insert(member, is_passed_over);
+        self.members.watch(member, is_passed_over);
         if is_passed_over {
             self.set_presence(slot, Presence::Behind);
         }
     }
 
-    /// Whether the groups of a connected member skip it while other members are ready.
-    pub(crate) fn is_passed_over(&self, slot: u32) -> bool {
-        let members = &self.backlog.members;
-        let entry = self.sessions.at(slot).filter(|_| !members.is_empty());
-        entry.is_some_and(|entry| members.get(&entry.handle(slot)) == Some(&true))
-    }
-
-    pub(crate) fn look_later(&self, member: SessionHandle) {
+    fn look_later(&self, member: SessionHandle) {
         let Some(entry) = self.sessions.get(member) else { return };
         let due = entry.history.delivered + (entry.session.depths().2 as u64).div_ceil(2);
         let wait = Some(self.shared.settings.queue_wait).filter(|wait| *wait > 0).unwrap_or(CHECK_INTERVAL);
-        self.later(Duration::from_millis(wait), move |shard| shard.look_at_member(member, due));
+        self.later(Duration::from_millis(wait), Command::CheckMember(member, due));
     }
 
     /// Checks a member after a while. If it has caught up, it is ready again. If it took less than half of its waiting
     /// messages, it counts as slow.
-    pub(crate) fn look_at_member(&mut self, member: SessionHandle, due: u64) {
+    pub(super) fn look_at_member(&mut self, member: SessionHandle, due: u64) {
         self.begin_turn();
-        let Some(was_passed_over) = self.backlog.members.remove(&member) else { return };
+        let Some(was_passed_over) = self.members.unwatch(member) else { return };
         let Some(entry) = self.sessions.get(member) else { return };
         let (Some(conn), Some(connection)) = (&entry.conn, entry.session.connection()) else { return };
         let (in_flight, _, queued, _) = entry.session.depths();
@@ -103,7 +96,7 @@ impl Shard {
         };
         self.set_presence(member.slot, if is_behind { Presence::Behind } else { Presence::Ready });
         if queued > 0 || is_behind {
-            self.backlog.members.insert(member, is_behind);
+            self.members.watch(member, is_behind);
             self.look_later(member);
         }
         if is_behind && queued > 0 {
@@ -114,7 +107,7 @@ impl Shard {
 
     /// Gives a member's waiting messages to other members. This applies to groups with another member of at least this
     /// presence. `in_flight` includes unacknowledged messages.
-    pub(crate) fn leave_to_others(&mut self, slot: u32, presence: Presence, in_flight: bool) {
+    fn leave_to_others(&mut self, slot: u32, presence: Presence, in_flight: bool) {
         // The former node of a session that is not settled may have the same messages.
         let Some(entry) = self.sessions.at(slot).filter(|entry| entry.stay == Stay::Settled) else { return };
         let granted = entry.session.shared_subscriptions().filter(|granted| self.has(&granted.filter, presence));
@@ -126,11 +119,11 @@ impl Shard {
     }
 
     /// Whether a group has a member of at least this presence on any node.
-    pub(crate) fn has(&self, group: &str, presence: Presence) -> bool {
+    pub(super) fn has(&self, group: &str, presence: Presence) -> bool {
         self.shared.index.groups().has(group, presence, self.shared.forward.up(), !self.is_stopping)
     }
 
-    pub(crate) fn set_presence(&self, slot: u32, presence: Presence) {
+    fn set_presence(&self, slot: u32, presence: Presence) {
         let Some(entry) = self.sessions.at(slot) else { return };
         for Granted { filter, .. } in entry.session.shared_subscriptions() {
             let announce = |weight| self.shared.forward.group_changed(filter, weight);
@@ -139,7 +132,7 @@ impl Shard {
     }
 
     /// Takes undelivered messages of these subscriptions from the session. `in_flight` includes unacknowledged ones.
-    pub(crate) fn reclaim(
+    pub(super) fn reclaim(
         &mut self,
         slot: u32,
         granted: impl IntoIterator<Item = Granted>,
@@ -156,7 +149,7 @@ impl Shard {
     /// both happen in one commit. Otherwise the removal waits for their confirmation. Entries are removed at once if
     /// the session moves, because its new node must not find them. The same applies if the worker stops, because it
     /// would miss the confirmation.
-    pub(crate) fn pass_on(&mut self, slot: u32, left: Option<Left>) {
+    pub(super) fn pass_on(&mut self, slot: u32, left: Option<Left>) {
         let Some(Left { of_groups, gone }) = left else { return };
         // With replicas, the same commit puts them into the outbox.
         let may_wait = !self.is_stopping && !self.turn.service.is_replicated();
@@ -165,27 +158,17 @@ impl Shard {
             self.remove(slot, gone);
             return self.give_to_others(of_groups, None);
         };
-        self.passing.last += 1;
-        let (parting, count) = ((sid, self.passing.last), gone.len() as u64);
-        let (boxes, worker) = (self.shared.boxes.clone(), self.worker);
-        let done = OnDelivered::patient(move |outcome| {
-            let tell = move |shard: &mut Self| shard.passed_on(parting, count, outcome);
-            boxes.of(worker).post(Mail::Ask(Box::new(tell)));
-        });
+        let (count, key) = (gone.len() as u64, self.members.begin_passing(sid, gone));
+        let done = self.on_delivered(move |outcome| Command::PassedOn { key, count, outcome });
         self.give_to_others(of_groups, Some(&done));
-        let is_settled = Arc::strong_count(&done) == 1;
-        if is_settled {
-            self.remove(slot, gone);
-        } else {
-            self.passing.gone.insert(parting, gone);
+        if Arc::strong_count(&done) == 1
+            && let Some(gone) = self.members.end_passing(key)
+        {
+            self.remove(slot, gone); // all receivers belong to this worker
         }
     }
 
-    pub(crate) fn give_to_others(
-        &mut self,
-        left: Vec<(Arc<str>, Vec<SharedMessage>)>,
-        done: Option<&Arc<OnDelivered>>,
-    ) {
+    fn give_to_others(&mut self, left: Vec<(Arc<str>, Vec<SharedMessage>)>, done: Option<&Arc<OnDelivered>>) {
         for (group, messages) in left {
             let for_group = ForGroup { group, key: 0, hops: 0, floor: 0 };
             for message in messages {
@@ -196,11 +179,11 @@ impl Shard {
 
     /// Other members have the messages. If some could not be stored, all count as lost, because it is unknown which
     /// ones.
-    pub(crate) fn passed_on(&mut self, parting: (Sid, u64), count: u64, outcome: Outcome) {
+    pub(super) fn passed_on(&mut self, parting: (Sid, u64), count: u64, outcome: Outcome) {
         if outcome.is_refusal() {
             self.count_not_kept(count);
         }
-        if let Some(gone) = self.passing.gone.remove(&parting)
+        if let Some(gone) = self.members.end_passing(parting)
             && let Some(slot) = self.sessions.find_kept(parting.0)
         {
             self.remove(slot, gone);
@@ -208,14 +191,13 @@ impl Shard {
     }
 
     /// Removes passed messages from the stored queue before another node resumes the session from it.
-    pub(crate) fn remove_passing(&mut self, slot: u32) {
+    pub(super) fn remove_passing(&mut self, slot: u32) {
         let Some(sid) = self.sessions.at(slot).and_then(Entry::sid) else { return };
-        let of_session = self.passing.gone.extract_if((sid, 0)..=(sid, u64::MAX), |_, _| true);
-        let gone = of_session.flat_map(|(_, gone)| gone).collect();
+        let gone = self.members.end_all_passing(sid);
         self.remove(slot, gone);
     }
 
-    pub(crate) fn remove(&mut self, slot: u32, gone: Vec<Change>) {
+    pub(super) fn remove(&mut self, slot: u32, gone: Vec<Change>) {
         self.out.changes.extend(gone);
         self.note_changes(slot);
     }
@@ -226,8 +208,7 @@ impl Shard {
         let (in_flight, _, queued, _) = entry.session.depths();
         if in_flight + queued > 0 {
             for granted in entry.session.shared_subscriptions() {
-                self.offline_members.add(&granted.filter, slot);
-                self.offline_members.unread.extend(lacks_bodies.then_some(slot));
+                self.members.add_offline(&granted.filter, slot, lacks_bodies);
             }
             self.schedule_redistribution(REDISTRIBUTION_INTERVAL);
         }
@@ -235,18 +216,18 @@ impl Shard {
 
     /// An offline member has got a message of this group.
     #[cold]
-    pub(crate) fn note_offline_message(&mut self, group: &Arc<str>, slot: u32) {
-        self.offline_members.add(group, slot);
+    pub(super) fn note_offline_message(&mut self, group: &Arc<str>, slot: u32) {
+        self.members.add_offline(group, slot, false);
         self.schedule_redistribution(REDISTRIBUTION_INTERVAL);
     }
 
-    pub(crate) fn schedule_redistribution(&mut self, millis: u64) {
-        if !self.offline_members.is_empty() && !std::mem::replace(&mut self.offline_members.is_scheduled, true) {
-            self.later(Duration::from_millis(millis), Self::redistribute);
+    fn schedule_redistribution(&mut self, millis: u64) {
+        if self.members.needs_timer() {
+            self.later(Duration::from_millis(millis), Command::Redistribute);
         }
     }
 
-    pub(crate) fn redistribute(&mut self) {
+    pub(super) fn redistribute(&mut self) {
         self.begin_turn();
         let (mut work, mut is_busy) = (0, false);
         if self.wakeup.runs_timers()
@@ -256,18 +237,18 @@ impl Shard {
         {
             is_busy = self.load_member_bodies();
             while work < MAX_WORK_PER_TURN
-                && let Some(group) = self.offline_members.next_group()
+                && let Some(group) = self.members.next_group()
             {
                 work += 1;
                 if self.has(&group, Presence::Ready) {
                     work += self.redistribute_group(&group);
                     is_busy = true;
                 } else if self.shared.index.groups().holders(&group).0 == 0 {
-                    self.offline_members.of_groups.remove(&group);
+                    self.members.remove_group(&group);
                 }
             }
         }
-        self.offline_members.is_scheduled = false;
+        self.members.end_timer();
         self.schedule_redistribution(if is_busy || work >= MAX_WORK_PER_TURN {
             REDISTRIBUTION_INTERVAL
         } else {
@@ -275,30 +256,18 @@ impl Shard {
         });
     }
 
-    /// Whether the session is about to get a connection, or another node may have its messages too.
-    pub(crate) fn is_unsettled(&self, entry: &Entry) -> bool {
-        entry.is_moving() || self.claims.pending.has(entry.session.client_id())
-    }
-
     /// Has the bodies of messages read from the store. Returns whether there are any.
-    pub(crate) fn load_member_bodies(&mut self) -> bool {
-        let (mut unread, mut members) = (std::mem::take(&mut self.offline_members.unread), Vec::new());
-        unread.retain(|slot| {
-            let Some(entry) = self.sessions.at(*slot).filter(|entry| entry.conn.is_none()) else { return false };
-            let must_wait = self.is_unsettled(entry);
-            members.extend((!must_wait).then(|| entry.handle(*slot)));
-            must_wait
-        });
-        self.offline_members.unread = unread;
+    fn load_member_bodies(&mut self) -> bool {
+        let members = self.members.take_unread(&self.sessions, |entry| self.takeovers.is_unsettled(entry));
         let has_any = !members.is_empty();
         if has_any {
-            self.shared.boxes.of(self.worker).post(Mail::LoadedMembers(members));
+            self.shared.boxes.of(self.worker).start(Task::LoadMembers(members));
         }
         has_any
     }
 
     /// Returns the number of sessions and messages that it has visited.
-    pub(crate) fn redistribute_group(&mut self, group: &Arc<str>) -> usize {
+    fn redistribute_group(&mut self, group: &Arc<str>) -> usize {
         let groups = self.shared.index.groups();
         // With a hash strategy, a member counts as behind only after its next check.
         let interval = if groups.goes_by_key() {
@@ -314,10 +283,9 @@ impl Shard {
         let (mut most, mut bytes) = ((limits.depth / parts).clamp(1, MAX_WORK_PER_TURN), (limits.bytes / parts).max(1));
         let (mut work, mut from) = (0, 0);
         while most > 0 && bytes > 0 && work < MAX_WORK_PER_TURN {
-            let slots = self.offline_members.of_groups.get(group);
-            let Some(&slot) = slots.and_then(|slots| slots.range(from..).next()) else { break };
+            let Some(slot) = self.members.next_offline(group, from) else { break };
             (work, from) = (work + 1, slot + 1);
-            if self.sessions.at(slot).is_some_and(|entry| self.is_unsettled(entry)) {
+            if self.sessions.at(slot).is_some_and(|entry| self.takeovers.is_unsettled(entry)) {
                 continue;
             }
             let take = |entry: &mut Entry| {
@@ -329,7 +297,7 @@ impl Shard {
             (work, most) = (work + messages.len(), most - messages.len());
             bytes = bytes.saturating_sub(messages.iter().map(|message| message.heap_size()).sum());
             if most > 0 && bytes > 0 {
-                self.offline_members.remove(group, slot);
+                self.members.remove_offline(group, slot);
             }
             if !messages.is_empty() {
                 let left =

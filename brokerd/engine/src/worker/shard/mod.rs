@@ -1,5 +1,7 @@
-//! The state of one worker. Only one thread at a time uses it: the worker's own, or another one while the worker
-//! sleeps. So every method is one uninterrupted step.
+//! The state of one worker, and the path of a message through it. Only one thread at a time uses it: the worker's own,
+//! or another one while the worker sleeps. So every method is one uninterrupted step.
+//!
+//! The fields are private to this folder. Tasks and other components can only call the methods that are `pub(crate)`.
 
 pub(crate) mod acknowledge;
 pub(crate) mod arrival;
@@ -39,7 +41,8 @@ use std::time::Duration;
 
 use brokerd_access::auth::{Identity, Rules};
 use brokerd_base::metrics::{Counters, Metric};
-use brokerd_base::router::PeerSet;
+use brokerd_base::registry::Service;
+use brokerd_base::router::{OnDelivered, Outcome, PeerSet};
 use mio::Registry;
 use mqtt::session::{Outputs, Session, SessionLimits};
 use mqtt::{Message, MessageId, Version};
@@ -47,17 +50,21 @@ use tokio::runtime;
 
 use crate::worker::journal::Journal;
 use crate::worker::mailbox::Mail;
+use crate::worker::mailbox::command::Command;
 use crate::worker::parts::authorizer::Authorizer;
 use crate::worker::parts::backpressure::Backpressure;
+use crate::worker::parts::client_log::ClientLog;
 use crate::worker::parts::delayed::DelayedMessages;
-use crate::worker::parts::group_members::{OfflineMembers, Passing};
+use crate::worker::parts::group_members::GroupMembers;
 use crate::worker::parts::indexing::Indexing;
 use crate::worker::parts::intake::Intake;
 use crate::worker::parts::outbox::Outbox;
-use crate::worker::parts::presence::order::EventOrder;
+use crate::worker::parts::outbox::proofs::Proofs;
+use crate::worker::parts::presence::PresenceEvents;
 use crate::worker::parts::rule_runner::RuleRunner;
+use crate::worker::parts::sent_wills::SentWills;
+use crate::worker::parts::takeover::Takeovers;
 use crate::worker::parts::takeover::arrivals::Arrivals;
-use crate::worker::parts::takeover::claims::Claims;
 use crate::worker::parts::takeover::recovered::Recovered;
 use crate::worker::parts::tracer::Tracer;
 use crate::worker::sessions::buffers::BufferPool;
@@ -72,126 +79,116 @@ use crate::worker::turn::{Turn, Wakeup};
 const SLACK: usize = 4096;
 
 pub(crate) struct Shard {
-    pub(crate) worker: u16,
+    worker: u16,
     /// The runtime for anything that a step must wait for, whichever thread runs the step.
-    pub(crate) runtime: runtime::Handle,
-    pub(crate) registry: Registry,
-    pub(crate) shared: Arc<Shared>,
-    pub(crate) counters: Arc<Counters>,
-    /// The current rules. [`Shard::review`] replaces them after a reload.
-    pub(crate) rules: Arc<Rules>,
-    pub(crate) permissions: Authorizer,
-    pub(crate) sessions: Sessions,
-    /// Sessions that have recently moved here from other nodes, to filter duplicates.
-    pub(crate) arrivals: Arrivals,
-    pub(crate) offline: Offline,
-    pub(crate) claims: Claims,
-    pub(crate) timers: Timers,
-    pub(crate) delayed: DelayedMessages,
-    pub(crate) passing: Passing,
-    pub(crate) offline_members: OfflineMembers,
-    pub(crate) outbox: Outbox,
-    pub(crate) recovered: Recovered,
-    pub(crate) indexing: Indexing,
-    pub(crate) backlog: Backpressure,
+    runtime: runtime::Handle,
+    registry: Registry,
+    shared: Arc<Shared>,
+    counters: Arc<Counters>,
     /// The current limits, which are lower under memory pressure.
-    pub(crate) limits: SessionLimits,
-    pub(crate) turn: Turn,
-    pub(crate) journal: Journal,
+    limits: SessionLimits,
+    sessions: Sessions,
+    offline: Offline,
+    timers: Timers,
+    turn: Turn,
+    wakeup: Wakeup,
+    journal: Journal,
     /// Results of the current step. Its write buffer is that of the session's connection.
-    pub(crate) out: Outputs,
-    pub(crate) intake: Intake,
-    pub(crate) buffer_pool: BufferPool,
+    out: Outputs,
+    buffer_pool: BufferPool,
     /// Whether a session may have work for the sweep.
-    pub(crate) is_stirred: bool,
-    pub(crate) wakeup: Wakeup,
+    is_stirred: bool,
     /// Whether all clients are being disconnected. Messages for shared groups then go to peers.
-    pub(crate) is_stopping: bool,
-    pub(crate) last_sequence: u64,
-    /// The number of the last event about a client.
-    pub(crate) last_event: u64,
-    pub(crate) ruling: RuleRunner,
-    pub(crate) event_order: EventOrder,
-    pub(crate) watching: Tracer,
+    is_stopping: bool,
+    last_sequence: u64,
+    // The parts.
+    arrivals: Arrivals,
+    authorizer: Authorizer,
+    backpressure: Backpressure,
+    delayed: DelayedMessages,
+    indexing: Indexing,
+    intake: Intake,
+    members: GroupMembers,
+    outbox: Outbox,
+    presence: PresenceEvents,
+    proofs: Proofs,
+    recovered: Recovered,
+    rule_runner: RuleRunner,
+    takeovers: Takeovers,
+    tracer: Tracer,
+    wills: SentWills,
 }
 
 impl Shard {
     pub(crate) fn new(worker: u16, shared: Arc<Shared>, counters: Arc<Counters>, registry: Registry) -> Self {
-        let (workers, mut ruling) = (shared.boxes.iter().len(), RuleRunner::default());
-        ruling.follow(shared.rulebook.active(), shared.settings.presence);
-        Self {
+        let workers = shared.boxes.iter().len();
+        let is_store_shared = shared.store.as_ref().is_some_and(|store| store.caps().is_shared);
+        let mut shard = Self {
             worker,
             runtime: shared.background.runtime().clone(),
             registry,
-            counters,
-            rules: shared.access.rules(),
-            sessions: Sessions::default(),
-            arrivals: Arrivals::default(),
-            offline: Offline::new(shared.offline.clone()),
-            permissions: Authorizer::default(),
-            claims: Claims::new(workers),
-            intake: Intake::new(shared.settings.max_partial_bytes / workers),
-            backlog: Backpressure::default(),
-            timers: Timers::default(),
-            indexing: Indexing::default(),
             limits: shared.settings.session.clone(),
-            delayed: DelayedMessages::default(),
-            passing: Passing::default(),
-            offline_members: <_>::default(),
-            outbox: Outbox::default(),
-            recovered: Recovered::default(),
+            sessions: Sessions::default(),
+            offline: Offline::new(shared.offline.clone()),
+            timers: Timers::default(),
             turn: Turn::new(workers),
-            journal: Journal::new(
-                shared.store.as_ref().is_some_and(|store| store.caps().is_shared),
-                shared.transactions.clone(),
-            ),
+            wakeup: Wakeup::default(),
+            journal: Journal::new(is_store_shared, shared.transactions.clone()),
             out: Outputs::default(),
             buffer_pool: BufferPool::default(),
             is_stirred: false,
-            wakeup: Wakeup::default(),
             is_stopping: false,
             last_sequence: 0,
-            last_event: 0,
-            ruling,
-            event_order: EventOrder::default(),
-            watching: Tracer::of(&shared.traces),
+            arrivals: Arrivals::default(),
+            authorizer: Authorizer::new(shared.access.rules()),
+            backpressure: Backpressure::new(worker, shared.backlogs.clone()),
+            delayed: DelayedMessages::new(shared.delayed.clone()),
+            indexing: Indexing::default(),
+            intake: Intake::new(shared.settings.max_partial_bytes / workers),
+            members: GroupMembers::default(),
+            outbox: Outbox::new(shared.origin, worker),
+            presence: PresenceEvents::new(shared.node.clone()),
+            proofs: Proofs::default(),
+            recovered: Recovered::default(),
+            rule_runner: RuleRunner::new(worker, shared.node.clone(), counters.clone(), shared.traces.clone()),
+            takeovers: Takeovers::new(workers),
+            tracer: Tracer::new(&shared.traces),
+            wills: SentWills::default(),
+            counters,
             shared,
-        }
+        };
+        shard.follow_rules();
+        shard
     }
 
-    pub(crate) fn create(
-        &mut self,
-        client_id: &Arc<str>,
-        version: Version,
-        identity: Identity,
-        history: History,
-    ) -> u32 {
+    fn create(&mut self, client_id: &Arc<str>, version: Version, identity: Identity, history: History) -> u32 {
         let session = Session::new(client_id.clone(), version, self.sessions.next_incarnation(), self.turn.now);
         self.counters.inc(Metric::SessionCreated);
         self.insert(session, identity, history)
     }
 
-    pub(crate) fn insert(&mut self, mut session: Session, identity: Identity, history: History) -> u32 {
+    fn insert(&mut self, mut session: Session, identity: Identity, history: History) -> u32 {
         self.is_stirred |= !session.is_at_rest();
         session.tag = self.shared.settings.own_queues.find(session.client_id(), &identity);
         self.sessions.insert(session, identity, history)
     }
 
     /// Assigns an id to a message that this worker has received from its publisher.
-    pub(crate) fn identify(&mut self, message: &mut Message) {
+    fn identify(&mut self, message: &mut Message) {
         self.last_sequence += 1;
         message.id = MessageId { origin: self.shared.origin, worker: self.worker, sequence: self.last_sequence };
     }
 
-    pub(crate) fn later(&self, after: Duration, act: impl FnOnce(&mut Self) + Send + 'static) {
+    pub(crate) fn later(&self, after: Duration, command: Command) {
+        let mail = Mail::Command(Box::new(command));
         let (boxes, worker) = (self.shared.boxes.clone(), self.worker);
         drop(self.runtime.spawn(brokerd_base::boxed(async move {
             tokio::time::sleep(after).await;
-            boxes.of(worker).post(Mail::Ask(Box::new(act)));
+            boxes.of(worker).post(mail);
         })));
     }
 
-    pub(crate) fn note_dirty(&mut self, slot: u32) {
+    fn note_dirty(&mut self, slot: u32) {
         let Some(entry) = self.sessions.at_mut(slot) else {
             return;
         };
@@ -202,7 +199,7 @@ impl Shard {
         }
     }
 
-    pub(crate) const fn flush_soon(&mut self) {
+    const fn flush_soon(&mut self) {
         self.turn.steps += 1;
     }
 
@@ -228,7 +225,7 @@ impl Shard {
 
     /// Sets the session's timer, unless an earlier one is set. So keep alives need one timer per period, not one per
     /// packet.
-    pub(crate) fn arm(&mut self, slot: u32) {
+    fn arm(&mut self, slot: u32) {
         // The new owner handles the timeouts of a departing session. A timer here would remain overdue forever.
         let Some(entry) = self.sessions.at_mut(slot).filter(|entry| !entry.is_moving()) else {
             return;
@@ -245,19 +242,98 @@ impl Shard {
 
     /// Removes stale timers once they are the majority. Otherwise a client that reconnects repeatedly with a long keep
     /// alive could fill the heap.
-    pub(crate) fn sweep_timers(&mut self) {
+    fn sweep_timers(&mut self) {
         if self.timers.len() >= 2 * self.sessions.len() + SLACK {
             self.drop_stale_timers();
         }
     }
 
-    pub(crate) fn shrink_timers(&mut self) {
+    fn shrink_timers(&mut self) {
         self.drop_stale_timers();
         self.timers.shrink_to_fit();
     }
 
-    pub(crate) fn drop_stale_timers(&mut self) {
+    fn drop_stale_timers(&mut self) {
         let sessions = &self.sessions;
         self.timers.retain(|at, session| sessions.get(session).is_some_and(|entry| entry.armed == at));
+    }
+
+    /// A worker never waits: a task does the work, and sends the result to its mailbox.
+    fn spawn(&self, work: impl Future<Output = Command> + Send + 'static) {
+        let (boxes, worker) = (self.shared.boxes.clone(), self.worker);
+        drop(self.runtime.spawn(brokerd_base::boxed(async move { boxes.of(worker).send(work.await) })));
+    }
+
+    /// Sends this worker a command once all receivers of a delivery have answered.
+    fn on_delivered(&self, command: impl FnOnce(Outcome) -> Command + Send + Sync + 'static) -> Arc<OnDelivered> {
+        let (boxes, worker) = (self.shared.boxes.clone(), self.worker);
+        OnDelivered::patient(move |outcome| boxes.of(worker).send(command(outcome)))
+    }
+
+    pub(crate) fn follow_rules(&mut self) {
+        let needs_events = self.rule_runner.follow(self.shared.rulebook.active());
+        self.presence.turn_on_if(needs_events || self.shared.settings.presence);
+    }
+
+    pub(crate) fn log(&self) -> ClientLog<'_> {
+        let Self { sessions, shared, limits, tracer, .. } = self;
+        ClientLog { sessions, shared, limits, policy: self.authorizer.policy(), tracer }
+    }
+
+    pub(crate) const fn worker(&self) -> u16 {
+        self.worker
+    }
+
+    pub(crate) const fn is_stopping(&self) -> bool {
+        self.is_stopping
+    }
+
+    /// As read at the start of the turn.
+    pub(crate) const fn service(&self) -> Service {
+        self.turn.service
+    }
+
+    pub(crate) const fn shared(&self) -> &Arc<Shared> {
+        &self.shared
+    }
+
+    pub(crate) const fn counters(&self) -> &Arc<Counters> {
+        &self.counters
+    }
+
+    pub(crate) const fn sessions(&self) -> &Sessions {
+        &self.sessions
+    }
+
+    pub(crate) const fn policy(&self) -> &Arc<Rules> {
+        self.authorizer.policy()
+    }
+
+    pub(crate) const fn takeovers(&self) -> &Takeovers {
+        &self.takeovers
+    }
+
+    pub(crate) const fn takeovers_mut(&mut self) -> &mut Takeovers {
+        &mut self.takeovers
+    }
+
+    pub(crate) const fn arrivals(&self) -> &Arrivals {
+        &self.arrivals
+    }
+
+    pub(crate) const fn arrivals_mut(&mut self) -> &mut Arrivals {
+        &mut self.arrivals
+    }
+
+    pub(crate) const fn intake_mut(&mut self) -> &mut Intake {
+        &mut self.intake
+    }
+
+    pub(crate) const fn outbox_mut(&mut self) -> &mut Outbox {
+        &mut self.outbox
+    }
+
+    pub(crate) const fn tracer_mut(&mut self) -> &mut Tracer {
+        &mut self.tracer
     }
 }

@@ -3,9 +3,12 @@
 use std::num::NonZeroU32;
 use std::sync::Arc;
 
+use brokerd_access::auth::Decisions;
 use brokerd_base::metrics::Metric;
 use brokerd_base::retain::What;
 use brokerd_base::router::Outcome;
+use brokerd_base::trace::sampler::{Samples, TooManyWatches};
+use mqtt::packet::{Subscription, SubscriptionOptions};
 use mqtt::session::{Closing, Delivery, Granted, Session};
 use mqtt::{Message, Qos, ReasonCode, Version, codec, topic};
 use store::{Op, Stamp, Store, Stored};
@@ -53,7 +56,7 @@ impl Shard {
         }
     }
 
-    pub(crate) fn retag(&mut self, slot: u32) {
+    fn retag(&mut self, slot: u32) {
         let (Some(entry), queues) = (self.sessions.at_mut(slot), &self.shared.settings.own_queues) else { return };
         entry.session.tag = queues.find(entry.session.client_id(), &entry.identity);
         if entry.own_queue() == 0 {
@@ -77,7 +80,7 @@ impl Shard {
             let Some(entry) = self.sessions.at_mut(slot) else { continue };
             let Some(conn) = &mut entry.conn else { continue };
             conn.connected.follow_reload();
-            if self.rules.needs_login(&entry.identity, conn.connected.allows_anonymous()) {
+            if self.authorizer.policy().needs_login(&entry.identity, conn.connected.allows_anonymous()) {
                 self.say_and_drop(slot, ReasonCode::NotAuthorized);
                 closed += 1;
             }
@@ -110,7 +113,7 @@ impl Shard {
 
     /// Keeps the will, because a server's DISCONNECT does not delete it (MQTT 5, 3.1.2.5). Without a delay, the will is
     /// published now. Otherwise it waits for the client to reconnect to any node.
-    pub(crate) fn redirect_client(&mut self, slot: u32, to: &Redirect) {
+    fn redirect_client(&mut self, slot: u32, to: &Redirect) {
         let Some(entry) = self.sessions.at_mut(slot) else { return };
         let Some(conn) = &mut entry.conn else { return };
         conn.drop_held();
@@ -184,7 +187,7 @@ impl Shard {
 
     /// The timers that end these pauses are due at once, but wait for the import.
     pub(crate) fn stop_reading(&mut self) {
-        for slot in self.slots_where(|entry| entry.conn.as_ref().is_some_and(|conn| !conn.is_paced)) {
+        for slot in self.sessions.slots_where(|entry| entry.conn.as_ref().is_some_and(|conn| !conn.is_paced)) {
             let Some(entry) = self.sessions.at_mut(slot) else { continue };
             entry.conn.iter_mut().for_each(|conn| conn.is_paced = true);
             self.intake.paced.until.set(self.turn.now, entry.handle(slot));
@@ -212,6 +215,67 @@ impl Shard {
             self.note_offline_member(slot, false);
         }
         deliveries.len() as u64
+    }
+
+    pub(crate) fn set_importing(&mut self, is_importing: bool) {
+        self.wakeup.is_importing = is_importing;
+        if !is_importing {
+            self.presence.take_interrupted(usize::MAX);
+        }
+    }
+
+    pub(crate) fn read_samples(&mut self, watch: u64, filter: &str) -> Result<Samples, TooManyWatches> {
+        self.tracer.topic_sampler().read(watch, filter, self.turn.now)
+    }
+
+    /// The number of sessions, and of those without a connection.
+    pub(crate) fn count_sessions(&self, with_bridges: bool) -> (u64, u64) {
+        let hidden = || self.sessions.bridges().filter(|_| !with_bridges);
+        let offline = self.offline.here().saturating_sub(hidden().filter(|entry| entry.conn.is_none()).count());
+        ((self.sessions.len() - hidden().count()) as u64, offline as u64)
+    }
+
+    /// Without `decisions`, the session is on hold until a review has the answers.
+    pub(crate) fn subscribe_for_operator(
+        &mut self,
+        slot: u32,
+        filter: &str,
+        qos: Qos,
+        decisions: Option<Decisions>,
+    ) -> Result<(), &'static str> {
+        self.begin_turn();
+        let shared = self.shared.clone();
+        let Some(entry) = self.sessions.at_mut(slot) else { return Err("the session has ended") };
+        let asked = Subscription { filter, options: SubscriptionOptions { qos, ..SubscriptionOptions::default() } };
+        let requested = entry.session.request(std::iter::once(asked), &shared.settings.session);
+        if decisions.is_none() {
+            entry.session.set_on_hold(true);
+            let (epoch, serials) =
+                (entry.epoch, requested.iter().flat_map(|it| &it.outcome).map(|it| it.serial).collect());
+            self.make_live(slot, epoch, None, requested, serials);
+            self.claim_exclusives(slot);
+            self.begin_review(slot);
+            return Ok(());
+        }
+        self.authorizer.set_operator_answers(decisions);
+        self.subscribe(slot, None, requested);
+        self.authorizer.set_operator_answers(None);
+        let is_there = self.subscribed(slot, filter).is_some();
+        if is_there {
+            Ok(())
+        } else {
+            Err("the client may not subscribe to this filter, or has too many subscriptions")
+        }
+    }
+
+    pub(crate) fn unsubscribe_for_operator(&mut self, slot: u32, filter: &str) -> bool {
+        let Some(granted) = self.subscribed(slot, filter) else { return false };
+        self.begin_turn();
+        if let Some(entry) = self.sessions.at_mut(slot) {
+            entry.session.forget_subscription(&granted.filter);
+        }
+        self.unsubscribe(slot, &[granted]);
+        true
     }
 }
 

@@ -9,19 +9,19 @@ use mqtt::packet::{AckKind, Packet};
 use mqtt::session::{Closing, Event, Verdict};
 use tokio::time::timeout;
 
-use crate::worker::mailbox::Mail;
+use crate::worker::mailbox::command::Command;
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::settings::rewrite::Who;
 use crate::worker::shard::Shard;
 
 impl Shard {
-    pub(crate) fn handle_packet(&mut self, slot: u32, packet: Packet<'_>) {
+    fn handle_packet(&mut self, slot: u32, packet: Packet<'_>) {
         self.count_packet(&packet);
         self.step(slot, |session, limits, now, out| session.packet(packet, limits, now, out));
         self.carry_out(slot);
     }
 
-    pub(crate) fn carry_out(&mut self, slot: u32) {
+    pub(super) fn carry_out(&mut self, slot: u32) {
         let mut events = std::mem::take(&mut self.out.events);
         for event in events.drain(..) {
             match event {
@@ -38,7 +38,7 @@ impl Shard {
         self.out.events = events;
     }
 
-    pub(crate) fn count_packet(&self, packet: &Packet<'_>) {
+    fn count_packet(&self, packet: &Packet<'_>) {
         self.counters.inc(match packet {
             Packet::Ack(ack) => match ack.kind {
                 AckKind::PubAck => Metric::PubackReceived,
@@ -61,7 +61,7 @@ impl Shard {
     }
 
     /// Rewrites topics before the session processes the packet.
-    pub(crate) fn packet(&mut self, slot: u32, packet: Packet<'_>) {
+    pub(super) fn packet(&mut self, slot: u32, packet: Packet<'_>) {
         if self.shared.rewrite.is_empty() {
             return self.handle_packet(slot, packet);
         }
@@ -88,7 +88,7 @@ impl Shard {
         }
     }
 
-    pub(crate) fn authenticate(&mut self, slot: u32, begins: bool, data: Option<Box<[u8]>>) {
+    fn authenticate(&mut self, slot: u32, begins: bool, data: Option<Box<[u8]>>) {
         self.counters.inc(Metric::AuthReceived);
         let shared = self.shared.clone();
         let Some(entry) = self.sessions.at_mut(slot) else {
@@ -109,18 +109,16 @@ impl Shard {
         let Some(mut conversation) = conversation else {
             return self.answered(slot, Verdict::Failure);
         };
-        let (worker, most) = (self.worker, Duration::from_millis(shared.settings.session.auth_timeout));
-        let asking = async move {
-            let step = timeout(most, conversation.step(data.as_deref())).await.unwrap_or(Step::Failure);
-            let tell = move |shard: &mut Self| shard.mechanism_said(session, epoch, conversation, step);
-            shared.boxes.of(worker).post(Mail::Ask(Box::new(tell)));
-        };
+        let limit = Duration::from_millis(shared.settings.session.auth_timeout);
         // Only one task per connection, because a further AUTH before the answer is a protocol error.
-        drop(self.runtime.spawn(brokerd_base::boxed(asking)));
+        self.spawn(async move {
+            let step = timeout(limit, conversation.step(data.as_deref())).await.unwrap_or(Step::Failure);
+            Command::Authenticated(session, epoch, conversation, Box::new(step))
+        });
         self.arm(slot);
     }
 
-    pub(crate) fn mechanism_said(
+    pub(super) fn mechanism_said(
         &mut self,
         session: SessionHandle,
         epoch: Epoch,
@@ -140,9 +138,9 @@ impl Shard {
             Step::Success { principal, data } if principal == entry.identity.principal => Verdict::Success(data),
             Step::Proven { proven, data } if proven.principal == entry.identity.principal => {
                 let mut identity = Identity::proven(proven, entry.identity.ip());
-                self.rules.add_client_rules(entry.session.client_id(), &mut identity);
+                self.authorizer.policy().add_client_rules(entry.session.client_id(), &mut identity);
                 // The identity may have been revoked while the mechanism was working.
-                if self.rules.standing(entry.session.client_id(), &identity) == Standing::Stands {
+                if self.authorizer.policy().standing(entry.session.client_id(), &identity) == Standing::Stands {
                     entry.identity = identity; // the previous token or certificate may expire now
                     self.set_quota(session.slot);
                     self.begin_review(session.slot);
@@ -156,7 +154,7 @@ impl Shard {
         self.answered(session.slot, verdict);
     }
 
-    pub(crate) fn answered(&mut self, slot: u32, verdict: Verdict) {
+    pub(super) fn answered(&mut self, slot: u32, verdict: Verdict) {
         self.counters.inc(match &verdict {
             Verdict::Continue(_) => Metric::AuthSent,
             Verdict::Success(_) => Metric::AuthenticationSuccess,

@@ -4,187 +4,107 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use brokerd_access::auth::{Action, Check, Decisions, Identity, Known, Question, Recheck};
+use brokerd_access::auth::{Decisions, Identity};
 use brokerd_base::metrics::Metric;
-use brokerd_base::registry::{delayed_id, is_sent_once};
+use brokerd_base::registry::delayed_id;
 use mqtt::codec::Framed;
 use mqtt::packet::{Packet, Publish};
 use mqtt::session::{Closing, Event, Outputs};
-use mqtt::{Message, Qos, ReasonCode, codec};
-use platform::hash::HashSet;
+use mqtt::{Qos, ReasonCode, codec};
 
-use crate::worker::parts::authorizer::pending::{Key, Kind, MAX_BYTES, Publication};
+use crate::worker::mailbox::command::{Command, Purpose, Resume};
+use crate::worker::parts::authorizer::pending::{Key, Kind, MAX_BYTES, MAX_PENDING_PER_TURN, Next, Publication};
 use crate::worker::parts::delayed::DelayedMessage;
 use crate::worker::sessions::connection::Conn;
 use crate::worker::settings::rewrite::Who;
 use crate::worker::shard::Shard;
 
-/// The most clients, and the most publications of one client, in one turn.
-const PER_TURN: usize = 256;
-/// After each pause, this many clients are asked about again.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
-const RETRIES: usize = 64;
-/// Milliseconds after which a wait behind other clients counts as an outage, as when a whole fleet loses its network.
-const MAX_WAIT: u64 = 5000;
 /// The most reads of the socket, because a connected client can go on sending.
 const MAX_READS: usize = 32;
 const READ_BYTES: usize = 64 << 10;
 
 impl Shard {
-    pub(crate) fn recheck_publication(
-        &self,
-        client_id: &str,
-        identity: &Identity,
-        message: &Message,
-        known: Known<'_>,
-    ) -> Recheck {
-        // The id of a will or a delayed message has the time at which the node accepted it.
-        if is_sent_once(message.id) && self.rules.had_revoked_token(identity, message.id.sequence) {
-            return Recheck::Deny;
-        }
-        let identity = self.rules.renewed(client_id, identity);
-        let check = Check::new(client_id, &identity, Action::Publish(message.topic()));
-        self.rules.recheck_publication(&Check { qos: message.qos as u8, retain: message.retain, ..check }, known)
-    }
-
-    /// Whether a will or a delayed message that is due needs [`postpone`].
-    pub(crate) fn must_await_permission(
-        &self,
-        client_id: &Arc<str>,
-        identity: &Identity,
-        message: &Message,
-        is_delayed: bool,
-    ) -> bool {
-        let is_open = || match self.recheck_publication(client_id, identity, message, Known::default()) {
-            Recheck::Allow | Recheck::Deny => false,
-            Recheck::Ask(_) => !self.rules.has_fresh_answers(identity),
-            _ => true,
-        };
-        self.permissions.undecided.has(client_id, is_delayed) || self.rules.may_postpone(identity) && is_open()
-    }
-
-    pub(crate) fn await_permission(&mut self, client_id: &Arc<str>, mut publication: Publication) {
+    pub(super) fn await_permission(&mut self, client_id: &Arc<str>, mut publication: Publication) {
         let Publication { kind, message, identity, since } = &mut publication;
-        // Another node that gets the client waits for what `claims.wills` has.
+        // Another node that gets the client waits for what `wills` has.
         match *kind {
             Kind::Will { epoch, is_stored, .. } => {
                 message.id = delayed_id(&self.shared.node, epoch.0);
-                if self.permissions.undecided.of(&(client_id.clone(), false)).any(|it| it.message.id == message.id) {
+                if self.authorizer.pending().of(&(client_id.clone(), false)).any(|it| it.message.id == message.id) {
                     return;
                 }
-                self.claims.wills.sent(message.id, client_id);
+                self.wills.sent(message.id, client_id);
                 // The record of its session no longer has the will, and no other node does.
                 if is_stored && (self.wills_move_with_sessions() || self.shared.elsewhere.is_alone()) {
-                    self.delayed.taken_up.insert(message.id);
+                    self.delayed.add_restored(message.id);
                     self.note_delayed(message, *since, client_id, identity);
                 }
             }
-            Kind::Last if self.permissions.undecided.is_full() => {
+            Kind::Last if self.authorizer.pending().is_full() => {
                 self.counters.inc(Metric::MessagesDropped);
                 let limit = format!("a worker keeps {} MiB of them: check the sources of permissions", MAX_BYTES >> 20);
-                return self.log_node_limit("messages of closed connections that wait for a permission", &limit);
+                return self.log().node_limit("messages of closed connections that wait for a permission", &limit);
             }
             Kind::Last => {
                 self.identify(message);
-                self.claims.wills.sent(message.id, client_id);
+                self.wills.sent(message.id, client_id);
             }
             Kind::Delayed { .. } => {}
         }
-        let is_first = !self.permissions.undecided.has(client_id, matches!(kind, Kind::Delayed { .. }));
-        self.permissions.undecided.push(client_id, publication);
+        let is_first = !self.authorizer.pending().has(client_id, matches!(kind, Kind::Delayed { .. }));
+        self.authorizer.pending().push(client_id, publication);
         if is_first {
-            self.later(Duration::ZERO, Self::check_pending); // the caller is in the middle of closing a connection
+            self.later(Duration::ZERO, Command::CheckPending); // the caller is in the middle of closing a connection
         }
     }
 
     /// A waiting will must not arrive after the messages of the new connection.
-    pub(crate) fn outdate_pending_wills(&mut self, client_id: &str) {
-        if !self.permissions.undecided.is_empty() {
-            self.permissions.undecided.outdate_wills(client_id);
-            self.later(Duration::ZERO, Self::check_pending);
+    pub(super) fn outdate_pending_wills(&mut self, client_id: &str) {
+        if !self.authorizer.pending().is_empty() {
+            self.authorizer.pending().outdate_wills(client_id);
+            self.later(Duration::ZERO, Command::CheckPending);
         }
     }
 
-    pub(crate) fn check_pending(&mut self) {
+    pub(super) fn check_pending(&mut self) {
         self.begin_turn();
-        for _ in 0..PER_TURN {
-            let Some(key) = self.permissions.undecided.start() else { return self.retry_pending_later() };
+        for _ in 0..MAX_PENDING_PER_TURN {
+            let Some(key) = self.authorizer.pending().start() else {
+                if self.authorizer.pending().needs_timer() {
+                    self.later(RETRY_DELAY, Command::RetryPending);
+                }
+                return;
+            };
             self.decide_pending(key, None);
         }
-        self.later(Duration::ZERO, Self::check_pending);
-    }
-
-    pub(crate) fn retry_pending_later(&mut self) {
-        let undecided = &mut self.permissions.undecided;
-        if !undecided.is_empty() && !std::mem::replace(&mut undecided.has_timer, true) {
-            self.later(RETRY_DELAY, |shard| {
-                shard.permissions.undecided.has_timer = false;
-                shard.permissions.undecided.retry(RETRIES);
-                shard.check_pending();
-            });
-        }
+        self.later(Duration::ZERO, Command::CheckPending);
     }
 
     /// `answers` hold for one login of the client.
-    pub(crate) fn decide_pending(&mut self, key: Key, mut answers: Option<(Identity, Decisions)>) {
-        for _ in 0..PER_TURN {
-            let Some(first) = self.permissions.undecided.of(&key).next() else { return self.finish_pending(key) };
-            answers.take_if(|(identity, _)| *identity != first.identity);
-            let known = answers.as_ref().map_or_else(Known::default, |(_, decisions)| Known::any(decisions));
-            let was_allowed = first.kind != Kind::Last && self.rules.is_confirmed(&first.identity);
-            // A delayed message may be late for other reasons, and has no hurry.
-            let is_overdue = !key.1 && self.turn.now.since(first.since) > MAX_WAIT;
-            let is_allowed = match self.recheck_publication(&key.0, &first.identity, &first.message, known) {
-                Recheck::Allow => true,
-                Recheck::Deny => false,
-                Recheck::Unavailable if was_allowed => true,
-                Recheck::Ask(_) if was_allowed && is_overdue => true,
-                Recheck::Ask(_) => {
-                    let (identity, decisions) =
-                        answers.unwrap_or_else(|| (first.identity.clone(), Decisions::default()));
-                    return self.ask_about_pending(key, identity, decisions);
+    pub(super) fn decide_pending(&mut self, key: Key, mut answers: Option<(Identity, Decisions)>) {
+        for _ in 0..MAX_PENDING_PER_TURN {
+            match self.authorizer.decide_pending(&key, &mut answers, self.turn.now) {
+                Next::Settle(publication, is_allowed) => self.settle_pending(&key.0, publication, is_allowed),
+                Next::Wait => return self.authorizer.pending().finish(key),
+                Next::Ask(identity, decisions, questions) => {
+                    let client = self.authorizer.policy().credentials(key.0.clone(), &identity, None);
+                    return self.ask_authorizers(client, questions, Purpose::Pending(key, identity, decisions));
                 }
-                _ if matches!(first.kind, Kind::Last | Kind::Will { is_outdated: true, .. }) => false,
-                _ => return self.permissions.undecided.finish(key),
-            };
-            if let Some(publication) = self.permissions.undecided.pop(&key) {
-                self.settle_pending(&key.0, publication, is_allowed);
+                Next::Finish => {
+                    if let Some((session, epoch)) = self.authorizer.finish_pending(key)
+                        && self.sessions.get(session).is_some_and(|entry| entry.will_epoch == epoch)
+                    {
+                        self.resume_after_answers(session, Resume::Read);
+                    }
+                    return;
+                }
             }
         }
-        self.later(Duration::ZERO, move |shard| {
-            shard.begin_turn();
-            shard.decide_pending(key, None);
-            shard.check_pending();
-        });
+        self.later(Duration::ZERO, Command::ContinuePending(key));
     }
 
-    pub(crate) fn ask_about_pending(&self, key: Key, identity: Identity, mut decisions: Decisions) {
-        let question =
-            |it: &Publication| match self.recheck_publication(&key.0, &identity, &it.message, Known::any(&decisions)) {
-                Recheck::Ask(question) => Some(question),
-                _ => None,
-            };
-        let of_login = self.permissions.undecided.of(&key).take(PER_TURN).take_while(|it| it.identity == identity);
-        let questions: HashSet<Question> = of_login.filter_map(question).collect();
-        let client = self.rules.credentials(key.0.clone(), &identity, None);
-        self.ask_authorizers(client, questions.into_iter().collect(), move |shard, answers| {
-            let are_valid = !answers.are_outdated();
-            shard.rules.learn(&mut decisions, answers, shard.turn.now);
-            shard.decide_pending(key, are_valid.then_some((identity, decisions)));
-            shard.check_pending();
-        });
-    }
-
-    /// Lets a new connection of the client go on.
-    pub(crate) fn finish_pending(&mut self, key: Key) {
-        let resume = if key.1 { None } else { self.permissions.behind.remove(&key.0) };
-        self.permissions.undecided.finish(key);
-        if let Some(resume) = resume {
-            resume(self);
-        }
-    }
-
-    pub(crate) fn settle_pending(&mut self, client_id: &Arc<str>, publication: Publication, is_allowed: bool) {
+    fn settle_pending(&mut self, client_id: &Arc<str>, publication: Publication, is_allowed: bool) {
         let Publication { kind, mut message, identity, since } = publication;
         let id = message.id;
         if !is_allowed {
@@ -195,7 +115,7 @@ impl Shard {
         match kind {
             Kind::Delayed { number } if is_allowed => {
                 let client_id = client_id.clone();
-                return self.delayed.heap.push(DelayedMessage {
+                return self.delayed.put_back(DelayedMessage {
                     at: since,
                     number,
                     message,
@@ -204,7 +124,7 @@ impl Shard {
                     is_allowed,
                 });
             }
-            Kind::Delayed { .. } => self.shared.delayed.give_back(message.heap_size()),
+            Kind::Delayed { .. } => self.delayed.release(message.heap_size()),
             Kind::Will { epoch, is_stored, .. } if is_allowed => {
                 self.publish_will(client_id, &identity, epoch, message, is_stored)
             }
@@ -216,19 +136,19 @@ impl Shard {
             }
             Kind::Last => {}
         }
-        if matches!(kind, Kind::Delayed { .. }) || self.delayed.taken_up.contains(&id) {
+        if matches!(kind, Kind::Delayed { .. }) || self.delayed.is_restored(id) {
             self.forget_delayed(id);
-        } else if let Some((client_id, epoch)) = self.claims.wills.over(id) {
+        } else if let Some((client_id, epoch)) = self.wills.over(id) {
             self.shared.elsewhere.release(&client_id, epoch);
         }
         self.flush_soon();
     }
 
     /// A stopping node gets no more answers, as in an outage. The store or another node has what must wait.
-    pub(crate) fn settle_all_pending(&mut self) {
-        for (client_id, publication) in self.permissions.undecided.take_all() {
+    pub(super) fn settle_all_pending(&mut self) {
+        for (client_id, publication) in self.authorizer.pending().take_all() {
             match publication.kind {
-                Kind::Will { .. } if self.rules.is_confirmed(&publication.identity) => {
+                Kind::Will { .. } if self.authorizer.policy().is_confirmed(&publication.identity) => {
                     self.settle_pending(&client_id, publication, true)
                 }
                 Kind::Last => self.settle_pending(&client_id, publication, false),
@@ -238,18 +158,18 @@ impl Shard {
     }
 
     /// The majority has the wills and the delayed messages of a fenced node.
-    pub(crate) fn evict_pending(&mut self) {
-        for (_, Publication { kind, message, .. }) in self.permissions.undecided.take_all() {
-            self.claims.wills.over(message.id);
+    pub(super) fn evict_pending(&mut self) {
+        for (_, Publication { kind, message, .. }) in self.authorizer.pending().take_all() {
+            self.wills.over(message.id);
             match kind {
-                Kind::Delayed { .. } => self.shared.delayed.give_back(message.heap_size()),
+                Kind::Delayed { .. } => self.delayed.release(message.heap_size()),
                 Kind::Last => self.counters.inc(Metric::MessagesDropped),
                 Kind::Will { .. } => {}
             }
         }
     }
 
-    pub(crate) fn rescue_last_messages(&mut self, slot: u32, closing: Closing) {
+    pub(super) fn rescue_last_messages(&mut self, slot: u32, closing: Closing) {
         // Such a client is shut out, or may have sent newer messages to another node.
         let is_unwanted = matches!(
             closing,
@@ -271,7 +191,7 @@ impl Shard {
     }
 
     /// Returns whether later packets count.
-    pub(crate) fn rescue_packet(&mut self, slot: u32, packet: Packet<'_>, out: &mut Outputs) -> bool {
+    fn rescue_packet(&mut self, slot: u32, packet: Packet<'_>, out: &mut Outputs) -> bool {
         let Some(entry) = self.sessions.at_mut(slot) else { return false };
         let (client_id, now) = (entry.session.client_id().clone(), self.turn.now);
         let publish = match packet {

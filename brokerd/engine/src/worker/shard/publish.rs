@@ -13,11 +13,10 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::worker::parts::delayed::OPERATOR;
-use crate::worker::parts::rule_runner::Ruled;
+use crate::worker::parts::rule_runner::{Ruled, Sender};
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;
 use crate::worker::shard::route::{Routed, is_notice};
-use crate::worker::shard::rules::Sender;
 use crate::worker::turn::Waiting;
 
 /// The message id if there are subscribers, and a receiver for the result if some of them still have to confirm.
@@ -25,7 +24,7 @@ type OperatorRouted = (Option<MessageId>, Option<oneshot::Receiver<bool>>);
 
 impl Shard {
     /// Routes a client's publication. `token` identifies the acknowledgement in the session.
-    pub(crate) fn publish(&mut self, slot: u32, mut message: SharedMessage, token: Option<u64>) {
+    pub(super) fn publish(&mut self, slot: u32, mut message: SharedMessage, token: Option<u64>) {
         self.count_received(&message);
         if let Some(own) = Arc::get_mut(&mut message) {
             self.identify(own);
@@ -40,10 +39,7 @@ impl Shard {
         let session = entry.handle(slot);
         let can_be_refused = token.is_some() && entry.session.version() == Version::V5;
         let topic = message.topic(); // call this once, because it validates UTF-8 each time
-        let is_allowed = match self.rules.has_authorizers() {
-            true => self.permissions.publication == Verdict::Allow,
-            false => self.rules.authorize(entry.session.client_id(), &entry.identity, Action::Publish(topic)),
-        };
+        let is_allowed = self.authorizer.may_publish(entry, topic);
         if !self.count_decision(is_allowed) {
             return self.deny_publish(session, token, &message);
         }
@@ -87,7 +83,7 @@ impl Shard {
     }
 
     #[inline(never)]
-    pub(crate) fn drops_as_echo(&self, slot: u32, message: &Message) -> bool {
+    fn drops_as_echo(&self, slot: u32, message: &Message) -> bool {
         // A bridge of this broker decides by itself which retained messages it fetches back.
         let is_fetched = message.retain && self.sessions.at(slot).is_some_and(|entry| entry.is_bridge());
         let is_echo = !is_fetched && self.intake.is_echo.as_ref().is_some_and(|is_echo| is_echo(message));
@@ -96,12 +92,12 @@ impl Shard {
     }
 
     #[inline(always)]
-    pub(crate) fn after_routing(&mut self, session: SessionHandle, token: Option<u64>, routed: &Routed) {
+    fn after_routing(&mut self, session: SessionHandle, token: Option<u64>, routed: &Routed) {
         if let Some(token) = token.filter(|_| routed.is_all_here) {
             self.step(session.slot, |session, _, _, out| session.received(token, out));
         }
         if self.is_store_behind() {
-            self.turn.under_pressure = Some(session.slot);
+            self.backpressure.set_to_pause(Some(session.slot));
         }
         match token.filter(|_| routed.ticket.is_none()) {
             // A held acknowledgement would block the later messages to this client, whose PUBACKs the batch may wait for.
@@ -111,7 +107,7 @@ impl Shard {
     }
 
     /// Acknowledges a publication once the batch of this turn is confirmed.
-    pub(crate) fn wait_for_batch(&mut self, session: SessionHandle, token: u64) {
+    fn wait_for_batch(&mut self, session: SessionHandle, token: u64) {
         let waiting = Waiting::Routed { session, token, remaining: 1, worst: Outcome::Done, since: Instant::now() };
         let ticket = self.turn.wait(self.worker, waiting);
         self.confirm_with_batch(Some(ticket));
@@ -119,7 +115,7 @@ impl Shard {
 
     /// The rest of [`Self::publish`] for a message that rules have rejected, or have made outputs of.
     #[inline(never)]
-    pub(crate) fn publish_with_outputs(
+    fn publish_with_outputs(
         &mut self,
         session: SessionHandle,
         message: &SharedMessage,
@@ -134,7 +130,7 @@ impl Shard {
                 entry.history.refused("publish", message.topic(), "rejected", "a rule has rejected the message");
             }
             if !is_v5 && self.shared.settings.deny_disconnects {
-                self.log_closed_client(session.slot, &"a rule has rejected its message (`mqtt.deny_action`)");
+                self.log().closed(session.slot, &"a rule has rejected its message (`mqtt.deny_action`)");
                 return self.close(session.slot, Closing::Server(ReasonCode::PayloadFormatInvalid));
             }
             return self.settle(session, token, ReasonCode::PayloadFormatInvalid);
@@ -158,7 +154,7 @@ impl Shard {
         self.after_routing(session, token, &routed);
     }
 
-    pub(crate) fn publish_delayed(&mut self, slot: u32, message: &Message, token: Option<u64>) {
+    fn publish_delayed(&mut self, slot: u32, message: &Message, token: Option<u64>) {
         let Some(entry) = self.sessions.at_mut(slot) else {
             return;
         };
@@ -183,30 +179,30 @@ impl Shard {
     /// closed if configured. A bridge's status notice never closes the connection, because bridges send it right after
     /// connecting.
     #[cold]
-    pub(crate) fn deny_publish(&mut self, session: SessionHandle, token: Option<u64>, message: &Message) {
-        let (topic, is_notice) = (message.topic(), is_notice(message.topic()));
+    fn deny_publish(&mut self, session: SessionHandle, token: Option<u64>, message: &Message) {
+        let (topic, is_notice, verdict) =
+            (message.topic(), is_notice(message.topic()), self.authorizer.publish_verdict());
         if !is_notice {
-            self.report_denied(session.slot, Action::Publish(topic), message.qos, message.retain);
-            let verdict = if self.rules.has_authorizers() { self.permissions.publication } else { Verdict::Deny };
+            self.log().report_denied(session.slot, Action::Publish(topic), message.qos, message.retain);
+
             self.record_denial(session.slot, Action::Publish(topic), (message.qos, message.retain), verdict);
         }
         self.counters.inc(Metric::PublishAuthError);
         self.counters.inc(Metric::MessagesDropped);
         let is_v5 = self.sessions.at(session.slot).is_some_and(|entry| entry.session.version() == Version::V5);
         // A normal acknowledgement would lose a message that is allowed after the outage.
-        if !is_v5 && token.is_some() && self.rules.has_authorizers() && self.permissions.publication == Verdict::Failed
-        {
-            self.log_closed_client(session.slot, &"a source of permissions has not answered about its message");
+        if !is_v5 && token.is_some() && verdict == Verdict::Failed {
+            self.log().closed(session.slot, &"a source of permissions has not answered about its message");
             return self.turn_away(session, token, ReasonCode::NotAuthorized);
         }
         if !is_v5 && self.shared.settings.deny_disconnects && !is_notice {
-            self.log_closed_client(session.slot, &"it published to a topic without permission (`mqtt.deny_action`)");
+            self.log().closed(session.slot, &"it published to a topic without permission (`mqtt.deny_action`)");
             return self.close(session.slot, Closing::Server(ReasonCode::NotAuthorized));
         }
         self.settle(session, token, ReasonCode::NotAuthorized);
     }
 
-    pub(crate) fn count_received(&self, message: &Message) {
+    fn count_received(&self, message: &Message) {
         let by_qos = match message.qos {
             Qos::AtMostOnce => Metric::MessagesQos0Received,
             Qos::AtLeastOnce => Metric::MessagesQos1Received,
@@ -288,7 +284,7 @@ impl Shard {
         Ok((heard, Some(kept)))
     }
 
-    pub(crate) fn has_subscribers(&self, topic: &str) -> bool {
+    fn has_subscribers(&self, topic: &str) -> bool {
         let mut matches = brokerd_base::router::Matches::default();
         self.shared.index.matches(topic, &mut matches);
         let elsewhere = matches.remote.intersection(self.turn.up).union(self.turn.flood);

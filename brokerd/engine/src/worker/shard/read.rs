@@ -20,8 +20,8 @@ use crate::worker::shard::Shard;
 
 impl Shard {
     /// Handles a report from epoll. It may concern a previous socket in the same slot.
-    pub(crate) fn socket_is_ready(&mut self, slot: u32, ready: Ready) {
-        let Some(conn) = self.sessions.at_mut(slot).and_then(|entry| entry.conn.as_mut()) else { return };
+    pub(super) fn socket_is_ready(&mut self, slot: u32, ready: Ready) {
+        let Some(conn) = self.sessions.conn_mut(slot) else { return };
         conn.has_ended |= ready.has_ended;
         if conn.is_blocked && ready.is_writable {
             self.begin_turn();
@@ -33,7 +33,7 @@ impl Shard {
     }
 
     /// Reads connections that had more input than their share, or were paused.
-    pub(crate) fn read_again(&mut self) {
+    pub(super) fn read_again(&mut self) {
         for session in std::mem::take(&mut self.intake.again) {
             let conn = self.sessions.get_mut(session).and_then(|entry| entry.conn.as_mut());
             if let Some(conn) = conn {
@@ -43,9 +43,9 @@ impl Shard {
         }
     }
 
-    pub(crate) fn read(&mut self, slot: u32) {
+    pub(super) fn read(&mut self, slot: u32) {
         let write_buffer = self.shared.settings.session.write_buffer;
-        let Some(conn) = self.sessions.at(slot).and_then(|entry| entry.conn.as_ref()) else { return };
+        let Some(conn) = self.sessions.conn(slot) else { return };
         if (conn.is_paused() || conn.is_stuffed(write_buffer)) && (!conn.is_broken || conn.is_asking) {
             return; // the end of the pause schedules another read
         }
@@ -63,7 +63,7 @@ impl Shard {
 
     /// Reads a socket once and processes all complete packets. Returns whether the read reached its limit, so that
     /// there may be more input.
-    pub(crate) fn read_turn(&mut self, slot: u32) -> bool {
+    fn read_turn(&mut self, slot: u32) -> bool {
         let share = self.share();
         let Some(entry) = self.sessions.at(slot) else { return false };
         let Some(conn) = &entry.conn else { return false };
@@ -93,9 +93,9 @@ impl Shard {
 
     /// Reads more of a packet that is larger than the read buffer. The memory grows with the received data, not with
     /// the length in the packet's header.
-    pub(crate) fn read_large(&mut self, slot: u32) -> bool {
+    fn read_large(&mut self, slot: u32) -> bool {
         let end = self.share();
-        let Some(conn) = self.sessions.at_mut(slot).and_then(|entry| entry.conn.as_mut()) else {
+        let Some(conn) = self.sessions.conn_mut(slot) else {
             return false;
         };
         let mut partial = conn.partial.as_mut().map(|partial| std::mem::take(&mut partial.bytes)).unwrap_or_default();
@@ -127,29 +127,29 @@ impl Shard {
 
     /// The read found nothing, not even the end of the stream. The reported end belonged to a previous socket in this
     /// slot.
-    pub(crate) fn note_empty(&mut self, slot: u32) {
-        if let Some(conn) = self.sessions.at_mut(slot).and_then(|entry| entry.conn.as_mut()) {
+    fn note_empty(&mut self, slot: u32) {
+        if let Some(conn) = self.sessions.conn_mut(slot) {
             conn.has_ended = false;
         }
     }
 
-    pub(crate) fn lost(&mut self, slot: u32, error: &io::Error) {
+    pub(super) fn lost(&mut self, slot: u32, error: &io::Error) {
         if error.kind() == ErrorKind::InvalidData {
-            self.log_closed_client(slot, error);
+            self.log().closed(slot, error);
         }
         self.close(slot, Closing::Lost);
     }
 
-    pub(crate) fn put_back(&mut self, slot: u32, partial: Vec<u8>) {
-        if let Some(conn) = self.sessions.at_mut(slot).and_then(|entry| entry.conn.as_mut()) {
+    pub(super) fn put_back(&mut self, slot: u32, partial: Vec<u8>) {
+        if let Some(conn) = self.sessions.conn_mut(slot) {
             conn.partial.get_or_insert_default().bytes = partial;
         }
     }
 
     /// Keeps the start of an incomplete packet. An idle connection keeps no memory. `is_another` means that a complete
     /// packet preceded it.
-    pub(crate) fn keep_partial(&mut self, slot: u32, rest: &[u8], is_another: bool) {
-        if let Some(conn) = self.sessions.at_mut(slot).and_then(|entry| entry.conn.as_mut()) {
+    pub(super) fn keep_partial(&mut self, slot: u32, rest: &[u8], is_another: bool) {
+        if let Some(conn) = self.sessions.conn_mut(slot) {
             if !rest.is_empty() {
                 let partial = conn.partial.get_or_insert_default();
                 partial.bytes.clear();
@@ -164,7 +164,7 @@ impl Shard {
 
     /// Processes the complete packets in `bytes`. `framing` counts the bytes of lower layers. Returns the length of the
     /// processed packets.
-    pub(crate) fn packets(&mut self, slot: u32, bytes: &[u8], framing: usize) -> usize {
+    pub(super) fn packets(&mut self, slot: u32, bytes: &[u8], framing: usize) -> usize {
         self.close_all_after_pause();
         let limits = self.limits_of(slot);
         let (mut used, published) = (0, self.counters.get(Metric::PublishReceived));
@@ -182,15 +182,17 @@ impl Shard {
                 }
             };
             let decoded = codec::decode(version, packet, &limits);
-            if self.rules.has_authorizers() && decoded.as_ref().is_ok_and(|packet| !self.is_decided(slot, packet)) {
+            if self.authorizer.policy().has_authorizers()
+                && decoded.as_ref().is_ok_and(|packet| !self.is_decided(slot, packet))
+            {
                 break;
             }
             used += packet.len();
             self.counters.inc(Metric::PacketsReceived);
             match decoded {
                 Ok(packet) => {
-                    if self.watching.traces.are_on() {
-                        self.trace_received(slot, &packet);
+                    if self.tracer.is_on() {
+                        self.tracer.packet_received(&self.sessions, slot, &packet);
                     }
                     self.packet(slot, packet);
                 }
@@ -202,9 +204,9 @@ impl Shard {
     }
 
     #[inline]
-    pub(crate) fn limits_of(&self, slot: u32) -> Limits {
+    fn limits_of(&self, slot: u32) -> Limits {
         let mut limits = self.shared.settings.decode;
-        let conn = self.sessions.at(slot).and_then(|entry| entry.conn.as_ref());
+        let conn = self.sessions.conn(slot);
         if let Some(limit) = conn.and_then(|conn| conn.connected.through().max_packet_size()) {
             limits.max_packet_size = limit;
         }
@@ -214,30 +216,30 @@ impl Shard {
     /// Closes a client after a protocol error. `packet` is the offending packet or its start, if that helps to explain
     /// the error.
     #[cold]
-    pub(crate) fn violated(&mut self, slot: u32, violation: Violation, packet: &[u8]) {
+    pub(super) fn violated(&mut self, slot: u32, violation: Violation, packet: &[u8]) {
         self.counters.inc(Metric::ProtocolErrors);
         let (limits, version) = (self.limits_of(slot), self.sessions.at(slot).map(|entry| entry.session.version()));
-        let exceeded = self.caller(slot).and_then(|caller| {
+        let exceeded = self.log().caller(slot).and_then(|caller| {
             let settings = &self.shared.settings;
             let limit = limit_texts::of_packet(violation, packet, version, &limits, settings, caller.listener)?;
-            self.report_limit(caller, &limit);
+            self.log().report_limit(caller, &limit);
             Some(limit)
         });
         match exceeded {
             Some(limit) => {
-                if self.watching.traces.are_on() {
-                    self.trace(slot, "limit", None, |fields| fields.text("reason", &*limit));
+                if self.tracer.is_on() {
+                    self.tracer.event(&self.sessions, slot, "limit", None, |fields| fields.text("reason", &*limit));
                 }
-                self.log_closed_client(slot, &format_args!("{violation}: {limit}"));
+                self.log().closed(slot, &format_args!("{violation}: {limit}"));
             }
-            None => self.log_closed_client(slot, &violation),
+            None => self.log().closed(slot, &violation),
         }
         self.close(slot, Closing::Violation(violation));
     }
 
     /// Pauses the client if it published to a full queue, or if the broker owes it too many answers.
-    pub(crate) fn after_packets(&mut self, slot: u32) {
-        let is_congested = self.turn.published_under_pressure(slot);
+    fn after_packets(&mut self, slot: u32) {
+        let is_congested = self.backpressure.must_pause(slot);
         let Some(entry) = self.sessions.at_mut(slot) else {
             return;
         };
@@ -247,13 +249,13 @@ impl Shard {
             if is_congested {
                 self.counters.add(Metric::StorePaused, u64::from(self.journal.is_congested));
                 conn.is_congested = true;
-                self.turn.paused.insert(entry.handle(slot));
+                self.backpressure.pause(entry.handle(slot));
             }
         }
     }
 
     /// Continues with the packets after a long SUBSCRIBE or UNSUBSCRIBE, or after answers about permissions.
-    pub(crate) fn read_on(&mut self, session: SessionHandle) {
+    pub(super) fn read_on(&mut self, session: SessionHandle) {
         let conn = self.sessions.get_mut(session).and_then(|entry| entry.conn.as_mut());
         let Some(partial) = conn.and_then(|conn| conn.partial.as_mut()) else {
             return self.resume_reading(session.slot);
@@ -265,9 +267,9 @@ impl Shard {
         self.resume_reading(session.slot);
     }
 
-    pub(crate) fn unblock(&mut self, slot: u32) {
+    fn unblock(&mut self, slot: u32) {
         let (now, write_buffer) = (self.turn.now, self.shared.settings.session.write_buffer);
-        let is_traced = self.watching.traces.are_on() && self.show(slot);
+        let is_traced = self.tracer.is_on() && self.tracer.output(&self.sessions, slot);
         let Some(entry) = self.sessions.at_mut(slot) else {
             return;
         };
@@ -281,12 +283,12 @@ impl Shard {
             self.flush_one(slot);
         }
         if is_traced {
-            self.note_shown(slot);
+            self.tracer.written(&self.sessions, slot);
         }
     }
 
     /// Updates the memory of a connection's incomplete packet. `is_another` means that this packet is a new one.
-    pub(crate) fn note_partial(&mut self, slot: u32, is_another: bool) {
+    fn note_partial(&mut self, slot: u32, is_another: bool) {
         let Some(entry) = self.sessions.at_mut(slot) else {
             return;
         };
@@ -322,10 +324,7 @@ impl Shard {
                         self.begin_turn();
                         let most = self.shared.settings.max_partial_bytes;
                         let why = "incomplete packets have reached `mqtt.max_partial_bytes`";
-                        self.log_closed_client(
-                            session.slot,
-                            &format_args!("{why}, {most}, and this client's began first"),
-                        );
+                        self.log().closed(session.slot, &format_args!("{why}, {most}, and this client's began first"));
                         self.say_and_drop(session.slot, ReasonCode::QuotaExceeded);
                     }
                 }
@@ -335,26 +334,26 @@ impl Shard {
     }
 
     /// The equal share per read of clients that send constantly.
-    pub(crate) fn share(&self) -> usize {
+    pub(super) fn share(&self) -> usize {
         (TURN / self.intake.greedy.max(1)).max(LEAST_SHARE).min(self.intake.buffer.len())
     }
 
     /// Notes whether a read reached its limit, and returns the same value.
-    pub(crate) fn note_greedy(&mut self, slot: u32, is_greedy: bool) -> bool {
-        let conn = self.sessions.at_mut(slot).and_then(|entry| entry.conn.as_mut());
+    fn note_greedy(&mut self, slot: u32, is_greedy: bool) -> bool {
+        let conn = self.sessions.conn_mut(slot);
         if let Some(conn) = conn.filter(|conn| conn.is_greedy != is_greedy) {
             conn.is_greedy = is_greedy;
             self.intake.greedy = if is_greedy { self.intake.greedy + 1 } else { self.intake.greedy - 1 };
         }
         if is_greedy && self.turn.now >= self.turn.floods_from {
             self.turn.floods_from = self.turn.now.after_millis(FLOOD_REPORT_INTERVAL);
-            self.report_flood(slot);
+            self.log().report_flood(slot);
         }
         is_greedy
     }
 
     /// Applies the rate limits after a read with `messages` publications and `bytes` bytes.
-    pub(crate) fn pace(&mut self, slot: u32, messages: u64, bytes: usize) {
+    fn pace(&mut self, slot: u32, messages: u64, bytes: usize) {
         let is_held = messages > 0 && self.shared.overload.sheds(Step::Publishers);
         let Some(entry) = self.sessions.at_mut(slot) else {
             return;
@@ -387,11 +386,11 @@ impl Shard {
             self.intake.paced.until.set(now.after_millis(millis), session);
         }
         if is_over {
-            self.report_flood(slot);
+            self.log().report_flood(slot);
         }
     }
 
-    pub(crate) fn release_paced(&mut self) {
+    pub(super) fn release_paced(&mut self) {
         let now = self.turn.now;
         while let Some((_, session)) = self.intake.paced.until.pop_due(now) {
             if let Some(entry) = self.sessions.get_mut(session)
@@ -405,7 +404,7 @@ impl Shard {
     }
 
     /// Applies the current rate limits of the identity to the connection.
-    pub(crate) fn set_quota(&mut self, slot: u32) {
+    pub(super) fn set_quota(&mut self, slot: u32) {
         let Some(entry) = self.sessions.at_mut(slot) else { return };
         let session = entry.handle(slot);
         let Some(conn) = &mut entry.conn else { return };
@@ -421,7 +420,7 @@ impl Shard {
 
     /// Call this between a read and the use of its bytes, because a pause can begin at any moment.
     #[inline]
-    pub(crate) fn close_all_after_pause(&mut self) {
+    pub(super) fn close_all_after_pause(&mut self) {
         if self.shared.settings.has_replicas {
             let pause = self.shared.forward.last_pause();
             if std::mem::replace(&mut self.wakeup.last_pause, pause) != pause {
@@ -431,7 +430,7 @@ impl Shard {
     }
 
     #[cold]
-    pub(crate) fn close_all_unread(&mut self) {
+    fn close_all_unread(&mut self) {
         self.begin_turn();
         let mut slots = Vec::new();
         self.sessions.walk(0, usize::MAX, |slot, entry| slots.extend(entry.conn.is_some().then_some(slot)));

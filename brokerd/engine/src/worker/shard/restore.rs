@@ -12,7 +12,6 @@ use mqtt::{Time, Version};
 use store::{Op, SessionHead, Sid, UnixMillis, Waiting};
 
 use crate::worker::journal::records;
-use crate::worker::parts::presence;
 use crate::worker::sessions::entry::{Entry, Stay};
 use crate::worker::sessions::history::History;
 use crate::worker::sessions::table::SessionHandle;
@@ -46,8 +45,8 @@ pub struct CameBack {
 impl Shard {
     pub(crate) fn restore(&mut self, restored: Restored) {
         self.begin_turn();
-        if self.ruling.has_events || self.wakeup.is_importing {
-            self.wakeup.interrupted.extend(presence::connected_before(&restored.sessions));
+        if self.presence.is_on() || self.wakeup.is_importing {
+            self.presence.add_interrupted(&restored.sessions);
         }
         for head in restored.sessions {
             let Some((slot, _)) = self.restore_session(head, Stay::Settled) else { continue };
@@ -61,7 +60,7 @@ impl Shard {
     }
 
     /// Restores a session with its subscriptions and timers. Returns its slot and the version of its routes.
-    pub(crate) fn restore_session(&mut self, head: SessionHead, stay: Stay) -> Option<(u32, u64)> {
+    pub(super) fn restore_session(&mut self, head: SessionHead, stay: Stay) -> Option<(u32, u64)> {
         let record = head.record?; // without a record, the session was never confirmed to its client
         let clock = self.shared.clock();
         let client_id: Arc<str> = (*head.client_id).into();
@@ -82,7 +81,7 @@ impl Shard {
 
     /// Inserts an offline session, and adds its subscriptions and timers. Returns its slot and the version of its
     /// routes.
-    pub(crate) fn settle_in(
+    pub(super) fn settle_in(
         &mut self,
         mut session: Session,
         identity: Identity,
@@ -104,7 +103,7 @@ impl Shard {
         (slot, version)
     }
 
-    pub(crate) fn index_all(&mut self, slot: u32) -> u64 {
+    fn index_all(&mut self, slot: u32) -> u64 {
         let entry = self.sessions.at(slot);
         let granted: Vec<_> = entry.map(|entry| entry.session.subscriptions().cloned().collect()).unwrap_or_default();
         let version = granted.iter().map(|granted| self.index(slot, granted)).max();
@@ -114,7 +113,7 @@ impl Shard {
     }
 
     /// Restores a stored will as a session that has already ended, so that its timer publishes the will.
-    pub(crate) fn restore_will(&mut self, kept: store::Delayed) {
+    pub(super) fn restore_will(&mut self, kept: store::Delayed) {
         let (client_id, epoch) = (Arc::<str>::from(&*kept.client_id), Epoch(kept.id.sequence));
         let own = kept_will_id(&self.shared.node, epoch);
         if self.sessions.find(&client_id).is_some() {
@@ -143,7 +142,7 @@ impl Shard {
     /// The first message after `after` without a body, if the session is still offline.
     pub(crate) fn next_to_load(&mut self, session: SessionHandle, after: u64) -> Option<(Sid, u64)> {
         let entry = self.sessions.get(session).filter(|entry| entry.conn.is_none())?;
-        if self.is_unsettled(entry) {
+        if self.takeovers.is_unsettled(entry) {
             self.note_offline_member(session.slot, true); // the move or the CONNECT may fail
             return None;
         }
@@ -154,7 +153,7 @@ impl Shard {
     }
 
     /// Stores the session from now on under `place`, or stops storing it.
-    pub(crate) fn keep(&mut self, slot: u32, place: Option<Sid>, is_wanted: bool) {
+    pub(super) fn keep(&mut self, slot: u32, place: Option<Sid>, is_wanted: bool) {
         if !is_wanted {
             self.forget(slot);
         } else if let Some(entry) = self.sessions.at_mut(slot)
@@ -233,7 +232,7 @@ impl Shard {
         up_to
     }
 
-    pub(crate) fn age_sessions(&mut self, millis: u64, restored_sessions: &[CameBack]) {
+    pub(super) fn age_sessions(&mut self, millis: u64, restored_sessions: &[CameBack]) {
         self.begin_turn();
         for CameBack { sid, detached_at, last_seq } in restored_sessions {
             let Some(slot) = self.sessions.find_kept(*sid) else { continue };

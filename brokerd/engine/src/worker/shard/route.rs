@@ -19,10 +19,9 @@ use mqtt::{Message, MessageId, Qos, topic};
 
 use crate::worker::parts::client_log::limit_texts;
 use crate::worker::parts::delayed::OPERATOR;
-use crate::worker::parts::rule_runner::RULE;
+use crate::worker::parts::rule_runner::{RULE, Sender};
 use crate::worker::shard::Shard;
 use crate::worker::shard::groups::share_for_peer;
-use crate::worker::shard::rules::Sender;
 
 #[derive(Default)]
 pub(crate) struct Routed {
@@ -44,7 +43,7 @@ impl Shard {
     /// Publishes a will or a delayed message, if the client still has the right to. That right was last checked when
     /// the client sent the message, possibly long ago. The message already has its id. For `ticket`, see
     /// [`Self::route`].
-    pub(crate) fn publish_late(
+    pub(super) fn publish_late(
         &mut self,
         client_id: &str,
         identity: &Identity,
@@ -53,7 +52,7 @@ impl Shard {
     ) -> Routed {
         let is_allowed = |shard: &Self| {
             // The caller has asked the external sources.
-            let result = shard.recheck_publication(client_id, identity, &message, Known::default());
+            let result = shard.authorizer.recheck_publication(client_id, identity, &message, Known::default());
             matches!(result, Recheck::Allow | Recheck::Ask(_))
         };
         let sender = match client_id {
@@ -82,7 +81,7 @@ impl Shard {
         let retained_at = if message.retain { self.retain(&message).unwrap_or(0) } else { 0 };
         // For No Local: the client's session may be on another node by now.
         let (own, publisher) = (self.sessions.find(client_id), Some(publisher_key(client_id)));
-        let under_pressure = self.turn.under_pressure;
+        let to_pause = self.backpressure.to_pause();
         let routed = match ruled {
             None => self.route(&message, message.topic(), retained_at, own, publisher, ticket),
             Some(ruled) => {
@@ -94,19 +93,19 @@ impl Shard {
                 Routed { ticket: routed.ticket.and(awaited), ..routed }
             }
         };
-        self.turn.under_pressure = under_pressure; // the publisher is gone, so it cannot be paused
+        self.backpressure.set_to_pause(to_pause); // the publisher is gone, so it cannot be paused
         routed
     }
 
     /// A copy that names the publisher if a bridge wants it, and names nobody else. `None` if the message is right as it is.
-    pub(crate) fn with_publisher(&self, message: &Message, publisher: Option<Publisher<'_>>) -> Option<Message> {
+    pub(super) fn with_publisher(&self, message: &Message, publisher: Option<Publisher<'_>>) -> Option<Message> {
         let (wanted, name) = (&self.shared.settings.publishers_wanted, message.topic());
         let publisher = publisher.filter(|_| wanted.iter().any(|filter| topic::matches(filter, name)));
         (publisher.is_some() || message.has_publisher()).then(|| message.with_publisher(publisher))
     }
 
     #[inline(never)]
-    pub(crate) fn name_publisher_of(&self, slot: u32, message: &mut SharedMessage) {
+    pub(super) fn name_publisher_of(&self, slot: u32, message: &mut SharedMessage) {
         let entry = self.sessions.at(slot).filter(|entry| !entry.is_bridge());
         let publisher =
             entry.map(|entry| Publisher { client_id: entry.session.client_id(), username: entry.username() });
@@ -116,7 +115,7 @@ impl Shard {
     }
 
     /// Retains a message on this node. Returns its timestamp, under which peers retain it too.
-    pub(crate) fn retain(&mut self, message: &SharedMessage) -> Option<u64> {
+    pub(super) fn retain(&mut self, message: &SharedMessage) -> Option<u64> {
         self.counters.inc(Metric::MessagesRetained);
         let clock = &self.shared.hybrid;
         match self.shared.retained.set_at(message.clone(), |floor| clock.above(floor)) {
@@ -129,7 +128,7 @@ impl Shard {
             Err(Full) => {
                 self.counters.inc(Metric::RetainedFull);
                 let limit = limit_texts::of_retained(&self.shared.retained, message.heap_size());
-                self.log_node_limit("retained messages", &limit);
+                self.log().node_limit("retained messages", &limit);
                 None
             }
         }
@@ -139,7 +138,7 @@ impl Shard {
     /// compare their retained messages with this node. `retained_at` is its timestamp, or 0. Peers learn the key of
     /// `publisher`, whose session they may have. `ticket` registers the awaited confirmations of peers, workers and the
     /// store. It is called only if there are any.
-    pub(crate) fn route(
+    pub(super) fn route(
         &mut self,
         message: &SharedMessage,
         topic: &str,
@@ -156,7 +155,7 @@ impl Shard {
     }
 
     #[inline]
-    pub(crate) fn route_now(
+    pub(super) fn route_now(
         &mut self,
         message: &SharedMessage,
         topic: &str,
@@ -165,9 +164,9 @@ impl Shard {
         publisher: Option<u64>,
         ticket: impl FnOnce(&mut Self, u32) -> Option<Ticket>,
     ) -> Routed {
-        let message_trace = self.message_trace(message).map(|message_trace| (message_trace, wall_nanos()));
-        if self.watching.topics.is_on() {
-            self.watching.topics.note(topic, message, self.turn.now);
+        let span = self.tracer.span_of(message).map(|span| (span, wall_nanos()));
+        if self.tracer.topic_sampler().is_on() {
+            self.tracer.topic_sampler().note(topic, message, self.turn.now);
         }
         let mut matches = std::mem::take(&mut self.turn.matches);
         matches.clear();
@@ -200,13 +199,13 @@ impl Shard {
             self.counters.inc(Metric::MessagesDropped);
             self.counters.inc(Metric::DroppedNoSubscribers);
         }
-        if self.watching.traces.are_on() {
-            self.trace_routed(message, from, &matches, peers);
+        if self.tracer.is_on() {
+            self.tracer.routed(&self.sessions, &*self.shared.forward, message, from, &matches, peers);
         }
         // Read this after retaining the message here. Peers that connect later find it in their comparison.
         let peers = if retained_at == 0 { peers } else { peers.union(retaining_peers(&*self.shared.forward)) };
-        if let Some(message_trace) = message_trace {
-            self.note_received(message_trace, message, from, &matches, peers);
+        if let Some(span) = span {
+            self.tracer.record_receipt(&self.sessions, span, message, from, &matches, self.shared.forward.names(peers));
         }
         if self.turn.service == Service::Degraded
             && message.qos != Qos::AtMostOnce
@@ -223,7 +222,7 @@ impl Shard {
         let count = peers.len() + elsewhere;
         // A will does not wait for slow consumers, because a CONNECT may wait for the will.
         let is_will = is_will(message.id);
-        let is_filling = self.shared.backlogs.count() > 0 && !is_will;
+        let is_filling = self.backpressure.backlogs_of_node() > 0 && !is_will;
         let mut held = if is_filling { self.slow_receivers(&matches, from) } else { Vec::new() };
         if message.qos == Qos::AtMostOnce {
             held.clear(); // QoS 0 has no acknowledgement that could wait
@@ -240,7 +239,7 @@ impl Shard {
             let worker = of_worker[0].worker;
             if worker != self.worker {
                 self.hand_over(worker, message, of_worker, None, from, ticket);
-            } else if self.event_order.admits(message.id, &self.counters) {
+            } else if self.presence.admits(message.id, &self.counters) {
                 self.deliver_here(message, of_worker, from, self.indexing.is_behind());
             }
         }
@@ -263,7 +262,7 @@ impl Shard {
 
     /// Keeps a message for the sessions of peers that are down. Returns whether they may have plain subscribers.
     #[cold]
-    pub(crate) fn keep_for_away_peers(
+    fn keep_for_away_peers(
         &mut self,
         message: &SharedMessage,
         matches: &mut Matches,
@@ -291,13 +290,13 @@ impl Shard {
     /// Whether the acknowledgement needs a confirmation of this worker's own batch. An acknowledgement that leaves in
     /// this turn waits for the batch anyway. One that waits for others, or queues behind such an acknowledgement,
     /// leaves in a later turn.
-    pub(crate) fn waits_for_itself(&self, from: Option<u32>, others: u32) -> bool {
+    pub(super) fn waits_for_itself(&self, from: Option<u32>, others: u32) -> bool {
         let owed = || from.and_then(|slot| self.sessions.at(slot)).map_or(0, |entry| entry.session.owed());
         self.shared.store.is_some() && (others > 0 || owed() > 1)
     }
 
     /// How many deliveries other workers must confirm as stored.
-    pub(crate) fn kept_elsewhere(&self, matches: &Matches) -> u32 {
+    fn kept_elsewhere(&self, matches: &Matches) -> u32 {
         if self.shared.store.is_none() {
             return 0;
         }
@@ -307,7 +306,7 @@ impl Shard {
         u32::try_from(count).unwrap_or(u32::MAX)
     }
 
-    pub(crate) fn hand_over(
+    pub(super) fn hand_over(
         &mut self,
         worker: u16,
         message: &SharedMessage,
@@ -317,7 +316,7 @@ impl Shard {
         ticket: Option<Ticket>,
     ) {
         if self.shared.boxes.is_full(worker) {
-            self.turn.under_pressure = from;
+            self.backpressure.set_to_pause(from);
         }
         let (message, subscribers) = (message.clone(), subscribers.into());
         let delivery = router::Delivery { message, subscribers, shared, publisher: 0 };
@@ -330,12 +329,12 @@ impl Shard {
 
     /// Whether a message must wait for neither the link delay nor the commit delay, because that could limit the rate of its
     /// publisher.
-    pub(crate) fn is_urgent(&self, message: &Message, from: Option<u32>) -> bool {
+    pub(super) fn is_urgent(&self, message: &Message, from: Option<u32>) -> bool {
         let publisher = from.and_then(|slot| self.sessions.at(slot));
         message.qos == Qos::ExactlyOnce || publisher.is_none_or(|entry| entry.has_just_got_puback(self.turn.now))
     }
 
-    pub(crate) fn hand_to_peers(
+    pub(super) fn hand_to_peers(
         &mut self,
         message: &SharedMessage,
         retained_at: u64,
@@ -359,7 +358,7 @@ impl Shard {
         self.flush_soon();
     }
 
-    pub(crate) fn post_to_workers(&mut self) {
+    pub(super) fn post_to_workers(&mut self) {
         for (worker, batch) in self.turn.to_workers.iter_mut().enumerate() {
             if !batch.is_empty() {
                 let transaction = self.journal.transaction().inspect(|transaction| transaction.invite()).cloned();
@@ -375,7 +374,7 @@ impl Shard {
         }
     }
 
-    pub(crate) fn forward_to_peers(&mut self) {
+    pub(super) fn forward_to_peers(&mut self) {
         for peer in std::mem::take(&mut self.turn.peers_waiting).iter() {
             let batch = &mut self.turn.to_peers[usize::from(peer.0)];
             if self.turn.urgent_peers.contains(peer) {
@@ -390,7 +389,7 @@ impl Shard {
     }
 
     /// Ends the link delay when a publisher disconnects. Its next messages may come through another node, and would overtake.
-    pub(crate) fn hurry_to_peers(&mut self) {
+    pub(super) fn hurry_to_peers(&mut self) {
         let peers = self.turn.delayed_peers.intersection(self.turn.up).union(self.turn.peers_waiting);
         if !peers.is_empty() {
             (self.turn.peers_waiting, self.turn.urgent_peers) = (peers, peers);
@@ -405,7 +404,7 @@ impl Shard {
 
     #[cold]
     #[inline(never)]
-    pub(crate) fn log_for_partition(&mut self, message: &SharedMessage, matches: &mut Matches, key: u64) {
+    fn log_for_partition(&mut self, message: &SharedMessage, matches: &mut Matches, key: u64) {
         self.serve_withdrawn_groups(message, &mut matches.shared, key);
         if event_order(message.id).is_some() {
             return; // it could follow the event of a later connection
@@ -420,7 +419,7 @@ impl Shard {
     }
 
     /// The last member of such a group may be on any unreachable peer. The chosen peer passes the message on if it has none.
-    pub(crate) fn serve_withdrawn_groups(&mut self, message: &SharedMessage, chosen: &mut Vec<Chosen>, key: u64) {
+    fn serve_withdrawn_groups(&mut self, message: &SharedMessage, chosen: &mut Vec<Chosen>, key: u64) {
         let (flood, away) = (self.turn.flood, self.turn.away);
         let Some(peer) = flood.iter().chain(away.iter()).next() else { return };
         for group in self.shared.forward.withdrawn_groups(message.topic()) {

@@ -5,17 +5,17 @@ use std::sync::Arc;
 
 use brokerd_base::metrics::Metric;
 use brokerd_base::registry::{Epoch, Reception, Relayed, Service};
-use brokerd_base::router::{Matches, OnDelivered, Subscriber};
+use brokerd_base::router::OnDelivered;
 use mqtt::ReasonCode;
 use mqtt::message::SharedMessage;
 use mqtt::session::Negotiated;
 use platform::hash::HashMap;
-use store::{Claimed, SessionHead, Sid, StoreError};
+use store::{Claimed, Op, SessionHead, Sid, StoreError};
 
 use crate::worker::journal::batches::Kept;
 use crate::worker::journal::moves::Answer;
 use crate::worker::journal::records::{decode_delivery, encode_entry};
-use crate::worker::mailbox::Mail;
+use crate::worker::mailbox::command::Command;
 use crate::worker::sessions::entry::Stay;
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;
@@ -29,13 +29,13 @@ pub(crate) enum ClaimStep {
 impl Shard {
     /// Whether this client has no session here, and is not connecting.
     pub(crate) fn lacks_session(&self, client_id: &str) -> bool {
-        let entry = self.sessions.find(client_id).and_then(|slot| self.sessions.at(slot));
-        entry.is_none_or(|entry| entry.is_departing) && !self.claims.pending.has(client_id)
+        let entry = self.sessions.by_id(client_id);
+        entry.is_none_or(|entry| entry.is_departing) && !self.takeovers.pending().has(client_id)
     }
 
     /// A CONNECT that has lost the client id must leave the session alone.
     pub(crate) fn check_latest(&self, client_id: &str, epoch: Epoch) -> Result<(), StoreError> {
-        if self.claims.pending.is_superseded(client_id, epoch) {
+        if self.takeovers.pending().is_superseded(client_id, epoch) {
             return Err(StoreError::Unavailable("a later CONNECT takes the session".into()));
         }
         Ok(())
@@ -102,18 +102,10 @@ impl Shard {
         is_connecting: bool,
     ) -> Option<(SessionHandle, u64)> {
         self.begin_turn();
-        if let Some(slot) = self.sessions.find(client_id) {
-            let entry = self.sessions.at_mut(slot)?;
-            if entry.sid() == Some(claimed.sid) && !entry.is_departing {
-                return None;
-            }
-            if entry.conn.is_some() {
-                self.say_and_drop(slot, mqtt::ReasonCode::SessionTakenOver);
-            }
-            if self.sessions.find(client_id) == Some(slot) {
-                self.drop_moved(slot);
-            }
+        if self.sessions.by_id(client_id).is_some_and(|entry| entry.sid() == Some(claimed.sid) && !entry.is_departing) {
+            return None;
         }
+        self.drop_outdated(client_id);
         let Claimed { sid, record, queue, received } = claimed;
         self.submit();
         let last = self.journal.last();
@@ -154,14 +146,14 @@ impl Shard {
         if self.sessions.get_mut(session).is_none() {
             return; // another session may have its slot
         }
-        let Some(arrival) = self.arrival_mut(session.slot) else { return };
+        let Some(arrival) = self.arrivals.get_mut(session) else { return };
         let (after, collected) = arrival.end_collecting();
         self.step(session.slot, |session, limits, _, out| session.arrange_like(after, &collected, limits, out));
     }
 
     /// Handles sessions that another node owns, according to the store. Releases them here, and forwards their messages
     /// of this batch. Returns how many forwards are pending.
-    pub(crate) fn relay_fenced(&mut self, batch: u64, fenced: &[Sid]) -> usize {
+    fn relay_fenced(&mut self, batch: u64, fenced: &[Sid]) -> usize {
         if !self.journal.moves.is_store_shared {
             return 0;
         }
@@ -183,27 +175,15 @@ impl Shard {
         let count = relays.len();
         for (_, relayed) in relays {
             self.counters.add(Metric::MessagesRelayed, relayed.entries.len() as u64);
-            self.relay(batch, relayed);
+            let elsewhere = self.shared.elsewhere.clone();
+            self.spawn(async move { Command::Relayed { batch, is_done: elsewhere.relay(relayed).await } });
         }
         count
     }
 
-    pub(crate) fn relay(&self, batch: u64, relayed: Relayed) {
-        let (shared, worker) = (self.shared.clone(), self.worker);
-        drop(self.runtime.spawn(brokerd_base::boxed(async move {
-            let is_done = shared.elsewhere.relay(relayed).await;
-            let tell = move |shard: &mut Self| {
-                shard.begin_turn();
-                shard.journal.moves.relayed(batch, is_done);
-                shard.finish_answers();
-            };
-            shared.boxes.of(worker).post(Mail::Ask(Box::new(tell)));
-        })));
-    }
-
     /// Releases a session that turned out to belong to another node. This node was not told, because it was
     /// disconnected or suspended.
-    pub(crate) fn lost_to_another(&mut self, sid: Sid) {
+    fn lost_to_another(&mut self, sid: Sid) {
         let Some(slot) = self.sessions.find_kept(sid) else { return };
         let Some(entry) = self.sessions.at_mut(slot).filter(|entry| !entry.is_departing) else { return };
         let session = entry.handle(slot);
@@ -225,7 +205,7 @@ impl Shard {
     /// Accepts messages that another node had for a session of this one. `done` is dropped when they are stored.
     pub(crate) fn take_relayed(&mut self, relayed: &Relayed, done: Arc<OnDelivered>) -> Option<Reception> {
         self.begin_turn();
-        let is_claimed = self.claims.pending.has(&relayed.client_id);
+        let is_claimed = self.takeovers.pending().has(&relayed.client_id);
         let slot = self.sessions.find(&relayed.client_id);
         let Some((slot, entry)) = slot.and_then(|slot| Some((slot, self.sessions.at(slot)?))) else {
             return Some(Reception::NotHere);
@@ -236,14 +216,14 @@ impl Shard {
         if entry.sid() != Some(Sid(relayed.sid)) {
             return Some(Reception::Gone);
         }
-        let clock = self.shared.clock();
+        let (clock, session) = (self.shared.clock(), entry.handle(slot));
         for bytes in &relayed.entries {
             let Some(delivery) = decode_delivery(bytes, clock) else {
                 tracing::warn!(client = &*relayed.client_id, "cannot read an entry from another node");
                 continue;
             };
-            let is_wanted = self.was_subscribed(slot, delivery.message.topic());
-            if is_wanted && !self.is_second_copy(slot, delivery.copy_id()) {
+            let is_wanted = self.arrivals.was_subscribed(&self.sessions, slot, delivery.message.topic());
+            if is_wanted && !self.arrivals.is_duplicate(session, delivery.copy_id(), &self.counters) {
                 self.step(slot, |session, limits, now, out| session.deliver(&delivery, limits, now, out));
             }
         }
@@ -251,32 +231,16 @@ impl Shard {
         None
     }
 
-    /// Whether the session still has a subscription that moved with it and matches the topic. The client may have
-    /// unsubscribed or resubscribed since the message was routed.
-    pub(crate) fn was_subscribed(&self, slot: u32, topic: &str) -> bool {
-        let matches = |filter: &str| {
-            let inner = mqtt::topic::parse_share(filter).map_or(filter, |(_, inner)| inner);
-            mqtt::topic::matches(inner.strip_prefix("$exclusive/").unwrap_or(inner), topic)
-        };
-        let Some(entry) = self.sessions.at(slot) else { return false };
-        let mut granted = entry.session.subscriptions();
-        granted.any(|one| matches(&one.filter) && self.accepts_forwarded(slot, one.serial))
-    }
-
     /// Recently arrived sessions that match these messages, and whose queued messages have not been read for comparison
     /// yet.
     pub(crate) fn unread(&mut self, messages: &[SharedMessage]) -> Vec<(SessionHandle, Sid)> {
-        let mut slots: Vec<u32> = Vec::new();
-        for message in messages {
-            let mut matches = Matches::default();
-            self.shared.index.matches(message.topic(), &mut matches);
-            slots.extend(matches.local.iter().filter(|one| one.worker == self.worker).map(|one| one.session));
-        }
+        let mut slots: Vec<u32> =
+            messages.iter().flat_map(|it| self.own_subscribers(it.topic())).map(|it| it.session).collect();
         slots.sort_unstable();
         slots.dedup();
         let unread = |slot: u32| {
             let entry = self.sessions.at(slot)?;
-            let is_unread = self.arrival(slot).is_some_and(|arrival| !arrival.is_read());
+            let is_unread = self.arrivals.at(&self.sessions, slot).is_some_and(|arrival| !arrival.is_read());
             Some((entry.handle(slot), entry.sid()?)).filter(|_| is_unread)
         };
         slots.into_iter().filter_map(unread).collect()
@@ -287,15 +251,12 @@ impl Shard {
         self.begin_turn();
 
         for message in messages {
-            let mut matches = Matches::default();
-            self.shared.index.matches(message.topic(), &mut matches);
-            let came = |one: &Subscriber| {
-                let is_here = one.worker == self.worker && self.arrival(one.session).is_some();
-                is_here && self.accepts_forwarded(one.session, one.serial)
-            };
-            matches.local.retain(came);
-            matches.local.sort_unstable_by_key(|one| (one.session, one.serial));
-            self.deliver_here(message, &matches.local, None, true);
+            let (mut subscribers, Self { arrivals, sessions, .. }) = (self.own_subscribers(message.topic()), &*self);
+            subscribers.retain(|it| {
+                arrivals.at(sessions, it.session).is_some()
+                    && arrivals.accepts_forwarded(sessions, it.session, it.serial)
+            });
+            self.deliver_here(message, &subscribers, None, true);
         }
 
         self.receipt(Some(done));
@@ -303,7 +264,7 @@ impl Shard {
 
     /// Handles the store's answer to a batch. If the store refused messages because their session has moved, they are
     /// forwarded first.
-    pub(crate) fn kept(&mut self, kept: Kept) {
+    pub(super) fn kept(&mut self, kept: Kept) {
         self.begin_turn();
         let Kept { number, result, receipts, transactions, unreceived } = kept;
         let failure = match &result {
@@ -326,5 +287,30 @@ impl Shard {
             after: None,
         });
         self.finish_answers();
+    }
+
+    /// Takes in the session of a lost node, which had the epoch `before` there.
+    pub(crate) fn adopt_claimed(
+        &mut self,
+        client_id: &Arc<str>,
+        claimed: Claimed,
+        epoch: Epoch,
+        before: Epoch,
+    ) -> Option<(SessionHandle, u64)> {
+        if !self.lacks_session(client_id) {
+            return None; // its client has connected meanwhile, and claims it under a higher epoch
+        }
+        if claimed.record.is_none() {
+            self.note(Op::DropSession { sid: claimed.sid, epoch: epoch.0 }); // it has ended meanwhile
+            return None;
+        }
+        self.counters.inc(Metric::SessionAdopted);
+        let came = self.take_in(client_id, claimed, epoch, false);
+        // The will belongs to the previous connection. With the same epoch, a second copy from a returning node is
+        // recognized as a duplicate.
+        if let Some(entry) = came.and_then(|(session, _)| self.sessions.get_mut(session)) {
+            entry.will_epoch = before;
+        }
+        came
     }
 }

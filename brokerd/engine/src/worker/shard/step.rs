@@ -17,7 +17,7 @@ use crate::worker::shard::Shard;
 impl Shard {
     /// Runs one step of a session. During the step, `out.wire` is the connection's own buffer, which avoids a copy.
     /// Afterwards the connection is scheduled for the flush.
-    pub(crate) fn step(&mut self, slot: u32, step: impl FnOnce(&mut Session, &SessionLimits, Time, &mut Outputs)) {
+    pub(super) fn step(&mut self, slot: u32, step: impl FnOnce(&mut Session, &SessionLimits, Time, &mut Outputs)) {
         let Some(entry) = self.sessions.at_mut(slot) else {
             return;
         };
@@ -64,14 +64,14 @@ impl Shard {
         if has_changes {
             self.note_step(slot, self.out.tally.acked != acked);
         }
-        if self.out.fills || !self.backlog.is_empty() {
+        if self.out.fills || !self.backpressure.is_idle() {
             self.out.fills = false;
             self.follow(slot);
         }
     }
 
     /// Adds the results of all steps since the last call to the counters.
-    pub(crate) fn count_steps(&mut self) {
+    pub(super) fn count_steps(&mut self) {
         const SENT: [Metric; 4] = [Metric::PubackSent, Metric::PubrecSent, Metric::PubrelSent, Metric::PubcompSent];
         const MISSED: [Metric; 4] =
             [Metric::PubackMissed, Metric::PubrecMissed, Metric::PubrelMissed, Metric::PubcompMissed];
@@ -105,18 +105,18 @@ impl Shard {
             counters.add(Metric::DeliveryPropertiesOmitted, tally.properties_omitted);
         }
         if let Some(session) = self.turn.loser.take() {
-            self.report_lost_messages(session);
+            self.log().report_lost_messages(session);
         }
     }
 
     /// Notes the changes of the last step, if the session is stored.
-    pub(crate) fn note_changes(&mut self, slot: u32) {
+    pub(super) fn note_changes(&mut self, slot: u32) {
         self.note_step(slot, false);
     }
 
     /// `is_acknowledgement` means that the client has acknowledged a message. Messages that other steps remove may be on
     /// their way to another session, so their write is never saved.
-    pub(crate) fn note_step(&mut self, slot: u32, is_acknowledgement: bool) {
+    fn note_step(&mut self, slot: u32, is_acknowledgement: bool) {
         let now = self.turn.now;
         let limit = self.journal.delay.length(now, self.shared.settings.write_delay);
         let Some(entry) = self.sessions.at_mut(slot) else {
@@ -161,7 +161,7 @@ impl Shard {
         self.changes_behind(slot);
     }
 
-    pub(crate) fn save(&mut self, slot: u32) {
+    pub(super) fn save(&mut self, slot: u32) {
         if let Some(entry) = self.sessions.at(slot).filter(|entry| entry.sid().is_some()) {
             self.journal.unsaved.insert(entry.handle(slot));
             self.flush_soon();
@@ -174,7 +174,7 @@ impl Shard {
         self.flush_soon();
     }
 
-    pub(crate) fn note_retained(&mut self, message: &SharedMessage, stamp: retain::Stamp, what: &What) {
+    pub(super) fn note_retained(&mut self, message: &SharedMessage, stamp: retain::Stamp, what: &What) {
         let clock = self.shared.clock();
         let (topic, stamp) = (message.topic().into(), Stamp { hlc: stamp.hlc, node: stamp.node });
         let expires_at = records::expiry(message, clock);
@@ -185,7 +185,7 @@ impl Shard {
         });
     }
 
-    pub(crate) fn forget(&mut self, slot: u32) {
+    pub(super) fn forget(&mut self, slot: u32) {
         let Some(entry) = self.sessions.at_mut(slot) else { return };
         let Some(sid) = entry.sid() else { return };
         entry.session.keep(false);
@@ -205,7 +205,7 @@ impl Shard {
     }
 
     /// Confirms a ticket of this worker once the batch of this turn is committed, also if that batch is empty.
-    pub(crate) fn confirm_with_batch(&mut self, ticket: Option<Ticket>) {
+    pub(super) fn confirm_with_batch(&mut self, ticket: Option<Ticket>) {
         self.turn.receipts[usize::from(self.worker)].extend(ticket);
         self.flush_soon();
     }

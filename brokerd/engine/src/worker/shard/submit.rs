@@ -8,11 +8,13 @@ use brokerd_base::registry::Service;
 use brokerd_base::router::OnDelivered;
 use mqtt::ReasonCode;
 use store::{Batch, Done, Op, Outcome, State, Store, StoreError};
+use tokio::sync::oneshot;
 
 use crate::worker::journal::batches::{Changes, Kept, Ready, UnreplicatedReceipts, are_plain_messages, share_bodies};
 use crate::worker::journal::records;
 use crate::worker::journal::transaction::Transaction;
 use crate::worker::mailbox::Mail;
+use crate::worker::mailbox::command::Command;
 use crate::worker::sessions::entry::{NEVER, Stay};
 use crate::worker::shard::Shard;
 
@@ -28,14 +30,14 @@ impl Shard {
         self.end_delay();
     }
 
-    pub(crate) fn end_delay(&mut self) {
+    fn end_delay(&mut self) {
         while let Some(changes) = self.journal.delay.pop(NEVER) {
             self.hand_to_store(changes);
         }
     }
 
     /// Like [`Self::submit`], but the batch may wait for the PUBACKs of its messages.
-    pub(crate) fn end_batch(&mut self) {
+    pub(super) fn end_batch(&mut self) {
         if self.shared.store.is_none() {
             return self.journal.receipts.clear();
         }
@@ -48,8 +50,8 @@ impl Shard {
             let op = Op::SaveSession { sid, epoch: entry.epoch.0, record: Box::new(records::record(entry, clock)) };
             self.journal.ops.push(op);
         }
-        if self.outbox.proofs.has_unsaved() && !self.journal.ops.is_empty() {
-            self.outbox.proofs.save_watermarks(self.receiver(), &mut self.journal.ops);
+        if self.proofs.has_unsaved() && !self.journal.ops.is_empty() {
+            self.proofs.save_watermarks(self.receiver(), &mut self.journal.ops);
         }
         self.journal.split_transaction((self.shared.origin, self.worker));
         let journal = &mut self.journal;
@@ -82,7 +84,7 @@ impl Shard {
         }
     }
 
-    pub(crate) fn hand_to_store(&mut self, changes: Changes) {
+    pub(super) fn hand_to_store(&mut self, changes: Changes) {
         let Changes { number, mut ops, tickets, mut receipts, transactions, is_urgent } = changes;
         let may_wait = !is_urgent && transactions.is_empty() && are_plain_messages(&ops);
         if !tickets.is_empty() {
@@ -100,12 +102,12 @@ impl Shard {
         self.submit_ready();
     }
 
-    pub(crate) fn receiver(&self) -> store::Receiver {
+    pub(super) fn receiver(&self) -> store::Receiver {
         let count = u16::try_from(self.shared.boxes.iter().len()).unwrap_or(u16::MAX);
-        store::Receiver { tenure: self.outbox.proofs.tenure(), count, worker: self.worker }
+        store::Receiver { tenure: self.proofs.tenure(), count, worker: self.worker }
     }
 
-    pub(crate) fn answer_to(
+    fn answer_to(
         &self,
         number: u64,
         receipts: Vec<Arc<OnDelivered>>,
@@ -133,19 +135,14 @@ impl Shard {
             let has_moved = matches!(&result, Ok(outcome) if !outcome.fenced.is_empty());
             let receipts = if has_moved { receipts } else { Vec::new() };
             if !undecided.is_empty() {
-                let undecided = UnreplicatedReceipts(undecided);
-                boxes.of(worker).post(Mail::Ask(Box::new(move |shard| {
-                    shard.journal.undecided.push(undecided);
-                    shard.begin_turn();
-                    shard.confirm_undecided();
-                })));
+                boxes.of(worker).send(Command::AwaitReplica(UnreplicatedReceipts(undecided)));
             }
             boxes.of(worker).post(Mail::Kept(Kept { number, result, receipts, transactions, unreceived }));
         })
     }
 
     /// Once the node has a majority again, the next commit confirms the deliveries that the replica has missed.
-    pub(crate) fn confirm_undecided(&mut self) {
+    pub(super) fn confirm_undecided(&mut self) {
         if self.turn.service != Service::Refusing && !self.journal.undecided.is_empty() {
             let undecided = std::mem::take(&mut self.journal.undecided);
             self.journal.receipts.extend(undecided.into_iter().flat_map(UnreplicatedReceipts::into_receipts));
@@ -155,12 +152,12 @@ impl Shard {
     }
 
     /// Makes a batch of this turn, so that its answer follows the earlier ones.
-    pub(crate) fn note_empty_change(&mut self) {
+    pub(super) fn note_empty_change(&mut self) {
         self.note(Op::DropDelayed(mqtt::MessageId::default()));
     }
 
     /// Hands over batches in order, each after its transactions.
-    pub(crate) fn submit_ready(&mut self) {
+    pub(super) fn submit_ready(&mut self) {
         let Some(store) = self.shared.store.clone() else { return };
         let may_go = |ready: &mut Ready| ready.transactions.iter().all(|transaction| transaction.is_submitted());
         while !self.journal.is_stuck
@@ -188,7 +185,7 @@ impl Shard {
     }
 
     /// A refused batch stays at the front, so that answers keep the order of turns.
-    pub(crate) fn submit_one(&mut self, store: &Store, Ready { number, batch, transactions, may_wait }: Ready) {
+    fn submit_one(&mut self, store: &Store, Ready { number, batch, transactions, may_wait }: Ready) {
         let delay = if may_wait { self.shared.settings.commit_delay } else { Duration::ZERO };
         match store.submit_soon(batch, delay) {
             Ok(()) => self.journal.submitted(number),
@@ -200,7 +197,7 @@ impl Shard {
     }
 
     /// Pauses publishers until the store has taken enough from its queue.
-    pub(crate) fn await_room(&mut self, store: &Store) {
+    fn await_room(&mut self, store: &Store) {
         self.journal.is_congested = true;
         if !std::mem::replace(&mut self.journal.awaits_room, true) {
             let (worker, boxes) = (self.worker, self.shared.boxes.clone());
@@ -208,7 +205,7 @@ impl Shard {
         }
     }
 
-    pub(crate) fn room(&mut self) {
+    pub(super) fn room(&mut self) {
         (self.journal.awaits_room, self.journal.is_stuck) = (false, false);
         self.submit_ready();
         if self.journal.is_congested && !self.journal.awaits_room {
@@ -218,9 +215,9 @@ impl Shard {
     }
 
     /// Pauses the client of a changed session while earlier changes wait for the store.
-    pub(crate) const fn changes_behind(&mut self, slot: u32) {
+    pub(super) const fn changes_behind(&mut self, slot: u32) {
         if self.journal.is_stuck {
-            self.turn.under_pressure = Some(slot);
+            self.backpressure.set_to_pause(Some(slot));
         }
     }
 
@@ -231,7 +228,7 @@ impl Shard {
 
     /// Whether publishers must pause because the store is behind. Also checks the store itself, because other workers
     /// may have filled its queue.
-    pub(crate) fn is_store_behind(&mut self) -> bool {
+    pub(super) fn is_store_behind(&mut self) -> bool {
         if !self.journal.is_congested
             && let Some(store) = self.shared.store.as_ref().filter(|store| store.is_full()).cloned()
         {
@@ -257,5 +254,10 @@ impl Shard {
             State::Full => Some(ReasonCode::QuotaExceeded),
             State::Down(_) => Some(ReasonCode::ImplementationSpecificError),
         }
+    }
+
+    /// Returns a receiver that fires when all current changes have reached the store, or `None` if they have.
+    pub(crate) fn when_submitted(&mut self) -> Option<oneshot::Receiver<()>> {
+        self.journal.when_submitted()
     }
 }

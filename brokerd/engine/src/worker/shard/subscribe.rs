@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use brokerd_access::auth::{Action, Recheck, Verdict};
+use brokerd_access::auth::{Action, Verdict};
 use brokerd_base::metrics::Metric;
 use brokerd_base::overload::Step;
 use brokerd_base::registry::Epoch;
@@ -11,10 +11,12 @@ use brokerd_base::router::{Subscriber, is_of_full_queues};
 use mqtt::packet::{Subscription, SubscriptionOptions};
 use mqtt::session::{Ended, Granted, Long, Requested};
 use mqtt::topic::{abbreviate_queue, is_shared, parse_exclusive};
-use mqtt::{PacketId, Qos, ReasonCode, RetainHandling, topic};
+use mqtt::{PacketId, ReasonCode, RetainHandling, topic};
 use platform::hash::HashSet;
 
-use crate::worker::parts::authorizer::review::Findings;
+use crate::worker::mailbox::command::Resume;
+use crate::worker::parts::authorizer::review::Wanted;
+use crate::worker::parts::authorizer::without_exclusive;
 use crate::worker::parts::indexing::{
     Ending, Late, MAX_CHANGES_PER_CLIENT, MAX_CHANGES_PER_TURN, Making, PendingSuback,
 };
@@ -24,17 +26,14 @@ use crate::worker::sessions::table::SessionHandle;
 use crate::worker::settings::own_queues::{BRIDGE_NOTES, NEEDS_RECEIPT};
 use crate::worker::settings::rewrite::{Who, fill};
 use crate::worker::shard::Shard;
-use crate::worker::shard::authorize::Then;
 use crate::worker::shard::deliver::REPLAY_PAGE_SIZE;
 use crate::worker::turn::Waiting;
-
-type Wanted = (String, SubscriptionOptions);
 
 impl Shard {
     /// Activates the subscriptions of a SUBSCRIBE. `epoch` identifies the requesting connection. The SUBACK waits until
     /// every peer knows the routes or sends this node everything. This applies even if no route changed: another
     /// client's change of the same route may still be on its way (trap 2).
-    pub(crate) fn make_live(
+    pub(super) fn make_live(
         &mut self,
         slot: u32,
         epoch: Epoch,
@@ -59,7 +58,7 @@ impl Shard {
     }
 
     /// The same for a request that is too large for one step.
-    pub(crate) fn subscribe_long(&mut self, slot: u32, long: Box<Long>) {
+    pub(super) fn subscribe_long(&mut self, slot: u32, long: Box<Long>) {
         self.counters.inc(Metric::SubscribeReceived);
         let Some(entry) = self.sessions.at(slot) else { return };
         let packet_id = Some(long.packet_id);
@@ -78,7 +77,7 @@ impl Shard {
     }
 
     /// Activates up to `most` subscriptions, and postpones the rest. Returns how many were processed.
-    pub(crate) fn make_some_live(&mut self, mut making: Making, most: usize) -> usize {
+    pub(super) fn make_some_live(&mut self, mut making: Making, most: usize) -> usize {
         let (session, slot) = (making.session, making.session.slot);
         self.accept_again(slot);
         let mut count = 0;
@@ -122,18 +121,13 @@ impl Shard {
     }
 
     /// Returns the version of the route, for which the SUBACK waits.
-    pub(crate) fn subscribe_one(
-        &mut self,
-        slot: u32,
-        one: Requested,
-        answer: &mut PendingSuback,
-    ) -> Result<u64, ReasonCode> {
+    fn subscribe_one(&mut self, slot: u32, one: Requested, answer: &mut PendingSuback) -> Result<u64, ReasonCode> {
         let asked = one.outcome.inspect_err(|reason| {
             // Report only the first of several equal refusals in a row.
             if answer.codes.last() != Some(reason)
-                && let Some(limit) = self.subscription_limit(slot, *reason)
+                && let Some(limit) = self.log().subscription_limit(slot, *reason)
             {
-                self.log_limit_exceeded(slot, "refused a subscription", &limit);
+                self.log().limit_exceeded(slot, "refused a subscription", &limit);
                 if let Some(entry) = self.sessions.at_mut(slot) {
                     entry.history.refused("subscribe", "", "limit", &limit);
                 }
@@ -144,10 +138,15 @@ impl Shard {
         let granted = present.cloned().ok_or(ReasonCode::UnspecifiedError)?;
         let verdict = match answer.allowed.contains(&asked.serial) {
             true => Verdict::Allow,
-            false => self.check_subscription(slot, granted.plain(), granted.options.qos),
+            false => self.authorizer.check_subscription(self.sessions.at(slot), granted.plain(), granted.options.qos),
         };
         let refusal = if !self.count_decision(verdict == Verdict::Allow) {
-            self.report_denied(slot, Action::Subscribe(abbreviate_queue(granted.plain())), granted.options.qos, false);
+            self.log().report_denied(
+                slot,
+                Action::Subscribe(abbreviate_queue(granted.plain())),
+                granted.options.qos,
+                false,
+            );
             Some((ReasonCode::NotAuthorized, Metric::SubscribeAuthError))
         } else if one.is_new && self.shared.overload.sheds(Step::Publishers) {
             Some((ReasonCode::QuotaExceeded, Metric::SubscriptionsShed))
@@ -159,7 +158,9 @@ impl Shard {
             if reason == ReasonCode::NotAuthorized {
                 let action = Action::Subscribe(abbreviate_queue(&granted.filter));
                 self.record_denial(slot, action, (granted.options.qos, false), verdict);
-                if !one.is_new && self.outlasts_refusal(slot, &granted) {
+                if !one.is_new
+                    && self.sessions.at_mut(slot).is_some_and(|entry| self.authorizer.outlasts_refusal(entry, &granted))
+                {
                     return Err(reason);
                 }
                 answer.revoked.extend((!one.is_new).then(|| granted.clone()));
@@ -176,7 +177,7 @@ impl Shard {
             mqtt::Qos::AtLeastOnce => ReasonCode::GrantedQos1,
             mqtt::Qos::ExactlyOnce => ReasonCode::GrantedQos2,
         });
-        if self.ruling.has_events {
+        if self.presence.is_on() {
             answer.filters.push((granted.filter.clone(), asked.options.qos));
         }
         let wants_retained = match asked.options.retain_handling {
@@ -192,7 +193,7 @@ impl Shard {
     }
 
     /// Adds a subscription to the index. Returns the version of its route.
-    pub(crate) fn index(&self, slot: u32, granted: &Granted) -> u64 {
+    pub(super) fn index(&self, slot: u32, granted: &Granted) -> u64 {
         if is_of_full_queues(&granted.filter) {
             return 0; // only the broker can refuse messages
         }
@@ -212,7 +213,7 @@ impl Shard {
         shared.index.subscribe(&filter, subscriber, first)
     }
 
-    pub(crate) fn answer_subscribe(&mut self, session: SessionHandle, answer: PendingSuback) {
+    pub(super) fn answer_subscribe(&mut self, session: SessionHandle, answer: PendingSuback) {
         let Some(entry) = self.sessions.get_mut(session) else {
             return;
         };
@@ -244,7 +245,7 @@ impl Shard {
         self.refill(session.slot);
     }
 
-    pub(crate) fn unsubscribe(&mut self, slot: u32, gone: &[Granted]) {
+    pub(super) fn unsubscribe(&mut self, slot: u32, gone: &[Granted]) {
         let of_others: Vec<Granted> = gone.iter().filter(|granted| granted.concerns_others()).cloned().collect();
         self.unindex_all(slot, &of_others, vec![gone.to_vec()].into_iter().flatten());
         if let Some(entry) = self.sessions.at_mut(slot) {
@@ -264,14 +265,14 @@ impl Shard {
     }
 
     /// The same for a request that is too large for one step.
-    pub(crate) fn unsubscribe_long(&mut self, slot: u32, long: Box<Long>) {
+    pub(super) fn unsubscribe_long(&mut self, slot: u32, long: Box<Long>) {
         let Some(entry) = self.sessions.at(slot) else { return };
         let (session, epoch) = (entry.handle(slot), entry.epoch);
         self.unsubscribe_some(Ending { session, epoch, long }, MAX_CHANGES_PER_CLIENT);
     }
 
     /// Ends up to `most` subscriptions, and postpones the rest. Returns how many were processed.
-    pub(crate) fn unsubscribe_some(&mut self, mut ending: Ending, most: usize) -> usize {
+    pub(super) fn unsubscribe_some(&mut self, mut ending: Ending, most: usize) -> usize {
         let Ending { session, epoch, .. } = ending;
         // The requesting connection has ended. The client got no UNSUBACK, so it will repeat the request.
         if !self.sessions.get(session).is_some_and(|entry| entry.conn.is_some() && entry.epoch == epoch) {
@@ -287,7 +288,7 @@ impl Shard {
         most
     }
 
-    pub(crate) fn unindex(&self, slot: u32, filter: &Arc<str>) {
+    pub(super) fn unindex(&self, slot: u32, filter: &Arc<str>) {
         if is_shared(filter) {
             let announce = |weight| self.shared.forward.group_changed(filter, weight);
             self.shared.index.groups().unsubscribe(filter, self.worker, slot, announce);
@@ -305,7 +306,7 @@ impl Shard {
     }
 
     /// Removes ended subscriptions from the index. Those that affect other clients are removed at once.
-    pub(crate) fn unindex_all(&mut self, slot: u32, of_others: &[Granted], gone: Ended) {
+    pub(super) fn unindex_all(&mut self, slot: u32, of_others: &[Granted], gone: Ended) {
         self.accept_again(slot);
         for granted in of_others {
             self.unindex(slot, &granted.filter);
@@ -319,7 +320,7 @@ impl Shard {
     }
 
     /// Removes up to `most` subscriptions, and postpones the rest. Returns how many it has visited.
-    pub(crate) fn take_out(&mut self, slot: u32, mut gone: Ended, most: usize) -> usize {
+    pub(super) fn take_out(&mut self, slot: u32, mut gone: Ended, most: usize) -> usize {
         for count in 0..most {
             let Some(granted) = gone.next() else { return count.max(1) };
             if !granted.concerns_others() {
@@ -334,8 +335,8 @@ impl Shard {
     }
 
     /// Makes the subscriptions after CONNACK, without a SUBACK. If external sources must be asked first, it makes none, and
-    /// `again` is called later.
-    pub(crate) fn auto_subscribe(&mut self, slot: u32, again: Then) {
+    /// is called again later.
+    pub(super) fn auto_subscribe(&mut self, slot: u32) {
         let shared = self.shared.clone();
         let wants = |entry: &&mut Entry| !shared.automatic.is_empty() && !entry.is_bridge();
         let Some(entry) = self.sessions.at_mut(slot).filter(wants) else {
@@ -353,13 +354,15 @@ impl Shard {
             })
             .collect();
         let mut wanted = filters.iter().map(|(filter, options)| (filter.to_string(), options.qos));
-        if self.rules.has_authorizers() && !self.know_filters(slot, &mut wanted, again) {
+        if self.authorizer.policy().has_authorizers() && !self.know_filters(slot, &mut wanted, Resume::AutoSubscribe) {
             return;
         }
         // The client gets no SUBACK, so it cannot repeat what an outage has prevented.
         let (postponed, decided): (Vec<_>, _) = filters.into_iter().partition(|(filter, options)| {
-            let (plain, qos) = self.as_checked(filter, *options);
-            self.rules.has_authorizers() && self.check_subscription(slot, plain, qos) == Verdict::Failed
+            let qos = options.qos.min(self.limits.capabilities.max_qos);
+            self.authorizer.policy().has_authorizers()
+                && self.authorizer.check_subscription(self.sessions.at(slot), without_exclusive(filter), qos)
+                    == Verdict::Failed
         });
         let needs_review = !postponed.is_empty();
         self.subscribe_automatically(slot, &decided, postponed);
@@ -368,25 +371,7 @@ impl Shard {
         }
     }
 
-    /// Makes the postponed subscriptions about which the sources have answered.
-    pub(crate) fn subscribe_postponed(&mut self, slot: u32, findings: &mut Findings) {
-        let Some(entry) = self.sessions.at(slot) else { return };
-        let (decided, postponed): (Vec<_>, _) = entry.postponed().iter().cloned().partition(|(filter, options)| {
-            let (plain, qos) = self.as_checked(filter, *options);
-            let result =
-                self.rules.recheck(&entry.check(Action::Subscribe(plain), qos, false), self.known_answers(entry, None));
-            matches!(result, Recheck::Allow) || findings.note(result)
-        });
-        if !decided.is_empty() {
-            self.subscribe_automatically(slot, &decided, postponed);
-        }
-    }
-
-    pub(crate) fn as_checked<'a>(&self, filter: &'a str, options: SubscriptionOptions) -> (&'a str, Qos) {
-        (topic::parse_exclusive(filter).unwrap_or(filter), options.qos.min(self.limits.capabilities.max_qos))
-    }
-
-    pub(crate) fn subscribe_automatically(&mut self, slot: u32, decided: &[Wanted], postponed: Vec<Wanted>) {
+    pub(super) fn subscribe_automatically(&mut self, slot: u32, decided: &[Wanted], postponed: Vec<Wanted>) {
         let Some(entry) = self.sessions.at_mut(slot) else { return };
         if let Some(access) = entry.access_mut() {
             access.postponed = postponed.into();
@@ -396,7 +381,7 @@ impl Shard {
         self.subscribe(slot, None, requested);
     }
 
-    pub(crate) fn subscribed(&self, slot: u32, filter: &str) -> Option<Granted> {
+    pub(super) fn subscribed(&self, slot: u32, filter: &str) -> Option<Granted> {
         self.sessions.at(slot)?.session.subscription_to(filter).cloned()
     }
 }

@@ -19,18 +19,21 @@ use brokerd_config::Config;
 use platform::simulation;
 use store::Store;
 use tokio::sync::{Notify, oneshot};
+use tokio::task::spawn_local;
 use tokio_util::sync::CancellationToken;
 
 use crate::transport::{SharedThread, Sockets};
 use crate::worker::connect::{attach, greet, parting};
 use crate::worker::handle::Handle;
 use crate::worker::journal::transactions::Transactions;
+use crate::worker::mailbox::command::Task;
 use crate::worker::mailbox::{Mail, Mailbox};
 use crate::worker::settings::rewrite::{Automatic, Rewrite};
 use crate::worker::settings::settings;
 use crate::worker::shard::Shard;
 use crate::worker::shard::restore::Restored;
 use crate::worker::shared::Shared;
+use crate::worker::transfer::batch::{give, take};
 use crate::worker::transfer::{evacuate, relay, resume, serve, shared_store, unclaimed};
 use crate::worker::workers::Workers;
 
@@ -72,7 +75,6 @@ impl Workers {
             Transactions::new(store, move |worker| boxes.of(worker).post(Mail::Joined))
         });
         let shared = Arc::new(Shared {
-            handle_while_asleep: Shard::handle_while_asleep,
             boxes: self.boxes.clone(),
             index: parts.index,
             retained: parts.retained,
@@ -190,7 +192,7 @@ fn start_task(
         let _ = ready.send(Ok(())); // the caller may be gone
         rounds::go_as_task(&shard, mailbox, &mut sockets, &wake, live(shard.clone(), &shared, mailbox)).await;
     });
-    tokio::task::spawn_local(std::future::poll_fn(move |context| thread.enter(|| work.as_mut().poll(context))));
+    spawn_local(std::future::poll_fn(move |context| thread.enter(|| work.as_mut().poll(context))));
     Ok(())
 }
 
@@ -208,11 +210,9 @@ fn restore(
 
 async fn live(shard: Handle, shared: &Shared, mailbox: &Mailbox) {
     let (begins, waiting) = (shared.begins.clone(), shard.clone());
-    tokio::task::spawn_local(async move {
+    spawn_local(async move {
         begins.cancelled().await;
-        waiting.look().wakeup.has_begun = true;
-        let former = std::mem::take(&mut waiting.look().wakeup.interrupted);
-        waiting.borrow().tell_failure_soon(former);
+        waiting.look().begin_timers();
     });
     let (mut mail, mut streak) = (Vec::new(), 0);
     loop {
@@ -221,33 +221,14 @@ async fn live(shard: Handle, shared: &Shared, mailbox: &Mailbox) {
         let mut farewell = None;
         for one in mail.drain(..) {
             match one {
-                Mail::Spawn(spawn) => spawn(shard.clone()),
-                Mail::Run(task) => drop(tokio::task::spawn_local(task)),
-                Mail::Accepted(accepted) => drop(tokio::task::spawn_local(greet::greet(shard.clone(), accepted))),
-                Mail::Attach(handover) => drop(tokio::task::spawn_local(attach::arrive(shard.clone(), *handover))),
-                Mail::Rematch(messages, done) => {
-                    drop(tokio::task::spawn_local(relay::rematch(shard.clone(), messages, done)));
-                }
-                Mail::LoadedMembers(members) => {
-                    drop(tokio::task::spawn_local(resume::load_members(shard.clone(), members)));
-                }
-                Mail::Unclaimed => drop(tokio::task::spawn_local(unclaimed::settle_all(shard.clone()))),
-                Mail::Adopt(head, done) => {
-                    drop(tokio::task::spawn_local(shared_store::adopt(shard.clone(), *head, done)));
-                }
-                Mail::Fetch(fetch, page) => {
-                    drop(tokio::task::spawn_local(serve::hand_over(shard.clone(), *fetch, page)));
-                }
-                Mail::Take(owned, expiry, from, done) => {
-                    drop(tokio::task::spawn_local(evacuate::take(shard.clone(), *owned, expiry, from, done)));
-                }
+                Mail::Task(task) => start(shard.clone(), task),
                 // Process the rest of the mail first. Its senders would count dropped messages as delivered.
                 Mail::Shutdown(done) => farewell = Some(done),
                 other => shard.borrow_mut().handle(other),
             }
         }
         if let Some(done) = farewell {
-            let is_second = shard.borrow().is_stopping;
+            let is_second = shard.borrow().is_stopping();
             shard.borrow_mut().shut_down();
             hand_over_all(&shard, shared).await; // from here on, no task waits for another worker
             let _ = done.send(());
@@ -271,4 +252,23 @@ async fn hand_over_all(shard: &Handle, shared: &Shared) {
             _ => return,
         }
     }
+}
+
+fn start(shard: Handle, task: Task) {
+    drop(match task {
+        Task::Listen(accepting) => spawn_local(accepting),
+        Task::Greet(accepted) => spawn_local(greet::greet(shard, accepted)),
+        Task::Attach(handover) => spawn_local(attach::arrive(shard, *handover)),
+        Task::Rematch(messages, done) => spawn_local(relay::rematch(shard, messages, done)),
+        Task::SettleUnclaimed => spawn_local(unclaimed::settle_all(shard)),
+        Task::LoadMembers(members) => spawn_local(resume::load_members(shard, members)),
+        Task::Adopt(head, done) => spawn_local(shared_store::adopt(shard, *head, done)),
+        Task::Fetch(fetch, page) => spawn_local(serve::hand_over(shard, *fetch, page)),
+        Task::Take(owned, expiry, from, done) => spawn_local(evacuate::take(shard, *owned, expiry, from, done)),
+        Task::TakeBatch(from, part, done) => {
+            spawn_local(async { drop(done.send(take::take(shard, from, part).await)) })
+        }
+        Task::FetchBatch(part, done) => spawn_local(async { drop(done.send(serve::pages(shard, part).await)) }),
+        Task::DeleteBatch(part, done) => spawn_local(async { drop(done.send(give::delete(shard, part).await)) }),
+    });
 }

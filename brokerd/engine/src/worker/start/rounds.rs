@@ -25,7 +25,7 @@ pub(crate) fn go(shard: &Handle, mailbox: &Mailbox, sockets: &mut Sockets, life:
         let rest = round(shard, sockets, &tasks);
         if rest.is_zero() || !mailbox.alarm.may_sleep() {
             sockets.wait(Duration::ZERO);
-        } else if shard.look().is_stopping {
+        } else if shard.look().is_stopping() {
             sockets.wait(rest);
         } else {
             shard.lend(&mailbox.lent, || sockets.wait(rest));
@@ -54,7 +54,7 @@ pub(crate) async fn go_as_task(
             tokio::task::coop::consume_budget().await;
             continue;
         }
-        let is_stopping = shard.look().is_stopping;
+        let is_stopping = shard.look().is_stopping();
         let loan = (!is_stopping).then(|| Loan::new(shard, &mailbox.lent));
         let _ = tokio::time::timeout(rest, wake.notified()).await;
         drop(loan);
@@ -68,7 +68,7 @@ fn round(shard: &Handle, sockets: &Sockets, tasks: &LocalSet) -> Duration {
     // Handle mail before sockets. If a packet depends on a message from another worker, that message is then
     // already here.
     let rest = shard.borrow_mut().go_round(sockets);
-    for mut transport in std::mem::take(&mut shard.look().intake.parted) {
+    for mut transport in std::mem::take(&mut shard.look().intake_mut().parted) {
         if transport.unname().is_ok() {
             tasks.spawn_local(part(shard.clone(), transport));
         }

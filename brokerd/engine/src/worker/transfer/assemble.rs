@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use brokerd_access::auth::Identity;
-use brokerd_base::registry::{Epoch, Fetch, MovingMessage, MovingPage, Service, Unfetched, is_sent_once};
+use brokerd_base::registry::{Epoch, Fetch, MovingMessage, MovingPage, Unfetched, is_sent_once};
 use brokerd_base::time::Reading;
 use mqtt::session::{KeptMessage, Session, Stage};
 use mqtt::{MessageId, PacketId};
@@ -16,9 +16,9 @@ use crate::worker::journal::records;
 use crate::worker::parts::takeover::arrivals::watermarks_among;
 use crate::worker::parts::takeover::seen::Seen;
 use crate::worker::parts::takeover::watermarks::Watermarks;
-use crate::worker::sessions::entry::Stay;
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;
+use crate::worker::shard::arrival::FetchedSession;
 use crate::worker::transfer::resume;
 
 /// A session that is being received.
@@ -85,7 +85,7 @@ impl<'a> Building<'a> {
 
     /// Adds a page. Returns the reason if that fails.
     pub(crate) async fn add(&mut self, page: MovingPage) -> Result<(), &'static str> {
-        let clock = Reading { wall: page.wall, ..self.shard.borrow().shared.clock() };
+        let clock = Reading { wall: page.wall, ..self.shard.borrow().shared().clock() };
         let (mut ops, is_first) = (Vec::new(), self.begun.is_none());
         if is_first {
             self.piece.extend_from_slice(&page.record);
@@ -96,7 +96,7 @@ impl<'a> Building<'a> {
             ops = self.begin(&record, &page.received, clock).await?;
             self.marks = page.marks;
 
-            self.unfetched = page.unfetched.filter(|earlier| *earlier.node != *self.shard.borrow().shared.node);
+            self.unfetched = page.unfetched.filter(|earlier| *earlier.node != *self.shard.borrow().shared().node);
         }
         let Some(begun) = &mut self.begun else { return Err("its beginning is missing") };
         if is_first {
@@ -112,7 +112,7 @@ impl<'a> Building<'a> {
             self.after = message.seq;
         }
         self.after = self.after.max(page.up_to);
-        let is_complete = page.is_last && !self.shard.borrow().turn.service.is_replicated();
+        let is_complete = page.is_last && !self.shard.borrow().service().is_replicated();
         if let (true, Some(sid)) = (is_complete, begun.sid) {
             // With the last page, the session becomes one of this node's.
             ops.push(Op::SaveSession { sid, epoch: self.epoch.0, record: Box::new(begun.record.clone()) });
@@ -129,7 +129,7 @@ impl<'a> Building<'a> {
         ops: &mut Vec<Op>,
     ) -> Result<(), &'static str> {
         (self.reserved, self.is_in_batch, self.after) = (sid, true, page.up_to);
-        let clock = Reading { wall: page.wall, ..self.shard.borrow().shared.clock() };
+        let clock = Reading { wall: page.wall, ..self.shard.borrow().shared().clock() };
         ops.extend(self.begin(&page.record, &page.received, clock).await?);
         let (begun, shard) = (self.begun.as_mut().ok_or("its beginning is missing")?, self.shard.borrow());
         begun.remembers_all = true;
@@ -143,7 +143,7 @@ impl<'a> Building<'a> {
         if *record.client_id != *self.client_id {
             return Err("it belongs to another client");
         }
-        let here = self.shard.borrow().shared.clock();
+        let here = self.shard.borrow().shared().clock();
         let (identity, kept) = records::kept(record.clone(), clock);
         record.detached_at = Some(kept.detached_at.map_or(here.wall, |at| here.to_wall(at)));
         let received: Vec<PacketId> = received.iter().filter_map(|id| PacketId::new(*id)).collect();
@@ -190,45 +190,23 @@ impl<'a> Building<'a> {
     /// Makes the complete session live, unless a later one exists. Returns its handle, the version of its routes, and a
     /// guard to hold until everything is in the store.
     pub(crate) fn take_up(self) -> Option<(SessionHandle, u64, Option<Coming>)> {
-        let mut shard = self.shard.borrow_mut();
-        shard.begin_turn();
         let Begun { session, identity, record, sid, incoming, marks, seen, .. } = self.begun?;
-        let existing = shard.sessions.find(&self.client_id);
-        let found = existing.and_then(|slot| Some((slot, shard.sessions.at(slot)?)));
-        if let Some((slot, entry)) = found {
-            if entry.epoch > self.epoch {
-                shard.journal_drop(sid, self.epoch);
-                return None;
-            }
-            if entry.conn.is_some() {
-                shard.say_and_drop(slot, mqtt::ReasonCode::SessionTakenOver);
-            }
-            if shard.sessions.find(&self.client_id) == Some(slot) {
-                shard.drop_moved(slot);
-            }
-        }
+        let Self { epoch, after, marks: page_marks, unfetched, is_in_batch, .. } = self;
         let detached_at = record.detached_at.unwrap_or_default();
-        let (slot, version) = {
-            let stay =
-                if self.is_in_batch || shard.turn.service.is_replicated() { Stay::Incomplete } else { Stay::Settled };
-            shard.settle_in(session, identity, sid, (self.epoch, stay), detached_at)
+        let fetched = FetchedSession {
+            session,
+            identity,
+            sid,
+            epoch,
+            detached_at,
+            after,
+            marks,
+            seen,
+            page_marks,
+            unfetched,
+            is_in_batch,
         };
-        shard.save(slot);
-        shard.arrived(slot, self.after, true);
-        if let Some(Unfetched { node, after }) = self.unfetched {
-            shard.expect_late_messages(&self.client_id, node.into(), after);
-        }
-        shard.trace_session(slot, "a session has arrived from another node");
-        if let Some(arrival) = shard.arrival_mut(slot) {
-            arrival.set_received(marks, seen);
-            arrival.note_gaps(&self.marks);
-        }
-        let session = shard.sessions.handle(slot)?;
-        if shard.turn.service == Service::Degraded {
-            shard.recovered.add_newcomer(session);
-            shard.delete_watermarks();
-        }
-        Some((session, version, incoming))
+        self.shard.borrow_mut().insert_fetched(fetched).map(|(session, version)| (session, version, incoming))
     }
 }
 
@@ -242,7 +220,7 @@ impl Begun {
         epoch: Epoch,
         ops: &mut Vec<Op>,
     ) -> Result<(), &'static str> {
-        let (seq, id, limits) = (message.seq, PacketId::new(message.packet_id), &shard.shared.settings.session);
+        let (seq, id, limits) = (message.seq, PacketId::new(message.packet_id), &shard.shared().settings.session);
         let entry = if message.is_released { None } else { Some(read(bytes)?) };
         let stage = match id {
             None => Stage::Queued,
@@ -262,7 +240,7 @@ impl Begun {
         let qos = delivery.as_ref().map_or(mqtt::Qos::ExactlyOnce, |delivery| delivery.qos);
         if let Some(sid) = self.sid.filter(|_| qos != mqtt::Qos::AtMostOnce) {
             let epoch = epoch.0;
-            let here = shard.shared.clock();
+            let here = shard.shared().clock();
             ops.extend(delivery.clone().map(|delivery| Op::Enqueue {
                 sid,
                 epoch,

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use brokerd_base::metrics::Metric;
 use brokerd_base::registry::is_sent_once;
-use brokerd_base::router::{LogEntry, LogRead, Matches, NodeTag, OnDelivered};
+use brokerd_base::router::{LogEntry, LogRead, NodeTag, OnDelivered};
 use mqtt::MessageId;
 use mqtt::topic::is_shared;
 use tokio::sync::oneshot;
@@ -34,7 +34,7 @@ pub(crate) async fn read_early<T>(shard: &Handle, session: SessionHandle) -> T {
     for (delay, nodes) in [(GAP, Arrival::unreachable as fn(&Arrival) -> BTreeSet<NodeTag>), (LEASE, Arrival::senders)]
     {
         sleep(delay).await;
-        let nodes = shard.borrow().arrivals.get(session).map(nodes).unwrap_or_default();
+        let nodes = shard.borrow().arrivals().get(session).map(nodes).unwrap_or_default();
         for node in nodes {
             read_for_one(shard, session, node).await;
         }
@@ -43,7 +43,7 @@ pub(crate) async fn read_early<T>(shard: &Handle, session: SessionHandle) -> T {
 }
 
 async fn read_for_one(handle: &Handle, session: SessionHandle, node: NodeTag) {
-    let forward = handle.borrow().shared.forward.clone();
+    let forward = handle.borrow().shared().forward.clone();
     let filters: Vec<_> = plain_filters(&handle.borrow(), session).take(MAX_FILTERS + 1).map(str::to_owned).collect();
     let mut next = (1..=MAX_FILTERS).contains(&filters.len()).then(MessageId::default);
     while let Some(after) = next {
@@ -51,15 +51,10 @@ async fn read_for_one(handle: &Handle, session: SessionHandle, node: NodeTag) {
         next = rest;
         let mut shard = handle.borrow_mut();
         shard.begin_turn();
-        for entry in entries.iter().filter(|entry| !is_sent_once(entry.message.id)) {
-            let mut matches = Matches::default();
-            shard.shared.index.matches(entry.message.topic(), &mut matches);
-            matches
-                .local
-                .retain(|one| one.worker == shard.worker && shard.sessions.handle(one.session) == Some(session));
-            let from = shard.own_among(&matches.local, entry.publisher);
-            shard.deliver_here(&entry.message, &matches.local, from, true);
-        }
+        entries
+            .iter()
+            .filter(|entry| !is_sent_once(entry.message.id))
+            .for_each(|entry| shard.deliver_early(session, entry));
     }
 }
 
@@ -67,7 +62,7 @@ async fn read_for_one(handle: &Handle, session: SessionHandle, node: NodeTag) {
 pub(crate) async fn begin(shard: &Handle, session: SessionHandle, unreachable: Vec<NodeTag>) {
     let until = Instant::now() + MAX_DURATION;
     for node in open_gaps(shard, session, unreachable) {
-        let may_fill = || shard.look().arrivals.gaps().source(node).is_some_and(|it| it.may_fill_soon(session));
+        let may_fill = || shard.look().arrivals_mut().gaps().source(node).is_some_and(|it| it.may_fill_soon(session));
         while may_fill() && Instant::now() < until {
             sleep(GAP).await;
         }
@@ -78,21 +73,21 @@ pub(crate) async fn begin(shard: &Handle, session: SessionHandle, unreachable: V
 /// because the queue can be sorted only before CONNACK.
 fn open_gaps(handle: &Handle, session: SessionHandle, unreachable: Vec<NodeTag>) -> Vec<NodeTag> {
     let (shard, mut awaited) = (&mut *handle.borrow_mut(), Vec::new());
-    let mut nodes = shard.arrivals.get(session).map(Arrival::unreachable).unwrap_or_default();
+    let mut nodes = shard.arrivals().get(session).map(Arrival::unreachable).unwrap_or_default();
     nodes.extend(unreachable);
     if plain_filters(shard, session).next().is_none() {
         return awaited;
     }
     for node in nodes {
-        let Some((marks, received)) = shard.arrivals.get(session).map(|it| it.received_from(node)) else { break };
-        tracing::debug!(client = &*shard.sessions.client_id(session.slot), ?node, "a session needs a partition log");
+        let Some((marks, received)) = shard.arrivals().get(session).map(|it| it.received_from(node)) else { break };
+        tracing::debug!(client = &*shard.sessions().client_id(session.slot), ?node, "a session needs a partition log");
         if received.iter().any(|id| NodeTag::of_message(*id) == node) {
             awaited.push(node);
         }
-        let has_task = shard.arrivals.gaps().source(node).is_some();
-        if !shard.arrivals.gaps().open(node, session, marks, received) {
-            shard.counters.inc(Metric::LateMessagesMissed);
-            shard.log_node_limit("sessions that moved in a partition", "a worker waits for 1,048,576 logs at most");
+        let has_task = shard.arrivals_mut().gaps().source(node).is_some();
+        if !shard.arrivals_mut().gaps().open(node, session, marks, received) {
+            shard.counters().inc(Metric::LateMessagesMissed);
+            shard.log().node_limit("sessions that moved in a partition", "a worker waits for 1,048,576 logs at most");
         } else if !has_task {
             let reader = Reader { shard: handle.clone(), node, swept_at: Instant::now(), was_unreachable: true };
             drop(tokio::task::spawn_local(reader.run()));
@@ -102,7 +97,7 @@ fn open_gaps(handle: &Handle, session: SessionHandle, unreachable: Vec<NodeTag>)
 }
 
 fn plain_filters(shard: &Shard, session: SessionHandle) -> impl Iterator<Item = &str> {
-    let granted = shard.sessions.get(session).into_iter().flat_map(|entry| entry.session.subscriptions());
+    let granted = shard.sessions().get(session).into_iter().flat_map(|entry| entry.session.subscriptions());
     let plain = granted.map(|granted| &*granted.filter).filter(|filter| !is_shared(filter));
     plain.map(|filter| filter.strip_prefix("$exclusive/").unwrap_or(filter))
 }
@@ -117,7 +112,7 @@ struct Reader {
 
 impl Reader {
     async fn run(mut self) {
-        while !self.shard.look().arrivals.gaps().remove_if_unused(self.node) {
+        while !self.shard.look().arrivals_mut().gaps().remove_if_unused(self.node) {
             if self.source(Source::begin_read) {
                 if !self.read_log().await {
                     self.count_missed(self.source(|source| source.readers().len() as u64));
@@ -131,12 +126,12 @@ impl Reader {
     }
 
     fn source<T: Default>(&self, act: impl FnOnce(&mut Source) -> T) -> T {
-        self.shard.look().arrivals.gaps().source(self.node).map(act).unwrap_or_default()
+        self.shard.look().arrivals_mut().gaps().source(self.node).map(act).unwrap_or_default()
     }
 
     /// Returns false if the node sends new messages, but not its log. Its publishers must not wait for ever.
     async fn read_log(&mut self) -> bool {
-        let forward = self.shard.borrow().shared.forward.clone();
+        let forward = self.shard.borrow().shared().forward.clone();
         let (mut after, mut stalled_since) = (MessageId::default(), Instant::now());
         while let Some(filters) = self.filters() {
             if stalled_since.elapsed() > MAX_DURATION || self.source(|source| source.is_full()) {
@@ -209,27 +204,21 @@ impl Reader {
     }
 
     fn sweep(&mut self) {
-        let mut borrowed = self.shard.look();
-        let Shard { arrivals, sessions, shared, counters, .. } = &mut *borrowed;
+        let shared = self.shard.borrow().shared().clone();
         self.was_unreachable = self.was_unreachable || shared.forward.unreachable(0).contains(&self.node);
-        let is_due = self.swept_at.elapsed() >= shared.settings.arrival;
-        let Some(source) = arrivals.gaps().source(self.node).filter(|_| is_due) else { return };
-        let expired =
-            source.sweep(shared.settings.offline_time.max(shared.settings.arrival), |it| sessions.get(it).is_some());
-        counters.add(Metric::DuplicateFilterFull, source.take_unrecorded());
-        if !self.was_unreachable {
-            // The queue of the node has arrived by now, so these watermarks hold for all sessions.
-            let marks = source.forget_filled(self.swept_at);
-            marks.all().for_each(|id| arrivals.hear(id));
+        if self.swept_at.elapsed() < shared.settings.arrival {
+            return;
         }
-        drop(borrowed);
-        (self.swept_at, self.was_unreachable) = (Instant::now(), false);
-        self.count_missed(expired);
+        let expired = self.shard.look().sweep_gaps(self.node, Some(self.swept_at).filter(|_| !self.was_unreachable));
+        if let Some(expired) = expired {
+            (self.swept_at, self.was_unreachable) = (Instant::now(), false);
+            self.count_missed(expired);
+        }
     }
 
     fn count_missed(&self, sessions: u64) {
         if sessions > 0 {
-            self.shard.borrow().counters.add(Metric::LateMessagesMissed, sessions);
+            self.shard.borrow().counters().add(Metric::LateMessagesMissed, sessions);
             tracing::warn!(
                 sessions,
                 "sessions that moved in a partition no longer wait for the messages of a silent node"

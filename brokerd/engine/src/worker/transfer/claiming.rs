@@ -17,39 +17,33 @@ pub(crate) struct Claiming {
     client_id: Arc<str>,
     by: By,
     number: u64,
-    /// Until the registrar has answered.
-    ticket: Option<u64>,
+
     turn: Option<Transfer>,
 }
 
 impl Claiming {
     pub(crate) async fn ask(shard: &Handle, claim: Claim, by: By) -> (Self, Result<Grant, Refusal>) {
-        let (holder, is_clean, elsewhere) = (claim.holder, claim.clean_start, shard.borrow().shared.elsewhere.clone());
-        let mut this = Self::begin(shard, claim.client_id.clone(), by);
+        let (holder, is_clean, elsewhere) =
+            (claim.holder, claim.clean_start, shard.borrow().shared().elsewhere.clone());
+        let this = Self::begin(shard, claim.client_id.clone(), by);
         let granted = elsewhere.claim(claim).await;
         this.answered(granted.as_ref().ok().map(|grant| grant.epoch), holder);
         if is_clean && let Ok(grant) = &granted {
-            shard.borrow_mut().claims.pending.note_clean_start(&this.client_id, grant.epoch);
+            shard.borrow_mut().takeovers_mut().note_clean_start(&this.client_id, grant.epoch);
         }
         (this, granted)
     }
 
     /// The caller asks the registrar, and then calls [`Self::answered`].
     pub(crate) fn begin(shard: &Handle, client_id: Arc<str>, by: By) -> Self {
-        let claims = &mut shard.borrow_mut().claims;
-        let (number, ticket) = match by {
-            By::Client => (claims.pending.begin(&client_id), Some(claims.takeovers.claims(&client_id))),
-            By::Adoption => (claims.adopting.begin(&client_id), None),
-        };
-        Self { shard: shard.clone(), client_id, by, number, ticket, turn: None }
+        let number = shard.borrow_mut().takeovers_mut().begin_claim(&client_id, by);
+        Self { shard: shard.clone(), client_id, by, number, turn: None }
     }
 
-    pub(crate) fn answered(&mut self, granted: Option<Epoch>, holder: Holder) {
-        let Some(ticket) = self.ticket.take() else { return };
-        let claims = &mut self.shard.borrow_mut().claims;
-        claims.takeovers.claimed(&self.client_id, ticket);
-        if let Some(epoch) = granted {
-            claims.pending.note_grant(self.number, Owned { client_id: self.client_id.clone(), epoch, holder });
+    pub(crate) fn answered(&self, granted: Option<Epoch>, holder: Holder) {
+        if self.by == By::Client {
+            let owned = granted.map(|epoch| Owned { client_id: self.client_id.clone(), epoch, holder });
+            self.shard.borrow_mut().takeovers_mut().answer_claim(&self.client_id, self.number, owned);
         }
     }
 
@@ -70,15 +64,6 @@ impl Claiming {
     /// Another node has got the id meanwhile.
     pub(crate) fn end(self, granted: Option<Epoch>) -> Result<(), Loss> {
         drop(self.turn);
-        let mut shard = self.shard.borrow_mut();
-        let claims = match self.by {
-            By::Client => &mut shard.claims.pending,
-            By::Adoption => &mut shard.claims.adopting,
-        };
-        let superseded = claims.end(&self.client_id, self.number, granted);
-        match granted {
-            Some(epoch) if superseded > epoch => Err(Loss { epoch: superseded, ..Loss::default() }),
-            _ => Ok(()),
-        }
+        self.shard.borrow_mut().takeovers_mut().end_claim(&self.client_id, self.by, self.number, granted)
     }
 }

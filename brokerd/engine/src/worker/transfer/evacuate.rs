@@ -7,7 +7,7 @@ use tokio::sync::oneshot;
 
 use crate::worker::handle::Handle;
 use crate::worker::journal::records;
-use crate::worker::mailbox::Mail;
+use crate::worker::mailbox::command::Task;
 use crate::worker::parts::takeover::claims::{By, holder_of};
 use crate::worker::sessions::entry::Entry;
 use crate::worker::shard::Shard;
@@ -23,10 +23,10 @@ pub(crate) async fn take(shard: Handle, owned: Owned, session_expiry: u32, from:
 
 async fn take_one(shard: &Handle, owned: Owned, session_expiry: u32, from: String) -> bool {
     let Owned { client_id, epoch, holder } = owned;
-    if !shard.borrow().lacks_session(&client_id) || shard.borrow().claims.adopting.has(&client_id) {
+    if !shard.borrow().lacks_session(&client_id) || shard.borrow().takeovers().adopting().has(&client_id) {
         return false; // or an earlier request is still trying
     }
-    let until = tokio::time::Instant::now() + shard.borrow().shared.settings.connect_timeout;
+    let until = tokio::time::Instant::now() + shard.borrow().shared().settings.connect_timeout;
     let Ok(in_progress) = queue::admit(shard, until).await else { return false };
     let claim = Claim {
         client_id: client_id.clone(),
@@ -57,8 +57,10 @@ async fn take_one(shard: &Handle, owned: Owned, session_expiry: u32, from: Strin
         shard.superseded(&client_id, loss, oneshot::channel().0);
         return false;
     }
-    let slot =
-        shard.sessions.find(&client_id).filter(|slot| shard.sessions.at(*slot).is_some_and(|entry| !entry.is_moving())); // without it, the first node takes the session back
+    let slot = shard
+        .sessions()
+        .find(&client_id)
+        .filter(|slot| shard.sessions().at(*slot).is_some_and(|entry| !entry.is_moving())); // without it, the first node takes the session back
     if let Some(slot) = slot {
         shard.unload(slot);
         shard.will_waits(slot);
@@ -75,14 +77,14 @@ impl Workers {
         let worker = self.boxes.worker_of(client_id);
         let id = client_id.clone();
         let offline = move |shard: &mut Shard| {
-            let slot = shard.sessions.find(&id)?;
-            let entry = shard.sessions.at(slot)?;
+            let slot = shard.sessions().find(&id)?;
+            let entry = shard.sessions().at(slot)?;
             let is_free = (entry.conn.is_none() || entry.is_bridge())
                 && (!entry.is_moving() || shard.is_only_claimed(entry))
-                && !shard.claims.pending.has(&id);
+                && !shard.takeovers().pending().has(&id);
             let holder = holder_of(&entry.identity.principal);
             let owned = Owned { client_id: id, epoch: entry.epoch, holder };
-            is_free.then(|| (owned, entry.session.expiry(), shard.shared.elsewhere.clone()))
+            is_free.then(|| (owned, entry.session.expiry(), shard.shared().elsewhere.clone()))
         };
         match self.ask(worker, offline).await.flatten() {
             Some((owned, session_expiry, elsewhere)) => elsewhere.give(owned, session_expiry, to.to_owned()).await,
@@ -92,17 +94,17 @@ impl Workers {
 
     /// Whether a session is about to begin or arrive on this node.
     pub async fn has_arriving(&self) -> bool {
-        self.any(|shard| !shard.claims.pending.is_empty() || !shard.claims.adopting.is_empty()).await
+        self.any(|shard| !shard.takeovers().pending().is_empty() || !shard.takeovers().adopting().is_empty()).await
     }
 
     /// Whether this node still stores a session that another node has claimed.
     pub async fn has_departing(&self) -> bool {
-        self.any(|shard| shard.claims.takeovers.has_leaving()).await
+        self.any(|shard| shard.takeovers().has_leaving()).await
     }
 
     pub(crate) async fn any(&self, question: fn(&mut Shard) -> bool) -> bool {
-        for worker in 0..self.boxes.iter().len() {
-            if self.ask(u16::try_from(worker).unwrap_or(0), question).await == Some(true) {
+        for worker in self.numbers() {
+            if self.ask(worker, question).await == Some(true) {
                 return true;
             }
         }
@@ -123,7 +125,7 @@ impl Workers {
     pub(crate) async fn take_given(&self, owned: Owned, session_expiry: u32, from: String) -> bool {
         let worker = self.boxes.worker_of(&owned.client_id);
         let (done, is_done) = oneshot::channel();
-        self.boxes.of(worker).post(Mail::Take(Box::new(owned), session_expiry, from, done));
+        self.boxes.of(worker).start(Task::Take(Box::new(owned), session_expiry, from, done));
         is_done.await.unwrap_or(false) // a worker that has ended takes nothing
     }
 

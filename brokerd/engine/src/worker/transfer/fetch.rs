@@ -27,7 +27,7 @@ pub(crate) struct Taking {
 
 impl Taking {
     pub(crate) fn of(shard: &Handle, client_id: &Arc<str>, epoch: Epoch) -> Self {
-        let store = shard.borrow().shared.store.clone();
+        let store = shard.borrow().shared().store.clone();
         Self { shard: shard.clone(), store, client_id: client_id.clone(), epoch }
     }
 
@@ -51,7 +51,7 @@ impl Taking {
     pub(crate) async fn build(&self, node: &str, until: &mut Instant) -> Result<Building<'_>, TransferResult> {
         let mut building = Building::new(&self.shard, self.store.clone(), self.client_id.clone(), self.epoch);
         let mut fetched_epoch = self.epoch;
-        let has_ended = |epoch| self.shard.borrow().claims.pending.has_ended(&self.client_id, epoch);
+        let has_ended = |epoch| self.shard.borrow().takeovers().pending().has_ended(&self.client_id, epoch);
         let outcome = loop {
             let page = match self.page(node, building.next(), *until).await {
                 Ok(page) => page,
@@ -82,17 +82,17 @@ impl Taking {
 
     /// Whether a change of the view waits for this transfer, or another node has claimed the client id since.
     pub(crate) fn must_abort(&self) -> bool {
-        let service = self.shard.borrow().shared.forward.service();
+        let service = self.shard.borrow().shared().forward.service();
         service.is_replicated() && (!service.is_serving() || self.is_superseded())
     }
 
     pub(crate) fn is_superseded(&self) -> bool {
-        self.shard.borrow().claims.pending.is_superseded(&self.client_id, self.epoch)
+        self.shard.borrow().takeovers().pending().is_superseded(&self.client_id, self.epoch)
     }
 
     /// A node that was only slow to answer may still have messages for the session.
     fn fetch_late(&self) {
-        if let Some(unfetched) = self.shard.borrow().claims.takeovers.late().unfetched(&self.client_id) {
+        if let Some(unfetched) = self.shard.borrow().takeovers().late().unfetched(&self.client_id) {
             drop(tokio::task::spawn_local(rejoin(self.shard.clone(), unfetched.node.into())));
         }
     }
@@ -103,7 +103,7 @@ impl Taking {
     }
 
     pub(crate) async fn page(&self, node: &str, fetch: Fetch, until: Instant) -> Result<MovingPage, TransferResult> {
-        let elsewhere = self.shard.borrow().shared.elsewhere.clone();
+        let elsewhere = self.shard.borrow().shared().elsewhere.clone();
         // A later page, or a busy node, shows that the session exists.
         let mut late =
             if fetch.is_head && fetch.offset == 0 { TransferResult::Late } else { TransferResult::Unfinished };

@@ -21,8 +21,8 @@ impl Taking {
         (version, mut after): (u64, u64),
         until: Instant,
     ) -> bool {
-        let unreachable = self.shard.borrow().shared.forward.unreachable(version);
-        let elsewhere = self.shard.borrow().shared.elsewhere.clone();
+        let unreachable = self.shard.borrow().shared().forward.unreachable(version);
+        let elsewhere = self.shard.borrow().shared().elsewhere.clone();
         // Newer messages are in the queue already. They can be sorted only before the client gets them.
         let rest = async {
             loop {
@@ -41,7 +41,7 @@ impl Taking {
         };
         catch_up::begin(&self.shard, session, unreachable).await;
         let mut shard = self.shard.borrow_mut();
-        shard.counters.add(Metric::TakeoverFailed, u64::from(result.is_err()));
+        shard.counters().add(Metric::TakeoverFailed, u64::from(result.is_err()));
         if result == Err(TransferResult::Unfinished) {
             tracing::warn!(
                 client = &*self.client_id,
@@ -99,7 +99,7 @@ impl Taking {
             return tracing::warn!(%error, client = &*self.client_id, "a transferred session is not stored yet");
         }
         drop(incoming); // before the previous node deletes the session
-        let elsewhere = self.shard.borrow().shared.elsewhere.clone();
+        let elsewhere = self.shard.borrow().shared().elsewhere.clone();
         let (node, client_id, epoch) = (node.to_owned(), self.client_id.clone(), self.epoch);
         // The client does not wait for this.
         drop(tokio::task::spawn_local(async move { elsewhere.collect(node, client_id, epoch).await }));

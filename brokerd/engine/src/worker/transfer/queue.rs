@@ -28,7 +28,7 @@ impl Drop for InProgress {
     fn drop(&mut self) {
         // If the worker is being dropped, its state may be borrowed. Nobody waits then.
         if let Some(mut shard) = self.shard.try_borrow_mut() {
-            shard.claims.takeovers.connect_queue().end(if self.has_failed {
+            shard.takeovers_mut().connect_queue().end(if self.has_failed {
                 Attempt::Failed
             } else {
                 Attempt::Took(self.began.elapsed())
@@ -58,7 +58,7 @@ impl NotAdmitted {
 pub(crate) async fn admit(shard: &Handle, until: Instant) -> Result<InProgress, NotAdmitted> {
     let late = |_| Err(if service(shard).is_serving() { NotAdmitted::Busy } else { NotAdmitted::OutOfReach });
     timeout_at(until, await_turn(shard)).await.unwrap_or_else(late).inspect_err(|refusal| {
-        shard.borrow().counters.inc(match refusal {
+        shard.borrow().counters().inc(match refusal {
             NotAdmitted::OutOfReach => Metric::NoQuorumRefused,
             NotAdmitted::Busy => Metric::BusyRefused,
         });
@@ -66,13 +66,13 @@ pub(crate) async fn admit(shard: &Handle, until: Instant) -> Result<InProgress, 
 }
 
 async fn await_turn(shard: &Handle) -> Result<InProgress, NotAdmitted> {
-    let (head, attempt_ended) = shard.look().claims.takeovers.connect_queue().signals();
+    let (head, attempt_ended) = shard.look().takeovers_mut().connect_queue().signals();
     let _first = head.lock().await;
     loop {
         match service(shard) {
             Service::Refusing => return Err(NotAdmitted::OutOfReach),
             Service::Paused => sleep(POLL_INTERVAL).await,
-            service if shard.look().claims.takeovers.connect_queue().try_begin() => {
+            service if shard.look().takeovers_mut().connect_queue().try_begin() => {
                 let (began, is_replicated) = (Instant::now(), service.is_replicated());
                 return Ok(InProgress { shard: shard.clone(), began, is_replicated, has_failed: false });
             }
@@ -84,5 +84,5 @@ async fn await_turn(shard: &Handle) -> Result<InProgress, NotAdmitted> {
 fn service(shard: &Handle) -> Service {
     let mut shard = shard.borrow_mut();
     shard.begin_turn();
-    shard.turn.service
+    shard.service()
 }

@@ -17,12 +17,12 @@ const PAUSE: Duration = Duration::from_secs(1);
 
 /// Asks the node until it has no messages left, or has no link.
 pub(crate) async fn rejoin(shard: Handle, node: Arc<str>) {
-    let elsewhere = shard.borrow().shared.elsewhere.clone();
+    let elsewhere = shard.borrow().shared().elsewhere.clone();
     loop {
         if !elsewhere.hears(&node) {
-            return shard.borrow_mut().claims.takeovers.late_mut().forget(&node);
+            return shard.borrow_mut().takeovers_mut().late_mut().forget(&node);
         }
-        let apart = shard.borrow_mut().claims.takeovers.late_mut().begin_requests(&node);
+        let apart = shard.borrow_mut().takeovers_mut().late_mut().begin_requests(&node);
         if apart.is_empty() {
             return;
         }
@@ -47,5 +47,5 @@ async fn fetch_late(shard: Handle, node: Arc<str>, client_id: Arc<str>, mut afte
         }
         None => true,
     };
-    shard.borrow_mut().claims.takeovers.late_mut().end_request(&node, &client_id, after, is_over);
+    shard.borrow_mut().takeovers_mut().late_mut().end_request(&node, &client_id, after, is_over);
 }

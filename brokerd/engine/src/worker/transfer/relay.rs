@@ -9,21 +9,23 @@ use store::{Sid, Store, StoreError};
 use tokio::sync::oneshot;
 
 use crate::worker::handle::Handle;
-use crate::worker::mailbox::Mail;
+use crate::worker::mailbox::command::Task;
 use crate::worker::workers::{POLL_INTERVAL, Workers};
 
 /// Delivers messages that were meant for a lost node. Some may have reached it and be in the store already. Sessions
 /// that are arriving here right now are awaited, because no other node has them.
 pub(crate) async fn rematch(shard: Handle, messages: Vec<SharedMessage>, kept: oneshot::Sender<bool>) {
-    let store = shard.borrow().shared.store.clone();
+    let store = shard.borrow().shared().store.clone();
     let (connecting, adopted) = {
-        let claims = &shard.borrow().claims;
-        (claims.pending.last(), claims.adopting.last())
+        let shard = shard.borrow();
+        let claims = shard.takeovers();
+        (claims.pending().last(), claims.adopting().last())
     };
     // Later claims do not count: a client that connects again and again would hold everybody's messages back.
     let is_arriving = || {
-        let claims = &shard.borrow().claims;
-        claims.pending.has_earlier(connecting) || claims.adopting.has_earlier(adopted)
+        let shard = shard.borrow();
+        let claims = shard.takeovers();
+        claims.pending().has_earlier(connecting) || claims.adopting().has_earlier(adopted)
     };
     while is_arriving() {
         tokio::time::sleep(POLL_INTERVAL).await; // the caller has its own deadline
@@ -35,10 +37,10 @@ pub(crate) async fn rematch(shard: Handle, messages: Vec<SharedMessage>, kept: o
         let mut shard = shard.borrow_mut();
         // The session has moved on, possibly to a node that was asked before it arrived there. The caller must ask all
         // nodes again.
-        if shard.sessions.get(session).is_none() {
+        if shard.sessions().get(session).is_none() {
             return;
         }
-        if let Some(arrival) = shard.arrival_mut(session.slot) {
+        if let Some(arrival) = shard.arrivals_mut().get_mut(session) {
             arrival.note_read(known);
         }
     }
@@ -65,7 +67,7 @@ impl Workers {
         let mut waits = Vec::new();
         for mailbox in self.boxes.iter() {
             let (kept, is_kept) = oneshot::channel();
-            mailbox.post(Mail::Rematch(messages.clone(), kept));
+            mailbox.start(Task::Rematch(messages.clone(), kept));
             waits.push(is_kept);
         }
         let mut is_kept = true;

@@ -59,7 +59,8 @@ impl Taking {
     pub(crate) async fn transfer(&self, previous: Option<&str>) -> Result<(), StoreError> {
         let mut until = Instant::now() + MAX_DURATION;
         let _transfer = self.begin(until).await?;
-        let mut source = previous.filter(|previous| **previous != *self.shard.borrow().shared.node).map(str::to_owned);
+        let mut source =
+            previous.filter(|previous| **previous != *self.shard.borrow().shared().node).map(str::to_owned);
         let mut must_search = previous.is_some() || self.here().is_some_and(|(_, is_departing)| is_departing);
         let is_own = source.is_none();
         while !self.must_abort() && Instant::now() < until {
@@ -82,29 +83,29 @@ impl Taking {
             } else {
                 let mut shard = self.shard.borrow_mut();
                 shard.keep_departing_session(&self.client_id, TransferResult::Late);
-                if shard.sessions.find(&self.client_id).is_some() || shard.turn.service != Service::Degraded {
+                if shard.sessions().find(&self.client_id).is_some() || shard.service() != Service::Degraded {
                     return Ok(());
                 }
-                shard.counters.inc(Metric::NoQuorumRefused);
+                shard.counters().inc(Metric::NoQuorumRefused);
                 return Err(StoreError::Unavailable(OUT_OF_REACH.into()));
             }
         }
-        self.shard.borrow().counters.inc(Metric::TakeoverFailed);
+        self.shard.borrow().counters().inc(Metric::TakeoverFailed);
         Err(StoreError::Unavailable("the session is still on another node".into()))
     }
 
     /// Members answer a search at different times. A later claim may have moved the session past it, and the news of that
     /// claim may be late.
     async fn is_last_claim(&self) -> bool {
-        let elsewhere = self.shard.borrow().shared.elsewhere.clone();
+        let elsewhere = self.shard.borrow().shared().elsewhere.clone();
         let Some(last) = elsewhere.last_grant(self.client_id.clone()).await else { return false };
-        self.shard.borrow_mut().claims.pending.superseded(&self.client_id, last);
+        self.shard.borrow_mut().takeovers_mut().supersede(&self.client_id, last);
         last <= self.epoch
     }
 
     /// Waits for the node that has held up a search. Repeating the search meanwhile would keep all members busy.
     async fn await_answer(&self, node: String, until: Instant) {
-        let (elsewhere, began) = (self.shard.borrow().shared.elsewhere.clone(), Instant::now());
+        let (elsewhere, began) = (self.shard.borrow().shared().elsewhere.clone(), Instant::now());
         let head = Fetch { is_head: true, ..self.first(Fetch::NO_MESSAGE) };
         loop {
             sleep((began.elapsed() / 4).clamp(RETRY_DELAY, MAX_RETRY_DELAY)).await;
@@ -120,7 +121,7 @@ impl Taking {
     /// The state of the client's session on this node, and whether another node has claimed it.
     pub(crate) fn here(&self) -> Option<(Stay, bool)> {
         let shard = self.shard.borrow();
-        shard.sessions.at(shard.sessions.find(&self.client_id)?).map(|entry| (entry.stay, entry.is_departing))
+        shard.sessions().at(shard.sessions().find(&self.client_id)?).map(|entry| (entry.stay, entry.is_departing))
     }
 
     async fn move_from(&self, node: &str, until: &mut Instant) -> TransferResult {
@@ -150,7 +151,7 @@ impl Taking {
         (version, after): (u64, u64),
         until: Instant,
     ) -> Option<()> {
-        let elsewhere = self.shard.borrow().shared.elsewhere.clone();
+        let elsewhere = self.shard.borrow().shared().elsewhere.clone();
         let barrier = async || (!self.must_abort() && elsewhere.barrier(node.to_owned()).await).then_some(());
         known_everywhere(&self.shard, version).await.then_some(())?;
         barrier().await?;
@@ -170,9 +171,9 @@ impl Taking {
         session: SessionHandle,
         mut incoming: Option<store::Coming>,
     ) -> Option<Deletion> {
-        let elsewhere = self.shard.borrow().shared.elsewhere.clone();
-        let is_open = || self.shard.borrow().sessions.get(session).is_some_and(|entry| entry.stay == Stay::Complete);
-        while is_open() && self.shard.borrow().shared.forward.service().is_serving() {
+        let elsewhere = self.shard.borrow().shared().elsewhere.clone();
+        let is_open = || self.shard.borrow().sessions().get(session).is_some_and(|entry| entry.stay == Stay::Complete);
+        while is_open() && self.shard.borrow().shared().forward.service().is_serving() {
             let committed = self.shard.borrow_mut().when_committed();
             if in_time(&self.shard, committed).await.is_ok_and(|committed| committed == Ok(true)) {
                 incoming.take(); // an export finds the session on one of the nodes
@@ -204,7 +205,7 @@ impl Workers {
         let worker = self.worker_of(&client_id);
         let delete = move |shard: &mut Shard| {
             shard.begin_turn();
-            shard.turn.service.is_serving().then(|| (shard.delete_moved(&client_id, epoch), shard.when_committed()))
+            shard.service().is_serving().then(|| (shard.delete_moved(&client_id, epoch), shard.when_committed()))
         };
         let (deletion, committed) = self.ask(worker, delete).await??;
         committed.await.ok()?.then_some(deletion)

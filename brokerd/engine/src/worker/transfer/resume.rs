@@ -42,8 +42,8 @@ async fn load_page(
 ) -> Result<u64, StoreError> {
     let (submitted, last) = {
         let mut shard = shard.borrow_mut();
-        let last = shard.sessions.get_mut(session).map_or(0, |entry| entry.session.kept().last_seq);
-        (shard.journal.when_submitted(), last)
+        let last = shard.sessions().get(session).map_or(0, |entry| entry.session.kept().last_seq);
+        (shard.when_submitted(), last)
     };
     if let Some(submitted) = submitted {
         let _ = submitted.await; // cannot fail while this task runs
@@ -76,17 +76,17 @@ pub(crate) async fn load_all(shard: &Handle, store: &Store, negotiated: &Negotia
 /// Reads the messages of offline group members, a page at a time. Those of the groups stay in memory, so that other members
 /// can get them.
 pub(crate) async fn load_members(shard: Handle, members: Vec<SessionHandle>) {
-    let Some(store) = shard.borrow().shared.store.clone() else { return };
+    let Some(store) = shard.borrow().shared().store.clone() else { return };
     for session in members {
         let mut after = 0;
         loop {
             let Some((sid, first)) = shard.borrow_mut().next_to_load(session, after) else { break };
             let loaded = load_page(&shard, &store, session, sid, first).await;
             let mut shard = shard.borrow_mut();
-            if shard.sessions.get(session).is_none_or(|entry| entry.conn.is_some()) {
+            if shard.sessions().get(session).is_none_or(|entry| entry.conn.is_some()) {
                 break;
             }
-            let is_unsettled = shard.sessions.get(session).is_some_and(|entry| shard.is_unsettled(entry));
+            let is_unsettled = shard.sessions().get(session).is_some_and(|entry| shard.takeovers().is_unsettled(entry));
             let last = loaded.ok().filter(|_| !is_unsettled);
             shard.note_offline_member(session.slot, last.is_none());
             let Some(last) = last else { break };
@@ -102,7 +102,7 @@ pub(crate) async fn claim(
     client_id: &Arc<str>,
     epoch: Epoch,
 ) -> Result<Sid, StoreError> {
-    let node = shard.borrow().shared.node.clone();
+    let node = shard.borrow().shared().node.clone();
     let claim =
         Claim { client_id: (&**client_id).into(), epoch: epoch.0, node: (&*node).into(), is_clean: true, held: None };
     let store = store.clone();
@@ -126,9 +126,9 @@ pub(crate) async fn claim(
 /// # Errors
 /// The answer did not arrive in time.
 pub(crate) async fn in_time<T>(shard: &Handle, answer: impl Future<Output = T>) -> Result<T, StoreError> {
-    let patience = shard.borrow().shared.settings.connect_timeout;
+    let patience = shard.borrow().shared().settings.connect_timeout;
     timeout(patience, answer).await.map_err(|_| {
-        shard.borrow().counters.inc(Metric::StoreLate);
+        shard.borrow().counters().inc(Metric::StoreLate);
         StoreError::Unavailable(format!("no data within {patience:?}"))
     })
 }

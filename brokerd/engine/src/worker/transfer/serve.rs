@@ -10,7 +10,7 @@ use tokio::sync::oneshot;
 
 use crate::worker::handle::Handle;
 use crate::worker::journal::records;
-use crate::worker::mailbox::Mail;
+use crate::worker::mailbox::command::Task;
 use crate::worker::shard::departure::{Draft, PAGE_BYTES, PAGE_MESSAGES};
 use crate::worker::transfer::resume;
 use crate::worker::workers::Workers;
@@ -30,7 +30,7 @@ pub(crate) async fn hand_over(shard: Handle, fetch: Fetch, answer: oneshot::Send
 pub(crate) async fn pages(shard: Handle, fetches: Vec<Fetch>) -> Vec<Fetched> {
     let drafts: Vec<_> = fetches.iter().map(|fetch| shard.borrow_mut().draft(fetch)).collect();
     let has_messages = drafts.iter().flatten().any(|draft| !draft.messages.is_empty());
-    let store = shard.borrow().shared.store.clone();
+    let store = shard.borrow().shared().store.clone();
     if has_messages
         && let Some(store) = store
         && settled(&shard, &store).await.is_err()
@@ -82,7 +82,7 @@ async fn fill(shard: &Handle, mut draft: Draft, offset: usize) -> Fetched {
         }
     }
     if lost > 0 {
-        shard.borrow().counters.add(Metric::StoreLost, lost);
+        shard.borrow().counters().add(Metric::StoreLost, lost);
         tracing::warn!(lost, "queued messages of a session that is transferred were not found in the store");
     }
     page.is_last = !has_more && !is_cut;
@@ -93,7 +93,7 @@ async fn fill(shard: &Handle, mut draft: Draft, offset: usize) -> Fetched {
 async fn read_bodies(shard: &Handle, draft: &mut Draft) -> Result<(), StoreError> {
     let lacks = |(message, body): &&Moving| body.is_none() && !matches!(message.stage, Stage::Released(_));
     let Some(first) = draft.messages.iter().find(lacks).map(|(message, _)| message.seq) else { return Ok(()) };
-    let store = shard.borrow().shared.store.clone();
+    let store = shard.borrow().shared().store.clone();
     let (Some(store), Some(sid)) = (store, draft.sid) else { return Ok(()) };
     if !draft.is_stored {
         settled(shard, &store).await?;
@@ -122,7 +122,7 @@ pub(crate) async fn settled(shard: &Handle, store: &Store) -> Result<(), StoreEr
     let submitted = {
         let mut shard = shard.borrow_mut();
         shard.submit();
-        shard.journal.when_submitted()
+        shard.when_submitted()
     };
     if let Some(submitted) = submitted {
         let _ = submitted.await; // cannot fail while this task runs
@@ -134,7 +134,7 @@ impl Workers {
     pub(crate) async fn page_of(&self, fetch: Fetch) -> Fetched {
         let worker = self.boxes.worker_of(&fetch.client_id);
         let (answer, page) = oneshot::channel();
-        self.boxes.of(worker).post(Mail::Fetch(Box::new(fetch), answer));
+        self.boxes.of(worker).start(Task::Fetch(Box::new(fetch), answer));
         page.await.unwrap_or(Fetched::NotHere) // a worker that has ended has no sessions
     }
 }

@@ -4,8 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use brokerd_base::metrics::Metric;
 use brokerd_base::registry::{Claim, Epoch, Grant};
+use brokerd_base::router::Outcome;
 use brokerd_base::time::wall_millis;
 use mqtt::session::Negotiated;
 use store::{Claimed, Op, SessionHead, Sid, State, Store, StoreError};
@@ -15,12 +15,11 @@ use tokio::time::timeout;
 
 use crate::worker::handle::Handle;
 use crate::worker::journal::records;
-use crate::worker::mailbox::Mail;
+use crate::worker::mailbox::command::Task;
 use crate::worker::parts::takeover::claims::{By, holder_of};
 use crate::worker::shard::shared_store::ClaimStep;
 use crate::worker::transfer::claiming::Claiming;
 use crate::worker::transfer::resume;
-use crate::worker::turn::Waiting;
 use crate::worker::workers::Workers;
 
 /// How often to request a higher epoch from the registrar if the store has a newer one.
@@ -87,7 +86,7 @@ pub(crate) async fn ready(
 /// claimant, which may never have had the session. So all nodes are asked.
 async fn collect(shard: &Handle, client_id: &Arc<str>, grant: &Grant, version: u64) {
     known_everywhere(shard, version).await;
-    let (elsewhere, mut answers) = (shard.borrow().shared.elsewhere.clone(), JoinSet::new());
+    let (elsewhere, mut answers) = (shard.borrow().shared().elsewhere.clone(), JoinSet::new());
     for node in grant.previous.iter().flat_map(|_| elsewhere.others()) {
         let (elsewhere, client_id, epoch) = (elsewhere.clone(), client_id.clone(), grant.epoch);
         answers.spawn_local(brokerd_base::boxed(async move { elsewhere.collect(node, client_id, epoch).await }));
@@ -111,7 +110,7 @@ async fn take(
             let mut shard = shard.borrow_mut();
             let step = shard.begin_taking(negotiated, grant.epoch, is_clean);
             let ClaimStep::Claim(step) = step else { return Ok(None) };
-            (step, shard.journal.when_submitted())
+            (step, shard.when_submitted())
         };
         if let Some(submitted) = submitted {
             let _ = submitted.await; // earlier changes must reach the store first; cannot fail while this task runs
@@ -129,7 +128,7 @@ async fn take(
                 shard.borrow_mut().was_elsewhere(&negotiated.client_id, grant.epoch);
                 shard.borrow().check_latest(&negotiated.client_id, grant.epoch)?;
                 claim.known = claim.known.max(Epoch(stored));
-                let elsewhere = shard.borrow().shared.elsewhere.clone();
+                let elsewhere = shard.borrow().shared().elsewhere.clone();
                 let again = elsewhere.claim(claim.clone()).await.map_err(|_| fenced.clone())?;
                 let previous = again.previous.or_else(|| grant.previous.take());
                 *grant = Grant { epoch: again.epoch, previous };
@@ -147,26 +146,15 @@ fn has_ended(record: &store::SessionRecord) -> bool {
 /// Waits until every peer routes to this node or sends it everything, or until `cluster.subscribe_timeout`.
 /// Returns false if a peer may not know them.
 pub(crate) async fn known_everywhere(shard: &Handle, version: u64) -> bool {
-    let (known_tx, known) = oneshot::channel();
-    {
-        let mut shard = shard.borrow_mut();
-        let ticket = {
-            let worker = shard.worker;
-            shard.turn.wait(worker, Waiting::Arrived(known_tx))
-        };
-        if shard.shared.forward.when_live(version, ticket) {
-            shard.turn.give_up(ticket);
-            return true;
-        }
-    }
-    known.await == Ok(brokerd_base::router::Outcome::Done)
+    let Some(known) = shard.borrow_mut().when_routes_known(version) else { return true };
+    known.await == Ok(Outcome::Done)
 }
 
 /// Takes over a session of a lost node, unless its client has connected or is connecting here. `done` reports whether
 /// the lost node no longer owns the session. Otherwise that node may return and resume it, so its messages must still
 /// be kept for it.
 pub(crate) async fn adopt(shard: Handle, head: SessionHead, done: oneshot::Sender<bool>) {
-    let store = shard.borrow().shared.store.clone();
+    let store = shard.borrow().shared().store.clone();
     let is_settled = match store {
         Some(store) => is_adopted(&shard, &store, &head).await,
         None => true,
@@ -231,7 +219,7 @@ async fn take_orphan(shard: &Handle, store: &Store, client_id: &Arc<str>, epoch:
     if !shard.borrow().lacks_session(client_id) {
         return true;
     }
-    let node = shard.borrow().shared.node.clone();
+    let node = shard.borrow().shared().node.clone();
     let claim = store::Claim {
         client_id: (&**client_id).into(),
         epoch: epoch.0,
@@ -246,24 +234,7 @@ async fn take_orphan(shard: &Handle, store: &Store, client_id: &Arc<str>, epoch:
             return false;
         }
     };
-    let came = {
-        let mut shard = shard.borrow_mut();
-        if !shard.lacks_session(client_id) {
-            return true; // its client has connected meanwhile, and claims it under a higher epoch
-        }
-        if claimed.record.is_none() {
-            shard.note(Op::DropSession { sid: claimed.sid, epoch: epoch.0 }); // it has ended meanwhile
-            return true;
-        }
-        shard.counters.inc(Metric::SessionAdopted);
-        let came = shard.take_in(client_id, claimed, epoch, false);
-        // The will belongs to the previous connection. With the same epoch, a second copy from a returning node is
-        // recognized as a duplicate.
-        if let Some(entry) = came.and_then(|(session, _)| shard.sessions.get_mut(session)) {
-            entry.will_epoch = before;
-        }
-        came
-    };
+    let came = shard.borrow_mut().adopt_claimed(client_id, claimed, epoch, before);
     if let Some((_, version)) = came {
         known_everywhere(shard, version).await;
     }
@@ -276,7 +247,7 @@ impl Workers {
     pub async fn adopt(&self, head: SessionHead) -> bool {
         let worker = self.worker_of(&head.client_id);
         let (done, is_done) = oneshot::channel();
-        self.boxes.of(worker).post(Mail::Adopt(Box::new(head), done));
+        self.boxes.of(worker).start(Task::Adopt(Box::new(head), done));
         is_done.await.unwrap_or(false) // a worker that has ended takes over nothing
     }
 }

@@ -5,6 +5,7 @@ use brokerd_base::registry::Claim;
 use tokio::task::JoinSet;
 
 use crate::worker::handle::Handle;
+use crate::worker::mailbox::command::Command;
 use crate::worker::parts::takeover::claims::By;
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::departure::DEPARTURE_TIMEOUT;
@@ -17,12 +18,12 @@ pub(crate) async fn settle_all(shard: Handle) {
     let mut settling = JoinSet::new();
     loop {
         while settling.len() < AT_A_TIME
-            && let Some(session) = shard.borrow_mut().claims.takeovers.pop_unclaimed()
+            && let Some(session) = shard.borrow_mut().takeovers_mut().pop_unclaimed()
         {
             settling.spawn_local(settle(shard.clone(), session));
         }
         if settling.join_next().await.is_none() {
-            shard.borrow_mut().claims.takeovers.end_settling();
+            shard.borrow_mut().takeovers_mut().end_settling();
             return;
         }
     }
@@ -30,10 +31,10 @@ pub(crate) async fn settle_all(shard: Handle) {
 
 async fn settle(shard: Handle, session: SessionHandle) {
     let Some(claim) = shard.borrow_mut().claim_back(session) else { return };
-    let elsewhere = shard.borrow().shared.elsewhere.clone();
+    let elsewhere = shard.borrow().shared().elsewhere.clone();
     let is_settled = match elsewhere.is_outdated(&claim.client_id, claim.known).await {
         // The client has been back meanwhile, so the later session may be this one.
-        Some(true) if shard.borrow().sessions.get(session).is_some_and(|entry| entry.epoch != claim.known) => false,
+        Some(true) if shard.borrow().sessions().get(session).is_some_and(|entry| entry.epoch != claim.known) => false,
         Some(true) => {
             shard.borrow_mut().abandon(session);
             true
@@ -42,7 +43,7 @@ async fn settle(shard: Handle, session: SessionHandle) {
         None => false,
     };
     if !is_settled {
-        shard.borrow().look_after(session, DEPARTURE_TIMEOUT);
+        shard.borrow().later(DEPARTURE_TIMEOUT, Command::CheckDeparture(session));
     }
 }
 

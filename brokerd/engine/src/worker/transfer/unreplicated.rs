@@ -12,6 +12,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::worker::handle::Handle;
 use crate::worker::parts::takeover::{TransferResult, Unfinished};
+use crate::worker::shard::Shard;
 use crate::worker::transfer::fetch::{GAP, MAX_DURATION, Taking};
 use crate::worker::transfer::resume;
 
@@ -57,7 +58,12 @@ pub(crate) async fn place(
         Some(store) => {
             let place = resume::ready(shard, store, negotiated, grant.epoch).await?;
             // Messages that came late could not be sorted while the bodies of others were only in the store.
-            if !negotiated.clean_start && shard.borrow().has_arrived(&negotiated.client_id) {
+            let has_arrived = |it: &Shard| {
+                it.sessions()
+                    .find(&negotiated.client_id)
+                    .is_some_and(|slot| it.arrivals().at(it.sessions(), slot).is_some())
+            };
+            if !negotiated.clean_start && has_arrived(&shard.borrow()) {
                 resume::load_all(shard, store, negotiated).await?;
                 shard.borrow_mut().sort_loaded(&negotiated.client_id); // sorts the messages
             }
@@ -72,7 +78,7 @@ pub(crate) struct Transfer(Handle, Arc<str>, Epoch);
 
 impl Transfer {
     pub(crate) fn register(shard: &Handle, client_id: &Arc<str>, epoch: Epoch) -> Self {
-        shard.borrow_mut().claims.takeovers.begin(client_id, epoch);
+        shard.borrow_mut().takeovers_mut().begin(client_id, epoch);
         Self(shard.clone(), client_id.clone(), epoch)
     }
 }
@@ -81,7 +87,7 @@ impl Drop for Transfer {
     fn drop(&mut self) {
         // If the worker is being dropped, its state may be borrowed. Nobody needs the registration then.
         if let Some(mut shard) = self.0.try_borrow_mut() {
-            shard.claims.takeovers.end(&self.1, self.2);
+            shard.takeovers_mut().end(&self.1, self.2);
         }
     }
 }
@@ -100,7 +106,7 @@ impl Taking {
     pub(crate) async fn run(&self, previous: Option<&str>) -> Result<(), StoreError> {
         let until = Instant::now() + MAX_DURATION;
         let _transfer = self.begin(until).await?;
-        let unfinished = self.shard.borrow_mut().claims.takeovers.take_unfinished(&self.client_id);
+        let unfinished = self.shard.borrow_mut().takeovers_mut().take_unfinished(&self.client_id);
         let previous = previous.or(unfinished.as_ref().map(|unfinished| &*unfinished.node));
         let since = unfinished.as_ref().map_or_else(Instant::now, |unfinished| unfinished.since);
         tracing::debug!(
@@ -109,7 +115,7 @@ impl Taking {
             epoch = self.epoch.0,
             "looking for the session of a client"
         );
-        let own = self.shard.borrow().shared.node.clone();
+        let own = self.shard.borrow().shared().node.clone();
         let source = previous.filter(|previous| **previous != *own);
         let outcome = match (source, self.here()) {
             (Some(source), _) => self.bring(source, until).await,
@@ -117,7 +123,7 @@ impl Taking {
             (None, None) if previous.is_none() => return Ok(()),
             (None, _) => TransferResult::Gone,
         };
-        let is_fetched = self.shard.borrow().claims.takeovers.last_taker(&self.client_id).is_some();
+        let is_fetched = self.shard.borrow().takeovers().last_taker(&self.client_id).is_some();
         if outcome == TransferResult::Here || !is_fetched && self.keep_own(outcome) {
             return Ok(());
         }
@@ -137,7 +143,7 @@ impl Taking {
             TransferResult::Here => {}
             TransferResult::Gone => self.shard.borrow_mut().drop_copy(&self.client_id),
             TransferResult::Late | TransferResult::Unfinished => {
-                self.shard.borrow().counters.inc(Metric::TakeoverFailed);
+                self.shard.borrow().counters().inc(Metric::TakeoverFailed);
                 tracing::warn!(
                     client = &*self.client_id,
                     node = transfer.node,
@@ -148,25 +154,20 @@ impl Taking {
         if outcome != TransferResult::Unfinished {
             return Ok(());
         }
-        self.shard.borrow_mut().claims.takeovers.note_unfinished(&self.client_id, transfer);
+        self.shard.borrow_mut().takeovers_mut().note_unfinished(&self.client_id, transfer);
         Err(StoreError::Unavailable("the session is still on another node".into()))
     }
 
-    /// Keeps a session that was about to leave this node. Its new epoch keeps earlier claims from fetching it.
+    /// Keeps a session that was about to leave this node.
     fn keep_own(&self, outcome: TransferResult) -> bool {
-        let mut shard = self.shard.borrow_mut();
-        let is_kept = shard.keep_departing_session(&self.client_id, outcome);
-        if is_kept && let Some(entry) = shard.sessions.find(&self.client_id).and_then(|it| shard.sessions.at_mut(it)) {
-            entry.epoch = entry.epoch.max(self.epoch);
-        }
-        is_kept
+        self.shard.borrow_mut().keep_under_epoch(&self.client_id, outcome, self.epoch)
     }
 
     /// Waits for the transfer that an earlier CONNECT has started.
     async fn wait_for_earlier(&self, until: Instant) -> Result<(), StoreError> {
-        let last = self.shard.borrow().claims.takeovers.last_claim();
-        let has_earlier = || self.shard.borrow().claims.takeovers.has_earlier(&self.client_id, self.epoch);
-        let is_claiming = || self.shard.borrow().claims.takeovers.is_claiming(&self.client_id, last);
+        let last = self.shard.borrow().takeovers().pending().last();
+        let has_earlier = || self.shard.borrow().takeovers().has_earlier(&self.client_id, self.epoch);
+        let is_claiming = || self.shard.borrow().takeovers().is_claiming(&self.client_id, last);
         while Instant::now() < until && (is_claiming() || has_earlier()) {
             sleep(GAP).await;
         }
@@ -199,7 +200,7 @@ impl Taking {
     pub(crate) async fn latest_elsewhere(&self) -> Search {
         let (elsewhere, needs_all) = {
             let shard = self.shard.borrow();
-            (shard.shared.elsewhere.clone(), shard.turn.service.is_replicated())
+            (shard.shared().elsewhere.clone(), shard.service().is_replicated())
         };
         let head = Fetch { is_head: true, ..self.first(Fetch::NO_MESSAGE) };
         let mut asked = JoinSet::new();

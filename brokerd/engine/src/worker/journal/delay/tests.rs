@@ -99,7 +99,7 @@ fn store_only_lacks_acknowledged_messages() {
                 assert_eq!(stored, expected, "seed {seed}, batch {}", changes.number);
             }
         }
-        assert!(delay.is_empty() && delay.fates.is_empty(), "seed {seed}");
+        assert!(delay.is_empty() && delay.outcomes.is_empty(), "seed {seed}");
         assert_eq!(stored, session, "seed {seed}");
         (saved, written) = (saved + unwritten.len(), written + last_seq as usize - unwritten.len());
     }

@@ -1,4 +1,5 @@
-//! A worker's state for external sources of permissions, and its way to ask them.
+//! Decides what the clients of a worker may do, with the current policy and the cached answers of external sources. If
+//! an answer is missing, it returns the questions to ask. It never waits.
 
 pub(crate) mod pending;
 pub(crate) mod review;
@@ -6,24 +7,234 @@ pub(crate) mod reviews;
 
 use std::sync::Arc;
 
-use brokerd_access::auth::{Decisions, Verdict};
-use platform::hash::HashMap;
+use brokerd_access::auth::{Action, Answers, Credentials, Decisions, Known, Question, Recheck, Rules, Verdict};
+use brokerd_base::registry::Epoch;
+use mqtt::packet::Publish;
+use mqtt::session::Granted;
+use mqtt::{Qos, Time};
+use platform::hash::{HashMap, HashSet};
 
-use crate::worker::parts::authorizer::pending::Undecided;
+use crate::worker::parts::authorizer::pending::{Key, Undecided};
 use crate::worker::parts::authorizer::reviews::Reviews;
-use crate::worker::shard::Shard;
+use crate::worker::sessions::entry::Entry;
+use crate::worker::sessions::table::{SessionHandle, Sessions};
 
-#[derive(Default)]
 pub(crate) struct Authorizer {
+    /// The worker's own reference, so that a message needs no lock. A review replaces it after a reload.
+    policy: Arc<Rules>,
     /// The verdict about the PUBLISH that the worker is handling.
-    pub(crate) publication: Verdict,
+    publication: Verdict,
     /// The answers about the subscription that an operator is making. Its client may be offline.
-    pub(crate) for_operator: Option<Decisions>,
-    pub(crate) last_id: u64,
-    pub(crate) reviews: Reviews,
-    pub(crate) undecided: Undecided,
-    /// Resumes the connections that wait for the undecided publications of their predecessors.
-    pub(crate) behind: HashMap<Arc<str>, Resume>,
+    for_operator: Option<Decisions>,
+    last_connection: u64,
+    reviews: Reviews,
+    pending: Undecided,
+    /// Connections that wait for the pending publications of their client's former connection.
+    successors: HashMap<Arc<str>, (SessionHandle, Epoch)>,
 }
 
-type Resume = Box<dyn FnOnce(&mut Shard) + Send>;
+/// The most filters of one SUBSCRIBE that sources are asked about. Further ones are refused.
+pub(crate) const MAX_FILTERS: usize = 4096;
+
+/// Names a connection that has asked, to tell it from later ones of its session.
+#[derive(Clone, Copy)]
+pub(crate) struct Asker {
+    pub(crate) session: SessionHandle,
+    connection: u64,
+}
+
+impl Authorizer {
+    pub(crate) fn new(policy: Arc<Rules>) -> Self {
+        let (publication, reviews, pending, successors) = <_>::default();
+        Self { policy, publication, for_operator: None, last_connection: 0, reviews, pending, successors }
+    }
+
+    #[inline]
+    pub(crate) const fn policy(&self) -> &Arc<Rules> {
+        &self.policy
+    }
+
+    pub(crate) const fn replace_policy(&mut self, policy: Arc<Rules>) -> Arc<Rules> {
+        std::mem::replace(&mut self.policy, policy)
+    }
+
+    pub(crate) const fn reviews(&mut self) -> &mut Reviews {
+        &mut self.reviews
+    }
+
+    pub(crate) const fn pending(&mut self) -> &mut Undecided {
+        &mut self.pending
+    }
+
+    pub(crate) fn set_operator_answers(&mut self, answers: Option<Decisions>) {
+        self.for_operator = answers;
+    }
+
+    /// The answers about a request that is being handled, however old they are.
+    fn answers<'a>(&'a self, entry: &'a Entry) -> Known<'a> {
+        self.for_operator.as_ref().or_else(|| entry.decisions()).map_or_else(Known::default, Known::any)
+    }
+
+    /// Checks a PUBLISH before its session sees it, if there are external sources. `topic` is `None` for an unknown alias.
+    pub(crate) fn prepare_publish(
+        &mut self,
+        entry: &Entry,
+        topic: Option<&str>,
+        publish: &Publish<'_>,
+        now: Time,
+    ) -> Option<Question> {
+        self.publication = Verdict::Deny;
+        let (check, known) =
+            (entry.check(Action::Publish(topic?), publish.qos, publish.retain), Known::at(entry.decisions(), now));
+        let verdict = self.policy.check(&check, known);
+        let question = if verdict == Verdict::Unknown { self.policy.question(&check, known) } else { None };
+        if question.is_none() {
+            self.publication = verdict;
+        }
+        question
+    }
+
+    #[inline]
+    pub(crate) fn may_publish(&self, entry: &Entry, topic: &str) -> bool {
+        match self.policy.has_authorizers() {
+            true => self.publication == Verdict::Allow,
+            false => self.policy.authorize(entry.session.client_id(), &entry.identity, Action::Publish(topic)),
+        }
+    }
+
+    /// Why [`Self::may_publish`] has returned false.
+    pub(crate) fn publish_verdict(&self) -> Verdict {
+        if self.policy.has_authorizers() { self.publication } else { Verdict::Deny }
+    }
+
+    /// Checks the filters of a SUBSCRIBE before its session sees it.
+    pub(crate) fn prepare_subscribe(
+        &self,
+        entry: &mut Entry,
+        filters: &mut dyn Iterator<Item = (String, Qos)>,
+        max_qos: Qos,
+        now: Time,
+    ) -> Vec<Question> {
+        let (known, mut questions, mut unchanged) = (Known::at(entry.decisions(), now), HashSet::default(), Vec::new());
+        for (number, (filter, qos)) in filters.enumerate() {
+            let check = entry.check(Action::Subscribe(without_exclusive(&filter)), qos.min(max_qos), false);
+            match if number < MAX_FILTERS { self.policy.check(&check, known) } else { Verdict::Failed } {
+                Verdict::Allow | Verdict::Deny => {}
+                Verdict::Unknown => questions.extend(self.policy.question(&check, known)),
+                Verdict::Failed => unchanged.extend(entry.session.subscription_to(&filter).cloned()),
+            }
+        }
+        if let Some(access) = entry.access_mut().filter(|_| questions.is_empty()) {
+            unchanged.sort_unstable_by_key(|granted| granted.serial);
+            access.unchanged = unchanged.into();
+            entry.unpin_answers();
+        }
+        questions.into_iter().collect()
+    }
+
+    /// Whether a client may subscribe. External sources were asked before the session saw the request.
+    pub(crate) fn check_subscription(&self, entry: Option<&Entry>, filter: &str, qos: Qos) -> Verdict {
+        let check =
+            |entry: &Entry| self.policy.check(&entry.check(Action::Subscribe(filter), qos, false), self.answers(entry));
+        entry.map_or(Verdict::Deny, check)
+    }
+
+    /// Handles a refused SUBSCRIBE for an existing subscription. Returns whether it stays as it was, because nobody has
+    /// denied it.
+    pub(crate) fn outlasts_refusal(&self, entry: &mut Entry, granted: &Granted) -> bool {
+        let check = entry.check(Action::Subscribe(granted.plain()), granted.options.qos, false);
+        if matches!(self.policy.recheck(&check, self.answers(entry)), Recheck::Deny) {
+            return false;
+        }
+        if let Some(access) = entry.conn.as_ref().and_then(|conn| conn.access.as_ref())
+            && let Ok(index) = access.unchanged.binary_search_by_key(&granted.serial, |former| former.serial)
+        {
+            entry.session.restore_options(&access.unchanged[index]);
+        }
+        true
+    }
+
+    pub(crate) fn cause_of_denial(&self, entry: &Entry, action: Action<'_>, qos: Qos, retain: bool) -> String {
+        self.policy.cause(&entry.check(action, qos, retain), self.answers(entry))
+    }
+
+    /// Begins a request of a connected client to the external sources.
+    pub(crate) fn begin_request(&mut self, entry: &mut Entry, slot: u32) -> Option<(Asker, Credentials)> {
+        let (session, client) = (entry.handle(slot), entry.credentials(&self.policy));
+        self.last_connection += 1;
+        let connection = *entry.conn.as_mut()?.access.get_or_insert_default().id.get_or_insert(self.last_connection);
+        Some((Asker { session, connection }, client))
+    }
+
+    /// Caches answers. Returns false if the connection that has asked is gone.
+    pub(crate) fn learn(&self, sessions: &mut Sessions, asker: Asker, answers: Answers, now: Time) -> bool {
+        let access =
+            sessions.get_mut(asker.session).and_then(Entry::access_mut).filter(|it| it.id == Some(asker.connection));
+        access.map(|access| self.policy.learn(&mut access.decisions, answers, now)).is_some()
+    }
+
+    /// Returns whether a connection has to wait for the last messages and the will of its client's former one.
+    pub(crate) fn holds_back(&mut self, entry: &Entry, slot: u32) -> bool {
+        let must_wait = self.pending.has(entry.session.client_id(), false);
+        if must_wait {
+            self.successors.insert(entry.session.client_id().clone(), (entry.handle(slot), entry.will_epoch));
+        }
+        must_wait
+    }
+
+    /// Ends the attempt for an empty queue of pending publications. Returns the connection that has waited for that.
+    pub(crate) fn finish_pending(&mut self, key: Key) -> Option<(SessionHandle, Epoch)> {
+        let successor = if key.1 { None } else { self.successors.remove(&key.0) };
+        self.pending.finish(key);
+        successor
+    }
+}
+
+/// Permissions concern the filter of an exclusive subscription, not its prefix.
+pub(crate) fn without_exclusive(filter: &str) -> &str {
+    mqtt::topic::parse_exclusive(filter).unwrap_or(filter)
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+
+    use mqtt::packet::{Subscription, SubscriptionOptions};
+
+    use super::review::Findings;
+    use super::*;
+    use crate::worker::parts::testing;
+
+    fn with_acl(text: &str) -> Authorizer {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, text).unwrap();
+        let config = testing::config(&format!("auth.acl_file = {:?}", file.path()));
+        Authorizer::new(brokerd_access::auth::Access::load(&config.auth).unwrap().rules())
+    }
+
+    #[test]
+    fn policy_decides_on_publications_and_subscriptions() {
+        let (authorizer, sessions) = (with_acl("topic write up/#\ntopic read down/#\n"), testing::sessions(&["pump"]));
+        assert_eq!(
+            ["up/1", "down/1"].map(|topic| authorizer.may_publish(sessions.at(0).unwrap(), topic)),
+            [true, false]
+        );
+        let check = |(slot, filter)| authorizer.check_subscription(sessions.at(slot), filter, Qos::AtMostOnce);
+        assert_eq!(
+            [(0, "down/1"), (0, "up/1"), (1, "down/1")].map(check),
+            [Verdict::Allow, Verdict::Deny, Verdict::Deny]
+        );
+    }
+
+    #[test]
+    fn review_ends_only_denied_subscriptions() {
+        let (authorizer, mut sessions) = (with_acl("topic read a\n"), testing::sessions(&["pump"]));
+        let (entry, mut findings) = (sessions.at_mut(0).unwrap(), Findings::default());
+        let asked = ["a", "b"].map(|filter| Subscription { filter, options: SubscriptionOptions::default() });
+        entry.session.request(asked.into_iter(), &testing::settings().session);
+        let denied = authorizer.revoke_subscriptions(entry, None, Time(0), &mut findings);
+        assert_eq!(denied.iter().map(|it| &*it.filter).collect::<Vec<_>>(), ["b"]);
+        assert_eq!(entry.session.subscriptions().map(|it| &*it.filter).collect::<Vec<_>>(), ["a"]);
+        assert!(findings.are_final() && entry.history.refusals()[0].result == "revoked");
+    }
+}

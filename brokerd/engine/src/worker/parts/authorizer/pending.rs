@@ -1,17 +1,29 @@
-//! Publications without a connection that wait for their permission: wills, delayed messages, and the last messages of a
-//! connection. Those of one client keep their order. Pure.
+//! Publications without a connection that wait for their permission: wills, delayed messages, and the last messages of
+//! a connection. Those of one client keep their order.
+//!
+//! A will or a delayed message was allowed once. During an outage it is published, unless an operator has cleared the
+//! cache since then. Otherwise it waits for an answer.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use brokerd_access::auth::Identity;
-use brokerd_base::registry::Epoch;
+use brokerd_access::auth::{Action, Check, Decisions, Identity, Known, Question, Recheck};
+use brokerd_base::registry::{Epoch, is_sent_once};
 use mqtt::{Message, Time};
+use platform::hash::HashSet;
+
+use crate::worker::parts::authorizer::Authorizer;
 
 /// The clients that a worker asks about at a time.
 const MAX_RUNNING: usize = 256;
 /// The bytes of last messages for each worker. Wills and delayed messages have their own limits.
 pub(crate) const MAX_BYTES: usize = 16 << 20;
+/// The most clients, and the most publications of one client, in one turn.
+pub(crate) const MAX_PENDING_PER_TURN: usize = 256;
+/// After each pause, this many clients are asked about again.
+const RETRIES: usize = 64;
+/// Milliseconds after which a wait behind other clients counts as an outage, as when a whole fleet loses its network.
+const MAX_WAIT: u64 = 5000;
 
 pub(crate) struct Publication {
     pub(crate) kind: Kind,
@@ -48,7 +60,7 @@ pub(crate) struct Undecided {
     failed: VecDeque<Key>,
     running: usize,
     bytes: usize,
-    pub(crate) has_timer: bool,
+    has_timer: bool,
 }
 
 #[derive(Default)]
@@ -89,7 +101,7 @@ impl Undecided {
         self.queues.entry(key).or_default().publications.push_back(publication);
     }
 
-    pub(crate) fn pop(&mut self, key: &Key) -> Option<Publication> {
+    fn pop(&mut self, key: &Key) -> Option<Publication> {
         self.queues.get_mut(key)?.publications.pop_front().inspect(|publication| self.bytes -= publication.bytes())
     }
 
@@ -109,7 +121,17 @@ impl Undecided {
         }
     }
 
-    pub(crate) fn retry(&mut self, count: usize) {
+    /// Returns whether the caller must start the timer that calls [`Self::retry_some`].
+    pub(crate) fn needs_timer(&mut self) -> bool {
+        !self.is_empty() && !std::mem::replace(&mut self.has_timer, true)
+    }
+
+    pub(crate) fn retry_some(&mut self) {
+        self.has_timer = false;
+        self.retry(RETRIES);
+    }
+
+    fn retry(&mut self, count: usize) {
         for _ in 0..count {
             let Some(key) = self.failed.pop_front() else { return };
             if self.queues.get_mut(&key).is_some_and(|queue| std::mem::take(&mut queue.has_failed)) {
@@ -136,5 +158,85 @@ impl Undecided {
         self.bytes = 0;
         let queues = self.queues.iter_mut();
         queues.flat_map(|(key, queue)| queue.publications.drain(..).map(|it| (key.0.clone(), it))).collect()
+    }
+}
+
+/// The next step for a queue of pending publications.
+pub(crate) enum Next {
+    /// The queue is empty.
+    Finish,
+    /// No source answers, so the queue waits for a retry.
+    Wait,
+    Ask(Identity, Decisions, Vec<Question>),
+    /// The first publication has left the queue, and is allowed or not.
+    Settle(Publication, bool),
+}
+
+impl Authorizer {
+    pub(crate) fn recheck_publication(
+        &self,
+        client_id: &str,
+        identity: &Identity,
+        message: &Message,
+        known: Known<'_>,
+    ) -> Recheck {
+        // The id of a will or a delayed message has the time at which the node accepted it.
+        if is_sent_once(message.id) && self.policy.had_revoked_token(identity, message.id.sequence) {
+            return Recheck::Deny;
+        }
+        let identity = self.policy.renewed(client_id, identity);
+        let check = Check::new(client_id, &identity, Action::Publish(message.topic()));
+        self.policy.recheck_publication(&Check { qos: message.qos as u8, retain: message.retain, ..check }, known)
+    }
+
+    /// Whether a will or a delayed message that is due has to wait for a permission.
+    pub(crate) fn must_await_permission(
+        &self,
+        client_id: &Arc<str>,
+        identity: &Identity,
+        message: &Message,
+        is_delayed: bool,
+    ) -> bool {
+        let is_open = || match self.recheck_publication(client_id, identity, message, Known::default()) {
+            Recheck::Allow | Recheck::Deny => false,
+            Recheck::Ask(_) => !self.policy.has_fresh_answers(identity),
+            _ => true,
+        };
+        self.pending.has(client_id, is_delayed) || self.policy.may_postpone(identity) && is_open()
+    }
+
+    /// `answers` hold for one login of the client.
+    pub(crate) fn decide_pending(&mut self, key: &Key, answers: &mut Option<(Identity, Decisions)>, now: Time) -> Next {
+        let Some(first) = self.pending.of(key).next() else { return Next::Finish };
+        answers.take_if(|(identity, _)| *identity != first.identity);
+        let known = answers.as_ref().map_or_else(Known::default, |(_, decisions)| Known::any(decisions));
+        let was_allowed = first.kind != Kind::Last && self.policy.is_confirmed(&first.identity);
+        // A delayed message may be late for other reasons, and has no hurry.
+        let is_overdue = !key.1 && now.since(first.since) > MAX_WAIT;
+        let is_allowed = match self.recheck_publication(&key.0, &first.identity, &first.message, known) {
+            Recheck::Allow => true,
+            Recheck::Deny => false,
+            Recheck::Unavailable if was_allowed => true,
+            Recheck::Ask(_) if was_allowed && is_overdue => true,
+            Recheck::Ask(_) => {
+                let (identity, decisions) =
+                    answers.take().unwrap_or_else(|| (first.identity.clone(), Decisions::default()));
+                let question = |it: &Publication| match self.recheck_publication(
+                    &key.0,
+                    &identity,
+                    &it.message,
+                    Known::any(&decisions),
+                ) {
+                    Recheck::Ask(question) => Some(question),
+                    _ => None,
+                };
+                let of_login = self.pending.of(key).take(MAX_PENDING_PER_TURN).take_while(|it| it.identity == identity);
+                let questions: HashSet<Question> = of_login.filter_map(question).collect();
+                return Next::Ask(identity, decisions, questions.into_iter().collect());
+            }
+            _ if matches!(first.kind, Kind::Last | Kind::Will { is_outdated: true, .. }) => false,
+            _ => return Next::Wait,
+        };
+        self.pending.pop(key).map_or(Next::Finish, |publication| Next::Settle(publication, is_allowed))
     }
 }

@@ -1,12 +1,17 @@
 //! Finds the subscriptions and queued messages that a session may no longer have.
 
-use brokerd_access::auth::{Question, Recheck};
+use crate::worker::parts::authorizer::MAX_FILTERS;
+use brokerd_access::auth::{Action, Decisions, Known, Question, Recheck};
+use mqtt::packet::SubscriptionOptions;
 use mqtt::session::Granted;
-use mqtt::topic;
 use mqtt::trie::Trie;
+use mqtt::{Qos, Time, topic};
 use platform::hash::HashSet;
 
-use crate::worker::shard::authorize::MAX_FILTERS;
+use crate::worker::parts::authorizer::reviews::Priority;
+use crate::worker::parts::authorizer::{Authorizer, without_exclusive};
+use crate::worker::sessions::entry::Entry;
+use crate::worker::sessions::table::Sessions;
 
 #[derive(Default)]
 pub(crate) struct Findings {
@@ -20,7 +25,7 @@ pub(crate) struct Findings {
 
 impl Findings {
     /// Notes an open decision. Returns whether the result is a denial.
-    pub(crate) fn note(&mut self, result: Recheck) -> bool {
+    fn note(&mut self, result: Recheck) -> bool {
         match result {
             Recheck::Deny => return true,
             Recheck::Ask(question) if self.questions.len() < MAX_FILTERS => drop(self.questions.insert(question)),
@@ -36,10 +41,10 @@ impl Findings {
     }
 }
 
-pub(crate) struct Filters(Trie<()>);
+struct Filters(Trie<()>);
 
 impl Filters {
-    pub(crate) fn of<'a>(subscriptions: impl Iterator<Item = &'a Granted>) -> Self {
+    fn of<'a>(subscriptions: impl Iterator<Item = &'a Granted>) -> Self {
         let mut trie = Trie::default();
         for filter in subscriptions.map(Granted::plain) {
             trie.insert(&topic::parse_share(filter).map_or(filter, |(_, inner)| inner).into(), ());
@@ -47,9 +52,140 @@ impl Filters {
         Self(trie)
     }
 
-    pub(crate) fn bring(&self, topic: &str) -> bool {
+    fn bring(&self, topic: &str) -> bool {
         let mut has_match = false;
         self.0.matches(topic, |()| has_match = true);
         has_match
     }
 }
+
+/// The subscriptions that a worker reviews in a second as a routine, and the sessions among which it looks for them.
+const ROUTINE_QUESTIONS: usize = 100;
+const ROUTINE_SLOTS: u32 = 4096;
+
+pub(crate) fn priority(entry: &Entry) -> Priority {
+    match entry.conn {
+        None => Priority::Offline,
+        Some(_) if entry.session.is_on_hold() || !entry.postponed().is_empty() => Priority::Waiting,
+        Some(_) => Priority::Connected,
+    }
+}
+
+/// `offline` has the answers about a session without a connection.
+fn known<'a>(entry: &'a Entry, offline: Option<&'a Decisions>, now: Time) -> Known<'a> {
+    offline.map_or_else(|| Known::at(entry.decisions(), now), Known::any)
+}
+
+impl Authorizer {
+    /// Schedules the next connected clients, because a backend does not announce its changes. Call it once a second.
+    /// Returns false if no routine review is due.
+    pub(crate) fn add_routine_reviews(&mut self, sessions: &Sessions, now: Time) -> bool {
+        let Some(from) = self.policy.review_interval().and_then(|it| self.reviews.routine(now, it)) else {
+            return false;
+        };
+        let (mut slot, mut questions) = (from, 0);
+        while slot < sessions.places().min(from + ROUTINE_SLOTS) && questions < ROUTINE_QUESTIONS {
+            let is_due = |entry: &&Entry| entry.conn.is_some() && !self.policy.has_fresh_answers(&entry.identity);
+            let subscriptions = sessions.at(slot).filter(is_due).map_or(0, |it| it.session.subscriptions().count());
+            if subscriptions > 0 {
+                self.reviews.add(slot, Priority::Connected);
+            }
+            (slot, questions) = (slot + 1, questions + subscriptions);
+        }
+        self.reviews.continue_routine_at((slot < sessions.places()).then_some(slot));
+        true
+    }
+
+    /// Removes the denied subscriptions from a session, and returns them.
+    pub(crate) fn revoke_subscriptions(
+        &self,
+        entry: &mut Entry,
+        offline: Option<&Decisions>,
+        now: Time,
+        findings: &mut Findings,
+    ) -> Vec<Granted> {
+        // Only the store knows which of these messages belong to a group. The other members must get them, so such a
+        // subscription ends when its client returns.
+        let is_unloaded = entry.conn.is_none() && entry.session.waiting(0).any(|(.., body)| body.is_none());
+        let (known, mut denied, mut causes) = (known(entry, offline, now), Vec::new(), Vec::new());
+        for granted in entry.session.subscriptions().filter(|granted| !(is_unloaded && granted.is_shared())) {
+            let check = entry.check(Action::Subscribe(granted.plain()), granted.options.qos, false);
+            if findings.note(self.policy.recheck(&check, known)) {
+                denied.push(granted.clone());
+                causes.push(self.policy.cause(&check, known));
+            }
+        }
+        for (granted, cause) in denied.iter().zip(causes) {
+            entry.session.forget_subscription(&granted.filter);
+            entry.history.refused("subscribe", topic::abbreviate_queue(&granted.filter), "revoked", &cause);
+        }
+        denied
+    }
+
+    /// The topics of queued messages that the client may not get. A message stays if a remaining subscription matches it,
+    /// even if the client could not subscribe to that exact topic. One that came by a `denied` subscription goes with it.
+    /// Sources are asked about those of subscriptions that ended earlier.
+    pub(crate) fn forbidden_topics(
+        &self,
+        entry: &Entry,
+        offline: Option<&Decisions>,
+        denied: &[Granted],
+        now: Time,
+        findings: &mut Findings,
+    ) -> HashSet<Box<str>> {
+        let queued = entry.session.waiting(0).filter(|(_, id, _)| id.is_none());
+        let topics: HashSet<&str> = queued.filter_map(|(.., body)| Some(body?.message.topic())).collect();
+        if topics.is_empty() {
+            return HashSet::default();
+        }
+        let (remaining, denied) = (Filters::of(entry.session.subscriptions()), Filters::of(denied.iter()));
+        let is_denied = |topic: &&str| {
+            let check = entry.check(Action::Subscribe(topic), Qos::AtMostOnce, false);
+            match self.policy.recheck(&check, known(entry, offline, now)) {
+                Recheck::Allow => false,
+                result => denied.bring(topic) || findings.note(result),
+            }
+        };
+        topics.into_iter().filter(|topic| !remaining.bring(topic)).filter(is_denied).map(Into::into).collect()
+    }
+
+    /// Returns whether the will is denied. A will is also checked when it is due. But a stopping node cannot ask then, and
+    /// another node may lack the client's login.
+    pub(crate) fn review_will(
+        &self,
+        entry: &mut Entry,
+        offline: Option<&Decisions>,
+        now: Time,
+        findings: &mut Findings,
+    ) -> bool {
+        let is_open = self.policy.has_authorizers() && !self.policy.is_confirmed(&entry.identity);
+        if !is_open && !entry.identity.is_external() {
+            return false;
+        }
+        let result = entry.session.will().map(|will| &will.message).map_or(Recheck::Allow, |will| {
+            self.policy
+                .recheck(&entry.check(Action::Publish(will.topic()), will.qos, will.retain), known(entry, offline, now))
+        });
+        if is_open && matches!(result, Recheck::Allow) {
+            self.policy.confirm(&mut entry.identity);
+        }
+        (is_open || matches!(result, Recheck::Deny)) && findings.note(result)
+    }
+
+    /// Splits the postponed automatic subscriptions into those that the sources have decided, and the others.
+    pub(crate) fn decide_postponed(
+        &self,
+        entry: &Entry,
+        max_qos: Qos,
+        now: Time,
+        findings: &mut Findings,
+    ) -> (Vec<Wanted>, Vec<Wanted>) {
+        entry.postponed().iter().cloned().partition(|(filter, options)| {
+            let check = entry.check(Action::Subscribe(without_exclusive(filter)), options.qos.min(max_qos), false);
+            let result = self.policy.recheck(&check, known(entry, None, now));
+            matches!(result, Recheck::Allow) || findings.note(result)
+        })
+    }
+}
+
+pub(crate) type Wanted = (String, SubscriptionOptions);

@@ -30,9 +30,9 @@ pub(crate) struct Reviews {
     failed: BTreeSet<(u32, Priority)>,
     /// The slot from which failed reviews are repeated, so that all get their turn.
     next_retry: u32,
-    pub(crate) has_timer: bool,
+    has_timer: bool,
     /// The next slot of the routine pass over all sessions, if one is under way.
-    pub(crate) next_routine: Option<u32>,
+    next_routine: Option<u32>,
     routine_began: Time,
 }
 
@@ -47,6 +47,10 @@ impl Reviews {
             (self.next_routine, self.routine_began) = (Some(0), now);
         }
         self.next_routine.filter(|_| self.due.len() + self.failed.len() < MAX_BACKLOG)
+    }
+
+    pub(super) const fn continue_routine_at(&mut self, slot: Option<u32>) {
+        self.next_routine = slot;
     }
 
     /// A running review may have asked before a change, so the next one of its session follows it.
@@ -70,11 +74,13 @@ impl Reviews {
         self.failed.insert((slot, priority));
     }
 
-    pub(crate) fn has_failed(&self) -> bool {
-        !self.failed.is_empty()
+    /// Returns whether the caller must start the timer that calls [`Self::retry`].
+    pub(crate) fn needs_timer(&mut self) -> bool {
+        !self.failed.is_empty() && !std::mem::replace(&mut self.has_timer, true)
     }
 
     pub(crate) fn retry(&mut self) {
+        self.has_timer = false;
         self.retry_some(RETRIES);
     }
 

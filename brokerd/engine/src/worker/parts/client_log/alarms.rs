@@ -8,14 +8,13 @@ use brokerd_base::alarms::{Description, Repeated, named};
 use tokio::time::Instant;
 
 use crate::listener::Connected;
-use crate::worker::parts::client_log::{ANOTHERS, Caller, WILL_DENIED};
+use crate::worker::parts::client_log::{ANOTHERS, Caller, ClientLog, WILL_DENIED};
 use crate::worker::sessions::table::SessionHandle;
-use crate::worker::shard::Shard;
 
 const SHOWN: usize = 100;
 const NOBODY: &str = "no user name";
 
-impl Shard {
+impl ClientLog<'_> {
     pub(crate) fn report_wrong_login(&self, caller: Caller<'_>, reason: &str) {
         let Caller { listener, peer, client, user, .. } = caller;
         let from = listener.peername(peer);
@@ -89,7 +88,7 @@ impl Shard {
             };
             let user = entry.username().map_or_else(String::new, |user| format!(" (user `{}`)", short(user)));
             let known = entry.decisions().map_or_else(Known::default, Known::any);
-            let Remedy { what, next } = self.rules.remedy_for(&entry.check(action, qos, retain), known);
+            let Remedy { what, next } = self.policy.remedy_for(&entry.check(action, qos, retain), known);
             let statement = format!(
                 "client `{}`{user} repeatedly tries to {verb} to `{}` without permission",
                 short(id),
@@ -183,7 +182,7 @@ impl Shard {
     }
 }
 
-pub(crate) fn short(text: &str) -> &str {
+fn short(text: &str) -> &str {
     text.char_indices().nth(SHOWN).map_or(text, |(end, _)| &text[..end])
 }
 

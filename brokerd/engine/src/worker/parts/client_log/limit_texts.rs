@@ -7,8 +7,8 @@ use mqtt::packet::{Connect, Packet};
 use mqtt::{ReasonCode, Version, codec, topic};
 
 use crate::listener::Listener;
+use crate::worker::parts::client_log::ClientLog;
 use crate::worker::settings::Settings;
-use crate::worker::shard::Shard;
 
 /// For decoding a packet that was refused because of a limit.
 const BOUNDLESS: Limits = Limits {
@@ -19,7 +19,7 @@ const BOUNDLESS: Limits = Limits {
     max_user_properties: usize::MAX,
 };
 
-impl Shard {
+impl ClientLog<'_> {
     pub(crate) fn subscription_limit(&self, slot: u32, reason: ReasonCode) -> Option<String> {
         let settings = &self.shared.settings;
         if reason != ReasonCode::QuotaExceeded {
@@ -34,16 +34,6 @@ impl Shard {
         let is_exclusive = settings.server.capabilities.exclusive;
         let what = format!("{count} subscriptions with too many bytes");
         (!is_exclusive).then(|| allows(&what, "mqtt.max_subscription_bytes", bytes as u64))
-    }
-
-    pub(crate) fn delayed_limit(&self, size: usize) -> String {
-        let (held, limits) = (&self.shared.delayed, self.shared.settings.delayed);
-        if held.messages() >= limits.messages {
-            let what = format!("{} messages are delayed", held.messages());
-            return allows(&what, "mqtt.max_delayed", limits.messages as u64);
-        }
-        let what = format!("{} bytes are delayed, one more message has {size}", held.bytes());
-        allows(&what, "mqtt.max_delayed_bytes", limits.bytes as u64)
     }
 
     pub(crate) fn queue_limit(&self, slot: u32) -> String {
@@ -66,7 +56,7 @@ impl Shard {
     }
 }
 
-fn allows(what: &str, key: &str, most: impl Into<u64>) -> String {
+pub(crate) fn allows(what: &str, key: &str, most: impl Into<u64>) -> String {
     format!("{what}, and `{key}` allows {}", most.into())
 }
 

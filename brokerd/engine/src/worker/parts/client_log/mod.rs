@@ -9,15 +9,17 @@ pub(crate) mod refusal;
 use std::fmt::Display;
 use std::net::SocketAddr;
 
+use brokerd_access::auth::Rules;
 use brokerd_base::time::wall_millis;
 use brokerd_base::trace;
-use brokerd_base::trace::About;
 use mqtt::packet::Connect;
-use mqtt::session::Closing;
+use mqtt::session::{Closing, SessionLimits};
 use tracing::Level;
 
 use crate::listener::{Connected, Listener};
-use crate::worker::shard::Shard;
+use crate::worker::parts::tracer::Tracer;
+use crate::worker::sessions::table::Sessions;
+use crate::worker::shared::Shared;
 
 /// The log target for normal connections and disconnections: `log.filter = "info,brokerd::clients=debug"`.
 const CLIENTS: &str = "brokerd::clients";
@@ -29,55 +31,25 @@ pub(crate) const ANOTHERS: &str = "another user has a session of this client id"
 pub(crate) const REVOKED: &str = "its certificate or its CA was revoked";
 pub(crate) const WILL_DENIED: &str = "not authorized to publish the will";
 
-#[derive(Clone, Copy)]
-pub(crate) struct Caller<'a> {
-    pub(crate) listener: &'a Listener,
-    pub(crate) peer: SocketAddr,
-    pub(crate) client: Option<&'a str>,
-    pub(crate) user: Option<&'a str>,
-    /// Details for the log that the client must not learn.
-    pub(crate) cause: Option<&'a str>,
+/// Everything that the log lines and alarms about clients need.
+pub(crate) struct ClientLog<'a> {
+    pub(crate) sessions: &'a Sessions,
+    pub(crate) shared: &'a Shared,
+    pub(crate) limits: &'a SessionLimits,
+    pub(crate) policy: &'a Rules,
+    pub(crate) tracer: &'a Tracer,
 }
 
-impl<'a> Caller<'a> {
-    /// A client that has not sent a CONNECT yet.
-    pub(crate) const fn at(listener: &'a Listener, peer: SocketAddr) -> Self {
-        Self { listener, peer, client: None, user: None, cause: None }
+impl<'a> ClientLog<'a> {
+    pub(crate) fn connecting(&self, connected: &Connected, connect: &Connect<'_>) {
+        if self.tracer.is_on() {
+            self.tracer.connect_received(connected, connect);
+        }
     }
 
-    pub(crate) fn of(connected: &'a Connected, client: &'a str, user: Option<&'a str>) -> Self {
-        Self { client: Some(client), user, ..Self::at(connected.through(), connected.peer()) }
-    }
-}
-
-impl Shard {
-    #[cold]
-    pub(crate) fn trace_connect(&self, connected: &Connected, connect: &Connect<'_>) {
-        let client = Some(connect.client_id).filter(|id| !id.is_empty());
-        let about = About { client, user: connect.username, ip: Some(connected.peer().ip()), ..About::default() };
-        self.watching.traces.tell(&about, "received", |fields| {
-            trace::connect(connect, fields);
-            fields.text("peer", connected.peername());
-            fields.text("listener", connected.listener());
-        });
-    }
-
-    #[cold]
-    pub(crate) fn trace_refused(&self, caller: Caller<'_>, reason: &dyn Display) {
-        let Caller { listener, peer, client, user, cause } = caller;
-        let about = About { client, user, ip: Some(peer.ip()), ..About::default() };
-        self.watching.traces.tell(&about, "refused", |fields| {
-            fields.text("reason", reason.to_string());
-            fields.text_if("cause", cause);
-            fields.text_if("user", user);
-            fields.text("peer", listener.peername(peer));
-            fields.text("listener", listener.id());
-        });
-    }
-
-    pub(crate) fn log_connected(&self, slot: u32, session_present: bool) {
+    pub(crate) fn connected(&self, slot: u32, session_present: bool) {
         let is_logged = tracing::enabled!(target: CLIENTS, Level::DEBUG);
-        if !is_logged && !self.watching.traces.are_on() {
+        if !is_logged && !self.tracer.is_on() {
             return;
         }
         let Some(entry) = self.sessions.at(slot) else { return };
@@ -87,7 +59,7 @@ impl Shard {
         if is_logged {
             tracing::debug!(target: CLIENTS, client, user, peer, listener, session_present, waiting, "client connected");
         }
-        self.trace(slot, "connected", None, |fields| {
+        self.tracer.event(self.sessions, slot, "connected", None, |fields| {
             fields.text_if("user", user);
             fields.text("peer", &*peer);
             fields.text("listener", &*listener);
@@ -96,9 +68,9 @@ impl Shard {
         });
     }
 
-    pub(crate) fn log_disconnected(&self, slot: u32, closing: Closing) {
+    pub(crate) fn disconnected(&self, slot: u32, closing: Closing) {
         let is_logged = tracing::enabled!(target: CLIENTS, Level::DEBUG);
-        if !is_logged && !self.watching.traces.are_on() {
+        if !is_logged && !self.tracer.is_on() {
             return;
         }
         let Some(entry) = self.sessions.at(slot) else { return };
@@ -110,7 +82,7 @@ impl Shard {
         if is_logged {
             tracing::debug!(target: CLIENTS, client, user, peer, listener, by, reason, seconds, "client disconnected");
         }
-        self.trace(slot, "closed", None, |fields| {
+        self.tracer.event(self.sessions, slot, "closed", None, |fields| {
             fields.text("by", by);
             fields.text("reason", &*reason);
             fields.number("seconds", seconds);
@@ -119,10 +91,10 @@ impl Shard {
     }
 
     #[cold]
-    pub(crate) fn log_denied(&self, slot: u32, action: &str, topic: &str, result: &str, cause: &str) {
+    pub(crate) fn denied(&self, slot: u32, action: &str, topic: &str, result: &str, cause: &str) {
         let reason = mqtt::ReasonCode::NotAuthorized.text();
-        if self.watching.traces.are_on() {
-            self.trace(slot, "denied", Some(topic), |fields| {
+        if self.tracer.is_on() {
+            self.tracer.event(self.sessions, slot, "denied", Some(topic), |fields| {
                 fields.text("action", action);
                 fields.text("reason", reason);
                 fields.text("result", result);
@@ -149,9 +121,9 @@ impl Shard {
 
     /// A request of a connected client exceeded a limit. `limit_texts` supplies the text.
     #[cold]
-    pub(crate) fn log_limit_exceeded(&self, slot: u32, what: &str, limit: &str) {
-        if self.watching.traces.are_on() {
-            self.trace(slot, "limit", None, |fields| fields.text("reason", limit));
+    pub(crate) fn limit_exceeded(&self, slot: u32, what: &str, limit: &str) {
+        if self.tracer.is_on() {
+            self.tracer.event(self.sessions, slot, "limit", None, |fields| fields.text("reason", limit));
         }
         let Some(caller) = self.caller(slot) else { return };
         self.report_limit(caller, limit);
@@ -163,7 +135,7 @@ impl Shard {
 
     /// The node has reached a limit. `limit_texts` supplies the text.
     #[cold]
-    pub(crate) fn log_node_limit(&self, subject: &str, limit: &str) {
+    pub(crate) fn node_limit(&self, subject: &str, limit: &str) {
         self.report_node_limit(subject, limit);
         let Some(unsaid) = self.shared.refusals.losing.allows(self.shared.now()) else { return };
         tracing::info!(reason = limit, unsaid, "refusing more {subject}");
@@ -171,7 +143,7 @@ impl Shard {
 
     /// Logs a takeover soon after the client connected. Two clients with the same id disconnect each other again and
     /// again.
-    pub(crate) fn log_takeover(&self, slot: u32) {
+    pub(crate) fn takeover(&self, slot: u32) {
         let since = self.sessions.at(slot).map_or(0, |entry| entry.history.since());
         let lasted = wall_millis().saturating_sub(since);
         if lasted >= SOON {
@@ -186,12 +158,9 @@ impl Shard {
 
     /// Logs messages lost to a full queue: a client's first, tenth, hundredth, and so on.
     #[cold]
-    pub(crate) fn log_lost_messages(&mut self, slot: u32) {
-        let (all, told) =
-            (self.out.tally.queue_full, std::mem::replace(&mut self.turn.told_full, self.out.tally.queue_full));
+    pub(crate) fn lost_messages(&self, slot: u32, count: u64) {
         let Some(entry) = self.sessions.at(slot) else { return };
-        self.turn.loser = Some(entry.handle(slot));
-        let (dropped, before) = (entry.history.dropped(), entry.history.dropped().saturating_sub(all - told));
+        let (dropped, before) = (entry.history.dropped(), entry.history.dropped().saturating_sub(count));
         if dropped.checked_ilog10() == before.checked_ilog10() {
             return;
         }
@@ -202,27 +171,41 @@ impl Shard {
         tracing::info!(client, user, connected, dropped, waiting, reason, limit, unsaid, "a client loses messages");
     }
 
-    pub(crate) fn caller(&self, slot: u32) -> Option<Caller<'_>> {
+    pub(crate) fn caller(&self, slot: u32) -> Option<Caller<'a>> {
         let entry = self.sessions.at(slot)?;
         Some(Caller::of(&entry.conn.as_ref()?.connected, entry.session.client_id(), entry.username()))
     }
 
-    pub(crate) fn log_closed_client(&self, slot: u32, reason: &dyn Display) {
+    pub(crate) fn closed(&self, slot: u32, reason: &dyn Display) {
         if let Some(caller) = self.caller(slot) {
-            self.tell("a client is closed", caller, reason);
+            self.write("a client is closed", caller, reason);
         }
     }
 
     /// Logs a client's refusal or disconnection, within the rate limit. Text from clients goes into quoted fields. So
     /// it cannot forge log lines or send control characters to a terminal.
-    pub(crate) fn tell(&self, what: &str, caller: Caller<'_>, reason: &dyn Display) {
-        if what == REFUSED && self.watching.traces.are_on() {
-            self.trace_refused(caller, reason);
+    pub(crate) fn write(&self, what: &str, caller: Caller<'_>, reason: &dyn Display) {
+        if what == REFUSED && self.tracer.is_on() {
+            self.tracer.refused(caller, reason);
         }
         let Some(unsaid) = self.shared.refusals.refused.allows(self.shared.now()) else { return };
         let Caller { listener, peer, client, user, cause } = caller;
         let (peer, listener, reason) = (listener.peername(peer), listener.id(), reason.to_string());
         tracing::info!(client, user, peer, listener, reason, cause, unsaid, "{what}");
+    }
+
+    /// Logs what a session has, for those who look for a message.
+    pub(crate) fn session_state(&self, slot: u32, what: &'static str) {
+        let Some(entry) = self.sessions.at(slot) else { return };
+        let (in_flight, _, queued, _) = entry.session.depths();
+        tracing::debug!(client = &**entry.session.client_id(), epoch = entry.epoch.0, in_flight, queued, "{what}");
+    }
+
+    #[cold]
+    pub(crate) fn queue_refuses(&self, client: &str, waiting: usize) {
+        if let Some(unsaid) = self.shared.refusals.losing.allows(self.shared.now()) {
+            tracing::warn!(client, waiting, unsaid, "a queue is full, and its publishers are refused");
+        }
     }
 }
 
@@ -235,5 +218,26 @@ pub(crate) fn ending(closing: Closing) -> (&'static str, String) {
         Closing::Server(reason) => ("node", reason.text().to_owned()),
         Closing::Redirected => ("node", "the client must connect to another node".to_owned()),
         Closing::Lost => ("network", "the connection was lost without a DISCONNECT".to_owned()),
+    }
+}
+
+#[derive(Clone, Copy)]
+pub(crate) struct Caller<'a> {
+    pub(crate) listener: &'a Listener,
+    pub(crate) peer: SocketAddr,
+    pub(crate) client: Option<&'a str>,
+    pub(crate) user: Option<&'a str>,
+    /// Details for the log that the client must not learn.
+    pub(crate) cause: Option<&'a str>,
+}
+
+impl<'a> Caller<'a> {
+    /// A client that has not sent a CONNECT yet.
+    pub(crate) const fn at(listener: &'a Listener, peer: SocketAddr) -> Self {
+        Self { listener, peer, client: None, user: None, cause: None }
+    }
+
+    pub(crate) fn of(connected: &'a Connected, client: &'a str, user: Option<&'a str>) -> Self {
+        Self { client: Some(client), user, ..Self::at(connected.through(), connected.peer()) }
     }
 }

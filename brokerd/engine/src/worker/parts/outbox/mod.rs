@@ -1,15 +1,22 @@
-//! The state of a worker's outbox. `deliver::outbox` commits and routes its rows.
+//! The outbox of a worker, in a cluster with replicas. A message that must arrive exactly once is committed here first,
+//! together with its cause: the packet identifier of its publisher, the end of a will's delay, or its removal from a
+//! queue. After a failure, the next owner of the store routes it again, and receivers recognize its identity.
+//!
+//! Other messages at QoS 1 pass through without a commit, if they have to wait for earlier ones or for the cluster.
 
 pub(crate) mod proofs;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use brokerd_base::registry::Replayed;
-use brokerd_base::router::{ForGroup, Ticket};
+use brokerd_base::registry::{Audience, Replayed, is_delayed, is_from_outbox, is_sent_once, outbox_id};
+use brokerd_base::router::{Chosen, ForGroup, Ticket};
+use brokerd_base::time::Reading;
 use mqtt::message::SharedMessage;
+use mqtt::{MessageId, Qos};
+use store::{Groups, Note, NoteKey, Op, Unsettled};
 
-use crate::worker::parts::outbox::proofs::Proofs;
+use crate::worker::journal::records;
 use crate::worker::sessions::table::SessionHandle;
 
 /// The limit for waiting messages, and the one for messages that offline stores have missed.
@@ -40,6 +47,9 @@ type Missed = (Replayed, Vec<Arc<str>>);
 
 #[derive(Default)]
 pub(crate) struct Outbox {
+    /// This process and this worker, which are part of each row's identity.
+    origin: u64,
+    worker: u16,
     /// In the order in which they are routed.
     waiting: VecDeque<Row>,
     /// Of the waiting and the parked messages.
@@ -53,10 +63,13 @@ pub(crate) struct Outbox {
     stored: BTreeMap<u64, bool>,
     /// Settled rows, by the batch that deletes them.
     deleting: VecDeque<(u64, u64)>,
-    pub(crate) proofs: Proofs,
 }
 
 impl Outbox {
+    pub(crate) fn new(origin: u64, worker: u16) -> Self {
+        Self { origin, worker, ..Self::default() }
+    }
+
     pub(crate) fn has_waiting(&self) -> bool {
         !self.waiting.is_empty()
     }
@@ -107,18 +120,35 @@ impl Outbox {
         self.waiting.extend(self.parked.extract_if(.., |(member, _)| has_moved(*member)).map(|(_, row)| row));
     }
 
-    /// Returns the number for a row that is about to be stored.
-    pub(crate) fn open_row(&mut self, is_for_all: bool) -> u64 {
+    /// Gives a message its identity. Returns its row, and the change that `batch` has to store.
+    pub(crate) fn store(
+        &mut self,
+        message: &SharedMessage,
+        receivers: Receivers,
+        batch: u64,
+        clock: Reading,
+    ) -> (Row, Op) {
         self.last += 1;
-        self.stored.insert(self.last, is_for_all);
-        self.last
+        self.stored.insert(self.last, !matches!(receivers, Receivers::Group(_)));
+        let mut message = (**message).clone();
+        message.id = outbox_id(self.origin, self.worker, self.last);
+        let (expires_at, message) = (records::expiry(&message, clock), Arc::new(message));
+        let (retained_at, publisher, group) = match &receivers {
+            Receivers::All { retained_at, publisher, .. } => (*retained_at, publisher.unwrap_or(0), None),
+            Receivers::Group(for_group) => (0, for_group.key, Some((*for_group.group).into())),
+            Receivers::Peers => (0, 0, None),
+        };
+
+        let unsettled = Unsettled { message: message.clone(), expires_at, retained_at, publisher, group };
+        (Row { message, receivers, batch: Some(batch) }, Op::PutNote(Box::new(Note::Outbox(unsettled))))
     }
 
-    /// Returns whether `batch` has to delete the row. The row stays open until that batch is committed.
-    pub(crate) fn settle(&mut self, number: u64, batch: u64) -> bool {
-        let is_stored = self.stored.contains_key(&number);
-        self.deleting.extend(is_stored.then_some((batch, number)));
-        is_stored
+    /// Returns the deletion that `batch` has to store, if any. The row stays open until that batch is committed.
+    pub(crate) fn settle(&mut self, id: MessageId, batch: u64) -> Option<Op> {
+        (is_from_outbox(id) && self.stored.contains_key(&id.sequence)).then(|| {
+            self.deleting.push_back((batch, id.sequence));
+            Op::DropNote(NoteKey::Outbox(id))
+        })
     }
 
     pub(crate) fn close_deleted(&mut self, is_committed: impl Fn(u64) -> bool) {
@@ -131,8 +161,8 @@ impl Outbox {
         self.last
     }
 
-    pub(crate) fn open_rows(&self) -> impl Iterator<Item = u64> {
-        self.stored.keys().copied()
+    pub(crate) fn open_rows(&self) -> Vec<MessageId> {
+        self.stored.keys().map(|number| outbox_id(self.origin, self.worker, *number)).collect()
     }
 
     /// Whether a row for all subscribers is open, with a number up to `last`.
@@ -145,14 +175,30 @@ impl Outbox {
         self.stored.first_key_value().map_or(self.last + 1, |(first, _)| *first)
     }
 
-    /// Returns false at the limit.
-    pub(crate) fn keep_missed(&mut self, missed: Missed) -> bool {
-        let fits = self.missed_bytes <= MAX_BYTES;
-        if fits {
-            self.missed_bytes += missed.0.message.heap_size();
-            self.missed.push(missed);
+    /// Keeps a message for the round in which an offline store returns. Returns the change that makes it outlive this
+    /// process, or `None` at the limit.
+    pub(crate) fn keep_missed(
+        &mut self,
+        message: &SharedMessage,
+        publisher: u64,
+        served: &[Chosen],
+        clock: Reading,
+    ) -> Option<Op> {
+        if self.missed_bytes > MAX_BYTES {
+            return None;
         }
-        fits
+        let replayed = Replayed { message: message.clone(), publisher, retained_at: 0, audience: Audience::Recovered };
+        let served: Vec<Arc<str>> = served.iter().map(|chosen| chosen.group.clone()).collect();
+        self.missed_bytes += message.heap_size();
+        self.missed.push((replayed, served.clone()));
+        Some(Op::PutNote(Box::new(Note::Missed(store::Missed {
+            message: message.clone(),
+            expires_at: records::expiry(message, clock),
+            publisher,
+            is_only_for_groups: false,
+            groups: Groups::AllBut(served),
+            node: None,
+        }))))
     }
 
     pub(crate) fn take_missed(&mut self) -> Vec<Missed> {
@@ -162,8 +208,13 @@ impl Outbox {
 
     /// Leaves all rows to the next owner of the store. Their numbers are never used again.
     pub(crate) fn clear(&mut self) {
-        *self = Self { last: self.last, ..Self::default() };
+        *self = Self { last: self.last, ..Self::new(self.origin, self.worker) };
     }
+}
+
+/// Wills of clean sessions and events keep their identity instead, because a second node may send them.
+pub(crate) fn needs_commit(message: &SharedMessage) -> bool {
+    is_delayed(message.id) || message.qos == Qos::ExactlyOnce && !is_sent_once(message.id)
 }
 
 #[cfg(test)]
@@ -186,14 +237,16 @@ mod tests {
 
     #[test]
     fn floor_rises_only_with_committed_deletions() {
-        let mut outbox = Outbox::default();
-        let [first, second] = [true, false].map(|is_for_all| outbox.open_row(is_for_all));
-        assert!(outbox.settle(first, 5));
+        let (mut outbox, clock) = (Outbox::new(1, 0), Reading { now: mqtt::Time(0), wall: 0 });
+        let store = |outbox: &mut Outbox, to| outbox.store(&row(None, 1).message, to, 4, clock).0.message.id;
+        let first = store(&mut outbox, Receivers::All { retained_at: 0, from: None, publisher: None, ticket: None });
+        let second = store(&mut outbox, Receivers::Group(ForGroup { group: "g".into(), key: 0, hops: 0, floor: 0 }));
+        assert!(outbox.settle(first, 5).is_some());
         outbox.close_deleted(|batch| batch < 5);
-        assert_eq!((outbox.floor(), outbox.has_open_for_all(second)), (first, true));
+        assert_eq!((outbox.floor(), outbox.has_open_for_all(second.sequence)), (first.sequence, true));
         outbox.close_deleted(|_| true);
-        assert_eq!((outbox.floor(), outbox.has_open_for_all(second)), (second, false));
+        assert_eq!((outbox.open_rows(), outbox.has_open_for_all(second.sequence)), (vec![second], false));
         outbox.clear();
-        assert!(!outbox.settle(second, 6) && outbox.open_row(true) > second);
+        assert!(outbox.settle(second, 6).is_none() && store(&mut outbox, Receivers::Peers) > second);
     }
 }

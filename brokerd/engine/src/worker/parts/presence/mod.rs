@@ -5,9 +5,16 @@ pub(crate) mod order;
 
 use std::sync::Arc;
 
-use brokerd_base::registry::{ClientEvent, Epoch};
-use mqtt::session::Closing;
-use mqtt::{Message, Qos, ReasonCode};
+use brokerd_base::metrics::Counters;
+use brokerd_base::registry::{ClientEvent, Epoch, EventDetails, LastWill, event_id, held_event, order_text};
+use brokerd_base::time::wall_millis;
+use brokerd_config::HIDDEN_EVENTS;
+use mqtt::session::{Closing, Will};
+use mqtt::{Message, MessageId, Qos, ReasonCode};
+
+use crate::worker::parts::client_log::ending;
+use crate::worker::parts::presence::order::EventOrder;
+use crate::worker::sessions::entry::Entry;
 
 /// Seconds in which a client of a failed node can connect again, so that nobody learns that it was gone.
 pub(crate) const RETURN: u32 = 3;
@@ -16,10 +23,10 @@ pub(crate) const NODE_FAILED: &str = "its node failed";
 /// UTF-8 text, as a property of MQTT 5.0.
 const IS_TEXT: [u8; 2] = [1, 1];
 /// The most bytes of filters in one event. The rest follows in the next one.
-pub(crate) const FILTERS: usize = 64 << 10;
+const FILTERS: usize = 64 << 10;
 
 /// Why a connection has ended, in the words of EMQX.
-pub(crate) fn disconnect_cause(closing: Closing, is_discarding: bool) -> String {
+fn disconnect_cause(closing: Closing, is_discarding: bool) -> String {
     let cause = match closing {
         Closing::Normal => "normal",
         Closing::WithWill => "disconnect_with_will_message",
@@ -40,7 +47,7 @@ pub(crate) fn disconnect_cause(closing: Closing, is_discarding: bool) -> String 
     cause.to_owned()
 }
 
-pub(crate) fn event_message(event: &ClientEvent, topic: &str) -> Message {
+fn event_message(event: &ClientEvent, topic: &str) -> Message {
     let mut message = Message::new(topic, &IS_TEXT, &event.to_json());
     message.qos = Qos::AtLeastOnce;
     message
@@ -49,9 +56,186 @@ pub(crate) fn event_message(event: &ClientEvent, topic: &str) -> Message {
 /// The client ids, and the connections that have ended.
 pub(crate) type Former = Vec<(Arc<str>, Epoch)>;
 
-/// Finds the clients without a saved end of their connection.
-pub(crate) fn connected_before(sessions: &[store::SessionHead]) -> Former {
-    let was_connected = |head: &&store::SessionHead| head.record.as_ref().is_some_and(|it| it.detached_at.is_none());
-    let former = sessions.iter().filter(was_connected);
-    former.map(|head| ((*head.client_id).into(), Epoch(head.epoch))).collect()
+pub(crate) struct PresenceEvents {
+    node: Arc<str>,
+    /// Stays true after the last event rule is removed, because other nodes hold the last events of the connected clients.
+    is_on: bool,
+    /// Whether a clean start is closing the earlier connection of its client.
+    is_discarding: bool,
+    last_number: u64,
+    order: EventOrder,
+    /// The connections that restored sessions had. Their last events wait for the end of the start or import.
+    interrupted: Former,
+}
+
+impl PresenceEvents {
+    pub(crate) fn new(node: Arc<str>) -> Self {
+        let (order, interrupted) = <_>::default();
+        Self { node, is_on: false, is_discarding: false, last_number: 0, order, interrupted }
+    }
+
+    pub(crate) const fn is_on(&self) -> bool {
+        self.is_on
+    }
+
+    pub(crate) const fn turn_on_if(&mut self, is_needed: bool) {
+        self.is_on |= is_needed;
+    }
+
+    pub(crate) const fn set_discarding(&mut self, is_discarding: bool) {
+        self.is_discarding = is_discarding;
+    }
+
+    /// See [`EventOrder::admits`].
+    #[inline]
+    pub(crate) fn admits(&mut self, id: MessageId, counters: &Counters) -> bool {
+        self.order.admits(id, counters)
+    }
+
+    pub(crate) const fn next_number(&mut self) -> u64 {
+        self.last_number += 1;
+        self.last_number
+    }
+
+    /// Remembers the clients without a saved end of their connection.
+    pub(crate) fn add_interrupted(&mut self, sessions: &[store::SessionHead]) {
+        let connected = sessions.iter().filter(|head| head.record.as_ref().is_some_and(|it| it.detached_at.is_none()));
+        self.interrupted.extend(connected.map(|head| ((*head.client_id).into(), Epoch(head.epoch))));
+    }
+
+    /// Takes up to `limit` of them, and returns whether more are left.
+    pub(crate) fn take_interrupted(&mut self, limit: usize) -> (Former, bool) {
+        match self.interrupted.len().saturating_sub(limit) {
+            0 => (std::mem::take(&mut self.interrupted), false),
+            rest => (self.interrupted.split_off(rest), true),
+        }
+    }
+
+    fn new_event(&self, entry: &Entry, event: &str, address: String) -> ClientEvent {
+        ClientEvent {
+            event: event.to_owned(),
+            client: entry.session.client_id().to_string(),
+            at: wall_millis(),
+            node: self.node.to_string(),
+            address,
+            user: entry.username().map(str::to_owned),
+            ..ClientEvent::default()
+        }
+    }
+
+    /// An event of a connected client, or `None` if events are off.
+    pub(crate) fn event(&self, entry: &Entry, event: &str) -> Option<ClientEvent> {
+        let conn = entry.conn.as_ref().filter(|_| self.is_on && !entry.is_bridge())?;
+        let (protocol, connected_at) = (Some(entry.protocol_level().into()), Some(entry.history.since()));
+        let details = EventDetails { protocol, connected_at, ..EventDetails::default() };
+        Some(ClientEvent { details, ..self.new_event(entry, event, conn.connected.peername()) })
+    }
+
+    pub(crate) fn connected(&self, entry: &Entry) -> Option<ClientEvent> {
+        let mut event = self.event(entry, "connected")?;
+        let (details, connection) = (&mut event.details, entry.session.connection());
+        (details.keepalive, details.is_bridge) = connection.map(|it| (it.keep_alive, it.is_bridge)).unzip();
+        (details.clean_start, details.session_expiry) = (Some(entry.clean_start), Some(entry.session.expiry()));
+        Some(event)
+    }
+
+    /// Completes an event that was made while the connection still existed.
+    pub(crate) fn disconnected(&self, mut event: ClientEvent, closing: Closing) -> ClientEvent {
+        (event.reason, event.details.cause) =
+            (Some(ending(closing).1), Some(disconnect_cause(closing, self.is_discarding)));
+        event
+    }
+
+    /// The last event of a connection that has ended with its node. `None` if the client has connected again.
+    pub(crate) fn interrupted(&self, entry: &Entry, epoch: Epoch) -> Option<ClientEvent> {
+        let event = || self.new_event(entry, "disconnected", entry.identity.ip().to_string());
+        let is_offline = entry.epoch == epoch && entry.conn.is_none() && !entry.is_bridge();
+        is_offline.then(|| ClientEvent { reason: Some(NODE_FAILED.to_owned()), ..event() })
+    }
+
+    /// The event that another node publishes if this one fails.
+    pub(crate) fn last_will(&self, entry: &Entry) -> Option<LastWill> {
+        let event = ClientEvent { reason: Some(NODE_FAILED.to_owned()), ..self.event(entry, "disconnected")? };
+        let message = event_message(&event, &event.topic());
+        mqtt::topic::valid_name(message.topic()).then(|| LastWill {
+            client_id: held_event(&event.client),
+            epoch: entry.will_epoch,
+            user: None,
+            ip: entry.identity.ip(),
+            will: Will { message, delay: RETURN, expiry: None },
+            session_expiry: u32::MAX,
+            due_in: None,
+        })
+    }
+}
+
+/// Copies of `event` that list these filters, each within the limit for one event.
+pub(crate) fn with_filters<'f>(
+    event: &ClientEvent,
+    filters: impl Iterator<Item = (&'f Arc<str>, Qos)>,
+) -> Vec<ClientEvent> {
+    let (mut events, mut bytes) = (Vec::new(), FILTERS);
+    for (filter, qos) in filters {
+        if bytes >= FILTERS {
+            events.push(event.clone());
+            bytes = 0;
+        }
+        bytes += filter.len();
+        if let Some(event) = events.last_mut() {
+            event.details.qos.push(qos as u8);
+            event.filters.push(mqtt::topic::abbreviate_queue(filter).to_owned());
+        }
+    }
+    events
+}
+
+/// The last event of a connection has no number. Only rules see an event that is not public.
+pub(crate) fn to_message(event: ClientEvent, epoch: Epoch, number: Option<u64>, is_public: bool) -> Message {
+    let (id, mut topic) = (event_id(&event.client, epoch, number.map(|number| number as u32)), event.topic());
+    if !is_public {
+        topic = topic.replacen("$presence/", HIDDEN_EVENTS, 1);
+    }
+    let mut message = event_message(&ClientEvent { order: order_text(epoch, number), ..event }, &topic);
+    message.id = id;
+    message
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+
+    use super::*;
+    use crate::worker::parts::testing;
+
+    #[test]
+    fn many_filters_are_split_over_events() {
+        let filters: Vec<Arc<str>> = ["a", "b", "c"].iter().map(|name| name.repeat(FILTERS / 2).into()).collect();
+        let events = with_filters(&ClientEvent::default(), filters.iter().map(|filter| (filter, Qos::AtLeastOnce)));
+        assert_eq!(
+            events.iter().map(|it| (it.filters.len(), it.details.qos.len())).collect::<Vec<_>>(),
+            [(2, 2), (1, 1)]
+        );
+        assert!(with_filters(&ClientEvent::default(), [].into_iter()).is_empty());
+    }
+
+    #[test]
+    fn interrupted_connection_has_an_event_until_its_client_returns() {
+        let (presence, sessions) = (PresenceEvents::new("n1".into()), testing::sessions(&["pump"]));
+        let entry = sessions.at(0).unwrap();
+        assert!(presence.interrupted(entry, Epoch(entry.epoch.0 + 1)).is_none());
+        let event = presence.interrupted(entry, entry.epoch).unwrap();
+        assert_eq!((&*event.node, event.reason.as_deref()), ("n1", Some(NODE_FAILED)));
+        assert_eq!(to_message(event.clone(), entry.epoch, None, true).topic(), "$presence/pump");
+        assert!(to_message(event, entry.epoch, None, false).topic().starts_with(HIDDEN_EVENTS));
+    }
+
+    #[test]
+    fn clean_start_is_the_cause_discarded() {
+        let (mut presence, closing) = (PresenceEvents::new("n1".into()), Closing::Server(ReasonCode::SessionTakenOver));
+        let causes = [false, true].map(|is_discarding| {
+            presence.set_discarding(is_discarding);
+            presence.disconnected(ClientEvent::default(), closing).details.cause.unwrap()
+        });
+        assert_eq!(causes, ["takenover", "discarded"]);
+    }
 }

@@ -2,16 +2,17 @@
 
 use std::collections::BTreeSet;
 
+use brokerd_base::metrics::{Counters, Metric};
 use brokerd_base::registry::is_sent_once;
 use brokerd_base::router::NodeTag;
 use mqtt::MessageId;
-use mqtt::session::CopyId;
+use mqtt::session::{CopyId, Delivery};
 use platform::hash::HashMap;
 
 use crate::worker::parts::takeover::gaps::{Gaps, MAX_RECEIVED};
 use crate::worker::parts::takeover::seen::{Noted, Seen};
 use crate::worker::parts::takeover::watermarks::Watermarks;
-use crate::worker::sessions::table::SessionHandle;
+use crate::worker::sessions::table::{SessionHandle, Sessions};
 
 /// The single ids that move with a session.
 const MAX_MOVING_IDS: usize = 8_192;
@@ -125,6 +126,54 @@ impl Arrivals {
     pub(crate) fn has_open_gap(&self, session: SessionHandle) -> bool {
         self.gaps.open_of(session).next().is_some()
     }
+
+    /// The filter of a session that has arrived recently.
+    pub(crate) fn at(&self, sessions: &Sessions, slot: u32) -> Option<&Arrival> {
+        self.get(sessions.handle(slot)?)
+    }
+
+    /// Whether a recently arrived session already has this message. Call this once for each copy.
+    pub(crate) fn is_duplicate(&mut self, session: SessionHandle, copy: CopyId, counters: &Counters) -> bool {
+        let Some(arrival) = self.get_mut(session).filter(|_| copy.0.sequence != 0) else { return false };
+        let noted = arrival.seen.note(copy);
+        counters.add(Metric::DuplicateFilterFull, u64::from(noted == Noted::Unrecorded));
+        noted == Noted::Duplicate
+    }
+
+    /// Like [`Self::is_duplicate`], but also true for a message that reached the session's previous node sooner, or that has
+    /// to wait for earlier ones.
+    // These lookups are rare, so they stay out of the loop of a fan-out.
+    #[cold]
+    #[inline(never)]
+    pub(crate) fn withholds(
+        &mut self,
+        session: SessionHandle,
+        delivery: &Delivery,
+        from: Option<u32>,
+        counters: &Counters,
+    ) -> bool {
+        self.get(session).is_some_and(|arrival| arrival.marks.has(delivery.message.id))
+            || self.gaps.intercept(session, &delivery.message, from)
+            || self.is_duplicate(session, delivery.copy_id(), counters)
+    }
+
+    /// Whether other nodes may forward messages for a subscription of this session.
+    pub(crate) fn accepts_forwarded(&self, sessions: &Sessions, slot: u32, serial: u32) -> bool {
+        let has_moved_with =
+            |it: &Arrival| sessions.at(slot).is_some_and(|entry| entry.session.is_of_first(it.serials, serial));
+        self.at(sessions, slot).is_none_or(has_moved_with)
+    }
+
+    /// Whether the session still has a subscription that moved with it and matches the topic. The client may have
+    /// unsubscribed or resubscribed since the message was routed.
+    pub(crate) fn was_subscribed(&self, sessions: &Sessions, slot: u32, topic: &str) -> bool {
+        let matches = |filter: &str| {
+            let inner = mqtt::topic::parse_share(filter).map_or(filter, |(_, inner)| inner);
+            mqtt::topic::matches(inner.strip_prefix("$exclusive/").unwrap_or(inner), topic)
+        };
+        let mut granted = sessions.at(slot).into_iter().flat_map(|entry| entry.session.subscriptions());
+        granted.any(|one| matches(&one.filter) && self.accepts_forwarded(sessions, slot, one.serial))
+    }
 }
 
 #[derive(Debug)]
@@ -184,18 +233,6 @@ impl Arrival {
     fn ids(&self, is_wanted: impl Fn(MessageId) -> bool) -> impl Iterator<Item = MessageId> {
         let ranges = self.seen.plain().filter(move |(_, last)| is_wanted(*last));
         ranges.flat_map(|(first, last)| (first..=last.sequence).map(move |sequence| MessageId { sequence, ..last }))
-    }
-
-    pub(crate) fn had_before(&self, id: MessageId) -> bool {
-        self.marks.has(id)
-    }
-
-    pub(crate) fn note(&mut self, copy: CopyId) -> Noted {
-        self.seen.note(copy)
-    }
-
-    pub(crate) const fn serials(&self) -> u32 {
-        self.serials
     }
 
     pub(crate) const fn is_collecting(&self) -> bool {

@@ -8,9 +8,6 @@ use brokerd_access::auth::Principal;
 use brokerd_base::registry::{Epoch, Holder, Owned};
 use platform::hash::HashMap;
 
-use crate::worker::parts::sent_wills::SentWills;
-use crate::worker::parts::takeover::Takeovers;
-
 #[derive(Debug, Default)]
 pub(crate) struct PendingClaims {
     ids: HashMap<Arc<str>, Pending>,
@@ -19,25 +16,6 @@ pub(crate) struct PendingClaims {
     last: u64,
     /// Those that are granted, by their numbers.
     granted: HashMap<u64, Owned>,
-}
-
-pub(crate) struct Claims {
-    pub(crate) pending: PendingClaims,
-    /// Claims for sessions of a lost node, without a connecting client.
-    pub(crate) adopting: PendingClaims,
-    pub(crate) takeovers: Takeovers,
-    pub(crate) wills: SentWills,
-}
-
-impl Claims {
-    pub(crate) fn new(workers: usize) -> Self {
-        Self {
-            pending: PendingClaims::default(),
-            adopting: PendingClaims::default(),
-            takeovers: Takeovers::new(workers),
-            wills: SentWills::default(),
-        }
-    }
 }
 
 #[derive(Debug, Default)]
@@ -51,14 +29,14 @@ struct Pending {
 
 impl PendingClaims {
     /// Returns the number of the claim.
-    pub(crate) fn begin(&mut self, client_id: &Arc<str>) -> u64 {
+    pub(super) fn begin(&mut self, client_id: &Arc<str>) -> u64 {
         self.ids.entry(client_id.clone()).or_default().claims += 1;
         self.last += 1;
         self.open.push_back(self.last);
         self.last
     }
 
-    pub(crate) fn note_grant(&mut self, number: u64, owned: Owned) {
+    pub(super) fn note_grant(&mut self, number: u64, owned: Owned) {
         self.granted.insert(number, owned);
     }
 
@@ -71,7 +49,7 @@ impl PendingClaims {
     ///
     /// A granted claim also supersedes earlier claims of this node that are still pending. Otherwise their session
     /// could start after this one has already ended, unknown to the registrar.
-    pub(crate) fn end(&mut self, client_id: &Arc<str>, number: u64, granted: Option<Epoch>) -> Epoch {
+    pub(super) fn end(&mut self, client_id: &Arc<str>, number: u64, granted: Option<Epoch>) -> Epoch {
         if let Ok(place) = self.open.binary_search(&number) {
             self.open.remove(place);
         }
@@ -99,7 +77,7 @@ impl PendingClaims {
         self.ids.get(client_id).is_some_and(|pending| pending.superseded > epoch)
     }
 
-    pub(crate) fn note_clean_start(&mut self, client_id: &str, epoch: Epoch) {
+    pub(super) fn note_clean_start(&mut self, client_id: &str, epoch: Epoch) {
         if let Some(pending) = self.ids.get_mut(client_id) {
             pending.clean_since = pending.clean_since.max(epoch);
         }
@@ -119,7 +97,7 @@ impl PendingClaims {
         self.open.front().is_some_and(|first| *first <= last)
     }
 
-    pub(crate) fn superseded(&mut self, client_id: &str, epoch: Epoch) {
+    pub(super) fn superseded(&mut self, client_id: &str, epoch: Epoch) {
         if let Some(pending) = self.ids.get_mut(client_id) {
             pending.superseded = pending.superseded.max(epoch);
         }

@@ -1,4 +1,5 @@
-//! Tracks claims and sessions that are moving between nodes. Does not move anything itself.
+//! What a worker knows about sessions that change their owner: claims of client ids, and moves to and from other nodes.
+//! The tasks in `transfer` do the moving.
 
 pub(crate) mod arrivals;
 pub(crate) mod claims;
@@ -12,14 +13,16 @@ pub(crate) mod watermarks;
 use std::sync::Arc;
 use std::time::Duration;
 
-use brokerd_base::registry::{Epoch, Fetch};
+use brokerd_base::registry::{Epoch, Fetch, Loss, Owned};
 use bytes::Bytes;
 use mqtt::Time;
 use platform::hash::HashMap;
 use tokio::time::Instant;
 
+use crate::worker::parts::takeover::claims::{By, PendingClaims};
 use crate::worker::parts::takeover::connect_queue::ConnectQueue;
 use crate::worker::parts::takeover::late_messages::LateMessages;
+use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::table::SessionHandle;
 
 /// A session that changes owners faster than they can fetch it has few of them.
@@ -28,10 +31,14 @@ const MAX_TAKERS: usize = 8;
 const MAX_UNFINISHED: usize = 1024;
 
 pub(crate) struct Takeovers {
+    /// Claims for connecting clients, and for sessions that another node gives away.
+    pending: PendingClaims,
+    /// Claims for sessions of a lost node.
+    adopting: PendingClaims,
     connect_queue: ConnectQueue,
     /// Claims without an answer. Their epochs may turn out lower than any other.
     claiming: HashMap<Arc<str>, Vec<u64>>,
-    last_claim: u64,
+
     /// The epochs under which this node is fetching each session.
     coming: HashMap<Arc<str>, Vec<Epoch>>,
     leaving: HashMap<Arc<str>, Leaving>,
@@ -71,9 +78,11 @@ struct Leaving {
 impl Takeovers {
     pub(crate) fn new(workers: usize) -> Self {
         Self {
+            pending: PendingClaims::default(),
+            adopting: PendingClaims::default(),
             connect_queue: ConnectQueue::new(workers),
             claiming: HashMap::default(),
-            last_claim: 0,
+
             coming: HashMap::default(),
             leaving: HashMap::default(),
             unfinished: HashMap::default(),
@@ -93,10 +102,6 @@ impl Takeovers {
 
     pub(crate) const fn late_mut(&mut self) -> &mut LateMessages {
         &mut self.late
-    }
-
-    pub(crate) const fn last_claim(&self) -> u64 {
-        self.last_claim
     }
 
     pub(crate) fn note_unfinished(&mut self, client_id: &Arc<str>, transfer: Unfinished) {
@@ -134,21 +139,6 @@ impl Takeovers {
     /// Whether an earlier owner on this node is still fetching the session.
     pub(crate) fn has_earlier(&self, client_id: &str, epoch: Epoch) -> bool {
         self.coming.get(client_id).is_some_and(|epochs| epochs.iter().any(|one| *one < epoch))
-    }
-
-    pub(crate) fn claims(&mut self, client_id: &Arc<str>) -> u64 {
-        self.last_claim += 1;
-        self.claiming.entry(client_id.clone()).or_default().push(self.last_claim);
-        self.last_claim
-    }
-
-    /// Notes the answer to a claim. The caller must register the grant before its next await.
-    pub(crate) fn claimed(&mut self, client_id: &str, claim: u64) {
-        let Some(claims) = self.claiming.get_mut(client_id) else { return };
-        claims.retain(|one| *one != claim);
-        if claims.is_empty() {
-            self.claiming.remove(client_id);
-        }
     }
 
     /// Whether a claim with a number up to `last` has no answer yet.
@@ -248,6 +238,75 @@ impl Takeovers {
     pub(crate) fn is_told(&self, client_id: &str) -> bool {
         self.leaving.get(client_id).is_some_and(|leaving| leaving.is_told)
     }
+
+    /// Returns the number of the claim. A claim for a client is open until [`Self::answer_claim`].
+    pub(crate) fn begin_claim(&mut self, client_id: &Arc<str>, by: By) -> u64 {
+        if by == By::Adoption {
+            return self.adopting.begin(client_id);
+        }
+        let number = self.pending.begin(client_id);
+        self.claiming.entry(client_id.clone()).or_default().push(number);
+        number
+    }
+
+    /// Notes the registrar's answer to the claim for a client. The caller must register a grant before its next await.
+    pub(crate) fn answer_claim(&mut self, client_id: &str, number: u64, granted: Option<Owned>) {
+        if self.claiming.get_mut(client_id).is_some_and(|claims| {
+            claims.retain(|one| *one != number);
+            claims.is_empty()
+        }) {
+            self.claiming.remove(client_id);
+        }
+        granted.into_iter().for_each(|owned| self.pending.note_grant(number, owned));
+    }
+
+    /// # Errors
+    /// Another node has got the id since `granted`.
+    pub(crate) fn end_claim(
+        &mut self,
+        client_id: &Arc<str>,
+        by: By,
+        number: u64,
+        granted: Option<Epoch>,
+    ) -> Result<(), Loss> {
+        let claims = if by == By::Client { &mut self.pending } else { &mut self.adopting };
+        match claims.end(client_id, number, granted) {
+            epoch if granted.is_some_and(|granted| epoch > granted) => Err(Loss { epoch, ..Loss::default() }),
+            _ => Ok(()),
+        }
+    }
+
+    /// The claims for clients, to read.
+    pub(crate) const fn pending(&self) -> &PendingClaims {
+        &self.pending
+    }
+
+    pub(crate) const fn adopting(&self) -> &PendingClaims {
+        &self.adopting
+    }
+
+    /// Whether a session is about to get a connection, or another node may have its messages too.
+    pub(crate) fn is_unsettled(&self, entry: &Entry) -> bool {
+        entry.is_moving() || self.pending.has(entry.session.client_id())
+    }
+
+    /// Notes that a later claim of another node exists, for the clients that are connecting here.
+    pub(crate) fn supersede(&mut self, client_id: &str, epoch: Epoch) {
+        self.pending.superseded(client_id, epoch);
+    }
+
+    pub(crate) fn note_clean_start(&mut self, client_id: &str, epoch: Epoch) {
+        self.pending.note_clean_start(client_id, epoch);
+    }
+
+    /// Notes that another node owns the client id now.
+    pub(crate) fn note_loss(&mut self, client_id: &str, loss: Loss) {
+        self.supersede(client_id, loss.epoch);
+        self.adopting.superseded(client_id, loss.epoch);
+        if loss.is_clean {
+            self.note_clean_start(client_id, loss.epoch);
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -281,5 +340,22 @@ mod tests {
         assert!(!takeovers.may_begin(&take(6)) && takeovers.may_begin(&search(6)));
         takeovers.asked(&search(6), now);
         assert!(takeovers.may_begin(&take(6)) && !takeovers.may_begin(&take(7)));
+    }
+
+    #[test]
+    fn claim_is_busy_until_answered_and_fails_after_a_later_owner() {
+        let (mut takeovers, client_id) = (Takeovers::new(1), Arc::<str>::from("pump"));
+        let [client, adoption] = [By::Client, By::Adoption].map(|by| takeovers.begin_claim(&client_id, by));
+        assert!(takeovers.is_busy("pump", Epoch(1)));
+        takeovers.answer_claim("pump", client, None);
+        assert!(!takeovers.is_busy("pump", Epoch(1)) && takeovers.pending().has("pump"));
+        takeovers.note_loss("pump", Loss { epoch: Epoch(7), is_clean: true, ..Loss::default() });
+        assert!(takeovers.pending().has_ended("pump", Epoch(6)));
+        assert!(takeovers.end_claim(&client_id, By::Client, client, Some(Epoch(8))).is_ok());
+        assert!(
+            takeovers
+                .end_claim(&client_id, By::Adoption, adoption, Some(Epoch(6)))
+                .is_err_and(|loss| loss.epoch == Epoch(7))
+        );
     }
 }

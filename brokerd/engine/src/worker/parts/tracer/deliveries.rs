@@ -1,13 +1,15 @@
 //! Traces the routing and delivery of messages, and the packets that leave.
 
-use brokerd_base::router::{Matches, PeerSet, Target};
+use brokerd_base::router::{Forward, Matches, PeerSet, Subscriber, Target};
 use brokerd_base::trace;
 use brokerd_base::trace::{About, Fields};
+use mqtt::Message;
 use mqtt::message::SharedMessage;
 use mqtt::session::Tally;
+use platform::hash::HashMap;
 
-use crate::worker::parts::tracer::{Position, Shown};
-use crate::worker::shard::Shard;
+use crate::worker::parts::tracer::{Position, Tracer, about};
+use crate::worker::sessions::table::Sessions;
 
 const NAMED: usize = 10;
 
@@ -17,8 +19,15 @@ pub(crate) struct Before {
     queued: usize,
 }
 
+impl Before {
+    #[cold]
+    pub(crate) fn of(sessions: &Sessions, slot: u32, tally: Tally) -> Self {
+        Self { tally, queued: sessions.at(slot).map_or(0, |entry| entry.session.depths().2) }
+    }
+}
+
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Fate {
+enum Delivered {
     Sent,
     Queued,
     /// The reason, named like the metrics of `delivery.dropped`.
@@ -26,7 +35,9 @@ pub(crate) enum Fate {
 }
 
 #[derive(Default)]
-pub(crate) struct Fates {
+pub(crate) struct Outcomes {
+    /// Whether a trace follows the message itself, and not only some of its receivers.
+    is_followed: bool,
     sent: u64,
     queued: u64,
     dropped: u64,
@@ -34,25 +45,25 @@ pub(crate) struct Fates {
     filters: Vec<String>,
 }
 
-impl Fates {
-    pub(crate) fn add(&mut self, client_id: &str, fate: Fate) {
-        *match fate {
-            Fate::Sent => &mut self.sent,
-            Fate::Queued => &mut self.queued,
-            Fate::Dropped(_) => &mut self.dropped,
+impl Outcomes {
+    fn add(&mut self, client_id: &str, outcome: Delivered) {
+        *match outcome {
+            Delivered::Sent => &mut self.sent,
+            Delivered::Queued => &mut self.queued,
+            Delivered::Dropped(_) => &mut self.dropped,
         } += 1;
         if self.names.len() < NAMED {
             self.names.push(client_id.to_owned());
         }
     }
 
-    pub(crate) fn matched(&mut self, filter: &str) {
+    fn matched(&mut self, filter: &str) {
         if self.filters.len() < NAMED && !self.filters.iter().any(|known| known == filter) {
             self.filters.push(filter.to_owned());
         }
     }
 
-    pub(crate) fn describe(&self, fields: &mut Fields) {
+    fn describe(&self, fields: &mut Fields) {
         let more = self.sent + self.queued + self.dropped - self.names.len() as u64;
         let more = if more == 0 { String::new() } else { format!(" and {more} more") };
         fields.text("to", self.names.join(", ") + &more);
@@ -63,23 +74,31 @@ impl Fates {
     }
 }
 
-impl Shard {
+impl Tracer {
     /// Traces the routing of a message. From here on, traces of its publisher or topic also follow its deliveries.
     #[cold]
-    pub(crate) fn trace_routed(&self, message: &SharedMessage, from: Option<u32>, matches: &Matches, peers: PeerSet) {
-        let client = from.map_or_else(About::default, |slot| self.about(slot));
+    pub(crate) fn routed(
+        &self,
+        sessions: &Sessions,
+        forward: &dyn Forward,
+        message: &SharedMessage,
+        from: Option<u32>,
+        matches: &Matches,
+        peers: PeerSet,
+    ) {
+        let client = from.map_or_else(About::default, |slot| about(sessions, slot));
         let about = About { topic: Some(message.topic()), ..client };
-        if !self.watching.traces.concern(&about) {
+        if !self.traces.concern(&about) {
             return;
         }
-        self.watching.traces.follow(&about, message.id);
+        self.traces.follow(&about, message.id);
         let members = |is_here: bool| {
             let is_there = move |target: &Target| matches!(target, Target::Here(_)) == is_here;
             matches.shared.iter().filter(move |chosen| is_there(&chosen.target)).count()
         };
         let here = matches.local.len() + members(true);
         let is_nobodys = here == 0 && members(false) == 0 && peers.is_empty();
-        self.watching.traces.tell(&about, if is_nobodys { "dropped" } else { "routed" }, |fields| {
+        self.traces.tell(&about, if is_nobodys { "dropped" } else { "routed" }, |fields| {
             fields.text("topic", message.topic());
             fields.number("qos", message.qos as u8);
             fields.flag("retain", message.retain);
@@ -88,40 +107,39 @@ impl Shard {
                 return fields.text("reason", "no_subscribers");
             }
             fields.number("subscriptions", here as u64);
-            let nodes = self.shared.forward.names(peers).join(", ");
+            let nodes = forward.names(peers).join(", ");
             fields.text_if("nodes", Some(&*nodes).filter(|nodes| !nodes.is_empty()));
         });
     }
 
     #[cold]
-    pub(crate) fn before(&self, slot: u32) -> Before {
-        let queued = self.sessions.at(slot).map_or(0, |entry| entry.session.depths().2);
-        Before { tally: self.out.tally, queued }
-    }
-
-    #[cold]
-    pub(crate) fn trace_member(&self, slot: u32, before: &Before, message: &SharedMessage, group: &str) {
-        let (fate, mut fates) = (self.fate(slot, before, message), Fates::default());
-        if let Some(entry) = self.sessions.at(slot) {
-            fates.add(entry.session.client_id(), fate);
+    pub(crate) fn delivered_to_member(
+        &self,
+        sessions: &Sessions,
+        slot: u32,
+        step: (&Before, &Tally),
+        message: &SharedMessage,
+        group: &str,
+    ) {
+        let (outcome, mut outcomes) =
+            (self.outcome(sessions, slot, step, message), Outcomes { is_followed: true, ..Outcomes::default() });
+        if let Some(entry) = sessions.at(slot) {
+            outcomes.add(entry.session.client_id(), outcome);
         }
-        self.tell_fates(message, &fates, Some(group));
-    }
-
-    pub(crate) fn tell_fates(&self, message: &SharedMessage, fates: &Fates, group: Option<&str>) {
-        let about = About { topic: Some(message.topic()), message: message.id, ..About::default() };
-        self.watching.traces.tell(&about, "delivered", |fields| {
-            fields.text("topic", message.topic());
-            fields.text_if("group", group);
-            fates.describe(fields);
-        });
+        self.end_delivery(message, &outcomes, Some(group));
     }
 
     /// What happened to a message. Also tells the session's traces unless the message was sent, which they see in the
     /// packet.
-    pub(crate) fn fate(&self, slot: u32, before: &Before, message: &SharedMessage) -> Fate {
-        let (was, is) = (&before.tally, &self.out.tally);
-        let queued = self.sessions.at(slot).map_or(0, |entry| entry.session.depths().2);
+    fn outcome(
+        &self,
+        sessions: &Sessions,
+        slot: u32,
+        (before, is): (&Before, &Tally),
+        message: &SharedMessage,
+    ) -> Delivered {
+        let was = &before.tally;
+        let queued = sessions.at(slot).map_or(0, |entry| entry.session.depths().2);
         let dropped = [
             ("queue_full", is.queue_full > was.queue_full),
             ("qos0_msg", is.qos0_away > was.qos0_away),
@@ -130,78 +148,126 @@ impl Shard {
             ("expired", is.expired > was.expired),
         ];
         let reason = dropped.iter().find(|(_, is_so)| *is_so).map(|(reason, _)| *reason);
-        let fate = match reason {
-            _ if is.all_published() > was.all_published() => Fate::Sent,
-            _ if queued > before.queued => Fate::Queued,
-            Some(reason) => Fate::Dropped(reason),
-            None => Fate::Dropped("no_local"), // or a duplicate
+        let outcome = match reason {
+            _ if is.all_published() > was.all_published() => Delivered::Sent,
+            _ if queued > before.queued => Delivered::Queued,
+            Some(reason) => Delivered::Dropped(reason),
+            None => Delivered::Dropped("no_local"), // or a duplicate
         };
-        let event = match fate {
-            Fate::Sent => return fate,
-            Fate::Queued => "queued",
-            Fate::Dropped(_) => "dropped",
+        let event = match outcome {
+            Delivered::Sent => return outcome,
+            Delivered::Queued => "queued",
+            Delivered::Dropped(_) => "dropped",
         };
-        self.watching.traces.tell(&self.about(slot), event, |fields| {
+        self.traces.tell(&about(sessions, slot), event, |fields| {
             fields.text("topic", message.topic());
             fields.number("size", message.payload().len() as u64);
-            fields.text_if("reason", reason.or(if fate == Fate::Queued { None } else { Some("no_local") }));
+            fields.text_if("reason", reason.or(if outcome == Delivered::Queued { None } else { Some("no_local") }));
             fields.number("waiting", queued as u64);
         });
-        fate
+        outcome
     }
 
     /// Traces a buffer that was refilled after it had been empty.
     #[cold]
-    pub(crate) fn show_refilled(&mut self, slot: u32) {
-        self.watching.shown.places.remove(&slot);
-        self.show(slot);
+    pub(crate) fn refilled_output(&mut self, sessions: &Sessions, slot: u32) {
+        self.positions.remove(&slot);
+        self.output(sessions, slot);
     }
 
     /// Traces the last output of a connection, and forgets its position for the next one.
     #[cold]
-    pub(crate) fn show_last(&mut self, slot: u32) {
-        self.show(slot);
-        self.watching.shown.places.remove(&slot);
+    pub(crate) fn last_output(&mut self, sessions: &Sessions, slot: u32) {
+        self.output(sessions, slot);
+        self.positions.remove(&slot);
     }
 
     /// Traces the part of a connection's write buffer that was not traced yet. Returns whether the connection is
     /// traced.
     #[cold]
-    pub(crate) fn show(&mut self, slot: u32) -> bool {
-        let round = self.watching.traces.round();
-        if self.watching.shown.round != round {
-            self.watching.shown = Shown { round, ..Shown::default() };
+    pub(crate) fn output(&mut self, sessions: &Sessions, slot: u32) -> bool {
+        let round = self.traces.round();
+        if self.round != round {
+            (self.round, self.positions) = (round, HashMap::default());
         }
-        let about = self.about(slot);
-        let Some(entry) = self.sessions.at(slot).filter(|_| self.watching.traces.concern(&about)) else {
+        let about = about(sessions, slot);
+        let Some(entry) = sessions.at(slot).filter(|_| self.traces.concern(&about)) else {
             return false;
         };
         let Some(conn) = &entry.conn else { return false };
-        let known = self.watching.shown.places.get(&slot).filter(|place| place.session == entry.handle(slot));
+        let known = self.positions.get(&slot).filter(|place| place.session == entry.handle(slot));
         let (length, free) = (conn.wire.len(), conn.free());
         // Skip the rest of a packet that was partly sent before the trace began.
-        let from = known.map_or(if conn.is_blocked { free } else { 0 }, |place| place.shown).min(free);
+        let from = known.map_or(if conn.is_blocked { free } else { 0 }, |place| place.traced).min(free);
         let apart = conn.large.as_ref().and_then(|large| Some((large.at.checked_sub(from)?, large.message.payload())));
         trace::sent(entry.session.version(), &conn.wire[from..free], apart, |packet| {
             let named = |alias| entry.session.connection()?.topic_behind(alias);
-            self.watching.traces.tell(&about, "sent", |fields| packet.describe(fields, named));
+            self.traces.tell(&about, "sent", |fields| packet.describe(fields, named));
         });
-        let place = Position { session: entry.handle(slot), shown: free, length };
-        self.watching.shown.places.insert(slot, place);
+        let place = Position { session: entry.handle(slot), traced: free, length };
+        self.positions.insert(slot, place);
         true
     }
 
     /// Adjusts the traced position after a write.
     #[cold]
-    pub(crate) fn note_shown(&mut self, slot: u32) {
-        let conn = self.sessions.at(slot).and_then(|entry| entry.conn.as_ref());
+    pub(crate) fn written(&mut self, sessions: &Sessions, slot: u32) {
+        let conn = sessions.at(slot).and_then(|entry| entry.conn.as_ref());
         let left = conn.map_or((0, false), |conn| (conn.wire.len(), conn.is_blocked));
-        if let Some(place) = self.watching.shown.places.get_mut(&slot) {
-            place.shown = place.shown.saturating_sub(place.length.saturating_sub(left.0));
+        if let Some(place) = self.positions.get_mut(&slot) {
+            place.traced = place.traced.saturating_sub(place.length.saturating_sub(left.0));
             place.length = left.0;
-            if place.shown == 0 && !left.1 {
-                self.watching.shown.places.remove(&slot);
+            if place.traced == 0 && !left.1 {
+                self.positions.remove(&slot);
             }
         }
     }
+
+    /// `None` if no trace concerns the message or one of these subscribers.
+    #[cold]
+    pub(crate) fn begin_delivery(
+        &self,
+        sessions: &Sessions,
+        message: &Message,
+        subscribers: &[Subscriber],
+    ) -> Option<Outcomes> {
+        let is_followed = self.traces.concern(&about_message(message));
+        let is_traced = is_followed || self.concerns_any(sessions, subscribers.iter().map(|one| one.session));
+        is_traced.then(|| Outcomes { is_followed, ..Outcomes::default() })
+    }
+
+    /// Records the step that has delivered a message through these subscriptions of one session.
+    pub(crate) fn delivered(
+        &self,
+        sessions: &Sessions,
+        of_session: &[Subscriber],
+        step: (&Before, &Tally),
+        message: &SharedMessage,
+        outcomes: &mut Outcomes,
+    ) {
+        let outcome = self.outcome(sessions, of_session[0].session, step, message);
+        if let Some(entry) = sessions.at(of_session[0].session).filter(|_| outcomes.is_followed) {
+            outcomes.add(entry.session.client_id(), outcome);
+            let matched = of_session.iter().filter_map(|one| entry.session.subscription(one.serial));
+            matched.for_each(|granted| outcomes.matched(&granted.filter));
+        }
+    }
+
+    pub(crate) fn end_delivery(&self, message: &Message, outcomes: &Outcomes, group: Option<&str>) {
+        if outcomes.is_followed {
+            self.traces.tell(&about_message(message), "delivered", |fields| {
+                fields.text("topic", message.topic());
+                fields.text_if("group", group);
+                outcomes.describe(fields);
+            });
+        }
+    }
+
+    pub(crate) fn concerns_any(&self, sessions: &Sessions, slots: impl Iterator<Item = u32>) -> bool {
+        self.traces.concern_any(slots.map(|slot| about(sessions, slot)))
+    }
+}
+
+fn about_message(message: &Message) -> About<'_> {
+    About { topic: Some(message.topic()), message: message.id, ..About::default() }
 }

@@ -1,79 +1,147 @@
-//! Traces events of clients. These functions run only while a trace is active.
+//! What a worker records for `brokerctl trace`, for OpenTelemetry and for watches of topics. While all of these are
+//! off, each packet costs one check.
 
 pub(crate) mod deliveries;
 pub(crate) mod spans;
 
+use std::fmt::Display;
 use std::sync::Arc;
 
 use brokerd_base::trace;
 use brokerd_base::trace::sampler::Sampler;
 use brokerd_base::trace::{About, Fields, Traces, Ways};
-use mqtt::packet::Packet;
+use mqtt::packet::{Connect, Packet};
 use platform::hash::HashMap;
 
-use crate::worker::sessions::table::SessionHandle;
-use crate::worker::shard::Shard;
+use crate::listener::Connected;
+use crate::worker::parts::client_log::Caller;
+use crate::worker::sessions::table::{SessionHandle, Sessions};
 
 pub(crate) struct Tracer {
     /// Shared by all workers. Referenced here too, because every packet checks for active traces.
-    pub(crate) traces: Arc<Traces>,
-    pub(crate) shown: Shown,
-    pub(crate) message_traces: Option<Arc<Ways>>,
-    pub(crate) topics: Sampler,
-}
-
-impl Tracer {
-    pub(crate) fn of(traces: &Arc<Traces>) -> Self {
-        Self {
-            traces: traces.clone(),
-            shown: Shown::default(),
-            message_traces: traces.ways().cloned(),
-            topics: Sampler::default(),
-        }
-    }
-}
-
-/// Which parts of the write buffers were already traced, by slot.
-#[derive(Default)]
-pub(crate) struct Shown {
+    traces: Arc<Traces>,
+    /// How far the write buffers were traced, by slot.
+    positions: HashMap<u32, Position>,
     /// Changes when traces start again after a pause, which invalidates the positions.
-    pub(crate) round: u64,
-    pub(crate) places: HashMap<u32, Position>,
+    round: u64,
+    spans: Option<Arc<Ways>>,
+    topics: Sampler,
 }
 
 #[derive(Clone, Copy)]
 pub(crate) struct Position {
-    pub(crate) session: SessionHandle,
+    session: SessionHandle,
     /// The traced bytes, and the length of the buffer at that time.
-    pub(crate) shown: usize,
-    pub(crate) length: usize,
+    traced: usize,
+    length: usize,
 }
 
-impl Shard {
-    pub(crate) fn about(&self, slot: u32) -> About<'_> {
-        self.sessions.at(slot).map_or_else(About::default, |entry| About {
-            client: Some(entry.session.client_id()),
-            user: entry.username(),
-            ip: Some(entry.identity.ip()),
-            ..About::default()
-        })
+pub(crate) fn about(sessions: &Sessions, slot: u32) -> About<'_> {
+    sessions.at(slot).map_or_else(About::default, |entry| About {
+        client: Some(entry.session.client_id()),
+        user: entry.username(),
+        ip: Some(entry.identity.ip()),
+        ..About::default()
+    })
+}
+
+impl Tracer {
+    pub(crate) fn new(traces: &Arc<Traces>) -> Self {
+        let (spans, topics) = (traces.ways().cloned(), Sampler::default());
+        Self { traces: traces.clone(), positions: HashMap::default(), round: 0, spans, topics }
+    }
+
+    /// Whether a trace is active. Check this before calling a `#[cold]` method.
+    #[inline]
+    pub(crate) fn is_on(&self) -> bool {
+        self.traces.are_on()
+    }
+
+    #[inline]
+    pub(crate) const fn topic_sampler(&mut self) -> &mut Sampler {
+        &mut self.topics
     }
 
     #[cold]
-    pub(crate) fn trace(&self, slot: u32, event: &'static str, topic: Option<&str>, fill: impl Fn(&mut Fields)) {
-        self.watching.traces.tell(&About { topic, ..self.about(slot) }, event, |fields| {
+    pub(crate) fn event(
+        &self,
+        sessions: &Sessions,
+        slot: u32,
+        event: &'static str,
+        topic: Option<&str>,
+        fill: impl Fn(&mut Fields),
+    ) {
+        self.traces.tell(&About { topic, ..about(sessions, slot) }, event, |fields| {
             fields.text_if("topic", topic);
             fill(fields);
         });
     }
 
     #[cold]
-    pub(crate) fn trace_received(&self, slot: u32, packet: &Packet<'_>) {
+    pub(crate) fn packet_received(&self, sessions: &Sessions, slot: u32, packet: &Packet<'_>) {
         let topic = match packet {
             Packet::Publish(publish) => Some(publish.topic).filter(|topic| !topic.is_empty()),
             _ => None,
         };
-        let about = About { topic, ..self.about(slot) };
-        self.watching.traces.tell(&about, "received", |fields| trace::received(packet, fields));
+        let about = About { topic, ..about(sessions, slot) };
+        self.traces.tell(&about, "received", |fields| trace::received(packet, fields));
+    }
+
+    #[cold]
+    pub(crate) fn connect_received(&self, connected: &Connected, connect: &Connect<'_>) {
+        let client = Some(connect.client_id).filter(|id| !id.is_empty());
+        let about = About { client, user: connect.username, ip: Some(connected.peer().ip()), ..About::default() };
+        self.traces.tell(&about, "received", |fields| {
+            trace::connect(connect, fields);
+            fields.text("peer", connected.peername());
+            fields.text("listener", connected.listener());
+        });
+    }
+
+    #[cold]
+    pub(crate) fn refused(&self, caller: Caller<'_>, reason: &dyn Display) {
+        let Caller { listener, peer, client, user, cause } = caller;
+        let about = About { client, user, ip: Some(peer.ip()), ..About::default() };
+        self.traces.tell(&about, "refused", |fields| {
+            fields.text("reason", reason.to_string());
+            fields.text_if("cause", cause);
+            fields.text_if("user", user);
+            fields.text("peer", listener.peername(peer));
+            fields.text("listener", listener.id());
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+
+    use brokerd_base::trace::Wanted;
+    use mqtt::Message;
+    use mqtt::session::Tally;
+
+    use super::*;
+    use crate::worker::parts::testing;
+
+    #[test]
+    fn only_traced_clients_and_their_deliveries_are_recorded() {
+        let (traces, sessions) = (Arc::<Traces>::default(), testing::sessions(&["pump", "valve"]));
+        let (tracer, message) = (Tracer::new(&traces), Arc::new(Message::new("t", &[], b"x")));
+        assert!(!tracer.is_on());
+        let (subject, lasts) = (trace::Subject::parse("client", "pump").unwrap(), std::time::Duration::from_secs(600));
+        let wanted =
+            Wanted { name: "t".into(), subject, has_payload: false, lasts, lines: 10, unread: None, log: None };
+        let trace = traces.start(wanted).unwrap();
+        assert!(tracer.is_on());
+        assert!(tracer.begin_delivery(&sessions, &message, &[testing::subscriber(1)]).is_none());
+        for slot in [0, 1] {
+            let mut outcomes = tracer.begin_delivery(&sessions, &message, &[testing::subscriber(0)]).unwrap();
+            let (before, full) = (
+                deliveries::Before::of(&sessions, slot, Tally::default()),
+                Tally { queue_full: 1, ..Tally::default() },
+            );
+            tracer.delivered(&sessions, &[testing::subscriber(slot)], (&before, &full), &message, &mut outcomes);
+        }
+        assert_eq!(trace.read(0).lines.iter().map(|line| line.event).collect::<Vec<_>>(), ["dropped"]);
     }
 }

@@ -39,7 +39,7 @@ fn connect_waits_for_earlier_ones_until_its_timeout() {
     let view = Arc::new(View(Mutex::new(Service::Serving)));
     let set = ["node.workers=1", "mqtt.connect_timeout=1s", REPLICAS[0], REPLICAS[1]];
     let node = Node::beside(&set, |_| view.clone());
-    let head = node.ask(0, |shard| shard.claims.takeovers.connect_queue().signals().0);
+    let head = node.ask(0, |shard| shard.takeovers.connect_queue().signals().0);
     let refused =
         || node.ask(0, |shard| [Metric::BusyRefused, Metric::NoQuorumRefused].map(|it| shard.counters.get(it)));
     let connect = || {
@@ -53,21 +53,18 @@ fn connect_waits_for_earlier_ones_until_its_timeout() {
         socket.read_exact(&mut connack).unwrap();
         connack[3]
     };
-    let earlier = node.ask(0, |shard| (0..).take_while(|_| shard.claims.takeovers.connect_queue().try_begin()).count());
+    let earlier = node.ask(0, |shard| (0..).take_while(|_| shard.takeovers.connect_queue().try_begin()).count());
     node.client(Connect { client_id: "clean", clean: true, ..Connect::new(V5) }).until_pong();
     assert_eq!((return_code(connect()), refused()), (3, [1, 0]));
 
     let waiting = connect();
     node.until("it is the first in the queue", || head.try_lock().is_err());
-    node.ask(0, move |shard| (0..earlier).for_each(|_| shard.claims.takeovers.connect_queue().end(Attempt::Failed)));
+    node.ask(0, move |shard| (0..earlier).for_each(|_| shard.takeovers.connect_queue().end(Attempt::Failed)));
     assert_eq!(return_code(waiting), 0);
 
     *view.0.lock() = Service::Paused;
     let waiting = connect();
     node.until("it waits for the failover", || head.try_lock().is_err());
-    assert!(
-        !node.ask(0, |shard| shard.claims.takeovers.connect_queue().has_in_progress()),
-        "the failover would wait for it"
-    );
+    assert!(!node.ask(0, |shard| shard.takeovers.connect_queue().has_in_progress()), "the failover would wait for it");
     assert_eq!((return_code(waiting), refused()), (3, [1, 1]));
 }

@@ -8,7 +8,7 @@ use crate::worker::mailbox::Mail;
 /// Keeps mail in the worker's mailbox for as long as `flood` exists.
 fn repost(shard: &Shard, flood: Weak<()>) {
     if flood.strong_count() > 0 {
-        shard.shared.boxes.of(shard.worker).post(Mail::Ask(Box::new(|shard| repost(shard, flood))));
+        shard.shared.boxes.of(shard.worker).post(Mail::Call(Box::new(|shard| repost(shard, flood))));
     }
 }
 

@@ -39,7 +39,7 @@ fn fast_publisher_waits_for_slow_receiver() {
     }
     assert_eq!(node.metric(Metric::DeliveryDropped), 0);
     assert!(node.metric(Metric::PublishersWaited) > 0);
-    assert_eq!(node.ask(0, |shard| shard.shared.backlogs.count()), 0);
+    assert_eq!(node.ask(0, |shard| shard.backpressure.backlogs_of_node()), 0);
 }
 
 #[test]
@@ -67,7 +67,7 @@ fn nobody_waits_for_a_client_whose_connection_is_gone() {
     for id in 1..=100 {
         publisher.send(publish(V5, Q1, id, "x"));
     }
-    node.until("its queue fills", || node.ask(0, |shard| shard.shared.backlogs.count()) == 1);
+    node.until("its queue fills", || node.ask(0, |shard| shard.backpressure.backlogs_of_node()) == 1);
     drop(leaves);
     (0..100).for_each(|_| assert!(publisher.line().starts_with("PUBACK")));
 }

@@ -9,7 +9,7 @@ use crate::worker::mailbox::Mail;
 /// Mail that reports which thread handles it.
 fn question() -> (Mail, Receiver<ThreadId>) {
     let (tell, told) = sync_channel(1);
-    (Mail::Ask(Box::new(move |_| tell.send(current().id()).unwrap())), told)
+    (Mail::Call(Box::new(move |_| tell.send(current().id()).unwrap())), told)
 }
 
 #[test]
@@ -36,7 +36,7 @@ fn awake_worker_lends_nothing() {
     let node = Node::new(&[]);
     let mailbox = node.workers.boxes.of(1);
     let ((go_on, wait), (busy, is_busy)) = (sync_channel::<()>(1), sync_channel(1));
-    mailbox.post(Mail::Ask(Box::new(move |_| {
+    mailbox.post(Mail::Call(Box::new(move |_| {
         busy.send(()).unwrap();
         wait.recv().unwrap();
     })));

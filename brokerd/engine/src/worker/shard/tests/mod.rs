@@ -57,10 +57,10 @@ use packets::Connect;
 use tokio::runtime::Runtime;
 use tokio_util::sync::CancellationToken;
 
-use super::Shard;
 use crate::listener::Listeners;
 use crate::worker::mailbox::Mail;
 use crate::worker::sessions::entry::Entry;
+use crate::worker::shard::Shard;
 use crate::worker::start::Parts;
 use crate::worker::workers::Workers;
 
@@ -171,7 +171,7 @@ impl Node {
             begun.send(()).unwrap();
             let _ = held.recv();
         };
-        self.workers.boxes.of(worker).post(Mail::Ask(Box::new(wait)));
+        self.workers.boxes.of(worker).post(Mail::Call(Box::new(wait)));
         begins.recv().unwrap();
         let_go
     }

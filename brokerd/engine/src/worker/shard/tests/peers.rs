@@ -182,8 +182,9 @@ fn full_peer_queue_pauses_publisher() {
     settle(&boxes, &peer.routed);
     assert_eq!(client.line(), "PUBACK #1");
     assert!(is_paused(), "an acknowledgement makes no room");
-    let paused =
-        |node: &Node| node.ask(0, |shard| shard.turn.paused.len()) + node.ask(1, |shard| shard.turn.paused.len());
+    let paused = |node: &Node| {
+        node.ask(0, |shard| shard.backpressure.paused()) + node.ask(1, |shard| shard.backpressure.paused())
+    };
     assert_eq!(paused(&node), 1);
     peer.is_congested.store(false, Ordering::Relaxed);
     boxes.uncongested();

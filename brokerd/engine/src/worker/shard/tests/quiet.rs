@@ -53,7 +53,7 @@ fn stopped_process_keeps_punctual_clients() {
             entry.session.heard(Time(now.0 - HOUR));
             shard.session_due(slot);
         };
-        node.workers.boxes.of(node.worker_of(id)).post(Mail::Ask(Box::new(question)));
+        node.workers.boxes.of(node.worker_of(id)).post(Mail::Call(Box::new(question)));
         if id == "alive" {
             client.send(pingreq());
         }

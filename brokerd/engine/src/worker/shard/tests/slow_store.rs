@@ -169,7 +169,7 @@ fn full_store_pauses_subscribing_client() {
     node.until("the store is busy", || batches(&node).0 > begun && store.stats().queued_ops == 0);
     // Do not wait for answers: each SUBSCRIBE is a change for the store.
     let mut asked = 1;
-    let is_paused = || node.ask(0, |shard| !shard.turn.paused.is_empty());
+    let is_paused = || node.ask(0, |shard| shard.backpressure.paused() > 0);
     node.until("it is not read", || {
         if !is_paused() {
             asked += 1;
@@ -261,7 +261,7 @@ fn publishers_are_read_on(commit: Commit) {
     let mut near = node.id(node.id_on(1, "near"));
     let mut far = node.id(node.id_on(0, "far"));
     let held = node.runtime.block_on(may.acquire()).unwrap();
-    let is_paused = |worker| node.ask(worker, |shard| !shard.turn.paused.is_empty());
+    let is_paused = |worker| node.ask(worker, |shard| shard.backpressure.paused() > 0);
     let mut publishers = [(1, &mut near, 0), (0, &mut far, 0)];
     // Each publisher is paused only after another publication.
     node.until("both are not read", || {

@@ -51,11 +51,11 @@ fn size_in_batch(entry: &Entry) -> Option<usize> {
 
 fn list(shard: &Shard, mut place: u32, limit: usize) -> Movable {
     let (mut found, mut bytes, end) =
-        (Movable::default(), 0, shard.sessions.places().min(place.saturating_add(SCAN_LIMIT)));
+        (Movable::default(), 0, shard.sessions().places().min(place.saturating_add(SCAN_LIMIT)));
     while place < end && bytes < MAX_BYTES && found.batch.len() + found.singles.len() < limit {
-        if let Some(entry) = shard.sessions.at(place).filter(|entry| entry.conn.is_none()) {
+        if let Some(entry) = shard.sessions().at(place).filter(|entry| entry.conn.is_none()) {
             // Gaps travel with the watermarks, which a batch lacks.
-            match size_in_batch(entry).filter(|_| !shard.arrivals.has_open_gap(entry.handle(place))) {
+            match size_in_batch(entry).filter(|_| !shard.arrivals().has_open_gap(entry.handle(place))) {
                 _ if shard.is_only_claimed(entry) => found.claimed.push(entry.session.client_id().clone()),
                 _ if entry.is_moving() => {}
                 _ if entry.identity.principal.is_bridge() => found.bridges.push(entry.session.client_id().clone()),
@@ -68,12 +68,12 @@ fn list(shard: &Shard, mut place: u32, limit: usize) -> Movable {
         }
         place += 1;
     }
-    let next = if place < shard.sessions.places() {
-        Cursor { worker: shard.worker, place }
+    let next = if place < shard.sessions().places() {
+        Cursor { worker: shard.worker(), place }
     } else {
-        Cursor { worker: shard.worker + 1, place: 0 }
+        Cursor { worker: shard.worker() + 1, place: 0 }
     };
-    Movable { next: Some(next).filter(|next| usize::from(next.worker) < shard.shared.boxes.iter().len()), ..found }
+    Movable { next: Some(next).filter(|next| usize::from(next.worker) < shard.shared().boxes.iter().len()), ..found }
 }
 
 /// Deletes the sessions that are complete on their new node. Their registrars know that node already.
@@ -81,7 +81,7 @@ pub(crate) async fn delete(shard: Handle, sessions: Vec<Owned>) -> Vec<Option<De
     let deletions = {
         let shard = &mut *shard.borrow_mut();
         shard.begin_turn();
-        if !shard.turn.service.is_serving() || shard.is_stopping {
+        if !shard.service().is_serving() || shard.is_stopping() {
             return Vec::new();
         }
         sessions.iter().map(|one| Some(shard.delete_offered(one))).collect()
@@ -99,7 +99,7 @@ impl Workers {
     /// Like [`Self::give`], for many sessions. Returns how many have moved. Do not cancel this.
     pub async fn give_batch(&self, sessions: Vec<Owned>, to: &str) -> u64 {
         let elsewhere =
-            self.ask(0, |shard| shard.reaches_all().then(|| shard.shared.elsewhere.clone())).await.flatten();
+            self.ask(0, |shard| shard.reaches_all().then(|| shard.shared().elsewhere.clone())).await.flatten();
         let Some(peers) = elsewhere.as_ref().and_then(|elsewhere| elsewhere.batches()) else { return 0 };
         let results = peers.offer(to.to_owned(), sessions.clone()).await;
         self.on_parts(

@@ -9,12 +9,10 @@ use brokerd_base::registry::batch::{Moved, Sessions};
 use brokerd_base::registry::{Boxed, Deletion, Fetch, Fetched, Owned, exclusive_filter};
 use tokio::sync::oneshot;
 
-use crate::worker::handle::Handle;
-use crate::worker::mailbox::Mail;
+use crate::worker::mailbox::command::Task;
 use crate::worker::parts::takeover::claims::holder_of;
 use crate::worker::sessions::entry::Entry;
 use crate::worker::shard::Shard;
-use crate::worker::transfer::serve;
 use crate::worker::workers::Workers;
 
 /// The workers that take their parts of a batch at a time. Each has requests open, and a link limits these.
@@ -29,12 +27,12 @@ pub(crate) fn owned(entry: &Entry) -> Owned {
 }
 
 /// Runs a task for the part of each worker, and returns the results in the order of `items`. A task outlives its caller.
-async fn in_parts<I: Send + 'static, T: Clone + Send + 'static, F: Future<Output = Vec<T>> + 'static>(
+async fn in_parts<I: Send + 'static, T: Clone + Send + 'static>(
     workers: &Workers,
     items: Vec<I>,
     client_id: fn(&I) -> &str,
     missing: T,
-    task: impl FnOnce(Handle, Vec<I>) -> F + Clone + Send + 'static,
+    task: impl Fn(Vec<I>, oneshot::Sender<Vec<T>>) -> Task,
 ) -> Vec<T> {
     let (mut results, mut parts) =
         (vec![missing; items.len()], std::collections::BTreeMap::<u16, (Vec<usize>, Vec<I>)>::new());
@@ -46,11 +44,8 @@ async fn in_parts<I: Send + 'static, T: Clone + Send + 'static, F: Future<Output
         while running.len() < AT_A_TIME
             && let Some((worker, (places, part))) = parts.pop_first()
         {
-            let (task, (answer_tx, answer_rx)) = (task.clone(), oneshot::channel());
-            let spawn = move |shard| {
-                drop(tokio::task::spawn_local(async move { drop(answer_tx.send(task(shard, part).await)) }))
-            };
-            workers.boxes.of(worker).post(Mail::Spawn(Box::new(spawn)));
+            let (answer_tx, answer_rx) = oneshot::channel();
+            workers.boxes.of(worker).start(task(part, answer_tx));
             running.push_back((places, answer_rx));
         }
         let Some((places, answer_rx)) = running.pop_front() else { return results };
@@ -67,17 +62,17 @@ impl Sessions for Workers {
             sessions,
             |one| &one.client_id,
             Moved::Unknown,
-            move |shard, part| take::take(shard, from, part),
+            move |part, done| Task::TakeBatch(from.clone(), part, done),
         ))
     }
 
     fn pages(&self, fetches: Vec<Fetch>) -> Boxed<'_, Vec<Fetched>> {
-        Box::pin(in_parts(self, fetches, |one| &one.client_id, Fetched::Busy, serve::pages))
+        Box::pin(in_parts(self, fetches, |one| &one.client_id, Fetched::Busy, Task::FetchBatch))
     }
 
     fn delete(&self, sessions: Vec<Owned>) -> Boxed<'_, Option<Vec<Deletion>>> {
         Box::pin(async {
-            in_parts(self, sessions, |one| &one.client_id, None, give::delete).await.into_iter().collect()
+            in_parts(self, sessions, |one| &one.client_id, None, Task::DeleteBatch).await.into_iter().collect()
         })
     }
 }
@@ -91,7 +86,7 @@ impl Workers {
         let mut found: Vec<Owned> =
             ids.extract_if(.., |id| exclusive_filter(id).is_some()).filter_map(exclusive).collect();
         let find = |shard: &mut Shard, ids: Vec<Arc<str>>| -> Vec<Owned> {
-            ids.iter().filter_map(|id| shard.sessions.at(shard.sessions.find(id)?)).map(owned).collect()
+            ids.iter().filter_map(|id| shard.sessions().at(shard.sessions().find(id)?)).map(owned).collect()
         };
         if !ids.is_empty() {
             found.extend(self.on_parts(ids, |id| id, find).await.into_iter().flatten());

@@ -38,8 +38,8 @@ struct Batch {
 }
 
 pub(crate) async fn take(shard: Handle, from: String, offered: Vec<Owned>) -> Vec<Moved> {
-    let (mut results, elsewhere) = (vec![Moved::No; offered.len()], shard.borrow().shared.elsewhere.clone());
-    let can_take = shard.borrow().shared.forward.service().is_serving() && shard.borrow().reaches_all();
+    let (mut results, elsewhere) = (vec![Moved::No; offered.len()], shard.borrow().shared().elsewhere.clone());
+    let can_take = shard.borrow().shared().forward.service().is_serving() && shard.borrow().reaches_all();
     let Some(peers) = elsewhere.batches().filter(|_| can_take && shard.borrow_mut().store_trouble().is_none()) else {
         return results;
     };
@@ -64,7 +64,7 @@ pub(crate) async fn take(shard: Handle, from: String, offered: Vec<Owned>) -> Ve
     for ((place, claiming), grant) in claims.into_iter().zip(grants) {
         let (client_id, ended) = (&offered[place].client_id, claiming.end(grant.ok()));
         let mut shard = shard.borrow_mut();
-        let entry = shard.sessions.find(client_id).and_then(|slot| shard.sessions.at(slot));
+        let entry = shard.sessions().by_id(client_id);
         let is_here = entry.is_some_and(|entry| entry.stay == Stay::Settled && Ok(entry.epoch) == grant);
         results[place] = if is_here { Moved::Yes } else { grant.err().unwrap_or(Moved::Unknown) };
         if let Err(loss) = ended {
@@ -75,9 +75,9 @@ pub(crate) async fn take(shard: Handle, from: String, offered: Vec<Owned>) -> Ve
 }
 
 fn is_unknown(shard: &Shard, client_id: &str) -> bool {
-    shard.sessions.find(client_id).is_none()
-        && !shard.claims.pending.has(client_id)
-        && !shard.claims.adopting.has(client_id)
+    shard.sessions().find(client_id).is_none()
+        && !shard.takeovers().pending().has(client_id)
+        && !shard.takeovers().adopting().has(client_id)
 }
 
 fn fetch(Owned { client_id, epoch, .. }: &Owned, after: u64, is_head: bool) -> Fetch {
@@ -104,17 +104,18 @@ impl Batch {
     }
 
     fn is_in(&self, one: &Arrived, stay: Stay) -> bool {
-        self.shard.borrow().sessions.get(one.session).is_some_and(|entry| entry.stay == stay)
+        self.shard.borrow().sessions().get(one.session).is_some_and(|entry| entry.stay == stay)
     }
 
     fn is_latest(&self, Owned { client_id, epoch, .. }: &Owned) -> bool {
-        let pending = &self.shard.borrow().claims.pending;
+        let shard = self.shard.borrow();
+        let pending = shard.takeovers().pending();
         !pending.is_superseded(client_id, *epoch) && !pending.has_ended(client_id, *epoch)
     }
 
     /// `None` if a change of the view waits for this batch.
     fn may_go_on(&self) -> Option<()> {
-        self.shard.borrow().shared.forward.service().is_serving().then_some(())
+        self.shard.borrow().shared().forward.service().is_serving().then_some(())
     }
 
     async fn barrier(&self, node: &str) -> Option<()> {
@@ -126,9 +127,10 @@ impl Batch {
         self.may_go_on()?;
         let fetched = peers.fetch(self.from.clone(), granted.iter().map(|one| fetch(one, 0, true)).collect()).await?;
         // This replaces the watermarks. No copy of a message that the sessions have had is on its way here afterwards.
-        let here = self.shard.borrow().shared.node.clone();
+        let here = self.shard.borrow().shared().node.clone();
         self.barrier(&here).await?;
-        let is_free = |one: &Owned| self.is_latest(one) && self.shard.borrow().sessions.find(&one.client_id).is_none();
+        let is_free =
+            |one: &Owned| self.is_latest(one) && self.shard.borrow().sessions().find(&one.client_id).is_none();
         let whole = |(one, fetched)| match fetched {
             Fetched::Page(page) if page.is_last && page.unfetched.is_none() && is_free(&one) => Some((one, *page)),
             _ => None,
@@ -146,7 +148,7 @@ impl Batch {
 
     /// Stores the sessions without their records, and subscribes them. Returns the version of their routes.
     async fn build(&mut self, pages: Vec<(Owned, MovingPage)>) -> Option<u64> {
-        let (shard, shared) = (self.shard.clone(), self.shard.borrow().shared.clone());
+        let (shard, shared) = (self.shard.clone(), self.shard.borrow().shared().clone());
         let claim = |(one, _): &(Owned, MovingPage)| store::Claim {
             client_id: (*one.client_id).into(),
             epoch: one.epoch.0,
@@ -220,14 +222,7 @@ impl Batch {
             false => vec![Deletion::Refused; self.arrived.len()],
         };
         for (one, deletion) in self.arrived.iter().zip(deletions).filter(|(one, _)| self.is_in(one, Stay::Complete)) {
-            let mut shard = self.shard.borrow_mut();
-            shard.end_move(one.session, deletion);
-            let Some(entry) = shard.sessions.get_mut(one.session).filter(|entry| !entry.is_departing) else { continue };
-            if entry.sid().is_none() {
-                entry.session.unnumber();
-            }
-            shard.unload(one.session.slot);
-            shard.will_waits(one.session.slot);
+            self.shard.borrow_mut().end_batch_move(one.session, deletion);
         }
         Some(())
     }

@@ -7,6 +7,7 @@ use brokerd_base::registry::{Loss, Owners, Service};
 use super::super::connect_queue::{REPLICAS, View};
 use super::super::peers::{Peer, settle as answer};
 use super::*;
+use crate::worker::parts::takeover::claims::By;
 use crate::worker::sessions::entry::Stay;
 
 fn alone(is_outdated: bool) -> (Node, Arc<Others>) {
@@ -108,7 +109,7 @@ fn unclaimed_session_stays_if_its_client_was_back_during_the_question() {
     drop(node.client(panel()));
     depart();
     drop(answer);
-    node.until("it is decided", || !node.ask(node.worker_of("panel"), |shard| shard.claims.takeovers.is_settling()));
+    node.until("it is decided", || !node.ask(node.worker_of("panel"), |shard| shard.takeovers.is_settling()));
     assert_eq!(node.count().0, 1);
 }
 
@@ -160,7 +161,7 @@ fn group_member_moves_only_after_its_changes_are_committed() {
 fn messages_for_a_dead_node_wait_only_for_sessions_that_are_arriving() {
     let (node, _others) = alone(false);
     let workers = node.workers.clone();
-    let begin = || workers.ask(0, |shard| shard.claims.pending.begin(&"restless".into()));
+    let begin = || workers.ask(0, |shard| shard.takeovers.begin_claim(&"restless".into(), By::Client));
     node.runtime.block_on(async {
         let first = begin().await.unwrap();
         // Polled here and first, so that the worker gets this request before the later ones.
@@ -174,7 +175,11 @@ fn messages_for_a_dead_node_wait_only_for_sessions_that_are_arriving() {
             }
         }
         begin().await.unwrap();
-        workers.ask(0, move |shard| shard.claims.pending.end(&"restless".into(), first, None)).await.unwrap();
+        workers
+            .ask(0, move |shard| shard.takeovers.end_claim(&"restless".into(), By::Client, first, None))
+            .await
+            .unwrap()
+            .unwrap();
         assert!(tokio::time::timeout(Duration::from_secs(10), rematched).await.unwrap());
     });
 }

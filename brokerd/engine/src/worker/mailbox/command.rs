@@ -1,0 +1,138 @@
+//! What a worker can be told to do, apart from the mail on the path of a message.
+
+use std::sync::Arc;
+
+use brokerd_access::auth::{Answers, Conversation, Decisions, Identity, Step};
+use brokerd_base::registry::batch::Moved;
+use brokerd_base::registry::{Boxed, Deletion, Epoch, Fetch, Fetched, LastWill, Owned};
+use brokerd_base::router::Outcome;
+use mqtt::message::SharedMessage;
+use mqtt::{MessageId, Time};
+use store::{SessionHead, Sid};
+use tokio::sync::oneshot;
+
+use crate::worker::journal::batches::UnreplicatedReceipts;
+use crate::worker::mailbox::new_connections::{Accepted, Handover};
+use crate::worker::parts::authorizer::Asker;
+use crate::worker::parts::authorizer::pending::Key;
+use crate::worker::parts::presence::Former;
+use crate::worker::sessions::table::SessionHandle;
+use crate::worker::shard::exclusive::ExclusiveClaim;
+use crate::worker::shard::restore::CameBack;
+
+/// One step of a worker. Its own timers and tasks send most of these.
+pub(crate) enum Command {
+    /// The external sources of permissions have answered.
+    Permissions(Purpose, Answers),
+    StartReviews,
+    RetryReviews,
+    /// Decides about publications that wait for a permission.
+    CheckPending,
+    RetryPending,
+    ContinuePending(Key),
+    /// A mechanism has made a step of a re-authentication on the connection of this epoch.
+    Authenticated(SessionHandle, Epoch, Box<dyn Conversation>, Box<Step>),
+    /// The registrars have answered about the exclusive filters of a SUBSCRIBE.
+    ExclusivesClaimed(ExclusiveClaim, Vec<Option<Epoch>>),
+    /// The same for a filter of a session that has moved here.
+    ExclusiveReclaimed {
+        client_id: Arc<str>,
+        filter: String,
+        granted: Option<Epoch>,
+    },
+    ExclusiveLost {
+        client_id: Arc<str>,
+        filter: String,
+    },
+    /// Checks whether a member of a group has reached this number of deliveries.
+    CheckMember(SessionHandle, u64),
+    /// Passes on some messages of offline members.
+    Redistribute,
+    /// Other members have `count` messages of a member, or have refused them.
+    PassedOn {
+        key: (Sid, u64),
+        count: u64,
+        outcome: Outcome,
+    },
+    SettleGroupRow(MessageId, Outcome),
+    /// Routes the rows of the outbox whose members have moved.
+    Unpark,
+    /// The store has these deliveries, but its replica does not.
+    AwaitReplica(UnreplicatedReceipts),
+    /// The messages of a batch that the shared store has refused have reached their new owner, or have failed to.
+    Relayed {
+        batch: u64,
+        is_done: bool,
+    },
+    /// The other nodes have said whether the client of a will is connected there.
+    DecideWill {
+        client_id: Arc<str>,
+        is_due: bool,
+    },
+    /// Publishes the will that this node has held for a failed one. The sender is dropped when the will is delivered.
+    SendHeldWill(LastWill, oneshot::Sender<()>),
+    /// A second copy of a will, for the sessions that have just failed over.
+    RepeatWill(SharedMessage),
+    /// Publishes `disconnected` for clients that were connected when their node failed.
+    PublishInterrupted(Former),
+    /// Ends the duplicate filter of a session that has moved here.
+    EndArrival(SessionHandle),
+    /// Drops the sender when the shared store has all changes of a session that departed at this time.
+    FlushDeparted(SessionHandle, Arc<oneshot::Sender<()>>, Time),
+    /// Checks whether the new owner of a session is still fetching it.
+    CheckDeparture(SessionHandle),
+    /// Deletes a departed session of a shared store, if no node has confirmed it.
+    DropDeparted(SessionHandle),
+    /// Forgets which sessions the change of the view with this number has loaded.
+    ForgetRecovered(u64),
+    AdoptDelayed(store::Delayed),
+    /// Makes restored data older by so many milliseconds.
+    AgeDelayed(u64),
+    AgeSessions(u64, Vec<CameBack>),
+    SaveAll,
+}
+
+/// What waits for the answers about permissions.
+pub(crate) enum Purpose {
+    /// A packet, which stays unread.
+    Packet(Asker, Resume),
+    /// Nothing: the client goes on with an expired answer.
+    Refresh(Asker),
+    Review(Asker),
+    /// The review of an offline session under this epoch, with the answers so far.
+    OfflineReview(SessionHandle, Epoch, Decisions),
+    /// Publications without a connection, with their login and the answers so far.
+    Pending(Key, Identity, Decisions),
+}
+
+/// What a paused connection does first, once its questions are answered.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Resume {
+    Read,
+    AutoSubscribe,
+}
+
+/// Starts a task on the worker's thread. The sender gets its result.
+pub(crate) enum Task {
+    /// The loop of a listener that accepts connections.
+    Listen(Boxed<'static, ()>),
+    Greet(Accepted),
+    /// A connection whose session belongs to this worker.
+    Attach(Box<Handover>),
+    /// Messages of a lost node for sessions that moved here. The result says whether they are stored.
+    Rematch(Vec<SharedMessage>, oneshot::Sender<bool>),
+    /// Decides about the sessions that their new owners have not fetched.
+    SettleUnclaimed,
+    /// Loads the bodies of messages for offline members of shared groups.
+    LoadMembers(Vec<SessionHandle>),
+    /// Adopts a session of a lost node. The result comes when other nodes know its routes.
+    Adopt(Box<SessionHead>, oneshot::Sender<bool>),
+    /// Another node owns a session now, and requests a page of it.
+    Fetch(Box<Fetch>, oneshot::Sender<Fetched>),
+    /// A departing node gives this one a session, with its expiry and the node's name.
+    Take(Box<Owned>, u32, String, oneshot::Sender<bool>),
+    /// The three steps of a move in a batch. The text names the node that gives the sessions away.
+    TakeBatch(String, Vec<Owned>, oneshot::Sender<Vec<Moved>>),
+    FetchBatch(Vec<Fetch>, oneshot::Sender<Vec<Fetched>>),
+    DeleteBatch(Vec<Owned>, oneshot::Sender<Vec<Option<Deletion>>>),
+}
