@@ -2,6 +2,7 @@
 //! the caller [keeps](Kept) some. It follows no redirects, and limits the size of an answer. The caller sets a
 //! deadline.
 
+mod connection;
 mod kept;
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -10,6 +11,8 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+#[doc(hidden)]
+pub use connection::Connection;
 use files::tls::{self, Keys};
 use http_body_util::Full;
 use hyper::body::Bytes;

@@ -1,19 +1,12 @@
 //! Sends one report to a collector, by HTTP/1.1 or gRPC. Each report has its own connection, because they are seconds
 //! apart. Limits the time and the size of the answer.
 
-use brokerd_base::http_client::shown;
+use brokerd_base::http_client::{self, Question, shown};
 use brokerd_config::{Collector, Protocol};
-use http_body_util::{BodyExt, Full, Limited};
-use hyper::body::Bytes;
-use hyper::client::conn::http1;
-use hyper::header::{CONTENT_TYPE, HOST};
+use hyper::header::{ACCEPT, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use hyper::http::uri::PathAndQuery;
-use hyper::{Request, Uri};
-use hyper_util::rt::TokioIo;
 use prost::Message;
 use proto::otlp::{ExportResponse, PartialSuccess};
-use tokio::net::TcpStream;
-use tokio::task::JoinSet;
 use tonic::client::Grpc;
 use tonic::metadata::{AsciiMetadataKey, AsciiMetadataValue};
 use tonic::transport::Endpoint;
@@ -40,28 +33,29 @@ where
 }
 
 async fn by_http(to: &Collector, body: Vec<u8>) -> Result<PartialSuccess, String> {
-    let uri: Uri = to.base.parse().map_err(|error| format!("is no URL: {error}"))?;
-    let authority = uri.authority().ok_or("is no URL")?;
-    let host = authority.host().trim_matches(['[', ']']);
-    let stream = TcpStream::connect((host, authority.port_u16().unwrap_or(80))).await;
-    let stream = TokioIo::new(stream.map_err(|error| format!("cannot connect: {error}"))?);
-    let request =
-        Request::post(&to.path).header(HOST, authority.as_str()).header(CONTENT_TYPE, "application/x-protobuf");
-    let request = to.headers.iter().fold(request, |request, (name, value)| request.header(name, value.expose()));
-    let request = request.body(Full::new(Bytes::from(body))).map_err(|error| error.to_string())?;
-    let broken = |error: hyper::Error| format!("the connection broke: {error}");
-    let (mut sender, connection) = http1::handshake(stream).await.map_err(broken)?;
-    let mut driver = JoinSet::new(); // ends with this request
-    driver.spawn(brokerd_base::boxed(connection));
-    let response = sender.send_request(request).await.map_err(broken)?;
-    let status = response.status();
-    // Always read the answer, so that the collector is not cut off while sending it.
-    let answer = Limited::new(response.into_body(), LARGEST_ANSWER).collect().await;
-    if !status.is_success() {
-        return Err(format!("it answers {status}"));
+    const PROTOBUF: HeaderValue = HeaderValue::from_static("application/x-protobuf");
+    let mut headers = HeaderMap::from_iter([(CONTENT_TYPE, PROTOBUF), (ACCEPT, PROTOBUF)]);
+    for (name, value) in &to.headers {
+        let header = name.parse::<HeaderName>().ok().zip(value.expose().parse().ok());
+        headers.extend([header.ok_or_else(|| format!("the header `{}` is not valid in HTTP", shown(name)))?]);
     }
+    let (base, path, json) = (&*to.base, &*to.path, Some(body.into()));
     // An unreadable answer with a success status still means that the report was taken.
-    let answer = answer.ok().and_then(|answer| ExportResponse::decode(answer.to_bytes()).ok());
+    let answer = match http_client::send(Question {
+        base,
+        path,
+        json,
+        headers,
+        largest: LARGEST_ANSWER,
+        ..<_>::default()
+    })
+    .await
+    {
+        Ok((status, _)) if !status.is_success() => return Err(format!("it answers {status}")),
+        Ok((_, answer)) => ExportResponse::decode(answer).ok(),
+        Err(why) if why == http_client::TOO_LARGE => None,
+        Err(why) => return Err(why),
+    };
     Ok(answer.and_then(|answer| answer.partial_success).unwrap_or_default())
 }
 
@@ -97,12 +91,12 @@ mod tests {
     use std::time::Duration;
 
     use brokerd_config::Secret;
-    use hyper::body::Incoming;
-    use hyper::header::{HeaderMap, HeaderValue};
+    use http_body_util::{BodyExt, Full};
+    use hyper::body::{Bytes, Incoming};
     use hyper::server::conn::{http1, http2};
     use hyper::service::service_fn;
-    use hyper::{Method, Response};
-    use hyper_util::rt::TokioExecutor;
+    use hyper::{Method, Request, Response};
+    use hyper_util::rt::{TokioExecutor, TokioIo};
     use proto::otlp::ExportMetricsServiceRequest;
     use tokio::net::TcpListener;
 

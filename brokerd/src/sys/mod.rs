@@ -3,7 +3,6 @@
 //!
 //! They are stored apart from clients' retained messages, whose limits and replication do not apply to them.
 
-mod date;
 mod heap;
 mod load;
 #[cfg(test)]

@@ -50,7 +50,7 @@ fn emqx(snapshot: &Snapshot<'_>, values: &mut Vec<(String, String)>) {
     let mut put = |name: &str, value: String| values.push((format!("{own}/{name}"), value));
     put("version", snapshot.version.to_owned());
     put("uptime", snapshot.uptime.as_millis().to_string());
-    put("datetime", date::rfc3339(snapshot.unix_seconds));
+    put("datetime", proto::time::rfc3339(snapshot.unix_seconds.saturating_mul(1000)).replace(".000Z", "Z"));
     put("sysdescr", "brokerd".to_owned());
     for (name, count) in &snapshot.figures.stats {
         put(&format!("stats/{}", name.replace('.', "/")), count.to_string());

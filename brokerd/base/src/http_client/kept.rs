@@ -5,29 +5,22 @@ use std::time::Duration;
 use files::tls::Keys;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Bytes;
-use hyper::client::conn::http1::{self, SendRequest};
+
 use hyper::{Method, Request, StatusCode, header};
-use hyper_util::rt::TokioIo;
+
 use parking_lot::Mutex;
 use store::backoff::Backoff;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::task::JoinSet;
-use tokio::time::{Instant, timeout};
 
-/// How long a connection is reused. Then the name is resolved again, because the service may have moved.
-const YOUNG: Duration = Duration::from_secs(60);
+use super::Connection;
+
 /// A connection is closed after this time, even if it is idle. No request on it may wait longer.
-const LIFE: Duration = Duration::from_secs(150);
-/// How long to wait until a reused connection is ready for the next request. That takes a turn of its thread.
-const MOMENT: Duration = Duration::from_millis(100);
+const MAX_LIFETIME: Duration = Duration::from_secs(150);
 /// After this many new connections in a row have ended without an answer, the service itself is suspected.
 const MAX_UNANSWERED: u32 = 3;
 
 pub(super) struct Open {
-    sender: SendRequest<Full<Bytes>>,
-    /// Reads and writes for the connection. It ends when this value is dropped.
-    _driver: JoinSet<()>,
-    begun: Instant,
+    connection: Connection,
     keys: Keys,
     has_answered: bool,
 }
@@ -43,12 +36,8 @@ impl Open {
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
-        let (sender, connection) =
-            http1::handshake(TokioIo::new(stream)).await.map_err(|error| broken(&error, keys))?;
-        let mut driver = JoinSet::new();
-        // The request reports how it ended
-        driver.spawn(crate::boxed(async move { drop(timeout(LIFE, connection).await) }));
-        Ok(Self { sender, _driver: driver, begun: Instant::now(), keys, has_answered: false })
+        let connection = Connection::over(stream, MAX_LIFETIME).await.map_err(|error| broken(&error, keys))?;
+        Ok(Self { connection, keys, has_answered: false })
     }
 
     /// Sends one request. `largest` limits the answer, in bytes.
@@ -57,7 +46,7 @@ impl Open {
         request: Request<Full<Bytes>>,
         largest: usize,
     ) -> Result<(StatusCode, Bytes), String> {
-        let response = self.sender.send_request(request).await.map_err(|error| broken(&error, self.keys))?;
+        let response = self.connection.send(request).await.map_err(|error| broken(&error, self.keys))?;
         self.has_answered = true;
         let status = response.status();
         let body = Limited::new(response.into_body(), largest).collect().await;
@@ -67,10 +56,6 @@ impl Open {
             Err(error) if error.is::<http_body_util::LengthLimitError>() => Err(super::TOO_LARGE.into()),
             Err(error) => Err(format!("its answer: {error}")),
         }
-    }
-
-    fn is_usable(&self) -> bool {
-        self.begun.elapsed() < YOUNG && !self.sender.is_closed()
     }
 }
 
@@ -138,7 +123,7 @@ impl Kept {
     async fn take(&self) -> Option<Open> {
         loop {
             let mut last = self.idle.lock().pop()?;
-            if last.is_usable() && timeout(MOMENT, last.sender.ready()).await.is_ok_and(|ready| ready.is_ok()) {
+            if last.connection.is_ready().await {
                 return Some(last);
             }
         }
@@ -148,7 +133,7 @@ impl Kept {
         self.backoff.note_answer();
         self.unanswered.store(0, Relaxed);
         let mut idle = self.idle.lock();
-        idle.retain(Open::is_usable);
+        idle.retain(|open| open.connection.is_usable());
         if idle.len() < self.most {
             idle.push(one);
         }

@@ -3,25 +3,13 @@
 use std::io;
 
 use brokerd_config::BridgeAddress;
-use hyper::{HeaderMap, StatusCode};
+use hyper::{HeaderMap, Response};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::Stream;
 
 const MAX_HEAD: usize = 32 << 10;
 const PROTOCOL: &[u8] = b"HTTP/1.";
-
-pub(super) struct Head {
-    pub(super) status: StatusCode,
-    text: String,
-}
-
-impl Head {
-    pub(super) fn header(&self, wanted: &str) -> Option<&str> {
-        let mut headers = self.text.lines().skip(1).filter_map(|line| line.split_once(':'));
-        headers.find(|(name, _)| name.eq_ignore_ascii_case(wanted)).map(|(_, value)| value.trim())
-    }
-}
 
 /// The value of the header `Host`.
 pub(super) fn host(address: &BridgeAddress) -> String {
@@ -34,7 +22,7 @@ pub(super) async fn exchange(
     method: &str,
     target: &str,
     headers: &HeaderMap,
-) -> io::Result<Head> {
+) -> io::Result<Response<()>> {
     let mut request = format!("{method} {target} HTTP/1.1\r\n").into_bytes();
     for (name, value) in headers {
         request.extend([name.as_str().as_bytes(), b": ", value.as_bytes(), b"\r\n"].concat());
@@ -46,7 +34,7 @@ pub(super) async fn exchange(
 }
 
 /// Reads single bytes, because the bytes after the head belong to the next protocol.
-async fn read(stream: &mut dyn Stream) -> io::Result<Head> {
+async fn read(stream: &mut dyn Stream) -> io::Result<Response<()>> {
     let not_http = || io::Error::other("the answer is not HTTP: check the scheme and the port");
     let mut head = Vec::new();
     while !head.ends_with(b"\n\r\n") && !head.ends_with(b"\n\n") {
@@ -58,7 +46,15 @@ async fn read(stream: &mut dyn Stream) -> io::Result<Head> {
             return Err(not_http());
         }
     }
-    let text = String::from_utf8_lossy(&head).into_owned();
-    let status = text.split_ascii_whitespace().nth(1).and_then(|code| code.parse().ok()).ok_or_else(not_http)?;
-    Ok(Head { status, text })
+    let mut headers = vec![httparse::EMPTY_HEADER; head.split(|byte| *byte == b'\n').count()];
+    let (mut parsed, mut parser) = (httparse::Response::new(&mut headers), httparse::ParserConfig::default());
+    parser.allow_multiple_spaces_in_response_status_delimiters(true).ignore_invalid_headers_in_responses(true);
+    parser.parse_response(&mut parsed, &head).map_err(|_| not_http())?;
+    let response = Response::builder().status(parsed.code.unwrap_or_default());
+    parsed
+        .headers
+        .iter()
+        .fold(response, |it, header| it.header(header.name, header.value))
+        .body(())
+        .map_err(|_| not_http())
 }

@@ -7,27 +7,22 @@ use std::time::{Duration, SystemTime};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bridge::{Failure, Kind};
+use brokerd_base::http_client;
 use brokerd_config::{Bridge, BridgeAddress};
 use bytes::Bytes;
-use http_body_util::{BodyExt, Full, Limited};
+use http_body_util::Full;
 use hyper::body::Incoming;
-use hyper::client::conn::http1::{self, SendRequest};
 use hyper::header::RETRY_AFTER;
 use hyper::{HeaderMap, Method, Request, Response, StatusCode, Uri};
-use hyper_util::rt::TokioIo;
+
 use rules::Format;
-use tokio::task::JoinSet;
-use tokio::time::{Instant, timeout};
 
 use super::credentials::{headers, password};
 use super::progress::Meter;
 use super::{Progress, head, open_stream};
 
-/// A new connection follows changes of DNS and of the files.
-const MAX_AGE: Duration = Duration::from_secs(60);
-/// A body is read only to reuse the connection. A new connection is cheaper than a larger or slower body.
+/// A body is read only to reuse the connection. A new connection is cheaper than a larger body.
 const MAX_BODY: usize = 64 << 10;
-const BODY_TIMEOUT: Duration = Duration::from_millis(100);
 
 pub(super) struct Http {
     bridge: Bridge,
@@ -40,12 +35,9 @@ pub(super) struct Http {
 }
 
 struct Connection {
-    sender: SendRequest<Full<Bytes>>,
+    http: http_client::Connection,
     headers: HeaderMap,
-    opened: Instant,
     meter: Meter,
-    /// They drive the connection and discard bodies, and end with this value.
-    tasks: JoinSet<()>,
 }
 
 impl Http {
@@ -96,7 +88,7 @@ impl Http {
         };
         // The server may close an idle connection just as the request leaves. That says nothing about the messages.
         if let Some(mut reused) = self.connection.take()
-            && reused.is_usable().await
+            && reused.http.is_ready().await
             && let Ok(response) = reused.send(request(), progress).await
         {
             return self.finish(reused, response);
@@ -114,7 +106,7 @@ impl Http {
         self.status = Some(head.status);
         // The next connection reads the files again, which may have a new password.
         if !matches!(head.status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) {
-            connection.discard(body);
+            connection.http.discard(body, MAX_BODY);
             self.connection = Some(connection);
         }
         judge(head.status, head.headers.get(RETRY_AFTER).and_then(|value| value.to_str().ok()))
@@ -134,15 +126,13 @@ impl Connection {
         defaults.extend(authorization.as_deref().map(|value| ("authorization", value)));
         let headers = headers(bridge, &defaults).await?;
         let stream = open_stream(bridge, address).await.map_err(|failure| no_answer(address, &failure))?;
-        let (meter, mut tasks) = (Meter::default(), JoinSet::new());
-        let opened = http1::handshake(TokioIo::new(meter.wrap(stream))).await;
-        let (sender, driver) = opened.map_err(|error| no_answer(address, &Failure::later(error.to_string())))?;
-        tasks.spawn(brokerd_base::boxed(async move { drop(driver.await) })); // the request reports an error
-        Ok(Self { sender, headers, opened: Instant::now(), meter, tasks })
-    }
-
-    async fn is_usable(&mut self) -> bool {
-        self.opened.elapsed() < MAX_AGE && matches!(timeout(BODY_TIMEOUT, self.sender.ready()).await, Ok(Ok(())))
+        let meter = Meter::default();
+        let opened = http_client::Connection::over(meter.wrap(stream), Duration::MAX).await;
+        Ok(Self {
+            http: opened.map_err(|error| no_answer(address, &Failure::later(error.to_string())))?,
+            headers,
+            meter,
+        })
     }
 
     async fn send(
@@ -152,15 +142,7 @@ impl Connection {
     ) -> hyper::Result<Response<Incoming>> {
         *request.headers_mut() = self.headers.clone();
         self.meter.report_to(progress);
-        self.sender.send_request(request).await
-    }
-
-    fn discard(&mut self, body: Incoming) {
-        while self.tasks.try_join_next().is_some() {}
-        self.tasks.spawn(brokerd_base::boxed(async move {
-            let mut body = Limited::new(body, MAX_BODY);
-            while let Some(Ok(_)) = body.frame().await {}
-        }));
+        self.http.send(request).await
     }
 }
 

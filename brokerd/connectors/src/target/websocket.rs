@@ -29,18 +29,19 @@ pub(super) async fn upgrade(
     let failed = |kind, why: &str| Failure::new(kind, format!("WebSocket to {}: {why}", address.shown()));
     let answer = head::exchange(&mut *stream, "GET", path, &request).await;
     let answer = answer.map_err(|error| failed(Kind::Later(None), &error.to_string()))?;
-    if answer.status != StatusCode::SWITCHING_PROTOCOLS {
-        return Err(match http::judge(answer.status, answer.header("retry-after")) {
+    let header = |name| answer.headers().get(name)?.to_str().ok();
+    if answer.status() != StatusCode::SWITCHING_PROTOCOLS {
+        return Err(match http::judge(answer.status(), header("retry-after")) {
             Err(Failure { kind: kind @ Kind::Later(_), why }) => failed(kind, &why),
-            Err(Failure { why, .. }) if answer.status.is_server_error() => failed(Kind::Later(None), &why),
-            Err(Failure { why, .. }) if answer.status.is_redirection() => failed(Kind::Misconfigured, &why),
+            Err(Failure { why, .. }) if answer.status().is_server_error() => failed(Kind::Later(None), &why),
+            Err(Failure { why, .. }) if answer.status().is_redirection() => failed(Kind::Misconfigured, &why),
             _ => {
-                let why = format!("the server answers {}: check the path and the headers", answer.status);
+                let why = format!("the server answers {}: check the path and the headers", answer.status());
                 failed(Kind::Misconfigured, &why)
             }
         });
     }
-    if answer.header("sec-websocket-accept") != Some(&derive_accept_key(key.as_bytes())) {
+    if header("sec-websocket-accept") != Some(&derive_accept_key(key.as_bytes())) {
         return Err(failed(Kind::Misconfigured, "the answer has no valid Sec-WebSocket-Accept: check the address"));
     }
     Ok(Box::new(WebSocket::new(stream)))

@@ -1,6 +1,8 @@
 //! Formats and parses times.
 
 use serde::{Serialize, Serializer};
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
 
 use crate::answer::Refusal;
 use crate::call::{Call, shown};
@@ -41,33 +43,8 @@ pub(super) fn parameter(call: &Call, name: &str) -> Result<Option<u64>, Refusal>
 
 /// Parses a time in RFC 3339 into milliseconds since 1970.
 pub(super) fn parse(text: &str) -> Option<u64> {
-    let number = |from: usize, until: usize| {
-        let digits = text.get(from..until).filter(|part| part.bytes().all(|byte| byte.is_ascii_digit()))?;
-        digits.parse::<i64>().ok()
-    };
-    let sign = |at: usize, signs: &str| text.get(at..=at).filter(|found| signs.contains(*found));
-    sign(4, "-").and(sign(7, "-")).and(sign(10, "Tt ")).and(sign(13, ":")).and(sign(16, ":"))?;
-    let (year, month, day) = (number(0, 4)?, number(5, 7)?, number(8, 10)?);
-    let (hour, minute, second) = (number(11, 13)?, number(14, 16)?, number(17, 19)?);
-    let rest = text.get(19..)?;
-    let zone = rest.strip_prefix('.').map_or(rest, |rest| rest.trim_start_matches(|c: char| c.is_ascii_digit()));
-    let fraction = rest.strip_suffix(zone)?.chars().skip(1).chain("000".chars()).take(3);
-    let millis = fraction.fold(0, |millis, digit| millis * 10 + i64::from(digit.to_digit(10).unwrap_or_default()));
-    let at = text.len() - zone.len();
-    let ahead = match zone.as_bytes() {
-        [b'Z' | b'z'] => 0,
-        [sign @ (b'+' | b'-'), _, _, b':', _, _] => {
-            let minutes = number(at + 1, at + 3)? * 60 + number(at + 4, at + 6)?;
-            if *sign == b'+' { minutes } else { -minutes }
-        }
-        _ => return None,
-    };
-    let is_one = (1..=12).contains(&month) && (1..=31).contains(&day) && hour < 24 && minute < 60 && second < 61;
-    // Years begin in March, so that the leap day is the last day of a year.
-    let (year, month) = if month < 3 { (year - 1, month + 9) } else { (year, month - 3) };
-    let days = 365 * year + year / 4 - year / 100 + year / 400 + (153 * month + 2) / 5 + day - 719_469;
-    let seconds = ((days * 24 + hour) * 60 + minute - ahead) * 60 + second;
-    u64::try_from(seconds * 1000 + millis).ok().filter(|_| is_one)
+    let at = OffsetDateTime::parse(text, &Rfc3339).ok()?;
+    u64::try_from(at.unix_timestamp_nanos().div_euclid(1_000_000)).ok()
 }
 
 #[test]
@@ -79,7 +56,7 @@ fn a_time_is_read_as_it_is_written() {
     for wrong in [
         "",
         "2027-03-01",
-        "2027-13-01T00:00:00Z",
+        "2027-02-31T00:00:00Z",
         "2027-03-01T00:00:00",
         "2027-03-01T+1:00:00Z",
         "ü027-03-01T00:00:00Z",

@@ -1,0 +1,58 @@
+//! One HTTP/1.1 connection, for one request at a time.
+
+use std::time::Duration;
+
+use http_body_util::{BodyExt, Full, Limited};
+use hyper::body::{Bytes, Incoming};
+use hyper::client::conn::http1::{self, SendRequest};
+use hyper::{Request, Response};
+use hyper_util::rt::TokioIo;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, timeout};
+
+/// How long a connection is reused. A new one follows changes of DNS and of the files.
+const MAX_AGE: Duration = Duration::from_secs(60);
+/// How long to wait until a reused connection is ready. A new one is cheaper than a slower body of the last answer.
+const READY_TIMEOUT: Duration = Duration::from_millis(100);
+
+pub struct Connection {
+    sender: SendRequest<Full<Bytes>>,
+    /// They drive the connection and discard bodies, and end with this value.
+    tasks: JoinSet<()>,
+    opened: Instant,
+}
+
+impl Connection {
+    /// The connection is closed after `lifetime`, even during a request.
+    pub async fn over(
+        stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+        lifetime: Duration,
+    ) -> hyper::Result<Self> {
+        let ((sender, driver), mut tasks) = (http1::handshake(TokioIo::new(stream)).await?, JoinSet::new());
+        tasks.spawn(crate::boxed(async move { drop(timeout(lifetime, driver).await) })); // the request reports an error
+        Ok(Self { sender, tasks, opened: Instant::now() })
+    }
+
+    pub async fn send(&mut self, request: Request<Full<Bytes>>) -> hyper::Result<Response<Incoming>> {
+        self.sender.send_request(request).await
+    }
+
+    /// Reads up to `limit` bytes of a body in the background, so that the connection can be reused.
+    pub fn discard(&mut self, body: Incoming, limit: usize) {
+        while self.tasks.try_join_next().is_some() {}
+        self.tasks.spawn(crate::boxed(async move {
+            let mut body = Limited::new(body, limit);
+            while let Some(Ok(_)) = body.frame().await {}
+        }));
+    }
+
+    pub(super) fn is_usable(&self) -> bool {
+        self.opened.elapsed() < MAX_AGE && !self.sender.is_closed()
+    }
+
+    /// Whether the connection can take another request.
+    pub async fn is_ready(&mut self) -> bool {
+        self.is_usable() && matches!(timeout(READY_TIMEOUT, self.sender.ready()).await, Ok(Ok(())))
+    }
+}
