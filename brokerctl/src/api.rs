@@ -31,7 +31,7 @@ use crate::text::printable;
 
 /// The broker waits up to 10 s to appear in its peers' view, and gives up after 15 s.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(16);
-/// An archive of many millions of messages takes as long as the disks need. A lost connection is noticed at once.
+/// Importing millions of messages is limited only by the disks. A lost connection is detected at once.
 const IMPORT_TIMEOUT: Duration = Duration::from_secs(3600);
 
 /// A connection to a broker. Clones share it.
@@ -88,7 +88,7 @@ impl Api {
     /// Asks a question. `limit` applies to lists; 0 means no limit.
     pub(crate) async fn ask(&mut self, scope: Scope, question: Question, limit: u64) -> Result<Answers, Failure> {
         let node = self.node.clone().unwrap_or_default();
-        // The broker must report a silent node before our own timeout ends.
+        // The broker must report an unresponsive node before our own timeout ends.
         let patience = self.timeout.mul_f32(0.8);
         let request = AskRequest {
             question: Some(NodeQuestion { question: Some(question) }),
@@ -107,7 +107,8 @@ impl Api {
         }
     }
 
-    /// Asks this node, or else the one of `--node`, or else the connected one. `None` if its version lacks the question.
+    /// Queries `node`, else the node of `--node`, else the connected one. `None` if its version does not support the
+    /// query.
     pub(crate) async fn query(
         &mut self,
         node: Option<String>,
@@ -170,7 +171,6 @@ impl Api {
         }
     }
 
-    /// Lowers the timeout for answers to `patience`.
     pub(crate) fn lower_timeout(&mut self, patience: Duration) {
         self.timeout = self.timeout.min(patience);
     }
@@ -236,7 +236,7 @@ impl Gathered {
         complete(self.summary.silent)
     }
 
-    /// Like [`Self::complete`], but prints the reason once if all nodes refused for the same one.
+    /// Like [`Self::ensure_complete`], but prints the reason once if all nodes refused for the same reason.
     pub(crate) fn agreed(self) -> Result<(), Failure> {
         let silent = &self.summary.silent;
         match silent.first() {
@@ -251,7 +251,7 @@ impl Gathered {
         &self.summary.silent
     }
 
-    /// The error for an item that no node returned. Reports silent members instead, because they may have the item.
+    /// The error for an item that no node returned. Reports unresponsive members instead, because they may have it.
     pub(crate) fn not_found(self, what: String) -> Failure {
         not_found(self.summary, what)
     }
@@ -335,7 +335,7 @@ pub(crate) fn complete(silent: Vec<Silent>) -> Result<(), Failure> {
     }
 }
 
-/// The socket of this user's broker, or of the machine's. Checks that no other user can have put a broker there.
+/// The socket of this user's broker, or of the system broker. Checks that no other user can have created it.
 fn default_endpoint() -> Result<Endpoint, Failure> {
     let socket = endpoint::default_socket();
     if let Some(dir) = socket.parent() {

@@ -58,7 +58,7 @@ impl Global {
     }
 }
 
-/// Parses an endpoint. Trims white space, which an environment file may add.
+/// Trims white space, which an environment file may add.
 fn endpoint(text: &str) -> Result<Endpoint, String> {
     let text = text.trim();
     if text.is_empty() {

@@ -30,7 +30,7 @@ pub(crate) enum Failure {
 }
 
 impl Failure {
-    /// For orders that every missing member refused with a reason.
+    /// For a command that the failing members all refused with a reason.
     pub(crate) fn refused(by: &[Silent]) -> Self {
         let each: Vec<_> = by.iter().map(|one| format!("`{}`: {}", one.node, one.reason)).collect();
         Self::Failed(each.join("; "))

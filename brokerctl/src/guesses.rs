@@ -1,4 +1,4 @@
-//! Removes clap's suggestions for words that share only some letters with the unknown one.
+//! Removes clap's suggestions that share only a few letters with the unknown word.
 
 use clap::error::{ContextKind, ContextValue};
 use proto::similar;

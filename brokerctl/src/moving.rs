@@ -1,5 +1,5 @@
-//! What all commands that move clients between nodes share: the members, the nodes that accept clients, and waiting for
-//! the end.
+//! Helpers for the commands that move clients between nodes: the members, the nodes that accept clients, and waiting
+//! for a drain to end.
 
 use std::time::Duration;
 

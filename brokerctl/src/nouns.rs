@@ -11,7 +11,7 @@ use crate::command::Args;
 const VERBS: [(&str, &str); 5] =
     [("cluster", "status"), ("conf", "show"), ("log", "level"), ("node", "status"), ("rebalance", "status")];
 
-/// Returns the error of the line as it was typed, if it is wrong with the verb too.
+/// Adds the default verb if one is missing. If the line is still invalid, returns the error of the original line.
 pub(crate) fn parse(args: &[OsString]) -> Result<Args, clap::Error> {
     Args::try_parse_from(args).or_else(|error| {
         let may_lack_verb = matches!(
@@ -24,7 +24,7 @@ pub(crate) fn parse(args: &[OsString]) -> Result<Args, clap::Error> {
     })
 }
 
-/// Parses the line with a verb behind the word at this place.
+/// Parses the line with the default verb inserted after the word at `at`.
 fn with_verb(args: &[OsString], at: usize) -> Option<Args> {
     let (before, after) = args.split_at(at + 1);
     // A flag would take the verb as its value, and another word would become an argument of the list.

@@ -32,7 +32,7 @@ pub(crate) fn pairs<'a>(
 mod tests {
     use super::*;
 
-    /// A client id cannot command the terminal, as `text.rs` tests.
+    /// The JSON counterpart of the escaping test in `text.rs`.
     #[test]
     fn nor_can_it_from_a_document_which_means_the_same() {
         let id = "é\u{7f}\u{85}\u{9b}31m\u{202e}\u{1b}\n\"\\";

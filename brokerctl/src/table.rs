@@ -15,7 +15,6 @@ const CHUNK: usize = 1000;
 /// Maximum number of characters shown in a cell. A client id may have 65,535, and would make every other line as long.
 const CELL: usize = 250;
 const SPACING: usize = 2;
-/// Columns are never narrowed below this width.
 const LEAST: usize = 8;
 
 /// How to print tables.
@@ -44,7 +43,6 @@ pub(crate) struct Writer<'a> {
     /// The visible columns, chosen with the first rows.
     shown: Option<Vec<usize>>,
     widths: Vec<usize>,
-    /// The width below which each column is never narrowed.
     least: Vec<usize>,
     rows: Vec<Vec<String>>,
 }
@@ -62,7 +60,6 @@ impl<'a> Writer<'a> {
         Self { essential: columns.iter().map(|name| name.to_uppercase()).collect(), ..self }
     }
 
-    /// Never narrows this column below `width`.
     pub(crate) fn at_least(mut self, column: &str, width: usize) -> Self {
         if let Some(at) = self.columns.iter().position(|name| name == column) {
             self.least[at] = width;
@@ -159,7 +156,7 @@ impl<'a> Writer<'a> {
     }
 }
 
-/// A part of such a cell is worthless, or looks like another value.
+/// Such cells are never truncated: a part of one is useless, or looks like another value.
 fn is_number_or_time(cell: &str) -> bool {
     let has_only = |others: &[u8]| cell.bytes().all(|byte| byte.is_ascii_digit() || others.contains(&byte));
     (cell.len() <= 20 && has_only(b"")) || (cell.len() == 24 && cell.ends_with('Z') && has_only(b"-T:.Z"))

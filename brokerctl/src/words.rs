@@ -1,4 +1,4 @@
-//! Commands of `emqx_ctl` and usual guesses that do not exist here: what to use instead, or why there is no replacement.
+//! Hints for commands of `emqx_ctl`, and common guesses, that brokerctl lacks: the replacement, or why there is none.
 
 mod arguments;
 
@@ -62,7 +62,7 @@ const WORDS: &[(&str, &str)] = &[
 
 const EDIT: &str = "edit the node's configuration file, and apply it with `brokerctl conf reload`";
 
-/// What newcomers type, although neither program has it.
+/// Commands that new users try, although neither brokerctl nor `emqx_ctl` has them.
 const GUESSES: &[(&str, &str)] = &[
     ("authz list", "run `brokerctl authz rules list`"),
     ("backup", "run `brokerctl data export FILE`"),
@@ -106,7 +106,7 @@ pub(crate) fn instead(error: &clap::Error, args: &[OsString]) -> Option<String> 
     Some(format!("`{word}` of emqx_ctl {said}"))
 }
 
-/// Lists the verbs of the noun, for a verb that it does not have.
+/// Lists the subcommands of a command, after an unknown subcommand.
 pub(crate) fn verbs(error: &clap::Error, args: &[OsString]) -> Option<String> {
     let all = crate::command::Args::command();
     let noun = args.iter().skip(1).fold(&all, |command, word| command.find_subcommand(word).unwrap_or(command));

@@ -1,11 +1,11 @@
-//! What the HTTP API and brokerctl both know about rules: their keys, and how the answers of the nodes add up.
+//! Code about rules that the HTTP API and brokerctl share: their keys, and merging the answers of the nodes.
 
 use std::collections::BTreeMap;
 
 use crate::admin::{RuleCounts, RuleError, RuleState};
 
 pub const KEYS: [&str; 8] = ["id", "name", "description", "sql", "actions", "enable", "on_error", "examples"];
-/// Keys of answers, ours and those of EMQX. A rule that was read can be sent back as it is.
+/// Read-only keys in responses of brokerd and EMQX. They are ignored, so that a fetched rule can be sent back as it is.
 const IGNORED: [&str; 10] = [
     "metadata",
     "created_at",

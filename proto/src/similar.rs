@@ -1,4 +1,4 @@
-//! Decides whether a word may be a typo of another one. Every "did you mean" of brokerd and brokerctl asks here.
+//! Decides whether a word may be a typo of another one. Every "did you mean" of brokerd and brokerctl uses it.
 
 /// Longer text is no typo, and the time of the comparison grows with its length.
 const MAX_LENGTH: usize = 100;

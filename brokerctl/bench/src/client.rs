@@ -41,7 +41,7 @@ impl Client {
     pub(crate) fn flush(&mut self) -> Result<()> {
         loop {
             match self.link.write(&self.out[self.written..]) {
-                // The buffer of TLS is full until the handshake ends.
+                // The TLS buffer stays full until the handshake ends.
                 Ok(0) if self.unwritten() > 0 => return Ok(()),
                 Ok(written) => self.written += written,
                 Err(error) if is_not_ready(&error) => return Ok(()),

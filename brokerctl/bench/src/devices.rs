@@ -13,13 +13,12 @@ use super::template::{Stamp, topic};
 use super::wire::{self, Packet};
 use crate::failure::Failure;
 
-/// The pause before a device tries again, in nanoseconds.
+/// In nanoseconds.
 const PAUSE: u64 = 200_000_000;
-/// The most connections to open in one turn. Their CONNECT leaves only after that, and brokers do not wait for it long.
+/// CONNECT is sent only after all connections of a turn are open, and brokers do not wait long for it.
 const AT_ONCE: usize = 128;
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The numbers of the devices.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Which {
     pub(crate) first: u32,
@@ -59,18 +58,18 @@ pub(crate) struct Devices {
     window: usize,
     patience: u64,
     devices: Vec<Device>,
-    /// Those without a connection, and when each may try.
+    /// Offline devices, each with the time of its next attempt.
     away: VecDeque<(u64, usize)>,
     under_way: usize,
     looked: u64,
     pub(crate) ready: usize,
-    /// When all were ready for the first time.
+    /// When all devices were ready for the first time.
     pub(crate) complete: Option<u64>,
     pub(crate) failed: u64,
     pub(crate) broken: u64,
-    /// How often a device returned, and its persistent session was gone.
+    /// Reconnects that did not find their persistent session.
     pub(crate) lost_sessions: u64,
-    /// The commands that arrived, by their stamps. The time tells two runs of `bench pub` apart.
+    /// The stamps of received commands. The timestamp distinguishes two runs of `bench pub`.
     pub(crate) commands: HashSet<(u64, u32, u32)>,
     pub(crate) repeated: u64,
     pub(crate) suback: Durations,
@@ -107,7 +106,7 @@ impl Devices {
         }
     }
 
-    /// Connects devices that are away, and handles what has arrived.
+    /// Connects offline devices, and handles received packets.
     pub(crate) fn turn(&mut self, fleet: &mut Fleet) -> Result<(), Failure> {
         let time = now();
         // Devices of a node that has failed all return at the same time.

@@ -1,4 +1,4 @@
-//! How the load connects: targets, source addresses, TLS and CONNECT.
+//! How the load generator connects: targets, source addresses, TLS and CONNECT.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream, ToSocketAddrs};
 use std::path::Path;
@@ -39,7 +39,7 @@ pub(crate) struct Secure {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Keep {
-    /// Also starts without an earlier session.
+    /// Also discards an earlier session.
     Nothing,
     Session,
 }

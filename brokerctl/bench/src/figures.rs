@@ -1,6 +1,6 @@
 use hdrhistogram::Histogram;
 
-/// An hour. Longer durations count as this one.
+/// One hour. Longer durations are clamped to it.
 const MAX_VALUE: u64 = 3_600_000_000_000;
 
 pub(crate) const PERCENTILES: [(&str, f64); 5] =

@@ -32,7 +32,7 @@ impl Link {
         }
     }
 
-    /// Whether a read that leaves room in the buffer has emptied the socket.
+    /// Whether a read that does not fill the buffer has emptied the socket.
     pub(crate) const fn short_read_is_last(&self) -> bool {
         matches!(self, Self::Plain(_))
     }

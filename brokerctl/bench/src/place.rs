@@ -154,7 +154,7 @@ impl Place {
     }
 }
 
-/// Parses a keep alive: whole seconds, up to about 18 hours.
+/// Accepts whole seconds, up to about 18 hours.
 fn seconds(text: &str) -> Result<u16, String> {
     let time = time(text)?;
     let seconds = u16::try_from(time.as_secs()).ok().filter(|_| time.subsec_nanos() == 0);

@@ -1,4 +1,4 @@
-//! The results of a run, and the promises that the broker broke.
+//! The results of a run, and the guarantees that the broker violated.
 
 use serde_json::Value;
 
@@ -8,7 +8,7 @@ use super::plot::Plot;
 #[derive(Debug)]
 pub struct Report {
     pub rows: Vec<(String, Value)>,
-    /// Broken promises, for the error message.
+    /// Violated guarantees, for the error message.
     pub broken: Vec<String>,
     pub(crate) plot: Plot,
 }

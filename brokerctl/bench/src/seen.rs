@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 
-/// Maximum number of words, each for 64 messages.
+/// Each word covers 64 messages.
 const MAX_LENGTH: usize = 1 << 16;
 
 #[derive(Clone, Debug, Default)]

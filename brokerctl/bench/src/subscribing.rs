@@ -1,4 +1,4 @@
-//! The errand of a subscriber: sends its SUBSCRIBE packets one at a time, each after the previous SUBACK.
+//! The script of a subscriber: sends its SUBSCRIBE packets one at a time, each after the previous SUBACK.
 
 use mqtt::Version;
 

@@ -1,4 +1,4 @@
-//! Opens connections at a rate or in a window, and runs an errand on each. The fleet owns those that stay open.
+//! Opens connections at a rate or in a window, and runs a script on each. The fleet owns those that stay open.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use super::process::now;
 use super::wire::{DISCONNECT, Packet};
 use crate::failure::Failure;
 
-/// Whether an errand expects further packets.
+/// Whether a script expects further packets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Next {
     More,
@@ -24,7 +24,7 @@ pub(crate) trait Errand {
     fn packet(&mut self, number: usize, packet: Packet<'_>, out: &mut Vec<u8>) -> Next;
 }
 
-/// An errand that ends with CONNACK.
+/// A script that ends with CONNACK.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Greeting;
 
@@ -40,7 +40,7 @@ impl Errand for Greeting {
 
 #[derive(Debug)]
 pub(crate) struct Visits<'a> {
-    /// Selected by the place in the window.
+    /// Selected by the slot in the window.
     pub(crate) dials: &'a [Dial],
     /// Prefix of the client ids. The number follows.
     pub(crate) ids: &'a str,
@@ -54,7 +54,7 @@ pub(crate) struct Visits<'a> {
     pub(crate) until: u64,
     pub(crate) window: usize,
     pub(crate) rate: Option<u64>,
-    /// Whether clients disconnect after their errand.
+    /// Whether clients disconnect after their script.
     pub(crate) leaves: bool,
     /// Whether failed connections are counted and retried.
     pub(crate) retries: bool,
@@ -68,7 +68,7 @@ pub(crate) struct Visited {
     pub(crate) done: usize,
     /// Failed attempts, if `retries` is set.
     pub(crate) failed: u64,
-    /// Connections abandoned after `patience`.
+    /// Connections abandoned after the timeout.
     pub(crate) silent: usize,
     /// The scheduled time of the first connection, and the time at which the last was done.
     pub(crate) from: u64,

@@ -1,5 +1,4 @@
-//! The client's side of MQTT: encodes rare packets and finds the limits of received ones. The `mqtt` crate encodes
-//! PUBLISH.
+//! The client side of MQTT: encodes infrequent packets and frames received ones. The `mqtt` crate encodes PUBLISH.
 
 use mqtt::Version;
 

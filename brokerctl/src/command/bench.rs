@@ -9,7 +9,7 @@ use crate::failure::Failure;
 use crate::output;
 use crate::session::Session;
 
-/// Fails if the broker broke a promise.
+/// Fails if the broker violated a guarantee.
 pub(super) fn run(bench: &Bench, session: &mut Session<'_>) -> Result<(), Failure> {
     let Report { rows, broken, .. } = bench.run(session.global.timeout)?;
     match session.global.output {

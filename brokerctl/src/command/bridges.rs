@@ -86,7 +86,7 @@ fn without_standbys(mut rows: Vec<(String, Bridge)>) -> Vec<(String, Bridge)> {
     rows
 }
 
-/// Asks the node that runs the bridge. Returns its name, and why it failed.
+/// Returns the name of the node that runs the bridge, and its error message.
 async fn order(session: &Session<'_>, name: &str, question: Question) -> Result<(String, String), Failure> {
     let gathered = Api::connect(&session.global).await?.ask_all(Scope::Cluster, question).await?;
     let found = gathered.answers.iter().find_map(|(node, answer)| match answer {

@@ -96,11 +96,11 @@ fn render(info: &NodeInfo, format: Format, out: &mut dyn Write) -> Result<(), Fa
     pairs(out, lines)
 }
 
-/// Figures of replicated data, and of each node's view of the cluster. Adding them up makes no sense.
+/// Prefixes of metrics that must not be summed: replicated data, and each node's view of the cluster.
 const ALIKE: [&str; 2] = ["retained.", "cluster.members."];
 
-/// Adds up the figures of all nodes by name, because other versions may have other names. Of [`ALIKE`] figures, the
-/// highest counts.
+/// Sums the metrics of all nodes by name, as versions may differ in their metrics. Takes the maximum of
+/// [`NOT_ADDITIVE`] metrics.
 fn sums<'a>(answers: impl Iterator<Item = &'a Answer>) -> Result<BTreeMap<String, u64>, Failure> {
     let mut sums = BTreeMap::new();
     for answer in answers {

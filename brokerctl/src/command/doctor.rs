@@ -19,7 +19,6 @@ use crate::output::{json, paragraph};
 use crate::session::Session;
 use crate::text::{printable, wrapped};
 
-/// Smaller differences between clocks are ignored, in milliseconds.
 const APART: u64 = 1_000;
 
 /// Check every node in depth, and show how to fix each problem
@@ -89,7 +88,7 @@ impl Doctor {
     }
 }
 
-/// What any node has checked, in the order of the nodes' answers.
+/// The checks that any node has run, in the order of the nodes' answers.
 fn checked(nodes: &[(String, Findings)]) -> Vec<&str> {
     let mut seen = BTreeSet::new();
     let all = nodes.iter().flat_map(|(_, findings)| &findings.checked);
@@ -115,8 +114,7 @@ fn rows(nodes: &[(String, Findings)]) -> Vec<Row> {
     rows.into_values().collect()
 }
 
-/// Compares the clocks. All nodes read theirs within the `took` milliseconds of their answers, so only a larger
-/// difference counts.
+/// All nodes read their clocks within the `took` milliseconds of the request, so only a larger difference counts.
 fn clocks(nodes: &[(String, Findings)], took: u64) -> Option<Row> {
     let (first, early) = nodes.iter().min_by_key(|(_, findings)| findings.now)?;
     let (last, late) = nodes.iter().max_by_key(|(_, findings)| findings.now)?;

@@ -141,7 +141,7 @@ struct More {
     until: u64,
 }
 
-/// The nodes, each with the subjects of its extra logging.
+/// Pairs of node name and the subject of a log override.
 fn logged(answers: &[(String, Answer)]) -> BTreeSet<(String, String)> {
     let mut all = BTreeSet::new();
     for (node, answer) in answers {

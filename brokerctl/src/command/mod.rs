@@ -1,4 +1,4 @@
-//! The command line, and its commands, one in each file, with their flags, help, output and tests.
+//! The command line. Each command has its own module, with its flags, help, output and tests.
 
 mod admins;
 mod alarms;

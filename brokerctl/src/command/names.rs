@@ -47,7 +47,7 @@ pub(super) async fn require_token_user(api: &mut Api, tenant: &str, name: &str) 
     let gathered = api.gather_from_all(Question::Settings(Nothing {})).await?;
     let is_key = |it: &Setting| matches!(&*it.key, "auth.jwt.keys" | "auth.jwt.secret_file") && it.source != "default";
     let has_keys = |answer: &Answer| matches!(answer, Answer::Settings(settings) if settings.rows.iter().any(is_key));
-    // A silent node may accept tokens, and a revocation must not wait for it.
+    // An unresponsive node may accept tokens, and a revocation must not wait for it.
     if !gathered.silent().is_empty() || gathered.answers.iter().any(|(_, answer)| has_keys(answer)) {
         return Ok(());
     }

@@ -184,7 +184,7 @@ async fn start(
     if sights.nodes.iter().any(|(_, sight)| is_shedding(sight)) {
         return Err(Failure::Failed("Rebalance is already enabled".into()));
     }
-    sights.complete()?; // a silent node may have too many clients, or already be moving some
+    sights.complete()?; // an unresponsive node may have too many clients, or already be moving some
     let mut plan = Plan::new(api, sights, thresholds).await?;
     if session.global.output == Format::Table {
         plan.print(session)?;

@@ -67,7 +67,7 @@ impl<R> Plan<R> {
         })
     }
 
-    /// What the nodes select, or `None` if every row is wanted.
+    /// The filter and order that the nodes apply, or `None` if all rows are requested.
     pub(super) fn select(&self, first: u64) -> Option<Select> {
         (self.is_sorted || !self.filter.is_empty()).then(|| Select { first, ..self.select.clone() })
     }

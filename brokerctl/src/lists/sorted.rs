@@ -97,7 +97,7 @@ impl<R: Rows> Run<R> {
 
 pub(super) struct Merged<'a, R: 'static> {
     order: &'a Order<R>,
-    /// The next row of each run, with the index of the run. The next row of all is last.
+    /// The next row of each run, with the index of the run. Sorted in reverse, so the next row to return is last.
     heads: Vec<(Row<R>, usize)>,
     runs: Vec<Run<R>>,
 }

@@ -44,7 +44,6 @@ pub(super) async fn watch<R: Rows>(
     }
 }
 
-/// Rows that fit on the terminal.
 fn lines() -> u64 {
     // Leave room for the header, the message below and the cursor.
     terminal::size().1.saturating_sub(4).max(1) as u64

@@ -1,5 +1,5 @@
-//! Arguments of `emqx_ctl` that do not exist here, for commands that do. None of them is ignored, because some of them
-//! restrict a command.
+//! Unsupported arguments of `emqx_ctl`, for commands that brokerctl has. They are refused instead of ignored, because
+//! some of them restrict a command.
 
 const ONE_RATE: &str = "is called --rate, which applies to clients and then to their sessions";
 const OWN_PART: &str = "is not needed: each node moves its clients on its own";

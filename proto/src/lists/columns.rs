@@ -17,7 +17,7 @@ const fn column<R>(
     Column { name, about, kind, read }
 }
 
-/// A time that may be unknown.
+/// 0 means that the time is unknown.
 const fn known(at: u64) -> Value<'static> {
     if at > 0 { Value::Time(at) } else { Value::Absent("-") }
 }
@@ -205,7 +205,7 @@ pub static LISTENERS: List<Listener> = List {
     key: |row| [&row.kind, &row.name],
 };
 
-/// The other side, by the scheme of its address.
+/// The kind of a bridge, by the scheme of its address.
 #[must_use]
 pub fn bridge_kind(address: &str) -> &'static str {
     match address.split(':').next() {

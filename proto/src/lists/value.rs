@@ -20,7 +20,7 @@ pub enum Value<'a> {
     Seconds(u64),
     Flag(bool),
     Time(u64),
-    /// JSON and CSV have the word that scripts know. Tables show the usual one.
+    /// A renamed value. JSON and CSV keep the old word for scripts, and tables show the new one.
     Renamed {
         old: &'static str,
         shown: &'static str,

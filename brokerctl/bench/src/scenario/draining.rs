@@ -1,4 +1,4 @@
-//! The errand of a returning client: receives its queued messages, checks them, and disconnects after the last.
+//! The script of a reconnecting client: receives its queued messages, checks them, and disconnects after the last.
 
 use mqtt::Version;
 

@@ -112,7 +112,7 @@ impl Tls {
         if place.any.tls.is_none() {
             return Err(Failure::Usage("give --tls-ca with the certificates to trust".into()));
         }
-        // A ticket is used only once, so each place in the window has its own TLS configuration.
+        // A session ticket is used only once, so each slot in the window has its own TLS configuration.
         let dial = |_| Ok(Dial { tls: self.place.secure(self.resume)?, ..place.any.clone() });
         let dials = (0..self.pace.window).map(dial).collect::<Result<Vec<_>, Failure>>()?;
         let mut fleet = fleet()?;

@@ -1,5 +1,5 @@
-//! `offline`: sessions whose clients are absent. Each phase is a process of its own, so that you can inspect, kill and
-//! restart the broker between them.
+//! `offline`: sessions of offline clients. Each phase is a separate process, so that you can inspect, kill and restart
+//! the broker between phases.
 
 use std::time::Duration;
 
@@ -114,7 +114,7 @@ impl Sessions {
         format!("{}/{}", place.name, if self.fan_out { "all" } else { "each" })
     }
 
-    /// Connects each session's client, runs its errand and disconnects.
+    /// Connects each session's client, runs its script and disconnects.
     fn visit(&self, place: &Place, keep: Keep, errand: &mut dyn Errand, what: &str) -> Result<Visited, Failure> {
         need_open_files(self.connections as usize)?;
         let fleet = Fleet::new();

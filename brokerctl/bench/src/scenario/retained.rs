@@ -175,7 +175,7 @@ struct Clearing<'a> {
 
 impl Errand for Clearing<'_> {
     fn greeted(&mut self, _: usize, _: Packet<'_>, out: &mut Vec<u8>) -> Next {
-        /// Messages in a batch. Only the last one asks for an acknowledgement.
+        /// Only the last message of a batch asks for an acknowledgement.
         const AT_A_TIME: u32 = 500;
         let to = (self.next + AT_A_TIME).min(self.messages);
         for number in self.next..to {

@@ -38,7 +38,7 @@ impl Deliveries {
         Self { filters: plan.filters, publishers, first_publisher, seen, next }
     }
 
-    /// Records a message. Also returns the publisher's index in this share.
+    /// Records a message. Also returns the publisher's index in this partition.
     pub(crate) fn record(&mut self, subscriber: usize, stamp: Stamp) -> (Delivery, usize) {
         let publisher = (stamp.publisher as usize).wrapping_sub(self.first_publisher);
         let is_paired = matches!(self.filters, Filters::Own(_));

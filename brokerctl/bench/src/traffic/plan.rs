@@ -1,4 +1,4 @@
-//! Who publishes to whom. The scenarios differ in this plan only.
+//! The traffic pattern between publishers and subscribers. The scenarios differ in this plan only.
 
 use clap::ValueEnum;
 use mqtt::{Qos, Version};
@@ -63,7 +63,7 @@ pub(crate) struct Plan {
     pub(crate) size: usize,
     pub(crate) retain: bool,
     pub(crate) pace: Pace,
-    /// Whether an acknowledgement makes room for the next message even before the delivery.
+    /// Whether an acknowledgement frees a place in the window even before the delivery.
     pub(crate) is_hurried: bool,
     pub(crate) until: Until,
     /// Whether the subscribers' sessions outlive their connections.
@@ -73,7 +73,7 @@ pub(crate) struct Plan {
     pub(crate) version: Version,
 }
 
-/// The part of a plan that one thread carries out.
+/// The part of a plan that one thread runs.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Share {
     pub(crate) first_publisher: usize,

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-/// Packet identifiers range from 1 to this.
+/// Packet identifiers start at 1.
 const IDS: u64 = 65_535;
 
 #[derive(Clone, Debug)]
@@ -15,11 +15,11 @@ pub(crate) struct Publisher {
     pub(crate) delivered: u64,
     /// Intended send times of unacknowledged messages. 0 marks an acknowledged message after an unacknowledged one.
     unanswered: VecDeque<u64>,
-    /// The sequence number of the first entry in `unanswered`.
+    /// The sequence number of the first entry in `unacked`.
     oldest: u64,
     limit: u64,
     pub(crate) is_open: bool,
-    /// Whether the list of publishers that may send contains it.
+    /// Whether it is in the list of publishers that may send.
     pub(crate) is_listed: bool,
 }
 

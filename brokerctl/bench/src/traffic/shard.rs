@@ -107,7 +107,7 @@ impl Shard<'_> {
         }
     }
 
-    /// Marks the messages that the rate demands by now as due, over the publishers in turn.
+    /// Marks the messages that the rate requires by now as due, round-robin over the publishers.
     fn fall_due(&self, traffic: &mut Traffic, rate: u64, time: u64) -> u64 {
         let publishers = traffic.publishers.len() as u64;
         let elapsed = time.saturating_sub(traffic.times.start);
@@ -121,7 +121,7 @@ impl Shard<'_> {
         (traffic.times.start + self.intended(rate, due)).saturating_sub(now())
     }
 
-    /// Messages of this share that are due after `elapsed` nanoseconds. [`Self::intended`] is the inverse.
+    /// Messages of this partition that are due after `elapsed` nanoseconds. [`Self::send_time`] is the inverse.
     fn due(&self, rate: u64, elapsed: u64) -> u64 {
         let share = self.share.publishers as u128 * u128::from(rate) * u128::from(elapsed);
         (share / self.plan.publishers as u128 / 1_000_000_000) as u64 + 1

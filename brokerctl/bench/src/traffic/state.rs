@@ -1,4 +1,4 @@
-//! What packets change in one thread's share: publishers, deliveries and counts. Sends only acknowledgements.
+//! The state of one thread's partition: publishers, deliveries and counts. Sends only acknowledgements.
 
 use mqtt::Qos;
 

@@ -53,7 +53,7 @@ fn rates(report: Report, plan: &Plan, ran: &Ran) -> Report {
     if plan.qos == Qos::AtMostOnce { report } else { report.with_rate("acknowledged_per_s", done, elapsed) }
 }
 
-/// Adds the counts that must be 0. Which ones depends on the QoS.
+/// Adds the counts that must be 0. The QoS decides which counts these are.
 fn faults(report: Report, plan: &Plan, ran: &Ran) -> Report {
     let outcome = &ran.outcome;
     let is_promised = plan.qos != Qos::AtMostOnce;

@@ -1,4 +1,4 @@
-//! Prints rejected messages. Devices choose their topics and payloads, and the other side chooses the reasons.
+//! Prints rejected messages. Their text is untrusted: devices choose topics and payloads, the remote side the reasons.
 
 use std::io::Write;
 

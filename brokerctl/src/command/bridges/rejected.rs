@@ -179,7 +179,6 @@ async fn list(session: &mut Session<'_>, order: RejectedOrder) -> Result<(), Fai
     Ok(())
 }
 
-/// What ended a list.
 enum End {
     Queue,
     Limit,
@@ -219,7 +218,6 @@ async fn show(session: &mut Session<'_>, order: RejectedOrder) -> Result<(), Fai
     message::show(session, node, row)
 }
 
-/// Retries or drops messages.
 async fn change(session: &mut Session<'_>, order: RejectedOrder) -> Result<(), Failure> {
     let pages = ask(&mut Api::connect(&session.global).await?, &order).await?;
     let count: u64 = pages.iter().map(|(_, page)| page.count).sum();

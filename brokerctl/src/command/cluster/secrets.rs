@@ -42,8 +42,8 @@ impl Secrets {
     }
 }
 
-/// Nodes reload one after another, the connected node last. When the secret in use changes, it reopens the links that
-/// carry the others' answers.
+/// Nodes reload one after another. The connected node is last: when its active secret changes, it reopens the links
+/// that carry the other nodes' answers.
 async fn reload(session: &mut Session<'_>) -> Result<(), Failure> {
     let mut api = Api::connect(&session.global).await?;
     let mut gathered = api.ask_all(Scope::Cluster, Question::Node(Nothing {})).await?;

@@ -2,7 +2,7 @@
 
 use std::net::Ipv6Addr;
 
-/// The port of `cluster.bind` by default.
+/// The default port of `cluster.bind`.
 const PORT: u16 = 7946;
 
 /// Parses `[NAME@]HOST[:PORT]` into `HOST:PORT`. `emqx_ctl` needs the name, but the address alone finds the member.

@@ -43,7 +43,7 @@ pub(super) fn print(
     let mut nodes: Vec<MemberRow> =
         members.into_iter().map(|member| MemberRow::new(said.get(&member.name), member)).collect();
     nodes.sort_by(|a, b| a.name.cmp(&b.name));
-    // The view remembers former members that everybody else has forgotten.
+    // The view still lists former members that gossip has forgotten.
     roles
         .retain(|role| !matches!(&*role.role, "fenced" | "stopped") || nodes.iter().any(|node| node.name == role.name));
     for node in &mut nodes {
@@ -90,7 +90,7 @@ struct MemberRow {
     /// Milliseconds since 1970.
     since: u64,
     reason: String,
-    /// Its place in the agreed view. These three are left out where they do not apply.
+    /// The member's role in the agreed view. This field and the next two are omitted where they do not apply.
     #[serde(skip_serializing_if = "Option::is_none")]
     role: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -80,7 +80,7 @@ fn nodes_of(gathered: &Gathered, is_applied: bool) -> Result<Nodes, Failure> {
     gathered.answers.iter().map(node).collect()
 }
 
-/// Returns each item once, in groups with the same nodes. Of items with the same key, the first stands for all.
+/// Groups items by the set of nodes that report them. Of items with the same key, only the first is kept.
 fn grouped<'n, T>(
     items: impl Iterator<Item = (&'n String, T)>,
     key: impl Fn(&T) -> String,

@@ -73,7 +73,7 @@ fn open(path: &Path) -> Result<Box<dyn Read + Send>, Failure> {
     Ok(Box::new(file))
 }
 
-/// The archive in pieces. A read error ends the stream early, and the broker then rejects the incomplete archive.
+/// A read error ends the stream early, and the broker then rejects the incomplete archive.
 fn pieces(mut source: Box<dyn Read + Send>) -> impl Iterator<Item = Piece> + Send + 'static {
     std::iter::from_fn(move || {
         let mut bytes = Vec::new();

@@ -202,7 +202,7 @@ impl<'a> Reading<'a> {
     /// ask.
     async fn part(&mut self, node: &str, question: ExportQuestion, is_last: bool) -> Result<Part, Failure> {
         let question = ExportQuestion { part: self.parts + 1, version: VERSION, ..question };
-        // Ask each node separately. One silent node ends the export, because an archive must be complete.
+        // Ask each node separately. One unresponsive node fails the export, because an archive must be complete.
         let (node, timeout) = (Some(node.to_owned()), self.global.timeout.max(TIMEOUT));
         let mut api = Api::connect(&Global { node, timeout, ..self.global.clone() }).await?;
         let mut answers = api.ask(Scope::Cluster, Question::Export(question), 0).await?;

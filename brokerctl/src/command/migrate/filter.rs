@@ -1,14 +1,14 @@
 //! Translates the topic filters of rules. In brokerd, `%c` and `%u` are placeholders in every rule, but only as whole
 //! levels. It refuses placeholders of other brokers, and invisible characters.
 
-/// The filter for a rule that allows something. `None` if brokerd would read it differently.
+/// `None` if brokerd would read the filter differently.
 pub(super) fn allowed(topic: &str, is_pattern: bool) -> Option<String> {
     let fits = |level: &str| (is_pattern && is_placeholder(level)) || is_literal(level);
     (!is_shared(topic) && topic.split('/').all(fits)).then(|| topic.to_owned())
 }
 
-/// The filter for a rule that denies something. It may match more topics than mosquitto's, because a client id with `/`
-/// has several levels there.
+/// The result may match more topics than mosquitto's filter, because a client id with `/` has several levels in
+/// mosquitto.
 pub(super) fn denied(topic: &str) -> String {
     let levels = topic.split('/').take_while(|level| is_literal(level) && !is_shared(topic));
     let mut levels: Vec<&str> = levels.collect();

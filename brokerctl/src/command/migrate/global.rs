@@ -10,7 +10,7 @@ use super::report::Effect;
 const LARGEST_PACKET: u64 = 268_435_460;
 /// The limit without a setting. With larger packets, brokerd needs higher limits for its queues.
 const USUAL_PACKET: u64 = 8 << 20;
-/// brokerd has no lower limit for packets.
+/// brokerd does not accept a lower packet size limit.
 const SMALLEST_LIMIT: u64 = 256;
 /// The default of mosquitto 2.1.
 const PACKET_OF_2_1: u64 = 2_000_000;
@@ -149,7 +149,7 @@ impl Global {
         Effect::Same
     }
 
-    /// Applies the default for packets, and names a difference that no line of the configuration shows.
+    /// Applies the default packet size limit. Returns a note if it differs from mosquitto's.
     pub(super) fn default_limit(&mut self, is_2_1: bool) -> Option<&'static str> {
         if self.largest_packet.is_none() && is_2_1 {
             self.packet("max_packet_size", PACKET_OF_2_1);

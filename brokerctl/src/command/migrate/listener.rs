@@ -73,7 +73,7 @@ impl Listener {
         self.certificate.is_some() || self.key.is_some()
     }
 
-    /// Whether both cannot be open at the same time.
+    /// Whether the two listeners cannot be open at the same time.
     pub(super) fn takes_place_of(&self, other: &Self) -> bool {
         let is_loopback = |it: &Self| matches!(it.address.as_deref(), Some("localhost" | "127.0.0.1" | "::1"));
         let is_either = |is: fn(&Self) -> bool| is(self) || is(other);

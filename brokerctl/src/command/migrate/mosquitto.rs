@@ -57,7 +57,7 @@ impl Mosquitto {
     }
 }
 
-/// `None` if brokerd needs no password file, because everybody may do everything.
+/// `None` if brokerd needs no password file, because all clients are anonymous and unrestricted.
 fn read_passwords(plan: &mut Plan, dir: &Path) -> Option<Passwords> {
     let add = format!("`brokerctl passwd {} NAME`", shell_word(&dir.join(PASSWORDS)));
     if plan.security.import.is_some() {

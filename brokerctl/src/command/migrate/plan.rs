@@ -81,9 +81,9 @@ struct Reader<'m> {
     global: Global,
     security: Security,
     report: Report,
-    /// Why no listener must be opened.
+    /// The reasons to keep all listeners closed.
     closed: Vec<Remark>,
-    /// Whether mosquitto only serves its own machine, because nobody configured an address.
+    /// Whether mosquitto listens only on localhost, because no address is configured.
     is_local: bool,
 }
 
@@ -266,12 +266,12 @@ impl Reader<'_> {
         }
     }
 
-    /// The place for remarks about missing lines.
+    /// The location for remarks about missing lines.
     fn top(&self) -> Place {
         Place { file: self.main.display().to_string(), line: 1 }
     }
 
-    /// Without a `listener`, mosquitto serves only its own machine, and everybody there.
+    /// Without a `listener`, mosquitto listens only on localhost, and accepts anonymous clients.
     fn serve_this_machine(&mut self) {
         let place = self.top();
         let local = Some("localhost".to_owned());

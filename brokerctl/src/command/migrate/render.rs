@@ -12,7 +12,6 @@ use crate::failure::Failure;
 pub(super) const PASSWORDS: &str = "passwords";
 pub(super) const RULES: &str = "acl.conf";
 pub(super) const SECRET: &str = "cluster.secret";
-/// The longest path of a Unix socket.
 const MAX_SOCKET: usize = 107;
 
 pub(super) struct Written<'a> {

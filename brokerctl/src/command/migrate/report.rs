@@ -1,5 +1,5 @@
-//! Collects the lines that brokerd cannot follow, or follows in another way. Never contains the value of a setting,
-//! because it may be a secret.
+//! Collects the lines that brokerd cannot apply, or applies differently. Never contains the value of a setting, because
+//! it may be a secret.
 
 use std::collections::HashSet;
 
@@ -74,7 +74,7 @@ pub(super) enum Effect {
     Same,
     /// brokerd does nearly the same, or does not need the setting.
     Note(String),
-    /// Clients or operators lose something, but nobody gets a right.
+    /// Clients or operators lose a feature, but no client gains a permission.
     Lost(String),
     /// brokerd cannot keep a restriction, so the listener must stay closed.
     Closes(String),

@@ -1,4 +1,4 @@
-//! brokerd has one password file and one file with rules for all listeners. Listeners that need others stay closed.
+//! brokerd has one password file and one ACL file for all listeners. Listeners that need other files stay closed.
 
 use std::path::Path;
 

@@ -1,11 +1,11 @@
-//! Pieces of a configuration file.
+//! Helpers that write TOML.
 
 use std::path::Path;
 
 use super::report::Remark;
 use crate::failure::Failure;
 
-/// A section as a comment, below the reasons for that.
+/// Comments a section out, and lists the reasons above it.
 pub(super) fn commented_out(title: &str, reasons: &[Remark], section: &str) -> String {
     let mut text = format!("\n# {title}:\n");
     for remark in reasons {

@@ -1,5 +1,5 @@
-//! Edits the lines of a password file. Replaces the file in one step, so that a broker never reads half of it. Keeps
-//! all other lines, except for what Windows adds to them.
+//! Edits the lines of a password file. Replaces the file atomically, so that a broker never reads half of it. Keeps all
+//! other lines, but removes a byte order mark and carriage returns.
 
 use std::fs::{File, OpenOptions, Permissions};
 use std::io::{self, Write};

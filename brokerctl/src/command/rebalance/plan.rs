@@ -27,7 +27,7 @@ impl Thresholds {
         Ok(plan(self.members(sights)?.iter().map(|(name, sight)| (&**name, moving::connected(sight))).collect(), self))
     }
 
-    /// The same for what needs no client to move. `bridges` has the bridges of each node.
+    /// The offline sessions and bridges to move. `bridges` has the bridges of each node.
     pub(super) fn transfers(
         &self,
         sights: &Sights,
@@ -101,7 +101,7 @@ pub(crate) fn crowded_node(nodes: &[(String, Sight)]) -> Option<(String, u64)> {
     counts.into_iter().find(|(name, _)| *name == from).map(|(_, sessions)| (from, sessions))
 }
 
-/// Moves each bridge to the standby node that runs the fewest, if that evens them out. Returns from, to and the name.
+/// Moves each bridge to the standby node with the fewest, if that evens them out. Returns (from, to, bridge name).
 fn spread_bridges<'b>(nodes: &[&'b (String, Vec<Bridge>)]) -> Vec<(&'b str, &'b str, &'b str)> {
     let running = |node: usize| nodes[node].1.iter().filter(|bridge| bridge.state != "elsewhere");
     let (mut counts, mut moves) = (Vec::from_iter((0..nodes.len()).map(|node| running(node).count())), Vec::new());

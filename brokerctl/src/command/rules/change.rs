@@ -104,7 +104,7 @@ pub(super) async fn order(
     if !silent.is_empty() {
         return Err(Failure::Partial(silent));
     }
-    // Only the other nodes know whether they have its bridges. The change stands even if they do not tell.
+    // Only the other nodes know whether they have the rule's bridges. The change holds even if they do not answer.
     if !matches!(what, What::Delete | What::Disable)
         && let Ok((rules, _)) = show::gather(session, Some(&id)).await
         && let Some(why) = rules.get(&id).and_then(|rule| rule.error())

@@ -10,7 +10,7 @@ use serde_json::{Map, Value, json};
 
 use crate::failure::Failure;
 
-/// Of a file with rules, which may be a whole configuration.
+/// The size limit of a rule file, which may be a whole configuration.
 const MAX_BYTES: u64 = 16 << 20;
 
 /// The keys of a rule, as in the HTTP API.
@@ -33,7 +33,7 @@ pub(super) struct Flags {
 }
 
 pub(super) struct RuleFile {
-    /// For messages.
+    /// The name to show in error messages.
     pub(super) name: String,
     /// At least one. Only a rule from standard input can lack an id.
     pub(super) rules: Vec<Keys>,

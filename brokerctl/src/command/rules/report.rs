@@ -1,4 +1,4 @@
-//! Prints what a rule has made of one message. Values are never wrapped or cut, because their exact form matters.
+//! Prints the result of a rule for one message. Values are never wrapped or cut, because their exact form matters.
 
 use std::io::Write;
 

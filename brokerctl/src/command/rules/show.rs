@@ -21,7 +21,7 @@ use crate::time::rfc3339;
 /// With its label, a line has 80 columns.
 const TEXT_WIDTH: usize = 68;
 
-/// The rules by their ids, and the exhausted answers, which know the silent nodes.
+/// The rules by id, and the finished answer stream, which lists the unresponsive nodes.
 pub(super) async fn gather(
     session: &Session<'_>,
     only: Option<&str>,

@@ -23,7 +23,7 @@ use crate::session::Session;
 use crate::time::millis;
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
-/// The table shows so many samples of each kind: with rows, without, and failed. JSON has all.
+/// The limit in a table for each kind of sample: with rows, without rows, and failed. JSON has all samples.
 const SHOWN: usize = 3;
 
 /// Run a rule on live traffic, and send nothing

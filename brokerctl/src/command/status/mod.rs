@@ -51,7 +51,7 @@ impl Status {
             Format::Json => json(session.out, &Document::new(&info, &whole, has_copy))?,
             Format::Table => {
                 render(&info, session.out)?;
-                // The alarm `no_copy` reports a missing copy, if `persistence.replicas` asks for one.
+                // The alarm `no_copy` reports a missing replica, if `persistence.replicas` asks for one.
                 if has_copy == Some(true) {
                     writeln!(session.out, "  another node has a replica of its sessions")?;
                 }
@@ -79,7 +79,7 @@ async fn ask(api: &mut Api) -> Result<NodeInfo, Failure> {
     }
 }
 
-/// Whether another node has a copy of this node's sessions. `None` if no copy is due, or the node does not say.
+/// Whether another node has a replica of this node's sessions. `None` if none is expected, or the node does not say.
 async fn has_copy(api: &mut Api, info: &NodeInfo, whole: &Whole) -> Option<bool> {
     let is_due = info.store.as_ref().is_some_and(|store| store.backend == "disk") && whole.nodes.len() > 1;
     let mut gathered = match is_due {
@@ -99,7 +99,7 @@ struct Document<'a> {
     uptime: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
     store: Option<StoreDocument<'a>>,
-    /// Whether another node has a copy of the sessions.
+    /// Whether another node has a replica of the sessions.
     #[serde(skip_serializing_if = "Option::is_none")]
     has_copy: Option<bool>,
     /// `ok`, `warning` or `critical`: the worst of `alarms`.

@@ -27,7 +27,7 @@ fn severity(alarm: &Alarm) -> &str {
     if alarm.severity.is_empty() { "warning" } else { &alarm.severity }
 }
 
-/// The next command, with the nodes on which to run it. brokerctl works from everywhere.
+/// Prefixes the suggested command with the nodes on which to run it. brokerctl commands run anywhere.
 pub(crate) fn typed(next: &str, nodes: &[String]) -> String {
     if next.starts_with("brokerctl") || nodes.is_empty() {
         return next.to_owned();

@@ -1,5 +1,5 @@
-//! The cluster around the connected node: all problems, and a row for each member. Other nodes get little time to
-//! answer, so that a hanging one does not delay the status of this node.
+//! The health of the cluster: all problems, and a row for each member. Other nodes get a short timeout, so that a
+//! hanging one does not delay the status of this node.
 
 use std::io::Write;
 use std::time::Duration;
@@ -42,7 +42,7 @@ pub(crate) struct NodeRow {
     /// The backend of its sessions, and the state of that store.
     pub(crate) store: Option<String>,
     pub(crate) alarms: Option<usize>,
-    /// Only if another node should have a copy of its sessions, and none has.
+    /// Set only if the node's sessions should have a replica, and have none.
     #[serde(skip_serializing_if = "Option::is_none")]
     no_copy: Option<NoCopy>,
 }

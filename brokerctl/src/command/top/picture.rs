@@ -17,7 +17,7 @@ use crate::time;
 
 /// Clients on a screen. Each is selected by one digit.
 const CLIENTS: usize = 9;
-/// Characters of a client id that leave enough room for the columns.
+/// Longer client ids are truncated, so that the other columns fit.
 const ID: usize = 24;
 const ALARMS: usize = 3;
 

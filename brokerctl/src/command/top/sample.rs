@@ -1,4 +1,4 @@
-//! The figures of all nodes at one moment.
+//! The metrics of all nodes at one moment.
 
 use std::collections::BTreeMap;
 

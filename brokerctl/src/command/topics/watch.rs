@@ -21,7 +21,7 @@ use crate::table::{self, Layout};
 use crate::text::printable;
 
 const READ_INTERVAL: Duration = Duration::from_secs(1);
-/// A silent node must not let the watch lapse on the others.
+/// Short, so that an unresponsive node does not make the watch expire on the other nodes.
 const READ_TIMEOUT: Duration = Duration::from_secs(3);
 const DEFAULT_TIME: Duration = Duration::from_secs(5);
 const MAX_TOPICS: usize = 10_000;
@@ -72,7 +72,7 @@ impl Watch {
             seen.topics.values_mut().for_each(|sample| sample.rate = sample.messages as f64 / seconds);
             seen.print(session)?;
         }
-        // Otherwise the nodes end it a few seconds later.
+        // Otherwise the nodes end the watch a few seconds later.
         let _ = api.ask_again(Scope::Cluster, Question::WatchTopics(WatchQuestion { is_end: true, ..question })).await;
         complete(seen.silent)
     }

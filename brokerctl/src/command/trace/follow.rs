@@ -35,7 +35,7 @@ pub(super) struct Reader<'a, 's> {
     held: Vec<(String, TraceLine)>,
     read: u64,
     lost: u64,
-    /// Members already reported as silent.
+    /// Members already reported as unresponsive.
     silent: Vec<String>,
 }
 

@@ -34,7 +34,6 @@ pub(super) fn text(node: &str, line: &TraceLine) -> String {
     text
 }
 
-/// Adds quotes, unless the value is one word.
 fn word(value: &str) -> String {
     let is_word = !value.is_empty() && !value.contains(|c: char| c.is_whitespace() || c == '"' || c == '=');
     if is_word { printable(value).into_owned() } else { format!("\"{}\"", printable(&value.replace('"', "\\\""))) }

@@ -1,4 +1,4 @@
-//! `trace start`, also with the words and the order of `emqx_ctl`.
+//! `trace start`, which also accepts the arguments of `emqx_ctl`.
 
 use clap::Args;
 use proto::admin::trace_order::What;
@@ -12,7 +12,7 @@ use crate::session::Session;
 
 /// Other subjects are refused by the broker.
 const KINDS: [&str; 4] = ["client", "user", "topic", "address"];
-/// Rules of `emqx_ctl`, which do not exist here.
+/// The kind with which `emqx_ctl` traces a rule. brokerd does not support it.
 const RULE: &str = "ruleid";
 
 /// A trace in the background.

@@ -1,5 +1,5 @@
-//! New secrets for one user or a whole group. Sends at most 1,000 names in one order, at a limited rate. Writes the
-//! secrets to the file before the next order.
+//! New secrets for one user or a whole group. Sends at most 1,000 names in one request, at a limited rate. Writes the
+//! secrets to the file before the next request.
 
 use std::collections::{BTreeMap, HashSet};
 use std::fs::{File, OpenOptions};
@@ -118,7 +118,7 @@ impl Rotate {
                 file.write_all(&lines).and_then(|()| file.sync_data()).map_err(|error| wrong(path, &error))?;
                 let refused = changed.rows.iter().filter(|row| !row.why.is_empty());
                 failed.extend(refused.map(|row| format!("`{}`: {}", row.name, row.why)));
-                // Absent nodes receive the change later. The rotation does not wait for them.
+                // Unreachable nodes receive the change later. The rotation does not wait for them.
                 silent.extend(
                     changed
                         .nodes

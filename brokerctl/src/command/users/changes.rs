@@ -1,5 +1,5 @@
-//! Changes the table of identities and reports the result on each node. Secrets go to standard output and messages to
-//! standard error, so that scripts can capture a secret.
+//! Changes the built-in user database and reports the result on each node. Secrets go to standard output and messages
+//! to standard error, so that scripts can capture a secret.
 
 use proto::admin::identity_order::What;
 use proto::admin::node_answer::Answer;

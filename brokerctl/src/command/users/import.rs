@@ -1,5 +1,5 @@
 //! `brokerctl users import`: imports users of other brokers. Reads the whole file, and lets the broker check it, before
-//! the first row is written. Errors name the place of a mistake, but never its text, which may be a password.
+//! the first row is written. Errors give their location, but never the text there, which may be a password.
 
 pub(super) mod ask;
 mod dynsec;
@@ -28,7 +28,7 @@ use crate::text::printable;
 use ask::{ask_all, print_mistakes, twice};
 use found::{Found, One};
 
-/// Bytes of a file, enough for about two million users.
+/// Enough for about two million users.
 const LARGEST: u64 = 256 << 20;
 
 /// The options of `users import`.
@@ -159,7 +159,7 @@ impl Import {
             return Ok(());
         }
         let many = print_mistakes(session.err, mistakes)?;
-        // The table may have changed since the trial.
+        // The user database may have changed since the dry run.
         let part = if is_trial { "nothing" } else { "only a part" };
         Err(Failure::Failed(format!("{part} was imported from `{}`, which has {many}", self.file.display())))
     }

@@ -18,7 +18,7 @@ use crate::command::names::require_groups;
 use crate::failure::Failure;
 use crate::session::Session;
 
-/// Bytes of a list, enough for millions of names.
+/// Enough for millions of names.
 const LARGEST: u64 = 64 << 20;
 const QUOTES: [char; 6] = ['"', '`', '\'', '“', '„', '‘'];
 const HEADER: &str = "looks like the header of a column: delete the line, or move it down if it is a user";
@@ -124,7 +124,7 @@ fn trial(users: &[One], order: &IdentityOrder) -> IdentityImport {
     IdentityImport { rows: rows.collect(), is_trial: true, tenant: order.tenant.clone(), ..IdentityImport::default() }
 }
 
-/// The reason that all of many users share, such as a missing group.
+/// The error that all users share, such as a missing group. `None` for a single user.
 fn common(mistakes: &BTreeMap<usize, String>, users: usize) -> Option<&str> {
     let mut reasons = mistakes.values().filter_map(|mistake| Some(mistake.split_once(": ")?.1));
     let first = reasons.next()?;

@@ -213,7 +213,7 @@ pub(crate) fn this_node(node: &'static str, clients: usize) -> ThisNode {
     watched(node, clients, Arc::default())
 }
 
-/// Like [`this_node`], but counts accesses in `looks`.
+/// Like [`this_node`], but counts reads in `looks`.
 pub(crate) fn watched(node: &'static str, clients: usize, looks: Arc<Looks>) -> ThisNode {
     let info = NodeInfo { name: node.into(), version: "0.1.0".into(), generation: 7, started_at: 1_684_736_435_155 };
     ThisNode::new(info, Arc::new(Fixed { node, clients, looks }))

@@ -41,7 +41,7 @@ impl Authentication {
         self.closed.extend(leftovers::judge(node, &["authentication", "*"], report));
     }
 
-    /// Without the last authenticators, brokerd only refuses more clients. Without the first, it would have none.
+    /// Skipping a later authenticator only refuses more clients. Skipping the first closes the listeners.
     fn leave_out(&mut self, node: &Node, why: &str, report: &mut Report) {
         if self.sources.is_empty() {
             self.closed.push(Remark::at(&node.place, why));
@@ -92,7 +92,7 @@ pub(super) fn read(config: &Node, context: &Context<'_>, report: &mut Report) ->
             _ => "this authenticator is not migrated. See `auth.jwt` and `auth.http`".to_owned(),
         };
         found.leave_out(node, &why, report);
-        // SCRAM never judges a password in a CONNECT packet.
+        // SCRAM never checks a password in a CONNECT packet.
         has_gap |= !found.sources.is_empty() && !node.is("mechanism", "scram");
     }
     // EMQX asks the next authenticator if a backend fails.

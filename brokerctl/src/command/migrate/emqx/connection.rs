@@ -8,7 +8,7 @@ use super::sources::resolve;
 
 const MAX_CREDENTIAL: usize = 4000;
 
-/// Any other header may be a secret.
+/// Headers that are known to be public. Any other header may contain a secret.
 pub(super) const PUBLIC_HEADERS: [&str; 5] =
     ["accept", "accept-encoding", "cache-control", "content-type", "user-agent"];
 /// EMQX's defaults have these. brokerd keeps its connections open without them.
@@ -17,7 +17,7 @@ pub(super) const RESERVED_HEADERS: [&str; 4] = ["content-length", "host", "trans
 /// Below brokerd's limit for `headers_file`.
 pub(super) const MAX_HEADERS: usize = 60_000;
 
-/// The reason and the remedy, if something has no translation. They contain no secret.
+/// The error gives the reason why a setting has no translation, and the remedy. It never contains a secret.
 pub(super) type Translated<T> = Result<T, String>;
 
 /// Consumes a text. An empty one counts as missing.

@@ -1,4 +1,4 @@
-//! What is known about the installation of EMQX besides its settings.
+//! Facts about the EMQX installation, besides its settings.
 
 use super::super::paths::Paths;
 

@@ -1,5 +1,5 @@
-//! Finds the lines of a Compose file, Helm's values, a systemd unit or a script that give EMQX other variables than
-//! those written in the file.
+//! Finds the lines of a Compose file, Helm values, a systemd unit or a script that may set variables which the
+//! migration cannot see.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;

@@ -9,7 +9,7 @@ use super::node::{Node, Value};
 
 const MAX_DEPTH: usize = 32;
 const MAX_INCLUDES: usize = 256;
-/// Values that substitutions may copy. A few lines could otherwise fill the memory.
+/// Limits the values that substitutions copy. A few lines could otherwise exhaust the memory.
 const MAX_COPIES: usize = 20_000;
 
 /// The settings of several files. Later files take precedence.

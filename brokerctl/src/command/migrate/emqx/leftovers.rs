@@ -1,4 +1,4 @@
-//! Judges the settings that no translation has consumed. A setting that is not [known](super::known) to be harmless
+//! Checks the settings that no translation has consumed. A setting that is not [known](super::known) to be harmless
 //! closes its listeners.
 
 use super::super::report::{Remark, Report};
@@ -61,7 +61,7 @@ fn is_section(path: &[&str]) -> bool {
     patterns.any(|pattern| pattern.split('.').count() > path.len() && begins(pattern, path))
 }
 
-/// Compares a list as its texts with commas between them.
+/// A list is compared as its items joined by commas.
 fn has_value(node: &Node, values: &[&str]) -> bool {
     let Some(words) = node.words() else { return false };
     let text = node.text().filter(|_| words.len() < 2).map_or_else(|| words.join(","), str::to_owned);

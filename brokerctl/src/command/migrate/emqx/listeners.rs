@@ -60,7 +60,7 @@ impl Reader<'_> {
                 all.push(self.listener(kind, "default", port, &Node::empty(&self.config.place), report));
             }
         }
-        // Also after a closed listener, whose clients would otherwise reach this one without their restrictions.
+        // Closed listeners count too: their clients would otherwise reach this listener without their restrictions.
         for at in 1..all.len() {
             let (before, rest) = all.split_at_mut(at);
             let Some((listener, _)) = rest.first_mut() else { continue };

@@ -1,6 +1,6 @@
 //! `brokerctl migrate emqx`, for EMQX 5 and 6
 //!
-//! Each translation consumes the settings that it understands. [`leftovers`] judges all others.
+//! Each translation consumes the settings that it understands. [`leftovers`] checks all others.
 
 mod authentication;
 mod authorization;

@@ -87,7 +87,7 @@ fn queues(config: &Node, global: &mut Global, report: &mut Report) {
     let default = config.choice("mqtt.mqueue_default_priority", &["lowest", "highest"]);
     global.set_some("persistence", "default_priority", default.map(toml_string));
     let Some(priorities) = config.get("mqtt.mqueue_priorities").filter(|it| it.is_object()) else { return };
-    // EMQX compares whole topics, and brokerd filters.
+    // EMQX matches exact topics here, but brokerd matches topic filters.
     let table = |(topic, node): &(String, &Node)| {
         let is_topic = mqtt::topic::valid_filter(topic) && !topic.contains(['+', '#']);
         let priority = node.text().and_then(number(1..=255)).filter(|_| is_topic)?;

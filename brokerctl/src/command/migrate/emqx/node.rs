@@ -45,7 +45,7 @@ impl Node {
         fields.get(key).filter(|node| !matches!(node.value, Value::Null))
     }
 
-    /// Looks at a setting without consuming it.
+    /// Returns a setting without consuming it.
     pub(super) fn get(&self, path: &str) -> Option<&Self> {
         path.split('.').try_fold(self, Self::field)
     }

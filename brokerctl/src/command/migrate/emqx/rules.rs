@@ -18,7 +18,7 @@ pub(super) enum Rest {
     Denied,
     /// Neither `no_match` nor the version is known.
     Unknown(Place),
-    /// Further rules decide, which cannot be read.
+    /// Later rules decide, but they cannot be read.
     Unreadable(Remark),
 }
 

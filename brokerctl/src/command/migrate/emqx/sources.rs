@@ -11,7 +11,7 @@ use super::hocon::Document;
 use super::node::Node;
 use crate::failure::Failure;
 
-/// Keys that only EMQX 4 has. Those that end with a dot are beginnings of keys.
+/// An entry that ends with a dot is a prefix of keys.
 const OF_EMQX_4: &[&str] = &[
     "acl_deny_action",
     "acl_file",

@@ -12,7 +12,7 @@ pub(super) enum Term {
 }
 
 impl Term {
-    /// Whether this term or one within it fits.
+    /// Whether the predicate holds for this term or a nested one.
     pub(super) fn any(&self, fits: &dyn Fn(&Self) -> bool) -> bool {
         fits(self) || matches!(self, Self::List(all) | Self::Tuple(all) if all.iter().any(|term| term.any(fits)))
     }

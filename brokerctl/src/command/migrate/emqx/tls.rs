@@ -12,7 +12,7 @@ use super::connection::{Translated, text};
 use super::node::Node;
 use super::sources::resolve;
 
-/// These make brokerd accept no certificate that EMQX would refuse.
+/// Ignoring these settings does not make brokerd accept a certificate that EMQX would refuse.
 const HARMLESS: [&str; 9] = [
     "cacerts",
     "depth",
@@ -25,7 +25,7 @@ const HARMLESS: [&str; 9] = [
     "user_lookup_fun",
 ];
 
-/// What brokerd's section can express besides its files.
+/// The TLS features that the section supports, besides certificate files.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Options {
     pub(super) has_server_name: bool,

@@ -10,7 +10,7 @@ pub(super) fn number(range: RangeInclusive<u64>) -> impl Fn(&str) -> Option<u64>
     move |text| text.parse().ok().filter(|number| range.contains(number))
 }
 
-/// A limit of which `infinity` and 0 mean none. No limit is above `max`.
+/// Parses a limit and caps it at `max`. `infinity` and 0 mean `max`.
 pub(super) fn limit(max: u64) -> impl Fn(&str) -> Option<u64> {
     move |text| if matches!(text, "infinity" | "0") { Some(max) } else { Some(max.min(text.parse().ok()?)) }
 }

@@ -7,7 +7,7 @@ use super::term::{Term, atom};
 
 const ALL: &str = "all";
 
-/// What brokerd knows about a client.
+/// Facts about the installation that decide which clients a rule matches.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Facts {
     /// Whether clients have the user names that they have in EMQX.
@@ -16,8 +16,8 @@ pub(super) struct Facts {
     pub(super) is_hardened: bool,
 }
 
-/// Whom a rule is about, in brokerd's format, and whether that is exact. If it is not, these are fewer clients for a
-/// rule that allows, and more for a rule that denies.
+/// The subjects of a rule in brokerd's format, and whether they are exact. Inexact subjects cover fewer clients for an
+/// allow rule, and more for a deny rule.
 pub(super) fn subjects(who: &Term, allows: bool, facts: Facts) -> (Vec<String>, bool) {
     let unknown = || (if allows { Vec::new() } else { vec![ALL.to_owned()] }, false);
     let Term::Tuple(parts) = who else {

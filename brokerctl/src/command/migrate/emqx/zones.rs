@@ -17,7 +17,7 @@ struct Zone {
     closed: Vec<Remark>,
 }
 
-/// Translates or judges all settings that are left, and returns those of the chosen zone.
+/// Translates or checks all remaining settings, and returns those of the chosen zone.
 pub(super) fn settle(
     config: &Node,
     listeners: &mut [(Listener, String)],

@@ -13,7 +13,7 @@ use crate::api::Api;
 use crate::failure::Failure;
 use crate::text::printable;
 
-/// Rows per request. They fit into one even with all optional fields.
+/// This many rows fit into one request even with all optional fields.
 pub(crate) const AT_A_TIME: usize = 500;
 /// Concurrent requests. Nodes check the next rows while the disk is writing.
 const TOGETHER: usize = 4;
@@ -65,7 +65,6 @@ async fn ask(mut api: Api, rows: IdentityImport) -> Result<IdentitiesImported, F
     }
 }
 
-/// Finds names that occur more than once.
 pub(crate) fn twice(users: &[One]) -> Vec<String> {
     let (mut first, mut mistakes) = (HashMap::new(), Vec::new());
     for One { place, row, .. } in users {
@@ -87,7 +86,7 @@ pub(crate) fn print_some(err: &mut dyn Write, lines: &[String]) -> Result<(), Fa
     }
 }
 
-/// Prints the mistakes in a file, and returns their number in words.
+/// Prints the errors in a file, and returns their count as a phrase.
 pub(crate) fn print_mistakes(err: &mut dyn Write, mistakes: &[String]) -> Result<String, Failure> {
     print_some(err, mistakes)?;
     Ok(if mistakes.len() == 1 { "1 mistake".into() } else { format!("{} mistakes", mistakes.len()) })

@@ -1,4 +1,4 @@
-//! What a file of another broker contains.
+//! The users and rules parsed from a file of another broker.
 
 use proto::admin::ImportedIdentity;
 
@@ -22,9 +22,8 @@ pub(super) struct Found {
     pub(super) groups: Vec<One>,
     /// Rules of client ids.
     pub(super) clients: Vec<One>,
-    /// Rules for all clients.
     pub(super) everybody: Vec<One>,
-    /// Each starts with its place in the file.
+    /// Each starts with its location in the file.
     pub(super) mistakes: Vec<String>,
     /// Differences from the other broker.
     pub(super) notes: Vec<String>,

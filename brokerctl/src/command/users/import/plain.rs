@@ -9,7 +9,7 @@ use super::found::One;
 use crate::command::passwd::hash;
 use crate::failure::Failure;
 
-/// Hashing this many takes seconds.
+/// Hashing this many passwords takes seconds.
 const MANY: usize = 500;
 
 pub(super) async fn hash_all(users: &mut [One], err: &mut dyn Write) -> Result<(), Failure> {

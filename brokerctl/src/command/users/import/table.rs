@@ -20,7 +20,7 @@ const DELIMITERS: [char; 3] = [',', ';', '\t'];
 /// There may be titles above the header.
 const MAX_TITLES: usize = 10;
 
-/// The place of a row, and its values under the names of EMQX.
+/// The location of a row, and its values under EMQX's field names.
 pub(super) type Row = (String, Vec<(String, Value)>);
 
 pub(super) struct Table<'a> {
@@ -58,7 +58,7 @@ impl<'a> Table<'a> {
         None
     }
 
-    /// Adds notes and the mistakes of the table to `found`.
+    /// Adds the notes and errors of the table to `found`.
     pub(super) fn rows(&self, found: &mut Found) -> Vec<Row> {
         let mut builder = csv::ReaderBuilder::new();
         let builder = builder.delimiter(self.delimiter as u8).has_headers(false).flexible(true);

@@ -80,7 +80,7 @@ pub(super) struct Draft<'a> {
     pub(super) section: Section,
     /// The names of the placeholders in the request.
     pub(super) placeholders: BTreeSet<String>,
-    /// What makes brokerd refuse more than EMQX. It is reported only if the translation succeeds.
+    /// Differences that make brokerd refuse more than EMQX. They are reported only if the translation succeeds.
     pub(super) lost: Vec<&'static str>,
 }
 
@@ -142,7 +142,7 @@ impl<'a> Draft<'a> {
         Ok(())
     }
 
-    /// The last step.
+    /// Checks the finished translation.
     pub(super) fn check(&self, config: &Node) -> Translated<()> {
         if self.placeholders.iter().all(|name| OF_CONNECTION.contains(&&**name)) {
             return Err("its request has no placeholder about the client: add one, such as `${clientid}`".into());

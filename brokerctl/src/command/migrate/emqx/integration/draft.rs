@@ -61,12 +61,12 @@ pub(super) struct Draft<'a> {
     pub(super) paths: &'a Paths,
     pub(super) section: Section,
     pub(super) sink: Option<Sink>,
-    /// What a rule writes to send a row to this bridge.
+    /// The action with which a rule sends a row to this bridge.
     pub(super) action: Option<Json>,
     pub(super) is_source: bool,
     /// The rules for topics that EMQX forwards without a rule.
     pub(super) rules: Vec<Definition>,
-    /// It counts only if the translation succeeds.
+    /// Added to the main report only if the translation succeeds.
     pub(super) report: Report,
 }
 

@@ -55,7 +55,7 @@ fn joined(base: &str, more: &str) -> String {
     if query.is_empty() { path } else { format!("{path}?{query}") }
 }
 
-/// Those of the action replace those of the connector.
+/// The headers of the action override those of the connector.
 fn headers<'a>(draft: &Draft<'a>) -> Translated<BTreeMap<String, &'a str>> {
     let mut headers = BTreeMap::new();
     for node in [draft.connector, draft.parameters].into_iter().filter_map(|it| it.get("headers")) {

@@ -1,7 +1,7 @@
 //! Translates EMQX's data integration: rules, and the connectors, actions, sources and bridges that they use.
 //!
-//! Whatever is active in EMQX and has no translation closes all listeners, because brokerd would acknowledge messages
-//! and not forward them.
+//! An active integration without a translation closes all listeners, because brokerd would acknowledge messages and not
+//! forward them.
 
 mod bridge;
 mod channel;

@@ -12,8 +12,8 @@ use super::channel::Role;
 use super::draft::Draft;
 use crate::command::migrate::toml_text::toml_text;
 
-/// Rules republish below this level what a bridge is to send. `#` does not match it, and the migrated access rules do
-/// not allow it.
+/// Rules republish a bridge's outgoing messages below this level. `#` does not match it, and the migrated access rules
+/// do not allow it.
 const OUTGOING: &str = "$egress";
 
 pub(super) fn translate(draft: &mut Draft<'_>) -> Translated<()> {

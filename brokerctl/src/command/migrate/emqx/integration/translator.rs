@@ -1,4 +1,4 @@
-//! What is known while a configuration is translated.
+//! The state of the translation of EMQX's data integration.
 
 use std::collections::{HashMap, HashSet};
 
@@ -18,7 +18,7 @@ pub(crate) struct Integration {
     pub(crate) closed: Vec<Remark>,
 }
 
-/// What has become of an action of EMQX.
+/// The result of translating an EMQX action.
 #[derive(Clone)]
 pub(super) enum Target {
     /// The action for a rule of brokerd.
@@ -27,7 +27,7 @@ pub(super) enum Target {
     NotTranslated,
 }
 
-/// The names that the sections of one table have.
+/// The section names in use in one table.
 #[derive(Default)]
 pub(super) struct Names(HashSet<String>);
 
@@ -62,7 +62,7 @@ pub(super) struct Translator<'a> {
 }
 
 impl Translator<'_> {
-    /// Reports what has no translation.
+    /// Reports a part of the configuration that has no translation.
     pub(super) fn refuse(&mut self, origin: &Origin, why: &str) -> Remark {
         let remark = origin.remark(why);
         if origin.is_active {

@@ -1,5 +1,5 @@
 //! The file format of mosquitto's dynamic security: `dynamic-security.json` of mosquitto 2.0 and 2.1. An unknown field
-//! is a mistake, because it may restrict a client.
+//! is an error, because it may restrict a client.
 
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
@@ -50,7 +50,7 @@ pub(super) struct Client {
     pub(super) roles: Vec<Named>,
     /// Since 2.1, in the format of a password file.
     pub(super) encoded_password: String,
-    /// Of 2.0, with separate salt and rounds.
+    /// In 2.0, the hash is separate from its salt and iterations.
     pub(super) password: String,
     pub(super) salt: String,
     pub(super) iterations: u32,
@@ -110,7 +110,7 @@ pub(super) struct Acl {
 
 impl File {
     /// # Errors
-    /// Names the place of each mistake, but never a value, which may be a password.
+    /// Gives the location of each error, but never a value, which may be a password.
     pub(super) fn parse(text: &str) -> Result<Self, Vec<String>> {
         let file: Value = serde_json::from_str(text).map_err(|error| {
             vec![format!("line {}: is not valid JSON, or not in the format of dynamic security", error.line())]
