@@ -64,7 +64,7 @@ impl Cli {
         Self::with_archive().0
     }
 
-    /// The same with the value of `--restore`.
+    /// Like [`Self::from_command_line`], with the value of `--restore`.
     pub(crate) fn with_archive() -> (Self, Option<PathBuf>) {
         let matches = Self::command().try_get_matches();
         let parsed =

@@ -148,8 +148,8 @@ async fn follow_secrets(broker: &Broker, mut files: WatchedFiles) {
     }
 }
 
-/// Reloads the files of the running configuration, each kind on its own. An unrelated mistake in the configuration must
-/// not keep an expiring certificate or a deleted user in force.
+/// Reloads the files of the running configuration, each kind separately. An unrelated error in the configuration must
+/// not keep an expiring certificate or a deleted user active.
 async fn reload_files(broker: &Broker) {
     if let Err(why) = broker.reload_access().await {
         tracing::error!(%why, "cannot reload users and rules: keeping the old ones of each invalid file");

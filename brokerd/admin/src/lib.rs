@@ -1,4 +1,4 @@
-//! What operators ask of a node: the gRPC API, health probes, warnings, and draining.
+//! A node's interfaces for operators: the gRPC API, health probes, diagnostics, and draining.
 
 pub mod doctor;
 pub mod drain;

@@ -1,4 +1,4 @@
-//! Performs the actions of a bridge's machine, and reports what happens to it. Decides nothing.
+//! Performs the actions of a bridge's state machine, and feeds events back to it. Makes no decisions.
 
 mod perform;
 
@@ -20,7 +20,7 @@ use super::remote::Remote;
 use super::runner::Runner;
 use super::target::{Answer, Progress, Sink};
 
-/// In milliseconds: how often the queue is counted, and how often while the machine waits for that.
+/// How often the queue is counted, in milliseconds: normally, and while the state machine waits for a count.
 const TICK: u64 = 1000;
 const QUICK_TICK: u64 = 25;
 
@@ -31,15 +31,15 @@ enum Connection {
 
 enum Target {
     None,
-    /// Connects, or has given the sink a batch.
+    /// A connection attempt or a batch for the sink is in progress.
     Busy(Boxed<'static, Done>),
     Ready(Connection),
 }
 
-/// The results of work that takes time.
+/// The result of an asynchronous operation.
 enum Done {
     Connected(Connection),
-    /// With whether the target has answered.
+    /// The flag says whether the target has answered.
     NotConnected(Failure, bool),
     Put(Box<Sink>, Vec<Answer>),
     Queue(Result<Box<(Queue, Vec<Note>)>, Failure>),
@@ -66,7 +66,7 @@ pub(super) struct Driver<'r> {
     /// The bytes that a sink has written, and their number at the last tick.
     progress: (Progress, u64),
     queue: Local<Queue>,
-    /// The end of the queue's last connection. The next one must not overtake its acknowledgements.
+    /// The task that closes the queue's last connection. The next connection must not overtake its acknowledgements.
     closing: Option<JoinHandle<()>>,
     dead_letters: Local<Link>,
     jobs: JoinSet<Done>,
@@ -117,7 +117,7 @@ impl<'r> Driver<'r> {
             self.runner.status.update(&self.runner.bridge, self.machine.health(), self.now);
             let next_tick = self.ticked_at.after_millis(if self.machine.wants_count() { QUICK_TICK } else { TICK });
             let due = self.machine.deadline().map_or(next_tick, |at| at.min(next_tick));
-            // A timer that is too early only costs a turn, and moving it costs more.
+            // An early timer only costs a loop iteration, which is cheaper than resetting it.
             if due < armed || armed <= self.now {
                 armed = due;
                 timer.as_mut().reset(Instant::now() + Duration::from_millis(due.since(self.now)));
@@ -178,7 +178,7 @@ impl<'r> Driver<'r> {
         self.machine.dead_letters_closed();
     }
 
-    /// Passes on the packets that have arrived. Returns whether there were any.
+    /// Passes received packets to the state machine. Returns whether there were any.
     fn report(&mut self) -> bool {
         let (now, mut has_news) = (self.now, false);
         if let Target::Ready(Connection::Broker(remote)) = &mut self.target {
@@ -256,7 +256,7 @@ impl<'r> Driver<'r> {
         }
     }
 
-    /// Looks after the connections, and counts the queue. Returns whether this node still runs the bridge.
+    /// Maintains the connections, and counts the queue. Returns whether this node still runs the bridge.
     async fn tick(&mut self) -> bool {
         let (shared, bridge) = (self.runner.shared.clone(), self.runner.bridge.clone());
         let is_asking = matches!(&self.queue, Local::Open(queue) if queue.is_asking());
@@ -302,7 +302,7 @@ impl<'r> Driver<'r> {
         true
     }
 
-    /// Sends the last acknowledgements, so that fewer messages come again.
+    /// Sends the last acknowledgements, so that fewer messages are redelivered.
     async fn close(mut self) {
         let mut closing: JoinSet<()> = JoinSet::new();
         if let Target::Ready(Connection::Broker(mut remote)) = self.target {

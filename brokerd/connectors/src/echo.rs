@@ -18,7 +18,7 @@ pub(super) fn check(shared: &Shared, mut bridges: Vec<Arc<Running>>) -> Option<E
     let (retained, time) = (shared.retained.clone(), shared.time);
     Some(Arc::new(move |message: &Message| {
         let Some(sender) = bridges.iter().find(|running| running.settings.is_echo(message)) else { return false };
-        // This broker may have lost its retained message. Once one has come back, the later ones must follow it.
+        // This broker may have lost its retained message. After one echo is accepted, later echoes must replace it.
         let is_needed = message.retain
             && match retained.get(message.topic(), time.now()) {
                 Some(current) => sender.settings.is_echo(&current),

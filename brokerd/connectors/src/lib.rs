@@ -41,15 +41,15 @@ use tokio_util::task::TaskTracker;
 const PREPARE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a stop waits for the last messages.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long a list waits for the store to tell the age of a message.
+/// How long a listing waits for the store to report the age of a message.
 const AGE_TIMEOUT: Duration = Duration::from_millis(300);
-/// Further orders for one bridge fail.
+/// Further commands for one bridge fail.
 const MAX_ORDERS: usize = 64;
 
-/// Decides whether this node runs the bridge with this session. The nodes of a cluster take turns.
+/// Decides whether this node runs the bridge with this session. Only one node of a cluster runs it at a time.
 pub type IsHere = Arc<dyn Fn(Arc<str>) -> Boxed<'static, bool> + Send + Sync>;
 
-/// What all bridges use of this node.
+/// The parts of this node that all bridges use.
 struct Shared {
     node: String,
     workers: Workers,
@@ -125,8 +125,8 @@ impl Bridges {
         tasks.spawn(brokerd_base::boxed(watch::run(self.clone(), alarms, stop)));
     }
 
-    /// Starts the new bridges, ends the removed ones, and restarts the changed ones. Their queues stay. All sessions exist
-    /// when this returns, so no message is missing in them. The rules of `config` are in force then.
+    /// Starts the new bridges, stops the removed ones, and restarts the changed ones. Their queues stay. On return, all
+    /// sessions exist and miss no message, and the rules of `config` apply.
     pub async fn reconfigure(&self, config: &Config) {
         let mut configured = self.configured.lock().await;
         if !matches!(*configured, Configured::Stopped) {
@@ -137,14 +137,14 @@ impl Bridges {
         }
     }
 
-    /// Puts a change of the rulebook into force. Before the first [`Self::reconfigure`], that does it.
+    /// Applies a change of the rulebook. Does nothing before the first [`Self::reconfigure`], which applies it.
     pub async fn follow_rules(&self) {
         if let Configured::With(bridges) = &*self.configured.lock().await {
             self.apply(bridges).await;
         }
     }
 
-    /// Rules change last, so that no output is made before its queue.
+    /// Rules change last, so that no rule produces output before its queue exists.
     async fn apply(&self, bridges: &[Bridge]) {
         let workers = &self.shared.workers;
         let has_events = workers.rulebook().active().is_some_and(|active| active.has_events());
@@ -178,7 +178,7 @@ impl Bridges {
                 let _ = is_prepared.await; // the runner drops the sender
             }
         };
-        let _ = timeout(PREPARE_TIMEOUT, preparing).await; // the rest follows soon
+        let _ = timeout(PREPARE_TIMEOUT, preparing).await; // the remaining sessions follow soon
     }
 
     fn spawn(&self, bridge: &Bridge, marks: Marks, status: Arc<Status>, prepared: oneshot::Sender<()>) -> Arc<Running> {
@@ -246,7 +246,7 @@ impl Bridges {
         self.running.lock().clone()
     }
 
-    /// Counts the messages that wait now. Each bridge has them in its session.
+    /// Refreshes the number of queued messages in each bridge's session.
     #[doc(hidden)]
     pub async fn count_waiting(&self) {
         let (workers, late) = (&self.shared.workers, tokio::time::Instant::now() + AGE_TIMEOUT);
@@ -285,7 +285,7 @@ fn digest(text: &str) -> u64 {
         .fold(0, |all, byte| all << 8 | u64::from(*byte))
 }
 
-/// The other broker knows the bridge by its client id, so both together are unique. A digest hides them from subscribers.
+/// Address and client id together identify a bridge at the other broker. The digest hides them from subscribers.
 fn target_of(bridge: &Bridge) -> u64 {
     digest(&format!("{}\n{}\n{}", bridge.host, bridge.port, bridge.client_id))
 }

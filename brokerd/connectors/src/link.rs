@@ -31,7 +31,7 @@ const ANYTHING: Limits = Limits {
 };
 
 pub(super) struct Link {
-    /// For messages: `this broker`, or `the other broker`.
+    /// For error messages: `this broker`, or `the other broker`.
     who: &'static str,
     pub(super) version: Version,
     pub(super) terms: Connected<'static>,
@@ -41,11 +41,11 @@ pub(super) struct Link {
     taken: usize,
     /// All bytes written.
     pub(super) written: u64,
-    /// Whether a whole packet waits for room, so that nothing more must be read.
+    /// Whether a complete packet waits for its consumer, so that reading must pause.
     is_held: bool,
     reader: ReadHalf<Box<dyn Stream>>,
     writer: WriteHalf<Box<dyn Stream>>,
-    /// TLS keeps bytes that a write took.
+    /// TLS buffers written bytes until a flush.
     is_flushed: bool,
     ping_after: Duration,
     pub(super) read_at: Instant,
@@ -190,7 +190,7 @@ impl Link {
         }
     }
 
-    /// Keeps an idle connection alive. Returns for how long an answer is overdue.
+    /// Keeps an idle connection alive. Returns how long a response is overdue.
     pub(super) fn keep_alive(&mut self, now: Instant) -> Duration {
         if self.ping_after.is_zero() {
             return Duration::ZERO;

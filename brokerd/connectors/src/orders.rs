@@ -1,4 +1,4 @@
-//! What operators ask of a bridge. Each function returns `None` if this node does not run it.
+//! Operator commands for a bridge. Each function returns `None` if this node does not run the bridge.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use tokio::time::{sleep, timeout};
 use super::target::Sink;
 use super::{Bridges, Phase, Running};
 
-/// How long an order may take. `brokerctl` waits a little longer.
+/// `brokerctl` waits a little longer than this.
 const ORDER_TIMEOUT: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const NOT_READY: &str = "it has no session yet";
@@ -27,7 +27,8 @@ impl Running {
         timeout(ORDER_TIMEOUT, answered).await.ok()?.ok()
     }
 
-    /// A second connection with the same client id would end the first. So the bridge itself tries, without its pause.
+    /// A second connection with the same client id would take over the first, so the bridge itself connects, without
+    /// backoff.
     async fn test_broker(&self) -> Result<(), String> {
         self.ask(Machine::try_now).await.ok_or(NOT_READY)?;
         loop {
@@ -62,7 +63,7 @@ impl Bridges {
         (running.status.state().phase != Phase::Elsewhere).then_some(running)
     }
 
-    /// Runs a function on the bridge's machine.
+    /// Runs a function on the bridge's state machine.
     pub async fn order<T: Send + 'static>(
         &self,
         name: &str,
@@ -77,7 +78,7 @@ impl Bridges {
         self.order(name, move |machine| machine.skip(waiting)).await
     }
 
-    /// Tries what the bridge needs: the login, its subscriptions, the permission to insert.
+    /// Tests what the bridge needs: the login, its subscriptions, the permission to insert.
     pub async fn test(&self, name: &str) -> Option<Result<(), String>> {
         let running = self.here(name)?;
         let testing = async {

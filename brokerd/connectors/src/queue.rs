@@ -1,7 +1,7 @@
 //! The sessions of a bridge in this broker: its queue, and its dead-letter queue.
 //!
-//! The identifier of each subscription of the queue says whether the target has got the retained messages of its lines.
-//! So this knowledge is as durable as the queue, and moves with it.
+//! The identifier of each subscription of the queue records whether its retained messages were queued for the target.
+//! This state is thus as durable as the queue, and moves with it.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::{Ipv4Addr, SocketAddr};
@@ -28,7 +28,7 @@ use super::link::{Link, message_of};
 const LOAD_TIMEOUT: Duration = Duration::from_secs(80);
 /// The identifier of a subscription whose retained messages are not queued yet.
 const INCOMPLETE: u32 = 2;
-/// The packet identifiers of the requests for lines and for notes. Their answers come in order.
+/// The packet identifiers for subscriptions of topic mappings and of notes. Their acknowledgements arrive in order.
 const OF_LINE: PacketId = PacketId::MAX;
 const OF_NOTE: PacketId = PacketId::MIN.saturating_add(u16::MAX - 2);
 
@@ -81,12 +81,12 @@ struct Line {
     qos: Qos,
     /// The identifier once the retained messages are queued.
     complete: u32,
-    /// The present one, or 0.
+    /// The current subscription identifier, or 0.
     identifier: u32,
     is_replaying: bool,
 }
 
-/// The subscriptions that the configuration asks for, and what the session has besides them.
+/// The configured subscriptions, and the session's other subscriptions.
 struct Subscriptions {
     lines: BTreeMap<String, Line>,
     former: Vec<Arc<str>>,
@@ -161,7 +161,7 @@ impl Queue {
         let (Subscriptions { lines, former, notes }, _) = Subscriptions::read(shared, bridge).await;
         let mut queue = Self { link, lines, asked: <_>::default(), limits: *shared.limits.lock(), window };
         queue.subscribe(RetainHandling::Never, |line| (line.identifier == 0).then_some(INCOMPLETE));
-        // Only now, so that no message of a changed line is missed.
+        // Unsubscribe last, so that no message of a changed mapping is missed.
         for filter in former {
             client::unsubscribe(&mut queue.link.output, Version::V5, OF_LINE, &[&filter]);
         }
@@ -175,7 +175,7 @@ impl Queue {
         LocalTerms { limits: limits.decode, window, queue_window, maximum_qos, takes_retained }
     }
 
-    /// Subscribes again for each line that `identifier` chooses.
+    /// Subscribes again to each mapping for which `identifier` returns a value.
     fn subscribe(&mut self, retained: RetainHandling, identifier: impl Fn(&Line) -> Option<u32>) {
         for (filter, line) in &mut self.lines {
             let Some(identifier) = identifier(line) else { continue };
@@ -191,7 +191,7 @@ impl Queue {
         self.subscribe(RetainHandling::Always, |line| is_due(line).then_some(INCOMPLETE));
     }
 
-    /// Whether this broker has not begun all that [`Self::resend_retained`] asked for.
+    /// Whether a subscription of [`Self::resend_retained`] still awaits its SUBACK.
     pub(super) fn is_asking(&self) -> bool {
         !self.asked.is_empty()
     }
@@ -220,7 +220,7 @@ impl Queue {
         }
     }
 
-    /// Tells the machine what has arrived. Returns whether there was anything.
+    /// Passes received packets to the state machine. Returns whether there were any.
     pub(super) fn report(&mut self, machine: &mut Machine, shared: &Shared, now: Time) -> Result<bool, Failure> {
         let mut refusal = None;
         let has_news = self.link.packets(|packet| {

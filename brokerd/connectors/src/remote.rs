@@ -16,7 +16,7 @@ use super::link::{Link, NoLink, message_of};
 use super::queue::Limits;
 use super::target;
 
-/// A message that is not answered yet.
+/// An unacknowledged message.
 struct Sent {
     /// `None` at QoS 0, which counts as accepted once it is written.
     id: Option<PacketId>,
@@ -27,11 +27,11 @@ struct Sent {
 
 pub(super) struct Remote {
     pub(super) link: Link,
-    /// Whether it speaks 3.1.1, but does not know bridges.
+    /// Whether this is a 3.1.1 connection without the bridge flag.
     pub(super) is_plain: bool,
     flight: VecDeque<Sent>,
     last_id: PacketId,
-    /// What [`Self::report`] has seen of the link.
+    /// The link's `written` and `read_at` when packets were last passed to the state machine.
     seen: (u64, Instant),
     properties: Vec<u8>,
 }
@@ -45,7 +45,7 @@ async fn log_in(bridge: &Bridge, address: &BridgeAddress, limits: Limits, is_pla
         keep_alive: bridge.keepalive,
         username: bridge.username.as_deref(),
         password: password.as_deref().map(str::as_bytes),
-        // More messages than this broker takes would wait in front of the acknowledgements of the other one.
+        // Messages beyond this broker's window would delay the other broker's acknowledgements.
         receive_maximum: limits.window,
         // A broker drops larger messages silently. Those up to this size reach the dead-letter queue.
         maximum_packet_size: limits.decode.max_packet_size.max(bridge.rejected_bytes as u32 / 4),
@@ -63,7 +63,7 @@ async fn log_in(bridge: &Bridge, address: &BridgeAddress, limits: Limits, is_pla
     Ok(Remote { link, is_plain, flight: VecDeque::new(), last_id: PacketId::MAX, seen, properties: Vec::new() })
 }
 
-/// Refuses lines whose messages would return from a broker that does not know whose they are.
+/// Refuses topic mappings that would loop through a broker that does not recognize the bridge.
 fn check_plain(bridge: &Bridge) -> Result<(), Failure> {
     let lines = || bridge.topics.iter();
     let returns = |out: &str| lines().any(|line| line.comes_in && overlap(&line.there.filter, out));
@@ -98,7 +98,8 @@ impl Remote {
         if bridge.try_private && !is_plain {
             match log_in(false).await {
                 Err(NoLink::Refused(ReasonCode::UnsupportedProtocolVersion, _)) => {}
-                // RabbitMQ says no by closing. So does a proxy whose broker is just starting, so the bridge asks twice.
+                // RabbitMQ refuses by closing. So does a proxy whose broker is just starting, so the bridge tries
+                // twice.
                 Err(NoLink::Closed(_)) => {
                     let plain = log_in(true).await?;
                     if bridge.topics.iter().all(|line| !line.comes_in) {
@@ -143,7 +144,7 @@ impl Remote {
     /// Publishes whether the bridge is connected. Its will does the same after a failure.
     pub(super) fn publish_state(&mut self, bridge: &Bridge, payload: &[u8]) {
         let Some(topic) = &bridge.state_topic else { return };
-        // QoS 0 takes no place in the window, and the next connection repeats it.
+        // QoS 0 does not count against the window, and the next connection repeats the message.
         let state = PublishOut { topic: topic.as_bytes(), payload, retain: true, ..PublishOut::default() };
         codec::publish(&mut self.link.output, self.link.version, &state);
     }
@@ -200,7 +201,7 @@ impl Remote {
         client::unsubscribe(&mut self.link.output, self.link.version, id, &[filter]);
     }
 
-    /// Tells the machine what has been written and read. Returns whether there was anything.
+    /// Reports completed writes and received packets to the state machine. Returns whether there were any.
     pub(super) fn report(&mut self, machine: &mut Machine, now: Time) -> Result<bool, Failure> {
         let Self { link, flight, seen, .. } = self;
         let (written, read_at) = std::mem::replace(seen, (link.written, link.read_at));

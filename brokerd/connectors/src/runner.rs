@@ -17,7 +17,7 @@ use super::status::Status;
 /// How often a node checks whether it must run a bridge of another node.
 const STANDBY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// An operator's question or order.
+/// An operator's query or command.
 pub(super) type Order = Box<dyn FnOnce(&mut Machine) + Send>;
 
 pub(super) struct Runner {

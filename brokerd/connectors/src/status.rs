@@ -9,7 +9,7 @@ use mqtt::Time;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// In milliseconds, between two lines about a bridge that stays down.
+/// Milliseconds between two log lines about a bridge that stays down.
 const LOG_INTERVAL: u64 = 10_000;
 
 #[derive(Debug, Default)]
@@ -18,10 +18,10 @@ pub(super) struct Status(Mutex<Inner>);
 #[derive(Debug, Default)]
 struct Inner {
     state: State,
-    /// Of the machines that have ended, and of the present one.
+    /// The counters of the state machines that have ended, and of the current one.
     earlier: Counters,
     present: Counters,
-    /// The messages that the present session has dropped.
+    /// The messages that the current session has dropped.
     dropped_by_queue: u64,
     logged_at: Option<Time>,
 }
@@ -43,24 +43,24 @@ pub struct State {
     pub since: u64,
     /// Why the bridge is down.
     pub why: String,
-    /// The same for the alarm, which begins and ends later.
+    /// The reason in the alarm, which begins and ends later than the down phase.
     pub alarm: Option<String>,
-    /// The number of the address in use.
+    /// The index of the address in use.
     pub address: usize,
     /// Messages in this broker that the other side has not acknowledged.
     pub waiting: u64,
     pub waiting_bytes: u64,
-    /// When the oldest of them was queued, in milliseconds since 1970, or 0.
+    /// When the oldest waiting message was queued, in milliseconds since 1970, or 0.
     pub oldest: u64,
     pub dropped: u64,
-    /// The last message that was dropped as a loop or for lack of a line, and when that was.
+    /// The last message that was dropped as a loop or for lack of a topic mapping, and when it was dropped.
     pub refusal: Option<(String, Instant)>,
     pub sent: u64,
     pub received: u64,
     pub refused: u64,
     /// Messages in the dead-letter queue.
     pub rejected: u64,
-    /// The last of them, and its reason.
+    /// The last rejected message, and the reason.
     pub last_rejected: String,
     pub is_dead_letter_queue_full: bool,
 }
@@ -124,7 +124,7 @@ impl Status {
         *earlier = sum(earlier, &std::mem::take(present));
     }
 
-    /// Notes that this node runs the bridge, before the first connection succeeds or fails.
+    /// Records that this node runs the bridge, before the first connection succeeds or fails.
     pub(super) fn starting(&self) {
         let state = &mut self.0.lock().state;
         if state.phase != Phase::Down {

@@ -1,4 +1,4 @@
-//! Answers in JSON, as text or without a body, and errors in EMQX's format.
+//! HTTP responses in JSON, as text or without a body, and errors in EMQX's format.
 
 use std::convert::Infallible;
 
@@ -9,12 +9,13 @@ use hyper::header::{CACHE_CONTROL, CONNECTION, CONTENT_TYPE, HeaderName, HeaderV
 use hyper::{Response, StatusCode};
 use serde::Serialize;
 
-/// A complete body, or one sent in pieces.
+/// A complete or a streamed body.
 pub(super) type Body = BoxBody<Bytes, Infallible>;
 
 pub(super) type Answer = Response<Body>;
 
-/// The names that a request has changed, for the audit log. An answer carries them if the body may not contain them.
+/// The names that a request has changed, for the audit log. A response extension, for names that the request body may
+/// lack.
 #[derive(Clone, Debug)]
 pub(super) struct Changed(pub(super) Vec<String>);
 

@@ -20,7 +20,7 @@ const FREE: usize = 5;
 /// The first wait in milliseconds. Each further one is twice as long.
 const FIRST_WAIT: u64 = 60_000;
 const MAX_WAIT: u64 = 3_600_000;
-/// Limit for remembered pairs of name and address. The one whose wait ends first is removed.
+/// Limit for tracked pairs of name and address. The pair whose wait ends first is evicted.
 const LIMIT: usize = 10_000;
 /// Limit for the file, in bytes.
 const LARGEST: u64 = 16 << 20;
@@ -73,8 +73,8 @@ impl DashboardUsers {
         former.into_iter().flat_map(|read| read.proofs).filter(is_other).map(|(name, _)| name).collect()
     }
 
-    /// Reads `http.users_file`, which has the format of `auth.password_file`. Passwords have a separate thread. That
-    /// of the clients may be busy when people need to log in.
+    /// Reads `http.users_file`, which has the format of `auth.password_file`. Passwords are checked on a separate
+    /// thread, because the clients' hashing threads may be busy when an operator needs to log in.
     pub(super) fn read(config: &config::Http) -> Result<Option<Read>, String> {
         let load = |file: &std::path::PathBuf| {
             let auth = config::Auth {
@@ -98,7 +98,8 @@ impl DashboardUsers {
         config.people_file.as_ref().map(load).transpose()
     }
 
-    /// Returns the name, with the id of the password if it is in the table, and the role. The file comes first.
+    /// Returns the name and the role. The file takes precedence. A name from the user database includes the id of its
+    /// password.
     pub(super) async fn log_in(
         &self,
         name: &str,

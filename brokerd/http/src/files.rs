@@ -7,7 +7,7 @@ use hyper::{HeaderMap, Method, StatusCode};
 
 use super::answer::{self, Answer};
 
-/// Allows only our own files, and never text as markup or script.
+/// The content security policy. Allows only our own files, and never text as markup or script.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
                       base-uri 'none'; form-action 'self'; frame-ancestors 'none'; require-trusted-types-for 'script'; \
                       trusted-types 'none'";

@@ -119,7 +119,7 @@ impl Gate {
         }
     }
 
-    /// The role of a login. If its password is in the table, `None` means that the password has changed or is gone.
+    /// The role of a login. `None` if its password in the user database has changed or is gone.
     fn present_role(&self, bearer: &Bearer) -> Option<Role> {
         let mut parts = bearer.login.split(BETWEEN).skip(1);
         let (Some(id), Some(_number)) = (parts.next(), parts.next()) else { return Some(bearer.role) };

@@ -1,5 +1,5 @@
-//! Links for a single login within a short time. `brokerctl dashboard` prints them for users who may administer the
-//! node anyway.
+//! Short-lived links for a single login. `brokerctl dashboard` prints them for users who may administer the node
+//! anyway.
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -7,7 +7,6 @@ use parking_lot::Mutex;
 use ring::digest::{SHA256, digest};
 use ring::rand::{SecureRandom, SystemRandom};
 
-/// The life of a link, in milliseconds.
 const LIFE: u64 = 60_000;
 /// Limit for unused links. The oldest one is removed.
 const LIMIT: usize = 16;

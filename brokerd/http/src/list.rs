@@ -16,7 +16,7 @@ use super::node::{Node, Whom};
 
 /// Limit for the rows of a page, as in EMQX.
 const LIMIT: u64 = 10_000;
-/// For lists with more rows, the first page reads only the first rows, because many callers need no other.
+/// For longer lists, the first page reads only the first rows, because many callers need no other page.
 const LONG: u64 = 20_000;
 /// Additional rows to read, because some may be gone before they are shown.
 const SPARE: u64 = 64;

@@ -1,5 +1,5 @@
-//! Keeps lists that are read page by page. Pages are numbered, but rows come and go. A list therefore keeps the order
-//! of its first page, so that each lasting row is on exactly one page.
+//! Caches lists that are read page by page. Pages are numbered, but rows come and go. A list therefore keeps the order
+//! that it had at its first page, so that each surviving row is on exactly one page.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,8 +12,7 @@ use super::answer::Refusal;
 use super::call::Call;
 use super::list::Page;
 
-/// Limit for all lists, in bytes. Beyond it, the least recently read list is dropped, and its next page starts a new
-/// one.
+/// Limit for all lists. Beyond it, the least recently read list is evicted, and its next page starts a new list.
 const BYTES: usize = 64 << 20;
 /// A list is dropped after this time without a reader.
 const TIMEOUT: Duration = Duration::from_secs(60);

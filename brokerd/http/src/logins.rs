@@ -12,12 +12,12 @@ use tokio_util::sync::CancellationToken;
 
 use super::node::{Node, hear};
 
-/// How often to repeat revocations, for nodes that were away.
+/// How often to repeat revocations, for nodes that were offline.
 const AGAIN: Duration = Duration::from_secs(60);
 /// How long a logout waits for the other nodes, in milliseconds.
 const WAIT_LIMIT: u32 = 2000;
 
-/// Ends these logins, or all logins of these names, on every node.
+/// Revokes these logins, or all logins of these names, on every node.
 pub(super) async fn end(node: &Node, logins: &[(String, u64)]) {
     logins.iter().for_each(|(login, until)| node.gate.tokens.end(login, *until));
     tell(node).await;
@@ -34,7 +34,7 @@ async fn tell(node: &Node) {
     }
 }
 
-/// Exchanges them once at the start, to learn older ones, then periodically while there are any.
+/// Exchanges revocations at the start, to learn older ones, then periodically while there are any.
 pub(super) async fn keep_telling(node: Arc<Node>, stop: CancellationToken) {
     tell(&node).await;
     while tokio::time::timeout(AGAIN, stop.cancelled()).await.is_err() {

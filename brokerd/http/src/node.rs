@@ -1,5 +1,5 @@
-//! The node and its requests to the cluster. If a member is up but silent, a request fails. It never returns a partial
-//! answer.
+//! The node and its requests to the cluster. A request fails if a member is up but does not answer, so an answer is
+//! never partial.
 
 use std::sync::Arc;
 
@@ -114,10 +114,11 @@ impl Node {
     }
 }
 
-/// The answers, and the silent nodes with the reasons.
+/// The answers, and the unresponsive nodes with the reasons.
 pub(super) type Heard = (Vec<(String, Said)>, Vec<(String, String)>);
 
-/// Requests data for a live display, with a deadline in milliseconds. Silent nodes are reported and are no error.
+/// Requests data for a live display, with a timeout in milliseconds. Unresponsive nodes are reported, not treated as
+/// errors.
 pub(super) async fn hear(node: &Node, question: Question, millis: u32) -> Heard {
     let (mut said, mut silent) = (Vec::new(), Vec::new());
     let request = AskRequest { timeout_ms: millis, ..request(question, Whom::All, 0) };

@@ -1,4 +1,4 @@
-//! Finds the route of a request: method, path, rights and parameters. Anything else is refused.
+//! Finds the route of a request: method, path, permission and parameters. Anything else is refused.
 
 use std::sync::Arc;
 

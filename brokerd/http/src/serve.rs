@@ -116,7 +116,7 @@ async fn answer(mut request: Request<Incoming>, from: SocketAddr, stage: &Stage)
     if has_no_body { answer.map(|_| Empty::new().boxed()) } else { answer }
 }
 
-/// Checks the caller's rights before it reads the body, so that strangers cannot fill the memory.
+/// Checks the caller's permissions before it reads the body, so that unauthenticated clients cannot fill the memory.
 async fn handle(request: Request<Incoming>, from: SocketAddr, node: &Arc<Node>) -> Result<Answer, Refusal> {
     if request.uri().path() == tryout::PATH {
         return tryout::open(request, from, node).await;

@@ -1,5 +1,5 @@
 //! Signed tokens for logins. They contain the name, the login, the role and the time, and are valid on every node of
-//! the cluster. Tokens are not stored; only ended logins are.
+//! the cluster. Tokens are not stored; only revocations are.
 
 use std::collections::HashMap;
 
@@ -10,7 +10,6 @@ use parking_lot::Mutex;
 use ring::hmac;
 use ring::rand::{SecureRandom, SystemRandom};
 
-/// The life of a token, in milliseconds.
 pub(super) const LIFE: u64 = 3_600_000;
 /// Tolerance for clock differences between nodes, in milliseconds.
 const SKEW: u64 = 60_000;
@@ -20,8 +19,8 @@ pub(super) const BETWEEN: char = ':';
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Bearer {
     pub(super) name: String,
-    /// The name and the number of this login, with the id of the password between them if it is in the table. Tokens of
-    /// an earlier release have only the name.
+    /// The name and the number of this login. For a login from the user database, the id of the password is between
+    /// them. Tokens of an earlier release have only the name.
     pub(super) login: String,
     pub(super) role: Role,
     /// Milliseconds since 1970.
@@ -36,7 +35,7 @@ pub(super) enum BadToken {
 
 pub(super) struct Tokens {
     key: hmac::Key,
-    /// When a login, or all logins of a name, ended.
+    /// When a login, or all logins of a name, were revoked.
     ended: Mutex<HashMap<String, u64>>,
 }
 
@@ -91,12 +90,12 @@ impl Tokens {
     fn has_ended(&self, bearer: &Bearer) -> bool {
         let ended = self.ended.lock();
         let is_numbered = bearer.login != bearer.name;
-        // Ignore the time when a single login has ended. A page may renew its token at the same moment.
+        // Ignore the time at which a single login was revoked. A page may renew its token at the same moment.
         is_numbered && ended.contains_key(&bearer.login)
             || ended.get(&bearer.name).is_some_and(|until| bearer.since <= *until)
     }
 
-    /// Ends a login, or all present logins of a name.
+    /// Revokes a login, or all current logins of a name.
     pub(super) fn end(&self, login: &str, now: u64) {
         self.join(&HashMap::from([(login.to_owned(), now)]), now);
     }

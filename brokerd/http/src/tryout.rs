@@ -1,5 +1,5 @@
 //! MQTT over WebSocket for the dashboard, at the address of the API. A worker handles the bytes like those of any
-//! client. Rights depend on the MQTT user, and the client has the address of the browser.
+//! client. Permissions depend on the MQTT user, and the client has the address of the browser.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -27,7 +27,7 @@ const LIMIT: usize = 16;
 /// Limit for a worker's answer to the upgrade, in bytes.
 const HEAD: usize = 4096;
 
-/// The listener to which the workers assign these clients. Its logins follow the configured listeners.
+/// The listener of these clients. Its authentication settings follow the configured listeners.
 #[derive(Clone)]
 pub(super) struct Tryout(Arc<Mutex<Arc<Listener>>>);
 

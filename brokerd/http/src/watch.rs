@@ -28,11 +28,11 @@ use super::node::{Heard, Node, hear};
 
 const LASTS: Duration = Duration::from_secs(600);
 const PAUSE: Duration = Duration::from_millis(250);
-/// Limit for the lines of a round, which gives 1,000 in a second.
+/// Limit for the lines of one poll, which gives 1,000 per second.
 const LINES: usize = 250;
-/// The deadline for each node in a round, in milliseconds.
+/// The timeout for each node in one poll.
 const WAIT_LIMIT: u32 = 2000;
-/// A node ends its part of an unread trace after this time, in milliseconds.
+/// A node ends its part of an unread trace after this time.
 const UNREAD: u64 = 10_000;
 pub(super) const WATCHERS: usize = 8;
 
@@ -76,7 +76,7 @@ pub(super) async fn stream(node: &Arc<Node>, call: &Call) -> Result<Answer, Refu
         ..TraceOrder::default()
     };
     let mut trace = Trace { order, after: HashMap::new(), held: Vec::new(), ends: Instant::now() + LASTS };
-    // The first round detects invalid values, which need a normal error answer.
+    // The first poll detects invalid values, which need a normal error response.
     let first = trace.round(node).await;
     if let (true, Some((_, why))) = (trace.after.is_empty(), first.silent.first()) {
         return Err(Refusal::bad(why.clone()));

@@ -1,5 +1,5 @@
-//! Takes over sessions and delayed messages of failed nodes from a shared store. Decides when to look. The registrar
-//! and the store decide who gets a session.
+//! Takes over sessions and delayed messages of failed nodes from a shared store. Decides when to scan the store. The
+//! registrar and the store decide which node gets a session.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The node that runs a bridge, and the state of the bridges for brokerctl and Prometheus.
+//! Decides which node runs a bridge, and reports the state of the bridges to brokerctl and Prometheus.
 
 mod orphans;
 
@@ -15,8 +15,9 @@ use brokerd_engine::worker::Workers;
 
 pub(super) use self::orphans::Orphans;
 
-/// The node with the session runs the bridge. If no node has it, the registrar begins it. A session that leaves a
-/// draining node must not be fetched back. If that node lacks the section of the bridge, [`Orphans`] chooses another.
+/// The node with the session runs the bridge. If no node has the session, the registrar creates it. A session that
+/// leaves a draining node must not be fetched back. If the node lacks the bridge's configuration, [`Orphans`] chooses
+/// another.
 pub(super) fn is_here(workers: &Workers, cluster: Option<&Cluster>, drain: &Drain, orphans: Arc<Orphans>) -> IsHere {
     let Some(cluster) = cluster.cloned() else { return Arc::new(|_| Box::pin(std::future::ready(true))) };
     let (workers, drain) = (workers.clone(), drain.clone());
@@ -36,7 +37,8 @@ pub(super) fn is_here(workers: &Workers, cluster: Option<&Cluster>, drain: &Drai
     })
 }
 
-/// After a suspension, another node may run the bridges. This one would disconnect them, and send outdated messages.
+/// After this process was suspended, another node may run the bridges. This node would disconnect them, and send stale
+/// messages.
 fn may_be_fenced(cluster: &Cluster, survived_pause: &AtomicU64) -> bool {
     let peers = cluster.forwarder();
     let pause = peers.last_pause();

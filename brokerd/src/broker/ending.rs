@@ -1,4 +1,4 @@
-//! The end of a node: an optional drain, then a stop in phases.
+//! The shutdown of a node: an optional drain, then a stop in phases.
 
 use std::time::Duration;
 
@@ -36,7 +36,7 @@ impl Broker {
         self.drain.end().await;
         self.tasks.close();
         let phases = async {
-            let _no_reload = self.reload_lock.lock().await; // one that has begun needs the workers
+            let _no_reload = self.reload_lock.lock().await; // a running reload needs the workers
             self.listeners.close().await;
             self.bridges.stop().await;
             self.tasks.wait().await;

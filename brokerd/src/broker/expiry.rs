@@ -61,7 +61,7 @@ pub(super) mod tests {
 
     use super::*;
 
-    /// A session of a node that never returns. `gone_for` is the time in seconds since its client disconnected.
+    /// Stores a session of a node that never returns. `gone_for` is the time in seconds since its client disconnected.
     pub(in crate::broker) async fn leave(store: &Store, client_id: &str, expiry: u32, gone_for: u64) {
         let claim = Claim { client_id: client_id.into(), epoch: 1, node: "gone".into(), is_clean: false, held: None };
         let sid = store.claim(claim).await.unwrap().sid;

@@ -78,7 +78,7 @@ pub(super) fn info(base: &Foundation) -> NodeInfo {
     }
 }
 
-/// Reloads users and rules, and has the workers end what is no longer allowed. Returns figures for both.
+/// Reloads users and rules, and has the workers end what is no longer allowed. Returns the counts of both steps.
 pub(super) async fn reload_access(
     access: Access,
     workers: Workers,
@@ -91,7 +91,7 @@ pub(super) async fn reload_access(
         access.reload()
     });
     let loaded = reload.await.map_err(|error| error.to_string())?;
-    // If a file has an error, the others are in force.
+    // If a file has an error, the other files still take effect.
     let reviewed = workers.review().await;
     let loaded = loaded.map_err(|error| error.to_string())?;
     log_access(loaded, reviewed);

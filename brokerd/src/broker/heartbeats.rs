@@ -9,12 +9,12 @@ use store::{Batch, Op, Retained, Stamp, Store, StoreError};
 use tokio::time::{Instant, MissedTickBehavior};
 
 const BEAT: Duration = Duration::from_secs(1);
-/// A node without a new heartbeat for this time no longer writes.
+/// A node without a new heartbeat for this time counts as silent.
 const SILENCE: Duration = Duration::from_millis(2_500);
 /// Heartbeats are stored like deleted retained messages. Their names contain a wildcard, so no client can publish to
 /// them.
 const TOPICS: &str = "+/node/";
-/// The start of their names, which is not a topic. Stores keep such names together, directly after it.
+/// The start of every heartbeat name, which is not a valid topic. Stores keep these names together, directly after it.
 const FIRST: &str = "+";
 const PAGE: usize = 256;
 

@@ -39,7 +39,7 @@ const NO_STORE: &str = "`persistence.backend = memory` stores nothing: configure
 const PAGE: usize = 1000;
 /// How long an import waits for the end of the node's start.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
-/// Clients and timers go on after this time, even if the store has still not taken the archive.
+/// Clients and timers resume after this time, even if the archive is not completely stored yet.
 const MAX_PAUSE: Duration = Duration::from_secs(3600);
 
 pub(super) struct Importer {
@@ -55,7 +55,7 @@ pub(super) struct Importer {
     clock: Arc<Clock>,
     has_presence: bool,
     has_started: CancellationToken,
-    /// The stamp of the node's start, if it had no data of clients then, and has imported none since.
+    /// The stamp of the node's start, if it had no client data then, and has imported none since.
     new_since: Mutex<Option<u64>>,
     is_pausing: AtomicBool,
 }
@@ -102,7 +102,7 @@ impl Importer {
         self.is_pausing.load(Ordering::Relaxed)
     }
 
-    /// The sessions of clients, and the retained and delayed messages.
+    /// Counts the sessions of clients, and the retained and delayed messages.
     async fn loaded(&self) -> [u64; 3] {
         [
             self.workers.count_clients().await.total,
@@ -176,7 +176,7 @@ impl Importer {
         }
     }
 
-    /// Reads the whole archive, and checks that this node has a place for each of its parts.
+    /// Reads the whole archive, and checks that this node can store each of its parts.
     async fn check(&self, archive: &Path) -> Result<Checked, String> {
         let path = archive.to_owned();
         let checked = blocking(move || check(&path)).await.map_err(|error| error.to_string())?;
@@ -218,7 +218,7 @@ impl Importer {
 
     async fn import_paused(&self, checked: Checked, present: HashSet<Arc<str>>) -> Result<Imported, String> {
         let identities = checked.contents.identities;
-        self.workers.commit().await; // a session that has just ended would keep its archived one out of the store
+        self.workers.commit().await; // a session that has just ended would keep its archived version out of the store
         let written = self.write(checked, present).await.map_err(|error| {
             if !self.workers.is_stopping() {
                 let _ = fs::remove_file(self.directory.join(CHECKED)); // or else the next start tries again
@@ -277,7 +277,7 @@ impl Importer {
         Ok(imported)
     }
 
-    /// Returns the number of those that belong to clients.
+    /// Returns how many of the sessions belong to clients.
     async fn load_sessions(&self, sids: HashSet<Sid>) -> Result<u64, StoreError> {
         let (mut count, mut after) = (0, None);
         while let Some(store) = &self.store {

@@ -1,5 +1,5 @@
-//! Restores the data of the store before clients connect, and writes retained messages of peers to it. `opening` opens
-//! the store.
+//! Restores the data of the store before clients connect, and writes retained messages of peers to it. `open_store`
+//! opens the store.
 
 use std::sync::Arc;
 
@@ -98,7 +98,7 @@ async fn delayed(base: &Foundation, store: &Store, restored: &mut [Restored]) ->
     }
 }
 
-/// Restores a retained message or a deletion. Returns whether it is new and there was room.
+/// Restores a retained message or a deletion. Returns whether it is new and within the limits.
 pub(super) fn retain(into: &Retained, clock: &Reading, kept: store::Retained) -> bool {
     if kept.topic.contains(['+', '#']) {
         return false; // not a topic but a heartbeat: see `heartbeats`
@@ -161,7 +161,7 @@ impl Keeper for RetainedKeeper {
 
 impl Foundation {
     pub(super) fn retained_keeper(&self) -> Option<Arc<dyn Keeper>> {
-        // In memory, they would only be there twice. The other nodes have them.
+        // A store in memory would only duplicate the retained messages. The other nodes have them too.
         let store = self.store.clone().filter(|store| store.caps().survives != Survives::Nothing)?;
         Some(Arc::new(RetainedKeeper { store, time: self.time }))
     }

@@ -108,7 +108,7 @@ pub struct Given {
     pub origin: Option<Origin>,
     /// The settings and their sources, for operators, if there is no `origin`.
     pub settings: Vec<config::Setting>,
-    /// Replaces the kernel's figure for memory use.
+    /// Replaces the kernel's value for memory use.
     pub memory: Option<Gauge>,
 }
 
@@ -151,7 +151,7 @@ impl Broker {
         Self::start_with(config, Given::default(), waiting).await
     }
 
-    /// The same with additional options.
+    /// Like [`Self::start`], with additional options.
     ///
     /// # Errors
     /// Like [`Self::start`].
@@ -389,7 +389,7 @@ impl Broker {
         self.http.get().map(Http::address)
     }
 
-    /// Both addresses as printed at the start, with the second one of `localhost`.
+    /// The health and HTTP addresses as printed at the start, with the second address of `localhost`.
     pub(crate) fn doors(&self) -> [Option<config::Listen>; 2] {
         [self.health.as_ref().map(Health::bound), self.http.get().map(Http::bound)]
     }
@@ -422,7 +422,7 @@ impl Broker {
         reloader.reload(ReloadMode::Apply).await
     }
 
-    /// The configuration in force, if the node can reload it.
+    /// The effective configuration, if the node can reload it.
     pub(crate) fn running(&self) -> Option<Arc<config::Running>> {
         self.reloader.as_ref().map(|reloader| reloader.running())
     }
@@ -437,7 +437,7 @@ impl Broker {
     /// Reloads users and rules, and ends what they no longer allow.
     ///
     /// # Errors
-    /// If a file is invalid. The others are in force then.
+    /// If a file is invalid. The other files still take effect.
     pub async fn reload_access(&self) -> Result<Vec<(&'static str, u64)>, String> {
         let of_dashboard = self.http.get().map_or(Ok(()), Http::reload);
         of_dashboard.and(glue::reload_access(self.access.clone(), self.workers.clone(), self.reload_lock.clone()).await)
@@ -446,7 +446,7 @@ impl Broker {
     /// Reloads the certificates of all listeners.
     ///
     /// # Errors
-    /// The key, the file, and its problem. The other files are in force then.
+    /// The key, the file, and its problem. The other files still take effect.
     pub async fn reload_certificates(&self) -> Result<(), String> {
         log_certificates(self.listeners.reload_certificates().await?.len());
         Ok(())

@@ -22,9 +22,9 @@ use super::import::Importer;
 use super::watch::POLL_INTERVAL;
 use super::{Foundation, bridging, ruling};
 
-/// A node becomes ready after this time even if its sessions have no copy yet.
+/// A node becomes ready after this time even if its sessions have no replica yet.
 const MAX_COPY: Duration = Duration::from_secs(300);
-/// The same if no other node has space for a replica.
+/// The timeout if no other node has space for a replica.
 const MAX_SEARCH: Duration = Duration::from_secs(15);
 
 pub(super) struct Watched {
@@ -33,10 +33,10 @@ pub(super) struct Watched {
     cluster: Option<Cluster>,
     store: Option<Arc<Store>>,
     overload: Arc<Overload>,
-    /// Whether the disk is full and another node has room for clients.
+    /// Whether the disk is full and another node has capacity for clients.
     is_full: AtomicBool,
-    /// Whether this node waits for the first copy of its sessions on another node, so that a rolling restart does not go on
-    /// without it.
+    /// Whether this node waits for the first replica of its sessions, so that a rolling restart does not continue
+    /// without one.
     awaits_copy: AtomicBool,
     handoff: Option<Arc<Handoff>>,
     since: Instant,
@@ -76,7 +76,7 @@ impl Watched {
         Self { bridges, ..self }
     }
 
-    /// Only once after a start: when a node fails, the others make new copies and remain ready.
+    /// Applies only once after a start: when a node fails, the others create new replicas and remain ready.
     fn lacks_first_copy(&self) -> bool {
         if !self.awaits_copy.load(Ordering::Relaxed) {
             return false;
@@ -94,9 +94,9 @@ impl Watched {
         awaits
     }
 
-    /// While the store is full, asks other nodes for room, until `stop`. If no node has room, this one stays ready.
-    /// Returning clients consume messages and free space, and a load balancer without any ready node would reject them
-    /// all.
+    /// While the store is full, asks other nodes for free space, until `stop`. If no node has any, this node stays
+    /// ready. Returning clients consume messages and free space, and a load balancer without any ready node would
+    /// reject them all.
     pub(super) async fn look_for_room(self: Arc<Self>, store: Arc<Store>, stop: CancellationToken) {
         while tokio::time::timeout(POLL_INTERVAL, stop.cancelled()).await.is_err() {
             let is_full = store.stats().state == State::Full && self.this_node.has_room_elsewhere().await;

@@ -23,7 +23,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{Foundation, glue, log_certificates, retained_limits};
 
-/// Held by every kind of reload, so that the files read last are in force.
+/// Held by every kind of reload, so that the files read last take effect.
 pub(super) type ReloadLock = Arc<tokio::sync::Mutex<()>>;
 
 /// Where the configuration of a node comes from.
@@ -52,7 +52,7 @@ enum ReloadError {
     Aborted,
 }
 
-/// The parts of the node that a reload reaches besides those of the [`Foundation`].
+/// The other parts of the node that a reload updates, besides the [`Foundation`].
 pub(super) struct Reached {
     pub(super) bridges: Arc<Bridges>,
     pub(super) listeners: Arc<Listeners>,

@@ -19,11 +19,11 @@ use store::{Delayed, DiskReplicas, DiskSettings, Op, Receipts, SessionHead};
 
 use super::Foundation;
 
-/// A node without any address waits so long for former peers, which dial it once a second.
+/// A node without any peer address waits this long for former peers, which dial it once a second.
 const REDIAL_TIME: Duration = Duration::from_millis(1500);
 /// A search for peers may take this long.
 const SEARCH_TIME: Duration = Duration::from_secs(5);
-/// Replicas leave this much more space free than the own store does, so that they give way first.
+/// Replicas leave this much more disk space free than the node's own store, so that they reach their limit first.
 const MARGIN: u64 = 64 << 20;
 /// The first version of the peer protocol with Raft.
 const RAFT_PROTOCOL: u32 = 3;
@@ -130,7 +130,7 @@ fn on_disk(config: &Config) -> DiskReplicas {
     }
 }
 
-/// Weak, because `Handoff` has the cluster.
+/// Weak, because `Handoff` holds the cluster.
 struct Answering(Weak<Handoff>);
 
 impl Answer for Answering {

@@ -53,14 +53,14 @@ async fn ask(asker: &Asker, question: Question) -> Option<Answer> {
     }
 }
 
-/// A node that has restarted knows an absent one only from the view.
+/// A restarted node knows an absent member only from the view.
 fn absent_without_sessions(Members { members, roles }: &Members) -> Vec<&str> {
     let down = members.iter().filter(|member| member.state == "down" && member.is_empty).map(|member| &*member.name);
     let former = roles.iter().filter(|row| matches!(&*row.role, "stopped" | "fenced")).map(|row| &*row.name);
     down.chain(former.filter(|name| members.iter().all(|member| member.name != *name))).collect()
 }
 
-/// Scaling to 0 stops the cluster, and removes nobody.
+/// Scaling to 0 stops the cluster, and removes no node.
 fn is_beyond(node: &str, statefulset: &str, replicas: u64) -> bool {
     let ordinal = node.rsplit_once('-').filter(|(set, _)| *set == statefulset);
     replicas > 0 && ordinal.and_then(|(_, number)| number.parse::<u64>().ok()).is_some_and(|number| number >= replicas)

@@ -1,4 +1,4 @@
-//! Connects the table of identities to its directory, to the other nodes, and to the workers that close connections.
+//! Connects the user database to its directory, to the other nodes, and to the workers that close connections.
 
 use std::collections::HashSet;
 use std::fs::DirBuilder;
@@ -47,7 +47,7 @@ impl Peers for Others {
     }
     fn changed(&self) -> Boxed<'_, ()> {
         Box::pin(async {
-            let _ = self.0.looks().changed().await; // fails when the cluster has ended, as its callers then do
+            let _ = self.0.looks().changed().await; // fails only when the cluster has stopped, and the callers stop with it
         })
     }
 }

@@ -73,7 +73,7 @@ impl Upkeep {
     }
 }
 
-/// Runs until `stop`, with a final round.
+/// Runs until `stop`, and once more after it.
 pub(super) async fn run(upkeep: Upkeep, stop: CancellationToken) {
     let upkeep = Arc::new(upkeep);
     let mut is_stopping = false;

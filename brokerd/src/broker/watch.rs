@@ -20,7 +20,7 @@ pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Alarms about events in bursts end after this time without one.
 const CALM: Duration = Duration::from_secs(10);
 
-/// Shows where the store is.
+/// The command that shows the store's configuration.
 const SHOW_STORE: &str = "brokerctl conf show persistence";
 
 /// Reads the memory use in bytes, if it is known.
@@ -114,7 +114,8 @@ pub(super) async fn clients(repeats: Arc<Repeats>, alarms: Arc<Board>, stop: Can
     }
 }
 
-/// Reports queues that are full and refuse messages, those of bridges that this node does not know, and failing rules, until `stop`.
+/// Reports full queues that refuse messages, queues of bridges that this node does not know, and failing rules, until
+/// `stop`.
 pub(super) async fn queues(workers: Workers, alarms: Arc<Board>, stop: CancellationToken) {
     while tokio::time::timeout(POLL_INTERVAL, stop.cancelled()).await.is_err() {
         let full = workers.full_queues().into_iter().map(full_queue).collect();

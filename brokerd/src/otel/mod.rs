@@ -1,5 +1,5 @@
 //! Exports metrics and the traces of sampled messages to OpenTelemetry collectors by OTLP. Never blocks other work:
-//! data that a collector does not take is dropped and counted.
+//! data that a collector does not accept is dropped and counted.
 
 mod figures;
 mod post;
@@ -28,7 +28,7 @@ pub struct Parts {
     pub subject: Arc<dyn Subject>,
     /// The steps of sampled messages, if they are recorded.
     pub ways: Option<Arc<Ways>>,
-    /// Receives an alarm if the collector takes nothing.
+    /// Receives an alarm if the collector accepts nothing.
     pub alarms: Arc<Board>,
     pub counters: Arc<Counters>,
 }
@@ -40,7 +40,7 @@ const TRACES: &str = "/opentelemetry.proto.collector.trace.v1.TraceService/Expor
 /// The result of the last report of one kind.
 #[derive(Default)]
 struct Fate {
-    /// The collector that did not take the last report, and the reason.
+    /// The collector that did not accept the last report, and the reason.
     trouble: Option<(Collector, String)>,
     /// The last logged reason for a partial refusal.
     said: Option<String>,

@@ -45,8 +45,8 @@ type Versions = BTreeMap<PathBuf, Option<Version>>;
 pub(super) struct WatchedFiles {
     /// The configuration, which names the other files.
     main: Option<PathBuf>,
-    /// A part of a file of users or rules is valid, and would end the sessions of the others. So such a file counts only
-    /// when another one has taken its place.
+    /// A half-written file of users or rules is valid, and would end the sessions of the missing users. Such a file
+    /// therefore counts as changed only when another file replaces it.
     needs_replacement: bool,
     loaded: Versions,
 }

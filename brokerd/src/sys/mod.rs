@@ -1,4 +1,4 @@
-//! The `$SYS` tree: this node's figures as retained messages, published periodically to its own subscribers. They are
+//! The `$SYS` tree: this node's metrics as retained messages, published periodically to its own subscribers. They are
 //! never forwarded, so a subscriber sees the node that it is connected to.
 //!
 //! They are stored apart from clients' retained messages, whose limits and replication do not apply to them.

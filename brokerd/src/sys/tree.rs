@@ -29,7 +29,7 @@ const COUNTERS: [(&str, &str); 10] = [
     ("clients/expired", "session.terminated"),
 ];
 
-/// The same with figures of `broker stats`.
+/// mosquitto's names, with our gauges from `broker stats`.
 const STATS: [(&str, &str); 5] = [
     ("clients/total", "connections.count"),
     ("clients/connected", "live_connections.count"),

@@ -53,7 +53,7 @@ async fn stopped_listener_disconnects_its_clients() {
         sent_away.push(Client::connect(node.try_tls("tls:server", &config).await.unwrap(), Version::V5, &id).await);
     }
     let mut greeted = TcpStream::connect(node.address("tls:server")).await.unwrap();
-    // The count of connections says that it is through the backlog.
+    // The connection count shows that the ninth connection has left the backlog.
     let tls = listeners.iter().find(|listener| listener.id() == "tls:server").unwrap().clone();
     soon("nine connections", async {
         while tls.connections() < 9 {

@@ -1,4 +1,4 @@
-//! A client that knows just enough MQTT: written by hand, so that the broker's codec does not judge itself.
+//! A minimal MQTT client with its own codec, so that the broker's codec is not tested against itself.
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -104,7 +104,7 @@ impl Client {
         assert_eq!((first, body.last()), (0x90, Some(&qos)), "SUBACK");
     }
 
-    /// Publishes to itself at a QoS, with every acknowledgement, and answers the payload that came back.
+    /// Publishes to itself at a QoS, with every acknowledgement, and returns the received payload.
     pub(crate) async fn round_trip(&mut self, topic: &str, qos: u8, payload: &[u8]) -> Vec<u8> {
         self.send(&self.version.publish(topic, qos, payload)).await;
         let (mut came, mut is_done) = (None, qos == 0);
@@ -132,7 +132,7 @@ impl Client {
         came.unwrap()
     }
 
-    /// Answers what is under way until a PINGRESP shows that nothing is.
+    /// Completes the QoS 2 exchanges in flight, until a PINGRESP shows that none is left.
     async fn settle(&mut self) {
         self.send(&[0xc0, 0]).await;
         loop {
@@ -144,7 +144,7 @@ impl Client {
         }
     }
 
-    /// DISCONNECT's reason in 5.0, if one came before the end.
+    /// Reads until the connection closes. Returns the reason code of an MQTT 5 DISCONNECT, if one arrived.
     pub(crate) async fn end(&mut self) -> Option<u8> {
         let mut reason = None;
         while let Some((first, body)) = self.next_or_end().await {

@@ -15,7 +15,6 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpStream, UnixStream};
 use tokio_rustls::TlsConnector;
 
-/// No test waits longer for what should come.
 pub(crate) const SOON: Duration = Duration::from_secs(20);
 
 pub(crate) async fn soon<T>(what: &str, future: impl Future<Output = T>) -> T {
@@ -28,7 +27,8 @@ pub(crate) struct Node {
 }
 
 impl Node {
-    /// A node whose listeners are `sets`; `DIR` in them is its directory, where [`issue`] has put certificates.
+    /// Starts a node with these settings. `DIR` in them stands for its directory, which has a certificate named
+    /// `server`.
     pub(crate) async fn start(sets: &[&str]) -> Self {
         let directory = tempfile::tempdir().unwrap();
         issue(directory.path(), "server");
@@ -63,7 +63,7 @@ impl Node {
         totals.iter().find(|(known, _)| *known == name).unwrap_or_else(|| panic!("no counter {name}")).1
     }
 
-    /// Waits until a counter has got there: it may move after the client has seen the end.
+    /// Waits until a counter reaches `expected`. It may rise after the client has seen the connection close.
     pub(crate) async fn until_metric(&self, name: &str, expected: u64) {
         let counted = tokio::time::timeout(SOON, async {
             while self.metric(name) < expected {
@@ -84,7 +84,7 @@ impl Node {
     }
 }
 
-/// The two keys of a TLS listener `name`.
+/// The settings of a TLS listener `name`.
 pub(crate) fn tls_sets(kind: &str, name: &str) -> Vec<String> {
     let key = format!("listeners.{kind}.{name}");
     vec![
@@ -94,7 +94,7 @@ pub(crate) fn tls_sets(kind: &str, name: &str) -> Vec<String> {
     ]
 }
 
-/// Writes `<name>.pem` and `<name>.key`: a certificate for localhost that vouches for itself.
+/// Writes `<name>.pem` and `<name>.key`: a self-signed certificate for localhost.
 pub(crate) fn issue(directory: &Path, name: &str) -> rcgen::CertifiedKey<rcgen::KeyPair> {
     let made = rcgen::generate_simple_self_signed(vec!["localhost".to_owned(), "127.0.0.1".to_owned()]).unwrap();
     std::fs::write(directory.join(format!("{name}.pem")), made.cert.pem()).unwrap();
@@ -102,7 +102,7 @@ pub(crate) fn issue(directory: &Path, name: &str) -> rcgen::CertifiedKey<rcgen::
     made
 }
 
-/// A client that trusts `<name>.pem` alone.
+/// A TLS client configuration that trusts only `<name>.pem`.
 pub(crate) fn client(
     directory: &Path,
     name: &str,
@@ -131,7 +131,7 @@ pub(crate) async fn unix(path: &Path) -> Io {
     Box::new(UnixStream::connect(path).await.unwrap())
 }
 
-/// Upgrades a stream to WebSocket; what is written then goes out in masked binary frames, cut as they are written.
+/// Upgrades a stream to WebSocket. Later writes are sent as masked binary frames.
 pub(crate) async fn web_socket(mut stream: Io) -> Io {
     stream.write_all(&request("/mqtt", Some("mqtt"))).await.unwrap();
     let answer = http_answer(&mut stream).await;

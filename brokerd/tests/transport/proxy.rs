@@ -44,7 +44,7 @@ async fn proxy_header_comes_first_on_every_listener() {
             Client::connect(io, Version::V5, &format!("{kind}{at}")).await.ping().await;
         }
     }
-    // In one segment with what follows, and byte by byte.
+    // Sends the header in one segment with CONNECT, then byte by byte.
     let mut io = dial(&node, "tcp:default", &[V2, &Version::V311.connect("joined")].concat()).await;
     assert_eq!(soon("a CONNACK", io.read_u8()).await.unwrap(), 0x20);
     let mut io = dial(&node, "tcp:default", b"").await;

@@ -59,8 +59,8 @@ async fn every_transport_carries_both_versions() {
     for version in [Version::V311, Version::V5] {
         for kind in ["tcp", "unix", "tls", "ws", "wss"] {
             for tls in if kind.ends_with('s') && kind != "ws" { &ALL[..] } else { &ALL[1..] } {
-                // The workers accept in turn, and the client id is at home on one of the three: at least two of three
-                // connections move.
+                // The three workers accept in turn, and one of them owns the client id. So at least two of three
+                // connections move to another worker.
                 for _ in 0..3 {
                     let name = format!("{kind}-{version:?}-{:?}", tls.version);
                     converse(open(&node, kind, tls).await, version, &name).await;
@@ -73,7 +73,7 @@ async fn every_transport_carries_both_versions() {
 
 #[tokio::test]
 async fn no_transport_is_a_way_around_authentication() {
-    let users = tempfile::NamedTempFile::new().unwrap(); // nobody
+    let users = tempfile::NamedTempFile::new().unwrap(); // no users
     let node = node(&[&format!("auth.password_file={}", users.path().display())]).await;
     for kind in ["tcp", "unix", "tls", "ws", "wss"] {
         let mut client = Client { io: open(&node, kind, &rustls::version::TLS13).await, version: Version::V5 };

@@ -1,4 +1,4 @@
-//! TLS: versions, resumption, reload, client certificates, and clients that do not get on with it.
+//! TLS: versions, resumption, reload, client certificates, and broken or stalled clients.
 
 use std::sync::Arc;
 
@@ -90,7 +90,7 @@ async fn a_file_of_tls_that_is_none_is_refused_and_not_read() {
     let directory = tempfile::tempdir().unwrap();
     issue(directory.path(), "server");
     for key in ["certificate", "key", "client_ca"] {
-        // A pipe would be waited for without end.
+        // Reading a pipe would block forever.
         let other = format!("listeners.tls.default.{key}=/dev/null");
         let Err(error) = Node::try_start(directory.path(), &[&LISTENER[..], &[&other]].concat()).await else {
             panic!("it started")
@@ -205,7 +205,7 @@ async fn plain_mqtt_on_a_tls_listener_is_answered_by_an_alert() {
     node.until_metric("listener.tls.failed", 1).await;
 }
 
-/// What rustls says first, in records of the given sizes.
+/// The ClientHello of rustls, in records of the given sizes.
 fn hello(config: &Arc<ClientConfig>, sizes: &[usize]) -> Vec<u8> {
     let name = rustls::pki_types::ServerName::try_from("localhost").unwrap();
     let mut connection = rustls::ClientConnection::new(config.clone(), name).unwrap();
@@ -258,11 +258,11 @@ async fn broken_handshakes_end_their_own_connection_alone() {
         let _ = soon("an end", stream.read_to_end(&mut answer)).await;
     }
     stays.ping().await;
-    // One that panicked would not be counted.
+    // A handshake that panicked would not be counted.
     node.until_metric("listener.tls.failed", 400).await;
 }
 
-/// Carries a client's bytes to the node, one of them changed.
+/// Relays a client's bytes to the node, and corrupts the byte at offset `at`.
 async fn corrupt(near: tokio::io::DuplexStream, far: TcpStream, at: usize) {
     let (mut near_read, mut near_write) = tokio::io::split(near);
     let (mut far_read, mut far_write) = far.into_split();
@@ -312,7 +312,7 @@ async fn a_byte_that_changes_anywhere_ends_its_own_connection_alone() {
                 io.write_all(&[0xe0, 0]).await?;
                 io.read_to_end(&mut Vec::new()).await
             };
-            // A length that grew is waited for, by both sides: then the client goes.
+            // If a corrupted length is too large, both sides wait for more bytes until the client gives up.
             let _ = tokio::time::timeout(std::time::Duration::from_millis(150), connecting).await;
             relay.abort();
             tried += 1;
@@ -329,7 +329,7 @@ async fn a_byte_that_changes_anywhere_ends_its_own_connection_alone() {
     assert!(node.metric("listener.tls.full") > 10, "the end of the stream was never reached");
 }
 
-/// A secure client whose records a test can break.
+/// A connected TLS client whose TCP stream a test can write to directly.
 async fn breakable(node: &Node, config: &Arc<ClientConfig>, id: &str) -> tokio_rustls::client::TlsStream<TcpStream> {
     let stream = TcpStream::connect(node.address("tls:default")).await.unwrap();
     let name = rustls::pki_types::ServerName::try_from("localhost").unwrap();

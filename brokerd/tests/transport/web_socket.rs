@@ -159,7 +159,7 @@ async fn a_page_from_elsewhere_cannot_use_the_browser_of_this_machine() {
         ("mqtt.max_qos=2", "403"),
         ("listeners.ws.default.origins=https://evil.example", "101"),
         ("listeners.ws.default.origins=https://good.example", "403"),
-        (&password_file, "101"), // it has to say who it is
+        (&password_file, "101"), // the client must authenticate
     ] {
         let node = Node::start(&["listeners.ws.default.bind=127.0.0.1:0", set]).await;
         let request = String::from_utf8(request("/mqtt", Some("mqtt"))).unwrap();

@@ -8,7 +8,7 @@ use rustix::process::{Resource, getrlimit};
 
 use super::{CHECK, Finding};
 
-/// With a lower limit, the broker is full before its machine.
+/// With a lower limit, the broker runs out of descriptors before other resources.
 const FILES: u64 = 10_240;
 /// The kernel's default. A large allocation, such as a message of 128 KiB, may need its own mapping.
 const MAPS: u64 = 65_530;
@@ -77,7 +77,7 @@ impl Machine {
         }
     }
 
-    /// The checks of [`Self::findings`] for which this machine has the numbers.
+    /// The checks of [`Self::findings`] whose inputs are known on this machine.
     #[must_use]
     pub fn checked(&self, needs: &Needs) -> Vec<&'static str> {
         let is_on_disk = needs.store_memory.is_some();

@@ -28,8 +28,7 @@ pub fn members(infos: &[Mate]) -> Vec<Finding> {
     versions.into_iter().chain(secrets).collect()
 }
 
-/// Groups members by a value. `None` if all known values are equal.
-/// For a cluster of two nodes with replicas.
+/// The warning for a cluster of two nodes with replicas.
 #[must_use]
 pub fn pair() -> Finding {
     let why = "two nodes cannot tell a network partition from a failure, so one that outlasts `cluster.pair_timeout` can lose messages: add a third node";

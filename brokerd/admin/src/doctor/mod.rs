@@ -41,7 +41,7 @@ impl Finding {
     }
 }
 
-/// Checks a changed configuration, for problems that are solved there.
+/// The suggested command for problems that are fixed in the configuration.
 const CHECK: &str = "brokerd --check-config";
 
 /// Publishers notice commits that take longer than this on average, in microseconds.

@@ -19,8 +19,8 @@ const SAFE: [(&str, &str); 9] = [
     ("sync_binlog", "1"),
 ];
 
-/// `store` is the name of the backend, and `address` that of its server. `settings` are the texts of the store, or the
-/// reason why it could not ask.
+/// `store` is the name of the backend, and `address` that of its server. `settings` has the store's warnings, or the
+/// error of its query.
 #[must_use]
 pub fn server_settings(store: &str, address: &str, settings: Result<Vec<String>, String>) -> Vec<Finding> {
     let finding = |text: String| {

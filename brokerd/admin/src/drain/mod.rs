@@ -18,9 +18,9 @@ use tokio::sync::{Mutex as Turn, Notify, Semaphore};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-/// A stop goes on beyond its limit until no session has left for this long.
+/// A shutdown continues past its time limit until no session has moved for this long.
 const STALL_TIMEOUT: Duration = Duration::from_secs(5);
-/// That of `node.drain_rate`. An operator who lowers it wants offline sessions to move slowly too.
+/// The default of `node.drain_rate`. A lower configured rate also limits the moves of offline sessions.
 const DEFAULT_RATE: u32 = 500;
 
 /// Transfers sessions without a connection to other nodes, after the last client has left.
@@ -78,7 +78,7 @@ impl Phase {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
     pub phase: Phase,
-    /// Clients disconnected by the current or the last order.
+    /// Clients disconnected by the current or the last drain.
     pub moved: u64,
     /// Clients to disconnect. 0 means all.
     pub wanted: u64,
@@ -97,11 +97,11 @@ struct Inner {
     parts: DrainParts,
     progress: Mutex<Progress>,
     phase_changed: Notify,
-    /// Limits the moves of single sessions.
+    /// Limits concurrent moves of single sessions.
     singles: Arc<Semaphore>,
     /// Listeners closed by the drain. Only these are opened again.
     closed: Mutex<Vec<String>>,
-    /// Locked while an order is given.
+    /// Locked while a drain is started or stopped.
     task: Turn<Option<JoinHandle<()>>>,
 }
 
@@ -164,7 +164,7 @@ impl Drain {
         let in_time = count.total * 1000 / u64::try_from(quarter.as_millis()).unwrap_or(u64::MAX).max(1);
         let rate = self.0.parts.rate.max(u32::try_from(in_time).unwrap_or(u32::MAX));
         let drain = async {
-            // This can only fail for orders that concern some of the clients.
+            // This can only fail for a rebalance.
             let _ = self.start_after(self.0.parts.wait.min(quarter), Order::new(rate, 0, &[], false)).await;
             self.drained().await;
         };

@@ -53,7 +53,7 @@ impl Order {
         Self { successors: members[..members.len().min(MAX_REFERENCES)].to_vec(), ..self }
     }
 
-    /// Makes this order a rebalance that also moves so many offline sessions, and these bridges, to the named nodes.
+    /// Turns the drain into a rebalance that also moves offline sessions, by quota, and bridges to the named nodes.
     pub(crate) fn with_moves(self, quotas: Vec<(String, u64)>, bridges: Vec<(Arc<str>, String)>) -> Self {
         Self { quotas, bridges, ..self }
     }

@@ -35,7 +35,7 @@ struct Mode {
     rate: Option<u32>,
 }
 
-/// The sessions that a node was offered, and has taken.
+/// How many sessions a node was offered, and how many it accepted.
 struct Given {
     node: String,
     offered: u64,
@@ -43,7 +43,7 @@ struct Given {
 }
 
 impl Drain {
-    /// Moves the sessions of an order. Those that no node takes stay here for their clients.
+    /// Moves offline sessions as `order` specifies. Sessions that no node accepts stay on this node.
     pub(super) async fn move_sessions(&self, order: &Order) {
         let Some(peers) = &self.0.parts.sessions else { return };
         let (mut planned, mut refusing, mut failures, mut is_confirmed) = (order.quotas.clone(), Vec::new(), 0, true);
@@ -93,7 +93,8 @@ impl Drain {
         }
     }
 
-    /// Equal shares for the permitted nodes. One that has refused sessions gets a share only if all have.
+    /// Equal shares for the permitted nodes. A node that has refused sessions gets a share only if all nodes have
+    /// refused.
     async fn even_quotas(&self, order: &Order, mut nodes: Vec<String>, refusing: &[String]) -> Quotas {
         nodes.retain(|node| order.permits(node));
         if nodes.iter().any(|node| !refusing.contains(node)) {
@@ -118,7 +119,7 @@ impl Drain {
         true
     }
 
-    /// Offers each session once, to the nodes in turn. A node that takes nothing of a large page gets no further one.
+    /// Offers each session once, round-robin. A node that accepts nothing of a large page gets no further pages.
     async fn pass(&self, peers: &Arc<dyn HandOver>, mut quotas: VecDeque<(String, u64)>, mode: Mode) -> Vec<Given> {
         let (mut cursor, mut running, mut given, mut pages) = (Some(Cursor::default()), JoinSet::new(), Vec::new(), 0);
         loop {

@@ -13,7 +13,7 @@ use super::answer::{refusal, whole};
 use super::identities::OFF;
 use super::role::Role;
 
-/// Limit for all administrators, because each change reads all of them.
+/// Each change reads all administrators, so their number is limited.
 const LIMIT: usize = 1000;
 
 pub(super) async fn order(table: Option<&Identities>, order: AdminOrder) -> NodeAnswer {
@@ -26,7 +26,7 @@ pub(super) async fn order(table: Option<&Identities>, order: AdminOrder) -> Node
     answer(change(table, &order, None, rows.len()).await)
 }
 
-/// Adds a login with a password, or replaces the password of one.
+/// Adds a login with a password, or replaces the password of a login.
 pub(super) async fn login(table: Option<&Identities>, login: LoginOrder) -> NodeAnswer {
     let Some(table) = table else { return refusal(OFF) };
     let LoginOrder { order: Some(order), hash } = login else {
@@ -79,7 +79,7 @@ fn wrong(why: &str) -> Refusal {
     Refusal::Wrong(why.to_owned())
 }
 
-/// Ends the present logins too, because each one names its credential.
+/// Also ends the active logins, because each login names its credential.
 async fn replace_password(table: &Identities, name: &str, hash: String) -> Result<(String, Told), Refusal> {
     let (key, new) = (Key::new(Kind::Admin, name).map_err(|why| wrong(&why.to_string()))?, password(hash)?);
     let change = table.change(&key, |row, stamp| {

@@ -49,7 +49,7 @@ impl AlarmHistory {
         wire::Alarms { rows }
     }
 
-    /// Writes the file after each change, and at the stop. It has the active alarms as if they ended now.
+    /// Writes the file after each change and at shutdown. Active alarms are written as if they ended now.
     pub async fn keep(self: Arc<Self>, stop: CancellationToken) {
         let (mut written, mut due, mut has_failed, mut is_last) = (0, None::<Instant>, false, false);
         while !is_last {

@@ -52,7 +52,7 @@ pub struct ThisNode {
     topics: Topics,
     /// Sorted client ids, while a listing runs.
     pub(super) sessions: Topics,
-    /// For a node that cannot reload.
+    /// Used if the node cannot reload.
     settings: Vec<Setting>,
     reloading: OnceLock<Weak<dyn Reloading>>,
     stored_data: Option<StoredData>,
@@ -92,7 +92,7 @@ impl ThisNode {
         Self { settings, ..self }
     }
 
-    /// Connects the reloads. The reference is weak, because they reach parts that hold this node.
+    /// Sets the reload handler. The reference is weak, because the handler reaches parts that hold this node.
     pub fn reloads_with(&self, reloading: Weak<dyn Reloading>) {
         let _ = self.reloading.set(reloading);
     }
@@ -412,7 +412,7 @@ impl ThisNode {
         self.members().into_iter().filter(is_up).map(|member| member.name).collect()
     }
 
-    /// The figures for `broker stats`. Names are those of `emqx_ctl` where the meaning is the same.
+    /// The metrics for `broker stats`. Names are those of `emqx_ctl` where the meaning is the same.
     pub async fn stats(&self) -> Vec<(&'static str, u64)> {
         let count = self.local.count().await;
         let (routes, subscriptions) = self.local.filter_counts();
@@ -466,8 +466,8 @@ impl ThisNode {
         self.settings().iter().any(|setting| setting.key == "auth.unrestricted_users" && setting.value == "true")
     }
 
-    /// Changes many rows of the table of identities, even if the caller disconnects. Stopping midway would leave half
-    /// of the change in this node's memory only.
+    /// Changes many rows of the user database, even if the caller disconnects. Stopping midway would leave half of the
+    /// change in this node's memory only.
     async fn at_the_table<Work>(&self, work: impl FnOnce(Identities) -> Work) -> NodeAnswer
     where
         Work: Future<Output = NodeAnswer> + Send + 'static,

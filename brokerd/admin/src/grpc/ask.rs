@@ -22,7 +22,7 @@ use super::page::ROWS;
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(4);
 const MAX_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Pages of a member that wait for those of the members before it.
+/// Pages buffered for a member while the pages of earlier members are sent.
 const PAGES: usize = 2;
 
 pub(super) struct Plan {
@@ -30,7 +30,7 @@ pub(super) struct Plan {
     nodes: Option<Arc<dyn Nodes>>,
     question: NodeQuestion,
     members: Vec<Member>,
-    /// Whether all members are asked, and not just one.
+    /// Whether the request goes to all members.
     is_whole: bool,
     limit: u64,
     timeout: Duration,

@@ -1,4 +1,4 @@
-//! The same requests for other modules of this process, with the same answers as for brokerctl.
+//! The management API for other modules of this process. They get the same answers as brokerctl.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ pub type Parts = mpsc::Receiver<Result<AskPart, Status>>;
 pub type Take = Box<dyn FnOnce() + Send>;
 
 pub trait Dashboard: Send + Sync {
-    /// A link that logs in whoever opens it.
+    /// A link that logs its user in.
     fn link(&self) -> Option<String>;
     fn history(&self, question: &HistoryQuestion) -> History;
     /// Reads keys and users again. They take effect when the returned function is called.
@@ -108,8 +108,8 @@ impl Asker {
         self.begin(request, &Handle::current())
     }
 
-    /// The same for changes. Their tasks, such as those of a listener, run on the control runtime and live as long as
-    /// the node.
+    /// Like [`Self::ask`], for changes. Their tasks, such as those of a listener, run on the control runtime and live
+    /// as long as the node.
     ///
     /// # Errors
     /// Like [`Self::ask`].

@@ -10,7 +10,7 @@ use proto::admin::{AuthzQuestion, NodeAnswer, QueryAccess, QueryDecision};
 use super::answer::{refusal, whole};
 use super::local::Local;
 
-/// For the question of earlier versions, which has no tenant and no QoS.
+/// Answers the request of earlier versions, which has no tenant and no QoS.
 pub(super) async fn explain(local: &dyn Local, settings: &[Setting], ask: AuthzQuestion) -> NodeAnswer {
     let mut query = QueryAccess::default();
     query.request = Some(ask);

@@ -1,4 +1,4 @@
-//! Orders to ban clients, for a time or forever. Only checks that they make sense, and converts them.
+//! Commands that ban clients, temporarily or permanently. Only validates and converts them.
 
 use std::net::IpAddr;
 

@@ -14,14 +14,14 @@ use super::answer::whole;
 /// This node's bridges to other brokers.
 pub trait Bridging: Send + Sync {
     fn rows(&self) -> Vec<wire::Bridge>;
-    /// Counts the messages that wait, so that `rows` is about now.
+    /// Counts the queued messages, so that `rows` is up to date.
     fn count_waiting(&self) -> Boxed<'_, ()> {
         Box::pin(std::future::ready(()))
     }
     /// Moves the first waiting message to the dead-letter queue. Returns `None` if this node does not run the bridge.
     fn skip<'a>(&'a self, name: &'a str) -> Boxed<'a, Option<Result<(), &'static str>>>;
     fn rejected(&self, order: wire::RejectedOrder) -> Boxed<'_, wire::RejectedMessages>;
-    /// Connects to the other side, and returns what is wrong. Returns `None` if this node does not run the bridge.
+    /// Tests the connection to the remote side. Returns `None` if this node does not run the bridge.
     fn test<'a>(&'a self, name: &'a str) -> Boxed<'a, Option<Result<(), String>>>;
 }
 

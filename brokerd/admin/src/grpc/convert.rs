@@ -113,7 +113,7 @@ pub(super) fn member(member: Member) -> wire::Member {
     }
 }
 
-/// One row for each name. An offline store matters more than a new process of its node.
+/// One row for each node name. An offline store takes precedence over a new process of the same node.
 pub(super) fn roles(view: &View) -> Vec<wire::NodeRole> {
     let row = |name: &str, role: &str, store: Option<&StoreEntry>, zone: &str| {
         let replica =

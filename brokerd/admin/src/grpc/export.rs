@@ -1,5 +1,5 @@
-//! Exports the stored data as pieces of an archive that fit an answer. Keeps the rest of a longer piece. Reading a
-//! large record again might give a different version of it.
+//! Exports the stored data as archive chunks that fit an answer. Buffers the remainder of a longer chunk, because
+//! reading a large record again might give a different version of it.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -17,17 +17,17 @@ use super::stored_data::StoredData;
 
 /// Limit for an answer, in bytes.
 const LIMIT: usize = 1 << 20;
-/// The first byte of a cursor: a position in the store, or a kept rest.
+/// The first byte of a cursor: a position in the store, or a buffered remainder.
 const OF_STORE: u8 = 0;
 const OF_REST: u8 = 1;
 /// Limit for exports that are in the middle of a record.
 const RESTS: usize = 4;
-/// A rest is dropped if it is not read within this time.
+/// A remainder is dropped if it is not read within this time.
 const TIMEOUT: Duration = Duration::from_secs(60);
-/// The mark of a node without a store, which never receives sessions.
+/// The watermark of a node without a store, which never receives sessions.
 const NO_STORE: &[u8] = b"memory";
 
-/// Begins a position among the stored rules. No key begins with it.
+/// The prefix of a cursor into the stored rules. No key begins with it.
 const IN_RULES: char = '\0';
 
 /// The tables whose rows are the last part of an archive: first the user database, then the stored rules.
@@ -62,7 +62,7 @@ struct One {
 }
 
 impl Rest {
-    /// Cuts a piece to size and keeps the rest. Returns the cursor for what follows.
+    /// Truncates a chunk and buffers the remainder. Returns the next cursor.
     fn cut(&self, bytes: &mut Vec<u8>, next: Option<Vec<u8>>) -> Vec<u8> {
         if bytes.len() <= LIMIT {
             return next.map(|next| [&[OF_STORE][..], &next].concat()).unwrap_or_default();
@@ -77,7 +77,7 @@ impl Rest {
         [&[OF_REST][..], &last.to_be_bytes()].concat()
     }
 
-    /// Returns `None` if later exports have displaced this rest.
+    /// Returns `None` if later exports have evicted this remainder.
     fn take(&self, number: &[u8]) -> Option<(Vec<u8>, Option<Vec<u8>>)> {
         let rests = &mut self.0.lock().1;
         let place = rests.iter().position(|one| one.number.to_be_bytes() == number)?;

@@ -1,4 +1,4 @@
-//! Orders and requests for the table of identities. Converts them; `identities` makes the decisions.
+//! Commands and queries for the user database. Converts them; `identities` makes the decisions.
 
 use brokerd_access::auth::{check_hash, check_rules, command, scram_check, scram_salt};
 use brokerd_access::identities::credential::Kind as CredentialKind;
@@ -14,7 +14,7 @@ use proto::admin::{IdentityOrder, NodeAnswer, ScramQuestion};
 
 use super::answer::{refusal, whole};
 
-/// Limit for the names in an order, and for the rows in an answer.
+/// Limit for the names in a command, and for the rows in an answer.
 pub(super) const LIMIT: usize = 1000;
 pub(super) const OFF: &str =
     "this node has no user database: set `auth.identities = true` on every node, and restart it";
@@ -30,7 +30,7 @@ pub(super) fn kind(text: &str) -> Option<Kind> {
     }
 }
 
-/// Carries out an order on all nodes. `may_be_free` is `auth.unrestricted_users`.
+/// Executes a command on all nodes. `may_be_free` is `auth.unrestricted_users`.
 pub(super) async fn order(table: &Identities, mut order: IdentityOrder, may_be_free: bool) -> NodeAnswer {
     let (Some(kind), Ok(what)) = (kind(&order.kind), What::try_from(order.what)) else {
         return refusal("unsupported request of another version");
@@ -73,7 +73,7 @@ pub(super) async fn order(table: &Identities, mut order: IdentityOrder, may_be_f
         match done {
             Ok(mut changed) => {
                 if table.has_name_rules(&identities::known_as(&order.tenant, &name)) {
-                    changed.note.clear(); // it says that the user has no rights
+                    changed.note.clear(); // the note says that the user has no permissions
                 }
                 wire::IdentityChanged { name, ..changed }
             }
@@ -98,8 +98,8 @@ pub(super) fn told(told: identities::Told) -> Vec<wire::Told> {
 
 type Proof = (CredentialKind, Vec<u8>);
 
-/// Refuses credentials that nobody could use and other invalid orders, before anything is written. Returns what to
-/// store instead of the secret.
+/// Refuses unusable credentials and other invalid commands, before anything is written. Returns what to store instead
+/// of the secret.
 async fn check(table: &Identities, order: &IdentityOrder) -> Result<Option<Proof>, String> {
     if order.tokens_before > wall_millis() {
         return Err("this time is in the future, and would revoke tokens issued until then: use `now`".into());

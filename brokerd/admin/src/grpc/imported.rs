@@ -91,7 +91,7 @@ fn checked(table: &Identities, kind: Kind, asked: &IdentityImport, row: &Importe
         }
     }
     let key = Key::of_tenant(kind, &asked.tenant, &row.name).map_err(|why| why.to_string())?;
-    // Otherwise the imported users would get the rights of an unrelated group.
+    // Otherwise the imported users would get the permissions of an unrelated group.
     let has_others = |there: Row| there.about.unwrap_or_default().rules != row.about.clone().unwrap_or_default().rules;
     if kind != Kind::Identity && !asked.replaces && table.get(&key).filter(is_there).is_some_and(has_others) {
         return Err("exists with other rules: rename it in the file, or replace its rules with --replace".into());

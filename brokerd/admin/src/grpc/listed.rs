@@ -1,4 +1,4 @@
-//! Converts rows of the table of identities for operators.
+//! Lists rows of the user database for operators.
 
 use brokerd_access::identities::credential::{Fate, Kind as CredentialKind};
 use brokerd_access::identities::{self, About, Identities, Key, Kind, Row};

@@ -28,7 +28,7 @@ pub struct Listener {
     pub accepted: u64,
     /// Accepted connections that had to wait in the backlog.
     pub delayed: u64,
-    /// Connections closed at once for lack of room.
+    /// Connections closed at once because a limit was reached.
     pub refused: u64,
     pub proxy_protocol: bool,
     pub state: String,
@@ -46,7 +46,7 @@ pub enum Order {
 
 pub type ListenersView = Box<dyn Fn() -> Vec<Listener> + Send + Sync>;
 
-/// Reloads users and rules. Returns figures by name, or why nothing has changed.
+/// Reloads users and rules. Returns counts by name, or why nothing has changed.
 pub type ReloadAccess = Box<dyn Fn() -> Boxed<'static, Result<Vec<(&'static str, u64)>, String>> + Send + Sync>;
 
 /// A gauge: its name in `broker stats`, and a function that reads it.

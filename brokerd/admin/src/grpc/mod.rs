@@ -133,7 +133,7 @@ pub async fn serve(parts: AdminParts) -> Result<Admin, StartError> {
     serve_with(parts, None).await
 }
 
-/// The same with a certificate, which is required for addresses that other machines can reach.
+/// Like [`serve`], with a certificate, which is required for addresses that other machines can reach.
 ///
 /// # Errors
 /// Like [`serve`].
@@ -171,7 +171,7 @@ pub async fn serve_with(parts: AdminParts, tls: Option<Arc<Service>>) -> Result<
     Ok(Admin { endpoint, stop, task, _files: files })
 }
 
-/// Lets a caller tell an invalid name from other refusals of an order.
+/// Lets a caller distinguish an invalid name from other refusals of a command.
 #[doc(hidden)]
 pub fn check_user_name(name: &str) -> Result<(), brokerd_access::identities::BadName> {
     brokerd_access::identities::Key::new(brokerd_access::identities::Kind::Identity, name).map(drop)

@@ -1,4 +1,4 @@
-//! The gRPC service `Query`: questions for one node, whose messages can get new fields.
+//! The gRPC service `Query`: requests to a single node. Its protobuf messages can gain new fields.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use super::caller::Admitted;
 use super::nodes::Nodes;
 use super::role::Need;
 
-/// For another node, which may wait for an external source.
+/// Timeout for a request to another node, which may wait for an external source.
 const TIMEOUT: Duration = Duration::from_secs(30);
 const UNKNOWN: &str = "the node does not know this question: upgrade it";
 

@@ -25,7 +25,7 @@ pub struct Reloaded {
 
 /// The configuration of this node.
 pub trait Reloading: Send + Sync {
-    /// The values in force.
+    /// The effective values.
     fn settings(&self) -> Vec<Setting>;
     /// Runs to its end even if the caller stops waiting. After an error, nothing has changed.
     fn reload(self: Arc<Self>, mode: ReloadMode) -> Boxed<'static, Result<Reloaded, String>>;

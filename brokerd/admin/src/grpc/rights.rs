@@ -1,5 +1,5 @@
-//! The right that each request needs, and the change that the audit log records for it. The match lists every request,
-//! so that a new one cannot be forgotten here.
+//! The permission that each request needs, and the change that the audit log records for it. The match lists every
+//! request, so that a new one cannot be forgotten here.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +16,7 @@ use proto::admin::trial_order::What as TrialWhat;
 
 use super::role::Need;
 
-/// The change in the words of brokerctl, and its subject.
+/// The brokerctl command of a change, and its subject.
 pub(super) type Change = (&'static str, String);
 
 pub(super) fn of(question: &Question) -> (Need, Option<Change>) {

@@ -1,11 +1,11 @@
-//! The rights of administrators, API keys and tokens, in every interface.
+//! The permissions of administrators, API keys and tokens, in every interface.
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Need {
     /// No login. For load balancers, scrapers, the dashboard's page and the login itself.
     Nothing,
     Login,
-    /// Read figures, nodes and clients, but no payloads.
+    /// Read metrics, nodes and clients, but no payloads.
     See,
     /// Disconnect clients, control listeners, and read payloads.
     Operate,
@@ -30,7 +30,7 @@ pub enum Role {
 impl Role {
     pub const ALL: [Self; 5] = [Self::Administrator, Self::Security, Self::Operator, Self::Viewer, Self::Publisher];
 
-    /// The names of EMQX, and two more.
+    /// EMQX's role names, plus two of our own.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {

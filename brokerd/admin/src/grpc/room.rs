@@ -1,4 +1,4 @@
-//! Finds out whether another node has room for messages that this one cannot store.
+//! Checks whether another node has capacity for messages that this node cannot store.
 
 use std::sync::Weak;
 use std::time::Duration;

@@ -14,7 +14,7 @@ use super::answer::{refusal, whole};
 use super::outside::Outside;
 use super::page::{ROWS, Wanted};
 
-/// The time that a member may take for all names of its routes.
+/// Timeout for fetching all route names from a member.
 const TIMEOUT: Duration = Duration::from_secs(4);
 
 impl Outside {

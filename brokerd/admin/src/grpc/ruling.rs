@@ -8,7 +8,7 @@ use proto::admin::NodeAnswer;
 use proto::admin::node_question::Question;
 
 pub trait Ruling: Send + Sync {
-    /// Answers a question about rules. A change is finished even if the caller stops waiting.
+    /// Answers a request about rules. A change is finished even if the caller stops waiting.
     fn reply(self: Arc<Self>, question: Question) -> Boxed<'static, NodeAnswer>;
     /// The table of stored rules, for backups.
     fn table(&self) -> &Identities;

@@ -43,7 +43,7 @@ impl Topics {
         self.page_of("", async { gathered.await.unwrap_or_default() }, after, limit).await
     }
 
-    /// The same for the names of another owner.
+    /// Like [`Self::page`], for the names of another owner.
     pub(super) async fn page_of(
         &self,
         whose: &str,
@@ -58,7 +58,7 @@ impl Topics {
         page
     }
 
-    /// Up to `limit` wanted names after `after`, and whether they are the last ones. With `is_with_it`, the name
+    /// Up to `limit` matching names after `after`, and whether they are the last ones. With `is_with_it`, the name
     /// `after` itself is included.
     pub(super) async fn names(
         &self,

@@ -25,7 +25,7 @@ pub struct Figure {
     pub help: &'static str,
 }
 
-/// A figure of several things with names from the configuration, such as bridges.
+/// A metric with one value for each configured name, such as that of a bridge.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Named {
     pub name: &'static str,
@@ -35,7 +35,7 @@ pub struct Named {
 }
 
 pub trait Subject: Send + Sync {
-    /// Why the node must not get clients, if so.
+    /// Why the node must not get clients. `None` if it is ready.
     fn why_not_ready(&self) -> Option<String>;
     fn figures(&self) -> Boxed<'_, Vec<Figure>>;
     fn histograms(&self) -> Vec<Histogram> {

@@ -1,5 +1,5 @@
-//! Writes metrics in the text format of Prometheus, version 0.0.4. Histograms have labels, and figures of bridges and rules.
-//! Other labels could have any number of values.
+//! Writes metrics in the text format of Prometheus, version 0.0.4. Only histograms and the metrics of bridges and rules
+//! have labels. Other labels could have unbounded cardinality.
 
 use std::fmt::Write;
 

@@ -24,7 +24,7 @@ const CONNECTIONS: usize = 64;
 /// Limit for the request line and the headers, in bytes.
 const HEAD: usize = 8 * 1024;
 const HEAD_TIMEOUT: Duration = Duration::from_secs(5);
-/// The longest life of a connection. A scraper then opens another one.
+/// A scraper reconnects after this time.
 const LIFE: Duration = Duration::from_secs(60);
 /// The pause after a failed accept, most likely for lack of file descriptors.
 const PAUSE: Duration = Duration::from_millis(100);

@@ -1,4 +1,4 @@
-//! One action of the machine. None waits for the network.
+//! Performs one action of the state machine. No action waits for the network.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,12 +18,12 @@ use crate::queue::{Limits, Queue};
 use crate::remote::Remote;
 use crate::target::{Record, Sink};
 
-/// For the whole way to a CONNACK, if the bridge's `timeout` is not shorter.
+/// Covers everything up to CONNACK. A shorter `timeout` of the bridge takes precedence.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
-/// Single messages are acknowledged when their whole batch has its answers, so a batch has only a few for each request.
+/// Messages sent one per request are acknowledged only with their whole batch, so a batch has few per parallel request.
 const MESSAGES_OF_LANE: usize = 16;
 
-/// A batch is at most half of the window, so that the next one arrives while this one is under way.
+/// A batch is at most half of the window, so that the next batch arrives while this one is in flight.
 pub(super) fn terms_of_sink(bridge: &Bridge) -> Terms {
     let is_single = bridge.sink.kind == SinkKind::Http && bridge.sink.shape.format == Format::Single;
     let window =

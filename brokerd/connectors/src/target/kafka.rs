@@ -46,7 +46,7 @@ enum Mode {
     AtLeastOnce,
 }
 
-/// What became of a record.
+/// The delivery result of a record.
 type Outcome = Result<(), Code>;
 
 impl Kafka {
@@ -103,10 +103,10 @@ impl Kafka {
 
 const TIMED_OUT: &str = "Kafka has not answered in time";
 
-/// Kafka refuses the records of a request together. So they share one answer, and the bridge halves its batches to find the
-/// bad record. That answer comes last, because an acceptance lets the batches grow.
+/// Kafka refuses the records of a request together. They thus share one answer, and the bridge halves its batches to
+/// find the bad record. That answer comes last, because a success lets the batches grow.
 ///
-/// A single refusal keeps its place: the acceptances behind it prove that the record is at fault.
+/// A single refusal keeps its position: the successes after it prove that the record is at fault.
 fn answers(batch: &[Record], results: Vec<Result<(), Failure>>) -> Vec<Answer> {
     let is_refusal = |answer: &Answer| matches!(answer.result, Err(Failure { kind: Kind::Refused, .. }));
     let mut answers: Vec<_> = batch.chunks(1).zip(results).map(|(one, result)| Answer::about(one, result)).collect();
@@ -250,7 +250,7 @@ impl Producer {
     }
 
     fn explain(&self, code: Code) -> Failure {
-        // These codes say only that something else has happened.
+        // These codes are only the consequence of another error.
         let cause = match code {
             Code::MessageTimedOut => self.events.0.lock().last_error.clone(),
             Code::Fatal | Code::PurgeQueue | Code::PurgeInflight => self.fatal_error(),
@@ -395,7 +395,7 @@ impl ProducerContext for Events {
     type DeliveryOpaque = Box<oneshot::Sender<Outcome>>;
 
     fn delivery(&self, result: &DeliveryResult<'_>, report: Self::DeliveryOpaque) {
-        // Nobody listens after the deadline.
+        // The receiver is gone after the deadline.
         let _ = report.send(result.as_ref().map(drop).map_err(|(error, _)| code_of(error)));
     }
 }

@@ -1,5 +1,5 @@
-//! A message for a server: what a rule or a template has made of it, or else JSON. Topics and payloads come from clients, so
-//! they are strings there.
+//! Encodes a message for a sink: the output of a rule or a template, or else JSON. Topics and payloads come from
+//! clients, so they are written as JSON strings.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -21,7 +21,7 @@ pub(crate) struct Record {
     pub(crate) envelope: Arc<Envelope>,
     /// The topic at the other side.
     pub(crate) topic: Arc<str>,
-    /// Identifies it in answers.
+    /// Identifies the record in answers.
     pub(crate) number: u64,
     pub(crate) request: Request,
 }
@@ -45,7 +45,7 @@ struct Fields<'a> {
     user_properties: BTreeMap<&'a str, &'a str>,
 }
 
-/// Where a payload goes that is not text.
+/// The encoding of a payload that is not text.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Binary {
     Base64,
@@ -53,7 +53,7 @@ pub(super) enum Binary {
     Hex,
 }
 
-/// Is encoded straight into the output.
+/// Encodes directly into the output.
 struct Base64<'a>(&'a [u8]);
 
 impl Serialize for Base64<'_> {

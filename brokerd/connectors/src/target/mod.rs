@@ -25,7 +25,7 @@ pub(super) use progress::Progress;
 pub(super) use sink::{Answer, Sink};
 pub(super) use stream::{Stream, open_stream};
 
-/// What is wrong with the files of a bridge, and whether this program knows its kind. Blocks on the disk.
+/// Problems with the files of a bridge, or with a kind that this build lacks. Blocks on the disk.
 pub(super) fn problems(bridge: &Bridge) -> Vec<String> {
     let password = bridge.password_file.as_deref().and_then(|path| credentials::read_password(path).err());
     let headers = bridge.headers_file.as_deref().and_then(|path| credentials::read_headers(path).err());

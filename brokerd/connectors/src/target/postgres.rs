@@ -17,7 +17,7 @@ use super::message::{Binary, array};
 use super::progress::Meter;
 use super::{Progress, Record, Stream, password, stream, tls};
 
-/// As for `persistence.postgres.user`.
+/// The same default as for `persistence.postgres.user`.
 const USER: &str = "brokerd";
 const SSL_REQUEST: [u8; 8] = [0, 0, 0, 8, 0x04, 0xd2, 0x16, 0x2f];
 const CANCEL_TIMEOUT: Duration = Duration::from_secs(5);

@@ -1,4 +1,4 @@
-//! Counts written bytes, so that a slow line differs from a silent server.
+//! Counts written bytes, to tell a slow network from an unresponsive server.
 
 use std::io;
 use std::pin::Pin;

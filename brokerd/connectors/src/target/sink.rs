@@ -11,7 +11,7 @@ use super::postgres::Postgres;
 use super::webhook::Webhook;
 use super::{Progress, Record};
 
-/// What the target says about some messages together.
+/// The target's result for a group of messages.
 pub(crate) struct Answer {
     pub(crate) numbers: Vec<u64>,
     pub(crate) result: Result<(), Failure>,
@@ -86,7 +86,7 @@ impl Sink {
     }
 }
 
-/// Why this program cannot serve such a bridge.
+/// Why this build does not support such a bridge.
 pub(super) const fn missing(target: &Target) -> Option<&'static str> {
     match target {
         Target::Kafka { .. } if cfg!(not(feature = "kafka")) => {

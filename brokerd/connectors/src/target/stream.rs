@@ -13,7 +13,7 @@ use tokio::net::{TcpStream, lookup_host};
 use super::credentials::{AGENT, header_map};
 use super::{head, tls, websocket};
 
-/// With little unsent data in the kernel, an accepted write means that a slow line makes progress.
+/// With little unsent data in the kernel, an accepted write means that a slow connection makes progress.
 const MAX_UNSENT: u32 = 32 << 10;
 
 /// Reads and writes are cancel-safe. TLS and WebSocket buffer a few KiB, so a writer must flush.

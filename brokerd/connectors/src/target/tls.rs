@@ -19,7 +19,7 @@ use tokio_rustls::client::TlsStream;
 use super::Stream;
 use super::credentials::load;
 
-/// One record. A larger buffer would hide the progress of a slow line.
+/// One TLS record. A larger buffer would hide the progress of a slow connection.
 const MAX_BUFFERED: usize = 16 << 10;
 const KEYS: Keys = Keys::TLS_CA.with_certificate();
 

@@ -16,17 +16,17 @@ use super::message::{Binary, array, lines};
 use super::sink::Answer;
 use super::{Progress, Record};
 
-/// How long a server may know no device before the next address is tried.
+/// How long a server may refuse every device before the next address is tried.
 const FAILOVER_DELAY: Duration = Duration::from_secs(2);
-/// How many publishers a lane passes over in one batch. If more must wait, the whole server is busy.
+/// How many publishers a lane may postpone in one batch. If more must wait, the whole server is busy.
 const MAX_POSTPONED: usize = 2;
 
 pub(super) struct Webhook {
     format: Format,
-    /// Each sends one request at a time. Only the first connects before it has one.
+    /// Parallel connections, each with one request at a time. Only the first connects before it has a request.
     lanes: Vec<Http>,
     has_other_addresses: bool,
-    /// Since when no single message was accepted.
+    /// Since when no message has been accepted.
     failing_since: Option<Instant>,
 }
 
@@ -106,13 +106,13 @@ fn publisher(record: &Record) -> &str {
     Publisher::split(record.envelope.message.properties()).0.map_or(&record.topic, |it| it.client_id)
 }
 
-/// That is safe for a wrong configuration too: the bridge rejects no message while the server accepts none.
+/// Safe even with a wrong configuration: the bridge rejects no message while the server accepts none.
 fn as_refusal(failure: Failure) -> Failure {
     Failure { kind: Kind::Refused, ..failure }
 }
 
-/// Stops at a failure, which then applies to the rest as it would to a batch. The bridge tries no other message after
-/// "try later", so those of other publishers with other paths go on here.
+/// Stops at a failure, which then applies to the remaining records, as in a batch. The bridge tries no other message
+/// after "try later", so this function still sends the records of other publishers with other paths.
 async fn send_in_order(
     lane: &mut Http,
     records: Vec<Record>,

@@ -13,7 +13,7 @@ use crate::answer::{self, Answer, Refusal};
 use crate::call::Call;
 use crate::node::{Node, Whom};
 
-/// EMQX's names for figures, with ours.
+/// Pairs of metric names: EMQX's and ours.
 type Names = [(&'static str, &'static str)];
 
 const WHO: &Names =

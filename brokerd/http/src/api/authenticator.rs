@@ -1,5 +1,5 @@
-//! The cluster's table of identities in the form of an EMQX authenticator, with user names and passwords. It always
-//! exists. `asked` has its counters.
+//! The cluster's user database as an EMQX authenticator, with user names and passwords. The authenticator always
+//! exists. `auth_metrics` has its counters.
 
 use serde::Deserialize;
 use serde::de::IgnoredAny;
@@ -93,7 +93,7 @@ pub(super) async fn one(node: &Node, call: &Call) -> Result<Answer, Refusal> {
     Ok(answer::ok(&authenticator()))
 }
 
-/// Like `make`, accepts what is already true.
+/// Like `create`, accepts only the settings that already apply.
 pub(super) async fn change(node: &Node, call: &Call) -> Result<Answer, Refusal> {
     check(node, call)?;
     make(node, call).await.map(|_| answer::done())

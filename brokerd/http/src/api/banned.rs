@@ -165,7 +165,7 @@ pub(super) async fn remove_all(node: &Node, call: &Call) -> Result<Answer, Refus
     Ok(answer::done())
 }
 
-/// Sends the order to this node only, which informs the others.
+/// Sends the command to this node only, which informs the others.
 async fn carry_out(node: &Node, order: BanOrder) -> Result<IdentityChanged, Refusal> {
     if !node.has_identities {
         return Err(Refusal::new(
@@ -176,7 +176,7 @@ async fn carry_out(node: &Node, order: BanOrder) -> Result<IdentityChanged, Refu
     }
     let question = if order.tenant.is_empty() { Question::Ban } else { Question::BanOfTenant };
     let said = node.order(question(order), Whom::One(node.asker.name()))?.all().await;
-    // This node is running, so an error means that the order is invalid.
+    // This node is running, so an error means that the command is invalid.
     let wrong =
         |refusal: Refusal| if refusal.code == "INTERNAL_ERROR" { Refusal::bad(refusal.message) } else { refusal };
     match said.map_err(wrong)?.pop() {

@@ -1,4 +1,4 @@
-//! The bridges, each as the node that runs it sees it. EMQX's fields come first.
+//! The bridges, each as reported by the node that runs it. EMQX's fields come first.
 
 use brokerd_base::time::wall_millis;
 use proto::admin::node_answer::Answer as Said;
@@ -72,7 +72,7 @@ pub(super) async fn list(node: &Node, _: &Call) -> Result<Answer, Refusal> {
     Ok(answer::ok(&rows(node.ask(Question::Bridges(Nothing {}), Whom::All).await?)))
 }
 
-/// EMQX's exporter asks for these figures, and gives up if they are missing.
+/// EMQX's exporter asks for these metrics, and gives up if they are missing.
 pub(super) async fn metrics(node: &Node, call: &Call) -> Result<Answer, Refusal> {
     let rows = rows(node.ask(Question::Bridges(Nothing {}), Whom::All).await?);
     let Some(row) = rows.iter().find(|row| format!("{}:{}", row.kind, row.name) == call.part()) else {

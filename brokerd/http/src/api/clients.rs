@@ -127,8 +127,8 @@ fn unknown(client_id: &str) -> Refusal {
     Refusal::missing("CLIENTID_NOT_FOUND", format!("no node has a client `{}`", shown(client_id)))
 }
 
-/// A client and its node. Two nodes may list a client that is moving. The connected one then wins, or else the later
-/// one.
+/// A client and its node. Two nodes may list a client that is moving. The connected session then wins, or else the
+/// higher epoch.
 pub(super) async fn find(node: &Node, client_id: &str) -> Result<Option<(String, Client)>, Refusal> {
     let question = Question::Clients(ListQuestion { only: Some(client_id.to_owned()), ..ListQuestion::default() });
     let answers = node.ask(question, Whom::All).await?;
@@ -142,8 +142,8 @@ pub(super) async fn one(node: &Node, call: &Call) -> Result<Answer, Refusal> {
     Ok(answer::ok(&show(&client, &of, fields.as_deref())))
 }
 
-/// Ends the connection and the session of a client. Returns whether any node had it. A silent node is an error only if
-/// no other node had the client.
+/// Ends the connection and the session of a client. Returns whether any node had it. An unresponsive node is an error
+/// only if no other node had the client.
 async fn end(node: &Node, client_id: &str) -> Result<bool, Refusal> {
     let (mut pages, mut had) = (node.order(Question::Kick(client_id.to_owned()), Whom::All)?, false);
     loop {

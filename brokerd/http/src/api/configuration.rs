@@ -1,4 +1,4 @@
-//! The configuration in force on all nodes, and the changes that wait for a restart.
+//! The effective configuration of all nodes, and the changes that wait for a restart.
 
 use std::collections::BTreeMap;
 

@@ -11,7 +11,7 @@ use crate::answer::{self, Answer, Refusal};
 use crate::call::Call;
 use crate::node::{Node, Whom};
 
-/// Figures that EMQX has under several names, or under another one than we: its name and ours.
+/// Metrics that EMQX has under several names, or under a different name: EMQX's name and ours.
 const SAME: &[(&str, &str)] = &[
     ("channels.count", "connections.count"),
     ("suboptions.count", "subscriptions.count"),
@@ -30,7 +30,7 @@ pub(super) async fn metrics(node: &Node, call: &Call) -> Result<Answer, Refusal>
     numbers(node, call, Question::Metrics(Nothing {})).await
 }
 
-/// Figures of each node, or their sum with `aggregate=true`.
+/// The metrics of each node, or their sum with `aggregate=true`.
 async fn numbers(node: &Node, call: &Call, question: Question) -> Result<Answer, Refusal> {
     let is_sum = call.flag("aggregate")?.unwrap_or(false);
     let answers = node.ask(question, Whom::All).await?;
@@ -51,7 +51,7 @@ async fn numbers(node: &Node, call: &Call, question: Question) -> Result<Answer,
     Ok(answer::ok(&rows.collect::<Vec<_>>()))
 }
 
-/// The figures of one node, as in EMQX without its name.
+/// The metrics of one node. As in EMQX, the node's name is omitted.
 async fn of_node(node: &Node, call: &Call, question: Question) -> Result<Answer, Refusal> {
     let answers = node.ask(question, Whom::One(call.part())).await?;
     let numbers = answers.into_iter().flat_map(|(_, said)| named(said).unwrap_or_default());
@@ -66,7 +66,7 @@ pub(super) async fn metrics_of_node(node: &Node, call: &Call) -> Result<Answer, 
     of_node(node, call, Question::Metrics(Nothing {})).await
 }
 
-/// The figures in an answer, with all their names.
+/// The metrics in an answer, including their aliases.
 fn named(said: Said) -> Option<Vec<(String, u64)>> {
     let Said::Numbers(numbers) = said else { return None };
     let all = numbers.numbers.into_iter().flat_map(|number| {
@@ -76,7 +76,7 @@ fn named(said: Said) -> Option<Vec<(String, u64)>> {
     Some(all.collect())
 }
 
-/// EMQX's further names for one of our figures.
+/// EMQX's other names for one of our metrics.
 pub(super) fn same(own: &str) -> impl Iterator<Item = &'static str> {
     SAME.iter().filter(move |(_, name)| *name == own).map(|(theirs, _)| *theirs)
 }

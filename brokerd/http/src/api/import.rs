@@ -1,5 +1,5 @@
-//! Imports users in EMQX's formats. Checks all users before it writes any. Errors name the place of a mistake, but never
-//! its text, which may be a password.
+//! Imports users in EMQX's formats. Checks all users before it writes any. Errors give the position of invalid input,
+//! but never its text, which may be a password.
 
 use std::collections::HashSet;
 
@@ -23,7 +23,7 @@ const LIMIT: usize = 1000;
 const NO_ALGORITHM: &str =
     "nothing was done: name the hash algorithm with `hash`, as in hash=sha256:prefix, which is EMQX's default";
 
-/// What the users have instead of a password.
+/// The form of the imported passwords.
 enum Secret {
     Plain,
     /// Hashes by this algorithm, if it is known. bcrypt hashes need none.

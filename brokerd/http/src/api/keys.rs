@@ -129,7 +129,7 @@ fn about(given: Given, former: Administrator) -> Result<Administrator, Refusal> 
     })
 }
 
-/// Only people may ask about administrators, so that a key cannot create others.
+/// Only logged-in users may manage administrators, so that a key cannot create other keys.
 pub(super) async fn ask(node: &Node, call: &Call, question: Question) -> Result<Admins, Refusal> {
     if call.caller.as_ref().is_none_or(|caller| caller.auth_method == AuthMethod::Key) {
         let why = "API keys cannot manage API keys and logins: log in, and send the token with Bearer";

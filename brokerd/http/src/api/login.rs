@@ -62,7 +62,7 @@ fn welcome(node: &Node, call: &Call, who: &str, role: Role) -> Result<Answer, Re
         "version": env!("CARGO_PKG_VERSION"),
         "license": { "edition": "opensource" },
     }));
-    // Set no cookie for scripts. Those that keep cookies would be authenticated without asking for it.
+    // Set no cookie for scripts. A script with a cookie jar would be authenticated unintentionally.
     if is_from_here(&call.headers) {
         node.gate.check_host(&call.headers)?;
         set_cookie(node, call, &mut answer, &token, LIFE / 1000);

@@ -48,7 +48,7 @@ use super::{live, watch};
 
 macro_rules! routes {
     ($($method:ident $path:literal $need:ident $takes:expr => $run:path;)*) => {
-        /// Every endpoint: method, path below `/api/v5`, required right, permitted parameters, and handler.
+        /// Every endpoint: method, path below `/api/v5`, required permission, permitted parameters, and handler.
         pub(super) const ROUTES: &[Route] = &[$(Route {
             method: Method::$method,
             path: $path,

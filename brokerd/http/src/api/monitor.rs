@@ -1,4 +1,4 @@
-//! The recent history of the cluster. Names nodes without data, whose values are missing, not 0.
+//! The recent history of the cluster. Nodes without data are listed, and their values are missing, not 0.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,13 +15,13 @@ use crate::call::Call;
 use crate::node::{Node, Whom, hear};
 
 const WEEK: u64 = 7 * 24 * 3600;
-/// Limit for the values of a line in the dashboard.
+/// Limit for the values of a series in the dashboard.
 const POINTS: u64 = 360;
 const TEN: u64 = 10_000;
 /// The deadline for each node, in milliseconds.
 const WAIT_LIMIT: u32 = 3000;
 
-/// A figure of one node over time. Unknown values are `None`.
+/// A metric of one node over time. Unknown values are `None`.
 type Line = Vec<Option<f32>>;
 
 #[derive(Serialize)]
@@ -77,7 +77,7 @@ async fn past(node: &Node, seconds: u64) -> Past {
     Past { from, step, nodes }
 }
 
-/// The past of a silent node, as other nodes remember it. `None` without data for this time.
+/// The history of an unreachable node, as other nodes have recorded it. `None` without data for this time.
 fn remembered(node: String, said: Vec<(String, Said)>, step: u64) -> Option<OfNode> {
     let mut series: BTreeMap<String, Line> = BTreeMap::new();
     // Earlier versions answer with their own history instead.
@@ -121,7 +121,7 @@ fn seconds(call: &Call) -> Result<u64, Refusal> {
 /// Every node has the same retained messages.
 const RETAINED: &str = "retained.count";
 
-/// EMQX's names for figures, with ours.
+/// Pairs of gauge names: EMQX's and ours.
 const GAUGES: &[(&str, &str)] = &[
     ("connections", "connections.count"),
     ("live_connections", "live_connections.count"),
@@ -191,7 +191,7 @@ pub(super) async fn current(node: &Node, _: &Call) -> Result<Answer, Refusal> {
     Ok(answer::ok(&said))
 }
 
-/// The same figures over time, without unknown values.
+/// The same metrics over time, without unknown values.
 pub(super) async fn monitor(node: &Node, call: &Call) -> Result<Answer, Refusal> {
     let past = past(node, seconds(call)?).await;
     let mut rows = Vec::new();

@@ -97,7 +97,7 @@ pub(super) async fn remove(node: &Node, call: &Call) -> Result<Answer, Refusal> 
     order(node, call, What::Delete, &former.name, None, None).await.map(|_| answer::done())
 }
 
-/// Everybody may change the password that they know.
+/// Any user who knows the old password may change it.
 pub(super) async fn change_password(node: &Node, call: &Call) -> Result<Answer, Refusal> {
     let Passwords { old_pwd, new_pwd } = call.json()?;
     let (people, table) = (&node.gate.dashboard_users, node.gate.asker.get());

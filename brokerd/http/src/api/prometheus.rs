@@ -1,4 +1,4 @@
-//! This node's figures for Grafana dashboards made for EMQX. `/metrics` at `health.listen` has them with our own names.
+//! This node's metrics for Grafana dashboards made for EMQX. `/metrics` at `health.listen` has them with our own names.
 
 use std::fmt::Write;
 
@@ -50,7 +50,7 @@ fn write(page: &mut String, name: &str, kind: &str, value: u64) {
     let _ = writeln!(page, "# TYPE emqx_{name} {kind}\nemqx_{name} {value}");
 }
 
-/// The expiry of the listeners' certificates, in seconds since 1970. Without an answer, the other figures still count.
+/// The expiry of the listeners' certificates, in seconds since 1970. On an error, the other metrics are still served.
 async fn write_certificates(page: &mut String, node: &Node) {
     let said = node.ask(Question::Certificates(Nothing {}), Whom::One(node.asker.name())).await;
     let rows = said.into_iter().flatten().flat_map(|(_, said)| match said {

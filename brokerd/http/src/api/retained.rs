@@ -1,4 +1,4 @@
-//! Retained messages. Every viewer may list topics, but payloads need a further right.
+//! Retained messages. Every viewer may list topics, but payloads need a further permission.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;

@@ -80,7 +80,7 @@ pub(super) async fn remove(node: &Node, call: &Call) -> Result<Answer, Refusal> 
     change(node, What::Delete, call.part(), Map::new(), StatusCode::NO_CONTENT).await
 }
 
-/// Sends the order to this node only, which informs the others.
+/// Sends the command to this node only, which informs the others.
 async fn change(
     node: &Node,
     what: What,
@@ -104,7 +104,7 @@ async fn change(
     }
     let mut answer = answer::done();
     if what != What::Delete {
-        // Only the other nodes know whether they have its bridges. The change stands even if they do not tell.
+        // Only the other nodes know whether they have the rule's bridges. The change holds even if they do not answer.
         let mut rules = gather(node, Some(id)).await.unwrap_or_default();
         if rules.is_empty() {
             ClusterRule::gather(&mut rules, &name, changed.rule.into_iter().collect());

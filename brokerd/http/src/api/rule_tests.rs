@@ -1,4 +1,4 @@
-//! Runs a rule without effects: on a message that the caller makes up, or on the live traffic of all nodes.
+//! Runs a rule without side effects: on a sample message from the caller, or on the live traffic of all nodes.
 
 use std::time::Duration;
 

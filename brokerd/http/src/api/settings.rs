@@ -13,9 +13,9 @@ use crate::call::{Call, shown};
 use crate::node::{Node, Whom};
 
 struct Settings {
-    /// What applies to a client without a matching rule: `allow` or `deny`.
+    /// The result for a client without a matching rule: `allow` or `deny`.
     no_match: &'static str,
-    /// What happens to a client that publishes without the right to: `ignore` or `disconnect`.
+    /// The action when a client publishes without permission: `ignore` or `disconnect`.
     deny_action: String,
     /// `None` without an external source of permissions.
     cache: Option<Value>,

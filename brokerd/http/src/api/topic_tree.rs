@@ -13,7 +13,7 @@ use crate::answer::{self, Answer, Refusal};
 use crate::call::{Call, shown};
 use crate::node::{Node, Whom, hear};
 
-/// The deadline for each node, in milliseconds. A silent node must not let the watch lapse on the others.
+/// The timeout for each node. An unresponsive node must not let the watch expire on the others.
 const WAIT_LIMIT: u32 = 2000;
 
 fn message(LastMessage { topic, payload, size, qos, retain, at }: LastMessage) -> Value {

@@ -37,7 +37,7 @@ struct Given {
     #[serde(default)]
     is_superuser: bool,
     enable: Option<bool>,
-    /// Groups in the table of identities. EMQX has none.
+    /// Groups in the user database. EMQX has none.
     groups: Option<Vec<String>>,
 }
 
@@ -176,7 +176,7 @@ pub(super) async fn look(node: &Node, question: IdentityQuestion) -> Result<(Vec
     }
 }
 
-/// Sends the order to this node only. It informs the others, and absent ones once they return.
+/// Sends the command to this node only. It informs the others, and offline nodes once they return.
 pub(super) async fn order(
     node: &Node,
     what: What,
@@ -198,7 +198,7 @@ pub(super) async fn order(
     }
 }
 
-/// Returns an empty text without a password.
+/// Returns an empty string if there is no password.
 pub(super) async fn hashed(password: Option<String>, is_superuser: bool) -> Result<String, Refusal> {
     if is_superuser {
         return Err(Refusal::bad(

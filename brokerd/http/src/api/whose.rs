@@ -1,5 +1,5 @@
 //! The owners of EMQX's access rules: users, client ids or everybody, and also groups, which EMQX lacks. Maps them to
-//! rows in the table of identities.
+//! rows in the user database.
 
 use brokerd_access::auth::check_client_id as check_name;
 use proto::admin::identity_order::What;
@@ -135,7 +135,6 @@ impl Owner {
         done(order(node, What::Delete, &self.name, |order| order.kind = self.whose.kind().into()).await?)
     }
 
-    /// Replaces the rules.
     pub(super) async fn give(self, node: &Node, rules: Vec<String>) -> Result<(), Refusal> {
         let mut rules = Some(rules);
         for (kind, row) in self.rows {

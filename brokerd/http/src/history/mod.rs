@@ -1,4 +1,4 @@
-//! The recent figures of this node: rows of ten seconds for a day, and averages of each minute for a week. Each node
+//! The recent metrics of this node: rows of ten seconds for a day, and averages of each minute for a week. Each node
 //! stores its own history and that of a few others. Requests never wait for the disk.
 
 mod others;
@@ -46,8 +46,8 @@ pub(super) struct History {
 }
 
 impl History {
-    /// The figures of a period, with one average for each step. If the question names another node, its history is
-    /// returned.
+    /// The metrics of a period, with one average for each step. If the request names another node, returns that node's
+    /// history.
     pub(super) fn tell(&self, question: &HistoryQuestion) -> Told {
         let mut told = match &*question.of {
             "" => self.own.tell(question),
@@ -120,7 +120,7 @@ impl Past {
     }
 }
 
-/// Records this node's figures until the API stops.
+/// Records this node's metrics until the API stops.
 pub(super) async fn remember(node: Arc<Node>, directory: std::path::PathBuf, stop: CancellationToken) {
     let (opening, name) = (node.clone(), node.asker.name().to_owned());
     let opened = brokerd_base::blocking(move || {
@@ -162,7 +162,7 @@ async fn record(node: &Node, stop: &CancellationToken) {
     }
 }
 
-/// Copies the rows of other nodes, between their updates. A silent node thus never delays this node's own rows.
+/// Copies the rows of other nodes, between their updates. An unresponsive node thus never delays this node's own rows.
 async fn follow_others(node: &Arc<Node>) {
     loop {
         let since_update = (wall_millis() + UPDATE_INTERVAL * 3 / 4) % UPDATE_INTERVAL;

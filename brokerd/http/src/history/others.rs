@@ -1,5 +1,5 @@
-//! The history of other nodes, for times when those are gone. Each node follows its next neighbours by name. If there
-//! are too many, the node heard longest ago is removed.
+//! Copies of other nodes' history, for times when those nodes are gone. Each node follows its next neighbours by name.
+//! At the limit, the least recently updated history is evicted.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -23,7 +23,7 @@ const KEPT: usize = 8;
 const WAIT_LIMIT: u32 = 3_000;
 /// Other nodes may write their rows this much later.
 const LATE: u64 = 3 * STEP;
-/// How far back to ask: slightly less than the rows of ten seconds cover.
+/// How far back to ask: slightly less than the ten-second ring covers.
 const AGE: u64 = STEP * (ROWS.0 as u64 - 10);
 /// The file with the node's name, next to its rows.
 const NAME: &str = "name";
@@ -114,7 +114,8 @@ fn clear(directory: &Path) -> io::Result<()> {
     }
 }
 
-/// After a change of this node's name, its old history belongs to another node. The others know it by the old name.
+/// After this node is renamed, stores its old history as that of a peer, because the other nodes know it by the old
+/// name.
 pub(super) fn hand_over(directory: &Path, name: &str) -> io::Result<()> {
     fs::create_dir_all(directory)?;
     let former = fs::read_to_string(directory.join(NAME)).unwrap_or_default();

@@ -1,5 +1,5 @@
-//! A ring of rows at regular times, in memory and in a file of fixed length. Each row contains its time. Rows from an
-//! earlier round are thus recognised, even if the clock has changed.
+//! A ring buffer of rows at regular times, in memory and in a file of fixed length. Each row contains its time. Stale
+//! rows from an earlier lap are thus recognised, even if the clock has changed.
 
 use std::fs::File;
 use std::io;
@@ -86,7 +86,7 @@ impl Ring {
     /// The known rows from `from` until before `until`.
     pub(super) fn between(&self, from: u64, until: u64) -> impl Iterator<Item = &Values> {
         let ticks = from.div_ceil(self.step)..until.div_ceil(self.step);
-        // There are never more rows than one round.
+        // A range never has more rows than the ring.
         let ticks = ticks.start.max(ticks.end.saturating_sub(self.rows.len() as u64))..ticks.end;
         ticks.filter_map(|tick| {
             let row = &self.rows[(tick % self.rows.len() as u64) as usize];

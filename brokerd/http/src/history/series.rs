@@ -1,5 +1,4 @@
-//! The figures in a row of the history, and their positions. This is a stored format. Never move a figure, and append
-//! new ones.
+//! The metrics in a history row, and their positions. This is a stored format: never move a metric, only append.
 
 use std::collections::HashMap;
 

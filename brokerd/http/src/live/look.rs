@@ -1,5 +1,5 @@
-//! Collects one view of all nodes: their state, their alarms and their busiest clients. Silent nodes are included, with
-//! the reason.
+//! Collects a snapshot of all nodes: their state, their alarms and their busiest clients. Unresponsive nodes are
+//! included, with the reason.
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
@@ -18,10 +18,10 @@ use super::rates::{Counters, Rates};
 use crate::api::{BridgeRow, bridge_rows};
 use crate::node::{Node, hear};
 
-/// The deadline for each node, in milliseconds. Other nodes are shown without it.
+/// The timeout for each node. The other nodes are shown even if one times out.
 const WAIT_LIMIT: u32 = 1500;
 const WORST: u32 = 8;
-/// Finding the busiest clients reads all sessions. Limits its frequency, and its share of the time to one hundredth.
+/// Finding the busiest clients reads all sessions, so its frequency is limited, and it may take at most 1% of the time.
 const SEARCH: Duration = Duration::from_secs(10);
 const SHARE: u32 = 100;
 
@@ -145,7 +145,7 @@ impl Watch {
         }
     }
 
-    /// Adds the gauges or the counters of a node. Their names tell which of both they are.
+    /// Adds the gauges or the counters of a node. The names show which of the two `values` has.
     fn count(&mut self, row: &mut Row, at: u64, values: HashMap<String, u64>) {
         if values.contains_key("live_connections.count") {
             let shown = SHOWN.iter().filter_map(|name| Some(((*name).to_owned(), *values.get(*name)?)));

@@ -72,14 +72,14 @@ pub(super) async fn stream(node: &Arc<Node>, _: &Call) -> Result<Answer, Refusal
     Ok(answer::with_body(StatusCode::OK, "text/event-stream", BodyExt::boxed(body)))
 }
 
-/// Collects views while there are viewers.
+/// Collects snapshots while there are viewers.
 async fn look_on(node: Arc<Node>) {
     let mut watch = Watch::default();
     loop {
         let look = watch.look(&node).await;
         let said = serde_json::to_string(&look).unwrap_or_default();
         node.live.looks.send_replace(format!("data: {said}\n\n").into());
-        // The first view has no rates, so follow up soon.
+        // The first snapshot has no rates, so follow up soon.
         let pause = if watch.has_rates() { EVERY } else { EVERY / 4 };
         tokio::time::sleep(pause).await;
         let mut is_running = node.live.is_running.lock();

@@ -1,4 +1,4 @@
-//! Rates of counters per second. A restarted node has none until the next view.
+//! Rates of counters per second. A restarted node has none until the next snapshot.
 
 use std::collections::HashMap;
 
@@ -24,7 +24,7 @@ pub(super) struct Rates {
 }
 
 impl Counters {
-    /// The rates since an earlier view of the same node.
+    /// The rates since an earlier snapshot of the same node.
     pub(super) fn since(&self, before: &Self) -> Option<Rates> {
         let millis = self.at.checked_sub(before.at).filter(|millis| *millis > 0)?;
         let more = |name: &str| {

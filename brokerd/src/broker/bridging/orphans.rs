@@ -1,5 +1,5 @@
-//! Finds bridges that no node runs, because the node with their session, or their registrar, lacks their section. A node with
-//! the section then connects to the session, which moves there like that of any client.
+//! Finds bridges that no node runs, because the node with their session, or their registrar, lacks their configuration.
+//! A node that has the configuration then connects to the session, which moves there like that of any client.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,7 +24,7 @@ const POLLS: usize = 2;
 #[derive(Default)]
 pub(in crate::broker) struct Orphans(Mutex<BTreeSet<String>>);
 
-/// What nodes have said about their bridges, by the name of the bridge.
+/// The nodes' reports about their bridges, by the name of the bridge.
 #[derive(Default)]
 struct Survey {
     runners: BTreeMap<String, String>,
@@ -59,14 +59,14 @@ impl Orphans {
 }
 
 impl Survey {
-    /// Asks only the last known node of each bridge, as long as that one runs it.
+    /// Asks only the last known node of each bridge, as long as that node still runs it.
     async fn find_orphans(&mut self, asker: &Asker, mut names: Vec<String>) -> Vec<String> {
         let mut last = std::mem::take(self);
         for node in names.iter().filter_map(|name| last.runners.remove(name)).collect::<BTreeSet<_>>() {
             self.ask(asker, node).await;
         }
         if names.iter().all(|name| self.runners.contains_key(name)) || !self.ask(asker, String::new()).await {
-            return Vec::new(); // a silent node may run them
+            return Vec::new(); // an unresponsive node may run them
         }
         names.retain(|name| !self.runners.contains_key(name));
         names

@@ -46,7 +46,7 @@ pub(crate) async fn prepare_restore(config: &Config, archive: &Path) -> anyhow::
         importer.accept(&partial)
     };
     copy().map_err(|error| {
-        let _ = fs::remove_file(&partial); // or else the next start does
+        let _ = fs::remove_file(&partial); // if this fails, the next start removes it
         wrong(&format!("cannot write `{}`: {error}", partial.display()))
     })
 }

@@ -1,5 +1,5 @@
-//! Merges archived sessions into those that bridges and early clients have begun on this node. The new session stays, because
-//! its client has dropped the packet identifiers of the old one.
+//! Merges archived sessions into sessions that bridges and early clients have created on this node. The new session
+//! stays, because its client has dropped the packet identifiers of the old one.
 
 use brokerd_admin::grpc::Imported;
 use brokerd_engine::worker::Workers;

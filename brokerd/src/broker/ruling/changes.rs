@@ -1,4 +1,4 @@
-//! Checks a change of a stored rule, and makes it on all nodes.
+//! Validates a change of a stored rule, and applies it on all nodes.
 
 use brokerd_access::identities::{About, Heard, Key, Kind, Row, Stamp, orders};
 use brokerd_base::rulebook::Origin;

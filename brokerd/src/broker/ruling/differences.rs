@@ -18,7 +18,7 @@ use super::json;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Of the rules in the configuration. Empty if it has none.
+/// The digest of the rules in the configuration. Empty if there are none.
 pub(super) fn digest(rulebook: &Rulebook) -> Vec<u8> {
     let mut context = None;
     for listed in rulebook.list().iter().filter(|listed| listed.origin == Origin::Configuration) {
@@ -27,7 +27,8 @@ pub(super) fn digest(rulebook: &Rulebook) -> Vec<u8> {
     context.map(|context| context.finish().as_ref().to_vec()).unwrap_or_default()
 }
 
-/// Runs until `stop`. A node without configured rules asks nobody: the nodes that have some report the difference.
+/// Runs until `stop`. A node without configured rules sends no requests: the nodes that have rules report the
+/// difference.
 pub(crate) async fn watch(rulebook: Arc<Rulebook>, asker: Asker, alarms: Arc<Board>, stop: CancellationToken) {
     let rounds = async {
         loop {
@@ -40,7 +41,7 @@ pub(crate) async fn watch(rulebook: Arc<Rulebook>, asker: Asker, alarms: Arc<Boa
     stop.run_until_cancelled(rounds).await;
 }
 
-/// Silent nodes are left out, because other alarms report them.
+/// Unresponsive nodes are left out, because other alarms report them.
 async fn differing(asker: &Asker, own: &[u8]) -> Vec<String> {
     let question = Some(NodeQuestion { question: Some(Question::RulesDigest(Nothing {})) });
     let mut nodes = Vec::new();

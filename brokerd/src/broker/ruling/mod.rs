@@ -27,7 +27,7 @@ pub use self::metrics::rule_metrics;
 pub(super) use self::table::{load, open, share};
 use super::Foundation;
 
-/// The bytes of rules in one answer.
+/// Limit for the rules in one answer.
 const PAGE: usize = 256 << 10;
 
 pub(super) struct Rules {
@@ -39,7 +39,7 @@ pub(super) struct Rules {
 }
 
 impl Rules {
-    /// From now on, every change of the table is put into force.
+    /// From now on, every change of the table takes effect.
     pub(super) async fn new(base: &Foundation, bridges: Arc<Bridges>, cluster: Option<Cluster>) -> Arc<Self> {
         let (table, rulebook) = (base.stored_rules.clone(), base.workers.rulebook().clone());
         let rules = Arc::new(Self { table, rulebook, bridges, cluster, trials: <_>::default() });

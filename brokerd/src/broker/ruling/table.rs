@@ -74,7 +74,7 @@ impl Peers for Others {
 
     fn changed(&self) -> Boxed<'_, ()> {
         Box::pin(async {
-            let _ = self.0.looks().changed().await; // fails when the cluster has ended, as its callers then do
+            let _ = self.0.looks().changed().await; // fails only when the cluster has stopped, and the callers stop with it
         })
     }
 }
@@ -117,7 +117,7 @@ impl Rules {
         self.table.review_everybody().await;
     }
 
-    /// Fetches the changes that this node misses, and sends those that others have missed, until `stop`.
+    /// Fetches the changes that this node has missed, and sends those that others have missed, until `stop`.
     pub(crate) async fn keep_in_step(self: Arc<Self>, stop: CancellationToken) {
         let Some(cluster) = self.cluster.clone() else { return };
         let work = async {

@@ -22,7 +22,7 @@ const MAX_TRIALS: usize = 32;
 const BUSY: &str = "too many rules are on trial: try again when one of these trials has ended";
 const UNKNOWN: &str = "the node does not know this trial, because it has joined or restarted meanwhile";
 
-/// By the numbers that their callers have chosen. The token ends the timer of a trial.
+/// Trials by the numbers that their callers have chosen. The token cancels the timer of a trial.
 pub(super) type Trials = Mutex<BTreeMap<u64, (Arc<Trial>, CancellationToken)>>;
 
 impl Rules {
@@ -77,7 +77,7 @@ impl Rules {
         Ok(())
     }
 
-    /// In a task of its own, so that it is finished when the timer is cancelled meanwhile.
+    /// Uses a separate task, which finishes even if the timer is cancelled meanwhile.
     async fn end_trial(&self, trial: &Arc<Trial>) {
         self.rulebook.end_trial(trial);
         let bridges = self.bridges.clone();

@@ -1,4 +1,4 @@
-//! `brokerctl bridges rejected`: the orders about a dead-letter queue.
+//! `brokerctl bridges rejected`: the commands for a dead-letter queue.
 
 use std::collections::HashSet;
 
@@ -7,7 +7,7 @@ use mqtt::topic;
 use proto::admin::rejected_order::What;
 use proto::admin::{RejectedMessage, RejectedMessages, RejectedOrder};
 
-/// A page has this many bytes, and one more message.
+/// A page ends with the message that reaches this size.
 const PAGE_BYTES: usize = 256 << 10;
 /// The part of a row that is not text.
 const ROW_BYTES: usize = 100;

@@ -1,5 +1,5 @@
-//! A byte stream in WebSocket frames. It never collects a whole frame, as tungstenite's own client would. So the
-//! memory is bounded, and the reader sees the progress of a large packet on a slow line.
+//! A byte stream in WebSocket frames. Unlike tungstenite's client, it never buffers a whole frame. Memory is thus
+//! bounded, and the reader sees the progress of a large packet on a slow connection.
 
 use std::io::{self, Cursor};
 use std::pin::Pin;
@@ -13,7 +13,7 @@ use tungstenite::protocol::frame::coding::{Control, Data, OpCode};
 
 use crate::target::Stream;
 
-/// The most bytes of one read, and of one outgoing frame.
+/// The maximum size of one read, and of one outgoing frame.
 const CHUNK: usize = 16 << 10;
 const MAX_CONTROL_PAYLOAD: u64 = 125;
 const NORMAL_CLOSURE: [u8; 2] = 1000_u16.to_be_bytes();

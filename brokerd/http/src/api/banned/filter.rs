@@ -23,7 +23,6 @@ pub(in crate::api) const FILTERS: &[&str] = &[
 pub(super) struct Filter<'a> {
     kind: &'static str,
     who: &'a str,
-    /// Whether a part of the name is enough.
     is_part: bool,
 }
 

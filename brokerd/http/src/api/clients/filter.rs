@@ -83,7 +83,7 @@ impl Filter {
         *self == Self::default()
     }
 
-    /// The client id, if there can be only one. Nodes then skip all others.
+    /// The client id, if the filter names exactly one. Nodes then skip all other clients.
     pub(super) fn only(&self) -> Option<String> {
         if let [id] = self.ids.as_slice() { Some(id.clone()) } else { None }
     }
@@ -128,7 +128,7 @@ impl Filter {
     }
 }
 
-/// A text that can be quoted in a condition. Others are checked only here.
+/// The text, if it can be quoted in a condition. Other texts are checked only here.
 fn quoted(text: &str) -> Option<&str> {
     (!text.contains(['\'', '*'])).then_some(text)
 }
