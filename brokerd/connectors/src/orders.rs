@@ -27,8 +27,7 @@ impl Running {
         timeout(ORDER_TIMEOUT, answered).await.ok()?.ok()
     }
 
-    /// A second connection with the same client id would take over the first, so the bridge itself connects, without
-    /// backoff.
+    /// A second connection with the same client id would end the first, so the bridge itself connects, without backoff.
     async fn test_broker(&self) -> Result<(), String> {
         self.ask(Machine::try_now).await.ok_or(NOT_READY)?;
         loop {

@@ -98,8 +98,7 @@ impl Remote {
         if bridge.try_private && !is_plain {
             match log_in(false).await {
                 Err(NoLink::Refused(ReasonCode::UnsupportedProtocolVersion, _)) => {}
-                // RabbitMQ refuses by closing. So does a proxy whose broker is just starting, so the bridge tries
-                // twice.
+                // RabbitMQ refuses by closing. So does a proxy whose broker is starting, so the bridge tries twice.
                 Err(NoLink::Closed(_)) => {
                     let plain = log_in(true).await?;
                     if bridge.topics.iter().all(|line| !line.comes_in) {

@@ -14,8 +14,7 @@ pub(super) type Body = BoxBody<Bytes, Infallible>;
 
 pub(super) type Answer = Response<Body>;
 
-/// The names that a request has changed, for the audit log. A response extension, for names that the request body may
-/// lack.
+/// The names that a request has changed, for the audit log. The response carries them if the request may lack them.
 #[derive(Clone, Debug)]
 pub(super) struct Changed(pub(super) Vec<String>);
 

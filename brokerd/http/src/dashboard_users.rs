@@ -98,8 +98,7 @@ impl DashboardUsers {
         config.people_file.as_ref().map(load).transpose()
     }
 
-    /// Returns the name and the role. The file takes precedence. A name from the user database includes the id of its
-    /// password.
+    /// Returns the name and the role. The file takes precedence. A name from the user database has its password's id.
     pub(super) async fn log_in(
         &self,
         name: &str,

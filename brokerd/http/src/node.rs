@@ -117,8 +117,7 @@ impl Node {
 /// The answers, and the unresponsive nodes with the reasons.
 pub(super) type Heard = (Vec<(String, Said)>, Vec<(String, String)>);
 
-/// Requests data for a live display, with a timeout in milliseconds. Unresponsive nodes are reported, not treated as
-/// errors.
+/// Requests data for a live display, with a timeout in milliseconds. Unresponsive nodes are listed, not an error.
 pub(super) async fn hear(node: &Node, question: Question, millis: u32) -> Heard {
     let (mut said, mut silent) = (Vec::new(), Vec::new());
     let request = AskRequest { timeout_ms: millis, ..request(question, Whom::All, 0) };

@@ -15,9 +15,8 @@ use brokerd_engine::worker::Workers;
 
 pub(super) use self::orphans::Orphans;
 
-/// The node with the session runs the bridge. If no node has the session, the registrar creates it. A session that
-/// leaves a draining node must not be fetched back. If the node lacks the bridge's configuration, [`Orphans`] chooses
-/// another.
+/// The node with the session runs the bridge. If no node has it, the registrar creates it. A session that leaves a
+/// draining node must not be fetched back. If the chosen node lacks the bridge's section, [`Orphans`] picks another.
 pub(super) fn is_here(workers: &Workers, cluster: Option<&Cluster>, drain: &Drain, orphans: Arc<Orphans>) -> IsHere {
     let Some(cluster) = cluster.cloned() else { return Arc::new(|_| Box::pin(std::future::ready(true))) };
     let (workers, drain) = (workers.clone(), drain.clone());
@@ -37,8 +36,7 @@ pub(super) fn is_here(workers: &Workers, cluster: Option<&Cluster>, drain: &Drai
     })
 }
 
-/// After this process was suspended, another node may run the bridges. This node would disconnect them, and send stale
-/// messages.
+/// After a process pause, another node may run the bridges. This node would disconnect them and send stale messages.
 fn may_be_fenced(cluster: &Cluster, survived_pause: &AtomicU64) -> bool {
     let peers = cluster.forwarder();
     let pause = peers.last_pause();

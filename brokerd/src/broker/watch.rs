@@ -114,8 +114,7 @@ pub(super) async fn clients(repeats: Arc<Repeats>, alarms: Arc<Board>, stop: Can
     }
 }
 
-/// Reports full queues that refuse messages, queues of bridges that this node does not know, and failing rules, until
-/// `stop`.
+/// Reports full queues that refuse messages, queues of unknown bridges, and failing rules, until `stop`.
 pub(super) async fn queues(workers: Workers, alarms: Arc<Board>, stop: CancellationToken) {
     while tokio::time::timeout(POLL_INTERVAL, stop.cancelled()).await.is_err() {
         let full = workers.full_queues().into_iter().map(full_queue).collect();

@@ -27,8 +27,7 @@ pub(crate) struct Node {
 }
 
 impl Node {
-    /// Starts a node with these settings. `DIR` in them stands for its directory, which has a certificate named
-    /// `server`.
+    /// Starts a node with these settings. `DIR` in them is its directory, which has a certificate named `server`.
     pub(crate) async fn start(sets: &[&str]) -> Self {
         let directory = tempfile::tempdir().unwrap();
         issue(directory.path(), "server");

@@ -93,8 +93,7 @@ impl Drain {
         }
     }
 
-    /// Equal shares for the permitted nodes. A node that has refused sessions gets a share only if all nodes have
-    /// refused.
+    /// Equal shares for the permitted nodes. A node that has refused sessions gets a share only if all have refused.
     async fn even_quotas(&self, order: &Order, mut nodes: Vec<String>, refusing: &[String]) -> Quotas {
         nodes.retain(|node| order.permits(node));
         if nodes.iter().any(|node| !refusing.contains(node)) {

@@ -17,8 +17,7 @@ use super::export::contents;
 const MAX_STALL: Duration = Duration::from_secs(300);
 
 pub trait Import: Send + Sync {
-    /// Returns the spool file for the archive, or `None` if another import is running. Dropping the result ends the
-    /// import.
+    /// Returns the spool file for the archive, or `None` during another import. Dropping the result ends the import.
     fn begin(&self) -> Option<Spool>;
     fn refusal(&self) -> Boxed<'_, Option<String>>;
     /// Checks the archive and imports all of it or nothing.

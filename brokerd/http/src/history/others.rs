@@ -114,8 +114,7 @@ fn clear(directory: &Path) -> io::Result<()> {
     }
 }
 
-/// After this node is renamed, stores its old history as that of a peer, because the other nodes know it by the old
-/// name.
+/// After a rename of this node, stores its old history as a peer's, because other nodes know it by the old name.
 pub(super) fn hand_over(directory: &Path, name: &str) -> io::Result<()> {
     fs::create_dir_all(directory)?;
     let former = fs::read_to_string(directory.join(NAME)).unwrap_or_default();

@@ -27,8 +27,7 @@ pub(super) fn digest(rulebook: &Rulebook) -> Vec<u8> {
     context.map(|context| context.finish().as_ref().to_vec()).unwrap_or_default()
 }
 
-/// Runs until `stop`. A node without configured rules sends no requests: the nodes that have rules report the
-/// difference.
+/// Runs until `stop`. A node without configured rules sends no requests: nodes with rules report the difference.
 pub(crate) async fn watch(rulebook: Arc<Rulebook>, asker: Asker, alarms: Arc<Board>, stop: CancellationToken) {
     let rounds = async {
         loop {
