@@ -1,4 +1,4 @@
-//! `auth.sources`, and the same key of a listener: which sources of identity are asked, in which order.
+//! `auth.sources` and the `sources` key of a listener: which authenticators are used, and in which order.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ pub enum Authenticator {
     /// `auth.password_file`
     File,
     Identities,
-    /// The table of identities, by client certificate.
+    /// The built-in user database, by client certificate.
     Certificate,
     /// `[auth.jwt]`
     Jwt,
@@ -63,7 +63,7 @@ impl Authenticator {
         Self::ALL.into_iter().find(|one| one.name() == text)
     }
 
-    /// What to set in order to use the source.
+    /// The setting that enables this source.
     const fn wants(self) -> &'static str {
         match self {
             Self::File => "auth.password_file",
@@ -90,8 +90,8 @@ impl Authenticator {
 }
 
 impl Auth {
-    /// The sources for listeners that name none: `auth.sources`, or all that are configured. Certificates are left out
-    /// of the latter, because most of them are not credentials.
+    /// The sources for listeners that name none: `auth.sources`, or else all configured sources except certificates.
+    /// Most client certificates are not credentials.
     #[must_use]
     pub fn asked(&self) -> Arc<[Authenticator]> {
         if !self.sources.is_empty() {

@@ -12,7 +12,7 @@ const DAY: Duration = Duration::from_secs(86_400);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Authz {
-    /// As it is written; see [`Self::order`].
+    /// The sources as listed in the configuration; see [`Self::order`].
     pub sources: Vec<Authorizer>,
     pub backends: Vec<AuthBackend>,
     pub no_match: NoMatch,
@@ -21,7 +21,7 @@ pub struct Authz {
     /// Whether backends get the user name of a CONNECT that no login has verified.
     pub trust_username: bool,
     pub cache_for: Duration,
-    /// For each connection.
+    /// Cache entries per connection.
     pub cache_size: usize,
     /// How long an answer is valid while its source is down; zero if it is not used then.
     pub stale_for: Duration,
@@ -52,9 +52,9 @@ pub enum Authorizer {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NoMatch {
-    /// Deny if anything could have allowed it.
+    /// Denies if any source could have allowed the request.
     Auto,
-    /// The same, and deny for clients of external login sources.
+    /// Like `Auto`, and also denies clients of external login sources.
     DenyExternal,
     Deny,
     Allow,
@@ -75,7 +75,7 @@ impl Authorizer {
 }
 
 impl Authz {
-    /// All sources, configured or not. None is left out, because it might deny something.
+    /// All sources, configured or not. Any source might deny a request, so none is left out.
     pub fn order(&self) -> impl Iterator<Item = Authorizer> {
         self.sources.iter().copied().chain(Authorizer::all().filter(|one| !self.sources.contains(one)))
     }

@@ -1,4 +1,4 @@
-//! `bridges.NAME.address`: the other system, and where it is.
+//! `bridges.NAME.address`: the kind and location of the remote system.
 
 use std::net::Ipv6Addr;
 
@@ -18,11 +18,11 @@ pub enum Target {
     Postgres { database: String, statement: String },
     /// Kafka, with the topic that gets the messages.
     Kafka { topic: String, sasl: Sasl },
-    /// The event rules of this broker. No address leads there.
+    /// The event rules of this broker. No address selects this target.
     Rules,
 }
 
-/// How a bridge logs in to Kafka, in Kafka's words.
+/// The SASL mechanism with which a bridge logs in to Kafka.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Sasl {
     #[default]
@@ -39,14 +39,14 @@ pub struct Address {
     pub port: u16,
     /// The path and query, if MQTT travels in a WebSocket.
     pub websocket: Option<String>,
-    /// PostgreSQL's `sslmode=require`: without a CA of the operator, any certificate is accepted.
+    /// PostgreSQL's `sslmode=require`: any certificate is accepted unless the operator has set a CA.
     pub is_unverified: bool,
 }
 
-/// Other messages show the address, so it must not contain a user and a password.
+/// Parses an address. Refuses a user or a password in it, because error and log messages show the address.
 ///
 /// # Errors
-/// The reason and the remedy, without a part of the address.
+/// The reason and the remedy. The text never quotes the address.
 pub(super) fn parse(text: &str) -> Result<Address, String> {
     let unknown = || format!("expected {ADDRESS}");
     let (scheme, rest) = text.split_once("://").ok_or_else(unknown)?;

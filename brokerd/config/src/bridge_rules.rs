@@ -1,4 +1,4 @@
-//! Rules between the keys of a bridge, and between them and other sections.
+//! Cross-key checks for bridges: within one bridge, and against other sections.
 
 use mqtt::Qos;
 use mqtt::bridge_topic::covers;
@@ -8,7 +8,7 @@ use super::bridges::login_keys;
 use super::reader::Reader;
 use super::{Bridge, Config, Target};
 
-/// Sets the client ids that depend on other keys, and checks those that do not fit together.
+/// Sets the default client ids, and refuses conflicting keys.
 pub(super) fn check(r: &mut Reader, config: &mut Config) {
     for bridge in config.bridges.iter_mut().filter(|bridge| bridge.addresses.iter().all(|it| it.is_valid())) {
         check_kind(r, bridge);
@@ -42,7 +42,7 @@ pub(super) fn check(r: &mut Reader, config: &mut Config) {
     }
 }
 
-/// A filter whose messages would circle between two bridges to one broker. MQTT 3.1.1 cannot mark them.
+/// Finds a filter whose messages would loop through two bridges to one broker. MQTT 3.1.1 cannot mark such messages.
 fn returning<'b>(sending: &'b Bridge, fetching: &Bridge) -> Option<&'b str> {
     let is_same = (&sending.addresses, &sending.username) == (&fetching.addresses, &fetching.username);
     if sending.name == fetching.name || !is_same || sending.is_v5 && fetching.is_v5 {

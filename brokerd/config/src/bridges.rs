@@ -1,5 +1,5 @@
-//! `[bridges.NAME]`: connections to other MQTT brokers, in the words of mosquitto's `connection` sections, and to servers
-//! that do not speak MQTT.
+//! `[bridges.NAME]`: connections to other MQTT brokers and to servers that do not speak MQTT. The keys follow
+//! mosquitto's `connection` sections.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -32,7 +32,7 @@ const TEMPLATE: &str = "a text with placeholders such as ${payload.celsius}";
 const METHODS: [&str; 5] = ["POST", "PUT", "PATCH", "GET", "DELETE"];
 /// The bridge whose queue has the events for rules. No section can have this name.
 pub const EVENT_BRIDGE: &str = "$events";
-/// Stands for `$presence/` while `mqtt.presence` is off, so that only rules get the events.
+/// Replaces `$presence/` while `mqtt.presence` is off, so that only rules get the events.
 pub const HIDDEN_EVENTS: &str = "$rule/$events/";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -50,27 +50,27 @@ pub struct Bridge {
     pub username: Option<String>,
     /// Read for each connection, because rotation replaces it.
     pub password_file: Option<PathBuf>,
-    /// The authorities for the certificate of the other broker.
+    /// The CA file that verifies the remote certificate.
     pub tls_ca: PathBuf,
     /// The bridge's own certificate and key.
     pub tls_own: Option<(PathBuf, PathBuf)>,
-    /// The most bytes of messages that wait for the other broker.
+    /// The byte limit of the queue for the remote broker.
     pub queue_bytes: usize,
     /// Whether a full queue refuses messages, instead of dropping the oldest.
     pub refuses: bool,
-    /// The most bytes in the dead-letter queue.
+    /// The byte limit of the dead-letter queue.
     pub rejected_bytes: usize,
     /// All addresses, in the order in which they are tried. The fields above are those of the first.
     pub addresses: Vec<Address>,
     /// The host and port of an HTTP proxy.
     pub proxy: Option<(String, u16)>,
-    /// How long the other side may make no progress.
+    /// How long the remote side may make no progress.
     pub timeout: Duration,
-    /// The name in the other side's certificate, if it is not the host.
+    /// The name in the remote certificate, if it differs from the host.
     pub tls_server_name: Option<String>,
     pub tls_alpn: Vec<String>,
     pub headers: Vec<(String, String)>,
-    /// More headers. Read for each connection, as the password is.
+    /// A file with additional headers. It is read for each connection, like the password file.
     pub headers_file: Option<PathBuf>,
     pub clean_session: bool,
     /// Whether outgoing messages keep RETAIN.
@@ -80,14 +80,14 @@ pub struct Bridge {
     /// In seconds.
     pub keepalive: u16,
     pub max_inflight: u16,
-    /// The largest packet that the other broker accepts, if it does not say so itself.
+    /// The largest packet that the remote broker accepts, unless that broker announces a limit.
     pub max_packet_size: u32,
     /// The topic at the other broker that has `1` while the bridge is connected, and `0` otherwise.
     pub state_topic: Option<String>,
-    /// Its kind and its templates.
+    /// The kind of sink and its templates.
     pub sink: Sink,
     pub method: &'static str,
-    /// How many requests with single messages a webhook gets at a time.
+    /// The number of concurrent single-message requests to a webhook.
     pub requests: usize,
 }
 
@@ -126,7 +126,7 @@ fn bracketed(host: &str) -> String {
 }
 
 impl Bridge {
-    /// The bridge from the events of clients to their rules.
+    /// The internal bridge that carries client events to rules.
     #[must_use]
     pub fn of_events(has_presence: bool) -> Self {
         let defaults = bridge(&mut Reader::new(<_>::default(), Vec::new()), EVENT_BRIDGE.to_owned());
@@ -135,7 +135,7 @@ impl Bridge {
         Self { target: Target::Rules, addresses, topics: line.into_iter().collect(), ..defaults }
     }
 
-    /// The lines of `topic`, after the one for the outputs of rules.
+    /// The mapping for rule outputs, if any, followed by the mappings of the `topic` key.
     #[must_use]
     pub fn lines(&self) -> Vec<BridgeTopic> {
         let of_rules = BridgeTopic::parse(&format!("# out 1 {TOPIC_PREFIX}{}/ \"\"", self.name)).ok();
@@ -153,13 +153,13 @@ impl Bridge {
         bracketed(&self.host)
     }
 
-    /// The client id of its session in this broker.
+    /// The client id of the bridge's local session.
     #[must_use]
     pub fn session(&self) -> String {
         format!("$bridge/{}", self.name)
     }
 
-    /// Whether the operator has named the CAs.
+    /// Whether the operator has set a CA file.
     #[must_use]
     pub fn has_own_ca(&self) -> bool {
         self.tls_ca.as_os_str() != SYSTEM_CA
@@ -260,7 +260,7 @@ fn bridge(r: &mut Reader, name: String) -> Bridge {
     }
 }
 
-/// The keys of the login. Each has the name that mosquitto uses, and the name that the sections of databases use.
+/// The user and password keys in use. Each has two names: mosquitto's, and that of the database sections.
 pub(super) fn login_keys(r: &mut Reader, section: &str) -> [String; 2] {
     [("user", "remote_username", USER), ("password_file", "remote_password_file", "a path")].map(
         |(one, other, allowed)| {
@@ -409,7 +409,7 @@ fn own_certificate(r: &mut Reader, section: &str) -> Option<(PathBuf, PathBuf)> 
     }
 }
 
-/// Translates a key of a mosquitto `connection`.
+/// Returns the hint for a key of mosquitto's `connection` section.
 pub(super) fn translate(word: &str) -> Option<&'static str> {
     Some(match word {
         "addresses" | "connection" => "this key is called address, as in address = \"mqtts://HOST\"",

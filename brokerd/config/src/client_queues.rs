@@ -1,10 +1,10 @@
-//! `[[queue]]`: clients with a queue of their own, as bridges have.
+//! `[[queue]]`: queue limits for individual clients, like those of bridges.
 
 use super::bridges::DEFAULT_BRIDGE_QUEUE;
 use super::reader::Reader;
 use super::rows::Row;
 
-/// Each session has the number of its limits in one byte, and bridges need some of these numbers.
+/// A session stores the index of its limits in one byte, and bridges need some of these indexes.
 const LIMIT: usize = 128;
 pub(super) const WHEN_FULL: &str = "drop_oldest or refuse";
 pub(super) const BYTES: std::ops::RangeInclusive<usize> = 64 << 10..=1 << 40;

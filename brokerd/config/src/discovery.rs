@@ -12,7 +12,7 @@ const SERVICE_ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 const NAME: &str = "a name of DNS: 1 to 253 characters of A-Z a-z 0-9 . _ -";
 const URL: &str = "http:// or https:// and a host, with a port if it is not 80 or 443";
 const PATH: &str = "a path";
-/// The most endpoints of etcd. A cluster of etcd has three or five.
+/// An etcd cluster usually has three or five endpoints.
 const MAX_ENDPOINTS: usize = 16;
 
 /// `cluster.discovery`

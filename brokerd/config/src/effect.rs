@@ -12,7 +12,7 @@ pub enum Effect {
 /// The keys of the cluster secrets. They are live, unless the change turns clustering on or off.
 pub(super) const SECRETS: &[&str] = &["cluster.secret", "cluster.secret_file", "cluster.accept_secrets"];
 
-/// Keys and whole sections. List a key here only if `broker/reload.rs` hands it to everything that uses it.
+/// Keys and whole sections. List a key here only if `broker/reload.rs` passes its new value to all its users.
 const LIVE: &[&str] = &[
     "listeners",
     "auth.password_file",

@@ -1,4 +1,4 @@
-//! `[auth.jwt]`, and what the backends in `[auth]` have for logins: external sources of identity.
+//! External authenticators: `[auth.jwt]`, and the login settings of the backends in `[auth]`.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -20,7 +20,7 @@ pub(super) const AUTHORITIES: &str = "/etc/ssl/certs/ca-certificates.crt";
 pub struct Url {
     /// `scheme://host:port`
     pub base: String,
-    /// The rest, from `/` on.
+    /// The path and query, starting with `/`.
     pub path: String,
 }
 
@@ -45,7 +45,7 @@ pub enum Keys {
 }
 
 impl Keys {
-    /// Refuses keys over plain HTTP, because whoever can change them can create tokens for everybody.
+    /// Refuses keys over plain HTTP: an attacker who replaces them can forge any token.
     fn parse(text: &str) -> Option<Self> {
         if text.contains("://") {
             return Url::parse(text).filter(|url| !url.is_open()).map(Self::Url);
@@ -82,7 +82,7 @@ pub struct AuthLogin {
     pub cache_for: Duration,
     /// How long to refuse a client without asking the backend again.
     pub refused_for: Duration,
-    /// Whether a service means `ignore` by the statuses 400 to 499.
+    /// Whether the HTTP statuses 400 to 499 mean `ignore`.
     pub ignore_4xx: bool,
     /// Only for databases.
     pub password_hash: PasswordHash,
@@ -144,7 +144,7 @@ impl Auth {
 /// What to do with a client while the service does not answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OnDown {
-    /// Ask the client to return later.
+    /// Tell the client to retry later.
     Refuse,
     /// Accept the client if the service accepted it recently.
     Cached,

@@ -21,9 +21,9 @@ pub struct Http {
     /// With a certificate, the address accepts only TLS.
     pub tls: Option<OwnTls>,
     pub api_key_file: Option<PathBuf>,
-    /// People who can log in, with the hashes of their passwords.
+    /// The file with the users who can log in, and their password hashes.
     pub people_file: Option<PathBuf>,
-    /// The names and roles of people who are not administrators.
+    /// The names and roles of the users who are not administrators.
     pub roles: Vec<(String, String)>,
     /// The host names by which browsers may address this node.
     pub hosts: Vec<String>,
@@ -47,7 +47,7 @@ pub(super) fn read(r: &mut Reader) -> Http {
     }
 }
 
-/// Refuses plain text on a network, because everybody there could read keys and passwords.
+/// Refuses plain HTTP on a network, where API keys and passwords could be sniffed.
 pub(super) fn check(r: &mut Reader, http: &Http) {
     let is_safe = http.behind_proxy || http.tls.is_some();
     let open = http.listen.map(Listen::address).filter(|address| !address.ip().is_loopback() && !is_safe);

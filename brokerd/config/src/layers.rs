@@ -11,14 +11,13 @@ use super::{FileText, Problem, Source, Sources, syntax};
 
 pub(super) const PREFIX: &str = "BROKERD_";
 /// Separates the levels of a key in an environment variable. Every key has at least two levels, so a variable without
-/// this is not ours. Kubernetes sets `BROKERD_PORT` and `BROKERD_SERVICE_HOST` for a service named `brokerd`.
+/// it is not a setting. Kubernetes sets `BROKERD_PORT` and `BROKERD_SERVICE_HOST` for a service named `brokerd`.
 pub(super) const LEVEL: &str = "__";
-/// The byte-order mark, which can be in the first line of a file of variables.
+/// The byte-order mark. It can appear in the first line of an environment file.
 const MARK: char = '\u{feff}';
 /// The deepest keys are `listeners.tcp.<name>.<key>`. One more level is read, so that errors show the whole key.
 const DEEPEST: usize = 5;
 
-/// The most lines with syntax errors to list.
 const LISTED: usize = 50;
 
 #[derive(Clone, Debug)]
@@ -80,7 +79,7 @@ pub(super) fn merge(sources: &Sources, problems: &mut Vec<Problem>) -> Entries {
     entries
 }
 
-/// Gives keys their new names. This follows each source, so that the later one wins with either name.
+/// Maps deprecated key names to the new ones. Runs after each source, so that the later source wins with either name.
 fn rename(entries: &mut Entries) {
     for (old, new) in renamed::KEYS {
         if let Some(entry) = entries.remove(old) {
@@ -149,8 +148,8 @@ fn listener(key: &str) -> Option<String> {
     Some(key[..=at].to_owned())
 }
 
-/// `listeners` are those in the file and in flags. A variable has only capitals, so it applies to the listener whose
-/// name differs only in case.
+/// `listeners` has the listeners of the file and the flags. Variable names are upper case, so they match listener names
+/// case-insensitively.
 fn read_variable(
     name: &OsStr,
     value: &OsStr,
@@ -198,8 +197,8 @@ pub(super) fn variable_of(key: &str) -> String {
     format!("{PREFIX}{}", key.replace('.', LEVEL).to_uppercase())
 }
 
-/// Finds variables that are almost ours, such as `BROKERD_CLUSTER_SECRET` for `cluster.secret`. If they were ignored, a
-/// setting would be lost.
+/// Detects a mistyped variable, such as `BROKERD_CLUSTER_SECRET` for `cluster.secret`. Ignoring it would lose a
+/// setting.
 pub(super) fn nearly<'k>(name: &OsString, mut keys: impl Iterator<Item = &'k str>) -> Option<(&str, &'k str)> {
     let name = name.to_str()?;
     let rest = name.strip_prefix(PREFIX).filter(|rest| !rest.contains(LEVEL))?;

@@ -1,5 +1,5 @@
-//! The configuration: every key with its default and its check. The only other files that it reads are those of
-//! `cluster.secret_file` and `password_file`.
+//! The configuration: every key with its default and its validation. Besides the configuration file, this crate reads
+//! only `cluster.secret_file` and `password_file`.
 //!
 //! Default < file < environment < `--set` < `--node-name`, `--seed`. The later layer wins for each key.
 

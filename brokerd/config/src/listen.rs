@@ -16,7 +16,7 @@ impl Listen {
         Some(Self { first, is_localhost: text.starts_with("localhost:") })
     }
 
-    /// The address; for `localhost` the one of IPv4.
+    /// The address. For `localhost`, this is the IPv4 address.
     #[must_use]
     pub const fn address(self) -> SocketAddr {
         self.first

@@ -11,9 +11,9 @@ use super::notation::{is_name, is_path, loopback};
 use super::reader::Reader;
 use super::{Authenticator, authenticators};
 
-/// Fits every table, and does not overflow when multiplied by the size of a row.
+/// An upper bound that fits every table, and does not overflow when multiplied by the size of a row.
 const BILLION: usize = 1_000_000_000;
-/// Each listener is a task. More of them are the mistake of a configuration generator.
+/// Each listener is a task. A higher count points to a bug in a configuration generator.
 const MAX_LISTENERS: usize = 64;
 const LARGEST_PACKET: u32 = 268_435_460;
 
@@ -22,7 +22,7 @@ const NAME: &str = "1 to 64 characters of A-Z a-z 0-9 . _ @ -";
 const ORIGIN: &str = "a list of origins, as in [\"https://example.com\", \"http://localhost:3000\"], or [\"*\"]";
 const SOCKET: &str = "an absolute path of at most 107 bytes";
 
-/// The protocol below MQTT.
+/// The transport that carries MQTT.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
     Tcp,
@@ -86,7 +86,7 @@ pub struct Listener {
     pub kind: Kind,
     pub name: String,
     pub bind: Bind,
-    /// The most connections at a time; 0 is no limit.
+    /// The maximum number of concurrent connections; 0 is no limit.
     pub max_connections: usize,
     /// Accepted connections per second; 0 is no limit. Further ones wait in the backlog.
     pub max_connect_rate: u32,
@@ -99,7 +99,7 @@ pub struct Listener {
     pub max_packet_size: Option<u32>,
     /// Whether clients from other machines may connect without credentials.
     pub allow_anonymous: bool,
-    /// The sources of identity for its clients, in this order.
+    /// The authenticators for this listener's clients, in order.
     pub sources: Arc<[Authenticator]>,
     /// The tenant of its clients; usually empty.
     pub tenant: Arc<str>,
@@ -110,7 +110,7 @@ pub struct Listener {
     pub tls: Option<Tls>,
     /// The path of the WebSocket request, for kinds with WebSocket.
     pub path: Option<String>,
-    /// The origins of web pages that may connect, or `*`. Empty leaves this to the other protection of the listener.
+    /// The origins of web pages that may connect, or `*`. If empty, only the listener's other protections apply.
     pub origins: Vec<String>,
 }
 
@@ -125,7 +125,7 @@ impl Listener {
     }
 }
 
-/// Limits per second; 0 is no limit. Clients above a limit are read later.
+/// Rate limits per second; 0 is no limit. Reading from a client above a limit is delayed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Rates {
     /// Published messages.
@@ -174,7 +174,7 @@ pub struct Tls {
     /// The file with the revocation lists of these CAs.
     pub crl: Option<PathBuf>,
     pub require_client_certificate: bool,
-    /// The most TLS handshakes that run or wait at a time.
+    /// The maximum number of running and queued TLS handshakes.
     pub max_handshakes: usize,
 }
 
@@ -270,7 +270,7 @@ fn socket(r: &mut Reader, section: &str) -> Bind {
 
 fn networks(r: &mut Reader, kind: Kind, key: &str) -> Vec<Network> {
     if kind == Kind::Unix {
-        return Vec::new(); // whoever may write to the socket is trusted
+        return Vec::new(); // write access to the socket implies trust
     }
     r.list(key, "a list of networks, as in [\"10.0.0.0/8\", \"192.0.2.7\", \"fd00::/8\"]", Network::parse)
 }

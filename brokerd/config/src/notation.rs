@@ -68,7 +68,7 @@ pub(super) fn loopback(port: u16) -> SocketAddr {
     SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), port)
 }
 
-/// `localhost` is the only name that needs no resolver.
+/// Parses `IP:PORT` or `localhost:PORT`. Other host names would need a resolver.
 pub(super) fn address(text: &str) -> Option<SocketAddr> {
     match text.strip_prefix("localhost:") {
         Some(port) => Some(loopback(port.parse().ok()?)),

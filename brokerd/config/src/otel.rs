@@ -1,6 +1,5 @@
-//! `[otel]`: what is reported to OpenTelemetry, and where. Keys that are not set are replaced by the variables of the
-//! OpenTelemetry libraries. These are for all programs of a machine, so an unsupported value causes a warning and does
-//! not prevent the start.
+//! `[otel]`: export of metrics and traces to OpenTelemetry. Unset keys fall back to the standard `OTEL_*` variables.
+//! All programs of a machine share those, so an unsupported value only causes a warning.
 
 use std::time::Duration;
 
@@ -15,9 +14,9 @@ use super::{Problem, Secret, Source, Sources};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Otel {
-    /// Receives the metrics.
+    /// The collector for metrics.
     pub figures: Option<Collector>,
-    /// Receives the steps of messages.
+    /// The collector for message traces.
     pub steps: Option<Collector>,
     /// `service.name` in all reports.
     pub service: String,
@@ -91,7 +90,7 @@ struct Keys {
     protocol: Option<Protocol>,
 }
 
-/// Uses the keys, then the variables for this kind of report, then those for all kinds
+/// Precedence: the keys, then the variables for this signal, then the variables for all signals
 /// (opentelemetry.io/docs/specs/otel/protocol/exporter).
 fn collector(r: &mut Reader, sources: &Sources, keys: &Keys, (kind, path): (&str, &str)) -> Option<Collector> {
     let variable = |name: &str| {
@@ -107,7 +106,7 @@ fn collector(r: &mut Reader, sources: &Sources, keys: &Keys, (kind, path): (&str
                 warn(r, &name, without_password(url), NO_TLS);
                 return None;
             };
-            // A variable for one kind has the full URL.
+            // A signal-specific variable has the full URL.
             let is_whole = name.contains(kind);
             (base, if is_whole { given.to_owned() } else { format!("{}{path}", given.trim_end_matches('/')) })
         }
@@ -149,7 +148,7 @@ fn collector(r: &mut Reader, sources: &Sources, keys: &Keys, (kind, path): (&str
     })
 }
 
-/// Whether the variables enable reports of this kind by OTLP.
+/// Whether the variables enable OTLP export for this signal.
 fn is_on(sources: &Sources, kind: &str) -> bool {
     let is_off = sources.variable("OTEL_SDK_DISABLED").is_some_and(|value| value.eq_ignore_ascii_case("true"));
     let exporters = sources.variable(&format!("OTEL_{kind}_EXPORTER"));

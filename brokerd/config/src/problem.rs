@@ -80,7 +80,7 @@ fn escaped(c: char) -> impl Iterator<Item = char> {
     escaped.into_iter().flatten().chain(plain)
 }
 
-/// Hides passwords in a value. People copy whole addresses, with user and password, to the wrong key.
+/// Hides passwords in a value. Operators may paste a whole URL, with user and password, into the wrong key.
 pub(super) fn without_password(value: &str) -> String {
     const HIDDEN: &str = "(not shown)";
     const SETTINGS: [&str; 5] = ["password=", "passwd=", "pwd=", "secret=", "token="];

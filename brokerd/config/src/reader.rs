@@ -1,5 +1,5 @@
-//! Takes values from the merged layers, key by key, and checks types and ranges. The keys that exist are those that
-//! were read.
+//! Reads values from the merged layers, key by key, and checks types and ranges. A key counts as known once it has been
+//! read.
 
 mod guess;
 mod refusing;
@@ -25,7 +25,7 @@ pub(super) struct Reader {
     /// The known keys, with their allowed values. A section has none.
     known: BTreeMap<String, String>,
     problems: Vec<Problem>,
-    /// If the file has syntax errors: the number of problems to report. Later problems may only be consequences.
+    /// Caps the reported problems if the file has syntax errors, because later problems may only be consequences.
     only: Option<usize>,
     warnings: Vec<Problem>,
 }
@@ -165,7 +165,7 @@ impl Reader {
         taken.unwrap_or(default)
     }
 
-    /// Reads a time that MQTT has in whole seconds.
+    /// Reads a duration that MQTT counts in whole seconds.
     pub(super) fn seconds<T: Number>(&mut self, key: &str, default: T, range: RangeInclusive<T>) -> T {
         self.measure(key, default, range, "seconds, or a time such as 30m or 2h", notation::parse_seconds)
     }

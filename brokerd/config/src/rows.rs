@@ -1,4 +1,4 @@
-//! Lists of tables, such as `[[rewrite]]`: checks of the fields of one table.
+//! Reads and validates the fields of one table in a list such as `[[rewrite]]`.
 
 use std::ops::RangeInclusive;
 
@@ -7,7 +7,7 @@ use regex::Regex;
 use super::notation::{has_foreign_value, is_filter, parse_size, show_size};
 use super::value::Value;
 
-/// The most tables in a list. Each is checked for many packets.
+/// The maximum number of tables in a list. Each table is matched against many packets.
 pub(super) const LIMIT: usize = 256;
 
 const VALUES: &str = "client id and user name are %c and %u";

@@ -26,7 +26,7 @@ pub(super) fn read(r: &mut Reader, bridges: &[Bridge]) -> Vec<Definition> {
     names.into_iter().map(|name| rule(r, name, &sinks, knows_sinks)).collect()
 }
 
-/// The bridges, as far as rules need them.
+/// The bridges, as the sinks that rules can name.
 #[must_use]
 pub fn sinks(bridges: &[Bridge]) -> Sinks {
     bridges.iter().map(|bridge| (bridge.name.clone(), bridge.sink.clone())).collect()

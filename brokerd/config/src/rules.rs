@@ -1,4 +1,4 @@
-//! Rules between keys, and the cluster secret.
+//! Cross-key validation, and the loading of the cluster secret.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -6,12 +6,11 @@ use std::path::Path;
 use super::reader::Reader;
 use super::{Bind, Config, Discovery, Endpoint, Listen, Secret, discovery};
 
-/// The shortest `cluster.secret`, in bytes. An attacker can guess it offline with one sealed datagram.
+/// The minimum length of `cluster.secret` in bytes. One captured datagram lets an attacker guess it offline.
 const SHORTEST_SECRET: usize = 16;
-/// Two additional secrets are enough for a replacement. A third lets the next replacement begin before the first has
-/// ended.
+/// A rotation needs two additional secrets. A third lets the next rotation begin before the first has ended.
 const MAX_ACCEPTED: usize = 3;
-/// One seed that answers is enough to join, and all are asked at every attempt.
+/// One responding seed is enough to join, and every attempt contacts all seeds.
 const MAX_SEEDS: usize = 64;
 const NO_SECRET: &str = "clustering needs a secret: create one with `brokerctl cluster keygen`, and set \
                          cluster.secret_file or cluster.secret on every node";

@@ -1,4 +1,4 @@
-//! The configuration in force, and its difference from a changed file. Applies nothing.
+//! The running configuration, and its diff against a changed file. This module does not apply changes.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -38,7 +38,7 @@ pub struct Plan {
 }
 
 impl Running {
-    /// `config` is what [`super::load`] has made of `sources`.
+    /// `config` is the result of [`super::load`] for `sources`.
     #[must_use]
     pub fn new(sources: &Sources, config: Config) -> Self {
         Self { config, entries: layers::merge(sources, &mut Vec::new()) }
@@ -55,8 +55,8 @@ impl Running {
         settings::of(self.entries.clone())
     }
 
-    /// The files with secrets that a node reads again when they change: those of backends, tokens and API keys. Bridges
-    /// and the store read theirs for each connection.
+    /// The secret files that a node reloads when they change: those of auth backends, tokens and API keys. Bridges and
+    /// the store read their files for each connection.
     #[doc(hidden)]
     #[must_use]
     pub fn secret_files(&self) -> Vec<PathBuf> {
@@ -153,7 +153,7 @@ impl Running {
         if problems.is_empty() { Ok(config) } else { Err(without_webhook_paths(problems)) }
     }
 
-    /// Changes that no line shows: listeners with a default address.
+    /// Changes that no key shows: added or removed listeners with a default address.
     fn unnamed_changes(&self, new: &Config) -> Vec<Change> {
         let (old, mut changes) = (&self.config, Vec::new());
         for (section, listener) in old.listeners.iter().chain(new.listeners.iter()) {

@@ -17,7 +17,7 @@ const KIB: usize = 1 << 10;
 const MIB: usize = 1 << 20;
 const GIB: usize = 1 << 30;
 const TIB: usize = 1 << 40;
-/// Fits every table, and does not overflow when multiplied by the size of a row.
+/// An upper bound that fits every table, and does not overflow when multiplied by the size of a row.
 const BILLION: usize = 1_000_000_000;
 /// The largest Remaining Length, 268,435,455, with its four bytes and the first byte [MQTT-2.1.4].
 const LARGEST_PACKET: u32 = 268_435_460;
@@ -66,7 +66,7 @@ pub(super) fn read(reader: &mut Reader, sources: &Sources) -> Config {
     config
 }
 
-/// Explains keys that other versions have.
+/// Returns the hint for a key of another version or broker.
 pub(super) fn reserved(key: &str) -> Option<&'static str> {
     let mut levels = key.split('.');
     match (levels.next()?, levels.next()?) {

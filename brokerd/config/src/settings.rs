@@ -22,7 +22,7 @@ pub struct Setting {
 /// All keys that are set or have a default, ordered by name.
 #[must_use]
 pub fn settings(sources: &Sources) -> Vec<Setting> {
-    // The start with these sources has already reported all problems.
+    // Startup has already reported all problems of these sources.
     of(layers::merge(sources, &mut Vec::new()))
 }
 
@@ -40,7 +40,7 @@ pub(super) fn of(given: Entries) -> Vec<Setting> {
     if given.keys().any(is_listener) {
         all.retain(|key, _| !is_listener(key));
     }
-    // A URL has these values itself.
+    // A URL contains these values.
     if given
         .get("persistence.postgres.address")
         .and_then(|it| it.text())

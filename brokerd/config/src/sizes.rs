@@ -1,5 +1,5 @@
-//! Warns about sizes that are valid on their own but contradict each other: one key accepts packets for which another
-//! has no room. The broker works anyway.
+//! Warns about size limits that contradict each other: one key accepts packets that exceed another limit. The broker
+//! still starts.
 
 use super::Config;
 use super::reader::Reader;

@@ -1,4 +1,4 @@
-//! Finds text that looks right but is not: invisible characters, and what shells and templates should have replaced.
+//! Detects hard-to-see mistakes in values: invisible characters, and unexpanded shell or template variables.
 
 use std::net::Ipv6Addr;
 

@@ -3,7 +3,7 @@ use std::path::{Path, PathBuf};
 
 use super::{Problem, Source};
 
-/// Everything that `load` uses. The default is a machine without a file, environment, flags or a name.
+/// The inputs of `load`. The default has no file, environment, flags or host name.
 #[derive(Clone, Debug, Default)]
 pub struct Sources {
     /// `--config`.

@@ -1,5 +1,4 @@
-//! `[persistence.postgres]` and `[persistence.mysql]`: their keys, which are the same, and the files of
-//! `password_file`.
+//! `[persistence.postgres]` and `[persistence.mysql]`, which have the same keys. Also reads their `password_file`.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -55,7 +54,7 @@ pub(super) fn server(r: &mut Reader, section: &str, port: u16) -> SqlServer {
     if is_url(&server.address) { from_url(r, section, server) } else { server }
 }
 
-/// Takes the database and the encryption from an address that is written as for a bridge.
+/// Takes the database and the TLS mode from a `postgres://` URL.
 fn from_url(r: &mut Reader, section: &str, mut server: SqlServer) -> SqlServer {
     let url = std::mem::take(&mut server.address);
     let parsed = bridge_address::parse(&url).map_err(|why| r.refuse(&format!("{section}.address"), why));
@@ -120,7 +119,6 @@ impl SqlServer {
         }
     }
 
-    /// Whether the server is on this machine.
     fn is_here(&self) -> bool {
         let host = self.address.rsplit_once(':').map_or(&*self.address, |(host, _)| host);
         let ip = host.trim_start_matches('[').trim_end_matches(']').parse::<IpAddr>();

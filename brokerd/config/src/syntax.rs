@@ -6,7 +6,7 @@ use toml::de::DeValue;
 /// Quotes that word processors use instead of `"`.
 const QUOTES: [char; 10] = ['“', '”', '„', '‟', '«', '»', '‘', '’', '‚', '`'];
 
-/// Recognises a file of another program, and the line that shows it. This is reported once, and not for every line.
+/// Detects a file in another format, and returns the line that reveals it. One error then replaces one per line.
 pub(super) fn of_another_program(text: &str) -> Option<(usize, String)> {
     let lines = || files::lines(text).filter(|(_, line)| !line.starts_with("//"));
     let (first, line) = lines().next()?;

@@ -20,7 +20,7 @@ pub struct Config {
     pub queue_priority: Vec<QueuePriority>,
     pub queues: Vec<ClientQueue>,
     pub bridges: Vec<Bridge>,
-    /// They compile with these bridges.
+    /// Every rule is known to compile against `bridges`.
     pub rules: Vec<rules::Definition>,
     pub sys: Sys,
     pub cluster: Cluster,
@@ -44,8 +44,8 @@ pub struct Node {
     pub workers: usize,
     /// If more bytes of messages wait for a worker, the node stops reading from their senders.
     pub worker_queue: usize,
-    /// Above this many bytes of memory, publishers are slowed down; other steps begin before. `None` is a part of the
-    /// machine's memory.
+    /// Publishers are slowed down above this many bytes of memory; milder measures start earlier. `None` means a
+    /// fraction of the machine's memory.
     pub max_memory: Option<u64>,
     /// The Server Reference for clients that are redirected to this node.
     pub server_reference: Option<String>,
@@ -72,9 +72,9 @@ pub struct Health {
 pub struct Auth {
     /// Users and the hashes of their passwords.
     pub password_file: Option<PathBuf>,
-    /// Whether users who are not in that file are looked up in the table of identities.
+    /// Whether users who are not in `password_file` are looked up in the built-in user database.
     pub identities: bool,
-    /// The sources of identity, in this order; empty is all that are configured.
+    /// The authenticators, in order; empty means all configured ones.
     pub sources: Vec<Authenticator>,
     pub jwt: Option<Jwt>,
     pub http: Option<AuthLogin>,
@@ -85,14 +85,14 @@ pub struct Auth {
     pub acl_file: Option<PathBuf>,
     /// Whether only nodes publish below `$presence`, because `mqtt.presence` is on.
     pub has_presence: bool,
-    /// Password checks at a time; 0 is one per core.
+    /// The number of concurrent password checks; 0 is one per core.
     pub hash_threads: usize,
-    /// Whether a new user of the table may do everything until a rule is about it.
+    /// Whether a new user of the built-in database has all permissions until an access rule applies to that user.
     pub unrestricted_users: bool,
-    /// The most clients that wait for a password check. Further ones are refused as busy.
+    /// The maximum number of clients that wait for a password check. Further clients are refused as busy.
     pub hash_queue: usize,
     pub cache_size: usize,
-    /// Whether wrong passwords slow down their client. With the table of identities they always do.
+    /// Whether wrong passwords throttle their client. Always on with the built-in user database.
     pub throttle_failures: bool,
     pub flapping_detect: FlappingDetect,
 }
@@ -114,17 +114,17 @@ pub struct Mqtt {
     pub max_packet_size: u32,
     /// In bytes, including the header. An unauthenticated connection can make the node hold this much.
     pub max_connect_size: u32,
-    /// Bytes of incomplete packets, of all connections of the node.
+    /// The byte limit for incomplete packets, across all connections of the node.
     pub max_partial_bytes: usize,
-    /// From accepting a connection until its CONNECT is complete.
+    /// The time allowed from accepting a connection until its CONNECT is complete.
     pub connect_timeout: Duration,
-    /// The most unacknowledged QoS 1 and 2 messages from a client (Receive Maximum).
+    /// The limit of unacknowledged QoS 1 and 2 messages from a client (Receive Maximum).
     pub receive_maximum: u16,
-    /// The most unacknowledged QoS 1 and 2 messages to a client that sets no limit.
+    /// The limit of unacknowledged QoS 1 and 2 messages to a client that sets no limit itself.
     pub max_inflight: u16,
-    /// Of a topic or filter.
+    /// Per topic or filter.
     pub max_topic_levels: u16,
-    /// Of a packet, and of a will.
+    /// Per packet, and per will.
     pub max_user_properties: usize,
     /// In bytes.
     pub max_topic_len: u16,
@@ -194,11 +194,11 @@ pub enum DenyAction {
 pub struct Persistence {
     pub backend: Backend,
     pub commit: Commit,
-    /// The least time between the starts of two group commits, unless a change is urgent.
+    /// The minimum time between the starts of two group commits, unless a change is urgent.
     pub commit_delay: Duration,
-    /// The number of other nodes that hold a copy of each stored session.
+    /// The number of other nodes that hold a replica of each stored session.
     pub copies: u32,
-    /// The most bytes of changes that wait for the store.
+    /// The byte limit for changes that wait for the store.
     pub pending_bytes: usize,
     pub disk: Disk,
     pub redis: Redis,
@@ -214,7 +214,7 @@ pub struct Persistence {
     /// Whether to queue QoS 0 messages for a disconnected client.
     pub queue_qos0: bool,
     pub default_priority: DefaultPriority,
-    /// The most sessions without a connection on a node. Above this, a session ends with its connection.
+    /// The limit of offline sessions per node. Above it, a session ends with its connection.
     pub max_offline_sessions: usize,
     /// Per node.
     pub max_retained: usize,
@@ -249,9 +249,9 @@ pub enum Commit {
 pub struct Disk {
     /// Bytes to leave free on the file system; `None` lets the node choose by its size.
     pub reserve: Option<u64>,
-    /// Bytes of data from reads to keep in memory.
+    /// The size of the read cache in bytes.
     pub cache: u64,
-    /// The size of the journal in bytes. It is read again at the start.
+    /// The size of the journal in bytes. The journal is replayed at startup.
     pub journal: u64,
 }
 
@@ -324,7 +324,7 @@ pub struct QueuePriority {
     pub priority: u8,
 }
 
-/// The place in a queue of topics without a `[[queue_priority]]`.
+/// The priority of topics that match no `[[queue_priority]]`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DefaultPriority {
     Lowest,
@@ -363,7 +363,7 @@ pub struct Cluster {
     pub discovery: Discovery,
     /// At least 16 bytes. Without a secret there is no clustering.
     pub secret: Option<Secret>,
-    /// Also accepted, while the secret is being replaced.
+    /// Additional secrets that are accepted during a rotation.
     pub accept_secrets: Vec<Secret>,
     /// The newest version of the peer protocol that this node may use.
     pub protocol: u32,
@@ -377,23 +377,23 @@ pub struct Cluster {
     pub peer_timeout: Duration,
     /// A node whose link is lost for this time is down, whatever gossip says.
     pub down_after: Duration,
-    /// How long one of two nodes waits for the other, which has the vote, before it goes on alone.
+    /// In a two-node cluster: how long the non-voter waits for the voter before it continues alone.
     pub pair_timeout: Duration,
-    /// How long the routes of a node that is down are kept for its return, unused.
+    /// How long the routes of a down node are kept, inactive, in case the node returns.
     pub route_grace: Duration,
     /// How long to remember the deletion of a retained message.
     pub tombstone_ttl: Duration,
     pub gossip_interval: Duration,
-    /// A peer whose clock is further ahead is not believed.
+    /// Timestamps from a peer whose clock is further ahead than this are not trusted.
     pub max_clock_skew: Duration,
     pub peer_queue: usize,
     /// How long messages for a busy link may wait, to share a frame.
     pub link_delay: Duration,
-    /// Bytes kept for a peer that is down.
+    /// The byte limit of the queue for a peer that is down.
     pub away_queue: usize,
-    /// For how long they are kept.
+    /// How long messages stay in `away_queue`.
     pub away_time: Duration,
-    /// The most bytes of wills held for clients of other nodes.
+    /// The byte limit for wills held for clients of other nodes.
     pub max_wills_bytes: usize,
 }
 

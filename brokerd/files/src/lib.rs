@@ -1,5 +1,5 @@
-//! Reads files that people write. The reader limits their size, refuses files that others could change, and accepts the
-//! encodings of all common editors. It never interprets a line. Also parses durations, and configures TLS clients.
+//! Reads hand-written files. The reader limits their size, refuses files that other users could change, and accepts the
+//! encodings of common editors. It never interprets a line. Also parses durations, and configures TLS clients.
 
 pub mod durations;
 pub mod pem;

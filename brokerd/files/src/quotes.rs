@@ -1,4 +1,4 @@
-//! The quotes of CSV. The parser accepts any, so a stray one would change a password, or take the following rows into it.
+//! Validates CSV quoting. The CSV parser is lenient, so a stray quote would change a password or swallow later rows.
 
 /// Whether `text` begins with these values as RFC 4180 writes them. Empty lines may come first.
 #[doc(hidden)]

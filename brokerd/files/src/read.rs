@@ -28,7 +28,7 @@ impl Others {
 /// Reads a file of at most `largest` bytes.
 ///
 /// # Errors
-/// The message follows the file name in a sentence.
+/// A message to be prefixed with the file name.
 pub fn read(path: &Path, largest: u64, others: Others) -> Result<Vec<u8>, String> {
     let unreadable = |error: std::io::Error| match error.kind() {
         ErrorKind::PermissionDenied => {

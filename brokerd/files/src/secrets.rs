@@ -5,7 +5,7 @@ use std::path::Path;
 
 use crate::{Others, hidden, read_text};
 
-/// A secret file has a few lines. A larger file is something else.
+/// A secret file has only a few lines.
 const LARGEST: u64 = 64 << 10;
 
 /// Returns the secrets in a file, in order.

@@ -14,7 +14,7 @@ pub fn decode(bytes: Vec<u8>) -> Result<String, String> {
         let line = line_of(&text.as_bytes()[..at]);
         return Err(format!("has a zero byte in line {line}: if it is a text file, save it as UTF-8"));
     }
-    // Joined files also have a mark within the text.
+    // Concatenated files can have a byte-order mark in the middle.
     let text = if text.contains(MARK) { text.replace(MARK, "") } else { text };
     if !text.contains('\r') {
         return Ok(text);

@@ -1,4 +1,4 @@
-//! The interface of the kinds of store. `front` groups changes into commits.
+//! The interface that all store backends implement. `front` groups changes into commits.
 
 use std::net::IpAddr;
 use std::pin::Pin;
@@ -15,7 +15,7 @@ use crate::op::{Entry, Op, Outcome};
 use crate::record::{SessionRecord, Sid, Stamp, UnixMillis};
 use crate::stats::BackendStats;
 
-/// The most claims in one request. Other work waits for all of them.
+/// The maximum number of claims in one request. Other work waits for all of them.
 pub(crate) const MAX_CLAIMS: usize = 256;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -149,14 +149,14 @@ pub struct Expired {
     pub sessions: Vec<(Sid, Box<str>)>,
     /// Messages removed from queues. Those in flight stay until their exchange is finished.
     pub messages: Vec<(Sid, u64)>,
-    /// Whether everything was checked since the last call that returned true.
+    /// Whether this call has completed a full scan of the store.
     pub is_round: bool,
 }
 
 /// A store that is being opened. It is boxed here, because otherwise every caller would compile the whole future again.
 pub type Opening<'a> = Pin<Box<dyn Future<Output = Result<Arc<dyn Backend>, StoreError>> + Send + 'a>>;
 
-/// A kind of store. Calls of embedded stores block, so the committer runs them on its own thread. Calls of server
+/// A store backend. Calls to embedded stores block, so the committer runs them on its own thread. Calls to server
 /// stores are asynchronous.
 ///
 /// One caller makes all changes, one after the other (`apply`, `claim`, `expire`, `maintain`). Reads may run at any
@@ -189,7 +189,7 @@ pub trait Backend: std::fmt::Debug + Send + Sync + 'static {
         results
     }
 
-    /// Makes clean claims for different clients, and returns the numbers of the new sessions in the same order.
+    /// Makes Clean Start claims for different clients, and returns the ids of the new sessions in the same order.
     async fn claim_many(&self, claims: &[Claim]) -> Result<Vec<Sid>, StoreError> {
         let mut sids = Vec::with_capacity(claims.len());
         for claims in claims.chunks(MAX_CLAIMS) {
@@ -217,8 +217,8 @@ pub trait Backend: std::fmt::Debug + Send + Sync + 'static {
         with_queues: bool,
     ) -> Result<Page<SessionHead, Sid>, StoreError>;
 
-    /// Returns retained messages after a topic, in any stable order. Names that begin with `+`, which no topic does,
-    /// directly follow `+` without a gap.
+    /// Returns retained messages after a topic, in any stable order. Names that begin with `+` are not topics; they
+    /// must directly follow the cursor `+`, with no other names between them.
     async fn scan_retained(&self, after: Option<&str>, limit: usize) -> Result<Page<Retained, Box<str>>, StoreError>;
 
     async fn scan_delayed(
@@ -244,7 +244,7 @@ pub trait Backend: std::fmt::Debug + Send + Sync + 'static {
         false
     }
 
-    /// What this store sends to the node that holds its copy, if it can have one.
+    /// The outgoing replication stream, if this backend supports replicas.
     fn copies(&self) -> Option<&Arc<Outgoing>> {
         None
     }
@@ -262,6 +262,6 @@ pub trait Backend: std::fmt::Debug + Send + Sync + 'static {
         Ok(Vec::new())
     }
 
-    /// Measurements of the store. Must return at once, without waiting for a disk.
+    /// The metrics of the store. Must return at once, without waiting for a disk.
     fn stats(&self) -> BackendStats;
 }

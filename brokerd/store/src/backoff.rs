@@ -31,12 +31,12 @@ struct Failure {
     why: String,
     pause: Duration,
     until: Instant,
-    /// Whether the server may be well. Requests then wait for the end of the pause, because failing them at once would empty
-    /// the queue of the working connections.
+    /// Whether the server may be healthy. Requests then wait for the end of the pause, because failing them at once
+    /// would drain the queue of the working connections.
     is_isolated: bool,
 }
 
-/// A connection that is being opened. Dropping it counts as a failure, because the caller's timeout does that.
+/// A connection attempt. Dropping it counts as a failure, because the caller's timeout drops it.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Attempt<'b> {

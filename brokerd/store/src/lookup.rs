@@ -1,5 +1,5 @@
-//! Runs an operator's query that reads users or permissions. Has nothing to do with the tables of the store. Values reach
-//! the server only as parameters. The caller limits the time and the number of concurrent queries.
+//! Runs an operator's query that reads users or permissions, independently of the store's tables. Values reach the
+//! server only as parameters. The caller limits the time and the number of concurrent queries.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use crate::backoff::Backoff;
 
 const MAX_ROWS: usize = 10_000;
 const MAX_BYTES: usize = 1 << 20;
-/// Where a driver stops reading. It leaves space for the framing of an answer within the limits above.
+/// The read limit of a driver. It leaves space for the framing of a response within the limits above.
 #[cfg(any(feature = "mysql", feature = "postgres", feature = "redis"))]
 pub(crate) const MAX_WIRE_BYTES: usize = 2 * MAX_BYTES;
 /// How long a connection is reused. Then the name is resolved again, because the server may have moved.
@@ -76,7 +76,7 @@ pub enum LookupError {
     /// The server has refused the query. Its message may quote a parameter.
     #[error("{message} ({code})")]
     Query { code: String, message: String },
-    /// No row can have this value, such as a name in a column of numbers.
+    /// No row can match a parameter value, such as a name for a numeric column.
     #[error("a value does not have the type of its parameter")]
     WrongType,
     #[error("its answer has more than {MAX_ROWS} rows or {MAX_BYTES} bytes: select only those of the client")]

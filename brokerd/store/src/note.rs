@@ -1,5 +1,5 @@
-//! What a replicated store keeps beside its sessions: its identity, the outbox, the messages for offline stores, and proof of
-//! the messages that it has. Only the embedded stores have notes.
+//! The cluster's records in a replicated store, called notes: the store's identity, the outbox, the messages for
+//! offline stores, and delivery receipts. Only the embedded stores have notes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -60,7 +60,7 @@ pub enum Groups {
 /// The worker that received messages. A client id selects one of `count` workers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Receiver {
-    /// Differs each time that a node loads the store.
+    /// Changes each time that a node loads the store.
     pub tenure: u64,
     pub count: u16,
     pub worker: u16,
@@ -73,7 +73,7 @@ pub enum Note {
     Missed(Missed),
     /// A member of the shared group with this hash has the message.
     Receipt(MessageId, u64),
-    /// The sessions of a worker have all messages of one outbox up to this one.
+    /// The sessions of a worker have all messages of one outbox up to this message id.
     Watermark(Receiver, MessageId),
 }
 

@@ -27,12 +27,12 @@ pub struct Entry {
     pub body: Body,
 }
 
-/// A change. Changes to a session have its number `sid` and the owner's epoch. The store refuses them if its epoch is
-/// higher. `seq` is the number of an entry in the queue.
+/// A change. Changes to a session carry its id `sid` and the owner's epoch. The store refuses them if the stored epoch
+/// is higher. `seq` is the sequence number of an entry in the queue.
 #[derive(Clone, Debug)]
 pub enum Op {
     /// Stores a message for many sessions. Each batch that refers to the message must contain it, but the store writes
-    /// it only once. The message goes with its last reference.
+    /// it only once. The message is deleted with its last reference.
     PutMessage(MessageId, SharedMessage),
     /// Appends to the queue of a session. The owner assigns `seq`, which starts at 1 and increases. A repetition
     /// changes nothing.
@@ -48,7 +48,7 @@ pub enum Op {
         seq: u64,
         packet_id: PacketId,
     },
-    /// The client sent PUBREC. The message goes, but the packet identifier stays in use until `Ack`.
+    /// The client sent PUBREC. The message is deleted, but the packet identifier stays in use until `Ack`.
     Released {
         sid: Sid,
         epoch: u64,

@@ -14,7 +14,7 @@ impl Password {
         Self { file: file.map(Path::to_owned), last: first.map(str::to_owned).into() }
     }
 
-    /// The last valid content counts while the file is missing or invalid. Blocks on the disk for a moment.
+    /// Reads the password, which blocks briefly. Uses the last valid one while the file is missing or invalid.
     pub(crate) fn current(&self) -> Option<String> {
         if let Some(path) = &self.file {
             match files::read_secret(path, files::Others::Nothing) {

@@ -8,7 +8,7 @@ use mqtt::session::{Granted, Will};
 /// Milliseconds since 1970. The caller reads the clock, and must expect it to jump.
 pub type UnixMillis = u64;
 
-/// The number of a session in its store. The store assigns it at the first claim, and never reuses it.
+/// The id of a session in its store. The store assigns it at the first claim, and never reuses it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Sid(pub u64);
 
@@ -16,7 +16,7 @@ pub struct Sid(pub u64);
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Stamp {
     pub hlc: u64,
-    /// Decides between equal clocks.
+    /// The tie-breaker for equal clocks.
     pub node: u64,
 }
 

@@ -1,4 +1,5 @@
-//! Opens the sockets and TLS sessions of database drivers, whose own ones cannot use our verifier or limits.
+//! Opens sockets and TLS sessions for the database drivers, whose built-in transports cannot use our verifier or
+//! limits.
 
 use std::io;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! `[auth.http]`, `[authz.postgres]` and their siblings: services and databases that know users or permissions.
+//! `[auth.http]`, `[authz.postgres]` and similar sections: external backends for logins and permissions.
 
 mod queries;
 
@@ -16,7 +16,7 @@ const TEMPLATE: &str = "a template of at most 16 KiB";
 const FORM: &str = "application/x-www-form-urlencoded";
 const QUEUE: usize = 20_000;
 
-/// The placeholders that tell clients apart.
+/// The placeholders that identify a client.
 const OF_CLIENT: [&str; 6] = ["username", "clientid", "peerhost", "peername", "cert_common_name", "cert_subject"];
 const OF_CONNECTION: [&str; 6] = ["peerport", "listener", "tenant", "proto_name", "mountpoint", "zone"];
 const OF_LOGIN: [&str; 1] = ["password"];
@@ -30,7 +30,7 @@ pub enum BackendKind {
     Redis,
 }
 
-/// What a backend is asked about.
+/// The purpose of a backend.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
     Login,
@@ -69,7 +69,7 @@ pub struct AuthBackend {
     pub target: AuthTarget,
     pub timeout: Duration,
     pub connections: usize,
-    /// The most requests that wait for a connection.
+    /// The maximum number of requests that wait for a connection.
     pub queue: usize,
 }
 
@@ -130,7 +130,7 @@ impl AuthBackend {
         }
     }
 
-    /// The URL or address, for people. The query of a URL may contain a secret.
+    /// The URL or address for display. Omits the query of a URL, which may contain a secret.
     #[must_use]
     pub fn place(&self) -> String {
         match &self.target {

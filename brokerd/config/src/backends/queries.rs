@@ -2,7 +2,7 @@
 
 use ::rules::{NamedTemplate, Syntax};
 
-/// What surrounds a position in SQL.
+/// The lexical context at a position in an SQL text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Within {
     Code,

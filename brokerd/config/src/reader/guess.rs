@@ -1,4 +1,4 @@
-//! Guesses which key was meant by an unknown one.
+//! Suggests a known key for an unknown key.
 
 use proto::similar;
 

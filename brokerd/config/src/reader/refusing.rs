@@ -1,4 +1,4 @@
-//! Reports problems of keys. Decides which values may be shown.
+//! Reports errors and warnings for keys, and hides secret values.
 
 use std::ffi::OsString;
 use std::path::Path;
@@ -8,10 +8,9 @@ use crate::layers::{self, Entry};
 use crate::problem::without_password;
 use crate::{Problem, Source};
 
-/// Explains keys that other versions have.
+/// Returns the hint for a key of another version or broker.
 pub(crate) type Reserved = fn(&str) -> Option<&'static str>;
 
-/// The most unknown keys to list one by one.
 const LISTED: usize = 50;
 
 impl Reader {
@@ -75,7 +74,7 @@ impl Reader {
         }
     }
 
-    /// Reports one problem at `key` for a whole part, and ignores the rest of that part.
+    /// Reports a single problem at `key`, and discards all keys that match `is_part`.
     pub(crate) fn refuse_part(&mut self, key: &str, is_part: impl Fn(&str) -> bool, why: String) {
         let is_there =
             |known: &str| known.strip_prefix(key).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'));
@@ -129,7 +128,7 @@ pub(crate) fn shown(key: &str, entry: &Entry) -> String {
 fn without_paths(text: &str) -> String {
     let hide = |part: &str| {
         let Some((scheme, rest)) = part.split_once("://") else { return part.to_owned() };
-        // A mistyped scheme may be one of the web too.
+        // A mistyped scheme may also have meant a web address.
         let is_web = !["postgres", "kafka"].iter().any(|other| scheme.contains(other));
         match rest.split_once(['/', '?', '#']) {
             Some((place, path)) if is_web && !path.is_empty() => format!("{scheme}://{place}/..."),

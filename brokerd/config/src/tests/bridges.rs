@@ -3,7 +3,7 @@
 use super::*;
 
 const BRIDGE: &str = "[bridges.cloud]\naddress = 'mqtt://hub'\ntopic = ['a/#']\n";
-/// Only another MQTT broker needs a client id in a cluster.
+/// In a cluster, only bridges to MQTT brokers need a client id.
 const CLUSTER: &str = "[cluster]\nsecret = 'sixteen bytes or more'\n";
 
 #[test]

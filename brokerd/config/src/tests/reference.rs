@@ -49,7 +49,7 @@ fn the_reference_file_names_every_key_and_what_it_allows() {
         let last = key.rsplit('.').next().unwrap_or_default();
         let elsewhere = ["tcp", "tls", "ws"].map(|kind| format!("listeners.{kind}.default.{last}"));
         let keys = std::iter::once(key).chain(elsewhere.iter().filter(|_| key.starts_with("listeners.")));
-        // So are those of backends.
+        // Keys that several backends have are also documented once.
         let kind = key.split('.').nth(1).filter(|kind| BackendKind::ALL.iter().any(|known| known.name() == *kind));
         let kinds = kind.filter(|_| key.starts_with("auth")).map(|kind| [kind, "postgres", "http"]);
         let of_backends: Vec<_> = kinds.iter().flatten().map(|kind| format!("auth.{kind}.{last}")).collect();

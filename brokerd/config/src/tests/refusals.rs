@@ -136,7 +136,7 @@ fn slips_of_syntax_give_the_line_and_hide_its_text() {
     assert!(!told.contains("hunter2"), "{told}");
 }
 
-/// Further errors may only follow from the broken line: here `name` would be in no section.
+/// Further errors may only be consequences of the broken line: here `name` would be in no section.
 #[test]
 fn invalid_toml_reports_lines_only() {
     assert_eq!(

@@ -12,7 +12,7 @@ use super::facts::Facts;
 const BEGIN: &str = "-----BEGIN ";
 const END: &str = "-----END ";
 const DASHES: &str = "-----";
-/// A no-break space, which text editors for people insert.
+/// A no-break space, which word processors insert.
 const NO_BREAK: char = '\u{a0}';
 const KEY_STORE: [u8; 4] = [0xfe, 0xed, 0xfe, 0xed];
 /// Word processors, mail and chat replace hyphens by these characters.
@@ -85,7 +85,7 @@ fn without_terminators(bytes: Vec<u8>) -> Vec<u8> {
     }
 }
 
-/// In text, no byte of 0x80 or more follows a `0`, which has the same code as SEQUENCE.
+/// A DER SEQUENCE starts with the code of `0`. In text, that character is never followed by a byte of 0x80 or more.
 fn is_der(bytes: &[u8]) -> bool {
     matches!(bytes, [b'0', 0x80..=0xff, ..]) || matches!(der::split(bytes), Some(([b'0', ..], [])))
 }

@@ -14,7 +14,7 @@ use super::facts::Facts;
 
 const RSA: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 0x01, 0x01, 0x01];
 const ED25519: &[u8] = &[0x2b, 0x65, 0x70];
-/// Unsupported key types and curves.
+/// Key types and curves that rustls cannot sign with.
 const OTHERS: [(&[u8], &str); 10] = [
     (&[0x2b, 0x81, 0x04, 0x00, 0x21], "P-224"),
     (&[0x2b, 0x81, 0x04, 0x00, 0x23], "P-521"),
@@ -39,8 +39,8 @@ pub const FIT_KEYS: &str = "use P-256, P-384, Ed25519, or RSA with 2048 to 8192 
 pub(super) const OF_ANOTHER: &str = "does not match the certificate: `openssl pkey -in KEY -pubout` and `openssl x509 \
                                      -in CERTIFICATE -noout -pubkey` must print the same key";
 
-/// Returns the key. The error follows the file name in a sentence. It describes the key and names a command that makes
-/// a usable one.
+/// Parses a private key. The error, to be prefixed with the file name, describes the key and names a command that
+/// creates a usable key.
 pub(super) fn signing(der: &[u8], certificates: &[CertificateDer<'_>]) -> Result<Arc<dyn SigningKey>, String> {
     let key = PrivateKeyDer::try_from(der).ok().and_then(|key| any_supported_type(&key).ok());
     let of_certificate = |it| {

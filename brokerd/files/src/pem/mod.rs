@@ -1,5 +1,5 @@
-//! Reads certificates and private keys in the forms that people have: among other text, concatenated, in any order, in
-//! one file or two, as PEM or DER.
+//! Reads certificates and private keys in all common forms: among other text, concatenated, in any order, in one file
+//! or two, as PEM or DER.
 //!
 //! Errors describe an unusable file and name a command that converts it. They never contain a byte of a block, because
 //! the block may be a key.
@@ -29,13 +29,13 @@ pub use self::key::FIT_KEYS;
 pub use self::subject::{common_name, distinguished_name};
 use crate::{Others, read};
 
-/// Enough for ten thousand authorities.
+/// Enough for ten thousand CAs.
 const LARGEST: u64 = 16 << 20;
 
 /// Returns the certificates in a file, in order.
 ///
 /// # Errors
-/// The message follows the file name in a sentence.
+/// A message to be prefixed with the file name.
 pub fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
     certificates_in(read(path, LARGEST, Others::ReadAndWrite)?)
 }
@@ -43,7 +43,7 @@ pub fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, String>
 /// Like [`certificates`], for a file that was already read.
 ///
 /// # Errors
-/// The message follows the file name in a sentence.
+/// A message to be prefixed with the file name.
 pub fn certificates_in(bytes: Vec<u8>) -> Result<Vec<CertificateDer<'static>>, String> {
     let blocks = blocks(bytes)?;
     let certificates = blocks.iter().filter(|block| block.kind == Kind::Certificate);
@@ -56,7 +56,7 @@ pub fn certificates_in(bytes: Vec<u8>) -> Result<Vec<CertificateDer<'static>>, S
 /// Loads the private key in `path` and builds its chain: the certificate of the key first, each followed by its issuer.
 ///
 /// # Errors
-/// The message follows the name of the key file in a sentence.
+/// A message to be prefixed with the name of the key file.
 pub fn certified(certificates: Vec<CertificateDer<'static>>, path: &Path) -> Result<CertifiedKey, String> {
     let blocks = blocks(read(path, LARGEST, Others::ReadAndWrite)?)?;
     let keys = blocks.iter().filter(|block| block.kind == Kind::Key);
@@ -78,7 +78,7 @@ pub fn certified(certificates: Vec<CertificateDer<'static>>, path: &Path) -> Res
     }
 }
 
-/// Returns a certificate and the authorities above it. Compares only names, not signatures.
+/// Returns a certificate and the CAs above it. Compares only names, not signatures.
 #[must_use]
 pub fn path<'c>(own: &'c [u8], known: &[&'c [u8]]) -> Vec<Facts<'c>> {
     const MAX_LENGTH: usize = 8;

@@ -22,8 +22,8 @@ pub fn client(ca: &Path, own: Option<(&Path, &Path)>) -> Result<ClientConfig, St
     presenting(pem::certificates(ca).and_then(trusting).map_err(named(ca))?, own)
 }
 
-/// Stands in the place of a CA file, and asks for [`unverified_client`]. The settings of the store are released, and have
-/// only a path for this.
+/// A special value for the CA path that selects [`unverified_client`]. The store's released settings type has no other
+/// field that could express this.
 #[doc(hidden)]
 pub const ANY_CERTIFICATE: &str = "(any certificate)";
 
@@ -38,7 +38,7 @@ pub fn unverified_client(own: Option<(&Path, &Path)>) -> Result<ClientConfig, St
 /// Trusts servers that have one of these certificates, or one issued by them.
 ///
 /// # Errors
-/// The message follows the file name in a sentence.
+/// A message to be prefixed with the file name.
 pub fn trusting(certificates: Vec<CertificateDer<'static>>) -> Result<ClientConfig, String> {
     config(Verifier::new(Some(certificates))?)
 }

@@ -28,7 +28,7 @@ struct Trusted {
 impl Trusted {
     fn new(certificates: Vec<CertificateDer<'static>>) -> Result<Self, String> {
         let mut roots = RootCertStore::empty();
-        // A system's list may contain certificates of obsolete kinds. Nothing is trusted because of them.
+        // A system CA bundle may contain obsolete certificates that rustls cannot parse. They are skipped.
         roots.add_parsable_certificates(certificates.iter().cloned());
         if roots.is_empty() {
             return Err("contains no readable certificate: copy the original file again".into());

@@ -1,6 +1,5 @@
-//! Writes a checked archive into a store. The record of a session is written last, and only then does the session
-//! count. If the store refuses a part, everything written is removed again. Never replaces a session with a higher
-//! epoch.
+//! Writes a checked archive into a store. A session exists only once its record is written, which happens last. If the
+//! store refuses a part, the import is rolled back. Never replaces a session with a higher epoch.
 
 use std::fs::File;
 use std::io::BufReader;
@@ -19,7 +18,7 @@ use crate::op::{Body, Entry, Op};
 use crate::record::{SessionRecord, Sid, Stamp};
 use crate::stats::Stats;
 
-/// The most changes in a commit, and their approximate bytes.
+/// The limits for one commit: changes, and approximate bytes.
 const OPS: usize = 1000;
 const BYTES: usize = 1 << 20;
 /// The stamp for retained messages from an archive. It is older than any stamp of this cluster.
@@ -245,7 +244,7 @@ fn shared(entry: &Entry) -> Option<(SharedMessage, u32)> {
 
 async fn commit(store: &Store, ops: Vec<Op>) -> Result<crate::op::Outcome, StoreError> {
     let (answer, answered) = tokio::sync::oneshot::channel();
-    store.flush().await?; // makes room in the queue, whatever else is writing
+    store.flush().await?; // empties the write queue, even if others are writing
     let done = Box::new(move |result| drop(answer.send(result)));
     store.submit(Batch { ops, done }).map_err(|_| StoreError::Full)?;
     answered.await.unwrap_or_else(|_| Err(StoreError::Down("it is closed".into())))

@@ -18,10 +18,10 @@ use crate::record::Stamp;
 pub struct Checked {
     /// The contents, without the duplicates that are left out.
     pub contents: Contents,
-    /// Numbers of sessions and retained messages that a newer one of the same name replaces.
+    /// The indexes of sessions and retained messages that a newer record of the same name supersedes.
     pub(super) lost_sessions: HashSet<u64, RandomState>,
     pub(super) lost_retained: HashSet<u64, RandomState>,
-    /// Numbers of duplicate delayed messages. Nodes with a shared store export the same ones.
+    /// The indexes of duplicate delayed messages. Nodes with a shared store export the same messages.
     pub(super) lost_delayed: HashSet<u64, RandomState>,
     latest_stamp: u64,
 }
@@ -37,8 +37,7 @@ impl Checked {
 struct Best<K, R>(HashMap<K, (R, u64), RandomState>);
 
 impl<K: Hash + Eq, R: Ord> Best<K, R> {
-    /// Returns the number of the record that loses if two have the same name. Of two equal records, the earlier one
-    /// loses.
+    /// If the name was seen before, returns the index of the superseded record. On a tie, the later record wins.
     fn add(&mut self, name: K, rank: R, number: u64) -> Option<u64> {
         match self.0.get_mut(&name) {
             Some(best) if best.0 > rank => Some(number),

@@ -1,9 +1,9 @@
-//! Exports a store as an archive in pieces. A cursor contains the position of the next piece, so that a slow or lost
-//! reader occupies no memory. Each session is consistent as of the moment of reading it.
+//! Exports a store as an archive, in chunks. A cursor holds the position of the next chunk, so a slow or lost reader
+//! occupies no memory. Each session is consistent as of the moment when it is read.
 //!
-//! The export reads one store after another. A session that moves meanwhile may be in none of them when their turn
-//! comes. So each node reports the last [arrival](crate::Coming) that it included, and is asked again for
-//! later ones. The export is complete once every node was asked again and none reported [`Piece::is_unsettled`].
+//! The export reads one store after another, so it can miss a session that moves meanwhile. Each node therefore reports
+//! the last [arrival](crate::Coming) that it included, and is asked again for later arrivals. The export is complete
+//! once every node was asked again and none reported [`ExportChunk::is_unsettled`].
 
 use std::collections::VecDeque;
 
@@ -17,22 +17,21 @@ use crate::format::{Reader, decode_id, encode_id, put_bytes, put_varint};
 use crate::front::{Seen, Store};
 use crate::record::Sid;
 
-/// Bytes in a piece, without its last record.
+/// The target size of a chunk. The last record may exceed it.
 const PIECE: usize = 256 << 10;
-/// Reads from the store for a piece. The reader waits for all of them, and each takes a while on a busy machine.
+/// Store reads per chunk. The caller waits for all of them, and each can be slow on a busy machine.
 const READS: usize = 32;
-/// Sessions, and possibly large messages, in one read.
+/// Page sizes for sessions, and for retained or delayed messages, which may be large.
 const SESSIONS: usize = 64;
 const MESSAGES: usize = 8;
-/// Deliveries in one read.
 const PAGE: usize = 128;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Piece {
     pub bytes: Vec<u8>,
-    /// The cursor of the next piece; `None` after the last.
+    /// The cursor of the next chunk; `None` after the last chunk.
     pub next: Option<Vec<u8>>,
-    /// Only in the first piece: the value of `since` for a later [`export`].
+    /// Only in the first chunk: the value of `since` for a later [`export`].
     pub mark: Vec<u8>,
     /// The caller must ask all nodes again. Either a session arrived and left before it was read, or this node was not
     /// read before.
@@ -67,9 +66,9 @@ struct Export<'a> {
     store: &'a Store,
     out: Vec<u8>,
     contents: Contents,
-    /// The session whose queue is being written, if it was read for this piece.
+    /// The session whose queue is being written, if it was read for this chunk.
     session: Option<SessionHead>,
-    /// Sessions that were already read for this piece, in writing order.
+    /// Sessions that were already read for this chunk, in writing order.
     ahead: VecDeque<SessionHead>,
     reads: usize,
     is_unsettled: bool,
@@ -81,12 +80,12 @@ pub struct Wanted {
     /// The format: 1 or [`VERSION`](super::VERSION).
     pub version: u8,
     pub head: Head,
-    /// The mark of an earlier export. The part then contains only later arrivals, and is empty if there are none. An
-    /// empty mark requests everything.
+    /// The watermark of an earlier export. The part then contains only later arrivals, and is empty if there are none.
+    /// An empty watermark requests everything.
     pub since: Vec<u8>,
 }
 
-/// Returns the piece at a cursor. An empty cursor returns the first piece.
+/// Returns the chunk at a cursor. An empty cursor returns the first chunk.
 ///
 /// # Errors
 /// The store failed, or the cursor is invalid.
@@ -178,7 +177,7 @@ impl Export<'_> {
     }
 
     fn begin(&mut self, mut head: SessionHead, then: Next) -> Place {
-        let Some(record) = head.record.take() else { return Place::Session(then) }; // no client was told that it exists
+        let Some(record) = head.record.take() else { return Place::Session(then) }; // the session was never confirmed to a client
         let (epoch, received) = (head.epoch, std::mem::take(&mut head.received));
         Frame::Session { epoch, received, record: Box::new(record) }.encode(&mut self.out);
         self.contents.sessions += 1;

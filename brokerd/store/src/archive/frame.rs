@@ -29,7 +29,7 @@ const IDENTITY: u8 = 7;
 
 const SENT: u8 = 1;
 const RELEASED: u8 = 2;
-/// Set if the message also waits for other sessions.
+/// Set if the message is also queued for other sessions.
 const SHARED: u8 = 1 << 7;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,7 +56,7 @@ pub(super) enum Frame {
     },
     Retained(Retained),
     Delayed(Box<Delayed>),
-    /// A row of the identities table, in a format that this crate does not know.
+    /// A row of the built-in user database. This crate treats it as opaque.
     Identity {
         key: Box<str>,
         row: Vec<u8>,

@@ -1,4 +1,4 @@
-//! The identities table in an archive. This crate copies the rows without decoding them.
+//! The built-in user database in an archive. This crate copies the rows without decoding them.
 
 use std::fs::File;
 use std::io::BufReader;
@@ -11,8 +11,8 @@ use super::{ArchiveError, Contents};
 
 pub type Identity = (Box<str>, Vec<u8>);
 
-/// Returns a piece of a part that contains only rows. `count` is the number of rows in earlier pieces; `None` starts
-/// the part. `is_last` ends it.
+/// Returns one chunk of a part that contains only user rows. `count` is the number of rows in earlier chunks; `None`
+/// starts the part. `is_last` ends the part.
 #[must_use]
 pub fn export_identities(wanted: &Wanted, count: Option<u64>, rows: Vec<Identity>, is_last: bool) -> Vec<u8> {
     let mut out = Vec::new();

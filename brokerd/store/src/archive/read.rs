@@ -1,5 +1,5 @@
-//! Reads the parts of an archive, record by record. Never returns a record with a wrong checksum, and never accepts an
-//! end that no record announces.
+//! Reads the parts of an archive, record by record. Refuses records with a wrong checksum, and archives that lack their
+//! end record.
 
 use std::io::{BufRead, Read};
 

@@ -11,7 +11,7 @@ use crate::backend::Stored;
 use crate::op::Body;
 use crate::record::SessionRecord;
 
-/// The most records in a page, and their approximate bytes.
+/// The limits for one page: records, and approximate bytes.
 const RECORDS: usize = 1000;
 const BYTES: usize = 1 << 20;
 
@@ -19,13 +19,13 @@ const BYTES: usize = 1 << 20;
 #[non_exhaustive]
 pub enum SkippedPart {
     Session(Box<SessionRecord>),
-    /// Of the last session, without those that its client has received.
+    /// Messages of the preceding session, except those that its client has received.
     Messages(Vec<Stored>),
 }
 
 pub struct Skipped {
     records: Records<BufReader<File>>,
-    /// The places of the skipped sessions in the archive, ascending.
+    /// The indexes of the skipped sessions in the archive, ascending.
     pub(super) numbers: Vec<u64>,
     sessions_read: u64,
     is_in_skipped: bool,

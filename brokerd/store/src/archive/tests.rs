@@ -125,7 +125,7 @@ fn wanted(version: u8, part: u16, parts: u16) -> Wanted {
     Wanted { version, head: Head { part, parts, node: "n1".into() }, since: Vec::new() }
 }
 
-/// Returns the part, its mark, and whether all nodes must be asked again.
+/// Returns the part, its watermark, and whether all nodes must be asked again.
 async fn read(store: &Store, wanted: &Wanted) -> (Vec<u8>, Vec<u8>, bool) {
     let (mut bytes, mut mark, mut is_unsettled, mut cursor) = (Vec::new(), Vec::new(), false, Some(Vec::new()));
     while let Some(at) = cursor {

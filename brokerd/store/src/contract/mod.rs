@@ -24,7 +24,7 @@ use crate::backend::{Backend, Claim, Stored, Survives, Waiting};
 use crate::op::{Body, Entry, Op, Outcome};
 use crate::record::{SessionRecord, Sid};
 
-/// A place for a store. If the store can be closed and reopened, it must keep its data.
+/// The location of a store under test. A durable store must keep its data when it is reopened.
 pub trait Place: Send + Sync {
     /// Opens the store. It is empty at first, and later contains the committed changes.
     fn open(&self) -> Pin<Box<dyn Future<Output = Arc<dyn Backend>> + Send + '_>>;

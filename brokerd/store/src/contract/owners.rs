@@ -125,7 +125,7 @@ pub(super) async fn claims_that_go_together_are_answered_each_by_itself(place: B
     assert_eq!(again, answers[..50].iter().map(|one| one.sid).collect::<Vec<_>>(), "an answer that was lost");
 }
 
-/// No client was told of such a session. The caller drops it at the epoch that it read, so that a later claim is safe.
+/// No client knows an unsaved session. The caller drops it at the epoch that it read, so a later claim is unaffected.
 pub(super) async fn unsaved_claim_is_dropped_at_its_epoch(place: Box<dyn Place>) {
     let store = place.open().await;
     let sid = claim(&store, "c", 1).await;
@@ -142,7 +142,7 @@ pub(super) async fn unsaved_claim_is_dropped_at_its_epoch(place: Box<dyn Place>)
 pub(super) async fn fence_refuses_the_previous_process(place: Box<dyn Place>) {
     let before = place.open().await;
     if before.caps().survives != Survives::Node {
-        return; // the earlier process ended with all its changes
+        return; // an embedded store has no writes pending after its process ends
     }
     before.fence("a").await.unwrap();
     let (publisher, receiver) = (claim(&before, "publisher", 1).await, claim(&before, "receiver", 1).await);
@@ -181,7 +181,7 @@ pub(super) async fn stale_claim_of_former_owner_is_refused(place: Box<dyn Place>
     assert_eq!(store.claim(&new).await.unwrap().record, None, "what has ended is nobody's");
 }
 
-/// This must hold whatever epoch the other node uses.
+/// Another node must not change a session, whatever epoch it uses.
 pub(super) async fn only_its_owner_changes_a_session(place: Box<dyn Place>) {
     let ours = place.open().await;
     if ours.caps().survives != Survives::Node {

@@ -12,7 +12,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Demoted {
-    /// It gets no more changes and accepts none, but still answers reads with old data.
+    /// The old primary neither receives nor accepts changes, but still answers reads with stale data.
     IsCutOff,
     IsKilled,
 }

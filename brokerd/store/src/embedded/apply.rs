@@ -22,10 +22,10 @@ struct Commit<'a, E: Engine> {
     engine: &'a E,
     live: &'a mut Live,
     batch: E::Batch,
-    /// Entries of this commit that refer to a message. The engine does not return them yet.
+    /// Entries of this commit that refer to a shared message. Reads from the engine do not see them yet.
     naming: HashMap<(Sid, u64), MessageId>,
     enqueued: Vec<(Sid, u64)>,
-    /// Entries with a reference that this commit removes. The engine still returns them.
+    /// Entries with a reference that this commit removes. Reads from the engine still see them.
     released: HashSet<(Sid, u64)>,
     /// Messages that may have no references after this commit.
     loose: Vec<MessageId>,
@@ -218,7 +218,7 @@ impl<E: Engine> Commit<'_, E> {
         Ok(())
     }
 
-    /// The message that an entry refers to. Returns it only once.
+    /// The shared message that an entry refers to. Returns it at most once per entry and commit.
     fn named_by(&mut self, sid: Sid, seq: u64, key: &[u8; 16]) -> Result<Option<MessageId>, StoreError> {
         let is_plain = !self.live.naming.contains_key(&sid) || !self.live.is_counted(key);
         if is_plain {
@@ -246,8 +246,8 @@ impl<E: Engine> Commit<'_, E> {
         found.inspect_err(|error| tracing::error!(?table, %error, "cannot read a row")).ok().flatten()
     }
 
-    /// A client that returns to its node gets a higher epoch for the same session. With the old one, a part of the session that
-    /// another node began to fetch meanwhile would count as later.
+    /// A client that reconnects to its node gets a higher epoch for the same session. With the old epoch, a partial
+    /// copy that another node began to fetch meanwhile would count as newer.
     fn raise(&mut self, sid: Sid, epoch: u64) {
         let Some(owner) = self.live.owners.get_mut(&sid).filter(|owner| owner.epoch < epoch) else { return };
         owner.epoch = epoch;

@@ -21,7 +21,7 @@ impl<E: Engine> Embedded<E> {
         self.claimed(sid)
     }
 
-    /// Makes clean claims for different clients. A new session has no rows, so none are read.
+    /// Makes Clean Start claims for different clients. A new session has no rows, so none are read.
     pub(super) fn claim_new(&self, claims: &[Claim]) -> Result<Vec<Sid>, StoreError> {
         let mut live = self.live.lock();
         let known = claims.iter().map(|claim| self.granted(claim, &live)).collect::<Result<Vec<_>, _>>()?;
@@ -32,7 +32,7 @@ impl<E: Engine> Embedded<E> {
         Ok(sids)
     }
 
-    /// Checks a claim. Returns the session that its client has so far.
+    /// Validates a claim. Returns the client's existing session, if any.
     fn granted(&self, claim: &Claim, live: &Live) -> Result<Option<Sid>, StoreError> {
         let known = self.engine.get(Table::Sessions, &keys::client(&claim.client_id))?;
         let known = known.and_then(|value| value.try_into().ok()).map(|value| Sid(u64::from_be_bytes(value)));

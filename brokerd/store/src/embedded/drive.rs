@@ -1,4 +1,4 @@
-//! The engine of a directory: files on a disk, or the tables that the simulator keeps in their place.
+//! The engine for a directory: real files on a disk, or the simulator's tables.
 
 use std::sync::Arc;
 

@@ -23,13 +23,13 @@ pub(crate) trait Engine: std::fmt::Debug + Send + Sync + 'static {
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError>;
     fn scan(&self, table: Table, range: Range<'_>, visit: Visit<'_>) -> Result<(), StoreError>;
     fn last_key(&self, table: Table) -> Result<Option<Vec<u8>>, StoreError>;
-    /// Frees the space of removed rows if that pays. Runs after every commit, so it must usually cost no system call.
+    /// Frees the space of removed rows if worthwhile. Runs after every commit, so it must usually make no system call.
     fn tidy(&self);
-    /// Reads some rows for a new copy on another node. Returns whether more can be read now.
+    /// Reads some rows for the initial sync of a replica. Returns whether more can be read now.
     fn copy_some(&self) -> Result<bool, StoreError> {
         Ok(false)
     }
-    /// What is sent to the node that holds the copy, if there can be one.
+    /// The outgoing replication stream, if this engine supports replicas.
     fn copies(&self) -> Option<&Arc<Outgoing>> {
         None
     }
@@ -38,8 +38,8 @@ pub(crate) trait Engine: std::fmt::Debug + Send + Sync + 'static {
     fn is_short_of_space(&self) -> bool {
         false
     }
-    /// Frees the space of the rows up to `last`, and needs none for that. Some of these rows may stay, and removed ones may
-    /// return. Only for sealed replicas.
+    /// Frees the space of the rows up to `last`, without needing free space itself. Some of these rows may stay, and
+    /// removed rows may reappear. Only for sealed replicas.
     fn discard(&self, table: Table, last: &[u8]) -> Result<(), StoreError> {
         remove_up_to(self, table, last)
     }

@@ -15,10 +15,10 @@ pub(crate) enum Table {
     Sessions,
     /// Key `sid 0 seq`: sent and not finished. Key `sid 1 packet-id`: received and not released.
     Flight,
-    /// Key: message identity. Messages that several entries refer to.
+    /// Key: message id. Messages that several entries refer to.
     Bodies,
     Retained,
-    /// Key: message identity. Delayed messages.
+    /// Key: message id. Delayed messages.
     Delayed,
     /// Key: table number and old key. Unreadable records.
     Quarantine,
@@ -45,13 +45,13 @@ pub(crate) const GARBAGE: u8 = b'g';
 /// `b`: the first row of every batch on disk. Only the search for batches in a journal reads it.
 pub(crate) const BATCH: u8 = b'b';
 
-/// `u`: only in a replica. The messages that it has given up to its importer.
+/// `u`: only in a replica. The messages that were moved to its importer.
 pub(crate) const MOVED: u8 = b'u';
-/// `v`: replaces [`COMMITS`] in such a replica, so that earlier versions take it for stale.
+/// `v`: replaces [`COMMITS`] in a replica with moved messages, so that earlier versions treat it as stale.
 pub(crate) const MOVED_COMMITS: u8 = b'v';
-/// `y`: the number of durable commits, if the store is replicated. Of two copies, the one with more is later.
+/// `y`: the number of durable commits, if the store is replicated. Of two copies, the higher count is newer.
 pub(crate) const COMMITS: u8 = b'y';
-/// `z`: only in a complete replica. How far the calendar of its node is ahead of the calendar here.
+/// `z`: only in a complete replica. How far the wall clock of its source node is ahead of the local clock.
 pub(crate) const COMPLETE: u8 = b'z';
 
 pub(crate) fn row(sid: Sid, seq: u64) -> [u8; 16] {

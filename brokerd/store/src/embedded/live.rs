@@ -18,7 +18,7 @@ pub(super) struct Owner {
     pub(super) epoch: u64,
     /// The highest sequence number since the store was opened. A lower one may be a repetition.
     pub(super) last_seq: u64,
-    /// Whether the session is known to have no rows of deliveries. Its end then leaves nothing to collect.
+    /// Whether the session is known to have no delivery rows. Dropping it then leaves no garbage to collect.
     pub(super) is_unused: bool,
 }
 
@@ -43,7 +43,7 @@ pub(super) struct Live {
     pub(super) counted: Counted,
     /// Sessions with rows to remove.
     pub(super) garbage: VecDeque<Sid>,
-    /// The progress in the first of these sessions. It avoids scanning removed rows again and again.
+    /// The cleanup position in the first `garbage` session. It avoids scanning removed rows repeatedly.
     pub(super) collected: (Table, [u8; 17]),
     pub(super) expire_session: Option<Sid>,
     pub(super) expire_row: [u8; 16],

@@ -1,5 +1,5 @@
-//! Background work between commits, a limited amount in each call. It removes rows of ended sessions, moves unreadable
-//! records aside, and counts references to messages after a start. Never deletes a message before the count is
+//! Background work between commits, a limited amount in each call. It removes the rows of ended sessions, quarantines
+//! unreadable records, and counts message references after startup. Never deletes a message before the count is
 //! complete.
 
 use std::ops::{Bound, ControlFlow};
@@ -15,7 +15,7 @@ use crate::error::StoreError;
 use crate::format::{self, Reader};
 use crate::record::Sid;
 
-/// The most rows in one call, which take a few milliseconds.
+/// The row limit of one call. This many rows take a few milliseconds.
 const PIECE: usize = 2000;
 /// The start of a scan takes as long as this many rows.
 const SCAN_COST: usize = 2;
@@ -75,7 +75,7 @@ impl<E: Engine> Embedded<E> {
         Ok(())
     }
 
-    /// Removes messages whose last reference went before the start of this process.
+    /// Removes messages whose last reference was deleted before this process started.
     fn drop_unnamed(&self, live: &mut Live, after: Option<MessageId>) -> Result<(), StoreError> {
         let mut batch = self.engine.batch();
         let from = after.map(format::encode_id);

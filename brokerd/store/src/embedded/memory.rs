@@ -72,7 +72,7 @@ impl Engine for Memory {
     }
 }
 
-/// `BTreeMap` panics with such a range.
+/// Whether a range is empty or inverted. `BTreeMap::range` can panic on such a range.
 pub(super) fn is_empty(range: Range<'_>) -> bool {
     match range {
         (Bound::Included(from), Bound::Included(to)) => from > to,

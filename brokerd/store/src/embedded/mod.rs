@@ -41,7 +41,7 @@ struct Embedded<E> {
     live: Mutex<Live>,
     suspects: Mutex<Vec<(Table, Box<[u8]>)>>,
     corrupt: AtomicU64,
-    /// The number of shared messages after the last change. It has its own field, because `live` may be locked for a
+    /// The number of shared messages after the last change. It has its own field, because `index` may be locked for a
     /// whole fsync.
     shared: AtomicU64,
 }
@@ -52,7 +52,7 @@ pub fn memory() -> Arc<dyn Backend> {
     Arc::new(Embedded::with(Memory::default(), caps, Live::default()))
 }
 
-/// Like [`memory()`], with a copy on another node, from which a restarted node gets everything back.
+/// Like [`memory()`], with a replica on another node from which a restarted node recovers its data.
 #[must_use]
 pub fn copied_memory() -> Arc<dyn Backend> {
     let caps = Caps { name: "memory", survives: Survives::Nothing, is_shared: false, is_atomic: true };

@@ -31,7 +31,7 @@ pub(super) struct Reopening {
     /// `None` if the engine failed and is not open again yet. The write lock is held while it opens, which takes as
     /// long as reading the journal.
     store: RwLock<Option<Embedded<Teed<Drive>>>>,
-    /// The last measurements, so that callers do not wait for a disk.
+    /// The last metrics, so that callers do not wait for a disk.
     stats: Mutex<BackendStats>,
     copies: Arc<Outgoing>,
 }

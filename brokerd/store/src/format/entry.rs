@@ -11,10 +11,10 @@ const RETAIN: u8 = 1 << 2;
 const EXPIRES: u8 = 1 << 3;
 const GROUP: u8 = 1 << 4;
 const IDS: u8 = 1 << 5;
-/// The message is stored elsewhere. Its identity and size directly follow the flags.
+/// The message is stored separately. Its id and size directly follow the flags.
 const NAMED: u8 = 1 << 6;
 
-/// Appends an entry: version, flags, identity and size of a shared message, optional fields, and an inline message.
+/// Appends an entry: version, flags, id and size of a shared message, optional fields, and an inline message.
 pub fn encode_entry(entry: &Entry, out: &mut Vec<u8>) {
     out.push(VERSION);
     let flag = |is_set: bool, bit: u8| if is_set { bit } else { 0 };
@@ -72,7 +72,7 @@ pub fn decode_entry(bytes: &[u8]) -> Result<Entry, DecodeError> {
     Ok(Entry { qos, retain: has(RETAIN), subscription_ids: ids.into(), shared, expires_at, body })
 }
 
-/// The identity of the message if it is shared. Does not read the rest.
+/// The id of the message if it is shared. Does not read the rest.
 pub(crate) fn shared_id(bytes: &[u8]) -> Option<MessageId> {
     let mut reader = Reader::versioned(bytes).ok()?;
     let is_named = reader.u8().ok()? & NAMED != 0;

@@ -4,7 +4,7 @@ use super::{DecodeError, Reader, VERSION, put_bytes};
 
 const RETAIN: u8 = 0b100;
 
-/// Encodes an identity in 18 bytes, which sort in the same order.
+/// Encodes a message id in 18 bytes that sort like the ids.
 pub(crate) fn encode_id(id: MessageId) -> [u8; 18] {
     let mut bytes = [0; 18];
     bytes[..8].copy_from_slice(&id.origin.to_be_bytes());
@@ -19,8 +19,8 @@ pub(crate) fn decode_id(reader: &mut Reader<'_>) -> Result<MessageId, DecodeErro
     Ok(MessageId { origin, worker, sequence: reader.u64()? })
 }
 
-/// Appends a message: version, flags, identity, topic, properties, and the payload to the end. The expiry is not
-/// included, because the clock of this process means nothing to another.
+/// Appends a message: version, flags, id, topic, properties, and the payload to the end. The expiry is omitted, because
+/// the clock of this process means nothing to another process.
 pub fn encode_message(message: &Message, out: &mut Vec<u8>) {
     out.push(VERSION);
     out.push(message.qos as u8 | if message.retain { RETAIN } else { 0 });

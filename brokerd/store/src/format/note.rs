@@ -1,4 +1,4 @@
-//! Notes. The key has a tag and the identity of the note.
+//! Encodes the cluster's records in the store (`Note`). A key consists of a tag and the id of the note.
 
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
-//! Lists the sessions that arrived from the stores of other nodes, in order. An export reads the stores of all nodes
-//! one after the other. It uses this list to find sessions that moved meanwhile. The list ends with the process.
+//! Lists the sessions that arrived from the stores of other nodes, in order. An export reads the stores of all nodes in
+//! sequence, and uses this list to find sessions that moved meanwhile. The list is not persistent.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use platform::hash::HashSet;
 
 use crate::record::Sid;
 
-/// The most sessions in the list. Older ones are only counted.
+/// The capacity of the list. Older arrivals are only counted.
 const LIMIT: usize = 1 << 18;
 
 /// A position in the list. It is invalid in another process.
@@ -29,7 +29,7 @@ pub(super) struct Arrivals {
 struct State {
     incoming: HashSet<Sid>,
     here: VecDeque<Sid>,
-    /// The number of arrivals before the first in `here`.
+    /// The number of arrivals that were evicted from the list.
     forgotten: u64,
 }
 

@@ -42,7 +42,7 @@ pub(super) struct Committer {
     pub(super) backend: Arc<dyn Backend>,
     pub(super) settings: Settings,
     pub(super) dead: Option<StoreError>,
-    /// Whether the last background work failed, which was logged.
+    /// Whether the last maintenance step failed. The failure was already logged.
     is_untidy: bool,
 }
 

@@ -15,13 +15,13 @@ use crate::op::{Op, Outcome};
 /// The first pause between attempts. It doubles up to [`MAX_PAUSE`].
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
 const MAX_PAUSE: Duration = Duration::from_secs(1);
-/// The most consecutive failures while the backend accepts other changes. After that, the commit itself must be the
+/// The limit of consecutive failures while the backend accepts other changes. Beyond it, the commit itself must be the
 /// cause.
 const MAX_FAILURES: usize = 10;
 
 impl Committer {
-    /// Makes one commit. If the backend rejects it, tries each batch separately. Of a rejected batch, only the changes
-    /// remain that add no data.
+    /// Makes one commit. If the backend rejects it, tries each batch separately. From a rejected batch, only the
+    /// changes that add no data are applied.
     pub(super) async fn apply(&mut self, batches: &[&[Op]]) -> Result<Vec<Outcome>, StoreError> {
         match (self.retry_commit(batches).await, batches) {
             (Err(StoreError::Refused(reason)), [ops]) => Ok(vec![self.apply_without_additions(ops, &reason).await?]),

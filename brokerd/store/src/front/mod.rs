@@ -31,18 +31,18 @@ use queue::{Item, Queue, Work};
 use reads::Reads;
 use watch::Watch;
 
-/// Called after a commit, or when it has failed for good. The latter means that the store failed permanently, or was
-/// closed while its server was unavailable. Runs on the committer, so it must only post a message and return.
+/// Called after a commit, or after its final failure: the store failed permanently, or was closed while its server was
+/// unavailable. Runs on the committer, so it must only post a message and return.
 pub type Done = Box<dyn FnOnce(Result<Outcome, StoreError>) + Send>;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Commit {
-    /// When it is durable. Waiting batches share a commit.
+    /// A batch is confirmed once it is durable. Waiting batches share a commit.
     #[default]
     Group,
-    /// When it is durable. Each batch is a separate commit.
+    /// A batch is confirmed once it is durable. Each batch is a separate commit.
     Every,
-    /// At once. A crash loses the batches that are still waiting.
+    /// A batch is confirmed at once. A crash loses the batches that are still queued.
     None,
 }
 
@@ -51,7 +51,7 @@ pub struct Settings {
     pub commit: Commit,
     pub max_ops: usize,
     pub max_bytes: usize,
-    /// The most changes in a commit. A larger batch is a separate commit.
+    /// The maximum number of changes in a commit. A larger batch is a separate commit.
     pub commit_ops: usize,
     pub commit_bytes: usize,
     /// After this time without an answer, callers that wait for a batch are notified. The committer continues to repeat
@@ -188,8 +188,8 @@ impl Store {
         self.queue.hurry();
     }
 
-    /// Calls `tell` once, as soon as the committer has taken work from the queue, so that there may be room. Calls it
-    /// at once if the queue is empty. Use this once for each refused batch. `tell` runs on the committer, so it must
+    /// Calls `tell` once, as soon as the committer has dequeued work, so that the queue may have capacity again. Calls
+    /// it at once if the queue is empty. Use this once for each refused batch. `tell` runs on the committer, so it must
     /// only post a message and return.
     pub fn when_taken(&self, tell: impl FnOnce() + Send + 'static) {
         self.queue.when_taken(Box::new(tell));
@@ -200,23 +200,23 @@ impl Store {
         self.when_taken(move || {
             let _ = tell.send(()); // the caller may have gone
         });
-        let _ = told.await; // an error means that the committer has ended, and takes nothing
+        let _ = told.await; // an error means that the committer has ended
     }
 
-    /// Calls `tell` when batches have waited for longer than [`Settings::timeout`], so that nobody continues to wait
+    /// Calls `tell` when batches have waited for longer than [`Settings::timeout`], so that callers can stop waiting
     /// for them. Repeats the call with every attempt or every second, until the backend answers. The batches are still
     /// applied in order. `tell` runs on the committer or another thread, so it must only post a message and return.
     pub fn when_late(&self, tell: impl Fn() + Send + Sync + 'static) {
         self.queue.when_late(Box::new(tell));
     }
 
-    /// What this store sends to the node that holds its copy, if it can have one.
+    /// The outgoing replication stream, if the backend supports replicas.
     #[must_use]
     pub fn copies(&self) -> Option<&Arc<Outgoing>> {
         self.backend.copies()
     }
 
-    /// Whether the queue is half full, so that publishers must not be read. Cheap enough for every message.
+    /// Whether the queue is half full, so that reading from publishers must pause. Cheap enough for every message.
     #[must_use]
     pub fn is_full(&self) -> bool {
         self.queue.is_half_full()
@@ -249,7 +249,7 @@ impl Store {
         answered.await.unwrap_or_else(|_| Err(closed()))
     }
 
-    /// Begins new sessions for different clients, after all earlier submissions. Returns their numbers in the same order.
+    /// Begins new sessions for different clients, after all earlier submissions. Returns their ids in the same order.
     /// An embedded store makes all claims in one commit, or none. Other work waits meanwhile, so pass about a thousand.
     ///
     /// # Errors
@@ -275,7 +275,7 @@ impl Store {
         answered.await.unwrap_or_else(|_| Err(closed()))
     }
 
-    /// Submits changes as soon as the queue has room, and waits for their answer.
+    /// Submits changes as soon as the queue has capacity, and waits for their result.
     ///
     /// # Errors
     /// The store failed, or has no space for them.

@@ -18,7 +18,7 @@ use crate::stats::Stats;
 const MAX_DELAY: Duration = Duration::from_secs(3600);
 
 pub(super) type Answer<T> = oneshot::Sender<Result<T, StoreError>>;
-/// Called once, after a refusal or at the end.
+/// Called once, when the committer dequeues work.
 pub(super) type OnTaken = Box<dyn FnOnce() + Send>;
 /// Called repeatedly while batches are late.
 type Late = Box<dyn Fn() + Send + Sync>;
@@ -69,18 +69,18 @@ struct Waiting {
     is_closed: bool,
     /// The shortest commit delay of the items since the queue was empty.
     delay: Duration,
-    /// Callers that wait for room in the queue, each with one refused item.
+    /// Callbacks of the callers that wait for queue capacity, each with one refused item.
     for_room: Vec<OnTaken>,
 }
 
 pub(super) struct Queue {
     waiting: Mutex<Waiting>,
-    /// A copy for frequent checks of whether `waiting` exceeds half of its limits.
+    /// A lock-free flag for frequent checks: whether the queue has reached half of its limits.
     is_half_full: AtomicBool,
     state: Mutex<State>,
     /// The start of the backend's current operation.
     begun: Mutex<Option<Instant>>,
-    /// The reason why a batch is being repeated. Requests fail with it at once.
+    /// The error for which a batch is being retried. Requests fail with it at once.
     trouble: Mutex<Option<StoreError>>,
     late: Mutex<Vec<Late>>,
     settings: Settings,
@@ -144,7 +144,7 @@ impl Queue {
         self.shorten(self.waiting.lock(), Duration::ZERO);
     }
 
-    /// Wakes the committer only if it must start earlier than it knows.
+    /// Shortens the commit delay. Wakes the committer only if its deadline moves forward.
     fn shorten(&self, mut waiting: MutexGuard<'_, Waiting>, delay: Duration) {
         if delay < waiting.delay && !waiting.items.is_empty() {
             waiting.delay = delay;

@@ -1,5 +1,4 @@
-//! Runs reads on a separate thread or runtime. The number of waiting reads is limited. Further callers wait until there
-//! is room.
+//! Runs reads on a separate thread or runtime. The read queue is bounded, and further callers wait for capacity.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -14,7 +13,7 @@ use crate::backend::{Backend, Delayed, Page, Retained, SessionHead, Stored};
 use crate::error::StoreError;
 use crate::record::Sid;
 
-/// The most reads in the queue of the thread.
+/// The capacity of the thread's read queue.
 const MAX_WAITING: usize = 1024;
 
 type Job = Pin<Box<dyn Future<Output = ()> + Send>>;

@@ -95,7 +95,7 @@ impl Mysql {
         })
     }
 
-    /// Reads the certificate authorities again for every connection, so that replacing them needs no restart.
+    /// Reads the CA file again for every connection, so that replacing it needs no restart.
     async fn open(&self, options: Opts) -> Result<Conn, mysql_async::Error> {
         match &self.tls {
             Tls::Verified(authorities) if options.socket().is_none() => {

@@ -68,7 +68,7 @@ pub(super) async fn connect(options: Opts, trust: Arc<ClientConfig>) -> Result<C
     tokio::try_join!(tunnel, driver).map(|((), connection)| connection)
 }
 
-/// Any process can connect to an abstract socket.
+/// Accepts only a connection from this process, because any process can connect to an abstract socket.
 async fn accept_own(listener: &UnixListener) -> io::Result<UnixStream> {
     loop {
         let (stream, _) = listener.accept().await?;

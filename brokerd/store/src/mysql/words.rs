@@ -7,10 +7,10 @@ use crate::sql::statement::{Column, Known, Statement, Table, Value};
 
 const NOW: &str = "CAST(UNIX_TIMESTAMP(NOW(3)) * 1000 AS SIGNED)";
 
-/// The most rows and bytes in a statement. A larger row gets its own statement.
+/// The row and byte limits of a statement. A larger row gets its own statement.
 const MAX_ROWS: usize = 1000;
 const MAX_BYTES: usize = 1 << 20;
-/// The most keys in a condition. With more, servers scan the whole table.
+/// The key limit of a condition. With more keys, servers scan the whole table.
 const MAX_KEYS: usize = 200;
 
 pub(super) fn of(statement: &Statement) -> Vec<String> {

@@ -1,5 +1,5 @@
-//! Runs an operator's statement in any database, for bridges. Has nothing to do with the tables of the store.
-//! No setting and no prepared statement outlives a transaction, so a pooler may switch connections between them.
+//! Runs an operator's statement in any database, for bridges, independently of the store's tables. No setting and no
+//! prepared statement outlives a transaction, so a pooler may switch connections between transactions.
 
 use std::sync::OnceLock;
 
@@ -26,7 +26,7 @@ pub struct Insertion {
     statement: String,
     /// The type of `$1`, once [`Insertion::check`] has asked for it.
     parameter: OnceLock<Type>,
-    /// Reads and writes for the connection. It ends with this value, even if the server is silent.
+    /// The connection's I/O task. Dropping it ends the task, even if the server is silent.
     _driver: JoinSet<()>,
 }
 
@@ -61,7 +61,7 @@ impl Insertion {
         }
         let (client, connection) = config.connect_raw(stream, NoTls).await?;
         let mut driver = JoinSet::new();
-        driver.spawn(async move { drop(connection.await) }); // the statement reports its end
+        driver.spawn(async move { drop(connection.await) }); // the statement reports a closed connection
         Ok(Self { client, statement: statement.to_owned(), parameter: OnceLock::new(), _driver: driver })
     }
 

@@ -13,7 +13,7 @@ use super::words::{self, Parameter, Words};
 use crate::sql::server::{Fault, Link};
 use crate::sql::statement::{Reply, Row, Statement, Value};
 
-/// The most prepared statements of a connection, which exceeds the number of different texts.
+/// The limit of prepared statements per connection. It exceeds the number of different statement texts.
 const MAX_PREPARED: usize = 256;
 
 pub(crate) struct PostgresLink {
@@ -108,7 +108,7 @@ fn row(row: &tokio_postgres::Row) -> Result<Row, Error> {
 const OF_THE_DATA: [&str; 3] = ["22", "23", "54"];
 
 /// Classes that need a change of the configuration: missing features, a pooler in the wrong mode, the user, the
-/// database, the schema, or the rights. A starting node fails with them, but a running one tries again.
+/// database, the schema, or the permissions. A starting node fails with them, but a running node retries.
 const OF_THE_SETTINGS: [&str; 6] = ["0A", "26", "28", "3D", "3F", "42"];
 
 /// Unknown codes are temporary, because poolers have their own and reuse others.

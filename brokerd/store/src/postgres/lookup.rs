@@ -41,7 +41,7 @@ struct Open {
     peer: Address,
     meter: Meter,
     is_waiting: bool,
-    /// Reads and writes for the connection. It ends with this value, even if the server is silent.
+    /// The connection's I/O task. Dropping it ends the task, even if the server is silent.
     _driver: JoinSet<()>,
 }
 
@@ -79,7 +79,7 @@ impl Connect for Server {
         let unreachable = |error| LookupError::Connection(format!("error connecting to server: {error}"));
         let (stream, peer) = self.address.connect().await.map_err(unreachable)?;
         let (meter, tls) = (Meter::default(), self.postgres.tls.as_ref().map(|tls| tls.handshake(&self.address.host)));
-        // A query reports the end of its connection.
+        // A query reports a closed connection, so the task ignores errors.
         let client = if let Some(tls) = &tls {
             let (client, connection) = config.connect_raw(meter.wrap(stream), tls.clone()).await?;
             driver.spawn(async move { drop(connection.await) });
@@ -187,7 +187,7 @@ impl From<Error> for LookupError {
     }
 }
 
-/// The server converts it to the type that the query needs, such as `inet` or `uuid`.
+/// A parameter in text format. The server converts it to the type that the query needs, such as `inet` or `uuid`.
 #[derive(Debug)]
 struct Text<'a>(Option<&'a str>);
 

@@ -12,8 +12,8 @@ use crate::format;
 use crate::op::{Body, Entry, Op};
 use crate::record::Sid;
 
-/// The most changes in a call, because the server does nothing else meanwhile. An indivisible part may have more, and
-/// is then a separate call.
+/// The limit of changes in a call, because the server does nothing else meanwhile. An indivisible part may have more,
+/// and is then a separate call.
 const MAX_OPS: usize = 512;
 /// Larger batches are always divided. The server accepts about a million arguments, and a change takes three.
 const MAX_WHOLE: usize = 250_000;

@@ -18,7 +18,7 @@ use crate::record::UnixMillis;
 const SWEEP: usize = 500;
 /// Sessions that one round trip fences.
 const FENCE: usize = 500;
-/// The most sessions and entries that one call checks.
+/// Sessions and entries that one call checks.
 const EXPIRE: usize = 500;
 
 impl Server {

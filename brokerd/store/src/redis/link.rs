@@ -27,7 +27,7 @@ use crate::stream::{self, Stream};
 
 const WRITE_BUFFER: usize = 64 << 10;
 
-/// Reads and writes for a connection. It ends with this value, even if the server is silent.
+/// The connection's I/O task. Dropping it ends the task, even if the server is silent.
 pub(super) type Driver = Arc<JoinSet<()>>;
 
 pub(super) struct Link {
@@ -56,7 +56,7 @@ pub(super) struct Open {
     _driver: Driver,
     /// The digests of the scripts, in the order of [`Script::ALL`].
     digests: Arc<[String]>,
-    /// Starts at 1.
+    /// Counts the connections of a link, starting at 1.
     pub(super) number: u64,
     /// Identifies the server process, which changes with a restart.
     pub(super) server: Arc<str>,
@@ -137,7 +137,7 @@ impl Link {
         Ok(fresh)
     }
 
-    /// Opens a connection that knows nothing of the store.
+    /// Opens and authenticates a connection, without loading the store's scripts.
     pub(super) async fn log_in(&self, meter: Option<&Meter>) -> RedisResult<(MultiplexedConnection, Driver)> {
         let config = AsyncConnectionConfig::new()
             .set_response_timeout(Some(self.timeout))

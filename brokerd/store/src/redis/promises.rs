@@ -30,7 +30,7 @@ pub(super) async fn unsafe_settings(link: &Link, open: &Open) -> Result<Vec<Stri
     let info: String = link.one(open, redis::cmd("INFO")).await?;
     let mut command = redis::cmd("CONFIG");
     command.arg("GET").arg(FSYNC).arg(NOT_ON_REWRITE);
-    // The user may lack the right to read the configuration.
+    // The user may lack the permission to read the configuration.
     let settings: Option<Settings> = link.one(open, command).await.ok();
     Ok(lacks(&info, settings.as_ref()))
 }

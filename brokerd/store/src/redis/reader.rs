@@ -1,5 +1,5 @@
-//! Reads from the current primary only. Another server may have old data. A result never lacks data that the next
-//! primary has.
+//! Reads only from the current primary, because another server may have stale data. A result never lacks data that the
+//! next primary has.
 
 use redis::{Cmd, FromRedisValue, Pipeline, Value};
 

@@ -35,8 +35,8 @@ impl Script {
         Self::Rights,
     ];
 
-    /// The commands that the scripts call. A user who may run scripts may lack the right to some commands. The script
-    /// would then fail halfway.
+    /// The commands that the scripts call. A user who may run scripts may lack the permission for some of them. The
+    /// script would then fail halfway.
     pub(super) fn called() -> BTreeSet<String> {
         let sources = Self::ALL.map(Self::source);
         let calls = sources.iter().flat_map(|source| source.split("call('").skip(1));

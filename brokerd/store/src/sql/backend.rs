@@ -12,7 +12,7 @@ use crate::op::{Op, Outcome};
 use crate::record::{Sid, UnixMillis};
 use crate::stats::BackendStats;
 
-/// All calls can be repeated safely: see [`twice`].
+/// All calls can be repeated safely: see [`retry_once`].
 #[async_trait]
 impl<S: Server> Backend for Sql<S> {
     fn caps(&self) -> Caps {

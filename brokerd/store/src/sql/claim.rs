@@ -22,7 +22,7 @@ const RECORD: &str = "SELECT sid, body FROM brokerd_record WHERE sid = ?";
 
 const FENCE: &str = "UPDATE brokerd_session SET epoch = epoch + 1 WHERE node = ?";
 
-/// Other nodes may create the same session meanwhile. Each attempt needs a higher epoch, so this ends.
+/// Other nodes may create the same session concurrently. Each competing claim needs a higher epoch, so retries end.
 const ATTEMPTS: usize = 8;
 
 impl<S: Server> Sql<S> {

@@ -1,6 +1,6 @@
-//! The connections: one for changes and a few for reads. They open when needed, and again after a loss. Every request
-//! has a time limit. A connection within a transaction is never reused. Reads use only the server that accepts the
-//! changes.
+//! The connection pool: one connection for changes and a few for reads. They open on demand, and reopen after a loss.
+//! Every request has a timeout. A connection within a transaction is never reused. Reads use only the server that
+//! accepts the changes.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ pub(super) struct ConnectionPool<S: Server> {
     writer: tokio::sync::Mutex<Option<Known<S::Link>>>,
     idle: Mutex<Vec<Known<S::Link>>>,
     readers: Semaphore,
-    /// The server of the connection for changes, because another one may lack data. `None` if a later connection led to
+    /// The server of the connection for changes. Other servers may lack data. `None` if a later connection led to
     /// another server.
     primary: Mutex<Option<Value>>,
 }
@@ -28,7 +28,7 @@ struct Known<L> {
     server: Value,
 }
 
-/// A borrowed connection. If it is dropped without [`PooledConnection::done`], the connection closes, which ends its
+/// A borrowed connection. If it is dropped without [`PooledConnection::release`], the connection closes, which ends its
 /// transaction.
 #[derive(Debug)]
 pub(super) struct PooledConnection<'a, S: Server> {
@@ -109,7 +109,7 @@ impl<S: Server> ConnectionPool<S> {
     }
 }
 
-/// Describes the rows of [`Server::LACKS`].
+/// Turns the rows of [`Server::UNSAFE_SETTINGS`] into warnings.
 fn lacks(replies: &[Reply]) -> Vec<String> {
     let settings = replies.iter().flat_map(|reply| &reply.rows).filter_map(|row| row.text(0));
     settings
@@ -126,7 +126,7 @@ async fn read<S: Server>(link: &mut S::Link, statements: &[Statement]) -> Result
     Ok(replies)
 }
 
-/// The identity of the server in the answer to [`Server::WHO`], if it accepts changes.
+/// The identity of the server in the reply to [`Server::IDENTIFY`], if it accepts changes.
 pub(super) fn primary(asked: &[Reply]) -> Result<Value, Fault> {
     let row = asked.first().and_then(|reply| reply.rows.first());
     match row {

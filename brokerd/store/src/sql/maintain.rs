@@ -69,7 +69,7 @@ impl<S: Server> Sql<S> {
         Ok(())
     }
 
-    /// Checks some messages. Returns whether this completed a round.
+    /// Sweeps one page of messages. Returns whether this completed a full pass.
     async fn sweep_piece(&self) -> Result<bool, Fault> {
         let after = self.rounds.lock().after.clone();
         let mut connection = self.pool.writer().await;

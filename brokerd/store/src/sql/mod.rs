@@ -37,11 +37,11 @@ pub(crate) struct Sql<S: Server> {
     pool: ConnectionPool<S>,
     /// The node that makes the changes. Set by `fence`.
     node: OnceLock<Box<str>>,
-    /// A negative number for a row of this process. It differs from those of sessions and other nodes.
+    /// A negative `sid` for the probe row of this process. It differs from those of sessions and other nodes.
     own_row: i64,
     /// Whether the result of the last change is unknown.
     is_unanswered: AtomicBool,
-    /// The server whose session numbers were raised, so that none is used twice.
+    /// The server whose session id sequence was raised, so that no id is used twice.
     raised: Mutex<Option<Value>>,
     /// The minimum age of unused messages before their removal.
     age: Duration,

@@ -222,7 +222,8 @@ pub(super) fn hash(text: &str) -> [u8; 32] {
     key
 }
 
-/// The number of zero bytes in the keys of names that begin with `+`. Nobody can find a topic with such a hash.
+/// The number of leading zero bytes in the keys of names that begin with `+`. Finding a topic with such a hash is
+/// infeasible.
 const FIRST: usize = 16;
 
 /// The key of a retained message. Names that begin with `+`, which no topic does, sort first, and `+` itself before

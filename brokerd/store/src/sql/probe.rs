@@ -8,7 +8,7 @@ use super::lanes::primary;
 use super::server::{Fault, Server};
 use super::statement::{Statement, Value};
 
-/// These insert and delete a row of this process in one transaction.
+/// The statements that insert and delete the probe row of this process, in one transaction.
 const COMES: &str = "INSERT INTO brokerd_garbage (sid) VALUES (?)";
 const GOES: &str = "DELETE FROM brokerd_garbage WHERE sid = ?";
 
@@ -52,13 +52,14 @@ impl<S: Server> Sql<S> {
         Ok(())
     }
 
-    /// The first statements of a transaction that creates sessions, if it is the first one at this server.
+    /// The statements that raise the session id sequence, unless that was done at this server. They precede new
+    /// sessions.
     pub(super) fn raise(&self, server: Option<&Value>) -> impl Iterator<Item = Statement> {
         let is_raised = self.raised.lock().as_ref() == server;
         S::RAISE.iter().filter(move |_| !is_raised).map(|text| Statement::Text(text, Vec::new()))
     }
 
-    /// Records that such a transaction was committed.
+    /// Records that the sequence was raised at this server.
     pub(super) fn note_raise(&self, server: Option<&Value>) {
         let mut raised = self.raised.lock();
         if raised.as_ref() != server {

@@ -49,8 +49,8 @@ pub(crate) trait Server: std::fmt::Debug + Send + Sync + 'static {
     const NAME: &'static str;
     /// Returns the identity of the server, and whether it accepts changes (1) or not (0).
     const WHO: &'static str;
-    /// Raises the next session number above the clock in microseconds, within a transaction. A new primary may not know
-    /// the last numbers.
+    /// Raises the next session id above the clock in microseconds, within a transaction. A new primary may not know the
+    /// last ids.
     const RAISE: &'static [&'static str];
     /// Returns a row for each setting that may cause the loss of acknowledged changes.
     const LACKS: &'static str;

@@ -1,11 +1,11 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// The encryption of connections, and the authorities for the server's certificate.
+/// The encryption of connections, and the CAs for the server's certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Tls {
     Off,
-    /// Encrypted. The server's certificate must contain its name and come from one of these authorities (a PEM file).
+    /// Encrypted. The server's certificate must contain its name, and be issued by a CA in this PEM file.
     Verified(PathBuf),
 }
 

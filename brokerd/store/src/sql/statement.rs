@@ -56,9 +56,8 @@ impl Column {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Known {
     Stays,
-    /// The new row replaces it.
     Goes,
-    /// The new row replaces it, unless the new `stamp` is older.
+    /// The new row replaces the old one, unless the new `stamp` is older.
     GoesUnlessLater,
 }
 
@@ -71,10 +70,10 @@ pub(crate) enum Statement {
     Commit,
     Rollback,
     Text(&'static str, Vec<Value>),
-    /// Reads number, epoch and node of sessions. Locks them against claims until the end of the transaction.
+    /// Reads id, epoch and node of sessions. Locks them against claims until the end of the transaction.
     Owners(Vec<i64>),
-    /// Reads number, epoch, node and key of the sessions of these clients. Locks them against writes and claims until
-    /// the end of the transaction.
+    /// Reads id, epoch, node and key of the sessions of these clients. Locks them against writes and claims until the
+    /// end of the transaction.
     Clients(Column),
     /// Renews messages that are older than this number of milliseconds.
     Touch(Column, i64),
@@ -98,7 +97,7 @@ impl Row {
     pub(crate) fn maybe_int(&self, at: usize) -> Option<u64> {
         match self.0.get(at)? {
             Value::Int(value) => u64::try_from(*value).ok(),
-            Value::Bytes(digits) => std::str::from_utf8(digits).ok()?.parse().ok(), // one server sends numbers as text
+            Value::Bytes(digits) => std::str::from_utf8(digits).ok()?.parse().ok(), // MySQL sends numbers as text
             Value::Null => None,
         }
     }

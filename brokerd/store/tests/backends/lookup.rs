@@ -1,4 +1,4 @@
-//! The queries of operators: TLS, large answers, values that no row can have, and failed connections.
+//! Tests operator queries: TLS, large responses, values of the wrong type, and failed connections.
 
 use std::time::Duration;
 

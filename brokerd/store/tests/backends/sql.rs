@@ -141,7 +141,7 @@ fn pause() {
     std::thread::sleep(Duration::from_millis(5));
 }
 
-/// The certificate contains the server's name, but comes from another authority.
+/// The untrusted certificate contains the server's name, but comes from another CA.
 pub(crate) fn only_the_right_certificate_is_believed(kind: Kind) {
     let own = rcgen::generate_simple_self_signed(vec!["127.0.0.1".into()]).unwrap();
     let other = rcgen::generate_simple_self_signed(vec!["127.0.0.1".into()]).unwrap();

@@ -87,7 +87,7 @@ impl List {
         self.serials.contains(without_padding(serial))
     }
 
-    /// Whether `other` is no longer needed beside this list. Only a newer list may take a revocation back.
+    /// Whether this list makes `other` unnecessary. Only a newer list may withdraw a revocation.
     pub(super) fn replaces(&self, other: &Self) -> bool {
         // Number and date disagree after the restore of a CA, so a newer list needs both.
         let (is_higher, is_later) =
@@ -102,7 +102,7 @@ impl List {
         other.covers(self) && self.order(other).is_lt() && self.this_update <= other.this_update
     }
 
-    /// Whether this list is about all certificates that `other` is about.
+    /// Whether the scope of this list includes the scope of `other`.
     pub(super) fn covers(&self, other: &Self) -> bool {
         self.ca == other.ca && (self.scope.is_none() || self.scope == other.scope)
     }

@@ -23,7 +23,7 @@ use crate::{Others, read};
 /// Enough for about a million entries.
 const MAX_FILE_SIZE: u64 = 64 << 20;
 
-/// Why a file of revocation lists is unusable. The message follows the file name in a sentence.
+/// Why a CRL file is unusable. The caller puts the file name before the message.
 #[derive(Debug, thiserror::Error)]
 pub enum CrlError {
     #[error("{0}")]
@@ -67,8 +67,8 @@ impl Ca {
 /// The lists in force. The default revokes nothing.
 #[derive(Default)]
 pub struct Revocations {
-    /// By the name of their CA. The list of a CA that is no longer trusted stays: the CA may return, or its clients may
-    /// send it as an intermediate CA.
+    /// The lists by CA name. The list of a CA that is no longer trusted stays: the CA may be trusted again, or its
+    /// clients may send it as an intermediate CA.
     lists: BTreeMap<CanonicalName, Vec<Arc<List>>>,
     trusted: BTreeSet<Ca>,
     /// The public keys of the trusted root CAs.
@@ -122,8 +122,8 @@ impl Revocations {
         Self::read_usable(path, &trusted.iter().cloned().chain(saved).collect::<Vec<_>>())
     }
 
-    /// Takes the lists of `file`, and keeps each list that `file` does not replace. If one is kept, also returns the
-    /// reason, which follows the file name in a sentence.
+    /// Takes the lists of `file`, and keeps each old list that `file` does not replace. If an old list is kept, also
+    /// returns a warning, to be prefixed with the file name.
     #[must_use]
     pub fn updated(&self, file: &Self, trusted: &[CertificateDer<'_>]) -> (Self, Option<String>) {
         let is_kept = |old: &&Arc<List>| !file.named(&old.ca.name).any(|new| new.replaces(old));
@@ -151,7 +151,7 @@ impl Revocations {
         }
         let intermediates = valid.iter().filter(|ca| ca.issuer != ca.subject && all.has_list_of(ca.der));
         all.intermediates = intermediates.filter_map(|ca| Some((Ca::of(ca)?, ca.der.to_vec().into()))).collect();
-        // Each round finds the CAs below those of the round before.
+        // Each iteration finds the CAs issued by those that the previous iteration found revoked.
         loop {
             let revoked: Vec<_> = valid.extract_if(.., |ca| !all.is_root(ca) && all.has(ca)).collect();
             if revoked.is_empty() {

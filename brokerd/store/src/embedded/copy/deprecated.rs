@@ -60,7 +60,7 @@ impl Outgoing {
 
 impl<E: Engine> Embedded<E> {
     pub(in crate::embedded) fn refill_rows(&self, page: &[u8], is_last: bool) -> Result<(), StoreError> {
-        // Until the last page, the background count would take the new rows for orphans, and delete them.
+        // Until the last page, background reference counting would mistake the new rows for orphans and delete them.
         self.live.lock().counted = Counted::All;
         rows::take(&self.engine, page, false)?;
         if is_last {

@@ -1,4 +1,4 @@
-//! What happens to a replica that is incomplete, sealed or out of reach.
+//! Tests replicas that are incomplete, sealed or unreachable.
 #![allow(clippy::unwrap_used)]
 
 use std::sync::Arc;
@@ -19,7 +19,7 @@ fn rows_that_were_read_for_an_earlier_copy_are_not_in_the_next() {
     assert!(copies.cursor().is_some_and(|cursor| cursor.table == 0 && cursor.after.is_none()));
 }
 
-/// A reply must not rely on them: the holder writes a commit only when it has all of it.
+/// The replica writes a commit only when all its chunks have arrived, so no reply may rely on a partial commit.
 #[test]
 fn a_part_of_a_commit_does_not_count_as_held() {
     let held = empty();

@@ -26,38 +26,38 @@ use crate::record::Sid;
 
 const FETCH_LIMIT: usize = 1000;
 
-/// The answer to a piece.
+/// The replica's response to a chunk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Taken {
     /// Everything up to this position is in the replica.
     UpTo(u64),
-    /// A piece before this one is missing, or the replica is sealed: the sender has to begin a new one.
+    /// An earlier chunk is missing, or the replica is sealed. The sender must start a new replica.
     Missing,
 }
 
-/// A replica of the sessions, queues, delayed messages and notes of one other node. All calls but [`Held::commits`] and
-/// [`Held::moved`] may block, and fail if the disk does.
+/// A replica of the sessions, queues, delayed messages and notes of one other node. All calls but [`Self::commits`] and
+/// [`Self::moved`] may block, and fail if the disk fails.
 #[allow(clippy::missing_errors_doc)]
 pub trait Held: std::fmt::Debug + Send + Sync {
-    /// Takes the next piece of the stream. The sender's calendar is `ahead` milliseconds ahead of this node's.
+    /// Applies the next chunk of the stream. The sender's wall clock is `ahead` milliseconds ahead of this node's.
     fn take(&self, piece: &Piece, ahead: i64) -> Result<Taken, StoreError>;
     /// The number of the last commit. `None` until the replica is complete.
     fn commits(&self) -> Option<u64>;
-    /// Takes no further piece. Returns the last `ahead`.
+    /// Refuses all further chunks. Returns the last clock offset (`ahead`).
     fn seal(&self) -> Result<i64, StoreError>;
     /// Sessions after `after`, with their queues.
     fn sessions(&self, after: Option<Sid>, limit: usize) -> Result<Page<SessionHead, Sid>, StoreError>;
-    /// The subscriptions of `limit` sessions after `after`. Its time does not depend on the queues.
+    /// The subscriptions of `limit` sessions after `after`. The cost does not depend on the queue lengths.
     fn subscriptions(&self, after: Option<Sid>, limit: usize) -> Result<Page<Granted, Sid>, StoreError> {
         let Page { items, next } = self.sessions(after, limit)?;
         let records = items.into_iter().filter_map(|head| head.record);
         Ok(Page { items: records.flat_map(|record| record.subscriptions).collect(), next })
     }
-    /// Queued messages after the number `after`.
+    /// Queued messages after the sequence number `after`.
     fn fetch(&self, sid: Sid, after: u64, limit: usize, max_bytes: usize) -> Result<Vec<Stored>, StoreError>;
     fn delayed(&self, after: Option<MessageId>, limit: usize) -> Result<Page<Delayed, MessageId>, StoreError>;
     fn notes(&self) -> Result<Vec<Note>, StoreError>;
-    /// About `max_bytes` of the shared messages to which [`Held::entries`] refers. Empty at the end.
+    /// About `max_bytes` of the shared messages to which [`Self::entries`] refers. Empty at the end.
     fn bodies(
         &self,
         _after: Option<MessageId>,
@@ -78,30 +78,30 @@ pub trait Held: std::fmt::Debug + Send + Sync {
         }
         Ok(Vec::new())
     }
-    /// Whether its disk lacks the space for a second copy.
+    /// Whether the disk lacks the space for a second copy of the replica.
     fn is_short_of_space(&self) -> bool {
         false
     }
-    /// Lets a sealed replica give up messages that the importer has stored durably. All else stays.
+    /// Lets a sealed replica delete the messages that the importer has stored durably. All other data stays.
     fn release(&self, _moved: Moved) -> Result<(), StoreError> {
         Ok(())
     }
-    /// The messages that it has given up. Sessions and queues are read without them.
+    /// The messages that the replica has released. Reads of sessions and queues omit them.
     fn moved(&self) -> Option<Moved> {
         None
     }
-    /// Sets the number of commits to 0, because the importer has lost these messages.
+    /// Resets the commit count to 0, because the importer has lost the released messages.
     fn set_stale(&self) -> Result<(), StoreError> {
         Ok(())
     }
-    /// The rows of a table after a key, for [`crate::Store::refill`], and where to read on. The first table is 0.
+    /// The rows of a table after a key, for [`crate::Store::refill`], and the next position. The first table is 0.
     #[deprecated(note = "use `sessions`, `fetch`, `delayed` and `notes`")]
     fn rows(&self, _table: usize, _after: Option<&[u8]>) -> Result<(Vec<u8>, Next), StoreError> {
         Err(StoreError::Down("only the replicas of `DiskReplicas` have rows".into()))
     }
 }
 
-/// The place of a node's replicas. All calls may block.
+/// The storage for a node's replicas. All calls may block.
 #[allow(clippy::missing_errors_doc)]
 pub trait Replicas: Send + Sync {
     fn names(&self) -> Vec<String>;
@@ -115,7 +115,7 @@ pub trait Replicas: Send + Sync {
 #[derive(Debug)]
 pub struct DiskReplicas {
     pub settings: DiskSettings,
-    /// Whether each piece is synced.
+    /// Whether each chunk is synced.
     pub is_durable: bool,
 }
 
@@ -145,7 +145,7 @@ fn remove(directory: &Path) -> Result<(), StoreError> {
     }
 }
 
-/// Stands for the number of commits of an incomplete replica.
+/// The commit count of an incomplete replica.
 const INCOMPLETE: u64 = u64::MAX;
 
 #[derive(Debug)]
@@ -161,9 +161,9 @@ pub(in crate::embedded) struct Tables<E> {
 #[derive(Debug, Default)]
 struct Stream {
     at: u64,
-    /// How far its rows are written. The sender's acknowledgements rely on this position.
+    /// The position up to which rows are written. The sender's acknowledgements rely on it.
     written: u64,
-    /// Rows whose last piece has not come.
+    /// The rows of a commit whose last chunk has not arrived.
     rows: Vec<u8>,
     is_sealed: bool,
 }
@@ -189,7 +189,7 @@ impl<E: Engine> Tables<E> {
         Ok(tables)
     }
 
-    /// The rows up to this entry may be gone, or may be deleted ones that have returned.
+    /// Rows up to this entry are invalid: they may be gone, or deleted rows may have reappeared.
     fn last_moved(&self) -> (Sid, u64) {
         self.moved().unwrap_or_default().entry
     }
@@ -220,7 +220,7 @@ impl<E: Engine> Held for Tables<E> {
                 if is_complete {
                     rows::write(&mut rows, Table::Sessions, &[COMPLETE], Some(&ahead.to_be_bytes()));
                 }
-                // Later pieces must not follow a gap.
+                // After a failed write, later chunks would follow a gap, so the replica is sealed.
                 rows::take(&self.store.engine, &rows, self.is_durable && is_complete)
                     .inspect_err(|_| stream.is_sealed = true)?;
                 stream.written = stream.at;

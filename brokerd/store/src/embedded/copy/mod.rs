@@ -1,5 +1,5 @@
-//! Copies of a node's sessions on another node. The owner sends every changed row, and the holder writes it into a store of its
-//! own. Knows neither the network nor the nodes.
+//! Replicates a node's sessions to another node. The owner sends every changed row, and the replica node writes it into
+//! a separate store. This module has no network or membership logic.
 
 mod deprecated;
 #[cfg(test)]

@@ -15,13 +15,13 @@ use crate::format::{self, DecodeError, Reader};
 use crate::op::Entry;
 use crate::record::Sid;
 
-/// The messages of a replica that only the store of its importer has.
+/// The messages that were moved from a replica into the importer's store, and now exist only there.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Moved {
     /// The last shared message.
     pub body: Option<MessageId>,
-    /// The session and the number of the last queue entry.
+    /// The session and the sequence number of the last moved queue entry.
     pub entry: (Sid, u64),
     /// The last session in the importer's store that has such messages.
     pub target: Sid,
@@ -44,7 +44,7 @@ impl Moved {
     }
 }
 
-/// Stands for the work that a row causes apart from its bytes. It limits the rows of a page.
+/// The cost of a row in addition to its bytes. It limits the number of rows in a page.
 const ROW_BYTES: usize = 256;
 
 impl<E: Engine> Embedded<E> {

@@ -1,4 +1,4 @@
-//! What a node still has to send to the holder of its copy, and the replies that wait for the holder. Sends nothing itself.
+//! The send buffer for the replica node, and the replies that wait for that node. This module does no I/O.
 
 use std::collections::VecDeque;
 use std::sync::OnceLock;
@@ -9,40 +9,39 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-/// The most bytes of one piece.
 const PIECE: usize = 1 << 20;
-/// The committer pauses while more bytes than this wait.
+/// The committer pauses while more bytes than this are buffered.
 const LIMIT: usize = 8 << 20;
-/// Rows for a new copy are read while fewer bytes than this wait.
+/// Rows for a new replica are read while fewer bytes than this are buffered.
 const AHEAD: usize = 1 << 20;
 
-/// Learns whether the change may be acknowledged.
+/// A callback whose argument says whether the change may be acknowledged.
 type Reply = Box<dyn FnOnce(bool) + Send>;
 
-/// How far the copy is.
+/// The state of the replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Progress {
-    /// No node holds one.
+    /// There is no replica.
     None,
-    /// A holder is being sent everything.
+    /// The initial sync is running.
     Begun,
-    /// Every reply waits until the holder has the change.
+    /// The replica is complete. Every reply waits until the replica has the change.
     Whole,
 }
 
 /// A part of the stream of rows.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Piece {
-    /// Where it begins in the stream.
+    /// The offset in the stream.
     pub at: u64,
     pub rows: Bytes,
-    /// Whether the rows up to its end belong together: the holder writes them in one commit.
+    /// Whether this chunk ends a group of rows that the replica writes in one commit.
     pub ends: bool,
-    /// Whether the copy is complete with it.
+    /// Whether this chunk completes the initial sync.
     pub is_whole: bool,
 }
 
-/// The place from which to read more rows for a new copy.
+/// The position from which the initial sync reads more rows.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Cursor {
     copy: u64,
@@ -50,7 +49,7 @@ pub(super) struct Cursor {
     pub(super) after: Option<Vec<u8>>,
 }
 
-/// The table and the key after which to read on. `None` is the end.
+/// The table and the key after which reading continues. `None` is the end.
 pub type Next = Option<(usize, Option<Vec<u8>>)>;
 
 enum Phase {
@@ -61,27 +60,27 @@ enum Phase {
 
 struct State {
     phase: Phase,
-    /// Counts the copies that were begun.
+    /// Counts the initial syncs that were started.
     copy: u64,
-    /// Rows of whole commits.
+    /// The buffered rows of complete commits.
     rows: Vec<u8>,
-    /// The rest of the rows that are being sent in pieces, and whether the copy is complete with them.
+    /// The unsent rest of the rows that are being split into chunks, and whether they complete the initial sync.
     cut: (Bytes, bool),
     has_said_whole: bool,
-    /// Whether the holder has the complete copy.
+    /// Whether the replica node has acknowledged the whole initial sync.
     is_held: bool,
     /// Positions in the stream.
     written: u64,
     taken: u64,
     acked: u64,
-    /// Replies, and the position that the holder must have before each.
+    /// Pending replies, each with the position that the replica must acknowledge first.
     waiting: VecDeque<(u64, Reply)>,
 }
 
-/// The sender's side of a copy.
+/// The sender's side of replication.
 pub struct Outgoing {
     state: Mutex<State>,
-    /// Taken before `state`. Keeps replies in the order of their commits.
+    /// Locked before `state`. Keeps replies in the order of their commits.
     replying: Mutex<()>,
     is_on: AtomicBool,
     /// See [`Outgoing::suspend`].
@@ -93,7 +92,7 @@ pub struct Outgoing {
     why_missing: Mutex<String>,
     changed: Notify,
     has_room: Notify,
-    /// Wakes the committer, which reads the rows for a new copy.
+    /// Wakes the committer, which reads the rows for the initial sync.
     wake: OnceLock<Box<dyn Fn() + Send + Sync>>,
 }
 
@@ -122,19 +121,19 @@ impl Default for Outgoing {
 }
 
 impl Outgoing {
-    /// Begins a new copy, of everything. Replies that wait for an earlier copy are released.
+    /// Starts the initial sync of a new replica. Releases the replies that wait for the previous replica.
     pub fn start(&self) {
         self.reset(true);
         self.wake();
     }
 
-    /// No node holds a copy any more: nobody waits for one.
+    /// Stops replication, and releases all waiting replies.
     pub fn stop(&self) {
         self.reset(false);
     }
 
-    /// While a node has no majority, nobody waits for its replica: changes that the replica needs are answered with an
-    /// error. They are still applied and sent.
+    /// Suspends waiting for the replica while the node has no quorum. Changes that need the replica then get an error,
+    /// but are still applied and sent.
     pub fn suspend(&self, is_suspended: bool) {
         let _replying = self.replying.lock();
         self.is_suspended.store(is_suspended, Relaxed);
@@ -142,12 +141,12 @@ impl Outgoing {
         waiting.into_iter().for_each(|(_, reply)| reply(false));
     }
 
-    /// Numbers the durable commits from now on. A store without replicas saves this row.
+    /// Starts to count durable commits. A store without replicas skips this, and saves a row per commit.
     pub fn count_commits(&self) {
         self.is_counting.store(true, Relaxed);
     }
 
-    /// Notes whether the view of the cluster names the replica. Only then does a failover use it.
+    /// Records whether the cluster view lists the replica. A failover uses only a listed replica.
     pub fn set_named(&self, is_named: bool) {
         self.is_named.store(is_named, Relaxed);
     }
@@ -194,13 +193,13 @@ impl Outgoing {
         }
     }
 
-    /// Whether the holder has confirmed a part of this copy. A node that takes no copies never does.
+    /// Whether the replica node has acknowledged any data. A node that accepts no replicas never does.
     #[must_use]
     pub fn is_accepted(&self) -> bool {
         self.state.lock().acked > 0
     }
 
-    /// Notes for operators why no node has a whole copy. Empty if one has, or if none is due.
+    /// Records for operators why no complete replica exists. Empty if one exists, or if none is required.
     pub fn explain(&self, why: String) {
         *self.why_missing.lock() = why;
     }
@@ -210,7 +209,7 @@ impl Outgoing {
         self.why_missing.lock().clone()
     }
 
-    /// Waits for the next piece. For one caller at a time.
+    /// Waits for the next chunk. Only one caller may wait at a time.
     pub async fn next(&self) -> Piece {
         loop {
             let (piece, has_room) = {
@@ -230,7 +229,7 @@ impl Outgoing {
         }
     }
 
-    /// The holder has everything up to this position. Returns how many replies waited for that.
+    /// Records that the replica has everything up to this position. Returns the number of released replies.
     pub fn acked(&self, up_to: u64) -> usize {
         let _replying = self.replying.lock();
         let mut ready = Vec::new();
@@ -248,7 +247,7 @@ impl Outgoing {
         count
     }
 
-    /// Replies once the holder has everything that was committed so far, or at once without a whole copy.
+    /// Replies once the replica has everything committed so far, or at once if there is no complete replica.
     pub(crate) fn when_copied(&self, reply: Reply, is_local: impl FnOnce() -> bool) {
         let _replying = self.replying.lock();
         if self.is_suspended.load(Relaxed) {
@@ -264,8 +263,8 @@ impl Outgoing {
         reply(true);
     }
 
-    /// Waits while too much waits for the holder. The committer calls it: a slow holder slows publishers, as a slow disk does.
-    /// The holder writes on a thread of its own, so two nodes never wait for each other.
+    /// Waits while the buffer is over its limit. The committer calls this, so a slow replica slows publishers like a
+    /// slow disk. The replica node writes on a separate thread, so two nodes never wait for each other.
     pub(crate) async fn room(&self) {
         while self.state.lock().bytes() > LIMIT {
             self.has_room.notified().await;
@@ -292,7 +291,7 @@ impl Outgoing {
         self.changed.notify_one();
     }
 
-    /// Where to read on, if a new copy lacks rows and there is room for more.
+    /// The next read position, if an initial sync is running and the buffer has capacity.
     pub(super) fn cursor(&self) -> Option<Cursor> {
         let state = self.state.lock();
         match &state.phase {
@@ -301,11 +300,11 @@ impl Outgoing {
         }
     }
 
-    /// Adds rows that were read from `cursor` on, and moves it. `None` is the end: the copy is complete.
+    /// Adds the rows read at `cursor`, and advances it to `next`. `None` ends the initial sync.
     pub(super) fn read(&self, cursor: &Cursor, rows: &[u8], next: Next) {
         let mut state = self.state.lock();
         if state.copy != cursor.copy {
-            return; // another copy was begun meanwhile
+            return; // another sync was started meanwhile
         }
         state.write(rows);
         state.phase = match next {

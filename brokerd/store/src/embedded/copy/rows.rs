@@ -1,4 +1,4 @@
-//! Rows as one node sends them to another.
+//! The wire format of replicated rows.
 
 use std::ops::{Bound, ControlFlow};
 
@@ -8,10 +8,10 @@ use crate::embedded::keys::{BATCH, MAX_LENGTH, TABLES, Table};
 use crate::error::StoreError;
 use crate::format::{DecodeError, Reader};
 
-/// The bytes that are read at a time. No commit happens meanwhile.
+/// The bytes read at a time. Commits wait during the read.
 const PAGE: usize = 256 << 10;
 
-/// Stands for the length of the value if the row was removed.
+/// The value length that marks a removed row.
 const REMOVED: u32 = u32::MAX;
 
 pub(super) struct Row<'a> {
@@ -21,7 +21,7 @@ pub(super) struct Row<'a> {
     pub(super) value: Option<&'a [u8]>,
 }
 
-/// Whether a copy has this row. All nodes have the retained messages already.
+/// Whether this row is replicated. Retained messages are not, because all nodes already have them.
 pub(super) fn is_copied(table: Table, key: &[u8]) -> bool {
     !matches!(table, Table::Retained | Table::Quarantine) && *key != [BATCH]
 }
@@ -35,7 +35,7 @@ pub(super) fn write(rows: &mut Vec<u8>, table: Table, key: &[u8], value: Option<
     rows.extend_from_slice(value.unwrap_or_default());
 }
 
-/// The rows of a table after a key, as one node sends them to another, and where to read on.
+/// Encodes a page of a table's rows after a key. Also returns the next position.
 pub(super) fn page<E: Engine>(engine: &E, table: usize, after: Option<&[u8]>) -> Result<(Vec<u8>, Next), StoreError> {
     let (mut read, mut last) = (Vec::new(), None);
     let Some((name, _)) = TABLES.get(table).copied() else { return Ok((read, None)) };
@@ -67,8 +67,8 @@ pub(super) fn take<E: Engine>(engine: &E, written: &[u8], is_durable: bool) -> R
     while let Some(row) = read(&mut reader).map_err(unreadable)? {
         rows.push(row);
     }
-    // The rows of several commits may change a key more than once. In one batch, the engine on disk does not keep their order.
-    // It also inserts sorted rows faster.
+    // The rows of several commits may change a key more than once, and the disk engine does not keep their order within
+    // one batch. It also inserts sorted rows faster.
     rows.sort_by_key(|row| (row.table, row.key));
     let changes = rows.chunk_by(|one, next| (one.table, one.key) == (next.table, next.key));
     let mut batch = engine.batch();

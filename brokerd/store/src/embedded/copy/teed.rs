@@ -1,5 +1,5 @@
-//! An engine that also hands its changes to the copy on another node. A copy is correct because one thread commits and reads the
-//! rows for a new copy: a row that changes after it was read is sent again.
+//! An engine wrapper that also sends its changes to the replica. One thread both commits and reads the rows for the
+//! initial sync, so a row that changes after it was read is always sent again.
 
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ pub(in crate::embedded) struct TeedBatch<B> {
     own: B,
     /// The rows for the replica, if there is one.
     rows: Option<Vec<u8>>,
-    /// Whether a replica would get any.
+    /// Whether the batch has rows that would be replicated.
     has_rows: bool,
 }
 
@@ -69,8 +69,8 @@ impl<E: Engine> Engine for Teed<E> {
         if is_counted {
             self.put(&mut batch, Table::Sessions, &[COMMITS], &commits.to_be_bytes());
         }
-        // Before the own commit, so that the replica node writes at the same time. If the own commit fails, the committer
-        // repeats its changes.
+        // Send before the local commit, so that the replica node writes in parallel. If the local commit fails, the
+        // committer repeats its changes.
         if let Some(rows) = batch.rows.filter(|rows| !rows.is_empty()) {
             self.copies.write(&rows);
         }

@@ -1,4 +1,4 @@
-//! A copy is what its store is, whatever changes while it is made and however often a piece is sent.
+//! A replica ends up equal to its store, despite changes during the sync and duplicate chunks.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use std::ops::{Bound, ControlFlow};
@@ -65,7 +65,7 @@ impl Seeded {
     }
 }
 
-/// The result, if there is one now.
+/// Polls a future once.
 async fn now<T>(work: impl Future<Output = T>) -> Option<T> {
     tokio::select! {
         biased;
@@ -78,7 +78,7 @@ async fn next(copies: &Outgoing) -> Option<Piece> {
     now(copies.next()).await
 }
 
-/// Changes a store at random while copies are made of it, and compares the last one. `empty` makes the tables of a copy.
+/// Changes a store at random during repeated syncs, and compares it with the last replica. `empty` creates a replica.
 async fn compare<E: Engine>(seeds: std::ops::Range<u64>, empty: impl Fn() -> Tables<E>) {
     for seed in seeds {
         let mut random = Seeded(seed);
@@ -103,7 +103,7 @@ async fn compare<E: Engine>(seeds: std::ops::Range<u64>, empty: impl Fn() -> Tab
                     store.apply_all(&[&[Op::AckRange { sid, epoch: 1, first, last }]], false).unwrap();
                 }
                 7 => {
-                    // One of a few messages, stored once for two sessions, may go and come again between two pieces.
+                    // A message shared by two sessions may be removed and stored again between two chunks.
                     let id = MessageId { origin: 1, worker: 0, sequence: 1 + random.below(3) };
                     let message = Arc::new(Message::new("b", &[], b"shared"));
                     for _ in 0..=random.below(2) {

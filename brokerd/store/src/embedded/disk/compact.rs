@@ -1,7 +1,7 @@
 //! Frees the space of removed entries by compacting the queue table. The engine does so only when it writes more data.
 //!
-//! Only one compaction runs at a time. It starts only if it frees about as much as it rewrites, and if there is room
-//! for the rewritten data beside the old files.
+//! Only one compaction runs at a time. It starts only if it frees about as much as it rewrites, and if the disk has
+//! space for the rewritten data beside the old files.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
@@ -18,8 +18,8 @@ use super::room::Room;
 const WORTH_IT: usize = 200_000;
 /// The size of a row without its value.
 const ROW: u64 = 32;
-/// Seconds until the next check for room, which may read much of the table. The check runs earlier if a quarter more
-/// entries were removed, or if removals have stopped.
+/// Seconds until the next check for free space, which may read much of the table. The check runs earlier if a quarter
+/// more entries were removed, or if removals have stopped.
 const AGAIN: usize = 600;
 /// The time limit for a running compaction after the engine has failed.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -62,8 +62,8 @@ impl Need {
         }
     }
 
-    /// Compacts the table. The engine deletes the old files only when it writes out something newer than the
-    /// compaction. Rewriting the batch mark unchanged suffices.
+    /// Compacts the table. The engine deletes the old files only when it flushes something newer than the compaction.
+    /// Rewriting the batch mark unchanged suffices.
     fn give_back(&self, table: &Keyspace, marks: &Keyspace) -> fjall::Result<()> {
         self.write_out(table)?;
         table.major_compact()?;
@@ -115,8 +115,8 @@ impl Need {
     }
 }
 
-/// Whether `bytes` suffice for the remaining rows and the memtable. The memtable is written out first, and the engine
-/// fails if there is no room for it. Reads the table only if necessary, and only as far as necessary.
+/// Whether `bytes` suffice for the remaining rows and the memtable. The memtable is flushed first, and the engine fails
+/// if the disk has no space for it. Reads the table only if necessary, and only as far as necessary.
 fn fits(table: &Keyspace, bytes: u64, is_closing: &AtomicBool) -> fjall::Result<bool> {
     let in_memory = table.tree.active_memtable().size();
     if in_memory > bytes {

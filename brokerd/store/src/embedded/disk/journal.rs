@@ -28,7 +28,7 @@ const HEAD: usize = 13;
 const ITEM_HEAD: usize = 21;
 /// The position of the mark. It is the value of the first item, whose key has one byte.
 const MARK_AT: usize = HEAD + ITEM_HEAD + 1;
-/// A disk writes so many bytes completely or not at all.
+/// A disk writes a sector completely or not at all.
 const SECTOR: usize = 512;
 const ASIDE: &str = "broken";
 
@@ -79,7 +79,7 @@ fn mend_one(directory: &Path, path: &Path, mark: &Mark, is_newest: bool) -> Resu
     replace(directory, path, &whole, AS_THE_ENGINE_DOES).map(|()| has_gap)
 }
 
-/// Reads a journal up to its unused rest. A new journal has its full size and consists mostly of zeros.
+/// Reads a journal up to its unused tail. A new journal is preallocated, and consists mostly of zeros.
 fn read(path: &Path) -> Result<Vec<u8>> {
     const PIECE: usize = 1 << 20;
     let mut file = File::open(path)?;
@@ -207,8 +207,8 @@ mod tests {
     use crate::embedded::engine::Engine;
     use crate::embedded::keys::{COMMITS, Table};
 
-    /// Writes a batch for each letter: `d` is durable, and `b` only buffered. Then fills a sector of the second batch. Returns
-    /// the batches that are left, and whether the copy is stale.
+    /// Writes a batch for each letter: `d` is durable, and `b` only buffered. Then overwrites a sector of the second
+    /// batch. Returns the surviving batches, and whether the store is marked stale.
     fn after_damage(batches: &str, filling: u8) -> (Vec<u8>, bool) {
         let directory = tempfile::tempdir().unwrap();
         let settings = DiskSettings { reserve: 0, ..DiskSettings::new(directory.path().to_owned()) };

@@ -29,7 +29,7 @@ use room::Room;
 
 /// The journals of a store, which take space beside its tables.
 const JOURNAL_BYTES: u64 = 128 << 20;
-/// How often a full store may write out a table, only to have old files deleted.
+/// How often a full store may flush a table just to get old files deleted.
 const SWEEP_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Clone, Debug)]
@@ -90,7 +90,7 @@ impl Disk {
         if self.is_dead() { Err(StoreError::Down("an earlier write failed".into())) } else { Ok(()) }
     }
 
-    /// Writes out tables that change rarely, whenever a journal is full. A journal stays, and is read at start, while
+    /// Flushes the rarely changed tables whenever a journal is full. A journal is kept, and replayed at startup, while
     /// any table has some of its changes only in memory.
     fn let_journals_go(&self) {
         let count = self.database.journal_count();
@@ -103,7 +103,7 @@ impl Disk {
         }
     }
 
-    /// Deletes the files that no table uses any more. The engine does so only when it writes out a later change.
+    /// Deletes the files that no table uses any more. The engine does so only when it flushes a later change.
     fn sweep(&self, changed: Table) -> Result<(), StoreError> {
         const UNUSED_KEY: &[u8] = &[u8::MAX];
         let mut batch = self.batch();
@@ -122,7 +122,7 @@ impl Disk {
         let fits = || self.room.to_make_room() > self.table(Table::Sessions).tree.active_memtable().size();
         if swept_at.is_none_or(|at| at.elapsed() >= SWEEP_INTERVAL) && fits() {
             *swept_at = Some(Instant::now());
-            let _ = self.sweep(Table::Sessions); // `died` has reported a failure
+            let _ = self.sweep(Table::Sessions); // `mark_dead` has logged any failure
         }
     }
 

@@ -34,8 +34,8 @@ impl Disk {
         Self::open_again(settings, room, false)
     }
 
-    /// Reopens the directory, and reuses `room`. `has_failed` says whether a write of this process has failed. The disk
-    /// may then lack some data of the files.
+    /// Reopens the directory, and reuses the free-space monitor. `has_failed` says whether a write of this process has
+    /// failed. The disk may then lack some data of the files.
     pub(in crate::embedded) fn open_again(
         settings: &DiskSettings,
         room: Arc<Room>,
@@ -93,7 +93,7 @@ impl Disk {
             _lock: lock,
         };
         if has_gap {
-            // Without its number of commits, this copy is stale, and a failover prefers the other one.
+            // Without its commit count, this store counts as stale, and a failover prefers the other copy.
             let mut batch = disk.batch();
             disk.remove(&mut batch, Table::Sessions, &[COMMITS]);
             disk.remove(&mut batch, Table::Sessions, &[MOVED_COMMITS]);

@@ -23,7 +23,7 @@ pub(super) fn renew(directory: &Path) -> Result<()> {
     File::open(directory)?.sync_all()
 }
 
-/// Writes each piece over itself, so that its pages become dirty again. This takes no additional space.
+/// Writes each chunk over itself, so that its pages become dirty again. This takes no additional space.
 fn renew_one(path: &Path) -> Result<()> {
     let mut file = File::options().read(true).write(true).open(path)?;
     let (mut piece, mut at) = (vec![0; PIECE], 0);

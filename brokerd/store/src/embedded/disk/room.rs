@@ -1,5 +1,5 @@
-//! Checks free space after every commit. The engine fails if a write finds no space. So the store counts as full while
-//! there is still room for changes that free space.
+//! Checks free disk space after every commit. The engine fails if a write finds no space, so the store counts as full
+//! while enough is left for changes that free space.
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};

@@ -1,4 +1,4 @@
-//! Tests a Redis user with exactly the rights in the reference configuration.
+//! Tests a Redis user with exactly the permissions in the reference configuration.
 
 use std::path::Path;
 
