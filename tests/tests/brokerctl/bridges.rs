@@ -45,7 +45,7 @@ async fn node_with(cloud: &OtherBroker, messages: &[(&str, &[u8])]) -> (Node, Vi
     let publishing = async {
         for (topic, payload) in messages {
             device.publish(topic, payload, 1).await;
-            // While the other side accepts nothing, the bridge counts as down and keeps its messages.
+            // While the remote broker accepts nothing, the bridge counts as down and keeps its messages.
             device.publish(ACCEPTED, b"", 1).await;
         }
         wait_for_rows(&node, messages.len()).await

@@ -56,7 +56,7 @@ async fn wait_until_away(node: &Node, id: &str) {
     .await;
 }
 
-/// The session of an absent client, with this many QoS 1 messages in its queue.
+/// Creates the session of an offline client, with this many QoS 1 messages in its queue.
 async fn with_queue(node: &Node, id: &str, messages: usize) {
     let mut client = Raw::connect(node.mqtt(), &durable(id)).await;
     client.subscribe(id, 2).await;

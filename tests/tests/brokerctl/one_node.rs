@@ -11,7 +11,7 @@ async fn node() -> Node {
     Node::start(NodeOptions::alone("n1")).await
 }
 
-/// Repeats the question until this is the answer, because the broker may not have noticed a closed connection yet.
+/// Repeats the command until it returns `expected`, because the broker may not have noticed a closed connection yet.
 async fn assert_becomes(node: &Node, arguments: &[&str], expected: &Value) {
     eventually(SOON, &format!("{arguments:?} is {expected}"), async || {
         let answer = node.ctl().run(arguments).await.ok();

@@ -1,4 +1,4 @@
-//! `brokerctl sessions`, and the store in `status`: connected and absent sessions, and what `delete` leaves behind.
+//! `brokerctl sessions`, and the store in `status`: connected and offline sessions, and what `delete` leaves behind.
 
 use serde_json::{Value, json};
 use tests::cluster::Cluster;

@@ -1,5 +1,5 @@
-//! Users of mosquitto's dynamic security, before and after `brokerctl users import`. Compares their rights with those
-//! in mosquitto.
+//! Users of mosquitto's dynamic security, before and after `brokerctl users import`. Compares their permissions with
+//! those in mosquitto.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;

@@ -24,7 +24,6 @@ async fn messages_cross_nodes_behind_haproxy() {
     behind.messages_cross(&haproxy).await;
 }
 
-/// Waits until HAProxy's checks have noticed.
 async fn says(haproxy: &Balancer, text: &str) {
     eventually(SOON, &format!("HAProxy says `{text}`"), async || {
         let log = haproxy.log();

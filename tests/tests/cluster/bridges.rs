@@ -25,7 +25,7 @@ fn bridged(options: NodeOptions, address: &str) -> NodeOptions {
         .set("bridges.cloud.topic", "['sensors/#']")
 }
 
-/// Waits until exactly one node runs the bridge, and returns its place.
+/// Waits until exactly one node runs the bridge, and returns that node's index.
 async fn runner(cluster: &Cluster, asked: usize) -> usize {
     eventually(MEMBERSHIP, "one node runs the bridge", async || {
         let rows = cluster.nodes[asked].ctl().run(&["bridges", "list"]).await;
@@ -47,8 +47,8 @@ async fn publish_all(node: &Node, round: usize) {
     }
 }
 
-/// Acknowledges everything until each message of a round has come, in order but for repetitions. Another node may
-/// connect meanwhile.
+/// Acknowledges messages until all of a round have arrived, in order except for duplicates. Another node may connect
+/// meanwhile.
 async fn all_arrive(cloud: &OtherBroker, mut visit: Visit, round: usize) -> Visit {
     let mut next = round * MESSAGES;
     while next < (round + 1) * MESSAGES {
@@ -105,7 +105,7 @@ async fn killed_node_leaves_bridge_and_queue_to_another() {
     all_arrive(&cloud, visit, 1).await;
 }
 
-/// It would take the client id from the bridge's new node, and send outdated messages.
+/// A reconnect would take the client id from the bridge's new node, and send outdated messages.
 #[tokio::test]
 async fn suspended_node_does_not_connect_again() {
     let cloud = OtherBroker::start().await;
@@ -222,7 +222,7 @@ async fn full_queue_refuses_publishers_of_all_nodes() {
     assert_eq!(visit.message().await.expect("a message").text(), "last");
 }
 
-/// The only other node lacks the section, and so gets the session. The node with the section returns without it.
+/// The only other node lacks the bridge's configuration, but gets its session. The configured node returns without it.
 #[tokio::test]
 async fn bridge_leaves_a_node_without_its_section() {
     let cloud = OtherBroker::start().await;

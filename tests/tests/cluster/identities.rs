@@ -1,4 +1,4 @@
-//! One table of identities for three nodes. A change at one node applies to all, even if one of them was absent.
+//! One user database for three nodes. A change at one node applies to all, even if one of them was offline.
 
 use serde_json::Value;
 use tests::cluster::Cluster;
@@ -55,7 +55,7 @@ async fn returned_node_applies_missed_revocations() {
     away_for(20).await;
 }
 
-/// With enough users for several orders in one rotation.
+/// Has enough users that one rotation needs several batches.
 #[tokio::test]
 #[ignore = "takes a minute"]
 async fn returned_node_accepts_hundreds_of_rotations() {

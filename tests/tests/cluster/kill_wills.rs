@@ -38,7 +38,7 @@ async fn watcher(cluster: &Cluster, node: usize) -> Raw {
     watcher
 }
 
-/// A client with a kept session, and with a will that has this delay in seconds.
+/// A client with a persistent session, and with a will that has this delay in seconds.
 fn mortal(client: &str, delay: u32) -> Connect {
     let mut will = Will::new(&format!("will/{client}"), client);
     will.properties = property_four(0x18, delay);

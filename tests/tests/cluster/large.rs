@@ -1,4 +1,4 @@
-//! A cluster that is large enough for datagrams, rows and their acknowledgements to gather.
+//! A cluster that is large enough for datagrams, route updates and their acknowledgements to pile up.
 
 use std::net::SocketAddr;
 

@@ -1,4 +1,4 @@
-//! Nodes as processes: they find each other, share their state, and lose one of them.
+//! Clusters of real processes: discovery, shared state, and node failures.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod bans;

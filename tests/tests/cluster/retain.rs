@@ -1,4 +1,4 @@
-//! A message retained at one node is retained at all: for subscribers anywhere, and despite cut links, kills and
+//! A message retained at one node is retained at all: for subscribers anywhere, and despite partitions, kills and
 //! restarts.
 
 use std::net::SocketAddr;

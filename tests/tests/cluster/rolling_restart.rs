@@ -1,6 +1,5 @@
-//! Restarts three nodes in turn by SIGTERM alone, under load at QoS 1. The sessions of two subscribers follow them, and
-//! that of an absent client moves too. Each of the three gets every acknowledged message. A stopped node delays no
-//! publisher.
+//! Restarts three nodes in turn by SIGTERM alone, under load at QoS 1. The sessions of two connected subscribers and
+//! one offline subscriber move, and each gets every acknowledged message. A stopped node delays no publisher.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -159,7 +158,7 @@ async fn restart_one_after_the_other(backend: &str, copies: &str) {
     let mut cluster = Cluster::start_with(3, roomy).await;
     let nodes: Vec<SocketAddr> = cluster.nodes.iter().map(tests::node::Node::mqtt).collect();
     let seen = Arc::new(Seen::default());
-    // The first client is on n1 and moves to n3. The second is on n2 and moves to n1. The third is absent.
+    // The first client is on n1 and moves to n3. The second is on n2 and moves to n1. The third is offline.
     for who in 0..3 {
         subscribe(nodes[who % 2], who).await;
     }

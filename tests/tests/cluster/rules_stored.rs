@@ -1,4 +1,4 @@
-//! Rules that are stored in the cluster: a change at one node applies to all, even if one of them was absent.
+//! Rules that are stored in the cluster: a change at one node applies to all, even if one of them was offline.
 
 use serde_json::{Value, json};
 use tests::cluster::{Cluster, wait_for_states};

@@ -1,5 +1,5 @@
-//! Provokes the problems that wake operators up, in a cluster of three. `brokerctl status` at a healthy node names each
-//! of them within seconds, with the next command to run. `netns::cuts` covers partitions.
+//! Provokes alarms in a cluster of three. `brokerctl status` at a healthy node names each of them within seconds, with
+//! the next command to run. `netns::partitions` covers partitions.
 
 use std::net::TcpStream;
 use std::path::Path;
@@ -24,7 +24,7 @@ async fn named(node: &Node, name: &str, subject: &str, next: &str) -> Value {
     look(node, name, subject, next, async || {}).await
 }
 
-/// Like [`named`], for an alarm whose cause must be repeated meanwhile.
+/// Like [`wait_for_alarm`], for an alarm whose cause must be repeated meanwhile.
 async fn look(node: &Node, name: &str, subject: &str, next: &str, mut again: impl AsyncFnMut()) -> Value {
     eventually(SOON, &format!("status names {name} of {subject}"), async || {
         again().await;

@@ -1,4 +1,4 @@
-//! The audit log, and the rights of tokens from `brokerctl admins`, as scripts and brokerctl use them.
+//! The audit log, and the permissions of tokens from `brokerctl admins`, as scripts and brokerctl use them.
 
 use serde_json::{Value, json};
 use tests::api::Api;

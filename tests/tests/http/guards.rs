@@ -110,7 +110,7 @@ async fn a_foreign_page_neither_changes_nor_reads() {
     ] {
         assert_eq!(kick(foreign.clone()).await, 403, "{foreign:?}");
     }
-    // A name that somebody else points to this machine. Their page would have our origin.
+    // DNS rebinding: somebody else points a name to this machine. Their page would have our origin.
     let foreign = page.with("host", "evil.example.org");
     for path in ["/", "/main.js", "/api/v5/nodes"] {
         assert_eq!(foreign.get(path).await.code(), "UNKNOWN_HOST", "{path}");

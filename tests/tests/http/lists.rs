@@ -1,4 +1,4 @@
-//! Lists that are read page by page while rows come and go. Rows that exist all the time are on exactly one page.
+//! Lists that are read page by page while rows come and go. Rows that exist throughout are on exactly one page.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

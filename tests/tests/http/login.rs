@@ -1,4 +1,4 @@
-//! Logins of people: the rights of their roles, and the end of a login.
+//! Dashboard logins: the permissions of roles, and the end of a login.
 
 use serde_json::{Value, json};
 use tests::api::{Api, Reply};

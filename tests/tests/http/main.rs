@@ -26,7 +26,7 @@ use tests::api::Api;
 use tests::node::{Node, NodeOptions};
 use tests::users::Files;
 
-/// Files with logins: a key for each role, whose secret is the key itself, and people, whose password is their name.
+/// Files with logins: an API key for each role, and dashboard users. Each secret or password equals its name.
 struct Doors {
     keys: tempfile::NamedTempFile,
     people: Files,

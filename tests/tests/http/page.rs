@@ -133,7 +133,7 @@ async fn dashboard_serves_daily_work_in_browser() {
     tests::npm::browse("daily.mjs", &arguments).await;
 }
 
-/// EMQX's exporter reads the figures of each listed bridge, and gives up without them.
+/// EMQX's exporter reads the metrics of each listed bridge, and gives up without them.
 #[tokio::test]
 async fn bridges_have_rows_and_figures() {
     let options = NodeOptions::alone("n1")

@@ -1,4 +1,4 @@
-//! What the view Watch of the dashboard requests: a live trace, and MQTT at the address of the page.
+//! What the dashboard's Watch view requests: a live trace, and MQTT at the address of the page.
 
 use std::net::SocketAddr;
 

@@ -122,7 +122,7 @@ fn a_link_that_carries_one_way_only_leaves_everybody_served() {
     });
 }
 
-/// Signs of life in datagrams must not hide a link that is dead.
+/// Heartbeats in datagrams must not hide a dead TCP link.
 #[test]
 fn link_that_carries_only_datagrams_is_closed() {
     with_hosts(2, async |network| {

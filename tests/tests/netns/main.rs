@@ -1,5 +1,5 @@
-//! Real nodes in network namespaces, under a load whose record is judged. Their links are cut, lossy or slow, and nodes
-//! are stopped, slow or killed.
+//! Real nodes in network namespaces, under a load whose history is checked. Their links are partitioned, lossy or slow,
+//! and nodes are stopped, slow or killed.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod cuts;
@@ -35,7 +35,7 @@ impl Run {
     }
 
     /// Checks a run after all faults have ended. Messages flow, nodes agree, none restarted, no client that stayed was
-    /// dropped, and all promises were kept.
+    /// dropped, and all guarantees held.
     pub(crate) async fn end(self) {
         self.world.acknowledgements(SOME).await;
         agree(&self.cluster, &self.world).await;

@@ -1,4 +1,4 @@
-//! How a node ends, and what happens to the wills of its clients.
+//! How a node stops, and what happens to the wills of its clients.
 
 use tests::node::{Node, NodeOptions};
 use tests::packet::{Connect, Will};

@@ -49,7 +49,7 @@ async fn nobody_waits_for_who_does_not_read_what_the_node_says() {
     assert!(status.success(), "{status}");
 }
 
-/// The queues have room for all messages of these tests.
+/// The queues are large enough for all messages of these tests.
 fn on_disk() -> NodeOptions {
     let options = NodeOptions::alone("n1").set("persistence.backend", "disk");
     options.set("persistence.queue_bytes", "1GiB").set("persistence.queue_depth", "100000")
@@ -128,7 +128,7 @@ async fn store_recovers_from_missing_descriptors() {
         let publish = away.receive().await;
         came.push(u32::from_be_bytes(publish.payload[..4].try_into().unwrap()));
     }
-    came.retain(|number| acknowledged.contains(number)); // messages whose fate was uncertain may be there too
+    came.retain(|number| acknowledged.contains(number)); // unacknowledged messages may be there too
     assert_eq!(came, acknowledged);
 }
 

@@ -1,5 +1,4 @@
-//! A node whose wall clock is changed while it runs, or wrong until long after its start. Only the time that has passed
-//! counts.
+//! A node whose wall clock is changed while it runs, or wrong until long after its start. Only elapsed time counts.
 
 use std::path::PathBuf;
 use std::time::Duration;

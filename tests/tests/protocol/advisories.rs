@@ -29,7 +29,7 @@ async fn nobody_is_left(node: &Node) {
     .await;
 }
 
-/// Breaks off at every point of a client's first packets, and also causes refusals.
+/// Aborts connections at every point of a client's first packets, and also causes refusals.
 async fn break_off(address: SocketAddr, rounds: usize) {
     let connect = Connect::v5("breaks").will(Will::new("w", &"x".repeat(3000))).login("name", "password").encode();
     let filters: Vec<_> = (0..50).map(|number| format!("{number}/+/x")).collect();
@@ -67,7 +67,7 @@ async fn broken_connections_leak_nothing() {
     nobody_is_left(&node).await;
 }
 
-/// Connects and then sends anything in any order, several times.
+/// Connects and then sends random packets, several times.
 async fn live(address: SocketAddr, name: String, mut chance: Seeded) {
     for life in 0..12 {
         let version = *chance.pick(&[Version::V31, Version::V311, Version::V5]);

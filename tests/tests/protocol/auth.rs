@@ -1,5 +1,5 @@
-//! Enhanced authentication over a real socket (MQTT 5.0 section 4.12), with a mechanism that only these tests have. The
-//! program has none, and `connect` tests its answer.
+//! Enhanced authentication over a real socket (MQTT 5.0 section 4.12), with a mechanism that only these tests have.
+//! `connect` tests the response of a broker without a mechanism.
 
 use std::pin::Pin;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Habits of existing clients: libraries, firmware of devices, bridges. Each follows the specification, or nearly, and
+//! Quirks of existing clients: libraries, device firmware, bridges. Each follows the specification, or nearly, and
 //! works with common brokers.
 
 use tests::broker::Broker;

@@ -97,7 +97,7 @@ async fn reason_reaches_a_sending_client() {
 #[tokio::test]
 async fn a_refused_connect_is_answered_though_more_came_behind_it() {
     let (node, certificate) = node().await;
-    let wrong = frame(0x10, b"\0\x04MQTT\x04\0\0\0\0\0"); // 3.1.1, no client id, but a kept session
+    let wrong = frame(0x10, b"\0\x04MQTT\x04\0\0\0\0\0"); // 3.1.1, no client id, but a persistent session
     let more = PublishOut::new("t", &[b'x'; 1000], 0, 0).encode(Version::V311).repeat(1000);
     for carrier in ["tcp", "tls", "ws"] {
         let mut stream = dial(&node, carrier, &certificate).await;

@@ -97,7 +97,7 @@ async fn nobody_gets_events_without_asking() {
     watcher.expect_silence().await;
 }
 
-/// Only clients with a kept session are in the store. One of them comes back at once.
+/// Only clients with a persistent session are in the store. One of them reconnects at once.
 #[tokio::test]
 async fn killed_node_tells_who_was_connected() {
     let options = NodeOptions::alone("n1").set("mqtt.presence", "true").set("persistence.backend", "disk");

@@ -6,7 +6,7 @@ use tests::raw::Raw;
 
 const ALARMS: &str = r#"[{topic="alarm/#",priority=200},{topic="log/+",priority=1}]"#;
 
-/// What an absent client receives of six messages, with a queue of four.
+/// What an offline client receives of six messages, with a queue of four.
 async fn after_absence(options: NodeOptions) -> Vec<String> {
     let options = options.set("queue_priority", ALARMS).set("persistence.queue_depth", "4");
     let node = Node::start(options).await;

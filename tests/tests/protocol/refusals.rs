@@ -30,7 +30,7 @@ async fn line(node: &Node, parts: &[&str]) -> String {
 const OWN: &str = "127.0.1.";
 
 /// Each client has an IP address of its own. A port does not identify it: the kernel may give the same one to several
-/// connections. Clients of other tests may also knock, if the node got the former port of their broker.
+/// connections. Clients of other tests may also connect, if the node got the former port of their broker.
 async fn connect_as(client: usize, address: SocketAddr) -> TcpStream {
     let socket = TcpSocket::new_v4().unwrap();
     socket.bind(format!("{OWN}{client}:0").parse().unwrap()).unwrap();

@@ -1,4 +1,4 @@
-//! What a session keeps while its client is absent, on one node. `BROKERD_TEST_BROKER` runs the same tests against
+//! What a session keeps while its client is offline, on one node. `BROKERD_TEST_BROKER` runs the same tests against
 //! another broker.
 
 use tests::broker::Broker;

@@ -15,7 +15,7 @@ const V5: Version = Version::V5;
 const NOT_AUTHORIZED: u8 = 0x87;
 const ID_NOT_FOUND: u8 = 0x92;
 
-/// Causes one of each answer, and returns them. The client has no rights for `denied`.
+/// Causes one response of each kind, and returns them. The client has no permission for `denied`.
 async fn one_of_each(client: &mut Raw) -> Vec<Packet> {
     let requests = [
         PublishOut::new("denied", b"", 1, 1).encode(V5),

@@ -59,7 +59,7 @@ async fn will_belongs_to_its_connection() {
     let (client, connack) = Raw::connect_with_answer(node.mqtt(), &without).await;
     assert!(connack.session_present);
     client.abandon();
-    // This connection finds an absent session. So the previous connection has ended, and a will would have arrived by
+    // This connection finds an offline session. So the previous connection has ended, and a will would have arrived by
     // now.
     Raw::connect(node.mqtt(), &without).await.disconnect().await;
     watcher.expect_silence().await;

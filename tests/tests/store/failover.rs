@@ -20,7 +20,7 @@ use tests::stores::Backend;
 use tests::wait::eventually;
 use tokio::task::block_in_place;
 
-/// For each change. There are more each night.
+/// Rounds in a normal run. The nightly run has more.
 const ROUNDS: usize = 1;
 
 async fn rounds_on(name: &str, start: impl Fn() -> Replicated) {
@@ -31,7 +31,7 @@ async fn rounds_on(name: &str, start: impl Fn() -> Replicated) {
     }
 }
 
-/// Each round has a new store. Otherwise, absent clients would have more messages than a busy machine can deliver.
+/// Each round has a new store. Otherwise, offline clients would have more messages than a busy machine can deliver.
 async fn one_round(mut store: Replicated, chance: &mut Seeded) {
     let health = tests::ports::free();
     let options = store.options(NodeOptions::alone("n1")).set("health.listen", &health.to_string());

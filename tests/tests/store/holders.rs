@@ -1,4 +1,4 @@
-//! The nodes that hold copies of sessions restart, or were silent for a while.
+//! Replica nodes that restart, or were silent for a while.
 
 use std::process::Command;
 
@@ -10,7 +10,7 @@ use tests::wait::eventually;
 
 use super::lost_node::{PATIENCE, assert_has, has_copies, leave, start, start_patient};
 
-/// How many copies each node holds.
+/// How many replicas each node holds.
 fn held(cluster: &Cluster) -> Vec<usize> {
     let copies =
         |node: &tests::node::Node| std::fs::read_dir(node.data_dir().join("replicas")).map_or(0, Iterator::count);
@@ -25,7 +25,7 @@ async fn wait_for_held(cluster: &Cluster, what: &str, count: usize) {
     .await;
 }
 
-/// Nothing is published meanwhile that the holder could miss.
+/// Nothing is published meanwhile that the replica node could miss.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restarted_holder_gets_its_copies_again() {
     let mut cluster = start_patient("1", "60s").await;
@@ -56,7 +56,7 @@ async fn node_without_room_holds_no_copy_and_status_says_so() {
     pump.publish("t/x", b"without a copy", 1).await;
 }
 
-/// It would bring back an old state of the sessions.
+/// An outdated replica would bring back an old state of the sessions.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_holder_that_was_silent_gives_outdated_copies_up() {
     let cluster = start("1").await;

@@ -1,5 +1,5 @@
-//! The promise of a bridge when its node is killed under load, and when the other broker breaks the connection: each
-//! acknowledged message arrives, in order but for repetitions.
+//! The guarantee of a bridge when its node is killed under load, and when the remote broker breaks the connection: each
+//! acknowledged message arrives, in order except for duplicates.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ pub(super) const DEVICES: usize = 4;
 /// After many rounds, a node reads a long journal before it is ready.
 pub(super) const CATCH_UP: Duration = Duration::from_secs(120);
 
-/// Publishes rising numbers, each again until it is acknowledged. Returns how many were.
+/// Publishes increasing numbers, and repeats each until it is acknowledged. Returns how many were acknowledged.
 pub(super) async fn device(name: usize, node: SocketAddr, is_over: Arc<AtomicBool>) -> usize {
     let mut next = 0;
     while !is_over.load(Ordering::Relaxed) {
@@ -40,7 +40,7 @@ pub(super) async fn device(name: usize, node: SocketAddr, is_over: Arc<AtomicBoo
 }
 
 /// Acknowledges messages, but breaks every other connection instead. If it broke several in a row, the bridge would
-/// wait longer each time. Notes the next number of each device.
+/// wait longer each time. Records the next number of each device.
 async fn receive(cloud: OtherBroker, mut chance: Seeded, seen: Arc<[AtomicUsize; DEVICES]>) {
     for is_stable in [false, true].into_iter().cycle() {
         let mut visit = cloud.accept(&[]).await;

@@ -1,5 +1,5 @@
-//! The promise of a bridge to mosquitto under high load, while the connection between them breaks and mosquitto restarts:
-//! each acknowledged message arrives, in order but for repetitions.
+//! The guarantee of a bridge to mosquitto under high load, while the connection breaks and mosquitto restarts: each
+//! acknowledged message arrives, in order except for duplicates.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -26,7 +26,6 @@ const LEAD: usize = 5_000;
 
 type Seen = Arc<[Arrived; DEVICES]>;
 
-/// What has arrived of a device.
 struct Arrived {
     next: AtomicUsize,
     /// A permit for each further message that the device may send.
@@ -64,7 +63,7 @@ fn id(number: usize) -> u16 {
     u16::try_from(number % 60_000).unwrap() + 1
 }
 
-/// Passes the bytes of one connection after the other, and breaks it when told.
+/// Relays one connection at a time, and breaks it when `cut` is notified.
 async fn line(listener: TcpListener, to: SocketAddr, cut: Arc<Notify>) {
     loop {
         let (mut here, _) = listener.accept().await.unwrap();
@@ -77,7 +76,7 @@ async fn line(listener: TcpListener, to: SocketAddr, cut: Arc<Notify>) {
     }
 }
 
-/// Reads at mosquitto with a kept session, and notes the next number of each device.
+/// Reads at mosquitto with a persistent session, and records the next number of each device.
 async fn receive(cloud: SocketAddr, seen: Seen) {
     loop {
         let Some(mut client) = Raw::open_if_there(cloud, Version::V311).await else { continue };

@@ -1,4 +1,4 @@
-//! The promises of a persistent store when the node is killed under load, again and again. Acknowledged messages reach
+//! The guarantees of a persistent store when the node is killed repeatedly under load. Acknowledged messages reach
 //! every subscriber, in order, and once at QoS 2. Sessions and their subscriptions remain. Tests every backend. With a
 //! server, the node also loses its own directory.
 

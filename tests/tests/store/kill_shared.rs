@@ -1,5 +1,5 @@
-//! Three nodes, one of which is killed at a time under load. Clients resume at another node, with all queued and new messages,
-//! in order, and once at QoS 2. Tests every store that nodes can share, and copies on other nodes.
+//! Three nodes, one of which is killed at a time under load. Clients resume at another node, with all queued and new
+//! messages, in order, and once at QoS 2. Tests every shared store, and replicas on other nodes.
 
 use std::time::Duration;
 

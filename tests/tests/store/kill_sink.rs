@@ -1,5 +1,5 @@
-//! The promise of a bridge to PostgreSQL when its node or the server is killed under load: each acknowledged message
-//! arrives, in order but for repetitions.
+//! The guarantee of a bridge to PostgreSQL when its node or the server is killed under load: each acknowledged message
+//! arrives, in order except for duplicates.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

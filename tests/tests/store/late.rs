@@ -1,5 +1,5 @@
-//! A session server that is down when the broker starts. The broker waits for it with closed listeners. It does not
-//! wait for a server that denies access.
+//! A store server that is down when the broker starts. The broker waits for it with closed listeners. It does not wait
+//! for a server that denies access.
 
 use std::net::SocketAddr;
 

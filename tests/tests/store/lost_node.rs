@@ -1,5 +1,5 @@
-//! What happens to stored sessions when their node is killed: with the node, they miss nothing that was published meanwhile.
-//! With copies, they go on without it.
+//! What happens to stored sessions when their node is killed. If the node returns, they miss nothing that was published
+//! meanwhile. With replicas, they fail over.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -39,7 +39,7 @@ pub(super) async fn has_copies(cluster: &Cluster, copies: &str) {
     .await;
 }
 
-/// A kept session on the second node, whose client is away.
+/// Creates a persistent session with an offline client on the second node.
 pub(super) async fn leave(cluster: &Cluster, client: &str) {
     let mut away = Raw::connect(cluster.nodes[1].mqtt(), &Connect::v5(client).persistent()).await;
     away.subscribe("t/+", 2).await;
@@ -107,7 +107,7 @@ async fn the_sessions_of_a_node_that_never_returns_are_on_the_others() {
     assert_eq!(metrics["delivery.dropped.superseded"].as_u64(), Some(0), "the others had them all");
 }
 
-/// After each death, the live nodes have the sessions and their copies again.
+/// After each failure, the live nodes have the sessions and their replicas again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nodes_may_die_one_after_another() {
     let mut cluster = start("1").await;
@@ -133,7 +133,7 @@ async fn nodes_may_die_one_after_another() {
     })
     .await;
     cluster.nodes[owner].kill9();
-    // The last node cannot tell this from a firewall, behind which the two others are a majority.
+    // The last node cannot tell this from a partition, in which the two others are a majority.
     eventually(PATIENCE, "the operator removes the node", async || {
         let answer = cluster.nodes[2 - owner].ctl().run(&["cluster", "force-leave", cluster.nodes[owner].name()]).await;
         if answer.code == 0 { Ok(()) } else { Err(answer.stderr) }
@@ -160,7 +160,7 @@ async fn node_with_a_new_disk_finds_its_sessions() {
     assert_has(&cluster, 1, "away", 20).await;
 }
 
-/// The member had not acknowledged them when its node died.
+/// The member had not acknowledged the jobs when its node died.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn jobs_of_a_dead_nodes_member_go_to_the_rest_of_the_group() {
     let mut cluster = start("1").await;
@@ -177,7 +177,7 @@ async fn jobs_of_a_dead_nodes_member_go_to_the_rest_of_the_group() {
     }
 }
 
-/// Copies are turned on node by node. Those without them have nothing to say about moved sessions, and hold nobody up.
+/// Replicas are turned on node by node. Nodes without them know nothing of moved sessions, and delay no publisher.
 #[tokio::test]
 async fn publishers_do_not_wait_for_nodes_without_copies() {
     let adjust = |node: tests::node::NodeOptions| {

@@ -11,7 +11,7 @@ use tests::raw::Raw;
 use super::lost_node::{PATIENCE, assert_has, has_copies, leave, publish};
 
 const FIRST_RELEASE: [&str; 7] = ["generation", "hlc", "lock", "peers", "retained", "seeds", "store"];
-/// Never add a name: that of a new entry ends with `.brokerd`.
+/// Never add a name here: the names of new entries end with `.brokerd`.
 const LATER: &str = "alarms alarms.new audit calendar calendar.new copies history identities members members.new \
                      passwords replicas rules view view.damaged view.spare";
 const CONTENT: &str = "the operator's notes\n";

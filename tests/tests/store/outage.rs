@@ -1,5 +1,5 @@
-//! The session server is stopped, continued, killed and started under load. Publishers are refused or wait, memory
-//! stays bounded, and the node reports the state. Then it recovers by itself, and no acknowledged message is missing.
+//! The store server is stopped, continued, killed and started under load. Publishers are refused or wait, memory stays
+//! bounded, and the node reports the state. Then it recovers by itself, and no acknowledged message is missing.
 
 use tests::history::Promises;
 use tests::load::{Load, PATIENCE, World};

@@ -1,5 +1,5 @@
-//! Nodes with replicas that lack other nodes: after a power cut, or after several failures. They hand out no empty
-//! session in place of a real one, and lose no message that they acknowledge.
+//! Nodes with replicas that lack a quorum: after a power cut, or after several failures. They return no empty session
+//! in place of a real one, and lose no message that they acknowledge.
 
 use std::os::unix::fs::FileExt;
 
@@ -132,7 +132,7 @@ async fn node_that_starts_first_and_empty_after_a_power_cut_joins_the_majority()
     }
 }
 
-/// The partner may have gone on alone.
+/// The partner may have continued alone.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_of_two_nodes_waits_for_its_partner_after_a_power_cut() {
     let mut cluster = start(2).await;

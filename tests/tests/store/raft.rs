@@ -12,7 +12,7 @@ use tests::wait::eventually;
 
 use super::lost_node::{PATIENCE, assert_has, has_copies, leave, publish, start};
 
-/// Returns the first content of the file that is wanted.
+/// Waits until the content of the file meets `is_wanted`, and returns it.
 async fn wait_for_file(node: &Node, what: &str, is_wanted: impl Fn(&Value) -> bool) -> Value {
     eventually(PATIENCE, what, async || {
         let text = fs::read_to_string(node.data_dir().join("view")).unwrap_or_default();
@@ -29,7 +29,7 @@ async fn wait_for_no_vote(node: &Node, is_raised: bool) {
     .await;
 }
 
-/// This needs the votes of both other nodes.
+/// The failover needs the votes of both other nodes.
 async fn assert_fails_over(mut cluster: Cluster) {
     has_copies(&cluster, "1").await;
     leave(&cluster, "away").await;

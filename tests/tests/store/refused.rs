@@ -1,4 +1,4 @@
-//! A message that the session server cannot store. Only its publisher gets an error, and nobody else waits.
+//! A message that the store server cannot hold. Only its publisher gets an error, and nobody else waits.
 
 use store::contract::servers::{Kind, Server};
 use tests::node::{Node, NodeOptions};

@@ -206,7 +206,7 @@ async fn export_after_a_failover_has_the_sessions_of_the_failed_node() {
     assert_eq!(new.ctl().run(&["data", "import", path.to_str().unwrap()]).await.ok()["sessions"], 1);
 }
 
-/// The second client asks all the time, from before the failure until the first one has its session again.
+/// The rival clients subscribe repeatedly, from before the failure until the owner has its session again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn exclusive_subscription_stays_with_its_session_in_a_failover() {
     let adjust = |node: NodeOptions| node.set("persistence.backend", "disk").set("mqtt.exclusive_subscription", "true");

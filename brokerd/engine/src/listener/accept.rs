@@ -18,7 +18,7 @@ use super::{Clients, Connected, Listener, rate};
 /// Connections accepted before the task yields, because the worker also serves its own clients.
 const AT_ONCE: usize = 16;
 
-/// Accepts forever. Connections above `max_connect_rate`, or without a place for a TLS handshake, wait in the kernel's
+/// Accepts forever. Connections above `max_connect_rate`, or without a TLS handshake permit, wait in the kernel's
 /// backlog. Connections above `max_connections` or the descriptor limit are closed.
 pub(super) async fn accept(socket: &Listening, listener: &Arc<Listener>, clients: &dyn Clients) {
     let mut rate = Rate::new(listener.config.max_connect_rate);

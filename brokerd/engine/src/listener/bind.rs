@@ -230,7 +230,7 @@ mod tests {
     async fn a_dead_socket_is_replaced_and_a_live_one_and_a_file_are_not() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("mqtt.sock");
-        // It never listens, because a process that another test starts may hold it for a moment.
+        // The socket never listens, because a child process of another test may inherit it for a moment.
         let dead = socket2::Socket::new(socket2::Domain::UNIX, socket2::Type::STREAM, None).unwrap();
         dead.bind(&socket2::SockAddr::unix(&path).unwrap()).unwrap();
         drop(dead);

@@ -1,5 +1,5 @@
-//! Builds the TLS configuration of a listener from PEM files: versions, certificates, authorities, and the scope of its
-//! session tickets. Performs no handshakes.
+//! Builds the TLS configuration of a listener from PEM files: versions, certificates, CAs, and the scope of its session
+//! tickets. Performs no handshakes.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -99,7 +99,7 @@ fn server_config(
     let builder = builder.with_safe_default_protocol_versions().map_err(|error| error.to_string());
     let builder = builder.map_err(named("certificate", &tls.certificate))?;
     // Tickets are valid only among listeners with the same rules for client certificates.
-    // The lists are not part of `trust`, or each new list would cost every client a full handshake.
+    // CRLs are not part of `trust`, or each new CRL would cost every client a full handshake.
     let mut trust = vec![u8::from(tls.require_client_certificate)];
     let builder = match &tls.client_ca {
         None => builder.with_no_client_auth(),
@@ -127,7 +127,7 @@ fn server_config(
     };
     config.session_storage = Arc::new(NoServerSessionStorage {}); // session tickets need no server-side storage
     config.send_tls13_tickets = 1; // a device opens only one connection
-    // A `tls` listener has no list, because rustls would then refuse clients that offer only other names.
+    // A `tls` listener has no ALPN list, because rustls would then refuse clients that offer only other names.
     if kind == Kind::Wss {
         config.alpn_protocols = vec![b"http/1.1".to_vec(), b"mqtt".to_vec()];
     }

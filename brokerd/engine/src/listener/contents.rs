@@ -1,4 +1,4 @@
-//! Reads the TLS files of a listener, each on its own. An unusable file keeps its former content, and blocks no other.
+//! Reads the TLS files of a listener independently. An unusable file keeps its previous content and blocks no other.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -18,9 +18,9 @@ pub(super) struct Contents {
     /// Sorted, because nodes may list them in different orders.
     pub(super) authorities: Vec<CertificateDer<'static>>,
     pub(super) revocations: Arc<Revocations>,
-    /// Files with which the node would not start.
+    /// Errors that would prevent the node from starting.
     pub(super) unusable: Vec<Problem>,
-    /// A usable file of revocation lists that is behind those in force.
+    /// A valid CRL file that is older than the active CRLs.
     pub(super) outdated: Option<Problem>,
 }
 
@@ -41,7 +41,7 @@ impl Contents {
         let Some(path) = &tls.crl else { return Ok(Self { authorities, unusable, ..Self::of_certificate(certified) }) };
         let (file, error) = Revocations::read_usable(path, &authorities);
         if let Some(error) = &error {
-            // A new CA waits for its list, or its revoked clients would get in.
+            // A new CA is trusted only once it has a CRL. Otherwise its revoked clients could connect.
             let known = &fall_back(named("crl", path)(error.to_string()))?.authorities;
             authorities
                 .retain(|ca| known.contains(ca) || matches!(error, CrlError::UnknownIssuer(_)) && file.has_list_of(ca));

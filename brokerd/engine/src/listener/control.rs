@@ -50,7 +50,7 @@ pub struct Listeners {
     pub(super) tickets: Tickets,
     tasks: TaskTracker,
     ending: CancellationToken,
-    /// The errors of the last reload, besides those in the [`Contents`] of listeners.
+    /// The errors of the last reload, besides those in the [`TlsFiles`] of listeners.
     pub(super) failures: Lock<Vec<String>>,
     saved: Option<Arc<Lock<SavedLists>>>,
 }
@@ -230,7 +230,7 @@ impl Listeners {
         }
     }
 
-    /// Keeps the revocation lists of the last run in force unless the files replace them, and saves later lists in this
+    /// Keeps the revocation lists of the last run active unless the files replace them, and saves later lists in this
     /// directory. Blocks on the disk.
     #[must_use]
     pub fn with_data_dir(self, data_dir: &Path) -> Self {
@@ -268,7 +268,7 @@ impl Listeners {
         Ok(self.certificates())
     }
 
-    /// Why files are not in force.
+    /// Explains why changed files were not applied.
     fn complaint(&self) -> Option<String> {
         let mut all = self.failures.lock().clone();
         for listener in self.iter() {
@@ -316,7 +316,7 @@ impl Listeners {
         self.iter().filter_map(trouble).flatten().chain(of_services).chain(unusable).collect()
     }
 
-    /// The same for the configured files, without unusable ones, which [`Self::problems`] reports. Binds no address.
+    /// Warnings about the configured files. [`Self::problems`] reports unusable files. Binds no address.
     #[must_use]
     pub fn doubts(config: &config::Listeners) -> Vec<String> {
         let tickets = Tickets::default();
@@ -345,7 +345,7 @@ impl Listeners {
     async fn reload_changed(&self) {
         let of_services = self.services().iter().any(|service| service.is_stale());
         if !of_services && !self.iter().any(|listener| listener.tls.as_ref().is_some_and(|tls| tls.read().is_stale())) {
-            self.failures.lock().clear(); // the former file is back
+            self.failures.lock().clear(); // the previous file was restored
             return;
         }
         let known = self.complaint();

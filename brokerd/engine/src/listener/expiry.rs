@@ -26,7 +26,7 @@ pub(super) fn trouble(chain: &[CertificateDer<'_>], now: i64) -> Option<String> 
     judged.chain(misfit(chain, now)).min_by_key(|(order, _)| *order).map(|(_, what)| what)
 }
 
-/// Reports an expired revocation list. The list stays in force, because a late CA must not lock out all clients.
+/// Reports an expired revocation list. The list stays active, because a late CA must not lock out all clients.
 pub(super) fn crl_trouble(revocations: &Revocations, now: i64) -> Option<String> {
     let (next_update, name) = revocations.next_update().filter(|(at, _)| *at < now)?;
     let what = format!("the revocation list of `{name}` expired {} ago", span(now.saturating_sub(next_update)));
@@ -49,7 +49,7 @@ fn unfit(it: &Facts<'_>, is_own: bool) -> Option<(i64, String)> {
     Some((2, format!("the certificate of `{name}` {why}")))
 }
 
-/// Problems between the certificates of a chain: wrong signatures, or names that an authority may not certify.
+/// Problems between the certificates of a chain: wrong signatures, or names that a CA may not certify.
 fn misfit(chain: &[CertificateDer<'_>], now: i64) -> Option<(i64, String)> {
     let (own, above) = chain.split_first()?;
     let mut roots = RootCertStore::empty();

@@ -1,5 +1,4 @@
-//! Rate-limits the log lines about connections that were closed for lack of room. Each line has the number of omitted
-//! ones.
+//! Rate-limits the log lines about connections that were refused at a limit. Each line counts the omitted lines.
 
 use std::net::SocketAddr;
 use std::time::Duration;

@@ -179,8 +179,8 @@ impl Listener {
     pub fn path(&self) -> Option<&str> {
         self.config.path.as_deref()
     }
-    /// The web pages that may connect. If a listener on a loopback address admits anonymous clients, only the address
-    /// keeps strangers out. Any web page in a local browser could bypass that, so remote pages are refused.
+    /// The allowed origins. A loopback listener that admits anonymous clients is protected only by its address. Any web
+    /// page in a local browser could bypass that, so remote origins are refused.
     #[must_use]
     pub fn pages(&self, has_users: bool) -> Pages<'_> {
         let config = &self.config;
@@ -222,7 +222,7 @@ impl Listener {
             (_, networks) => networks.iter().any(|network| network.contains(source)),
         }
     }
-    /// Waits for a place to compute one step of a TLS handshake, if there is TLS. Also returns whether it had to wait.
+    /// Waits for a permit to compute one step of a TLS handshake, if there is TLS. Also returns whether it had to wait.
     pub async fn place(&self) -> (Option<Place>, bool) {
         let Some(places) = &self.handshakes else { return (None, false) };
         match places.clone().try_acquire_owned() {
@@ -245,7 +245,7 @@ pub trait Clients: Send + Sync {
     /// Runs an accepting task on a worker. The worker can then read the first bytes of a new connection without waking
     /// another thread.
     fn run(&self, accepting: Pin<Box<dyn Future<Output = ()> + Send>>);
-    /// Takes a new non-blocking socket, which belongs to no runtime. Releases `place` after the first look at the
+    /// Takes a new non-blocking socket, which belongs to no runtime. Releases `place` after the first read from the
     /// socket. Must not block.
     fn accept(&self, socket: StdSocket, connected: Connected, place: Option<Place>);
     /// Disconnects the clients of stopped listeners (MQTT 5: 0x8B) and publishes their wills.
@@ -306,7 +306,7 @@ impl Connected {
         transport.has_chain(|chain| self.listener.latest().revokes(chain))
     }
 
-    /// The arguments of [`Listeners::revoke`], for the time after the connection. `None` without a client certificate.
+    /// The arguments of [`Listeners::revoke`], for use after the connection ends. `None` without a client certificate.
     pub(crate) fn chain(&self, transport: &Transport) -> Option<(String, Vec<Vec<u8>>)> {
         let chain = std::cell::OnceCell::<Vec<Vec<u8>>>::new();
         transport.has_chain(|all| chain.set(all.iter().map(|it| it.to_vec()).collect()).is_ok());
@@ -331,7 +331,7 @@ impl Connected {
 }
 
 impl Listeners {
-    /// Whether the lists of a listener revoke a client's certificates. If this node has no such listener, all lists count.
+    /// Whether a listener's CRLs revoke a client's certificates. If this node has no such listener, all CRLs apply.
     #[must_use]
     pub fn revoke(&self, id: &str, chain: &[Vec<u8>]) -> bool {
         match self.iter().find(|listener| listener.id() == id) {

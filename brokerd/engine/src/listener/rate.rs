@@ -69,7 +69,7 @@ impl Pace {
         Some(Self { each, total, sent: Default::default(), at_once: usize::try_from(at_once).unwrap_or(usize::MAX) })
     }
 
-    /// Bytes to read from a client at a time. The client pays for them afterwards.
+    /// Bytes to read from a client at a time. They count against its limit afterwards.
     #[must_use]
     pub const fn at_once(&self) -> usize {
         self.at_once

@@ -21,7 +21,7 @@ pub struct NewListeners {
     services: Vec<(Arc<Service>, Loaded)>,
 }
 
-/// The same after all new addresses are bound, and those that the configuration no longer has are closed.
+/// A reload after the new addresses are bound and the removed ones are closed.
 pub struct Rebound {
     plan: NewListeners,
     /// The ids of the listeners whose sockets were listening before they were closed.
@@ -117,7 +117,7 @@ fn may_collide(a: &Bind, b: &Bind) -> bool {
 }
 
 impl NewListeners {
-    /// Names the files of revocation lists that are behind the lists in force.
+    /// Names the CRL files that are older than the active CRLs.
     pub fn warnings(&self) -> impl Iterator<Item = String> {
         let warning = |it: &Planned| Some(wrong(&it.config, it.tls.as_ref()?.contents.outdated.clone()?).to_string());
         self.new.iter().filter_map(warning)
@@ -127,7 +127,7 @@ impl NewListeners {
     /// connected.
     ///
     /// # Errors
-    /// An address is unavailable even so. The old sockets listen again then.
+    /// An address is still unavailable. The old sockets then listen again.
     pub async fn rebind(self) -> Result<Rebound, BindError> {
         let mut rebound = Rebound { plan: self, closed: Vec::new() };
         match rebound.exchange_sockets().await {
@@ -173,9 +173,9 @@ impl Rebound {
         }
     }
 
-    /// Puts the new listeners and certificates in force, and disconnects the clients of removed listeners and those
-    /// with revoked certificates. Afterwards the other clients must follow: `Workers::follow_listeners` does this.
-    /// Returns whether a listener was added.
+    /// Activates the new listeners and certificates, and disconnects the clients of removed listeners and those with
+    /// revoked certificates. The caller must then update the other clients with `Workers::follow_listeners`. Returns
+    /// whether a listener was added.
     pub async fn commit(self) -> bool {
         let NewListeners { listeners, old: mut all, new, services } = self.plan;
         services.into_iter().for_each(|(service, loaded)| service.take(loaded));
@@ -223,7 +223,7 @@ impl Listeners {
             _ => (None, configured.bind.clone()),
         };
         let config = config::Listener { bind, ..configured.clone() };
-        // A listener that an operator has stopped or drained stays so.
+        // A listener that an operator has stopped or drained keeps that state.
         let listening = listening.filter(|_| old.as_ref().is_none_or(|old| old.listener.state() == State::Running));
         let (listener, socket) = match old {
             Some(old) if old.configured == configured => {

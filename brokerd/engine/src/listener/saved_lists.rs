@@ -1,4 +1,4 @@
-//! Saves the revocation lists in force, so that a restart does not go back to older ones. All functions block.
+//! Saves the active revocation lists, so that a restart does not go back to older ones. All functions block.
 
 use std::fs::{self, File};
 use std::io::{self, Write};

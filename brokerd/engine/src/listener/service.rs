@@ -46,7 +46,7 @@ impl Service {
         self.loaded.read().config.clone()
     }
 
-    /// Reads the files again, without using them before [`Self::take`].
+    /// Reads the files again. Only [`Self::activate`] puts them to use.
     pub(super) fn reread(&self) -> Result<Loaded, String> {
         read(self.name, &self.files, self.protocols)
     }

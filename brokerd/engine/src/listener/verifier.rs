@@ -32,7 +32,7 @@ impl From<Unfit> for Error {
 }
 
 impl Explaining {
-    /// Explains the error, and names the authority if its certificate is at fault.
+    /// Explains the error, and names the CA if its certificate is at fault.
     fn explain(&self, error: Error, own: &CertificateDer<'_>, others: &[CertificateDer<'_>], now: UnixTime) -> Error {
         let Error::InvalidCertificate(why) = &error else { return error };
         let known: Vec<&[u8]> = others.iter().chain(&self.authorities).map(AsRef::as_ref).collect();
@@ -50,7 +50,7 @@ impl Explaining {
     }
 }
 
-/// Finds an authority outside its validity period. webpki's error already covers the client's own certificate.
+/// Finds a CA outside its validity period. webpki's error already covers the client's own certificate.
 fn out_of_time(path: &[Facts<'_>], now: i64) -> Option<String> {
     let (own, above) = path.split_first()?;
     let it = above.iter().find(|it| own.in_force.contains(&now) && !it.in_force.contains(&now))?;
@@ -64,7 +64,7 @@ fn badly_signed(path: &[Facts<'_>]) -> String {
         if let Some(key) = it.unfit_key() {
             return format!("{whose}has a key of {key}: {}", pem::FIT_KEYS);
         }
-        // Authorities in `client_ca` are trusted regardless of their signature.
+        // CAs in `client_ca` are trusted regardless of their signature.
         if let Some(how) = it.unfit_signature().filter(|_| it.issuer != it.subject) {
             return format!("{whose}is signed with {how}, which is not supported: have it signed again with SHA-256");
         }
@@ -168,7 +168,7 @@ mod tests {
     openssl x509 -req -in own.csr -CA other.pem -CAkey other.key -set_serial 5 -extfile any.ext -out stranger.pem
     ";
 
-    /// Certificates with weak keys, old signatures or faulty authorities, as found on real devices.
+    /// Certificates with weak keys, old signatures or faulty CAs, as found on real devices.
     const OF_THE_FIELD: &str = r"
     sign='openssl x509 -req -CA ca.pem -CAkey ca.key -extfile any.ext'
     request() { openssl req -new -key $1.key -subj /CN=$1 -out $1.csr; }

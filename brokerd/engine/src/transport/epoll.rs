@@ -14,7 +14,7 @@ use mio::{Events, Interest, Registry, Token};
 use parking_lot::Mutex;
 use slab::Slab;
 
-/// Sockets per poll. The worker answers them before it polls again.
+/// Events per poll. The worker handles them before it polls again.
 const AT_ONCE: usize = 256;
 /// Marks the tokens of sockets with waiting tasks.
 const OF_TASK: usize = 1 << 31;
@@ -109,8 +109,8 @@ impl Sockets {
     }
 }
 
-/// Assigns a number to a socket, by which epoll reports it to the worker. `is_known` means that the epoll instance
-/// already has the socket.
+/// Assigns a number to a socket, by which epoll reports it to the worker. `is_known` means that the socket is already
+/// registered.
 pub(super) fn name(registry: &Registry, socket: RawFd, number: u32, is_known: bool) -> io::Result<()> {
     let (mut source, token) = (SourceFd(&socket), Token(number as usize));
     if is_known {
@@ -207,13 +207,13 @@ impl Waits {
         Ok(())
     }
 
-    /// Notes that all data was read. Epoll reports new data, but not the end of the stream again.
+    /// Records that all data was read. Epoll reports new data, but not the end of the stream again.
     pub(super) fn note_read(&self) {
         let mut state = self.0.lock();
         state.is_readable = state.has_ended;
     }
 
-    /// Notes that a read would block. An earlier end of stream then belonged to the previous socket in this place.
+    /// Records that a read would block. An earlier end of stream then belonged to the previous socket in this slot.
     pub(crate) fn note_empty(&self) {
         let mut state = self.0.lock();
         (state.is_readable, state.has_ended) = (false, false);

@@ -12,7 +12,7 @@ pub struct Decoded {
     pub has_ended: bool,
 }
 
-/// Decodes the bytes in pieces of the lengths in `cuts`. `most` limits the size of a message.
+/// Decodes the bytes in chunks of the lengths in `cuts`. `most` limits the size of a message.
 #[must_use]
 pub fn web_socket(bytes: &[u8], cuts: impl Iterator<Item = usize>, most: u64) -> Decoded {
     let mut socket = WebSocket::new(Vec::new(), most);

@@ -40,7 +40,7 @@ impl Layers {
             read_below(&mut self.tls, socket, buffer)?
         };
         let decoded = web_socket.decode(&mut buffer[..taken.bytes]);
-        let _ = self.flush(socket); // a client that accepts no answer may still have sent data
+        let _ = self.flush(socket); // a client that no longer reads may still have sent data
         let bytes = decoded.map_err(|broken| io::Error::new(ErrorKind::InvalidData, broken))?;
         Ok(Taken { bytes, framing: taken.framing + taken.bytes - bytes, ..taken })
     }

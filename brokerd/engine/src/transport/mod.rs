@@ -191,7 +191,7 @@ impl Transport {
         }
     }
 
-    /// Waits for a WebSocket upgrade request to `path` and answers it. Web pages must be among `pages`. `bytes`
+    /// Waits for a WebSocket upgrade request to `path` and answers it. `pages` has the allowed origins. `bytes`
     /// contains data that was already read, and `most` limits the size of a message.
     ///
     /// # Errors
@@ -324,7 +324,7 @@ impl Transport {
         }
     }
 
-    /// Waits for data, and sends held data meanwhile. Returns 0 at the end of the stream.
+    /// Waits for data, and flushes buffered output meanwhile. Returns 0 at the end of the stream.
     pub async fn read(&self, buffer: &mut [u8]) -> io::Result<usize> {
         self.read_watched(buffer, |_| ()).await
     }
@@ -343,7 +343,7 @@ impl Transport {
         }
     }
 
-    /// Waits until a read may return data, and sends held data meanwhile.
+    /// Waits until a read may return data, and flushes buffered output meanwhile.
     pub async fn readable(&self) -> io::Result<()> {
         poll_fn(|cx| {
             if self.poll_read_ready(cx)?.is_ready() {

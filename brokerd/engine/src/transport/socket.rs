@@ -13,7 +13,7 @@ use rustix::net::{Shutdown, shutdown};
 
 use super::epoll::{self, Waits};
 
-/// Maximum unsent bytes in the kernel. A slow line needs a minute to send them.
+/// Maximum unsent bytes in the kernel. A slow link needs a minute to send them.
 const UNSENT: u32 = 64 << 10;
 
 /// A socket without tasks: detached, or known to its worker by number.

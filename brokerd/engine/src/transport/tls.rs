@@ -248,8 +248,8 @@ impl Tls {
         }
     }
 
-    /// Encrypts two slices as one, and keeps what the kernel does not take. Kept data must leave before new data is
-    /// accepted, so at most one chunk waits.
+    /// Encrypts two slices as one, and buffers what the kernel does not take. Buffered data must be sent before new
+    /// data is accepted, so at most one chunk waits.
     pub(super) fn write_two(&mut self, socket: &Socket, first: &[u8], second: &[u8]) -> io::Result<usize> {
         self.flush(socket)?;
         let second = &second[..second.len().min(CHUNK - first.len().min(CHUNK))];

@@ -19,7 +19,7 @@ const DEFAULT_PATH: &str = "/mqtt";
 /// The only version that RFC 6455 defines.
 const VERSION: &str = "13";
 
-/// Web pages that may connect. Other clients send no origin and are always allowed.
+/// Allowed origins of web pages. Other clients send no origin and are always allowed.
 #[derive(Clone, Copy, Debug)]
 pub enum Pages<'a> {
     All,

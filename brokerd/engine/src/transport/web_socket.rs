@@ -276,7 +276,7 @@ mod tests {
         [bytes, payload].concat()
     }
 
-    /// Decodes the bytes in pieces of these sizes, repeated as needed.
+    /// Decodes the bytes in chunks of these sizes, repeated as needed.
     fn decode(socket: &mut WebSocket, bytes: &[u8], cuts: &[usize]) -> Result<Vec<u8>, Broken> {
         let (mut rest, mut stream, mut cuts) = (bytes, Vec::new(), cuts.iter().cycle());
         while !rest.is_empty() {

@@ -1,4 +1,4 @@
-//! A relay between client and broker breaks promises. The report counts the violations, and the exit code shows them.
+//! A relay between client and broker violates guarantees. The report counts violations, and the exit code shows them.
 
 use std::net::SocketAddr;
 

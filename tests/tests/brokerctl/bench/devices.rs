@@ -16,7 +16,7 @@ use super::{assert_figures, assert_measured, bench_at};
 const DEVICES: u64 = 40;
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Waits until these nodes together have so many connected and subscribed devices.
+/// Waits until these nodes together have `count` connected and subscribed devices.
 async fn subscribed(nodes: &[Node], count: u64) {
     eventually(FAILOVER_TIMEOUT, "all devices are subscribed", async || {
         let mut found = [0; 2];

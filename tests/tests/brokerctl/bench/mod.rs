@@ -1,4 +1,4 @@
-//! `brokerctl bench` with a real broker. Its counts match what was sent, and it reports broken promises.
+//! `brokerctl bench` with a real broker. Its counts match what was sent, and it reports violated guarantees.
 
 mod broken;
 mod connections;
@@ -33,7 +33,7 @@ fn assert_figures(report: &Value, about: &str, figures: &[(&str, u64)]) {
     }
 }
 
-/// Checks that these figures exist and are above 0.
+/// Checks that these values exist and are above 0.
 #[track_caller]
 fn assert_measured(report: &Value, about: &str, figures: &[&str]) {
     for name in figures {

@@ -1,5 +1,5 @@
-//! How nodes find each other: one contract for all ways of discovery, the peculiarities of each, and whole nodes that
-//! know only a name or an etcd.
+//! How nodes find each other: one contract for all discovery methods, the specifics of each, and whole nodes that know
+//! only a DNS name or an etcd.
 
 mod contract;
 mod nodes;

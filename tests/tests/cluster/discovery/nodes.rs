@@ -1,4 +1,4 @@
-//! Nodes that know only where to look for others.
+//! Helpers for nodes that use discovery instead of seeds.
 
 use std::net::SocketAddr;
 

@@ -1,4 +1,4 @@
-//! The outcomes for whole nodes, as operators see them.
+//! How real nodes form a cluster through discovery, as operators see it.
 
 use tests::cluster::{Cluster, view};
 use tests::discovery::{Etcd, Kubernetes, Names};

@@ -1,4 +1,4 @@
-//! The peculiarities of single ways of discovery.
+//! Behaviour that is specific to one discovery method.
 
 use std::time::{Duration, Instant};
 

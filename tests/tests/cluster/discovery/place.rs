@@ -1,5 +1,5 @@
-//! The place where nodes look for each other, with one interface for all ways of discovery. Tests set the list of
-//! nodes, and make the place fail.
+//! The directory in which nodes find each other, with one interface for all discovery methods. Tests set the list of
+//! nodes, and make the directory fail.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use tests::discovery::{Etcd, Kubernetes, Names};
 
 pub(crate) const NAME: &str = "brokerd.test";
 pub(crate) const SERVICE: &str = "_gossip._udp.brokerd.test";
-/// The C library rejects a label of 64 characters without sending a question.
+/// The C library rejects a label of 64 characters without sending a query.
 const NO_NAME: &str = "xxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxx.test:7946";
 
 /// `127.0.0.number`. Names that list only addresses need nodes with a common port.
@@ -108,7 +108,7 @@ impl Place {
         }
     }
 
-    /// Makes the place answer again. The nodes may have to be listed again.
+    /// Makes the directory answer again. The nodes may have to be listed again.
     pub(crate) async fn mend(&mut self) {
         match self {
             Self::Seeds(_) => {}

@@ -1,4 +1,4 @@
-//! What a user in the table may do without a group, and how users get groups.
+//! What a user of the built-in database may do without a group, and how users get groups.
 
 use serde_json::{Value, json};
 use tests::node::{Node, NodeOptions};

@@ -1,4 +1,4 @@
-//! Authentication by others: by a token, or by an HTTP service.
+//! External authentication: by a JWT, or by an HTTP service.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -121,7 +121,7 @@ fn each_line(text: &str, before: &str, behind: &str) -> Vec<u8> {
 
 type Way = (&'static str, fn(&str) -> Vec<u8>);
 
-/// Ways that preserve the meaning of a file.
+/// Rewrites that preserve the meaning of a file.
 const SAME: [Way; 12] = [
     ("a byte-order mark", |text| format!("\u{feff}{text}").into_bytes()),
     ("a byte-order mark before a comment", |text| format!("\u{feff}# mine\r\n{text}").into_bytes()),
@@ -137,7 +137,7 @@ const SAME: [Way; 12] = [
     ("comments between", |text| each_line(text, "# the next one\n", "")),
 ];
 
-/// Ways that preserve the meaning, or cause a refusal with the number of the line.
+/// Rewrites that preserve the meaning, or cause a refusal with the number of the line.
 const SAME_OR_REFUSED: [Way; 4] = [
     ("a comment in each line", |text| each_line(text, "", "  # mine, (since March)")),
     ("non-breaking spaces", |text| text.replace(' ', "\u{a0}").into_bytes()),

@@ -1,4 +1,4 @@
-//! The table of identities on one node: who can log in with which credentials, and what happens to clients that lose
+//! The built-in user database on one node: who can log in with which credentials, and what happens to clients that lose
 //! them.
 
 use std::io::Write;

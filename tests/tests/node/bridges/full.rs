@@ -131,7 +131,7 @@ async fn client_with_its_own_queue_refuses_too() {
     assert_eq!(publish(&mut device, "a/b", 0).await, 0);
 }
 
-/// Only the broker can say that a queue is full.
+/// Only the broker can mark a queue as full.
 #[tokio::test]
 async fn no_subscription_refuses_messages() {
     let node = Node::start(NodeOptions::alone("b1")).await;

@@ -1,4 +1,4 @@
-//! Bridges to Kafka. kcat brings a cluster for tests, which lives as long as its consumer.
+//! Bridges to Kafka. kcat provides a mock cluster, which lives as long as its consumer.
 
 mod fake;
 mod faults;

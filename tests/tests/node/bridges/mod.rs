@@ -1,4 +1,4 @@
-//! Bridges to other brokers: what they carry, and what they promise while something fails.
+//! Bridges to other brokers: what they forward, and what they guarantee during failures.
 
 mod echo;
 mod features;

@@ -1,4 +1,4 @@
-//! With nats-server as the other broker. It knows neither MQTT 5.0 nor mosquitto's mark of a bridge.
+//! With nats-server as the remote broker. It supports neither MQTT 5.0 nor mosquitto's bridge flag.
 
 use tests::nats::Nats;
 use tests::node::Node;
@@ -49,7 +49,7 @@ async fn refusal_of_5_0_names_the_key() {
     is_down_because(&node, "set protocol =").await;
 }
 
-/// Rule 9: this broker would send each message back.
+/// nats-server would send each message back.
 #[tokio::test]
 async fn both_ways_need_different_prefixes() {
     let hub = Nats::start().await;

@@ -1,4 +1,4 @@
-//! A message leaves the queue only when the other broker has acknowledged it.
+//! A message leaves the queue only when the remote broker has acknowledged it.
 
 use std::time::{Duration, Instant};
 
@@ -46,7 +46,7 @@ async fn messages_wait_from_the_start_until_acknowledged() {
     assert_eq!(row(&node).await["sent"], 5);
 }
 
-/// So it is clear which message makes the other broker close the connection.
+/// A single message in flight shows which message makes the remote broker close the connection.
 #[tokio::test]
 async fn one_message_is_in_flight_after_a_break() {
     let cloud = OtherBroker::start().await;
@@ -93,7 +93,7 @@ async fn other_broker_sets_window_size_and_qos() {
     has(&node, "waiting", 0).await;
 }
 
-/// Publishers would wait for a client that falls behind so far.
+/// Publishers would wait for an ordinary client that falls this far behind.
 #[tokio::test]
 async fn nobody_waits_for_a_slow_bridge() {
     let cloud = OtherBroker::start().await;
@@ -110,7 +110,7 @@ async fn nobody_waits_for_a_slow_bridge() {
     }
 }
 
-/// Another client with the same id comes back as soon as it is thrown out.
+/// Another client with the same id reconnects as soon as it is taken over.
 #[tokio::test]
 async fn bridge_waits_longer_each_time_it_is_taken_over() {
     let cloud = OtherBroker::start().await;

@@ -1,4 +1,4 @@
-//! With mosquitto as the other broker.
+//! With mosquitto as the remote broker.
 
 use tests::http::get;
 use tests::mosquitto::{Server, Subscriber, publish};
@@ -45,7 +45,7 @@ async fn killed_node_and_broker_lose_nothing() {
     assert!(page.contains("brokerd_bridge_sent_total{name=\"cloud\"} 3000\n"), "{page}");
 }
 
-/// Rule 9 of both versions: no broker gets its own message back.
+/// In both MQTT versions, no broker gets its own message back.
 async fn carries_both_ways(protocol: &str) {
     let cloud = Server::start("").await;
     let options = bridged(cloud.address(), "'a/# both'").set("bridges.cloud.protocol", &format!("'{protocol}'"));
@@ -107,7 +107,7 @@ async fn other_broker_can_require_certificate_and_password() {
     assert_eq!(there.message().await, "sealed");
 }
 
-/// Rule 10. In a ring, each broker gets a message from the one before.
+/// In a ring, each broker gets a message from the previous one.
 #[tokio::test]
 async fn message_passes_a_ring_once() {
     let [first, second] = [tests::ports::free(), tests::ports::free()];

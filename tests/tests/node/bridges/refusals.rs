@@ -1,4 +1,4 @@
-//! Answers of the other broker that are wrong, or that a person must react to.
+//! Responses of the remote broker that are invalid, or that an operator must react to.
 
 use tests::node::{Node, NodeOptions};
 use tests::other_broker::OtherBroker;
@@ -103,7 +103,7 @@ async fn message_that_breaks_the_connection_can_be_skipped() {
     assert_eq!(node.ctl().run(&["bridges", "skip", "other"]).await.code, 4);
 }
 
-/// Quota exceeded is about the moment, not about the message.
+/// Quota exceeded is temporary, and says nothing about the message.
 #[tokio::test]
 async fn message_that_is_refused_for_now_comes_again() {
     let cloud = OtherBroker::start().await;
@@ -141,7 +141,7 @@ fn check_names_files_that_a_bridge_cannot_use() {
     }
 }
 
-/// A forgotten section must not delete a queue, and nobody must forget the queue.
+/// A missing configuration section must not delete a queue, and an alarm must report the queue.
 #[tokio::test]
 async fn queue_without_a_section_stays_and_is_reported() {
     let options = |name: &str| {

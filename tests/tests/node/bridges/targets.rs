@@ -1,4 +1,4 @@
-//! The ways to the other side: TLS, WebSocket, proxies, headers and poolers.
+//! How bridges reach their targets: TLS, WebSocket, proxies, headers and poolers.
 
 mod postgres;
 mod transport;

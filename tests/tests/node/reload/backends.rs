@@ -1,4 +1,4 @@
-//! Logins at an HTTP service in its own words, and what a login may do without rules.
+//! Logins at an HTTP service with custom request templates, and what a login may do without rules.
 
 use std::sync::{Arc, Mutex};
 

@@ -9,7 +9,7 @@ use tests::users::Files;
 
 use super::*;
 
-/// Messages between two looks at whether the reloads are over.
+/// Messages between two checks of whether the reloads are over.
 const BATCH: u32 = 50;
 
 struct Logins {

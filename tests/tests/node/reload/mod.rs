@@ -69,7 +69,7 @@ impl Configured {
         self.try_reload(text).await.ok()
     }
 
-    /// The value in force.
+    /// The active value of a key.
     async fn value(&self, key: &str) -> Value {
         self.node.ctl().run(&["conf", "get", key, "--node", self.node.name()]).await.ok()[0]["value"].clone()
     }

@@ -1,4 +1,4 @@
-//! An HTTP service decides about each topic, and may be slow or away.
+//! An HTTP service authorizes each topic, and may be slow or down.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering::Relaxed};

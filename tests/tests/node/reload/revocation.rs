@@ -297,7 +297,7 @@ async fn unusable_file_is_refused_and_old_list_stays() {
     assert!(!is_valid && output.contains("has no effect without listeners.tls.a.client_ca"), "{output}");
 }
 
-/// The clients among `names` that get in.
+/// The clients among `names` that can connect.
 async fn accepted(node: &Node, pki: &Pki, names: &str) -> String {
     let mut accepted = Vec::new();
     for name in names.split(' ') {

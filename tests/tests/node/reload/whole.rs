@@ -1,4 +1,4 @@
-//! All changes or none, keys that need a restart, and what operators are told.
+//! A reload applies all changes or none. Also covers keys that need a restart, and the output for operators.
 
 use serde_json::json;
 use tests::users::Files;

@@ -1,4 +1,4 @@
-//! A permission that is withdrawn ends everywhere. A source that does not answer withdraws nothing.
+//! A revoked permission ends everywhere. A source that does not answer revokes nothing.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering::Relaxed};
@@ -377,7 +377,7 @@ async fn bad_file_blocks_no_revocation_in_another() {
     assert_eq!([bob.try_publish("a", b"").await, bob.try_publish("b", b"").await], [0, NOT_AUTHORIZED]);
 }
 
-/// Its will is due when an operator deletes the session.
+/// A CONNECT with a will that is due only when an operator deletes the session.
 pub(super) fn with_late_will(client_id: &str) -> Connect {
     let will = Will { properties: packet::property_four(0x18, 3000), ..Will::new("door", client_id) };
     Connect::v5(client_id).persistent().will(will)

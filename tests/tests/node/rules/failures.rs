@@ -1,4 +1,4 @@
-//! A failure stays as small as its cause, and a correction frees what waits.
+//! A failure affects only the messages that cause it, and a corrected configuration releases waiting outputs.
 
 use std::collections::BTreeSet;
 

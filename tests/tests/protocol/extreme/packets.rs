@@ -13,7 +13,7 @@ const USER_PROPERTIES: usize = 20_000;
 /// Levels of a topic: one less than fit into a string.
 const LEVELS: usize = 65_535;
 const SUBSCRIPTIONS: usize = 10_000;
-/// Connections that send the same.
+/// Connections that send the same packet.
 const REPEATED: usize = 50;
 
 fn user_properties() -> Vec<u8> {

@@ -12,7 +12,7 @@ use tests::wait::{SOON, eventually, within};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream};
 
-/// Interval between bytes. It replaces the second of a real attack, as the timeout here replaces ten seconds.
+/// Interval between bytes. It stands for one second of a real attack, as the timeout here stands for ten seconds.
 const PACE: Duration = Duration::from_millis(20);
 const TIMEOUT: Duration = Duration::from_millis(400);
 
