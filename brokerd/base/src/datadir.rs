@@ -27,7 +27,7 @@ const SEEDS: &str = "seeds";
 const PEERS: &str = "peers";
 /// The files of the view grow in steps of this size. One step holds the vote of a cluster with some twenty nodes.
 const VIEW_ROOM: usize = 16 << 10;
-/// The most seeds to remember, without the oldest ones; and the most peers.
+/// The limit on remembered seeds, and on peers. The oldest seeds are dropped first.
 const MAX_SEEDS: usize = 64;
 /// A host name of 253 bytes, with its port.
 const MAX_SEED: usize = 260;
@@ -46,7 +46,7 @@ pub enum Error {
             .pid.as_ref().map(|pid| format!(" (process {pid})")).unwrap_or_default())]
     Locked {
         path: PathBuf,
-        /// As the other process wrote it into the lock.
+        /// The process id that the other process wrote into the lock file.
         pid: Option<u32>,
     },
     #[error("node.data_dir = {dir}: cannot {what} {file}: {error}{}", way_out(error))]
@@ -140,7 +140,7 @@ impl DataDir {
         self.state.lock().high_water
     }
 
-    /// Raises the high water. A lower value changes nothing.
+    /// Raises the high-water mark. A lower value changes nothing.
     pub fn save_high_water(&self, value: u64) -> Result<(), Error> {
         let mut state = self.state.lock();
         if value > state.high_water {
@@ -150,7 +150,7 @@ impl DataDir {
         Ok(())
     }
 
-    /// Lowers the high water to where the clock has started, if the clock was far ahead before.
+    /// Lowers the high-water mark to the clock's starting value, if the clock was far ahead before.
     pub fn correct_high_water(&self, value: u64) -> Result<(), Error> {
         let mut state = self.state.lock();
         if value < state.high_water {
@@ -265,8 +265,8 @@ impl DataDir {
         }
     }
 
-    /// A voter with a full disk must still vote, or it would stop other nodes. So two files with spare room swap their
-    /// names, and no write needs a new block. Blanks fill the room.
+    /// A voter with a full disk must still vote, or it would stop other nodes. So two preallocated files swap their
+    /// names, and no write needs a new block. They are padded with spaces.
     pub fn save_view(&self, text: &str) -> Result<(), Error> {
         let (path, spare) = (self.view_file(""), self.view_file(".spare"));
         let overwrite = || {
@@ -356,8 +356,8 @@ fn way_out(error: &io::Error) -> String {
     }
 }
 
-/// Closes a store to other users, because it contains client data. An earlier start may have created it with an open
-/// umask. Read access for a group, as for backups, is deliberate and stays.
+/// Denies other users access to a store, because it contains client data. An earlier start may have created it with a
+/// permissive umask. Read access for a group, as for backups, is deliberate and stays.
 fn close(directory: &Path) -> io::Result<()> {
     let mode = match std::fs::metadata(directory) {
         Ok(meta) => meta.mode(),

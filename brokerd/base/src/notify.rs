@@ -11,11 +11,10 @@ use std::time::Duration;
 use rustix::time::{ClockId, clock_gettime};
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
-/// How long to wait for a manager that does not read. systemd has room for hundreds of messages.
+/// How long to wait for a manager that does not read. systemd can queue hundreds of messages.
 const TIMEOUT: Duration = Duration::from_millis(100);
-/// The number of watchdog messages per timeout.
 const BEATS: u32 = 4;
-/// The time that a stop still has after its last sign of life.
+/// The time left for a shutdown after its last status message.
 const EXTENSION: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Debug, Default)]

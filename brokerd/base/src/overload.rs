@@ -35,7 +35,7 @@ impl Step {
     }
 }
 
-/// How far memory must fall below the beginning of a step to end it, in percent of the limit.
+/// How far memory must fall below a step's threshold to end the step, in percent of the limit.
 const SLACK: u64 = 10;
 
 #[derive(Debug)]

@@ -35,7 +35,7 @@ fn start(work: Box<dyn FnOnce() + Send>) {
     }
 }
 
-/// A simulated disk does not block, so the answer waits for its syncs.
+/// A simulated disk does not block, so the result waits for its syncs.
 fn after_sync(answer: Box<dyn FnOnce() + Send>) {
     if !simulation::is_active() {
         return answer();

@@ -165,8 +165,8 @@ fn plain(text: String) -> String {
     if IS_JSON.load(Ordering::Relaxed) { json::line(&text) } else { text }
 }
 
-/// Changes the log filter until the process ends, and returns the active one. An empty `filter` changes nothing. Levels
-/// that were raised for a while stay so.
+/// Changes the log filter until the process ends, and returns the active one. An empty `filter` changes nothing.
+/// Temporarily raised levels stay raised.
 pub fn log_by(filter: &str) -> Result<String, String> {
     if filter.is_empty() {
         settle();
@@ -180,8 +180,8 @@ pub fn log_by(filter: &str) -> Result<String, String> {
     put_in_force(&filters)
 }
 
-/// Raises the log level of a room for a while: of `cluster`, or of a target as in the log. The caller must call
-/// [`settle`] when the time is over.
+/// Temporarily raises the log level of a module, such as `cluster`, or of a target as in the log. The caller must call
+/// [`expire_levels`] when the time is over.
 pub fn raise(room: &str, level: &str, lasts: Duration) -> Result<String, String> {
     let target = modules::target(room)?;
     if !config::is_log_filter(&format!("{target}={level}")) || !config::is_log_filter(level) {
@@ -216,8 +216,9 @@ fn exchange(new: Option<EnvFilter>) -> Result<String, String> {
     exchanged.ok_or_else(|| "this process has no log".into())
 }
 
-/// Outsiders can make chitchat log messages, and we count these instead. The state of a bridge says what the Kafka client logs.
-/// openraft reports each request to a node that is down. The operator can ask for all three.
+/// Silences three libraries, unless the filter names them. Outsiders can make chitchat log messages, which we count
+/// instead. The state of a bridge shows the Kafka client's errors. openraft reports each request to a node that is
+/// down.
 fn quiet(filter: &str) -> String {
     let levels = [("chitchat", "error"), ("rdkafka", "error"), ("openraft", "off")];
     let quiet = levels.into_iter().filter(|(library, _)| !filter.contains(library));

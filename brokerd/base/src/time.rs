@@ -1,5 +1,5 @@
-//! The only place that reads the time. Durations use a clock that nobody sets. The wall clock is for people,
-//! certificates and other machines. It may jump at any moment, and be wrong until long after the start.
+//! The only place that reads the time. Durations use a monotonic clock. The wall clock is for people, certificates and
+//! other machines. It may jump at any moment, and be wrong until long after the start.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -38,7 +38,7 @@ fn millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// The clock of a node, for everything that lasts for some time there.
+/// The monotonic clock of a node, for all its durations and deadlines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NodeClock {
     began: Instant,
@@ -50,7 +50,7 @@ pub struct NodeClock {
 enum Calendar {
     /// The wall clock, whatever it says at the moment, because other nodes read these times too.
     Wall,
-    /// This node's own calendar, which nobody sets. The value is its time at the start.
+    /// This node's own monotonic calendar. The value is its time at the start.
     Own(UnixMillis),
 }
 
@@ -124,7 +124,7 @@ impl Reading {
 pub struct Gap {
     /// The wall clock when the previous process last saved it.
     then: UnixMillis,
-    /// Until when the calendar has counted the time since.
+    /// The time up to which the calendar has counted the downtime.
     counted: UnixMillis,
     found: Instant,
     is_open: AtomicBool,
@@ -141,7 +141,7 @@ impl Gap {
         is_behind.then(|| Self { then, counted, found: Instant::now(), is_open: AtomicBool::new(true) })
     }
 
-    /// The wall clock, or the least that it would say if it were right. This is saved with the calendar.
+    /// The wall clock, or its earliest possible correct value. This is saved with the calendar.
     #[must_use]
     pub fn wall(&self) -> UnixMillis {
         let least = self.then.saturating_add(millis(self.found.elapsed()));

@@ -1,4 +1,4 @@
-//! What differs from run to run: random numbers, the order of hash maps, and the order in which tasks wake up. In the
+//! The sources of nondeterminism: random numbers, the order of hash maps, and the order in which tasks wake up. In the
 //! simulator (`tests/sim`), a seed decides all of it. [`simulation`] is the interface to the simulator.
 
 pub mod hash;

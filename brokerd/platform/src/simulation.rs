@@ -82,7 +82,7 @@ pub trait Machine {
 
     /// Starts gossip as this member. Returns all known members.
     fn gossip(&self, own: Member) -> watch::Receiver<Vec<Member>>;
-    /// Changes one of this member's keys. With `is_urgent`, the others are told before the next round.
+    /// Changes one of this member's keys. With `is_urgent`, the other members are notified before the next round.
     fn publish(&self, key: &str, value: String, is_urgent: bool);
     /// Gossips with an address now.
     fn contact(&self, address: SocketAddr);

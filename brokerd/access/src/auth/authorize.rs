@@ -35,16 +35,15 @@ pub enum Verdict {
     Deny,
     /// An external source has not answered.
     Failed,
-    /// An external source must be asked first: see [`Rules::question`].
+    /// An external source must be queried first: see [`Policy::question`].
     Unknown,
 }
 
 pub(super) enum Decided<'r> {
     /// Only nodes publish to `$SYS` and `$rule`, and to `$presence` if `mqtt.presence` is on. Only bridges read `$rule`.
     System,
-    /// There are no rules.
     Free,
-    /// The login has granted it, with `authz.trust_login`.
+    /// The client's login grants access, with `authz.trust_login`.
     Login,
     /// This rule decided. Without an owner, it belongs to the ACL file.
     By(Option<&'r Whose>, &'r Rule),
@@ -74,7 +73,7 @@ impl Decided<'_> {
 }
 
 impl Rules {
-    /// Denies what only an external source could allow.
+    /// Denies an action that only an external source could allow.
     #[must_use]
     pub fn authorize(&self, client_id: &str, identity: &Identity, action: Action<'_>) -> bool {
         self.check(&Check::new(client_id, identity, action), Known::default()) == Verdict::Allow
@@ -86,7 +85,7 @@ impl Rules {
         self.decide(check, known, |decided| decided.verdict())
     }
 
-    /// What to ask next; `None` unless the verdict is [`Verdict::Unknown`].
+    /// The next query for an external source; `None` unless the verdict is [`Verdict::Unknown`].
     #[must_use]
     pub fn question(&self, check: &Check<'_>, known: Known<'_>) -> Option<Question> {
         self.decide(check, known, |decided| match decided {
@@ -95,8 +94,8 @@ impl Rules {
         })
     }
 
-    /// Checks something that was allowed earlier, such as a subscription or a will. Missing knowledge does not revoke it: the
-    /// answer of a source, or what the login of a client said before a restart or on another node.
+    /// Rechecks an action that was allowed earlier, such as a subscription or a will. The action is not revoked if a
+    /// source's response is missing, or if the client logged in before a restart or on another node.
     #[must_use]
     pub fn check_again(&self, check: &Check<'_>, known: Known<'_>) -> Verdict {
         self.decide(check, known, |decided| match decided.verdict() {
@@ -105,7 +104,7 @@ impl Rules {
         })
     }
 
-    /// Whether an external source may have accepted the client, and this node does not know how.
+    /// Whether an external source may have accepted the client, but this node has no record of that login.
     pub(super) fn lacks_login(&self, identity: &Identity) -> bool {
         let is_external = match identity.principal.full_name() {
             Some(name) => self.has_outsiders && !self.is_here(name),
@@ -114,7 +113,7 @@ impl Rules {
         identity.proof.is_none() && is_external
     }
 
-    /// Whether a client of a token or a backend gets every topic, only because nobody has configured otherwise.
+    /// Whether clients that log in by token or backend get every topic, only because no restriction is configured.
     #[must_use]
     pub fn leaves_external_clients_unrestricted(&self) -> bool {
         // No user has this name, and no rule has a reason to name this topic.
@@ -133,7 +132,7 @@ impl Rules {
             }
             let refused = |decided: Decided<'_>| match decided {
                 Decided::By(_, rule) if !rule.allows() => Some(say(decided)),
-                _ => None, // no rule forbids receiving any of it
+                _ => None, // no rule forbids receiving these topics
             };
             if let Some(said) = self.look_up(check, Action::Receive(filter), known, refused) {
                 return said;

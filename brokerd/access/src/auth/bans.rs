@@ -11,7 +11,7 @@ impl Rules {
         self.table.as_ref()?.rows.ban_of_address(address)
     }
 
-    /// The ban on a client with this address, client id and user name. The client need not have proven them.
+    /// The ban on a client with this address, client id and user name. The client need not be authenticated.
     #[must_use]
     pub fn ban_of(&self, address: IpAddr, client_id: &str, user: Option<&str>) -> Option<Banned> {
         let rows = &self.table.as_ref()?.rows;

@@ -5,7 +5,7 @@ use super::{Access, Credentials, Denied, Rules};
 use crate::identities::{Fingerprints, is_disabled};
 
 impl Access {
-    /// A revoked or expired certificate counts as missing: the next source is asked.
+    /// A revoked or expired certificate counts as missing, so the next source is tried.
     pub(super) fn ask_certificate(&self, rules: &Rules, given: &Credentials) -> Answer {
         let (Some(certificate), Some(table)) = (&given.certificate, &rules.table) else { return Ok(None) };
         let prints = Fingerprints::of(certificate);

@@ -8,7 +8,7 @@ use serde_json::{Map, Value};
 use super::acl::{Acl, Subject};
 use super::{Action, Identity, PLACEHOLDERS, quoted_word};
 
-/// The most that a client may do.
+/// The upper bound of a client's permissions.
 #[derive(Clone, Debug)]
 pub(super) struct Claimed(Arc<Rules>);
 
@@ -59,7 +59,7 @@ impl Claimed {
 }
 
 impl Identity {
-    /// Whether the rules of its login allow it; `None` if they leave it to the broker's rules.
+    /// Whether the ACL of the client's login allows the action; `None` leaves the decision to the broker's rules.
     pub(super) fn claim(&self, client_id: &str, action: Action<'_>) -> Option<bool> {
         let Claimed(rules) = self.statement()?.rules.as_ref()?;
         let subject = Subject { client_id, user: self.principal.name(), ip: self.ip() };

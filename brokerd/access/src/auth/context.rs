@@ -1,4 +1,4 @@
-//! What an identity remembers of its connection, so that the permissions of an offline client can be checked.
+//! The connection details that an identity keeps, so that the permissions of an offline client can be checked.
 
 use std::sync::Arc;
 
@@ -16,11 +16,11 @@ pub(super) struct Context {
     /// The user name in the CONNECT of an anonymous client.
     pub(super) claimed: Option<Box<str>>,
     pub(super) since: Instant,
-    /// The generation of the caches when the sources last agreed to the client's will, or would have been asked about one.
+    /// The cache generation in which the sources last allowed the client's will, or would have been queried about one.
     pub(super) generation: Option<u64>,
 }
 
-/// The certificates of a client in DER, its own first, and the listener that has verified them.
+/// A client's certificate chain in DER, leaf first, and the listener that verified it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Chain {
     pub(super) listener: String,
@@ -30,7 +30,8 @@ pub(super) struct Chain {
 pub(super) type IsRevoked = Box<dyn Fn(&str, &[Vec<u8>]) -> bool + Send + Sync>;
 
 impl Access {
-    /// Sets the look-up of a listener's id and a client's certificates in the revocation lists. Only the first call counts.
+    /// Sets the function that checks a listener's id and a client's chain against the revocation lists. Only the first
+    /// call counts.
     pub fn check_certificates_with(&self, is_revoked: impl Fn(&str, &[Vec<u8>]) -> bool + Send + Sync + 'static) {
         self.rules().logins.is_revoked.get_or_init(|| Box::new(is_revoked));
     }
@@ -65,7 +66,7 @@ impl Rules {
             .is_some_and(|(it, is_revoked)| is_revoked(&it.listener, &it.certificates))
     }
 
-    /// Lets an identity remember its connection, if external sources need that. `claimed` is the user name in the CONNECT.
+    /// Records the connection in the identity, if external sources need it. `claimed` is the user name in the CONNECT.
     pub fn note_connection(
         &self,
         identity: &mut Identity,
@@ -78,14 +79,15 @@ impl Rules {
         }
     }
 
-    /// Notes that the client has no will from before the caches were last cleared, or that the sources still allow it.
+    /// Records that the client has no will from before the caches were last cleared, or that the sources still allow
+    /// it.
     pub fn confirm(&self, identity: &mut Identity) {
         if let Some(context) = identity.context() {
             identity.set_context(Context { generation: self.generation(), ..context.clone() });
         }
     }
 
-    /// Whether nobody has cleared the caches or changed a source since [`Self::confirm`].
+    /// Whether the caches and sources are unchanged since [`Self::confirm`].
     #[must_use]
     pub fn is_confirmed(&self, identity: &Identity) -> bool {
         identity.context().and_then(|context| context.generation) == self.generation()
@@ -95,7 +97,7 @@ impl Rules {
         self.permissions.backends().map(|backend| backend.generation()).max()
     }
 
-    /// Whether a request about this client would have all its values. After a restart or a failover, it may not.
+    /// Whether all placeholder values for this client are known. After a restart or a failover, some may be missing.
     pub(super) fn can_describe(&self, identity: &Identity) -> bool {
         let uses = |name: &str| self.permissions.backends().any(|backend| backend.settings.uses(name));
         let lacks_name = identity.principal == Principal::Anonymous && self.permissions.config.trust_username;

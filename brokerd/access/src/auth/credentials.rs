@@ -13,7 +13,7 @@ pub struct Credentials {
     pub password: Option<Box<[u8]>>,
     /// Whether the listener accepts clients without a user name.
     pub may_be_anonymous: bool,
-    /// The sources to ask, in this order; `None` stands for `auth.sources`.
+    /// The sources to try, in this order; `None` stands for `auth.sources`.
     pub sources: Option<Arc<[Authenticator]>>,
     /// The tenant of the user names; empty for users without a tenant.
     pub tenant: Arc<str>,
@@ -27,7 +27,7 @@ pub struct Credentials {
     pub connection: Option<Box<Connection>>,
 }
 
-/// The values of further placeholders.
+/// Connection details that backends use as placeholder values.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Connection {
     /// As in `tcp:default`.
@@ -63,7 +63,7 @@ impl Credentials {
 }
 
 impl Rules {
-    /// What external sources of permissions learn about a client. `claimed` is the user name in its CONNECT.
+    /// The client details that external authorization sources receive. `claimed` is the user name in its CONNECT.
     #[must_use]
     pub fn credentials(&self, client_id: Arc<str>, identity: &Identity, claimed: Option<&str>) -> Credentials {
         let claimed = claimed.or_else(|| identity.context()?.claimed.as_deref());

@@ -5,7 +5,7 @@ use brokerd_config::Authenticator::{Certificate, File, Http, Identities, Jwt, My
 use super::{Access, Remedy};
 
 impl Access {
-    /// Like [`Self::login_remedy`], for a listener of `tenant` that asks every configured source.
+    /// Like [`Self::login_remedy`], for a listener of `tenant` that uses every configured source.
     #[deprecated(note = "use `login_remedy`, which knows the sources of the listener")]
     #[must_use]
     pub fn remedy(&self, tenant: &str, user: Option<&str>, client_id: &str) -> Remedy {

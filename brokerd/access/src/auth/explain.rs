@@ -1,4 +1,4 @@
-//! Tells operators which rule or source decides about a client that they describe.
+//! Explains to operators which rule or source decides an action of a given client.
 
 use std::net::IpAddr;
 
@@ -20,7 +20,7 @@ pub struct Explained {
     pub source: Option<(&'static str, String)>,
     pub why: &'static str,
     pub remedy: Option<Remedy>,
-    /// Other reasons that keep this client out.
+    /// Other reasons to refuse this client.
     pub notes: Vec<String>,
 }
 
@@ -40,13 +40,13 @@ fn identity(user: &str, address: IpAddr) -> Identity {
 }
 
 impl Rules {
-    /// Explains the answer of [`Self::authorize`]. An empty `user` stands for an anonymous client.
+    /// Explains the result of [`Self::authorize`]. An empty `user` stands for an anonymous client.
     #[must_use]
     pub fn explain(&self, client_id: &str, user: &str, address: IpAddr, action: Action<'_>) -> Explained {
         self.explain_check(&Check::new(client_id, &identity(user, address), action), Known::default())
     }
 
-    /// Like [`Self::explain`], but asks the external sources.
+    /// Like [`Self::explain`], but queries the external sources.
     pub async fn explain_all(&self, client_id: &str, user: &str, address: IpAddr, action: Action<'_>) -> Explained {
         let identity = identity(user, address);
         self.explain_request(&Check::new(client_id, &identity, action)).await.1

@@ -1,5 +1,4 @@
-//! Clients accepted on the statement of an external source: the issuer of a token, or a backend. Tracks when
-//! these statements expire.
+//! Logins that an external source vouches for: a token issuer or a backend. Tracks when these logins expire.
 
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
@@ -15,21 +14,21 @@ use super::table::{By, Proof};
 use super::{Access, Credentials, Denied, Principal, Proven, Rules};
 use crate::identities::{self, Key};
 
-/// The most statements with an expiry on one node.
+/// The maximum number of expiring logins on one node.
 const LIMIT: usize = 1 << 21;
-/// The interval between checks for expired statements.
+/// The interval between checks for expired logins.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What an external source says about a client.
+/// The attributes that an external source returns for an accepted client.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Statement {
-    /// Groups of the table of identities.
+    /// Groups of the built-in user database.
     pub(super) groups: Vec<String>,
     /// Seconds since 1970, by the wall clock, which the source uses too. The connection ends then.
     pub(super) until: Option<u64>,
-    /// When a token was issued, in microseconds since 1970; `None` for other statements.
+    /// When the token was issued, in microseconds since 1970; `None` for a backend login.
     pub(super) issued: Option<u64>,
-    /// The most that the client may do.
+    /// The upper bound of the client's permissions.
     pub(super) rules: Option<Claimed>,
     /// Counts only with `authz.trust_login`.
     pub(super) is_superuser: bool,
@@ -63,7 +62,7 @@ impl Ends {
 }
 
 impl Rules {
-    /// Whether the statement is a token that was revoked by its issue time.
+    /// Whether the login used a token that was revoked by its issue time.
     pub(super) fn is_void(&self, name: &str, statement: &Statement) -> bool {
         let Some((issued, table)) = statement.issued.zip(self.table.as_ref()) else { return false };
         issued < table.rows.tokens_before(name)
@@ -105,9 +104,8 @@ impl Access {
         self.rules().has_outsiders
     }
 
-    /// Waits until statements expire, and returns the names of their users, with an empty one for anonymous clients.
-    /// The caller must then check their
-    /// connections.
+    /// Waits until external logins expire, and returns their user names, with an empty name for anonymous clients. The
+    /// caller must then check the connections of these users.
     pub async fn ended(&self) -> HashSet<Box<str>> {
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -118,7 +116,7 @@ impl Access {
         }
     }
 
-    /// Reads the keys of tokens periodically, until dropped.
+    /// Reloads the JWT keys periodically, until dropped.
     pub async fn keep_keys(&self) {
         loop {
             let jwt = self.rules().logins.jwt.clone(); // a reload may add or replace it

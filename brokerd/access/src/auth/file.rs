@@ -1,4 +1,4 @@
-//! Reads the files of this module. Errors name the key, the file and the line.
+//! Reads the password file and the ACL file. Errors name the key, the file and the line.
 
 use std::path::{Path, PathBuf};
 
@@ -36,10 +36,10 @@ pub enum AccessError {
     NoRandomness,
 }
 
-/// What an unusable file does to a reload.
+/// How a reload handles an unusable file.
 pub(super) enum BadFiles {
     Fail,
-    /// Its source stays as it was. This has the first error.
+    /// The source of that file stays unchanged. Holds the first error.
     Skip(Option<AccessError>),
 }
 

@@ -1,5 +1,5 @@
 //! Counts clients that reconnect too often, such as two with the same client id, or one that crashes on a message. The
-//! bans are in the table of identities.
+//! bans are stored in the built-in user database.
 
 use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;

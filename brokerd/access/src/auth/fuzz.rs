@@ -1,4 +1,4 @@
-//! Opens the parsers of this module to the fuzz targets. The broker does not use it.
+//! Exposes the parsers of this module to the fuzz targets. The broker does not use it.
 
 use std::net::IpAddr;
 

@@ -1,6 +1,6 @@
 //! Slows down password guessing. Wrong passwords are counted by user name, address and client id, so that a client
-//! delays only itself. If one network sends many wrong passwords for one name, its clients take turns, except those
-//! that logged in before. Unknown names are treated in the same way, so that nobody learns which names exist.
+//! delays only itself. If one network sends many wrong passwords for one name, its attempts are spaced out, except for
+//! clients that logged in before. Unknown names are treated alike, so that nobody learns which names exist.
 
 use std::hash::{BuildHasher, RandomState};
 use std::net::Ipv4Addr;
@@ -14,16 +14,16 @@ use tokio::time::Instant;
 use super::latest::Latest;
 use super::{Credentials, Denied};
 
-/// The period, in milliseconds, in which `FREE` wrong passwords cause no pause.
+/// The period, in milliseconds, in which `FREE_ATTEMPTS` wrong passwords cause no pause.
 const MINUTE: u64 = 60_000;
 const FREE: usize = 4;
 /// The first and the longest pause, in milliseconds. Each pause is twice as long as the last.
 const FIRST: u64 = 1000;
 const MAX_VALUE: u64 = 30_000;
-/// Different wrong passwords in a minute, for one name from one network, from which on clients take turns. A house full
-/// of devices with old passwords sends fewer.
+/// The number of distinct wrong passwords in a minute, for one name from one network, at which the network is
+/// throttled. A house full of devices with old passwords sends fewer.
 const CROWD: u32 = 20;
-/// The longest wait for a turn, in milliseconds.
+/// The longest wait of a client in a throttled network.
 const WAIT_LIMIT: u64 = 5000;
 
 #[derive(Clone, Copy, Debug)]
@@ -81,7 +81,7 @@ impl Pace {
 struct Crowd {
     begun: u64,
     wrong: u32,
-    /// The time between two turns; 0 if clients do not take turns.
+    /// The time between two attempts; 0 if the network is not throttled.
     each: u64,
     until: u64,
     turn: u64,
@@ -159,8 +159,8 @@ impl Guesses {
         }
     }
 
-    /// Waits until this client may try a password. That includes a comparison with a cached correct password, because
-    /// it is a guess too. Returns whether the client was given a turn.
+    /// Waits until this client may try a password. A comparison with a cached correct password counts too, because it
+    /// is also a guess. Returns whether the client reserved an attempt in a throttled network.
     pub(super) async fn may_try(&self, who: Guesser) -> Result<bool, Denied> {
         let Some(counted) = &self.0 else { return Ok(false) };
         if counted.pauses(who, |client| client.new.until) {

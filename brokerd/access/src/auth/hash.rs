@@ -13,11 +13,11 @@ use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use foreign::Foreign;
 pub(super) use foreign::hexadecimal;
 
-/// The most memory for one check, in KiB. The pool uses up to `auth.hash_threads` times as much.
+/// The maximum memory for one check, in KiB. The pool uses up to `auth.hash_threads` times as much.
 const MAX_MEMORY: u32 = 1 << 20;
 const MAX_PASSES: u32 = 64;
 const MAX_LANES: u32 = 16;
-/// The shortest hash, in bytes. A wrong password may fit a shorter one.
+/// In bytes. A wrong password may match a shorter hash.
 const SHORTEST_HASH: usize = 16;
 
 /// Argon2 writes no padding, but mosquitto does.

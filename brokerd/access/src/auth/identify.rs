@@ -1,4 +1,4 @@
-//! Asks the configured sources in order. The first one that knows the client decides.
+//! Tries the configured login sources in order. The first source that knows the client decides.
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;
@@ -12,8 +12,8 @@ use super::verify::Memory;
 use super::{Access, Credentials, Denied, Principal, Proven, Rules, users};
 use crate::identities::id_of;
 
-/// The answer of one source. `None` means that the source does not know the client, so the next one is asked. An error
-/// ends the search: the proof is wrong, or the source cannot judge it.
+/// The result of one source. `None` means that the source does not know the client, so the next one is tried. An error
+/// ends the search: the credentials are wrong, or the source cannot check them.
 pub(super) type Answer = Result<Option<Proven>, Denied>;
 
 impl Access {
@@ -64,7 +64,7 @@ impl Access {
         }
         let is_hashed = |one: &Authenticator| matches!(one, Authenticator::File | Authenticator::Identities);
         let has_hashes = asked.iter().any(is_hashed);
-        // The source that is down may know the client, which should try again.
+        // The source that is down may know the client, so the client should retry.
         let refused = self.refuse_unknown_client(&rules, has_hashes, given).await;
         refused.map_err(|denied| if has_skipped { Denied::Unavailable } else { denied })
     }
@@ -115,8 +115,8 @@ impl Access {
         self.look(given, tag, move |memory| Hash::parse(&hash).is_ok_and(|hash| hash.fits(&password, memory))).await
     }
 
-    /// Takes as long as a wrong password of a user with a hash. The result is cached and counted in the same way, even
-    /// if the password fits the hash of the user who serves as decoy.
+    /// Takes as long as checking a wrong password against a real hash. The result is cached and counted in the same
+    /// way, even if the password matches the hash of the decoy user.
     pub(super) async fn check_against_decoy(
         &self,
         rules: &Rules,

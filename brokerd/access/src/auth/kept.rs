@@ -1,7 +1,7 @@
-//! Keeps the cache of correct passwords over a restart. Without it, a fleet would wait for as many hashes as it has
-//! devices. The file contains keyed digests. Only the kernel's key ring has the key, until ten minutes after the
-//! process ends or until the machine restarts. So a copy of the files does not help to test passwords: an attacker
-//! still has to break the hashes.
+//! Persists the cache of correct passwords across a restart. Without it, a fleet would wait for one hash per device.
+//! The file contains keyed digests. Only the kernel's key ring has the key, until ten minutes after the process ends or
+//! until the machine restarts. So a copy of the files does not help to test passwords: an attacker still has to break
+//! the hashes.
 
 use std::fs::OpenOptions;
 use std::io::{self, Write};
@@ -19,12 +19,13 @@ use super::recent::Tag;
 const AFTER: usize = 600;
 /// In `node.data_dir`.
 const FILE: &str = "passwords.brokerd";
-/// The file of earlier releases, which still names the key. It is only read, because it may be the operator's.
+/// The file name of earlier releases, from which the key name is still derived. It is only read, because the operator
+/// may own it.
 const OLD_FILE: &str = "passwords";
 
 pub(super) struct Kept {
     path: PathBuf,
-    /// The name of the key. Each directory has its own.
+    /// Each data directory has its own key.
     name: String,
     key: [u8; 32],
     /// The number of digests to keep. The file is emptied at twice as many.

@@ -1,11 +1,11 @@
-//! Remembers many clients in bounded memory. The least recently seen are forgotten first.
+//! A bounded map of per-client state. The least recently used entries are evicted first.
 
 use hashbrown::HashMap;
 
 /// The size of each half. When the younger half is full, the older one is dropped.
 const HALF: usize = 32_768;
 
-/// The keys are hashes that outsiders cannot predict.
+/// The keys are hashes that attackers cannot predict.
 #[derive(Debug)]
 pub(super) struct Latest<T> {
     young: HashMap<u64, T>,

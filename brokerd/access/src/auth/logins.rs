@@ -1,4 +1,5 @@
-//! The login sources that a reload can change. They are part of the [`Rules`], so that one login sees one configuration.
+//! The login sources that a reload can change. They are part of the [`Policy`], so that one login sees one
+//! configuration.
 
 use std::sync::{Arc, OnceLock};
 
@@ -16,7 +17,7 @@ use super::{Access, AccessError, Loaded, Rules};
 pub(super) struct Logins {
     config: config::Auth,
     pub(super) files: Sources,
-    /// The sources to ask if a listener names none.
+    /// The sources to try if a listener names none.
     pub(super) asked: Arc<[Authenticator]>,
     pub(super) jwt: Option<Arc<Jwt>>,
     pub(super) backends: Vec<Arc<Login>>,
@@ -40,7 +41,7 @@ impl Logins {
         self.backends.iter().find(|login| login.settings.backend.kind == kind)
     }
 
-    /// Whether the kind of source that made a statement is still configured.
+    /// Whether the kind of source that accepted this login is still configured.
     pub(super) fn has_source_of(&self, statement: &Statement) -> bool {
         statement.backend.map_or(self.jwt.is_some(), |kind| self.backend(kind).is_some())
     }
@@ -75,7 +76,7 @@ impl Rules {
         let (has_mechanisms, has_outsiders) = (former.has_mechanisms, jwt.is_some() || !backends.is_empty());
         let files = Sources::of(config, has_mechanisms);
         let mut of_files = read_files(&files, bad)?;
-        // Beside other sources, an ACL file may well have been empty all along.
+        // With other sources configured, the ACL file may always have been empty.
         let is_only_source = self.table.is_none() && !files.has_other_permissions;
         let is_missed = is_only_source || self.has_lost_acl || self.loaded().rules > 0;
         of_files.has_lost_acl = is_missed && of_files.acl.as_ref().is_some_and(|acl| acl.is_blank);

@@ -14,8 +14,7 @@ pub trait Mechanism: Send + Sync {
     /// Starts a conversation with one client, at its CONNECT or when it authenticates again.
     fn begin(&self) -> Box<dyn Conversation>;
 
-    /// Like [`Self::begin`], with what is known about the client before it proves anything, such as its address and
-    /// tenant.
+    /// Like [`Self::begin`], with the unauthenticated client's details, such as its address and tenant.
     fn begin_with(&self, _who: Credentials) -> Box<dyn Conversation> {
         self.begin()
     }
@@ -47,7 +46,7 @@ pub enum Step {
         /// The last data for the client.
         data: Option<Box<[u8]>>,
     },
-    /// Like `Success`, for a client of the table of identities, with its proof.
+    /// Like `Success`, for a user of the built-in user database, with its login record.
     Proven {
         proven: Proven,
         /// The last data for the client.

@@ -97,12 +97,12 @@ pub enum Action<'a> {
     Receive(&'a str),
 }
 
-/// Who a client proved to be. A session belongs to the principal that created it.
+/// The authenticated identity of a client. A session belongs to the principal that created it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Principal {
     /// There is no authenticator, or the listener accepts anonymous clients.
     Anonymous,
-    /// A user of the password file, of the table of identities, or of another source.
+    /// A user of the password file, of the built-in user database, or of another source.
     User(Arc<str>),
 }
 
@@ -202,7 +202,8 @@ pub enum Denied {
     Throttled,
     /// More passwords are waiting to be checked than `auth.hash_queue` allows.
     Busy,
-    /// This node cannot judge the client now: its table may be incomplete, or an external source does not answer.
+    /// This node cannot check the client now: its user database may be incomplete, or an external source does not
+    /// answer.
     Unavailable,
 }
 
@@ -262,7 +263,7 @@ impl Rules {
         self.is_in_file(name) || self.table.as_ref().is_some_and(|table| table.rows.identity(name).is_some())
     }
 
-    /// Gives a connected client its current rights.
+    /// Gives a connected client its current permissions.
     pub fn renew(&self, identity: &mut Identity) {
         let (Some(table), Some(proof)) = (&self.table, &identity.proof) else { return };
         let rights = match &proof.statement {
@@ -315,7 +316,7 @@ impl Rules {
     fn standing_of_user(&self, client_id: &str, identity: &Identity) -> Standing {
         if let Some(statement) = identity.statement() {
             let name = identity.principal.full_name().unwrap_or_default();
-            // A user who is disabled in the table is refused, whatever its token or service says.
+            // A user who is disabled in the user database is refused, whatever the token or service says.
             let row = self.table.as_ref().and_then(|table| table.rows.identity(name));
             let is_disabled = row.is_some_and(|row| identities::is_disabled(&row));
             let is_taken = statement.holds()
@@ -350,7 +351,7 @@ impl Rules {
             && identity.principal.full_name().is_some_and(|name| !self.is_here(name))
     }
 
-    /// Whether a session belongs to a deleted user of the table, even if a new user has the same name.
+    /// Whether a session belongs to a deleted built-in user, even if a new user has the same name.
     #[must_use]
     pub fn is_of_former(&self, client_id: &str, identity: &Identity) -> bool {
         self.table.is_some() && self.standing(client_id, identity) == Standing::Gone
@@ -408,7 +409,7 @@ impl Access {
         Self::load_all(config, mechanisms, None, None)
     }
 
-    /// Like [`Self::load_with`], with the table of identities, which may still be empty, and the data directory.
+    /// Like [`Self::load_with`], with the built-in user database, which may still be empty, and the data directory.
     pub fn load_all(
         config: &config::Auth,
         mut mechanisms: Vec<Arc<dyn Mechanism>>,
@@ -439,7 +440,7 @@ impl Access {
         self.0.verifier.hold_on();
     }
 
-    /// The current rules. Workers keep a copy, so that no message takes the lock.
+    /// The current policy. Workers keep a copy, so that no message takes the lock.
     #[must_use]
     pub fn rules(&self) -> Arc<Rules> {
         self.0.rules.read().clone()
@@ -461,7 +462,7 @@ pub fn check_hash(text: &str) -> Result<(), String> {
     hash::Hash::parse(text).map(drop)
 }
 
-/// Checks a password, as slowly as a client's. Without a hash, the answer is no, and takes as long.
+/// Verifies a password, as slowly as for a client. Without a hash, it returns false after the same time.
 #[must_use]
 pub fn fits_hash(password: &[u8], hash: Option<&str>) -> bool {
     let (is_known, decoy) = (hash.is_some(), users::nobody());

@@ -1,4 +1,4 @@
-//! Asks each external source about a made-up client. Any clear answer passes, including a refusal.
+//! Queries each external source about a dummy client. Any valid reply passes, including a refusal.
 
 use std::net::Ipv4Addr;
 use std::pin::Pin;

@@ -1,5 +1,5 @@
-//! Remembers correct passwords, so that a reconnect storm does not cost one hash per client. An entry is a keyed digest
-//! of user, password and stored hash, so it is void when any of them changes. An entry can have a value.
+//! Caches correct passwords, so that a reconnect storm does not cost one hash per client. The key is a keyed digest of
+//! user, password and stored hash, so an entry becomes invalid when any of them changes. An entry can have a value.
 
 use hashbrown::HashMap;
 use parking_lot::Mutex;
@@ -64,7 +64,7 @@ impl<T: Clone> Recent<T> {
         tag
     }
 
-    /// A hash of the name that outsiders cannot predict.
+    /// A hash of the name that attackers cannot predict.
     pub(super) fn number(&self, name: &str) -> u64 {
         let digest = hmac::sign(&self.key, name.as_bytes());
         digest.as_ref().iter().take(8).fold(0, |number, byte| number << 8 | u64::from(*byte))

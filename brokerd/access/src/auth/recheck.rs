@@ -1,5 +1,5 @@
-//! Checks again what a client was allowed earlier: a subscription, a queued message, a will or a delayed message. Only a
-//! denial ends it. Missing knowledge never does.
+//! Rechecks what a client was allowed earlier: a subscription, a queued message, a will or a delayed message. Only a
+//! denial revokes it. Missing information never does.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use super::table::By;
 use super::{Action, Check, Identity, Known, Question, Rules, Standing, Verdict};
 use crate::identities::{Kind, known_as};
 
-/// The groups that are searched for a permission of an unknown login.
+/// The number of groups that are searched for a permission when the login is unknown.
 const MAX_GROUPS: usize = 64;
 const UNCACHED_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -24,7 +24,7 @@ pub enum Recheck {
     Unavailable,
     /// The permission may have ended, but its source is unreadable or empty. It must not be used, and nothing is deleted.
     Suspended,
-    /// An external source must be asked first.
+    /// An external source must be queried first.
     Ask(Question),
 }
 
@@ -62,7 +62,7 @@ impl Rules {
         self.has_authorizers() || self.acl.as_ref().is_some_and(|acl| acl.is_blank) || self.is_of_empty_file(identity)
     }
 
-    /// Whether the login is so recent that no answer about the client has expired.
+    /// Whether the login is so recent that no cached reply about the client has expired.
     #[must_use]
     pub fn has_fresh_answers(&self, identity: &Identity) -> bool {
         self.is_confirmed(identity)
@@ -76,7 +76,7 @@ impl Rules {
         self.has_authorizers().then_some(if cache_for.is_zero() { UNCACHED_INTERVAL } else { cache_for })
     }
 
-    /// An earlier identity with the present rules of its user, groups and client id.
+    /// A copy of the identity with the current rules of its user, groups and client id.
     #[must_use]
     pub fn renewed(&self, client_id: &str, identity: &Identity) -> Identity {
         let mut identity = identity.clone();

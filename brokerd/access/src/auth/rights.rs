@@ -1,6 +1,6 @@
-//! The rights and rates of a client in the table of identities. The order is: rules of the client id, rules of the
-//! user name, rules and rates of the user, those of the user's groups in their order, rules for everybody. Rules are
-//! compiled once for all users with the same groups, never while a message is handled.
+//! The permissions and rate limits of a client in the built-in user database. The order is: rules of the client id,
+//! rules of the user name, rules and rates of the user, those of the user's groups in their order, rules for everybody.
+//! Rules are compiled once for all users with the same groups, never while a message is handled.
 
 use std::sync::Arc;
 
@@ -12,14 +12,13 @@ use super::acl::{Acl, Rule, Subject};
 use super::{Action, Identity};
 use crate::identities::{About, EVERYBODY, Identities, Kind, plain};
 
-/// The most lists of groups whose compiled rules are kept.
+/// The maximum number of group lists whose compiled rules are cached.
 const LISTS: usize = 4096;
 
-/// The rights of a client. Clients share the rules if they have the same groups, and no rules of their own or of their
-/// client ids.
+/// Clients share the compiled rules if they have the same groups, and no rules of their own or of their client ids.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Rights {
-    /// `None` if the table has no rules about the client.
+    /// `None` if the user database has no rules about the client.
     rules: Option<Arc<[Arc<Rules>]>>,
     /// Per second; 0 is no limit.
     pub(super) rates: Rates,
@@ -55,8 +54,8 @@ impl PartialEq for Rights {
 impl Eq for Rights {}
 
 impl Rights {
-    /// The first matching rule, which decides. `Some(None)` denies access, because no rule matches. `None` means that
-    /// the table has no rules about the client.
+    /// The first matching rule. `Some(None)` denies access, because no rule matches. `None` means that the user
+    /// database has no rules about the client.
     pub(super) fn deciding(&self, subject: &Subject<'_>, action: Action<'_>) -> Option<Option<(&Whose, &Rule)>> {
         let rules = self.rules.as_ref()?;
         let found = rules.iter().find_map(|rules| Some((&rules.whose, rules.acl.deciding(subject, action)?)));
@@ -119,7 +118,7 @@ struct Lists {
 }
 
 impl Compiled {
-    /// `None` if the table has neither rules nor rates for the user.
+    /// `None` if the user database has neither rules nor rates for the user.
     pub(super) fn rights(&self, table: &Identities, about: &About) -> Option<Rights> {
         let is_alone = about.groups.is_empty() && !table.has_client_rules();
         let mut rights = if is_alone { Rights::default() } else { self.of_groups(table, &about.groups) };

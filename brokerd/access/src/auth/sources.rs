@@ -14,9 +14,10 @@ pub(super) struct Sources {
     passwords: Option<PathBuf>,
     acl: Option<PathBuf>,
     has_presence: bool,
-    /// Whether anything else than a rule in a file or in the user database can allow access.
+    /// Whether anything other than a rule in a file or in the user database can allow access.
     pub(super) has_other_permissions: bool,
-    /// Whether clients can have user names without a password file: from a mechanism, the table or an external source.
+    /// Whether clients can have user names without a password file: from a mechanism, the user database or an external
+    /// source.
     has_mechanisms: bool,
 }
 
@@ -54,7 +55,7 @@ impl Sources {
 
     pub(super) fn reload(&self, former: &Rules, bad: &mut BadFiles) -> Result<Rules, AccessError> {
         let (mut users, acl) = (self.users(), self.acl().map(|new| self.keeping_denials(new?, former)));
-        // The unusable rules may restrict a new user, and the old ones do not.
+        // The unusable ACL file may restrict a new user, while the old rules do not. So new users are left out.
         if let (Some(Ok(users)), Some(Err(_))) = (&mut users, &acl) {
             users.retain(|name| former.is_in_file(name));
         }
@@ -107,7 +108,7 @@ impl Sources {
         whose.into_iter().chain([in_vain, self.unknown_users(rules)]).chain(empty).flatten().collect()
     }
 
-    /// The files that lock clients out by being empty. A program may have written them while nobody reads the log.
+    /// The files that lock clients out by being empty. A program may have emptied them while nobody watches the log.
     pub(super) fn empty(&self, rules: &Rules) -> impl Iterator<Item = Silent> {
         let has_nobody = !self.has_mechanisms && self.nobody(rules).is_some();
         let files = [
@@ -140,13 +141,13 @@ impl Sources {
         (!unknown.is_empty()).then(|| format!("{why} {}{more}", shown.join(", ")))
     }
 
-    /// The rules, if no client has a user name.
+    /// The ACL, if no client can have a user name.
     fn nameless<'r>(&self, rules: &'r Rules) -> Option<&'r Acl> {
         rules.acl.as_deref().filter(|_| rules.users.is_none() && !self.has_mechanisms)
     }
 }
 
-/// Finds rules that do less than they seem to.
+/// Warns about an ACL file without rules, or with a shadowed rule.
 fn vain(acl: &Acl) -> Option<String> {
     if acl.len() == 0 {
         return Some("auth.acl_file has no rules, so all access is denied".into());

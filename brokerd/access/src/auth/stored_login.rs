@@ -1,5 +1,5 @@
-//! The login of a client, stored with a message that is published later. Another process can then check that message as this
-//! one would. The login takes the place of the message's [`Publisher`], which a node removes before it publishes.
+//! The login of a client, stored with a message that is published later, so that another process can authorize that
+//! message in the same way. The login replaces the message's [`Publisher`], which a node removes before it publishes.
 
 use std::sync::Arc;
 
@@ -15,8 +15,8 @@ use super::external_auth::Statement;
 use super::table::{By, Proof};
 use super::{Action, Connection, Identity, Rules};
 
-/// The bytes that a client can choose, which each of its delayed messages repeats: a claimed user name, and the certificates
-/// above its own.
+/// Limits on bytes that a client controls, and that each of its delayed messages repeats: an unverified user name, and
+/// the CA certificates of its chain.
 const MAX_NAME: usize = 1024;
 const MAX_AUTHORITIES: usize = 4096;
 
@@ -34,19 +34,19 @@ struct Login {
     listener: String,
     #[prost(bytes, repeated, tag = 5)]
     certificates: Vec<Vec<u8>>,
-    /// Present if external sources of permissions can need this field and the next two.
+    /// Present if external authorization sources may need this field and the next two.
     #[prost(uint32, optional, tag = 6)]
     port: Option<u32>,
     #[prost(bool, tag = 7)]
     is_mqtt_31: bool,
     #[prost(string, optional, tag = 8)]
     claimed: Option<String>,
-    /// Whether the password file or a mechanism has named the user.
+    /// Whether the password file or a mechanism authenticated the user.
     #[prost(bool, tag = 9)]
     is_local: bool,
 }
 
-/// What a token or a backend has said.
+/// The attributes that a token or a backend provided.
 #[derive(PartialEq, prost::Message)]
 struct External {
     #[prost(string, repeated, tag = 1)]
@@ -119,7 +119,8 @@ impl Login {
 }
 
 impl Identity {
-    /// A copy of this client's will or delayed message for a store or another node. It has no login that the client made up.
+    /// A copy of this client's will or delayed message, with its login, for a store or another node. A login that the
+    /// client forged is removed.
     #[must_use]
     pub fn attach_login(&self, client_id: &str, message: &Message) -> Message {
         let login = Login::new(client_id, self, final_topic(message));
@@ -129,7 +130,8 @@ impl Identity {
 }
 
 impl Rules {
-    /// Undoes [`Identity::attach_login`]. The result holds only for this message. A known login wins, because it may be newer.
+    /// Undoes [`Identity::attach_login`]. The result is valid only for this message. A known login wins, because it may
+    /// be newer.
     #[must_use]
     pub fn detach_login(&self, identity: &Identity, message: &mut Message) -> Identity {
         let mut identity = identity.clone();

@@ -1,5 +1,5 @@
-//! Authenticates clients by the table of identities, and decides whether connected ones may stay. It only changes rows
-//! to note the use of a credential, and to replace a weak hash.
+//! Authenticates clients against the built-in user database, and decides whether connected clients may stay. It changes
+//! rows only to record the use of a credential, and to replace a weak hash.
 
 use std::borrow::Cow;
 use std::sync::{Arc, LazyLock};
@@ -22,11 +22,11 @@ pub(super) struct By {
 }
 
 impl By {
-    /// In another process or at another node. The client has not been here since.
+    /// The client logged in to another process or node, and has not connected here since.
     pub(super) const UNKNOWN: Self = Self { made: 0, credential: [0; 8] };
-    /// By the password file, by a mechanism, or not at all.
+    /// The password file, a mechanism, or no authentication.
     pub(super) const OTHERWISE: Self = Self { made: u64::MAX, credential: [0; 8] };
-    /// By an external source.
+    /// A token or a backend.
     pub(super) const OTHERS: Self = Self { made: u64::MAX, credential: [1; 8] };
 
     pub(super) fn of(row: &Row, credential: &[u8]) -> Self {
@@ -44,16 +44,16 @@ pub struct Proven {
     pub(super) proof: Arc<Proof>,
 }
 
-/// How a client authenticated, and its rights. Separate from the session, because most sessions have none of this.
+/// How a client authenticated, and its permissions. Separate from the session, because most sessions have none of this.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Proof {
     pub(super) by: By,
     pub(super) rights: Option<Rights>,
-    /// The statement of an external source, if that accepted the client.
+    /// Present if an external source accepted the client.
     pub(super) statement: Option<Statement>,
     /// The tenant of an anonymous client. A user name contains its tenant.
     pub(super) tenant: Arc<str>,
-    /// `None` without external sources of permissions.
+    /// `None` without external authorization sources.
     pub(super) context: Option<Arc<super::context::Context>>,
     /// Only for a client with a certificate that leaves a will or a delayed message behind.
     pub(super) chain: Option<Arc<super::context::Chain>>,
@@ -65,7 +65,7 @@ impl Proof {
     }
 }
 
-/// Shared by all clients that are not in the table.
+/// Shared by all clients that are not in the user database.
 static OTHERWISE: LazyLock<Arc<Proof>> = LazyLock::new(|| Arc::new(Proof::by(By::OTHERWISE)));
 
 impl Proven {
@@ -94,7 +94,7 @@ pub enum Standing {
     Stands,
     /// Close the connection. The session waits for its client to return with a valid credential.
     Closed,
-    /// End both, because the user no longer exists.
+    /// End the connection and the session, because the user no longer exists.
     Gone,
 }
 
@@ -113,17 +113,17 @@ impl Table {
         Self { rows, groups: Arc::default() }
     }
 
-    /// The rights of a user; `None` if the table says nothing about them.
+    /// `None` if the database has neither rules nor rates for the user.
     pub(super) fn rights(&self, name: &str) -> Option<Rights> {
         self.compiled(name, &self.rows.identity(name)?.about?)
     }
 
-    /// The rights of a client whose groups come from an external source. Only the tenant of `name` counts.
+    /// The permissions of a client whose groups come from an external source. Only the tenant of `name` counts.
     pub(super) fn rights_of(&self, name: &str, groups: &[String]) -> Option<Rights> {
         self.compiled(name, &About { groups: groups.to_vec(), ..About::default() })
     }
 
-    /// The rights of a client. `is_here` tells whether its user can be in the table.
+    /// `is_here` tells whether the client's user can be in the database.
     pub(super) fn rights_as(&self, client_id: &str, name: Option<&str>, is_here: bool) -> Option<Rights> {
         let rights = name
             .filter(|_| is_here)
@@ -161,7 +161,7 @@ impl Table {
     pub(super) fn standing(&self, client_id: &str, name: &str, by: By) -> Standing {
         let row = self.rows.identity(name);
         if row.is_none() && !self.rows.is_whole() {
-            return Standing::Stands; // checked again once the table is complete
+            return Standing::Stands; // checked again once the database is synced
         }
         if by == By::OTHERWISE && row.is_some() {
             return Standing::Closed; // the user has moved here from the password file, with its session
@@ -191,7 +191,7 @@ fn may_use(about: &About, client_id: &str) -> bool {
 }
 
 impl Access {
-    /// A generated secret costs one digest. A password costs a place in the pool, even for an unknown user.
+    /// A generated secret costs one digest. A password costs a slot in the pool, even for an unknown user.
     pub(super) async fn ask_table(&self, rules: &Rules, given: &Credentials) -> Answer {
         let Some(table) = &rules.table else { return Ok(None) };
         let by_name = given.username.as_ref().map(|name| given.known_as(name));
@@ -227,7 +227,7 @@ impl Access {
         }
         Err(Denied::BadUserNameOrPassword)
     }
-    /// Replaces the hash of another broker, which may be weak, by our own.
+    /// Replaces the hash of another broker, which may be weak, with an argon2id hash.
     fn keep_better(&self, table: &Table, name: &str, credential: &str, password: &[u8]) {
         let (verifier, rows) = (self.0.verifier.clone(), table.rows.clone());
         let (name, credential, password) = (name.to_owned(), credential.to_owned(), Box::<[u8]>::from(password));

@@ -1,4 +1,4 @@
-//! A fair queue: networks take turns, so that one with many requests does not delay the others.
+//! A fair queue: networks are served round-robin, so that a network with many requests does not delay the others.
 
 use std::collections::VecDeque;
 
@@ -45,7 +45,7 @@ impl<T> Turns<T> {
         one
     }
 
-    /// Removes the newest item of the network with the most, unless `from` would then have as many.
+    /// Removes the newest item of the longest queue, unless the queue of `from` would then be as long.
     pub(super) fn make_room(&mut self, from: Network) -> Option<T> {
         let own = self.lanes.get(&from).map_or(0, VecDeque::len);
         let (_, longest) = self.lanes.iter_mut().max_by_key(|(_, lane)| lane.len())?;

@@ -10,7 +10,7 @@ use hashbrown::HashMap;
 use super::file::BadLine;
 use super::hash::Hash;
 
-/// The hash for unknown users if no user exists. No known password fits it, and the result is ignored.
+/// The hash for unknown users if no user exists. No known password matches it, and the result is ignored.
 const NOBODY: &str = "$argon2id$v=19$m=19456,t=2,p=1$bm9ib2R5IGF0IGFsbA$bm9ib2R5bm9ib2R5bm9ib2R5bm9ib2R5bm9ib2R5bm8";
 
 pub(super) fn nobody() -> Arc<str> {

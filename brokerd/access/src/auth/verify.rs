@@ -16,18 +16,18 @@ use super::kept::Kept;
 use super::recent::{Recent, Tag};
 use super::turns::Turns;
 
-/// The `nice` value. On a busy machine, a check gets half the time of a thread that serves clients.
+/// On a busy machine, a check gets half the CPU time of a thread that serves clients.
 const BEHIND: i32 = 3;
-/// The number of wrong passwords to remember, so that a device that repeats an old one costs nothing.
+/// Wrong passwords are cached, so that a device that repeats an old password costs nothing.
 const WRONG: usize = 65_536;
 
 /// Correct passwords to save in one batch, while more checks wait.
 const TOGETHER: usize = 64;
 
-/// Memory that a thread reuses. To allocate 19 MiB takes a third as long as a check.
+/// Memory that a thread reuses. Allocating 19 MiB takes a third as long as a check.
 pub(super) type Memory = Vec<Block>;
 
-/// Returns whether the password fits; `None` if it was not checked.
+/// Returns whether the password matches; `None` if it was not checked.
 type Work = Box<dyn FnOnce(&mut Memory) -> Option<bool> + Send>;
 
 #[derive(Clone)]
@@ -104,13 +104,13 @@ impl Verifier {
         self.0.kept.iter().for_each(Kept::hold_on);
     }
 
-    /// Runs a check. The networks of the clients take turns.
+    /// Runs a check. The networks of the clients are served round-robin.
     pub(super) async fn check(&self, tag: Tag, from: Network, work: Work) -> Result<Option<bool>, Denied> {
         let (sender, found) = oneshot::channel();
         let begins = {
             let mut checks = self.0.checks.lock();
             if let Some(known) = self.0.known(&tag) {
-                return Ok(Some(known)); // found since the caller looked
+                return Ok(Some(known)); // cached since the caller's lookup
             }
             if let Some(waiting) = checks.waiting.get_mut(&tag) {
                 waiting.push(sender);

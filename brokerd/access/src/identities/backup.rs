@@ -1,5 +1,5 @@
 //! Saves the whole table to a backup, and restores it into an empty table. Deleted and revoked entries are included, so
-//! that they stay so after a restore.
+//! that a restore does not revive them.
 
 use std::sync::atomic::Ordering;
 

@@ -9,7 +9,7 @@ use super::{BadName, Key, Kind};
 
 const NO_NETWORK: &str = "is not an address or network, as in 203.0.113.7 or 203.0.113.0/24 (the host bits must be 0)";
 
-/// Whom a ban applies to. Formatted, it is the name of the row: `ip 203.0.113.0/24`, `user ann`, `client pump-7`.
+/// The target of a ban. Its text is the name of the row: `ip 203.0.113.0/24`, `user ann`, `client pump-7`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Banned {
     Client(Box<str>),

@@ -11,7 +11,7 @@ use proto::identities::{About, Row, Stamp};
 use super::banned::Banned;
 use super::{Identities, Key, Kind, Refusal, VERSION, is_there};
 
-/// How long an ended ban is remembered, in microseconds. A node that was away for less does not bring the ban back.
+/// How long an expired ban is kept, in microseconds. A node that was down for less time does not bring the ban back.
 const REMEMBERED: u64 = 30 * 24 * 3600 * 1_000_000;
 /// All bans have the same creation stamp, so that the later of two writes wins.
 pub(super) const MADE: Stamp = Stamp { hlc: 1, node: 0 };
@@ -48,7 +48,7 @@ pub(super) fn forgotten_at(key: &str, row: &Row) -> Option<u64> {
     until(row).filter(|_| key.starts_with(Kind::Ban.letter())).map(|until| until.saturating_add(REMEMBERED))
 }
 
-/// When to look at a ban again: when it ends, then when it can be deleted.
+/// The next deadline of a ban: its expiry, then the time at which it can be deleted.
 pub(super) fn next_look(key: &str, row: &Row, now: u64) -> Option<u64> {
     let forgotten_at = forgotten_at(key, row)?;
     until(row).filter(|until| *until > now).or(Some(forgotten_at))

@@ -1,8 +1,8 @@
-//! Whether a user may do only what a rule allows, or everything until a rule is about it. The previous release only
-//! knew the second kind. Its users stay as they are until somebody changes their groups. New users are bound.
+//! Restricted users may do only what a rule allows. Unrestricted users may do everything until a rule applies to them.
+//! The previous release had only unrestricted users, which stay so until their groups change. New users are restricted.
 //!
-//! A bound user is also in a group with an empty name. Nobody can create that group, and members of a missing group may
-//! do only what other rules allow. So nodes of the previous release restrict such a user too.
+//! A restricted user is marked by a group with an empty name. Nobody can create that group, and members of a missing
+//! group may do only what other rules allow. So nodes of the previous release restrict such a user too.
 
 use proto::identities::About;
 
@@ -17,8 +17,8 @@ pub fn groups(about: &About) -> impl Iterator<Item = &String> {
     about.groups.iter().filter(|name| !name.is_empty())
 }
 
-/// Adds or removes the marker of bound users. `former` is the previous state, and `None` for a new user. `may_be_free`
-/// is `auth.unrestricted_users`.
+/// Adds or removes the marker of restricted users. `former` is the previous state, and `None` for a new user.
+/// `may_be_free` is `auth.unrestricted_users`.
 #[must_use]
 pub fn bound(mut next: About, former: Option<&About>, may_be_free: bool) -> About {
     next.groups.retain(|name| !name.is_empty());
@@ -33,7 +33,7 @@ pub fn bound(mut next: About, former: Option<&About>, may_be_free: bool) -> Abou
 }
 
 impl Identities {
-    /// Whether there are rules for this [full name](super::known_as), which bind its user too.
+    /// Whether there are rules for this [full name](super::full_name), which restrict its user too.
     #[must_use]
     pub fn has_name_rules(&self, name: &str) -> bool {
         let about = self.named(Kind::UserName, name).and_then(|row| row.about);

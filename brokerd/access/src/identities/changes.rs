@@ -1,4 +1,4 @@
-//! Changes rows on request. A change is answered after each node has stored it and closed the affected connections.
+//! Changes rows on request. A change completes after each node has stored it and closed the affected connections.
 
 use proto::identities::{Row, Stamp};
 
@@ -20,7 +20,7 @@ impl Identities {
     }
 
     /// Changes many rows and stores them together on every node. Returns one result per row. If this future is dropped,
-    /// the changes are on no disk. So run it in a task of its own if the caller may stop waiting.
+    /// the changes are not persisted. So run it in a task of its own if the caller may stop waiting.
     pub async fn change_all<T>(
         &self,
         keys: &[Key],

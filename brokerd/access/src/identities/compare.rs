@@ -13,14 +13,14 @@ use tokio::time::Instant;
 use super::Identities;
 use super::peers::{Peers, put};
 
-/// The interval between comparisons with a node, if all is well.
+/// The interval between comparisons with a node whose table was equal.
 const PERIOD: Duration = Duration::from_secs(10);
 /// The interval after a failure, and between attempts to send what a node missed.
 pub(super) const RETRY: Duration = Duration::from_millis(500);
 /// How long a change may be in transit.
 const MOMENT: Duration = Duration::from_secs(1);
-/// The number of buckets to request together. If the link breaks, the buckets received so far are kept, and other nodes
-/// see that. Use few parts, because each waits for the disk, and any of them may contain a revocation.
+/// If the link breaks, the buckets received so far are kept, and other nodes see that. Use few requests, because each
+/// waits for the disk, and any of them may contain a revocation.
 const TOGETHER: usize = BUCKETS / 4;
 
 impl Identities {
@@ -121,7 +121,8 @@ impl Identities {
         }
     }
 
-    /// Whether a name that is missing here exists nowhere. This node has compared its table, or is alone.
+    /// Whether the table is synced, so that a name missing here exists nowhere. This node has compared its table, or is
+    /// alone.
     #[must_use]
     pub fn is_whole(&self) -> bool {
         self.0.is_whole.load(Ordering::Acquire)

@@ -1,5 +1,5 @@
-//! Merges two versions of a row. The result does not depend on the order or the number of merges. What was deleted or
-//! revoked in either version stays so.
+//! Merges two versions of a row. The result does not depend on the order or the number of merges. A deletion or
+//! revocation in either version wins.
 
 use std::cmp::Ordering;
 

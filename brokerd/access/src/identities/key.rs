@@ -1,12 +1,12 @@
 use std::borrow::Cow;
 
-/// The longest name, in bytes.
+/// In bytes.
 pub const LONGEST: usize = 1024;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Kind {
     Admin,
-    /// A ban. Its name says whom it applies to.
+    /// A ban. Its name is the target of the ban.
     Ban,
     /// Rules for a client id, whichever user it has.
     Client,
@@ -78,7 +78,7 @@ impl Key {
         Ok(Self { kind, tenant: tenant.into(), name: name.into() })
     }
 
-    /// The key of an identity, from its [full name](known_as).
+    /// The key of an identity, from its [full name](full_name).
     pub(super) fn of_known(name: &str) -> Result<Self, BadName> {
         let (tenant, name) = name.split_once('\0').unwrap_or(("", name));
         Self::of_tenant(Kind::Identity, tenant, name)

@@ -1,6 +1,6 @@
-//! The table of identities: who may connect to any node of the cluster, with which credentials and which rights. Each
-//! node has a copy in memory and on its disk. There is no database and no leader. Slow password checks belong to
-//! `access`.
+//! The built-in user database: who may connect to any node of the cluster, with which credentials and permissions. Each
+//! node has a replica in memory and on its disk. There is no external database and no leader. Slow password checks
+//! belong to `auth`.
 //!
 //! # Rows
 //!
@@ -9,7 +9,7 @@
 //! are *merged*, never replaced. So nodes that know the same writes have the same rows, whatever the order of the
 //! writes:
 //!
-//! - `made`: if a name was created twice, the later one wins. The data of the earlier one is void.
+//! - `made`: if a name was created twice, the later row wins. The data of the earlier row is discarded.
 //! - `deleted`, revoked credentials and `floor` only grow. A write of a node that missed a revocation cannot undo it.
 //! - `about` is replaced as a whole by the later edit.
 //!
@@ -26,12 +26,12 @@
 //! identities.change_all(keys, |key, row, stamp| ...).await; // many rows: pass 1,000 at a time
 //! ```
 //!
-//! Only the functions of [`orders`] change a row. If a closure returns an error, nothing changes. [`Told`] has
+//! Only the functions of [`orders`] change a row. If a closure returns an error, nothing changes. [`NodeResults`] has
 //! the result of each node that is up: a node without an error has stored the change.
 //!
-//! A ban is a row of kind `Ban`. Its name says whom it applies to (`ip 203.0.113.0/24`), and it uses `about.until` and
+//! A ban is a row of kind `Ban`. Its name is its target (`ip 203.0.113.0/24`), and it uses `about.until` and
 //! `about.reason`. [`bans`] has its functions, and the check at each connection. [`tokens`] uses this kind too, for the
-//! time from which on the tokens of a name are valid.
+//! earliest valid issue time of a user's tokens.
 
 pub mod admins;
 mod backup;
@@ -195,8 +195,8 @@ impl Identities {
         self.0.table.read().has_client_rules
     }
 
-    /// Names created on both sides of a network partition, for as long as operators should know. The earlier identity
-    /// is void.
+    /// Names that were recently created on both sides of a network partition, for operators. The earlier identity is
+    /// discarded.
     #[must_use]
     pub fn made_twice(&self) -> Vec<String> {
         let since = self.now().saturating_sub(TOLD);
@@ -210,7 +210,7 @@ impl Identities {
         self.named(Kind::Identity, name)
     }
 
-    /// The row with this [full name](known_as).
+    /// The row with this [full name](full_name).
     #[must_use]
     pub fn named(&self, kind: Kind, name: &str) -> Option<Row> {
         let (tenant, name) = name.split_once('\0').unwrap_or(("", name));

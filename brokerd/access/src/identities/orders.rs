@@ -1,6 +1,5 @@
-//! The changes that administrators can make to a row. Each function refuses what makes no sense. It removes something
-//! only by adding a mark, so that merges keep the removal. No function reads a clock: the stamp of a change is its
-//! time.
+//! The changes that administrators can make to a row. Each function refuses an invalid change. A removal only adds a
+//! tombstone, so that merges keep it. No function reads a clock: the stamp of a change is its time.
 
 use proto::identities::credential::{Fate, Kind};
 use proto::identities::{About, Credential, Hold, Row, Stamp};
@@ -9,11 +8,11 @@ use super::VERSION;
 use super::standing::{end, is_disabled, is_over, is_there, stands};
 
 pub const CREDENTIALS: usize = 4;
-/// The most passwords among them, because each costs a slow check.
+/// Lower than the limit on credentials, because each password costs a slow check.
 pub const PASSWORDS: usize = 2;
 /// The number of ended credentials to remember, so that the other side of a network partition cannot revive them.
 const REMEMBERED: usize = 8;
-/// The most credentials in a row. Ended ones cannot be dropped while an older one is valid.
+/// Includes ended credentials, which cannot be dropped while an older one is valid.
 const LIMIT: usize = 64;
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -18,11 +18,11 @@ use super::table::Ready;
 use super::{Heard, Identities, Told};
 
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// The bytes of rows in a question or an answer.
+/// The bytes of rows in a request or a response.
 pub(super) const BYTES: usize = 256 << 10;
-/// How often one answer takes the lock. Others have their turn in between.
+/// How often one response takes the lock. Other tasks can run in between.
 const LOOKS: usize = 64;
-/// The most missed rows to remember for a node. It finds the rest by comparing tables.
+/// The limit for each node. The node finds further missed rows by comparing tables.
 const MISSED: usize = 65_536;
 
 pub trait Peers: Send + Sync {
@@ -42,7 +42,7 @@ pub(super) async fn put(peers: &dyn Peers, node: &str, what: ask::What) -> Resul
     answer.ok_or_else(|| "an answer of another version".to_owned())
 }
 
-/// The answer of a node without a table, to any question. The other node learns nothing from it.
+/// The response to any request on a node without a user database. It reveals nothing.
 #[must_use]
 pub fn off() -> Bytes {
     Answer { what: Some(answer::What::Sums(Sums::default())) }.encode_to_vec().into()
@@ -137,7 +137,7 @@ impl Identities {
     }
 
     pub async fn answer(&self, question: Bytes) -> Bytes {
-        // Runs to its end even if the answer comes too late, because affected connections are looked up only once.
+        // Runs to completion even if the response is too late, because affected connections are looked up only once.
         let table = self.clone();
         let answered = self.spawn(async move { table.answer_here(question).await });
         answered.await.unwrap_or_default() // a panic there is already in the log

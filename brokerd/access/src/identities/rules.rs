@@ -22,16 +22,16 @@ pub fn is_rule(key: &str) -> bool {
     key.starts_with(Kind::Rule.letter())
 }
 
-/// Addresses a question to the table of rules of another node.
+/// Addresses a request to the rule table of another node.
 #[must_use]
 pub fn wrap(question: &[u8]) -> Bytes {
     Ask { what: Some(ask::What::Rules(question.to_vec())) }.encode_to_vec().into()
 }
 
-/// The question for the table of rules; `None` if it is for the user database.
+/// The request for the rule table; `None` if it is for the user database.
 #[must_use]
 pub fn unwrap(question: &Bytes) -> Option<Bytes> {
-    // The tag of the field `rules`. A page of users is not decoded only to find that it is none.
+    // The tag of the field `rules`. Checking it first avoids decoding a page of users.
     const TAG: u8 = 4 << 3 | 2;
     question.first().filter(|tag| **tag == TAG)?;
     let ask::What::Rules(inner) = Ask::decode(question.clone()).ok()?.what? else { return None };
@@ -55,15 +55,15 @@ impl Identities {
         table.behind(&prefix, "").filter_map(rule).collect()
     }
 
-    /// Completes when this table has a row, or has heard from one that differs. A node with rows compares its table
-    /// with every node that comes up, so an empty table need not ask.
+    /// Completes when this table has a row, or learns that a peer's table differs. A node with rows compares its table
+    /// with every node that comes up, so an empty table need not start a comparison.
     pub async fn wait_until_used(&self) {
         if self.is_empty() {
             self.0.used.notified().await;
         }
     }
 
-    /// Fetches what the other nodes know, at a start. Tries again until one of them answers, or `timeout` has passed.
+    /// Fetches the rules of the other nodes at startup. Retries until a node answers, or `timeout` has passed.
     pub async fn catch_up(&self, timeout: Duration) {
         let Some(peers) = self.0.peers.get() else { return };
         let rounds = async {

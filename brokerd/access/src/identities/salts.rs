@@ -13,12 +13,12 @@ use super::{Identities, Key, Kind, Refusal, bans, is_there};
 
 const NAME: &str = "salts";
 const KEY: usize = 32;
-/// The length of a salt, in bytes. It needs no padding in base64.
+/// In bytes. This length needs no padding in base64.
 const SALT: usize = 15;
 
 impl Identities {
-    /// The salt for a client [known](super::known_as) as `name`. `None` if the system gives no random numbers, or while
-    /// other nodes may have the key but have not answered.
+    /// The salt for this [full name](super::full_name). `None` if the system gives no random numbers, or while other
+    /// nodes may have the key but have not answered.
     pub async fn salt(&self, name: &str) -> Option<Vec<u8>> {
         let key = match self.salts() {
             Some(key) => key,

@@ -51,7 +51,7 @@ pub fn opened_by<'r>(row: &'r Row, secret: &[u8], now: u64) -> Option<&'r Creden
     (stands(row, named, now) && fits(&named.check, secret)).then_some(named)
 }
 
-/// Whether the next version of a row withdraws a login or a right that the former one gave.
+/// Whether the next version of a row withdraws a login or a permission that the former version gave.
 pub(super) fn takes_away(former: &Row, next: &Row, now: u64) -> bool {
     let stood = former.credentials.iter().filter(|one| stands(former, one, now));
     let has_ended =

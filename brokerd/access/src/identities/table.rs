@@ -18,7 +18,7 @@ use super::{VERSION, tokens};
 /// The number of rows to read while the lock is held.
 pub(super) const STEPS: usize = 2048;
 
-/// The most names created twice to remember.
+/// The limit on remembered names that were created twice.
 const TWICE: usize = 64;
 
 #[derive(Debug, Default)]
@@ -134,7 +134,7 @@ impl Table {
         self.groups += u64::from(key.starts_with([Kind::Group.letter(), Kind::Everybody.letter()]));
         if key.starts_with([Kind::Client, Kind::UserName, Kind::Everybody].map(Kind::letter)) {
             self.has_client_rules = true;
-            self.lessened.insert(key.into()); // even the first such rules can concern connected clients
+            self.lessened.insert(key.into()); // even the first such rules can affect connected clients
         }
         if let Some(end) = bans::next_look(key, &next, now).or_else(|| next_end(&next, now)) {
             self.ends.insert((end, key.into()));
@@ -206,7 +206,7 @@ impl Table {
 fn digest(key: &str, row: &[u8]) -> u64 {
     let mut context = ring::digest::Context::new(&ring::digest::SHA256);
     context.update(key.as_bytes());
-    context.update(&[0xff]); // never part of a text
+    context.update(&[0xff]); // never occurs in UTF-8
     context.update(row);
     u64::from_be_bytes(context.finish().as_ref().first_chunk::<8>().copied().unwrap_or_default())
 }

@@ -461,7 +461,7 @@ async fn missed_identity_rows_are_resent() {
 
 #[tokio::test]
 async fn partial_identity_sync_is_kept() {
-    /// Breaks after this number of questions.
+    /// Fails after this number of requests.
     struct Breaking(Identities, AtomicUsize);
     impl Peers for Breaking {
         fn up(&self) -> Vec<String> {

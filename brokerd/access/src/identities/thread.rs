@@ -1,5 +1,5 @@
-//! The thread of the table. It reads rows from the disk, makes large changes, and exchanges and compares rows with
-//! other nodes. The thread of the node must stay free to carry messages to other nodes.
+//! The thread of the user database. It reads rows from the disk, makes large changes, and exchanges and compares rows
+//! with other nodes. The node's main thread must stay free to carry messages to other nodes.
 
 use std::io;
 

@@ -17,7 +17,7 @@ pub fn key(tenant: &str, name: &str) -> Result<Key, BadName> {
     Key::of_tenant(Kind::Ban, tenant, &format!("{PREFIX}{name}"))
 }
 
-/// The client that such a row is about, by its [full name](known_as).
+/// The [full name](full_name) of the user whose tokens this row revokes.
 pub(super) fn holder(key: &Key) -> Option<Box<str>> {
     let name = key.name.strip_prefix(PREFIX).filter(|_| key.kind == Kind::Ban)?;
     Some(known_as(&key.tenant, name).into())
@@ -28,7 +28,7 @@ pub(super) fn is_one(key: &str) -> bool {
     name.is_some_and(|(_, name)| name.starts_with(PREFIX))
 }
 
-/// Revokes the tokens issued before this time, in microseconds since 1970. Tokens that were revoked earlier stay so.
+/// Revokes the tokens issued before this time, in microseconds since 1970. Earlier revocations stay in force.
 ///
 /// # Errors
 /// A later version wrote the row.
@@ -43,8 +43,7 @@ pub fn void(row: &mut Row, before: u64) -> Result<(), Refusal> {
 }
 
 impl Identities {
-    /// Tokens for a client [known](known_as) as `name` are valid if they were issued at this time or later, in
-    /// microseconds since 1970.
+    /// The earliest valid issue time of tokens for this [full name](full_name), in microseconds since 1970.
     #[must_use]
     pub fn tokens_before(&self, name: &str) -> u64 {
         let (tenant, name) = name.split_once('\0').unwrap_or(("", name));

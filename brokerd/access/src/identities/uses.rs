@@ -1,5 +1,5 @@
-//! Records the first uses of credentials, and new hashes of passwords. No CONNECT waits until they are stored. If one
-//! is lost, with its node or because the queue is full, the next login records it.
+//! Records the first uses of credentials, and new password hashes. No CONNECT waits until they are stored. If a record
+//! is lost, with its node or because the queue is full, the next login records it again.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -10,7 +10,6 @@ use tokio::sync::Notify;
 use super::{Identities, Key, Row, Stamp, orders};
 
 const LIMIT: usize = 65_536;
-/// The number of rows to write together.
 const TOGETHER: usize = 1000;
 /// How long uses are collected before the next write.
 const PAUSE: Duration = Duration::from_millis(100);

@@ -6,7 +6,7 @@ use tokio::time::Instant;
 use super::{Alarm, Found};
 use crate::time::wall_millis;
 
-/// The number of past alarms to keep. The log has all.
+/// The log has all past alarms.
 pub const PAST: usize = 256;
 
 #[derive(Debug, Default)]

@@ -1,5 +1,4 @@
-//! Builds commands for operators that contain text from clients. Any client id becomes one word for the shell, and
-//! never a command.
+//! Builds commands for operators that contain text from clients. Any client id becomes one shell word, never a command.
 
 use std::borrow::Cow;
 

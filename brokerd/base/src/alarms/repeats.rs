@@ -10,9 +10,8 @@ use super::{Description, Found};
 
 /// An alarm ends after this time without the problem. Clients that are refused or disconnected wait before they return.
 const CALM: Duration = Duration::from_secs(60);
-/// The most subjects of one kind. All further ones share one entry.
+/// The limit for each kind. All further subjects share one entry.
 const SUBJECTS: usize = 16;
-/// The name of that entry.
 const OTHERS: &str = " and others";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,7 +31,8 @@ pub enum Repeated {
     Limit,
 }
 
-/// The name of the alarm, the number of times that make an alarm, and the longest interval between them.
+/// For each kind: the name of the alarm, the number of occurrences that raise it, and the longest interval between
+/// them.
 const KINDS: [(&str, u32, Duration); 8] = [
     ("client_id", 5, CALM),
     ("login", 5, CALM),

@@ -10,10 +10,9 @@ use serde::Serialize;
 
 use super::Change;
 
-/// The size of a file, in bytes.
 const SIZE: u64 = 8 << 20;
 const FILES: usize = 10;
-/// The bytes to read for one page. No line is that long, because text from users is truncated before.
+/// No line is that long, because text from users is truncated first.
 const CHECK_INTERVAL: u64 = 256 << 10;
 const ENDING: &str = "jsonl";
 

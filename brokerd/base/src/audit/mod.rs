@@ -17,11 +17,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::metrics::{Metric, Metrics};
 
-/// The most changes that wait for the disk. Further ones are lost, and counted.
+/// Further changes that wait for the disk are dropped, and counted.
 const QUEUE: usize = 1024;
 /// The longest text, in characters. Names can have 64 KiB.
 const MAX_LENGTH: usize = 300;
-/// The bytes of names in one line. A page of the log has room for such a line, even with JSON escapes.
+/// A page of the log can hold such a line, even with JSON escapes.
 const NAMES: usize = 16 << 10;
 /// How long a reader waits for earlier changes to be written.
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -102,8 +102,7 @@ impl Audit {
         }
     }
 
-    /// A page of changes after a given place, in the order of logging; `None` begins with the first. Blocks on the
-    /// disk.
+    /// A page of changes after a cursor, in the order of logging; `None` begins with the first. Blocks on the disk.
     pub fn page(&self, after: Option<&str>, rows: usize) -> std::io::Result<Page> {
         self.settle();
         files::read(&self.0.directory, after, rows)

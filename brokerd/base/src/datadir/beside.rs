@@ -6,7 +6,7 @@ use std::path::Path;
 
 use super::GENERATION;
 
-/// The name of the directory next to `path` in which a node started last, if `path` does not exist yet.
+/// If `path` does not exist yet: the name of the sibling directory in which a node started last.
 #[must_use]
 pub fn left_beside(path: &Path) -> Option<String> {
     if path.exists() {

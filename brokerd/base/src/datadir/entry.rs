@@ -13,7 +13,7 @@ use rustix::fs::{Access, access};
 
 /// No file of the node is larger.
 const MAX_FILE: u64 = 16 << 20;
-/// That of the shortest `members` with a member.
+/// The size of the shortest `members` file that lists a member.
 const MIN_DISTINCT_SIZE: u64 = 11;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -91,7 +91,7 @@ impl Entry {
         }
     }
 
-    /// Whether the operator has the usual name, or that of the temporary file for a write.
+    /// Whether an operator's file has the default name, or the name of the temporary file for a write.
     fn is_taken(self, data_dir: &Path) -> bool {
         let path = data_dir.join(self.usual_name());
         let temporary = match self {
@@ -121,7 +121,7 @@ impl Entry {
 
     /// Released versions did not mark their files, so the content decides.
     fn is_own(self, path: &Path) -> io::Result<bool> {
-        // An empty directory may be a mount point for the node. That of the users may also lack its mount.
+        // An empty directory may be a mount point for the node. The user database's directory may also lack its mount.
         let is_usable = self == Self::Identities || access(path, Access::WRITE_OK).is_ok();
         let is_empty_or_has = |is_own: fn(&str) -> bool| {
             Ok(children(path)?
@@ -149,10 +149,10 @@ pub fn delete_replicas(data_dir: &Path) {
     delete_children(&Entry::Replicas.path(data_dir), is_replica);
 }
 
-/// The same for the replicas of version 0.2, which numbered them from the start of its process.
+/// Deletes the replicas of version 0.2, which numbered them from the start of its process.
 pub fn delete_old_replicas(data_dir: &Path) {
     let directory = data_dir.join("copies");
-    // A longer number is rather the date of an operator's backup.
+    // A longer number is more likely the date of an operator's backup.
     delete_children(&directory, |name| {
         name.len() < 6 && is_number(name) && directory.join(name).join("owner.lock").exists()
     });

@@ -3,7 +3,7 @@
 
 use super::{Boxed, Deletion, Epoch, Fetch, Fetched, Owned};
 
-/// The most sessions in a batch.
+/// The limit for one batch.
 pub const MAX_SESSIONS: usize = 1_000;
 
 /// The result of an offer, for one session.
@@ -20,14 +20,14 @@ pub enum Moved {
 /// The requests to other nodes.
 pub trait Peers: Send + Sync {
     fn offer(&self, to: String, sessions: Vec<Owned>) -> Boxed<'_, Vec<Moved>>;
-    /// Claims the ids that still have these epochs. Their owner is not told, because it has offered them.
+    /// Claims the ids that still have these epochs. Their owner is not notified, because it has offered them.
     fn claim(&self, sessions: Vec<Owned>) -> Boxed<'_, Vec<Result<Epoch, Moved>>>;
     /// The pages have no watermarks.
     fn fetch(&self, from: String, fetches: Vec<Fetch>) -> Boxed<'_, Option<Vec<Fetched>>>;
     fn delete(&self, at: String, sessions: Vec<Owned>) -> Boxed<'_, Option<Vec<Deletion>>>;
 }
 
-/// The answers of the workers.
+/// The requests that the local workers handle.
 pub trait Sessions: Send + Sync {
     fn take(&self, from: String, sessions: Vec<Owned>) -> Boxed<'_, Vec<Moved>>;
     fn pages(&self, fetches: Vec<Fetch>) -> Boxed<'_, Vec<Fetched>>;

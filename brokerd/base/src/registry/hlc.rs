@@ -32,8 +32,8 @@ impl Clock {
     }
 
     /// Like [`Self::new`], after a restart. If the wall clock was far ahead before and has been corrected, peers would
-    /// reject any stamp above that high water. The clock then starts ahead by half of what peers accept, because their
-    /// clocks may be a little behind.
+    /// reject any stamp above that high-water mark. The clock then starts ahead by half the accepted skew, because the
+    /// peers' clocks may be a little behind.
     #[must_use]
     pub fn resume(high_water: u64, max_skew: Duration) -> Self {
         let clock = Self::new(high_water, max_skew);
@@ -41,7 +41,7 @@ impl Clock {
         clock
     }
 
-    /// A new stamp, above every stamp given or received so far.
+    /// A new stamp, above every stamp issued or received so far.
     pub fn now(&self) -> u64 {
         let time = wall_micros();
         self.rise(time, time)
@@ -58,8 +58,8 @@ impl Clock {
         }
     }
 
-    /// If the clock was far ahead and has been corrected, peers would reject any stamp above the last one. The clock
-    /// then starts anew.
+    /// If the clock was far ahead and has been corrected, peers would reject any stamp above the last one. The clock is
+    /// then reset.
     fn rise(&self, time: u64, to: u64) -> u64 {
         let believed = time.saturating_add(micros(self.max_skew));
         let anew = to.max(time.saturating_add(micros(self.max_skew / 2)));
@@ -92,7 +92,7 @@ impl Clock {
         self.merge(stamp)
     }
 
-    /// The highest stamp given or received, which is saved for the next start.
+    /// The highest stamp issued or received, which is saved for the next start.
     pub fn high_water(&self) -> u64 {
         self.last.load(Ordering::Acquire)
     }
@@ -102,8 +102,8 @@ impl Clock {
         self.set_back.notified().await;
     }
 
-    /// The current time, and how far ahead this clock was before its correction, both in microseconds. Stamps above the
-    /// first are too high by the second. Returned only once.
+    /// The current time, and how far ahead this clock was before its correction, both in microseconds. Stamps above
+    /// that time are too high by that amount. Returned only once.
     pub fn take_excess(&self) -> Option<(u64, u64)> {
         let time = wall_micros();
         Some(self.excess.swap(0, Ordering::AcqRel)).filter(|excess| *excess > 0).map(|excess| (time, excess))

@@ -1,10 +1,10 @@
-//! Decides who may take a key from its live owner. Whether clients are who they claim to be is decided in `access`.
+//! Decides who may take a key from its live owner. Clients are authenticated in `access`.
 
 /// The fingerprint of a holder: the principal of a session, or the client of an exclusive subscription. Nodes compare
 /// it, so every version must compute the same.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Holder(
-    /// 0 is anonymous: everything may be taken from it, and by it.
+    /// 0 is anonymous, and conflicts with no other holder.
     pub u64,
 );
 
@@ -17,7 +17,7 @@ impl Holder {
         Self(u64::from_be_bytes(first).max(1))
     }
 
-    /// Whether this holder must not take what `other` has.
+    /// Whether this holder must not take a key that `other` holds.
     #[must_use]
     pub fn is_rival_of(self, other: Self) -> bool {
         self != other && self.0 != 0 && other.0 != 0

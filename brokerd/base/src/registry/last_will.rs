@@ -1,5 +1,5 @@
-//! The will of a client in the care of another node, which sends it if the client's own node is down. A will has the
-//! same identity wherever it is sent from, so that nobody gets it twice.
+//! A client's will, replicated to another node that publishes it if the client's own node is down. A will has the same
+//! message id on every node, so that no subscriber gets it twice.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -29,7 +29,7 @@ pub struct LastWill {
 /// A page of wills, and where the next page begins; `None` on the last one.
 pub type WillPage = (Vec<LastWill>, Option<u64>);
 
-/// These replace the number of a worker in an identity. No worker has them.
+/// These replace the worker number in a message id. No real worker has them.
 const WILLS: u16 = u16::MAX;
 const DELAYED: u16 = u16::MAX - 1;
 
@@ -40,7 +40,7 @@ impl LastWill {
         Duration::from_secs(self.will.delay.min(self.session_expiry).into())
     }
 
-    /// The client, if this is no will but the last event about a client.
+    /// The client id, if this entry is not a will but the client's last presence event.
     #[must_use]
     pub fn event_of(&self) -> Option<&str> {
         Some(super::client_of(&self.client_id)).filter(|client| client.len() < self.client_id.len())
@@ -53,13 +53,13 @@ impl LastWill {
     }
 }
 
-/// The identity of a connection's will, from the epoch of its claim.
+/// The message id of a connection's will, from the epoch of its claim.
 #[must_use]
 pub fn will_id(client_id: &str, epoch: Epoch) -> MessageId {
     MessageId { origin: Holder::of(client_id).0, worker: WILLS, sequence: epoch.0 }
 }
 
-/// The identity of a will in the store of a node that had no other node to entrust it to.
+/// The message id of a will that a node stores locally, because it had no peer to replicate it to.
 #[must_use]
 pub fn kept_will_id(node: &str, epoch: Epoch) -> MessageId {
     MessageId { origin: delaying(node), worker: WILLS, sequence: epoch.0 }
@@ -75,21 +75,21 @@ pub const fn is_delayed(id: MessageId) -> bool {
     id.worker == DELAYED
 }
 
-/// The identity of a delayed message. It names the node that holds the message, even after a restart. `stamp` is from
-/// that node's clock, which never repeats a stamp.
+/// The id of a delayed message. It names the node that holds the message, even after a restart. `stamp` is from that
+/// node's clock, which never repeats a stamp.
 #[must_use]
 pub fn delayed_id(node: &str, stamp: u64) -> MessageId {
     MessageId { origin: delaying(node), worker: DELAYED, sequence: stamp }
 }
 
-/// A node, as the identities of its delayed messages name it.
+/// The origin in the ids of a node's delayed messages.
 #[must_use]
 pub fn delaying(node: &str) -> u64 {
     Holder::of(&format!("node/{node}")).0
 }
 
-/// Whether several nodes may send this message, because it is a will, a delayed message or an event about a client.
-/// Every node accepts only the first copy.
+/// Whether several nodes may send this message, because it is a will, a delayed message or a presence event. Every node
+/// drops the duplicates.
 #[must_use]
 pub const fn is_sent_once(id: MessageId) -> bool {
     id.worker >= super::presence::EVENTS

@@ -1,5 +1,5 @@
-//! Which node owns a client id, or another key that only one may have, and with which epoch. This module never imports
-//! `cluster`: it has the trait `Elsewhere`, which `cluster` implements.
+//! Records which node owns a client id or another exclusive key, and with which epoch. This module never imports
+//! `cluster`: it has the trait `ClusterRegistry`, which `cluster` implements.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -14,12 +14,12 @@ pub struct Epoch(pub u64);
 pub struct Claim {
     /// A client id, or an [`exclusive_key`].
     pub client_id: Arc<str>,
-    /// The claimant. It cannot take what another holder has on a live node.
+    /// The claimant. It cannot take a key that another holder has on a live node.
     pub holder: Holder,
-    /// Whether a silent registrar means a refusal. Otherwise this node grants the claim itself.
+    /// Whether the claim is refused if the registrar does not answer. Otherwise this node grants the claim itself.
     pub needs_registrar: bool,
-    /// Whether the claim is for a session whose node is gone. It takes nothing that a live node owns with a higher
-    /// epoch than `known`.
+    /// Whether the claim is for a session whose node is gone. Such a claim does not take an id that a live node owns
+    /// with a higher epoch than `known`.
     pub is_orphan: bool,
     pub clean_start: bool,
     /// The granted session expiry, in seconds.
@@ -40,14 +40,14 @@ impl Claim {
 pub struct Grant {
     /// Higher than every known epoch of the id.
     pub epoch: Epoch,
-    /// The previous owner, if it is another live node. It has been told of its loss. If the registrar is silent, this
-    /// is one of the nodes that may have owned the id. The claimant's own name means that any node may have the session.
+    /// The previous owner, if it is another live node. It has been notified. If the registrar did not answer, this is
+    /// one of the nodes that may have owned the id. The claimant's own name means that any node may have the session.
     pub previous: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refusal {
-    /// Another holder has it, on a live node.
+    /// Another holder has the key, on a live node.
     Held,
     /// The registrar did not answer, and the claim needs it.
     Silent,
@@ -60,7 +60,7 @@ pub struct Owned {
     pub holder: Holder,
 }
 
-/// Precedes a key that is not a client id. No client id can begin with it [MQTT-1.5.4-2].
+/// The prefix of a key that is not a client id. No client id can begin with it [MQTT-1.5.4-2].
 const EXCLUSIVE: char = '\0';
 
 #[must_use]
@@ -76,23 +76,23 @@ pub fn exclusive_filter(key: &str) -> Option<&str> {
 
 pub type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
-/// A page of what is owned, and where the next page begins; `None` on the last one.
+/// A page of owned ids, and where the next page begins; `None` on the last one.
 pub type OwnedPage = (Vec<Owned>, Option<u64>);
 
-/// What the workers need from the registry of the cluster. A single node uses [`OnlyHere`].
+/// What the workers need from the registry of the cluster. A single node uses [`StandaloneRegistry`].
 pub trait Elsewhere: Send + Sync {
-    /// Claims an id. Answers within `cluster.claim_timeout` and its grace. If the registrar is silent, this node grants the
-    /// claim itself, unless the claim needs the registrar.
+    /// Claims an id. Completes within `cluster.claim_timeout` plus a grace period. If the registrar does not answer,
+    /// this node grants the claim itself, unless the claim needs the registrar.
     fn claim(&self, claim: Claim) -> Boxed<'_, Result<Grant, Refusal>>;
     /// The session of the id ended on this node, or moved to another one, at this epoch. Its entry is deleted.
     fn release(&self, client_id: &Arc<str>, epoch: Epoch);
-    /// Passes messages for a stored session on to its new owner. Returns whether they are done with: the owner has
-    /// stored them, or the session is gone.
+    /// Passes messages for a stored session on to its new owner. Returns true if the owner has stored them, or the
+    /// session is gone.
     fn relay(&self, _: Relayed) -> Boxed<'_, bool> {
         Box::pin(std::future::ready(false))
     }
-    /// A stored session has moved here from another node, and every node routes to this one now. Completes when
-    /// everything that had reached the former node is here, or after a while.
+    /// Call this after a stored session has moved here, and every node routes to this node. Completes when all messages
+    /// that had reached the former node are here, or after a timeout.
     fn collect(&self, _: String, _: Arc<str>, _: Epoch) -> Boxed<'_, ()> {
         Box::pin(std::future::ready(()))
     }
@@ -100,8 +100,8 @@ pub trait Elsewhere: Send + Sync {
     fn last_grant(&self, _client_id: Arc<str>) -> Boxed<'_, Option<Epoch>> {
         Box::pin(std::future::ready(Some(Epoch(0))))
     }
-    /// With replicas: completes with true when `node` has everything that any member had routed to it, and all members
-    /// have settled the messages that were in their outboxes.
+    /// With replicas: completes with true when `node` has every message that any member had routed to it, and all
+    /// members have settled the messages that were in their outboxes.
     fn barrier(&self, _node: String) -> Boxed<'_, bool> {
         Box::pin(std::future::ready(false))
     }
@@ -111,35 +111,35 @@ pub trait Elsewhere: Send + Sync {
         Box::pin(std::future::ready(None))
     }
 
-    /// Entrusts the will of a connecting client to another node. Completes when that node has it, or has been silent
-    /// for long.
+    /// Replicates the will of a connecting client to another node. Completes when that node has it, or after a timeout.
     fn entrust(&self, _: LastWill) -> Boxed<'_, ()> {
         Box::pin(std::future::ready(()))
     }
-    /// Whether there is no other node that could be entrusted with anything.
+    /// Whether there is no other node to replicate wills to.
     fn is_alone(&self) -> bool {
         false
     }
-    /// The connection has ended, and its will is delayed. The node that was entrusted with the will must know. Also
-    /// entrusts a node with the last event about a client.
+    /// Notifies the will's replica node that the connection has ended, and that the will is delayed. Also replicates
+    /// the last presence event of a client.
     fn will_waits(&self, _: LastWill) {}
-    /// The will of this connection was sent or deleted, so nobody may send it any more.
+    /// The will of this connection was sent or deleted, so no node may send it any more.
     fn withdraw(&self, _: &Arc<str>, _: Epoch) {}
-    /// Whether a client has connected again since this epoch, on any node. A node that may have been away must ask,
-    /// because another node has then sent the will.
+    /// Whether a client has reconnected since this epoch, on any node. A node that may have been declared down must
+    /// check this, because another node has then sent the will.
     fn is_back(&self, _: &Arc<str>, _: Epoch) -> Boxed<'_, bool> {
         Box::pin(std::future::ready(false))
     }
-    /// Whether a later session of this id than the one of `epoch` lives on another node, or has ended. `None` if nobody can say yet.
+    /// Whether a session of this id later than `epoch` exists on another node, or has ended. `None` if that is not
+    /// known yet.
     fn is_outdated(&self, _: &Arc<str>, _epoch: Epoch) -> Boxed<'_, Option<bool>> {
         Box::pin(std::future::ready(Some(true)))
     }
-    /// Whether this is the first copy of a message that [`is_sent_once`], and no event of an earlier connection. Call this
-    /// once for each copy.
+    /// Whether a message that [`is_sent_once`] is neither a duplicate nor an event of an earlier connection. Call this
+    /// once for each arrival.
     fn is_first_copy(&self, _: mqtt::MessageId) -> bool {
         true
     }
-    /// Whether [`Self::is_first_copy`] has accepted this very will, or this last event of a connection.
+    /// Whether [`Self::is_first_copy`] has accepted exactly this will, or this last event of a connection.
     fn has_seen(&self, _: mqtt::MessageId) -> bool {
         false
     }
@@ -147,7 +147,7 @@ pub trait Elsewhere: Send + Sync {
     fn clean_since(&self, _client_id: &str) -> Epoch {
         Epoch::default()
     }
-    /// False for an event that has waited, if one of a later connection has passed it.
+    /// False for a queued event if an event of a later connection has overtaken it.
     fn is_current(&self, _: mqtt::MessageId) -> bool {
         true
     }
@@ -166,8 +166,7 @@ pub trait Elsewhere: Send + Sync {
     fn batches(&self) -> Option<&dyn batch::Peers> {
         None
     }
-    /// Gives a session without a connection to another node, because this node leaves. Returns whether the other node
-    /// has it.
+    /// Hands an offline session to another node, because this node leaves. Returns whether the other node has it.
     fn give(&self, _: Owned, _: u32, _: String) -> Boxed<'_, bool> {
         Box::pin(std::future::ready(false))
     }
@@ -182,14 +181,15 @@ pub struct Fetch {
     pub after: u64,
     /// Whether to send the session's record too, and not only its messages.
     pub is_head: bool,
-    /// Every node routes to this one now. Messages that they sent before must reach the former node first.
+    /// Every node routes to this node now. Messages that they sent earlier must reach the former node first.
     pub is_drained: bool,
-    /// The bytes that are already here of the next item: the record, or a message after it.
+    /// The bytes already received of the next item: the record, or a message after it.
     pub offset: usize,
 }
 
 impl Fetch {
-    /// No session has a message after this number. A request for those only looks at the session, and begins no transfer.
+    /// No session has a message after this number. A request with this value only inspects the session, and begins no
+    /// transfer.
     pub const NO_MESSAGE: u64 = u64::MAX / 2;
 }
 
@@ -201,7 +201,7 @@ pub enum Fetched {
     Page(Box<MovingPage>),
 }
 
-/// A page of a session that moves: some hundred KiB at most.
+/// A page of a migrating session: some hundred KiB at most.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MovingPage {
     /// The wall clock of the former node, to which its times refer.
@@ -220,7 +220,7 @@ pub struct MovingPage {
     pub up_to: u64,
     /// The last message that the former node received from each worker of each node. Sent with the end of the record.
     pub marks: Vec<mqtt::MessageId>,
-    /// The epoch of the session on the former node, sent with the end of the record; 0 if that node does not tell.
+    /// The epoch of the session on the former node, sent with the end of the record; 0 if that node does not report it.
     pub epoch: Epoch,
     /// Sent with the end of the record.
     pub unfetched: Option<Unfetched>,
@@ -230,7 +230,7 @@ pub struct MovingPage {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Unfetched {
     pub node: String,
-    /// The number of the last message that came from there.
+    /// The number of the last message received from that node.
     pub after: u64,
 }
 
@@ -238,8 +238,8 @@ impl MovingPage {
     /// The most bytes of a page. A larger message comes in parts.
     pub const BYTES: usize = 256 << 10;
 
-    /// Adds a message with its whole entry, or as much of it as `room` allows. The new node has `offset` bytes of the first
-    /// entry already. False if the page is full: the rest follows on the next page.
+    /// Adds a message with its whole entry, or as much of it as `room` bytes allow. The new node has `offset` bytes of
+    /// the first entry already. False if the page is full: the rest follows on the next page.
     pub fn add(&mut self, message: MovingMessage, offset: usize, room: &mut usize) -> bool {
         let is_first = self.messages.is_empty() && self.record.is_empty();
         if message.entry.len() > *room && !is_first {
@@ -289,7 +289,7 @@ pub enum Reception {
     NotHere,
 }
 
-/// The answer of a session's former node. It is the commit point of a move.
+/// The response of a session's former node. It is the commit point of a move.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Deletion {
     Deleted,
@@ -297,17 +297,16 @@ pub enum Deletion {
     Refused,
 }
 
-/// Another node owns an id.
+/// The notice that another node has taken over an id.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Loss {
     pub epoch: Epoch,
     /// The new owner starts with an empty session, and the old one ends.
     pub is_clean: bool,
-    /// A CONNECT waits for the answer. The will of the previous connection must not overtake what the client sends
+    /// A CONNECT waits for the response. The will of the previous connection must not overtake what the client sends
     /// next.
     pub is_awaited: bool,
-    /// The registrar is silent, and the node of the will may be silent too. Whoever was entrusted with the will sends
-    /// it.
+    /// The registrar does not answer, and the will's replica node may not either. That replica node sends the will.
     pub is_alone: bool,
 }
 
@@ -319,15 +318,15 @@ pub trait Owners: Send + Sync {
     /// This may arrive while a claim for the id is in progress here, or was granted but has no session yet. A session
     /// that is then created with a lower epoch has already lost.
     ///
-    /// If all nodes share a store, a stored session is handed over: this completes when the store has everything that
-    /// came so far. If the loss is awaited, everybody has the will by then too.
+    /// If all nodes share a store, a stored session is handed over: this completes when the store has every message
+    /// received so far. If the loss is awaited, all subscribers have the will by then too.
     fn superseded(&self, client_id: &Arc<str>, loss: Loss) -> Boxed<'_, ()>;
-    /// A page of everything that is owned here, to announce it to new registrars. A page has at most `limit` entries,
+    /// A page of the ids that this node owns, to announce them to new registrars. A page has at most `limit` entries,
     /// of one worker. `cursor` begins at 0, and ends when `None` is returned.
     fn owned(&self, cursor: u64, limit: usize) -> Boxed<'_, OwnedPage>;
     /// The epoch and the holder of an id, if it is owned here.
     fn owned_one(&self, client_id: &Arc<str>) -> Boxed<'_, Option<(Epoch, Holder)>>;
-    /// Those of these ids that are owned here.
+    /// The subset of these ids that this node owns.
     fn owned_among(&self, ids: Vec<Arc<str>>) -> Boxed<'_, Vec<Owned>> {
         Box::pin(async move {
             let mut found = Vec::new();
@@ -362,7 +361,7 @@ pub trait Owners: Send + Sync {
     fn rematched(&self, _: Vec<mqtt::message::SharedMessage>) -> Boxed<'_, bool> {
         Box::pin(std::future::ready(false))
     }
-    /// Completes when everything that the workers have matched so far is in the queues to the peers.
+    /// Completes when every message that the workers have matched so far is in the queues to the peers.
     fn end_turns(&self) -> Boxed<'_, ()> {
         Box::pin(std::future::ready(()))
     }
@@ -370,8 +369,8 @@ pub trait Owners: Send + Sync {
     fn may_have(&self, _: &Arc<str>) -> Boxed<'_, bool> {
         Box::pin(std::future::ready(true))
     }
-    /// Nodes no longer route to this one for a session that was handed over. Completes when its new owner has all its
-    /// messages, and then forgets the session.
+    /// Call this when no node routes here any more for a session that was handed over. Completes when its new owner has
+    /// all its messages, and then drops the session.
     fn let_go(&self, _: &Arc<str>, _: Epoch) -> Boxed<'_, ()> {
         Box::pin(std::future::ready(()))
     }
@@ -385,11 +384,12 @@ pub trait Owners: Send + Sync {
         Box::pin(std::future::ready(None))
     }
 
-    /// The wills that another node should have, in pages like those of [`Owners::owned`].
+    /// The wills to replicate to another node, in pages like those of [`LocalSessions::owned`].
     fn wills(&self, _: u64, _: usize) -> Boxed<'_, WillPage> {
         Box::pin(std::future::ready((Vec::new(), None)))
     }
-    /// Sends the will of a client whose node is down, if its user may publish it. Completes when everybody has it.
+    /// Sends the will of a client whose node is down, if its user may publish it. Completes when all subscribers have
+    /// it.
     fn send_will(&self, _: LastWill) -> Boxed<'_, ()> {
         Box::pin(std::future::ready(()))
     }

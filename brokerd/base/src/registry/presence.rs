@@ -1,5 +1,5 @@
-//! Events about clients below `$presence`: their topics, contents and identities. An event belongs to a connection, and
-//! nodes drop it if a later connection of the client is already known.
+//! Events about clients below `$presence`: their topics, contents and message ids. An event belongs to a connection,
+//! and nodes drop it if a later connection of the client is already known.
 
 use std::fmt::Write;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::{Epoch, Holder};
 
 const TOPIC: &str = "$presence/";
-/// Precedes the client id of an event that another node holds. No client id contains it [MQTT-1.5.4-2].
+/// The key prefix of an event that is replicated to another node. No client id contains it [MQTT-1.5.4-2].
 const HELD: &str = "\0\0";
 pub(super) const EVENTS: u16 = MessageId::EVENTS;
 /// The number of the last event of a connection.
@@ -38,7 +38,7 @@ pub struct ClientEvent {
     pub details: EventDetails,
 }
 
-/// What event rules need besides. Events of earlier versions lack it.
+/// Further fields for event rules. Events of earlier versions lack them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EventDetails {
     /// 3 for MQTT 3.1, 4 for 3.1.1, and 5.
@@ -55,7 +55,7 @@ pub struct EventDetails {
     pub session_expiry: Option<u32>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub is_bridge: Option<bool>,
-    /// The reason of a disconnection, in the words of EMQX.
+    /// The reason of a disconnection, as EMQX names it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cause: Option<String>,
     /// For each of the filters.
@@ -88,20 +88,20 @@ impl ClientEvent {
     }
 }
 
-/// The key of a client's last event, which another node holds like a will.
+/// The key of a client's last event, which is replicated like a will.
 #[must_use]
 pub fn held_event(client_id: &str) -> Arc<str> {
     format!("{HELD}{client_id}").into()
 }
 
-/// The client of a will, or of such an event.
+/// The client id in the key of a will, or of a last event.
 #[must_use]
 pub fn client_of(key: &str) -> &str {
     key.strip_prefix(HELD).unwrap_or(key)
 }
 
-/// The identity of an event. The last one of a connection has no number. Others have different ones, which may begin
-/// anew after a million.
+/// The message id of an event. The last event of a connection has no number. Other events have distinct numbers, which
+/// wrap after a million.
 #[must_use]
 pub fn event_id(client_id: &str, epoch: Epoch, number: Option<u32>) -> MessageId {
     let number = number.map_or(LAST, |number| number % LAST);
@@ -110,8 +110,8 @@ pub fn event_id(client_id: &str, epoch: Epoch, number: Option<u32>) -> MessageId
     MessageId { origin: Holder::of(client_id).0, worker, sequence }
 }
 
-/// A text that sorts the events of one client in the order in which they happened. The last one of a connection has no
-/// number.
+/// A text that sorts the events of one client in the order in which they happened. The last event of a connection has
+/// no number.
 #[must_use]
 pub fn order_text(epoch: Epoch, number: Option<u64>) -> String {
     format!("{:014x}{:012x}", epoch.0, number.unwrap_or(u64::MAX) & ((1 << 48) - 1))

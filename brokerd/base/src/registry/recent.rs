@@ -1,4 +1,4 @@
-//! Remembers finished things for some time, to recognise late messages about them. Limited by age and number.
+//! A map of finished operations, to recognise late messages about them. Limited by age and size.
 
 use std::hash::Hash;
 use std::time::Duration;
@@ -6,7 +6,7 @@ use std::time::Duration;
 use platform::hash::HashMap;
 use tokio::time::Instant;
 
-/// The minimum time to remember an entry, unless there are more than [`LIMIT`].
+/// The minimum time to keep an entry, unless there are more than [`MAX_ENTRIES`].
 const MEMORY: Duration = Duration::from_secs(600);
 const LIMIT: usize = 65_536;
 
@@ -35,7 +35,7 @@ impl<K: Hash + Eq, V> Recent<K, V> {
         self.young.get(key).or_else(|| self.old.get(key))
     }
 
-    /// All entries, unordered. A key that was noted again may appear twice.
+    /// All entries, unordered. A key that was inserted again may appear twice.
     pub fn iter(&self) -> impl Iterator<Item = (&K, &V)> {
         self.old.iter().chain(&self.young)
     }

@@ -1,4 +1,4 @@
-//! What the workers, the cluster and the crate `handoff` tell each other in a cluster with replicas.
+//! The types that the workers, the cluster and the crate `handoff` exchange in a cluster with replicas.
 
 use std::sync::Arc;
 
@@ -7,18 +7,18 @@ use mqtt::message::SharedMessage;
 
 use super::{Epoch, Holder, is_sent_once};
 
-/// What a node does with persistent sessions, and with messages at QoS 1 and 2.
+/// How a node handles persistent sessions, and messages at QoS 1 and 2.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Service {
     /// The cluster has no replicas, and each node decides for itself.
     #[default]
     Unreplicated,
     Serving,
-    /// The node serves, but a store is offline. What may concern its sessions is refused.
+    /// The node serves, but a store is offline. Requests that may concern its sessions are refused.
     Degraded,
-    /// They wait, because a member does not answer or the view is changing.
+    /// Requests wait, because a member does not answer or the view is changing.
     Paused,
-    /// They are refused, because the node has no majority or is not a member.
+    /// Requests are refused, because the node has no majority or is not a member.
     Refusing,
 }
 
@@ -38,7 +38,7 @@ impl Service {
     }
 }
 
-/// A session that a second store may have too. The later one stays, or else the one with the longer queue.
+/// A session that a second store may have too. The later session wins, or else the one with the longer queue.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Candidate {
     pub client_id: Arc<str>,
@@ -57,20 +57,20 @@ pub struct Replayed {
     pub audience: Audience,
 }
 
-/// The plain subscribers that may lack a replayed message.
+/// The non-shared subscribers that may lack a replayed message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Audience {
     /// The message is for shared groups only.
     Nobody,
     /// The sessions of the failed nodes.
     Recovered,
-    /// Its own node has failed.
+    /// The node that received the message has failed.
     Everybody,
     /// As `Recovered`, and the sessions that were loaded or moved while the store that kept the message was offline.
     Newcomers,
 }
 
-/// Marks the number of a worker in the identity of a message from its outbox. These have their own sequence.
+/// Marks the worker number in the id of a message from its outbox. Such messages have their own sequence.
 const OUTBOX: u16 = 0x8000;
 
 #[must_use]

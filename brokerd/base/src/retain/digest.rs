@@ -112,7 +112,8 @@ fn bucket(topic: &[u8]) -> usize {
     usize::try_from((hash ^ hash >> 32) % BUCKETS as u64).unwrap_or(0)
 }
 
-/// The contribution of a message. Clients choose topics, so nobody may find two that cancel each other out.
+/// The contribution of a message to its bucket. Clients choose topics, so finding two that cancel out must be
+/// infeasible.
 #[must_use]
 pub fn digest(topic: &[u8], stamp: Stamp) -> u64 {
     let mut context = ring::digest::Context::new(&ring::digest::SHA256);

@@ -44,8 +44,8 @@ impl Inner {
         }
     }
 
-    /// Sets the content of a topic. A deletion is forgotten if there is no room to remember it. Returns the new content
-    /// and the old message.
+    /// Sets the content of a topic. A deletion gets no tombstone if the tombstone limit is reached. Returns the new
+    /// content and the old message.
     pub(super) fn write(&mut self, topic: &str, stamp: Stamp, what: What, learned: u64) -> (What, Option<Kept>) {
         let replaced = self.remove(topic);
         self.serial += 1;
@@ -89,8 +89,7 @@ impl Inner {
         Some(kept)
     }
 
-    /// Lets a message expire earlier by `millis`, if it is still the one of this change. This does not count as a
-    /// change.
+    /// Makes a message expire `millis` earlier, if it still has this serial. This does not count as a change.
     pub(super) fn age(&mut self, message: &SharedMessage, serial: u64, millis: u64) -> Option<(Stamp, SharedMessage)> {
         self.kept(message.topic()).filter(|kept| kept.serial == serial)?;
         let kept = self.remove(message.topic())?;

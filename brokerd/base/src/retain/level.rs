@@ -22,7 +22,7 @@ pub struct Level {
 }
 
 impl Retained {
-    /// Looks at up to `limit` topics and branches that begin with `prefix`, from `from` on.
+    /// Visits up to `limit` topics and branches that begin with `prefix`, starting at `from`.
     #[must_use]
     pub fn level(&self, prefix: &str, from: &str, limit: usize, now: Time) -> Level {
         let (mut level, inner) = (Level::default(), self.inner.read());

@@ -33,8 +33,8 @@ const STEPS: usize = 2048;
 /// The number of expired messages to remove while the lock is held.
 const CHUNK: usize = 256;
 
-/// The part of [`Limits::max_bytes`] that replacements of smaller messages may use beyond it. Otherwise a few missing
-/// bytes would prevent updates of known topics.
+/// Replacements of smaller messages may exceed [`Limits::max_bytes`] by the limit divided by this. Otherwise a few
+/// missing bytes would prevent updates of known topics.
 const FOR_GROWTH: usize = 8;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -54,8 +54,7 @@ impl Limits {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Stamp {
     pub hlc: u64,
-    /// Decides between equal clocks. It stands for the node and its generation, as the origin of a message's identity
-    /// does.
+    /// Breaks ties between equal clocks. It identifies the node and its generation, like the origin of a message id.
     pub node: u64,
 }
 
@@ -69,10 +68,9 @@ pub struct Change {
 #[derive(Clone, Debug)]
 pub enum What {
     Message(SharedMessage),
-    /// No message, and the deletion is remembered. It wins over a message with the same stamp, because that has
-    /// expired.
+    /// No message, but a tombstone. It wins over a message with the same stamp, because that message has expired.
     Deleted,
-    /// No message, and no remembered deletion.
+    /// No message and no tombstone.
     Forgotten,
 }
 
@@ -85,7 +83,7 @@ pub trait Keeper: Send + Sync {
     }
 }
 
-/// There is no room for a message. It was counted and not retained, and its topic is unchanged.
+/// The limits leave no space for a message. It was counted and not retained, and its topic is unchanged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the limit of retained messages is reached")]
 pub struct Full;
@@ -109,7 +107,7 @@ pub struct Page {
 
 #[derive(Debug)]
 pub struct Retained {
-    /// How long deletions are remembered, if nodes compare their sets.
+    /// `None` unless nodes compare their sets.
     life: Option<Duration>,
     inner: RwLock<Inner>,
     refused: AtomicU64,
@@ -136,14 +134,14 @@ impl Retained {
     }
 
     /// Retains a message in place of the topic's current one. An empty payload deletes that one [MQTT-3.3.1-6]. A known
-    /// topic always accepts a message that is not larger. Expired messages take room until [`Retained::expire`] removes
-    /// them.
+    /// topic always accepts a message that is not larger. Expired messages count against the limits until
+    /// [`Retained::expire`] removes them.
     ///
     /// `clock` returns a stamp above its argument. It is called under the lock, so that stamps have the order of the
     /// writes. Returns the stamp and the new content of the topic.
     ///
     /// # Errors
-    /// There is no room for a new topic, or for a larger message of a known one.
+    /// The limits do not allow a new topic, or a larger message for a known one.
     pub fn set_at(&self, message: SharedMessage, clock: impl FnOnce(u64) -> u64) -> Result<(Stamp, What), Full> {
         let mut inner = self.inner.write();
         let is_deletion = message.payload().is_empty();
@@ -234,7 +232,7 @@ impl Retained {
         self.inner.read().limits
     }
 
-    /// Lower limits delete nothing. They refuse new topics until there is room.
+    /// Lower limits delete nothing. New topics are refused until the set is below the limits.
     pub fn set_limits(&self, limits: Limits) {
         let mut inner = self.inner.write();
         inner.limits = limits;

@@ -27,7 +27,7 @@ impl Kept {
 
 pub(super) struct Probe<'a>(pub(super) &'a [u8]);
 
-/// Allows a search for `Kept` by topic, without creating a message.
+/// Allows a search for `RetainedEntry` by topic, without creating a message.
 pub(super) trait Topic {
     fn topic(&self) -> &[u8];
 }

@@ -33,12 +33,12 @@ impl Retained {
     /// hybrid clock.
     ///
     /// # Errors
-    /// The write is later, but there is no room for a new topic, or for a larger message of a known one.
+    /// The write is later, but the limits do not allow a new topic, or a larger message for a known one.
     pub fn merge(&self, change: &Change, clock: u64) -> Result<Option<What>, Full> {
         self.merge_within(|limits| limits.max_bytes, change, clock)
     }
 
-    /// Like [`Self::merge`], for stored messages. Everything that had room before has room again.
+    /// Like [`Self::merge`], for stored messages. Everything that fitted before fits again.
     pub fn restore(&self, change: &Change, clock: u64) -> Result<Option<What>, Full> {
         self.merge_within(Limits::with_growth, change, clock)
     }
@@ -125,7 +125,7 @@ impl Retained {
     }
 
     /// The messages of these buckets, from `after` to `until` or the end, that `theirs` lacks or has with an older
-    /// stamp. Returns what it finds while the lock is held once, and where to continue.
+    /// stamp. Takes the lock once, and returns where to continue.
     #[must_use]
     pub fn beyond(
         &self,
@@ -166,7 +166,7 @@ impl Retained {
         inner.kept(topic).filter(|kept| kept.is_live(now)).map(|kept| (kept.message.clone(), kept.stamp))
     }
 
-    /// Forgets deletions whose time is over, and passes each chunk to `tell`.
+    /// Removes expired tombstones, and passes each chunk to `tell`.
     pub fn forget_deletions(&self, clock: u64, mut tell: impl FnMut(Vec<Change>)) {
         let Some(life) = self.life else { return };
         loop {
@@ -185,8 +185,8 @@ impl Retained {
         }
     }
 
-    /// Lowers stamps above `time` by `excess`. This node gave them while its clock was that far ahead. Other nodes
-    /// rejected them, and would later take them for newer than recent writes. `tell` gets the changes to store.
+    /// Lowers stamps above `time` by `excess`. This node issued them while its clock was that far ahead. Other nodes
+    /// rejected them, and would later treat them as newer than recent writes. `tell` gets the changes to store.
     pub fn lower(&self, time: u64, excess: u64, mut tell: impl FnMut(Vec<Change>)) {
         for heads in self.above(time).chunks(CHUNK) {
             let mut changes = Vec::new();
@@ -254,7 +254,7 @@ impl Retained {
         found
     }
 
-    /// The number of remembered deletions, and of those that had no room.
+    /// The number of tombstones, and of deletions that got none because of the limit.
     #[must_use]
     pub fn remembered(&self) -> (usize, u64) {
         let inner = self.inner.read();

@@ -19,7 +19,7 @@ impl<'a> Seeker<'a> {
         Self { filter: filter.as_bytes().split(|byte| *byte == b'/').collect(), target: Vec::new() }
     }
 
-    /// Judges the next topic. Topics must come in the order of `order::by_level`.
+    /// Checks the next topic. Topics must come in the order of `order::cmp_by_level`.
     pub(super) fn judge(&mut self, topic: &[u8]) -> Verdict<'_> {
         if topic.starts_with(b"$") && matches!(self.filter.first(), Some(&(b"+" | b"#"))) {
             // [MQTT-4.7.2-1]; `%` is the byte after `$`.

@@ -1,6 +1,6 @@
-//! Remembers deletions with their stamps, so that an older message from a node that was away does not come back. A
-//! deletion is kept for a fixed time, and there are no more of them than messages may exist. The horizon tells other
-//! nodes which deletions this one may have forgotten.
+//! Remembers deletions with their stamps, so that an older message from a node that was down does not come back. A
+//! tombstone is kept for a fixed time, and tombstones have the same limits as messages. The horizon tells other nodes
+//! which deletions this node may have forgotten.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -18,11 +18,10 @@ struct Tombstone {
 #[derive(Debug, Default)]
 pub(super) struct Tombstones {
     by_topic: BTreeMap<Arc<str>, Tombstone>,
-    /// The topic, and when this node learned of its deletion, by its hybrid clock. The keys have the order in which it
-    /// learned.
+    /// The topic, and when this node learned of its deletion, by its hybrid clock. The keys are in that order.
     by_age: BTreeMap<u64, (Arc<str>, u64)>,
     bytes: usize,
-    /// The most deletions, and their most bytes.
+    /// The maximum number of tombstones, and their maximum bytes.
     most: (usize, usize),
     /// Deletions that were not remembered because of their limit.
     pub(super) unremembered: u64,
@@ -50,7 +49,7 @@ impl Tombstones {
         self.by_topic.len()
     }
 
-    /// Remembers a deletion. Returns whether there was room.
+    /// Adds a tombstone. Returns false if a limit is reached.
     pub(super) fn add(&mut self, topic: Arc<str>, stamp: Stamp, serial: u64, learned: u64) -> bool {
         self.remove(&topic);
         if self.by_topic.len() >= self.most.0 || self.bytes >= self.most.1 {
@@ -72,7 +71,7 @@ impl Tombstones {
         }
     }
 
-    /// Forgets the oldest deletion, if its time is over.
+    /// Removes the oldest tombstone, if it has expired.
     pub(super) fn forget(&mut self, now: u64, life: Duration) -> Option<(Arc<str>, Stamp)> {
         let (topic, learned) = self.by_age.first_key_value()?.1.clone();
         let life = u64::try_from(life.as_micros()).unwrap_or(u64::MAX);

@@ -25,7 +25,7 @@ pub struct PeerSlot(pub u8);
 pub struct PeerSet(pub u128);
 
 impl PeerSet {
-    /// The most peers that a node can have at a time, so a cluster has at most 129 nodes.
+    /// The maximum number of peers at a time, so a cluster has at most 129 nodes.
     pub const CAPACITY: usize = 128;
     #[must_use]
     pub const fn with(self, slot: PeerSlot) -> Self {
@@ -72,10 +72,10 @@ impl PeerSet {
 /// One subscription of one local session, as the index stores it: 16 bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Subscriber {
-    /// The place of the session in its worker.
+    /// The slot of the session in its worker.
     pub session: u32,
-    /// Distinguishes this subscription from an earlier one in the same place. Deliveries that come through another
-    /// worker are checked against it. So nothing is delivered after UNSUBACK, or to the next session in this place.
+    /// Distinguishes this subscription from an earlier one in the same slot. Deliveries that come through another
+    /// worker are checked against it. So nothing is delivered after UNSUBACK, or to the next session in this slot.
     pub serial: u32,
     /// The Subscription Identifier; 0 is none.
     pub subscription_id: u32,
@@ -114,7 +114,7 @@ impl Matches {
     }
 }
 
-/// Whom to tell that a wait is over: a worker, and its own number for what waits.
+/// Identifies a waiting operation to notify: a worker, and that worker's number for the operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Ticket {
     pub worker: u16,
@@ -124,14 +124,14 @@ pub struct Ticket {
 /// How a wait ended. Of several outcomes, the worst one counts, which is the last in this list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Outcome {
-    /// Every peer that was asked has it, or is down.
+    /// Every peer concerned has confirmed, or is down.
     Done,
     /// `cluster.subscribe_timeout` was over before every peer had answered (SUBACK only).
     TimedOut,
-    /// A peer has no room for the messages of its stored sessions, and everybody else has the message. Sending it again
-    /// would not help.
+    /// A peer has no space for the messages of its stored sessions, and all other receivers have the message. Sending
+    /// it again would not help.
     FullThere,
-    /// The message was not stored. It may be if it is sent again.
+    /// The message was not stored. A retry may succeed.
     Full,
 }
 
@@ -143,26 +143,26 @@ impl Outcome {
     }
 }
 
-/// What a peer does with a message for shared groups. Without this, it serves none.
+/// What a peer does with a message for shared groups. Without this, the peer serves no group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Share {
     pub serve: Vec<Arc<str>>,
-    /// The groups that already have their member. Set if the message is flooded.
+    /// The groups for which a member is already chosen. Set if the message is flooded.
     pub served: Vec<Arc<str>>,
-    /// The peers that get this message by flooding, including the receiver. They settle among themselves who serves the
-    /// groups that the publisher's node does not know.
+    /// The peers that get this message by flooding, including the receiver. They decide among themselves which node
+    /// serves the groups that the publisher's node does not know.
     pub flooded: PeerSet,
     /// Whether the peer gets this message only by flooding. It is unlikely to have a subscriber.
     pub is_guess: bool,
     /// See [`publisher_key`]; 0 if unknown.
     pub key: u64,
-    /// Whether the peer's plain subscribers already have the message.
+    /// Whether the peer's non-shared subscribers already have the message.
     pub only_groups: bool,
     /// Whether the peer is down, and no live node has a member. The message then waits for the peer's sessions.
     pub waits: bool,
     /// How often the message was sent to a node without finding a member there.
     pub hops: u8,
-    /// See [`ForGroup::floor`].
+    /// See [`GroupDelivery::floor`].
     pub floor: u64,
 }
 
@@ -177,7 +177,7 @@ pub struct Outbound {
     pub retained_at: u64,
 }
 
-/// What the router needs from the cluster. A single node uses [`Alone`].
+/// What the router needs from the cluster. A single node uses [`StandaloneForward`].
 pub trait Forward: Send + Sync {
     /// A filter has got its first local subscription (`present`), or lost its last one. This is called under the lock
     /// of the filter's shard, so that versions have the order of the changes. It must not block or call the index.
@@ -197,12 +197,13 @@ pub trait Forward: Send + Sync {
     fn held(&self) -> PeerSet {
         PeerSet::default()
     }
-    /// The peers that are down and may return with their sessions: what matches at QoS 1 and 2 is kept for them. Nobody waits
-    /// for that.
+    /// The peers that are down and may return with their sessions. Matching messages at QoS 1 and 2 are queued for
+    /// them, and no publisher waits for that.
     fn away(&self) -> PeerSet {
         PeerSet::default()
     }
-    /// The peers in [`Forward::away`] whose routes this node has never had. Every message at QoS 1 and 2 is kept for them.
+    /// The peers in [`Forward::away`] whose routes this node has never had. Every message at QoS 1 and 2 is queued for
+    /// them.
     fn unmet(&self) -> PeerSet {
         PeerSet::default()
     }
@@ -216,8 +217,8 @@ pub trait Forward: Send + Sync {
     fn withdrawn_groups(&self, _topic: &str) -> Vec<Arc<str>> {
         Vec::new()
     }
-    /// The nodes whose messages a moving session may miss. They are cut off from this node, or have not confirmed this
-    /// version of its routes. Empty with replicas or a shared store.
+    /// The nodes whose messages a migrating session may miss. They are partitioned from this node, or have not
+    /// confirmed this version of its routes. Empty with replicas or a shared store.
     fn unreachable(&self, _version: u64) -> Vec<NodeTag> {
         Vec::new()
     }
@@ -240,10 +241,10 @@ pub trait Forward: Send + Sync {
     fn last_pause(&self) -> u64 {
         0
     }
-    /// The peers that are up but not in sync with this node at the moment: they get everything. This reads a clock, so
-    /// call it once a turn, after the socket read that brought the PUBLISH.
+    /// The peers that are up but not in sync with this node at the moment, and so get every message. This reads a
+    /// clock, so call it once a turn, after the socket read that brought the PUBLISH.
     fn flood(&self) -> PeerSet;
-    /// Whether other nodes may have given this one up, as after a suspension. This reads a clock.
+    /// Whether other nodes may have declared this node down, as after a suspension. This reads a clock.
     fn may_have_been_away(&self) -> bool {
         !self.flood().is_empty()
     }
@@ -258,11 +259,11 @@ pub trait Forward: Send + Sync {
     /// Whether a peer's queue is above its limit. Workers then stop reading from publishers. [`Mailboxes::uncongested`]
     /// tells them when to resume.
     fn is_congested(&self) -> bool;
-    /// The same for some peers only.
+    /// Like [`Forward::is_congested`], for these peers only.
     fn is_any_congested(&self, _: PeerSet) -> bool {
         self.is_congested()
     }
-    /// Whether messages are routed although the service is paused. Those for the failed node then wait in its queue.
+    /// Whether messages are routed although the service is paused. Messages for the failed node then wait in its queue.
     fn routes_during_import(&self) -> bool {
         false
     }
@@ -293,13 +294,14 @@ pub struct ForGroup {
     pub group: Arc<str>,
     pub key: u64,
     pub hops: u8,
-    /// The outbox of the message has settled all messages below this number, so their receipts can go. 0 if unknown.
+    /// The outbox of the message has settled all messages below this number, so their receipts can be deleted. 0 if
+    /// unknown.
     pub floor: u64,
 }
 
 type OnOutcome = Box<dyn FnOnce(Outcome) + Send + Sync>;
 
-/// Runs its function when dropped. All deliveries of a batch share it. It reports that all of them were carried out, or
+/// Runs its function when dropped. All deliveries of a batch share it. It reports that all of them were completed or
 /// dropped with their worker, or that one could not be stored.
 pub struct OnDelivered {
     done: Mutex<Option<OnOutcome>>,
@@ -340,8 +342,8 @@ impl OnDelivered {
         self.has_failed.store(true, Ordering::Release);
     }
 
-    /// A delivery may still be stored, but not in time. The caller is told that it was not, unless it waits for as long
-    /// as necessary.
+    /// A delivery may still be stored, but not in time. Reports a failure to the caller, unless the caller waits for as
+    /// long as necessary.
     pub fn give_up(&self) {
         if self.is_patient {
             return;
@@ -365,11 +367,11 @@ impl Drop for OnDelivered {
 /// The mailboxes of the workers, as the router and the cluster see them. Posting never blocks.
 pub trait Mailboxes: Send + Sync {
     fn workers(&self) -> usize;
-    /// Passes deliveries to a worker. `done` is dropped when the worker has carried them out.
+    /// Passes deliveries to a worker. `done` is dropped when the worker has completed them.
     fn deliver(&self, worker: u16, batch: Vec<Delivery>, done: Option<Arc<OnDelivered>>);
     /// Tells a worker how its waits ended.
     fn settled(&self, worker: u16, tickets: Vec<(u64, Outcome)>);
-    /// Whether the worker's mailbox is above its limit. Whoever reads from other nodes must then stop reading.
+    /// Whether the worker's mailbox is above its limit. The readers of peer links must then stop reading.
     fn is_full(&self, worker: u16) -> bool;
     /// Whether the workers have loaded the stored sessions. Before that, there are no subscriptions.
     fn is_open(&self) -> bool {

@@ -31,7 +31,7 @@ impl NodeTag {
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct LogEntry {
-    /// Its place in the order of its worker. This is the id of the message, except for wills and delayed messages.
+    /// The position in its worker's order. This is the id of the message, except for wills and delayed messages.
     pub position: MessageId,
     pub message: SharedMessage,
     /// See [`super::publisher_key`]; 0 if unknown.
@@ -48,7 +48,7 @@ impl LogEntry {
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum LogRead {
-    /// Some entries, and the position after which the log goes on.
+    /// Some entries, and the position after which the log continues.
     Page(Vec<LogEntry>, Option<MessageId>),
     /// The node is alive, but has not answered.
     NotYet,

@@ -1,5 +1,6 @@
-//! The rules of this node: those of its configuration, those stored in the cluster, and those on trial. The crate `rules`
-//! compiles and runs them. A change makes a new [`Active`], which the workers take over between two messages.
+//! The SQL rules of this node: those of its configuration, those stored in the cluster, and trial rules. The crate
+//! `rules` compiles and runs them. A change builds a new [`ActiveRules`], which the workers switch to between two
+//! messages.
 
 mod stats;
 mod trial;
@@ -29,17 +30,17 @@ pub enum Origin {
 pub struct Listed {
     pub definition: Definition,
     pub origin: Origin,
-    /// A stored rule may name a bridge that this node lacks. The node then refuses the messages that it selects.
+    /// A stored rule may name a bridge that this node lacks. The node then refuses the messages that the rule selects.
     pub rule: Result<Arc<Rule>, Mistake>,
-    /// They outlast a change of the rule.
+    /// The statistics survive a change of the rule.
     pub stats: Arc<Stats>,
 }
 
-/// What the workers run.
+/// The rules that the workers run.
 #[derive(Debug)]
 pub struct Active {
     pub set: RuleSet,
-    /// By the positions in `set`.
+    /// Indexed like `set`.
     pub stats: Vec<Arc<Stats>>,
     pub trials: Vec<Arc<Trial>>,
 }
@@ -91,7 +92,7 @@ impl Rulebook {
     /// Compiles a rule with the bridges of this node, without running it.
     ///
     /// # Errors
-    /// Its first mistake.
+    /// The first error in the definition.
     pub fn compile(&self, definition: Definition) -> Result<Rule, Mistake> {
         let sinks = self.state.lock().sinks.clone();
         Rule::compile(definition, &sinks)

@@ -1,4 +1,4 @@
-//! What one rule has done on this node.
+//! The statistics of one rule on this node.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -7,9 +7,9 @@ use parking_lot::Mutex;
 use rules::Verdict;
 
 const MAX_ERRORS: usize = 10;
-/// In milliseconds: how long a failure is an alarm. One is enough, because its message may be acknowledged.
+/// How long a failure keeps the alarm active. One failure is enough, because its message may already be acknowledged.
 const CALM: u64 = 60_000;
-/// The most lines of `console` in a second.
+/// The limit for the `console` action.
 const MAX_LINES: u64 = 20;
 const MAX_TOPIC_CHARS: usize = 200;
 
@@ -21,7 +21,7 @@ pub struct Counts {
     pub failed: u64,
     /// The actions of all rows.
     pub actions: u64,
-    /// Those of them that failed, were dropped or refused, or left out of the log.
+    /// The actions that failed, were dropped or refused, or were left out of the log.
     pub actions_failed: u64,
 }
 
@@ -37,7 +37,7 @@ impl Counts {
 pub struct LastError {
     /// In milliseconds since 1970.
     pub at: u64,
-    /// The beginning of the topic of the original.
+    /// The beginning of the input message's topic.
     pub topic: String,
     /// Contains no part of the payload.
     pub why: String,
@@ -53,7 +53,7 @@ pub struct Stats {
     shares: Box<[Share]>,
     /// The oldest comes first.
     errors: Mutex<VecDeque<LastError>>,
-    /// The present second, and the lines of `console` in it.
+    /// The current second, and the lines of `console` in it.
     lines: Mutex<(u64, u64)>,
 }
 
@@ -90,7 +90,7 @@ impl Stats {
 
     /// Keeps an error, and raises the alarm. Returns whether a series of failures begins with it.
     pub fn note_error(&self, why: &dyn std::fmt::Display, topic: &str, now: u64) -> bool {
-        // Another worker is noting a failure of this rule, which is as good an example.
+        // Another worker is recording a failure of this rule, which is as good an example.
         let Some(mut errors) = self.errors.try_lock() else { return false };
         let is_first = errors.back().is_none_or(|last| now.saturating_sub(last.at) > CALM);
         if errors.len() == MAX_ERRORS {

@@ -5,17 +5,17 @@ use rules::{Input, Limits, Report, Rule};
 
 use super::Counts;
 
-/// Of each kind: with rows, without, and failed.
+/// The limit for each kind of result: with rows, without rows, and failed.
 const MAX_SAMPLES: usize = 5;
-/// Of the rows and the outputs of a sample, and of all samples as JSON.
+/// Limits for the rows and the outputs of a sample, and for all samples as JSON.
 const MAX_ROWS: usize = 5;
 const MAX_BYTES: usize = 256 << 10;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Sample {
-    /// Empty for an event without one.
+    /// Empty for an event without a topic.
     pub topic: String,
-    /// It shows parts of the payload.
+    /// Contains parts of the payload.
     pub report: Report,
 }
 

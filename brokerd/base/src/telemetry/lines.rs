@@ -1,5 +1,6 @@
 //! Lines for standard output and standard error. A thread writes them, and callers wait only briefly. A stalled reader,
-//! such as a log driver or a paused terminal, must not stop the node. Lines without room are dropped and counted.
+//! such as a log driver or a paused terminal, must not stop the node. If the queue is full, lines are dropped and
+//! counted.
 
 use std::collections::VecDeque;
 use std::io::{self, Write};
@@ -8,7 +9,7 @@ use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
 
-/// The most bytes that wait for a reader: some thousand lines.
+/// Some thousand lines.
 const LIMIT: usize = 1 << 20;
 
 /// How long callers wait until their line is written, if the reader keeps up. The process may end next.
@@ -31,7 +32,7 @@ struct Shared {
 struct Waiting {
     lines: VecDeque<Vec<u8>>,
     bytes: usize,
-    /// The lines that were dropped since the start, and those that the reader does not know about yet.
+    /// The lines that were dropped since the start, and those not yet reported to the reader.
     dropped: u64,
     untold: u64,
     is_writing: bool,

@@ -1,11 +1,10 @@
-//! The log filter of the operator, and the rooms whose level is raised for a while. The caller must reset them when
-//! their time is over.
+//! The operator's log filter, and the modules whose level is raised temporarily. The caller must reset them when they
+//! expire.
 
 use std::time::{Duration, Instant};
 
 use crate::time::wall_millis;
 
-/// The most raised rooms at a time.
 const LIMIT: usize = 32;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,7 +40,7 @@ impl Filters {
         Ok(())
     }
 
-    /// Removes raises whose time is over. Returns whether there were any.
+    /// Removes expired raises. Returns whether there were any.
     pub(super) fn settle(&mut self, now: Instant) -> bool {
         let before = self.raised.len();
         self.raised.retain(|one| one.ends > now);

@@ -1,4 +1,4 @@
-//! Log lines as text: time, level, room, message and fields. Colours are used only if the writer supports them.
+//! Log lines as text: time, level, module, message and fields. Colours are used only if the writer supports them.
 
 use std::fmt;
 

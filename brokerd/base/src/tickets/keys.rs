@@ -13,10 +13,9 @@ use super::Given;
 pub(super) const PERIOD: Duration = Duration::from_secs(6 * 3600);
 /// How long a key decrypts. Then it is erased.
 pub(super) const LIFE: Duration = Duration::from_secs(12 * 3600);
-/// The most live keys of another node. This is more than a node has, because a restarted one still has those of its
-/// earlier processes.
+/// More than one process has, because the keys of a node's earlier processes stay valid after a restart.
 pub(super) const MAX_OF_NODE: usize = 8;
-/// The most live keys of all other nodes.
+/// The limit for all peers together.
 pub(super) const LIMIT: usize = 64 * MAX_OF_NODE;
 
 pub(super) type Name = [u8; 16];
@@ -55,7 +54,7 @@ impl Key {
 pub(super) struct Keys {
     /// The last one encrypts.
     pub(super) own: Vec<Key>,
-    /// Peers get this key now, and it encrypts from the next turn on.
+    /// Peers get this key now, and it encrypts from the next rotation on.
     pub(super) next: Option<Key>,
     pub(super) others: Vec<(Arc<str>, Key)>,
 }

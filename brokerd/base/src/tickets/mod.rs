@@ -46,12 +46,12 @@ pub struct Tickets(Arc<Shared>);
 struct Shared {
     keys: RwLock<Keys>,
     made_tx: watch::Sender<()>,
-    /// Every worker makes handshakes, but a block of counters is for one thread at a time.
+    /// Every worker does handshakes, but a block of counters is for one thread at a time.
     counters: Mutex<Arc<Counters>>,
 }
 
 impl Tickets {
-    /// Makes a first key. Nothing else may count in the block `counters`.
+    /// Creates the first key. Nothing else may count in the block `counters`.
     #[must_use]
     pub fn new(counters: Arc<Counters>) -> Self {
         let (mut keys, now) = (Keys::default(), Instant::now());
@@ -64,8 +64,8 @@ impl Tickets {
         }))
     }
 
-    /// Makes, activates and erases keys when that is due. Call this repeatedly, at least a few seconds apart. A new key
-    /// is used from the next call on, and other nodes must have it by then.
+    /// Creates, activates and erases keys when that is due. Call this repeatedly, at least a few seconds apart. A new
+    /// key is used from the next call on, and other nodes must have it by then.
     pub fn turn(&self, now: Instant) {
         if self.0.keys.write().turn(now) {
             self.0.made_tx.send_replace(());

@@ -1,5 +1,5 @@
-//! The wall clock of this machine. Somebody may set it wrong at any moment, and then the other nodes of the cluster
-//! know better. A machine has one clock, so this state is global for the process.
+//! The wall clock of this machine. It may be set to a wrong time at any moment, and then the time of the other nodes is
+//! used. A machine has one clock, so this state is global for the process.
 
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -23,12 +23,12 @@ static CLOCK: LazyLock<Clock> = LazyLock::new(|| {
 /// The time at uptime 0 by several clocks, in microseconds since 1970.
 #[derive(Debug, Default)]
 struct Clock {
-    /// By the clock that counts.
+    /// According to the clock in use.
     origin: AtomicU64,
-    /// By the last peer that sent its time; 0 if none has.
+    /// According to the last peer that sent its time; 0 if none has.
     heard: AtomicU64,
     heard_at: AtomicU64,
-    /// By the machine's clock, while peers contradict it; else 0.
+    /// According to the machine's clock, while peers contradict it; else 0.
     doubted: AtomicU64,
     set_back: AtomicU64,
 }
@@ -84,7 +84,7 @@ impl Clock {
         now.saturating_sub(uptime).abs_diff(self.origin.load(Ordering::Relaxed)) > STEP
     }
 
-    /// The right time, if the machine's clock is wrong.
+    /// The correct time, if the machine's clock is wrong.
     fn right(&self, now: u64, uptime: u64) -> Option<u64> {
         let (origin, known) = (now.saturating_sub(uptime), self.origin.load(Ordering::Relaxed));
         if origin.abs_diff(known) > STEP {
@@ -103,8 +103,8 @@ impl Clock {
         None
     }
 
-    /// Whether the peers agree with the old time, and not with the clock as it was set. Once they did, their silence
-    /// changes nothing.
+    /// Whether the peers agree with the old time, and not with the changed clock. Once they have, the result stays the
+    /// same while no peer reports.
     fn is_doubted(&self, origin: u64, known: u64, uptime: u64) -> bool {
         let (heard, at) = (self.heard.load(Ordering::Relaxed), self.heard_at.load(Ordering::Relaxed));
         let was_doubted = self.doubted.load(Ordering::Relaxed).abs_diff(origin) < STEP;
@@ -121,7 +121,7 @@ impl Clock {
         is_doubted
     }
 
-    /// A peer may agree with a clock that was doubted until now, for example after the machine was suspended.
+    /// A peer may agree with a clock that was disputed until now, for example after the machine was suspended.
     fn hear(&self, time: u64, now: u64, uptime: u64, skew: u64) {
         let latest = now.max(self.right(now, uptime).unwrap_or(0));
         if time.saturating_sub(latest) <= skew {

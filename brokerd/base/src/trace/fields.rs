@@ -2,7 +2,6 @@ use std::fmt::Write;
 
 pub const LOG: &str = "brokerd::trace";
 
-/// The bytes of a payload to show.
 const SHOWN: usize = 1024;
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -9,11 +9,11 @@ use tokio::time::Instant;
 use super::{About, Detail, Fields, Line, Subject, Wanted};
 use crate::time::wall_millis;
 
-/// The most bytes of lines that a trace keeps.
+/// The limit for the lines of one trace.
 const LIMIT: usize = 4 << 20;
-/// The most bytes of lines to return at once, unless a single line is larger. They take less when transmitted.
+/// A single larger line is still returned. Lines take less space when transmitted.
 const AT_ONCE: usize = 384 << 10;
-/// The most messages to follow.
+/// The limit for the messages that one trace follows.
 const FOLLOWED: usize = 128;
 
 pub struct Trace {
@@ -33,7 +33,7 @@ struct Kept {
     last: u64,
     first: u64,
     read: u64,
-    /// Lines that made room before they were read.
+    /// Lines that were evicted before they were read.
     lost: u64,
     followed: VecDeque<MessageId>,
     ended: Option<(Instant, u64)>,
@@ -99,7 +99,7 @@ impl Trace {
         (self.since, ended.unwrap_or_else(|| self.since.saturating_add(lasts)))
     }
 
-    /// The number of lines so far, the bytes of those kept, and the number of lost lines.
+    /// The number of lines so far, the buffered bytes, and the number of lost lines.
     #[must_use]
     pub fn figures(&self) -> (u64, u64, u64) {
         let kept = self.kept.lock();

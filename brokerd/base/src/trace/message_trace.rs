@@ -1,6 +1,6 @@
-//! The path of some messages across the cluster: received, sent to another node, delivered. The choice of messages, and
-//! the numbers of their steps in OpenTelemetry, follow from the identity that a message has on every node. So nodes
-//! need not exchange anything for this. Steps without room are lost.
+//! The path of sampled messages across the cluster: received, sent to another node, delivered. The sampling decision
+//! and the OpenTelemetry span ids follow from the message id, which is the same on every node. So nodes need not
+//! exchange anything for this. If the buffer is full, spans are lost.
 
 use std::num::NonZeroU64;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,14 +12,14 @@ use super::Value;
 use super::sent::user_property;
 use crate::time::wall_nanos;
 
-/// The most steps that wait for export.
+/// The limit for spans that wait for export.
 const WAITING: usize = 4_096;
-/// The most bytes of a text in a step, because clients choose topics and client ids.
+/// The limit for a text in a span, because clients choose topics and client ids.
 const TEXT: usize = 1_024;
 
 #[derive(Debug)]
 pub struct Ways {
-    /// One in this many messages is chosen.
+    /// One in this many messages is sampled.
     one_in: NonZeroU64,
     steps: Mutex<Vec<Step>>,
     dropped: AtomicU64,
@@ -38,10 +38,10 @@ pub enum What {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Step {
     pub what: What,
-    /// The number of the whole path.
+    /// The trace id.
     pub trace: u128,
     pub span: u64,
-    /// The `span` of the previous step; 0 if there was none.
+    /// The id of the parent span; 0 if there is none.
     pub parent: u64,
     /// Nanoseconds since 1970.
     pub begun: u64,
@@ -53,19 +53,19 @@ pub struct Step {
 pub struct Way {
     id: MessageId,
     trace: u128,
-    /// The `span` of the publisher's own step.
+    /// The id of the publisher's own span.
     publisher: u64,
 }
 
 impl Ways {
-    /// Chooses one message in `one_in`, and those that their publisher chooses.
+    /// Samples one message in `one_in`, and those that their publisher samples.
     #[must_use]
     pub const fn new(one_in: NonZeroU64) -> Self {
         Self { one_in, steps: Mutex::new(Vec::new()), dropped: AtomicU64::new(0) }
     }
 
-    /// The path of a message, if it was chosen. All nodes make the same choice. A publisher that traces its messages
-    /// chooses them itself.
+    /// The trace of a message, if it is sampled. All nodes make the same decision. A publisher that traces its messages
+    /// samples them itself.
     #[must_use]
     pub fn of(&self, message: &Message) -> Option<Way> {
         let id = message.id;
@@ -82,7 +82,7 @@ impl Ways {
         low.is_multiple_of(self.one_in.get()).then_some(Way { id, trace, publisher: 0 })
     }
 
-    /// Keeps a step for export, if there is room.
+    /// Buffers a span for export, unless the buffer is full.
     pub fn push(&self, mut step: Step) {
         for (_, value) in &mut step.fields {
             if let Value::Text(text) = value {
@@ -134,8 +134,8 @@ impl Way {
         Step { what, trace: self.trace, span, parent, begun, ended: wall_nanos().max(begun), fields }
     }
 
-    /// The number of the step by which the message arrived at a node. `node` is empty for the first one, which got the
-    /// message from its client.
+    /// The id of the span by which the message arrived at a node. `node` is empty for the node that got the message
+    /// from its client.
     fn span(&self, node: &str) -> u64 {
         let own = mix(self.id.origin ^ mix(u64::from(self.id.worker) ^ mix(self.id.sequence)));
         node.bytes().fold(own, |hash, byte| mix(hash ^ u64::from(byte)))
@@ -150,8 +150,8 @@ const fn mix(number: u64) -> u64 {
     number ^ number >> 31
 }
 
-/// Reads `VERSION-TRACE-PARENT-FLAGS` of the W3C Trace Context. Returns the trace, the publisher's step, and whether it
-/// is recorded.
+/// Parses `VERSION-TRACE-PARENT-FLAGS` of the W3C Trace Context. Returns the trace id, the publisher's span id, and the
+/// sampled flag.
 fn parent(text: &str) -> Option<(u128, u64, bool)> {
     let digits = |from: usize, to: usize| {
         text.get(from..to).filter(|part| part.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f')))

@@ -1,5 +1,5 @@
-//! Traces one client, user, topic or address, line by line, for as long as somebody wants. Tracing never delays the
-//! traced work: lines that nobody reads in time are lost, and counted. Passwords are never shown.
+//! Traces one client, user, topic or address, line by line, on request. Tracing never delays the traced work: lines
+//! that nobody reads in time are lost, and counted. Passwords are never shown.
 
 mod fields;
 mod kept;
@@ -25,7 +25,7 @@ pub use sent::{Sent, sent};
 pub use subject::Subject;
 use tokio::time::Instant;
 
-/// The most traces of a node, including ended ones.
+/// Includes ended traces.
 const LIMIT: usize = 32;
 /// How long the lines of an ended trace are kept.
 const AFTERWARDS: Duration = Duration::from_secs(3600);

@@ -10,9 +10,9 @@ pub const MAX_PAYLOAD: usize = 2048;
 /// Limits for the topics between two reads, and for the bytes of each.
 const MAX_TOPICS: usize = 1000;
 const MAX_TOPIC: usize = 1024;
-/// After so many samples, only half as many messages are looked at. The work thus grows with the logarithm of the load.
+/// After this many samples, the sampling rate is halved. The work thus grows with the logarithm of the load.
 const SAMPLES_PER_STRIDE: u32 = 4096;
-/// A watch ends after so many milliseconds without a read.
+/// A watch ends after this time without a read.
 const UNREAD: u64 = 6000;
 
 #[derive(Default)]
@@ -46,7 +46,7 @@ pub struct Samples {
     pub millis: u64,
 }
 
-/// The number of a topic's messages, and the last one that was looked at.
+/// The number of a topic's messages, and the last sampled message.
 #[derive(Debug)]
 pub struct Sample {
     pub messages: u64,
@@ -140,7 +140,7 @@ impl Watch {
         }
     }
 
-    /// The gaps are random, because equal ones would always hit the same of several publishers that take turns.
+    /// The gaps are random, because equal gaps would always hit the same of several alternating publishers.
     fn choose_next(&mut self) {
         self.left -= 1;
         if self.left == 0 {

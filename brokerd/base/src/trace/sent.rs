@@ -1,5 +1,5 @@
 //! Describes the packets that this node sends, from the bytes in the write buffer. They are our own packets, so an
-//! error only ends the reading.
+//! error only ends the parsing.
 
 use mqtt::{ReasonCode, Version};
 
@@ -10,13 +10,13 @@ use super::received::some;
 pub struct Sent<'a> {
     version: Version,
     first: u8,
-    /// Without a payload that is stored apart.
+    /// Without a payload that is stored separately.
     body: &'a [u8],
     apart: &'a [u8],
 }
 
-/// Shows each packet in `bytes`, which must begin with one. `apart` is a large payload that is stored elsewhere, with
-/// its position in `bytes`.
+/// Calls `show` for each packet in `bytes`, which must begin with a packet. `apart` is a large payload that is stored
+/// separately, with its position in `bytes`.
 pub fn sent(version: Version, bytes: &[u8], apart: Option<(usize, &[u8])>, mut show: impl FnMut(Sent<'_>)) {
     let mut at = 0;
     while let Some((header, length)) = header(&bytes[at..]) {

@@ -1,4 +1,4 @@
-//! Finds the first of many patterns that fits a topic or filter, without trying the others.
+//! Finds the first of many patterns that matches a topic or filter, without trying the others.
 
 use std::hash::BuildHasher;
 
@@ -13,19 +13,19 @@ const MAX_DEPTH: usize = 32;
 /// The number of a rule, and of a pattern within it.
 pub(in crate::auth) type Place = (u32, u32);
 
-/// A trie of patterns. It only selects candidates, so it takes a placeholder for `+`, and compares hashes of levels.
+/// A trie of patterns. It only selects candidates, so it treats a placeholder as `+` and compares hashes of levels.
 #[derive(Debug)]
 pub(in crate::auth) struct Index {
-    /// Whether a pattern fits a filter that it only overlaps. Otherwise it must cover the filter.
+    /// Whether overlapping a filter counts as a match. Otherwise a pattern must cover the filter.
     finds_overlaps: bool,
     nodes: Vec<Node>,
     edges: HashMap<(u32, u64), u32>,
 }
 
-/// All its lists are in the order of the rules.
+/// The lists of a node are in rule order.
 #[derive(Debug, Default)]
 struct Node {
-    /// The first pattern here or below.
+    /// The first pattern at or below this node.
     first: Place,
     /// The patterns that end here, with or without `#`.
     places: SmallVec<[Place; 2]>,
@@ -37,7 +37,7 @@ impl Index {
         Self { finds_overlaps, nodes: vec![Node::default()], edges: HashMap::new() }
     }
 
-    /// Patterns must be added in their order.
+    /// Patterns must be added in rule order.
     pub(in crate::auth) fn add(&mut self, place: Place, pattern: &Pattern) {
         let mut at = 0;
         for level in pattern.path().take(MAX_DEPTH) {
@@ -56,7 +56,7 @@ impl Index {
         (parent, self.edges.hasher().hash_one(level))
     }
 
-    /// Sets `best` to the first pattern before it that `fits`.
+    /// Updates `best` if an earlier pattern satisfies `fits`.
     pub(in crate::auth) fn find(&self, asked: &str, best: &mut Option<Place>, fits: &dyn Fn(Place) -> bool) {
         self.find_below(0, Some(asked), best, fits);
     }

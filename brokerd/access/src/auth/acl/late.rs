@@ -6,7 +6,7 @@ use super::{Acl, Rule, Who};
 const LIMIT: usize = 64;
 
 impl Acl {
-    /// The index of an earlier rule that allows what this rule denies, to everybody whom this rule is about.
+    /// The index of an earlier rule that allows what this rule denies, for all clients that this rule applies to.
     pub(super) fn allowed_before(&self, rule: &Rule) -> Option<usize> {
         if rule.allows {
             return None;

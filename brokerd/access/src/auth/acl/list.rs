@@ -14,7 +14,7 @@ pub(super) struct List {
     indexes: Option<Box<Indexes>>,
 }
 
-/// A filter with wildcards overlaps many patterns. Only the rules that this concerns are searched that way.
+/// A wildcard filter overlaps many patterns, so only the rules that need an overlap search get one.
 #[derive(Debug)]
 struct Indexes {
     covering: Index,
@@ -45,7 +45,7 @@ impl List {
         }
     }
 
-    /// Sets `best` to the first rule before it that decides.
+    /// Updates `best` if an earlier rule of this list matches.
     pub(super) fn find(&self, all: &[Rule], subject: &Subject<'_>, action: Action<'_>, best: &mut Option<Place>) {
         let Some(indexes) = &self.indexes else {
             let mut earlier = self.rules.iter().take_while(|number| best.is_none_or(|best| **number < best.0));

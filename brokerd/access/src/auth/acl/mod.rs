@@ -22,7 +22,7 @@ use what::What;
 
 use super::Action;
 
-/// The words of a rule that was accepted before.
+/// Splits a rule that has already been validated into words.
 pub(super) fn words(line: &str) -> Vec<String> {
     words::words(line).unwrap_or_default()
 }
@@ -72,8 +72,8 @@ impl Who {
     }
 }
 
-/// The whole file. Rules are indexed by their user, client or network, and many rules for one of these by their topic. So
-/// a file with a million users or topics costs a message no more than a file with ten lines.
+/// A parsed ACL file. Rules are indexed by user, client or network, and long lists also by topic. So a check costs no
+/// more with a million users or topics than with ten lines.
 #[derive(Debug, Default)]
 pub(super) struct Acl {
     rules: Vec<Rule>,
@@ -83,7 +83,7 @@ pub(super) struct Acl {
     /// The prefix lengths of these networks.
     prefixes: Vec<u8>,
     others: List,
-    /// Whether the text has not even a comment.
+    /// Whether the text is empty, without even a comment.
     pub(super) is_blank: bool,
     denies_user: Option<usize>,
     /// The first line that denies what an earlier line allows, and that earlier line.
@@ -141,7 +141,7 @@ impl Acl {
         self.deciding(subject, action).is_some_and(Rule::allows)
     }
 
-    /// The first matching rule. [`What`] defines when a rule matches.
+    /// [`RuleAction`] defines when a rule matches.
     pub(super) fn deciding(&self, subject: &Subject<'_>, action: Action<'_>) -> Option<&Rule> {
         let named = [subject.user.and_then(|user| self.by_user.get(user)), self.by_client.get(subject.client_id)];
         let networks = self.prefixes.iter().map(|bits| self.by_network.get(&Network::around(subject.ip, *bits)));

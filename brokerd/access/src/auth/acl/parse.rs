@@ -5,8 +5,8 @@
 //! ```
 //!
 //! Further actions are `receive`, `subscribe-within`, `subscribe-exactly`, `subscribe-shared` and
-//! `subscribe-wildcards`: see [`What`]. `client-containing CHARACTERS` and `user-containing CHARACTERS` select names
-//! with one of these characters.
+//! `subscribe-wildcards`: see [`RuleAction`]. `client-containing CHARACTERS` and `user-containing CHARACTERS` select
+//! names with one of these characters.
 //!
 //! A line that begins with `#` is a comment. Elsewhere `#` is the wildcard.
 

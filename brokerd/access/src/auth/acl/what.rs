@@ -10,7 +10,7 @@ pub(super) enum What {
     /// refuses the subscription, because deliveries are not checked.
     Subscribe,
     All,
-    /// The same topics, checked in addition to the rules for subscribing. It keeps topics from a client.
+    /// Like `Subscribe`, but checked in addition to the rules for subscribing. It hides topics from a client.
     Receive,
     /// A subscription within the filter, for `allow` and `deny`. Broader subscriptions do not match.
     Within,

@@ -6,7 +6,6 @@
 const MARKS: [char; 17] = ['\'', '`', '´', '‘', '’', '‚', '‛', '“', '”', '„', '«', '»', '[', ']', '(', ')', ';'];
 
 const BEFORE_FILTERS: usize = 3;
-/// The number of words before a name.
 const WHO: usize = 2;
 
 pub(super) fn words(line: &str) -> Result<Vec<String>, String> {

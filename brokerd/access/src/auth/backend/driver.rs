@@ -1,4 +1,4 @@
-//! The part of a backend that depends on its protocol: it makes a request from the values of a client, and sends it.
+//! The protocol-specific part of a backend: builds a request from a client's values, and sends it.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -28,9 +28,9 @@ pub(in crate::auth) enum Request {
 pub(in crate::auth) enum Reply {
     Http(StatusCode, Bytes),
     Rows(Rows),
-    /// A value of the client cannot occur in the database.
+    /// A client's value does not fit the column type in the database.
     WrongType,
-    /// The backend has answered, but beyond the limit that this text names.
+    /// The response exceeds the limit that this text names.
     TooLarge(String),
 }
 
@@ -61,7 +61,7 @@ fn wrong(settings: &AuthBackend, why: String) -> AccessError {
 impl Secrets {
     pub(super) fn read(settings: &AuthBackend) -> Result<Self, AccessError> {
         let of = |key: &str, path: &Path, why: String| {
-            // If the path is none, it may be the secret itself.
+            // A value that is not a path may be the secret itself, so it is not shown.
             let is_path = path.is_absolute() || path.exists();
             let shown = if is_path { format!(" = `{}`", path.display()) } else { String::new() };
             wrong(settings, format!("{key}{shown}: {why}"))
@@ -243,7 +243,7 @@ fn fields(names: &[&str], values: &Values<'_>) -> Option<String> {
     Some(Value::Object(object).to_string())
 }
 
-/// The body of an answer with status 200, if its `result` is allow, deny or ignore. EMQX also accepts a form.
+/// Parses the body of a 200 response, whose `result` must be allow, deny or ignore. EMQX also accepts a form.
 pub(in crate::auth) fn result_of(body: &[u8]) -> Result<(Option<bool>, Value), String> {
     let answer: Value = if body.starts_with(b"result=") {
         form_urlencoded::parse(body.trim_ascii_end()).map(|(name, value)| (name, value.into_owned())).collect()

@@ -1,5 +1,5 @@
-//! Asks an HTTP service or a database, for logins and for permissions. Limits concurrent and waiting requests and their
-//! time, and sends equal requests once. It does not interpret a reply.
+//! Queries an HTTP service or a database for logins and permissions. Limits concurrent and waiting requests and their
+//! duration, and merges equal requests. It does not interpret replies.
 
 mod driver;
 mod values;
@@ -23,10 +23,10 @@ use super::pool::Pool;
 
 /// The longest wait for a connection while the backend answers other requests.
 const MAX_WAIT: Duration = Duration::from_secs(10);
-/// How long an error is reported at least, so that errors for only some clients raise an alarm too.
+/// The minimum time that an error is reported, so that errors for only some clients raise an alarm too.
 const ALARM_TIME: Duration = Duration::from_secs(5);
 
-/// Generations of different backends differ too, so that an answer never counts for the backend that a reload brings.
+/// Generations are unique across backends, so a cached response never applies to a backend that a reload creates.
 static GENERATIONS: AtomicU64 = AtomicU64::new(1);
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -59,8 +59,8 @@ struct State {
 }
 
 impl Backend {
-    /// Reads the files with secrets. Returns `former` if nothing has changed, so that it keeps its connections. Its
-    /// answers also stay valid if only its limits change, because operators raise them during an outage.
+    /// Reads the secret files. Returns `former` if nothing has changed, which keeps its connections. Cached responses
+    /// also stay valid if only the limits change, because operators raise limits during an outage.
     pub(super) fn load(settings: &AuthBackend, former: Option<&Arc<Self>>) -> Result<Arc<Self>, AccessError> {
         let secrets = Secrets::read(settings)?;
         let former = former.filter(|it| it.settings.target == settings.target && it.driver.secrets == secrets);
@@ -83,7 +83,7 @@ impl Backend {
         self.settings.kind.section(self.settings.role)
     }
 
-    /// A cached answer is valid only in the generation in which it was requested.
+    /// A cached response is valid only in the generation in which it was requested.
     pub(super) fn generation(&self) -> u64 {
         self.generation.load(Ordering::Acquire)
     }
@@ -111,7 +111,7 @@ impl Backend {
         outcome.unwrap_or_else(|| Err(Failure::Down("the node is stopping".into())))
     }
 
-    /// Asks on behalf of an operator, who must see the current state and not the last failure.
+    /// Sends a request for an operator, who must see the current state and not the last failure.
     pub(super) async fn probe(self: &Arc<Self>, values: &Values<'_>) -> Result<Arc<Reply>, String> {
         let request = self.request(values).ok_or("no valid request results from its templates")?;
         self.driver.end_pause();
@@ -133,7 +133,7 @@ impl Backend {
         pending
     }
 
-    /// A long queue is fine while it moves. Behind a silent backend, it must fail as soon as a request would.
+    /// A long queue is fine while it moves. If the backend is unresponsive, waiting fails as early as a request would.
     async fn connection(&self) -> Result<OwnedSemaphorePermit, Failure> {
         let (began, mut permit) = (Instant::now(), pin!(self.connections.permit()));
         loop {
@@ -178,7 +178,6 @@ impl Backend {
         }
     }
 
-    /// The cause for an alarm.
     pub(super) fn trouble(&self) -> Option<String> {
         let state = self.state.lock();
         let (at, why) = state.last_error.as_ref()?;

@@ -7,7 +7,7 @@ use crate::auth::external_auth::Statement;
 use crate::auth::table::{By, Proof};
 use crate::auth::{Principal, Rules as Broker};
 
-/// Whether client `c` of user `ann` may do this, with the claimed rules `acl` and the broker's rules `broker`.
+/// Whether client `c` of user `ann` is allowed, given the login's `acl` and the `broker` rules.
 fn may(acl: &Value, broker: &str, action: Action<'_>) -> bool {
     let rules = Some(Claimed::read(acl).unwrap_or_else(|why| panic!("{acl}: {why}")));
     let proof = Proof { statement: Some(Statement { rules, ..Statement::default() }), ..Proof::by(By::OTHERS) };

@@ -16,7 +16,7 @@ use ring::{digest, pbkdf2};
 
 use super::{CUT_SHORT, SHORTEST_HASH, decode};
 
-/// The most rounds of PBKDF2: about one second on one core.
+/// For PBKDF2: about one second on one core.
 const MAX_ROUNDS: u32 = 1_000_000;
 /// The highest cost of bcrypt, which computes 2^cost rounds: also about one second.
 const MAX_COST: u32 = 14;

@@ -7,9 +7,9 @@ use ring::hmac;
 use ring::signature::{self, RsaParameters, RsaPublicKeyComponents, UnparsedPublicKey, VerificationAlgorithm};
 use serde_json::Value;
 
-/// The most keys in a set. Each may be tried for one token.
+/// Each key of a set may be tried for one token.
 const LIMIT: usize = 32;
-/// The shortest secret, in bytes. Shorter ones can be guessed (RFC 7518, 3.2).
+/// In bytes. Shorter secrets can be guessed (RFC 7518, 3.2).
 const SHORTEST_SECRET: usize = 32;
 
 pub(super) const ALGORITHMS: [&str; 11] =

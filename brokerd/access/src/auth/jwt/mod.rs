@@ -1,6 +1,6 @@
-//! Accepts tokens as passwords. The issuer of a token says who the client is, and until when. Keys are read again
-//! periodically, and when a token needs an unknown key, but at most once in 10 s. If that fails, the known keys stay in
-//! use.
+//! Accepts JWTs as passwords. The issuer of a token states who the client is, and until when. Keys are reloaded
+//! periodically, and when a token needs an unknown key, but at most once in 10 s. If a reload fails, the known keys
+//! stay in use.
 
 pub(super) mod fuzz;
 mod keys;
@@ -28,11 +28,8 @@ use super::identify::Answer;
 use super::trouble::Trouble;
 use super::{Access, Credentials, Denied, Rules};
 
-/// The interval of periodic reloads.
 pub(super) const PERIOD: Duration = Duration::from_secs(300);
-/// The shortest time between two reloads.
 const PAUSE: Duration = Duration::from_secs(10);
-/// The timeout for the service that has the keys.
 const TIMEOUT: Duration = Duration::from_secs(5);
 const LARGEST: usize = 64 << 10;
 
@@ -59,7 +56,7 @@ fn wrong(key: &'static str, path: &Path) -> impl FnOnce(String) -> AccessError {
 }
 
 impl Jwt {
-    /// Reads the configured files. A key service may be down at the start, so it is asked when the first client
+    /// Reads the configured files. A key service may be down at startup, so keys are fetched when the first client
     /// connects.
     pub(super) fn load(settings: &config::Jwt) -> Result<Self, AccessError> {
         let tls = match &settings.keys {
@@ -77,7 +74,7 @@ impl Jwt {
         self.settings.keys.as_ref()
     }
 
-    /// Reads the files, without using them before [`Self::take`]. Blocks on the disk.
+    /// Reads the files, which take effect with [`Self::install`]. Blocks on the disk.
     pub(super) fn read_files(&self) -> Result<KeyFiles, AccessError> {
         let secrets = self.settings.secret_file.as_ref().map(|path| {
             let read = files::read_secrets(path, Others::Nothing).and_then(|secrets| Keys::of_secrets(&secrets));
@@ -95,7 +92,7 @@ impl Jwt {
         keys.into_iter().for_each(|keys| *self.keys.write() = Arc::new(keys));
     }
 
-    /// Reads the keys again, unless the last attempt was a moment ago. `seen` are the keys that did not fit.
+    /// Reloads the keys, unless the last attempt was a moment ago. `seen` is the set that did not verify the token.
     async fn renew(&self, seen: &Arc<Keys>) -> Result<(), ()> {
         let mut reading = self.reading.lock().await;
         if !Arc::ptr_eq(&self.keys.read(), seen) {
@@ -119,7 +116,7 @@ impl Jwt {
 
     pub(super) async fn look(&self) {
         let known = self.keys.read().clone();
-        let _ = self.renew(&known).await; // `renew` keeps the error
+        let _ = self.renew(&known).await; // `reload_keys` records the error
     }
 
     /// Fetches the keys for `doctor`, without using them.

@@ -27,7 +27,7 @@ pub(super) struct Claims {
     pub(super) groups: Vec<String>,
     /// Seconds since 1970.
     pub(super) until: u64,
-    /// Microseconds since 1970; 0 if the token does not say.
+    /// Microseconds since 1970; 0 if the token has no `iat`.
     pub(super) issued: u64,
     /// The restrictions of the claim `acl`.
     pub(super) rules: Option<Claimed>,

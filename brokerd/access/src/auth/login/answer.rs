@@ -1,4 +1,4 @@
-//! Interprets the reply of a backend to a login. An error means that the backend has not answered it.
+//! Interprets a backend's reply to a login request. An error means that the backend failed to answer the request.
 
 use brokerd_config::{AuthLogin, PasswordHash};
 use hyper::StatusCode;
@@ -38,9 +38,9 @@ impl Verdict {
 
 pub(super) enum Said {
     Verdict(Verdict),
-    /// The statement holds if the password fits.
+    /// The login is valid if the password matches.
     Password(Stored, Statement),
-    /// The answer is unreadable. It may deny access, so no earlier one replaces it.
+    /// The reply is unreadable. It may be a denial, so a cached reply must not replace it.
     Unclear(String),
 }
 

@@ -1,4 +1,4 @@
-//! Asks a backend whether a client may connect. A late or unclear answer counts neither as yes nor as no.
+//! Asks a backend whether a client may connect. A late or unreadable reply counts neither as allow nor as deny.
 
 mod answer;
 pub(super) mod probe;
@@ -29,7 +29,7 @@ pub(super) struct Login {
     accepted: Arc<Recent<Accepted>>,
 }
 
-/// Only the last password of a client counts, so that a replaced one does not return.
+/// Only a client's latest password counts, so that a replaced password is not accepted again.
 #[derive(Clone)]
 struct Accepted {
     at: Instant,
@@ -38,7 +38,7 @@ struct Accepted {
 }
 
 impl Login {
-    /// Keeps the caches of `former` if it asks the same, because they bridge an outage.
+    /// Keeps the caches of `former` if its requests are the same, because the caches bridge an outage.
     pub(super) fn load(
         settings: &config::AuthLogin,
         cache_size: usize,
@@ -65,7 +65,7 @@ impl Login {
         matches!(&self.settings.backend.target, AuthTarget::Http(it) if matches!(it.body, AuthBody::Fields(_)))
     }
 
-    /// A request of the operator may identify a client by something else than a user name.
+    /// A custom request may identify a client by something other than a user name.
     fn is_for(&self, given: &Credentials) -> bool {
         let has_certificate = given.connection.as_ref().is_some_and(|it| it.certificate.is_some());
         let wants_login = !given.may_be_anonymous || given.password.is_some() || has_certificate;
@@ -87,7 +87,7 @@ impl Login {
 }
 
 impl Access {
-    /// Sets `has_skipped` if the next source is asked because of an outage.
+    /// Sets `has_skipped` if the next source is tried because of an outage.
     pub(super) async fn ask_backend(
         &self,
         rules: &Rules,
@@ -99,7 +99,7 @@ impl Access {
         let Some(login) = login.filter(|login| login.is_for(given)) else { return Ok(None) };
         let request = login.backend.request(&Values { client: given, topic: None });
         let request = request.ok_or(Denied::BadWord("its name, id or password cannot be sent to the login source"))?;
-        // A name that the backend has not seen is only a claim, and must not select rules or sessions.
+        // A name that the backend has not seen is unverified, and must not select rules or sessions.
         let name = given.username.as_deref().filter(|name| !name.is_empty() && login.settings.backend.uses("username"));
         let (client, proof) = login.tags(given);
         // The tag includes the address, because the backend may have refused only that.

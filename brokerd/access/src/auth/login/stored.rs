@@ -1,4 +1,4 @@
-//! A password as a team's database stores it. That may be weaker than anything the broker's own files accept.
+//! A password as an external database stores it. The format may be weaker than the broker's own files accept.
 
 use std::sync::Arc;
 
@@ -9,10 +9,10 @@ use ring::digest;
 use crate::auth::hash::{Hash, hexadecimal};
 
 pub(super) enum Stored {
-    /// The user has no password, so none fits.
+    /// The user has no password, so none matches.
     Locked,
     Quick(Quick),
-    /// A text for [`Hash`]. Its check belongs on the threads for passwords.
+    /// A text for [`Hash`]. It must be verified on the password threads.
     Slow(Arc<str>),
 }
 

@@ -1,4 +1,4 @@
-//! Interprets the reply of a backend to a question about a topic. An error means that the backend has not answered it.
+//! Interprets a backend's reply to an authorization query. An error means that the backend failed to answer the query.
 
 use std::sync::Arc;
 
@@ -16,16 +16,16 @@ pub(in crate::auth) enum Answer {
     Ignore,
     /// The rules of the client. If none matches, the next source decides.
     Rules(Arc<Listed>),
-    /// The source was not asked, because a value has no safe form in its request.
+    /// The source was not queried, because a value cannot be encoded safely in its request.
     Unsendable,
     /// The source has not answered, for this reason.
     Failed(Box<str>),
-    /// The source has answered, but the node cannot enforce that. Earlier answers may allow more, so they do not replace it.
+    /// The node cannot enforce the source's reply. Cached replies may allow more, so they do not replace this one.
     Unclear(Box<str>),
 }
 
 impl Answer {
-    /// Whether the answer allows it; `None` if the next source decides.
+    /// Whether the reply allows the access; `None` if the next source decides.
     #[inline]
     pub(in crate::auth) fn allows(&self, topic: Topic<'_>) -> Option<bool> {
         match self {

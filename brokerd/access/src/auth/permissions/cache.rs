@@ -1,4 +1,4 @@
-//! The answers of external sources that one connection remembers. It needs no lock and no clock.
+//! The per-connection cache of replies from external sources. It needs no lock and no clock.
 
 use std::hash::{BuildHasher, Hash, Hasher};
 use std::time::Duration;
@@ -11,12 +11,12 @@ use super::External;
 use super::answer::Answer;
 use crate::auth::backend::{Failure, Topic};
 
-/// How long a failure counts as the answer. Otherwise each waiting packet of a client would wait for its own timeout.
+/// How long a failure is cached. Otherwise each waiting packet of a client would wait for its own timeout.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Key<'a> {
-    /// The source, and those of action, QoS and RETAIN that its request contains.
+    /// The source, plus the action, QoS and RETAIN if the source's request contains them.
     tag: u8,
     topic: &'a str,
 }
@@ -27,14 +27,14 @@ impl<'a> Key<'a> {
     }
 }
 
-/// Questions are equal if one answer serves both.
+/// Two queries are equal if one reply serves both.
 pub struct Question {
     pub(super) source: External,
     name: Box<str>,
-    /// Without its name.
+    /// Its `name` is empty.
     topic: Topic<'static>,
     pub(super) generation: u64,
-    /// An operator has made up the client, so the answer must not serve a real one during an outage.
+    /// An operator simulates this client, so the reply must not serve a real client during an outage.
     pub(super) is_trial: bool,
 }
 
@@ -72,14 +72,14 @@ impl Hash for Question {
 pub(super) struct Reply {
     pub(super) question: Question,
     pub(super) answer: Result<Answer, Failure>,
-    /// After a failure: the node's last answer, with its age.
+    /// After a failure: the node's last cached reply, with its age.
     pub(super) last: Option<(Answer, Duration)>,
 }
 
 pub struct Answers(pub(super) Vec<Reply>);
 
 impl Answers {
-    /// Whether the cache was cleared while a question was open.
+    /// Whether the cache was cleared while a query was pending.
     #[must_use]
     pub fn are_outdated(&self) -> bool {
         self.0.iter().any(|Reply { question, .. }| question.generation != question.source.backend.generation())
@@ -98,7 +98,7 @@ struct Entry {
     generation: u64,
     serial: u64,
     valid_until: Time,
-    /// The end of its use during an outage.
+    /// Until when the entry may be used during an outage.
     stale_until: Time,
 }
 
@@ -112,8 +112,8 @@ impl Entry {
     }
 }
 
-/// New answers are pinned until [`Self::unpin`]: they neither expire nor leave. So the packet that has waited for them gets
-/// its decision, however small the cache is.
+/// New replies are pinned until [`Self::unpin`]: they neither expire nor get evicted. So the packet that waited for
+/// them gets its decision, however small the cache is.
 #[derive(Default)]
 pub struct Decisions {
     entries: HashTable<Entry>,
@@ -127,8 +127,8 @@ impl Decisions {
         self.first_pinned = self.next_serial;
     }
 
-    /// While a source is silent, lets the expired answer to this question stand until the new one arrives. Returns false if
-    /// the client must wait for it.
+    /// While a source is unresponsive, keeps using the expired reply to this query until the new one arrives. Returns
+    /// false if the client must wait.
     pub fn prolong(&mut self, question: &Question, now: Time) -> bool {
         let key = question.key();
         let entry = self.entries.find_mut(self.hasher.hash_one(key), |entry| entry.key() == key);
@@ -163,7 +163,7 @@ impl Decisions {
         }
     }
 
-    /// Forgets the older half, so that the search for it is rare.
+    /// Evicts the older half at once, so that the search for old entries is rare.
     pub(super) fn trim(&mut self, size: usize) {
         if self.entries.len() <= size {
             return;
@@ -181,11 +181,11 @@ impl Decisions {
     }
 }
 
-/// The answers that a check may use.
+/// The cached replies that a check may use.
 #[derive(Clone, Copy, Default)]
 pub struct Known<'a> {
     decisions: Option<&'a Decisions>,
-    /// `None` if expired answers count too.
+    /// `None` if expired replies count too.
     now: Option<Time>,
 }
 

@@ -1,5 +1,5 @@
-//! The last answers about all clients of a node, for `authz.on_down = "cached"`. They outlive connections, and count only
-//! after a request has failed.
+//! The last replies for all clients of a node, for `authz.on_down = "cached"`. They outlive connections, and are used
+//! only after a request has failed.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use super::{Answer, Question};
 use crate::auth::Credentials;
 use crate::auth::recent::{Recent, Tag};
 
-/// Answers, or rows of a database, for each login that `auth.cache_size` allows.
+/// The number of replies or database rows for each login that `auth.cache_size` allows.
 const PER_LOGIN: usize = 16;
 
 pub(super) struct Fallback(Recent<Remembered>);
@@ -21,7 +21,7 @@ struct Remembered {
     answer: Answer,
     at: Instant,
     generation: u64,
-    /// The address of the client, if the answer holds only there.
+    /// The client's address, if the reply is valid only for that address.
     address: Option<IpAddr>,
 }
 
@@ -51,7 +51,7 @@ impl Fallback {
         self.0.keep(self.tag(question, client), remembered);
     }
 
-    /// The last answer, with its age.
+    /// The last reply, with its age.
     pub(super) fn get(&self, question: &Question, client: &Credentials) -> Option<(Answer, Duration)> {
         let last = self.0.get(&self.tag(question, client))?;
         let is_current = last.generation == question.source.backend.generation();

@@ -20,9 +20,9 @@ const FEW: usize = 64;
 #[derive(Debug)]
 pub(in crate::auth) struct Listed {
     rules: Box<[Rule]>,
-    /// Of the rules that must cover a filter, and of those that only have to overlap it.
+    /// One index for the rules that must cover a filter, and one for those that only have to overlap it.
     indexes: Option<Box<[Index; 2]>>,
-    /// Whether the rules hold only for the client's present address, or need its certificate.
+    /// Whether the rules depend on the client's current address, or on its certificate.
     pub(super) names_address: bool,
     pub(super) names_certificate: bool,
 }
@@ -35,7 +35,7 @@ struct Rule {
     /// One bit for each QoS.
     qos: u8,
     retain: Option<bool>,
-    /// Whether the rule is only about this very filter.
+    /// Whether the rule matches only exactly this filter.
     is_exact: bool,
     pattern: Pattern,
 }
@@ -179,7 +179,7 @@ impl Written<'_> {
     }
 }
 
-/// `None` if a value is missing, or would be more than text within one level.
+/// `None` if a value is missing, or contains a wildcard, a separator or a leading `$`.
 fn fill(topic: &str, values: &Values<'_>) -> Result<Option<String>, String> {
     let ours = |level| crate::auth::PLACEHOLDERS.iter().find(|it| it.1 == level).map_or(level, |it| it.0);
     let topic = topic.split('/').map(ours).collect::<Vec<_>>().join("/");

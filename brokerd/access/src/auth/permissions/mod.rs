@@ -1,5 +1,5 @@
-//! External sources of permissions. A check never waits for one: it reads the answers that the connection has
-//! [cached](Decisions). If one is missing, the caller [asks](Rules::ask) and repeats the check.
+//! External authorization sources. A check never waits for a source: it reads the replies that the connection has
+//! [cached](DecisionCache). If a reply is missing, the caller [queries the source](Policy::ask) and repeats the check.
 
 mod answer;
 mod cache;
@@ -26,16 +26,16 @@ use super::backend::{Backend, Failure, Topic, Values};
 use super::file::{AccessError, BadFiles};
 use super::{Action, Credentials, Rules};
 
-/// The most concurrent requests for one packet, so that a long SUBSCRIBE leaves connections to other clients.
+/// The limit for one packet, so that a long SUBSCRIBE leaves connections to other clients.
 const MAX_CONCURRENT: usize = 8;
-/// The time for all questions of one call.
+/// The time for all queries of one call.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(super) struct Permissions {
     pub(super) config: Authz,
     pub(super) order: Box<[Source]>,
     pub(super) has_backends: bool,
-    /// Whether a client can be denied something although there is no ACL file and no user database.
+    /// Whether a client can be denied access although there is no ACL file and no user database.
     pub(super) restricts: bool,
     /// `None` unless `authz.on_down` is `cached`.
     fallback: Option<Arc<Fallback>>,
@@ -50,7 +50,7 @@ pub(super) enum Source {
 #[derive(Clone)]
 pub(super) struct External {
     pub(super) backend: Arc<Backend>,
-    /// What the request contains. The answer is cached for everything else.
+    /// The values that the request contains. A cached reply applies regardless of the other values.
     has_topic: bool,
     has_action: bool,
     has_qos: bool,
@@ -71,7 +71,7 @@ impl std::fmt::Debug for Permissions {
 }
 
 impl Permissions {
-    /// Reads the files of the sources. An unchanged backend keeps its connections, and its answers stay valid.
+    /// Reads the files of the sources. An unchanged backend keeps its connections, and its cached replies stay valid.
     pub(super) fn read(&self, auth: &Auth, bad: &mut BadFiles) -> Result<Self, AccessError> {
         let (config, mut order) = (&auth.authz, Vec::new());
         for source in config.order() {
@@ -123,7 +123,7 @@ impl External {
 }
 
 impl<'a> Check<'a> {
-    /// What an external source is asked about; `None` if it has no say.
+    /// The access that an external source is queried about; `None` if external sources do not decide this action.
     pub(super) fn topic(&self, action: Action<'a>) -> Option<Topic<'a>> {
         let (name, is_publish) = match action {
             Action::Publish(topic) => (topic, true),
@@ -141,7 +141,7 @@ impl Rules {
         self.permissions.has_backends
     }
 
-    /// Asks the sources. `client` has the verified user name, and no password.
+    /// Queries the sources. `client` has the verified user name, and no password.
     pub async fn ask(&self, client: Arc<Credentials>, questions: Vec<Question>) -> Answers {
         let deadline = Instant::now() + TIMEOUT;
         let (mut waiting, mut running, mut replies) = (questions.into_iter(), JoinSet::new(), Vec::new());
@@ -173,7 +173,7 @@ impl Rules {
         Answers(replies)
     }
 
-    /// Collects all answers for one check, without the cache of a connection. They stay valid in the result.
+    /// Collects all replies for one check, without the cache of a connection. They do not expire in the result.
     pub async fn ask_about(&self, check: &Check<'_>, client: Credentials) -> Decisions {
         self.collect_answers(check, client, false).await
     }

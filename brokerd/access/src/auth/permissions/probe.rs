@@ -1,4 +1,4 @@
-//! Tries a backend of permissions for `doctor`.
+//! Tries an authorization backend for `doctor`.
 
 use std::sync::Arc;
 

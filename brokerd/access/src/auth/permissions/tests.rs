@@ -17,7 +17,7 @@ fn rules(set: &[&str]) -> Arc<Rules> {
     Access::load(&config.auth).unwrap().rules()
 }
 
-/// A connection whose questions the test answers.
+/// A connection whose queries the test answers.
 struct Client {
     rules: Arc<Rules>,
     decisions: Decisions,

@@ -1,5 +1,5 @@
-//! What a node stores of a password for SCRAM-SHA-256 (RFC 5802, 7677). With it, the node can verify that a client has
-//! the password, and prove that it knows the client. It is neither the password nor an equivalent.
+//! The stored form of a password for SCRAM-SHA-256 (RFC 5802, 7677). With these keys, the node can verify that a client
+//! has the password, and prove that it knows the client. They are neither the password nor an equivalent.
 
 use ring::digest::{SHA256, digest};
 use ring::hmac;
@@ -26,7 +26,7 @@ fn sign(key: &[u8], message: &[u8]) -> [u8; LENGTH] {
 }
 
 impl Keys {
-    /// Keys that no password fits.
+    /// Keys that no password matches.
     pub(super) const fn of_nobody(rounds: u32, salt: Vec<u8>) -> Self {
         Self { rounds, salt, stored: [0; LENGTH], server: [0; LENGTH] }
     }

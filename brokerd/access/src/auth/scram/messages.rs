@@ -20,7 +20,7 @@ pub(super) struct First {
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Last<'a> {
-    /// [`First::header`] again.
+    /// [`ClientFirst::header`] again.
     pub(super) header: Vec<u8>,
     pub(super) nonce: &'a str,
     /// Everything before the proof.

@@ -1,6 +1,5 @@
-//! SCRAM-SHA-256 (RFC 5802, 7677) as an Authentication Method of MQTT 5.0. The client proves that it has a password,
-//! and the node proves that it knows it, without sending it. Unknown users go through the same steps, and are refused
-//! at the same point.
+//! SCRAM-SHA-256 (RFC 5802, 7677) as an Authentication Method of MQTT 5.0. Client and node each prove that they know
+//! the password, without sending it. Unknown users go through the same steps, and are refused at the same point.
 
 pub(super) mod fuzz;
 mod keys;
@@ -23,9 +22,8 @@ use super::table::Table;
 use super::{Credentials, Denied};
 use crate::identities::{Credential, Identities, Row, credential, is_disabled, stands};
 
-/// How often the client hashes the password at each login. 15,000 rounds took a PC of 2015 a tenth of a second (RFC
-/// 7677, 4), and take a device of today less. The number is the same for all names, so that it does not reveal which
-/// exist.
+/// How often the client hashes the password at each login. 15,000 rounds took a tenth of a second on a PC of 2015 (RFC
+/// 7677, 4), and take less today. The number is the same for all names, so that it does not reveal which names exist.
 const ROUNDS: u32 = 15_000;
 const NONCE: usize = 18;
 
@@ -40,7 +38,6 @@ struct Talk {
 
 struct Asked {
     first: First,
-    /// The first message of the server.
     question: String,
     salt: Vec<u8>,
 }
@@ -138,8 +135,8 @@ fn standing<'r>(rows: &Identities, row: &'r Row) -> Vec<(&'r Credential, Keys)> 
     credentials.filter_map(|one| Some((one, Keys::from_bytes(&one.check)?))).collect()
 }
 
-/// Converts the text that `brokerctl` makes of a password to the stored form, for a client
-/// [known](crate::identities::known_as) as `name`. `None` if the text is another kind of hash.
+/// Converts the hash text from `brokerctl` to the stored form. `name` is the user name with its tenant. `None` if the
+/// text is another kind of hash.
 ///
 /// # Errors
 /// The text is invalid, or its salt is not that of the name. Another salt would reveal that the name exists.

@@ -1,4 +1,4 @@
-//! One shared group: its members here, the number of members on each peer, and whose turn it is.
+//! One shared group: its local members, the number of members on each peer, and the round-robin state.
 
 use std::cmp::Ordering;
 use std::hash::BuildHasher;
@@ -12,7 +12,7 @@ use platform::hash::{HashMap, RandomState};
 use super::super::{PeerSet, PeerSlot, Subscriber};
 use super::{Presence, Strategy, Target, Terms, Weight};
 
-/// The worker of a session, and its place there.
+/// The worker of a session, and its slot there.
 type Key = (u16, u32);
 
 /// Up to this many members are searched one by one. A table would take more memory than the group, and there may be a
@@ -28,11 +28,11 @@ pub(super) struct Group {
     members: Vec<Subscriber>,
     /// Where the ready members end in the list, and where the connected ones end.
     ends: [usize; 2],
-    /// The places of the members, if there are more than a few.
+    /// The positions in `members`, if there are more than `MAX_UNINDEXED`.
     places: Option<Box<HashMap<Key, usize>>>,
     remote: Vec<(PeerSlot, Weight)>,
     announced: Weight,
-    /// One counter chooses among nodes, the other among members here. With a common counter, some members would never
+    /// One counter chooses among nodes, the other among local members. With a common counter, some members would never
     /// be chosen.
     node_turn: AtomicU64,
     member_turn: AtomicU64,
@@ -115,7 +115,7 @@ impl Group {
         self.ends.iter().filter(|end| place >= **end).count()
     }
 
-    /// Moves a member across the ends between its old presence and the new one.
+    /// Moves a member across the section boundaries between its old presence and the new one.
     pub(super) fn set_presence(&mut self, key: Key, presence: Presence) {
         let Some(mut place) = self.place(key) else { return };
         loop {

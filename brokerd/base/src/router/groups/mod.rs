@@ -1,5 +1,5 @@
-//! Shared subscriptions: which groups get a topic, and whose turn it is in each group. A group is a name and a filter,
-//! `$share/name/filter`, and spans the cluster.
+//! Shared subscriptions: which groups get a topic, and which member of each group is next. A group is a name and a
+//! filter, `$share/name/filter`, and spans the cluster.
 //!
 //! Groups are distributed to shards by the first level of their filter. Those whose first level is a wildcard share one
 //! shard. A match takes the read locks of at most two shards, and none if there are no groups.
@@ -39,12 +39,12 @@ pub enum Strategy {
     HashTopic,
 }
 
-/// Whether a member takes messages, the best first.
+/// Whether a member can take messages. The best state comes first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Presence {
-    /// It takes its messages in time.
+    /// The member keeps up with its messages.
     Ready,
-    /// It is connected, but messages are waiting for it.
+    /// The member is connected, but has a backlog.
     Behind,
     Away,
 }
@@ -113,7 +113,7 @@ struct Shard {
 pub struct Groups {
     /// The last shard has the filters that begin with a wildcard.
     shards: Box<[Shard]>,
-    /// Groups with a member here, and members here.
+    /// The number of groups with a local member, and of local members.
     local: AtomicUsize,
     members: AtomicUsize,
     len: AtomicUsize,
@@ -224,7 +224,7 @@ impl Groups {
         is_found
     }
 
-    /// The peers of the matching groups that have no member here or on `living`.
+    /// The peers of the matching groups that have no member here or on a peer in `living`.
     pub fn sole_peers(&self, topic: &str, living: PeerSet) -> PeerSet {
         let mut peers = PeerSet::default();
         self.each_match(topic, |group| {
@@ -239,9 +239,9 @@ impl Groups {
         self.with(text, |group| group.choose(self.strategy, &self.random, terms))?
     }
 
-    /// The groups of a flooded message that nobody has served and that this node must serve. They match the topic and
-    /// have a member here. `own` is this node, and `rivals` are the other nodes that have the message. Every one of
-    /// them computes the same answer (cluster-traps 14).
+    /// The groups that this node must serve for a flooded message. They match the topic, have a local member, and are
+    /// not served yet. `own` is this node, and `rivals` are the other nodes that have the message. Every one of them
+    /// computes the same result (cluster-traps 14).
     pub fn unserved(
         &self,
         topic: &str,

@@ -8,8 +8,8 @@ use mqtt::chunks::Chunks;
 use super::fingerprints::Fingerprints;
 use super::key::Key;
 
-/// The filters and their values are dense in chunks, with a hash table of their positions. A map that contains the
-/// entries would take twice the memory, because an empty bucket here has only four bytes.
+/// The filters and their values are stored densely in chunks, with a hash table of their positions. A map that contains
+/// the entries would take twice the memory, because an empty bucket here has only four bytes.
 #[derive(Debug)]
 pub(super) struct Exact<V> {
     entries: Chunks<Entry<V>>,
@@ -34,7 +34,7 @@ impl<V> Exact<V> {
         self.entries.len()
     }
 
-    /// `hash` is that of the filter, by the key of this table.
+    /// `hash` is the filter's hash under the key of this table.
     #[inline]
     pub(super) fn get(&self, filter: &str, hash: u64) -> Option<&V> {
         self.find(filter, half(hash)).map(|position| &self.entries[position].value)

@@ -1,4 +1,4 @@
-//! The filters without a wildcard that other nodes have. Their text would take ten times the memory.
+//! Fingerprints of the exact filters of other nodes. The filters' text would take ten times the memory.
 
 use hashbrown::HashTable;
 

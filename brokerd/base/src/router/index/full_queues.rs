@@ -2,7 +2,7 @@
 
 use super::{Index, Matches, SHARDS, add};
 
-/// Has a shard of its own, so that one look tells whether there are any.
+/// These filters have their own shard, so that one load tells whether there are any.
 pub(super) const SHARD: usize = SHARDS + 1;
 const FIRST_LEVEL: &str = "$full-queue/";
 
@@ -14,7 +14,7 @@ pub fn full_queue_filter(filter: &str) -> String {
     format!("{FIRST_LEVEL}{level}/{filter}")
 }
 
-/// Whether this is such a row.
+/// Whether this filter was made by [`full_queue_filter`].
 #[must_use]
 #[inline]
 pub fn is_of_full_queues(filter: &str) -> bool {

@@ -28,7 +28,7 @@ use shard::Shard;
 
 use super::{Groups, Matches, PeerSet, Subscriber};
 
-/// The number of shards of each kind. Workers seldom meet in one, and an empty index is small.
+/// The number of shards of each kind. Workers seldom contend for one, and an empty index is small.
 const SHARDS: usize = 64;
 
 #[derive(Debug)]
@@ -124,8 +124,8 @@ impl Index {
         self.remove(filter, (worker, session), None, last)
     }
 
-    /// Like [`Self::unsubscribe`], but only for the subscription with this serial. The session, or a later one in its
-    /// place, may have another.
+    /// Like [`Self::unsubscribe`], but only for the subscription with this serial. The session, or a later session in
+    /// its slot, may have a newer subscription.
     pub fn end(&self, filter: &str, (worker, session): (u16, u32), serial: u32, last: impl FnOnce()) -> bool {
         self.remove(filter, (worker, session), Some(serial), last)
     }

@@ -1,10 +1,10 @@
-//! What the index knows of one filter: its subscribers on this node, and its peers.
+//! The index entry of one filter: its subscribers on this node, and its peers.
 
 use hashbrown::HashTable;
 
 use super::super::{PeerSet, Subscriber};
 
-/// From this number of subscribers on, a list has a table of places.
+/// A list with more subscribers has a table of positions.
 const LARGE: usize = 32;
 
 /// The subscribers and peers of a filter, in 16 bytes, because most filters have only one.
@@ -105,7 +105,7 @@ impl Row {
 pub(super) struct Many {
     list: Vec<Subscriber>,
     remote: PeerSet,
-    /// The place of each session in a large `list`. Without it, 100,000 departing clients would cause ten billion
+    /// The position of each session in a large `list`. Without it, 100,000 departing clients would cause ten billion
     /// comparisons. It is boxed, because most lists are small.
     places: Option<Box<HashTable<u32>>>,
 }

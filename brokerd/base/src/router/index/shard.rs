@@ -15,7 +15,7 @@ const CHUNK: usize = 1024;
 
 pub(super) trait Rows {
     fn len(&self) -> usize;
-    /// The rows and whatever else a match would find.
+    /// The number of rows and peer fingerprints.
     fn entries(&self) -> usize;
     fn remove(&mut self, filter: &str);
     fn at(&self, position: usize) -> Option<(&Arc<str>, &Row)>;
