@@ -90,9 +90,9 @@ pub struct Contact {
     pub ip: std::net::IpAddr,
     pub is_linked: bool,
     pub is_down: bool,
-    /// Its process has announced its stop. A refused connection does not count, because a firewall can cause it.
+    /// Whether its process has announced its stop. A refused connection does not count: a firewall can cause it.
     pub has_ended: bool,
-    /// Whether it has replicas. `None` until it has said so.
+    /// Whether it has replicas. `None` until it has reported that.
     pub replicates: Option<bool>,
 }
 

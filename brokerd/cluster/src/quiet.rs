@@ -1,4 +1,4 @@
-//! Limits log lines that strangers or flapping members can cause, so that they cannot fill the disk.
+//! Rate-limits log lines that unauthenticated peers or flapping members can cause, so that they cannot fill the disk.
 
 use std::time::Duration;
 

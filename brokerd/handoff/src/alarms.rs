@@ -1,4 +1,4 @@
-//! Says what this node refuses, and what an operator can do about it.
+//! Alarms about quorum, replicas and stores, with what an operator can do about each.
 
 use brokerd_base::alarms::{Description, Found, named};
 use brokerd_base::registry::Service;
@@ -63,7 +63,7 @@ impl Handoff {
             );
             found.push(Found::critical("store_lost", node, what, STATUS_COMMAND));
         }
-        // After a restart of all nodes, only the view knows of them.
+        // After a restart of all nodes, only the view knows of absent witnesses.
         let contacts = self.parts.network.contacts();
         let witnesses = state.saved.view.iter().filter(|_| state.service.is_serving()).flat_map(|view| &view.witnesses);
         for node in witnesses.map(|it| &it.name).filter(|name| contacts.iter().all(|contact| contact.name != **name)) {

@@ -6,7 +6,7 @@ mod tests;
 use super::view::{Departure, Former, Member, StoreEntry, View, new_id};
 use super::wire::Status;
 
-/// The view names the most recent ones. An earlier process learns from any poll that it is no member, and an earlier
+/// The view keeps only the most recent entries. An older process learns from any poll that it is not a member. An older
 /// store or cluster is merged or deleted like an unknown one.
 const MAX_FORMER: usize = 128;
 const MAX_ABANDONED: usize = 256;
@@ -15,7 +15,7 @@ const MAX_ANCESTORS: usize = 256;
 pub(super) struct Survey<'a> {
     /// All nodes that have answered with this view, members or not.
     pub(super) statuses: &'a [Status],
-    /// Whether links are still opening. Nobody is fenced for a missing link then.
+    /// Whether links are still opening. No member is fenced for a missing link then.
     pub(super) is_patient: bool,
 }
 
@@ -63,7 +63,7 @@ pub(super) fn settled(view: &View) -> View {
     next
 }
 
-/// The view from which nodes without a majority go on.
+/// The view from which nodes without a majority continue.
 pub(super) fn forced(view: &View, cluster: u64) -> View {
     let mut forced = View { cluster, forced: view.forced + 1, witnesses: Vec::new(), ..view.clone() };
     forced.ancestors.push((view.cluster, view.round));
@@ -100,7 +100,7 @@ fn remove(view: &mut View, name: &str, departure: Departure) {
     }
 }
 
-/// Removes members until all of them have answered, and have links to each other.
+/// Removes members until all remaining members have answered and have links to each other.
 fn remove_members(view: &mut View, survey: &Survey<'_>) -> Option<()> {
     for member in view.members.clone() {
         match (survey.of(&member), survey.named(&member.name)) {
@@ -119,7 +119,7 @@ fn remove_members(view: &mut View, survey: &Survey<'_>) -> Option<()> {
     view.members.iter().all(|member| survey.of(member).is_some()).then_some(())
 }
 
-/// The member with the most broken links. Of equal ones, a silent one goes first, then one with a replica.
+/// The member with the most broken links. On a tie, a silent member goes first, then one with a replica.
 fn worst_connected(view: &View, survey: &Survey<'_>) -> Option<String> {
     let statuses: Vec<(&Member, Option<&Status>)> =
         view.members.iter().map(|member| (member, survey.of(member))).collect();
@@ -128,7 +128,7 @@ fn worst_connected(view: &View, survey: &Survey<'_>) -> Option<String> {
     let rank = |(member, status): &(&Member, Option<&Status>)| {
         let is_broken =
             |(other, of_other): &&(&Member, Option<&Status>)| says_down(*status, other) || says_down(*of_other, member);
-        // After a power cut, no member is left to say so.
+        // After a power failure, no member is left to report a broken link.
         let is_linked = || {
             statuses
                 .iter()
@@ -290,7 +290,7 @@ fn choose_voters(view: &mut View) {
     }
 }
 
-/// Names the replica for which each owner waits, if its node is a member. Returns whether an owner needs a view even so.
+/// Names the replica for which each owner waits, if its node is a member. Returns whether an owner needs a view anyway.
 fn update_replicas(view: &mut View, survey: &Survey<'_>) -> bool {
     let mut needs_view = false;
     // The replica of an owner that has just restarted counts until the round has ended.

@@ -1,6 +1,6 @@
-//! Changes the view. A node that needs a change tells the first member that it reaches. That one polls all nodes,
-//! proposes what `controller` computes, and leads the members through the steps of the round. Two coordinators at once
-//! are only slower: the voters choose one view, and each step is taken once.
+//! Changes the view. A node that needs a change notifies the first member that it reaches. That coordinator polls all
+//! nodes, proposes what `controller` computes, and leads the members through the steps of the round. Two concurrent
+//! coordinators are only slower: the voters choose one view, and each step is taken once.
 
 use std::sync::Arc;
 
@@ -49,7 +49,7 @@ impl Handoff {
                 pause = *timeouts::RETRY.start();
                 continue;
             }
-            // Coordinators that compete get out of step.
+            // Jitter separates competing coordinators.
             let jitter = new_id(self.name(), progress.attempt, format_args!("pause")) % 20;
             sleep(*timeouts::RETRY.start() + std::time::Duration::from_millis(jitter)).await;
             let (was_patient, started) = (self.is_patient(&self.state.lock()), Instant::now());
@@ -87,8 +87,8 @@ impl Handoff {
         !view.is_settled() || !is_replica_named || has_news || !self.down(state, view, contacts).is_empty()
     }
 
-    /// Asks the first voter or member with a link to lead. Returns false if that is this node, or if it does not answer in
-    /// this view: it may have lost its directory, and founded another cluster.
+    /// Asks the first linked voter or member to lead. Returns false if that is this node, or if it does not answer in
+    /// this view: it may have lost its directory and founded another cluster.
     async fn nudge(self: &Arc<Self>, view: &View, contacts: &[Contact]) -> bool {
         let is_reached = |member: &&Member| {
             member.name == self.name() || contacts.iter().any(|it| it.name == member.name && takes_part(it))
@@ -111,7 +111,7 @@ impl Handoff {
         statuses
     }
 
-    /// Without a view: takes that of a peer. If none has one, the node with the lowest name makes the first.
+    /// Without a view: adopts the view of a peer. If no peer has one, the node with the lowest name creates the first.
     async fn found(self: &Arc<Self>, contacts: &[Contact]) -> bool {
         let statuses = self.poll(None, contacts, Step::None).await;
         let (network, linked) = (&self.parts.network, contacts.iter().filter(|contact| contact.is_linked));
@@ -135,7 +135,7 @@ impl Handoff {
         first.map(|first| self.update(|state| self.install(state, first))).is_some()
     }
 
-    /// One attempt to change the view, or to get on with its round.
+    /// One attempt to change the view, or to advance its round.
     async fn lead(self: &Arc<Self>, view: &View, contacts: &[Contact], progress: &mut Progress) -> bool {
         if progress.step.0 != view.round || progress.step.1 == Step::None {
             // A member of an earlier version could not read the steps before `Flush`.
@@ -150,7 +150,7 @@ impl Handoff {
             return self.force(view, contacts, &survey);
         }
         if let Some(next) = controller::next(view, &survey).or_else(|| self.repeated(view, &statuses)) {
-            // The partner may have gone on alone.
+            // The partner may have continued alone.
             return !awaits_partner(view, &statuses) && self.propose(view, contacts, &statuses, next, progress).await;
         }
         let step_of = |member: &Member| {
@@ -185,7 +185,7 @@ impl Handoff {
         is_needed.then(|| View { number: view.number + 1, ..view.clone() })
     }
 
-    /// The other one of two nodes, if both have restarted, and it has lost its directory and founded another cluster.
+    /// The other node of a pair, if both have restarted, and it has lost its directory and founded another cluster.
     fn lost_partner(&self, view: &View) -> Option<String> {
         let state = self.state.lock();
         let is_pair = view.is_pair() && state.role == Role::Joining;
@@ -193,7 +193,7 @@ impl Handoff {
         Some(partner.name.clone())
     }
 
-    /// Goes on without a majority of the voters, if they are gone for good.
+    /// Forces a view without a majority of the voters, if they are gone for good.
     fn force(&self, view: &View, contacts: &[Contact], survey: &Survey<'_>) -> bool {
         let state = self.state.lock();
         // A node that answers without its vote has lost its directory.
@@ -240,7 +240,7 @@ impl Handoff {
             None => self.paxos_propose(view, statuses, next, &mut progress.attempt).await,
         };
         let Some(chosen) = chosen else { return false };
-        // The others come first, because this node may drop its links when it learns that it is no longer a member.
+        // Notify the peers first, because this node may drop its links when it learns that it is no longer a member.
         let peers = self.reachable(contacts).into_iter().filter(|name| name != self.name()).collect();
         let is_member = self.own(&chosen.view).is_some();
         if is_member {

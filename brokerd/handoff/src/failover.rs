@@ -76,8 +76,8 @@ impl Handoff {
         Some((work, view.clone()))
     }
 
-    /// Discards a result for which the workers may have ended too early. The round then waits until this node has left the
-    /// view, and the next one repeats the work with the next owner of its store.
+    /// Discards a result if the workers may have ended too early. The round then waits until this node has left the
+    /// view, and the next round repeats the work with the next owner of its store.
     pub(super) fn unless_stopping<T>(&self, result: Option<T>) -> Option<T> {
         result.filter(|_| !self.parts.host.is_stopping())
     }
@@ -167,7 +167,7 @@ impl Handoff {
         );
     }
 
-    /// Finds sessions that two stores have, because a move was interrupted or two clusters have met.
+    /// Resolves sessions that are in two stores, because a move was interrupted or two clusters have merged.
     async fn compare(self: &Arc<Self>, view: &View, own: &Member) -> Option<()> {
         let host = &self.parts.host;
         let mut candidates = host.candidates(own.joined > view.served_round).await.into_iter();

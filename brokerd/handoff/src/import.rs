@@ -1,4 +1,4 @@
-//! Imports the replica of a failed node into the own store, and cleans up after an import that has not settled.
+//! Imports the replica of a failed node into the local store, and cleans up after an import that has not settled.
 
 #[cfg(test)]
 mod tests;
@@ -18,15 +18,15 @@ use super::node::{Handoff, State};
 use super::timeouts;
 use super::view::{StoreEntry, View};
 
-/// Returns the test whether a stored session is whole. An interrupted move or import leaves others behind.
+/// Returns a predicate for complete sessions. An interrupted move or import leaves incomplete ones behind.
 pub(super) fn is_whole(view: &View) -> impl Fn(&SessionHead) -> bool + use<> {
     let marks: BTreeSet<Box<str>> = view.stores.iter().map(|store| import_mark(view.cluster, store.id)).collect();
     move |head| head.record.is_some() && !marks.contains(&head.node)
 }
 
 impl Handoff {
-    /// Copies a replica into the own store. `contents` has what is there so far. Only the end of the process may cancel
-    /// this, because the replica may be giving up messages on another thread.
+    /// Copies a replica into the local store. `contents` collects what has been imported. Only the end of the process
+    /// may cancel this, because the replica may be releasing messages on another thread.
     pub(super) async fn import(
         &self,
         store: &StoreEntry,
@@ -60,7 +60,7 @@ impl Handoff {
         let mut next = Some(read(held, |held| held.sessions(None, PAGE)).await?);
         while let Some(store::Page { mut items, next: after }) = next {
             items.retain_mut(|head| is_whole(head) && transfer.prepare(head));
-            // Three pages are under way, because each stage mostly waits for another thread or for the replica node.
+            // Three pages are in flight, because each stage mostly waits for another thread or for the replica node.
             let (copied, claimed, page) = tokio::join!(
                 biased;
                 transfer.copy_sessions(plan),
@@ -73,7 +73,7 @@ impl Handoff {
         transfer.copy_sessions(plan).await
     }
 
-    /// A store has one place for each client, so the sessions of this node are compared before the import.
+    /// A store holds one session for each client, so conflicts with local sessions are resolved before the import.
     async fn without_losers(&self, mut heads: Vec<SessionHead>, counts_loss: bool) -> Vec<SessionHead> {
         let candidate = |head: &SessionHead| Candidate {
             client_id: (*head.client_id).into(),
@@ -100,8 +100,8 @@ impl Handoff {
         });
     }
 
-    /// Sets a session of the own store aside if a replica of the view has moved messages into it, and returns whether it
-    /// did. Such a session is part of that replica, so it is neither loaded nor deleted.
+    /// Sets a local session aside if a replica of the view has moved messages into it, and returns whether it did. Such
+    /// a session is part of that replica, so it is neither loaded nor deleted.
     pub(super) fn park(&self, head: &SessionHead) -> bool {
         let State { saved, held, .. } = &mut *self.state.lock();
         let is_named = |store, id| {
@@ -119,7 +119,7 @@ impl Handoff {
         false
     }
 
-    /// Deletes the part of an unneeded replica that is in the own store. After a settled import, that is only the anchor.
+    /// Deletes the part of an unneeded replica that is in the local store: after a settled import, only the anchor.
     pub(super) fn delete_moved(&self, store: u64, moved: Moved, is_parked: bool) {
         let (own, anchor) = (self.parts.store.clone(), anchor_name(store));
         // After a failure, the next load finds what is left.

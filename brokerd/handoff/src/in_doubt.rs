@@ -10,7 +10,7 @@ use store::{Groups, Missed, Note, Op};
 use super::node::Handoff;
 use super::view::View;
 
-/// Of the messages that wait for offline stores.
+/// Limit for the messages that wait for offline stores.
 const MAX_WAITING_BYTES: usize = 64 << 20;
 /// The notes in one write.
 const PAGE: usize = 256;
@@ -20,10 +20,10 @@ const PAGE: usize = 256;
 pub(super) struct InDoubt {
     pub(super) replayed: Replayed,
     pub(super) groups: Groups,
-    /// Its publisher waits for this.
+    /// The ticket for which the publisher waits.
     ticket: Option<Ticket>,
     pub(super) has_failed: bool,
-    /// Whether the own store has a [`Note::Missed`] of it.
+    /// Whether the local store has a [`Note::Missed`] for the message.
     is_stored: bool,
     /// The former member that has not acknowledged it, if this node has published it.
     receiver: Option<Arc<str>>,
@@ -94,7 +94,7 @@ impl Handoff {
     }
 
     /// Stores the messages that will wait for an offline store. When the round has settled, their publishers get
-    /// acknowledgements and their outboxes are deleted, so nobody else has them. Returns `None` if the store has failed.
+    /// acknowledgements and their outboxes are deleted, so only this node has them. `None` if the store has failed.
     pub(super) async fn store_waiting(&self, view: &View) -> Option<()> {
         let clock = self.parts.time.read();
         let note = |InDoubt { replayed, groups, receiver, .. }: &InDoubt| {

@@ -1,4 +1,4 @@
-//! Agrees on views, replicates this node's store, and fails over the stores of other nodes. A failover can be read in
+//! Agrees on views, replicates this node's store, and fails over the stores of other nodes. To follow a failover, read
 //! `view`, `controller`, `coordinator`, `failover` and `load`.
 
 mod alarms;

@@ -1,5 +1,5 @@
-//! Gives the sessions of a store to the workers: those of the own store after a start, or those of a replica after a
-//! failure. A replica is first copied into the own store, and stays until the round has settled.
+//! Gives the sessions of a store to the workers: those of the local store after a start, or those of a replica after a
+//! failure. A replica is first copied into the local store, and stays until the round has settled.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use super::view::{Member, StoreEntry, View};
 
 const PAGE: usize = 1000;
 
-/// What a store has, with times in this node's calendar.
+/// The contents of a store, with times on this node's wall clock.
 #[derive(Default)]
 pub(super) struct Contents {
     pub(super) sessions: Vec<SessionHead>,
@@ -23,14 +23,14 @@ pub(super) struct Contents {
     pub(super) notes: Vec<Note>,
 }
 
-/// A replica that was copied into the own store.
+/// A replica that was copied into the local store.
 pub(super) struct Imported {
     store: StoreEntry,
     contents: Contents,
 }
 
 impl Handoff {
-    /// Loads what the view assigns to this node. It is not interrupted by another round, which would need the same.
+    /// Loads what the view assigns to this node. Another round does not interrupt this: it would need the same work.
     pub(super) async fn load(self: &Arc<Self>, view: &View, own: &Member) -> Option<()> {
         if self.state.lock().label.is_none_or(|label| label.store != own.store) || !self.state.lock().is_loaded {
             self.load_own(view, own)
@@ -169,7 +169,7 @@ impl Handoff {
         self.delete(&sessions, &delayed, notes).await
     }
 
-    /// Leaves the sessions that are part of a replica: see [`Self::park`].
+    /// Deletes these items, except sessions that are part of a replica: see [`Self::park`].
     pub(super) async fn delete(
         &self,
         sessions: &[SessionHead],
@@ -187,7 +187,7 @@ impl Handoff {
         Ok(())
     }
 
-    /// Reads the own store, and deletes what an interrupted move or import has left there.
+    /// Reads the local store, and deletes what an interrupted move or import has left there.
     async fn read_own(&self, view: &View) -> Result<Contents, StoreError> {
         let store = &self.parts.store;
         let is_whole = is_whole(view);

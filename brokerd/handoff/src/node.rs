@@ -43,7 +43,7 @@ pub(super) struct State {
     /// When the node began to join, or last stopped serving.
     pub(super) since: Instant,
     pub(super) label: Option<Label>,
-    /// Whether the workers have the sessions of the own store.
+    /// Whether the workers have the sessions of the local store.
     pub(super) is_loaded: bool,
     /// Whether the store may have sessions from before this node's membership.
     pub(super) has_sessions: bool,
@@ -99,20 +99,20 @@ pub(super) enum Role {
 pub(super) enum Replication {
     #[default]
     None,
-    /// The replica is complete, and acknowledgements wait for it. `reported` is the last view that was told so.
+    /// The replica is complete, and acknowledgements wait for it. `reported` is the view of the last status report.
     InSync { replica: Replica, reported: Option<u64> },
-    /// They wait until no view can name it any more.
+    /// Acknowledgements wait until no view can name the replica any more.
     Dropping { replica: Replica, reported: Option<u64> },
 }
 
 pub(super) struct HeldReplica {
     pub(super) store: u64,
     pub(super) held: Arc<dyn store::Held>,
-    /// The generation of the owner that sends it, unless that has given it up.
+    /// The generation of the owner that sends the replica. `None` once that owner has dropped it.
     pub(super) sender: Option<u64>,
-    /// The number of this node's view when it began.
+    /// The number of this node's view when the replica was created.
     pub(super) began: u64,
-    /// After a failed import, it is not offered before this time.
+    /// After a failed import: the time before which the replica is not offered, and the last delay.
     pub(super) unfit: Option<(Instant, std::time::Duration)>,
     /// Whether the sessions into which it has moved messages belong to an unfinished import.
     pub(super) is_parked: bool,
@@ -127,16 +127,15 @@ pub(super) struct Round {
     pub(super) served: u64,
     /// The members of the round for which the registrars were set.
     pub(super) pinned: Option<(u64, Vec<Member>)>,
-    /// The stores whose sessions were loaded, with what these had received.
+    /// The stores whose sessions were loaded, with their receipts.
     pub(super) loaded: BTreeMap<u64, Arc<Receipts>>,
-    /// What the stores of earlier rounds had received, as long as an offline store may have an outbox. One for each
-    /// failover in that time.
+    /// The receipts of earlier rounds, kept while an offline store may have an outbox. Each failover adds one entry.
     pub(super) earlier: Vec<Arc<Receipts>>,
-    /// A replica that is in the own store, but not with the workers yet.
+    /// A replica that is in the local store, but not with the workers yet.
     pub(super) imported: Option<super::load::Imported>,
-    /// The notes of the own store's last owner.
+    /// The notes of the local store's last owner.
     pub(super) old_notes: Vec<NoteKey>,
-    /// Those for an offline store stay until it is back.
+    /// Messages for an offline store stay here until it is back.
     pub(super) in_doubt: Vec<InDoubt>,
 }
 
@@ -161,7 +160,7 @@ impl Handoff {
         self.parts.counters.add(metric, count);
     }
 
-    /// Changes the state, and everything that follows from it.
+    /// Changes the state, updates the service, and wakes the waiting tasks.
     pub(super) fn update<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
         let mut state = self.state.lock();
         let result = change(&mut state);
@@ -171,7 +170,7 @@ impl Handoff {
         result
     }
 
-    /// Completes with the first result.
+    /// Completes when `result` first returns a value. It is called after each change of the state.
     pub(super) async fn wait_for<T>(&self, mut result: impl FnMut(&State) -> Option<T>) -> T {
         let mut changes = self.changed.subscribe();
         loop {
@@ -213,7 +212,7 @@ impl Handoff {
         false
     }
 
-    /// Takes a peer's view if it follows the own one, or if the own cluster has to give way.
+    /// Adopts a peer's view if it follows the local view, or if this node's cluster has to merge into the peer's.
     pub(super) fn learn(&self, decision: &Decision, is_serving: bool) {
         let view = &decision.view;
         let gives_way = {
@@ -252,7 +251,7 @@ impl Handoff {
                     round: own.round,
                     stores: own.stores.iter().map(|store| store.id).collect(),
                 });
-                // Other members would go on with this node's replica.
+                // Other members would continue with this node's replica.
                 state.role = if own.members.len() == 1 && own.is_settled() { Role::Joining } else { Role::Fenced };
                 (state.since, state.round.pinned, state.round.served) = (Instant::now(), None, 0);
                 state.has_sessions = true;
@@ -316,7 +315,7 @@ impl Handoff {
             (Role::Unreplicated, _) => return Service::Unreplicated,
             (Role::Member, Some(view)) => view,
             (Role::Joining, None) => return Service::Paused,
-            // Absent members are given up after `join`, and that takes a moment.
+            // Absent members are fenced after `join`, which takes a moment.
             (Role::Joining, Some(_)) if state.service != Service::Refusing => {
                 return paused_for(limits.join + limits.links);
             }
@@ -381,7 +380,7 @@ impl Handoff {
         state.links.1.elapsed() < limits.links && !is_late
     }
 
-    /// Whether this node's failed store must not hold up the cluster: it cannot load sessions, or its replica can serve them.
+    /// Whether this node should leave as its store has failed: it cannot load sessions, or its replica can serve them.
     pub(super) fn must_stand_down(&self, state: &State) -> bool {
         let Some(since) = state.store_down_since else { return false };
         let own = state.saved.view.as_ref().and_then(|view| view.store(self.own(view)?.store));
@@ -389,7 +388,7 @@ impl Handoff {
         state.role == Role::Joining || helps && since.elapsed() >= timeouts::STORE_DOWN
     }
 
-    /// Whether the own store is an earlier state of sessions that this cluster has elsewhere.
+    /// Whether the local store is an outdated copy of sessions that other members of this cluster have.
     pub(super) fn is_superseded(state: &State, view: &View) -> bool {
         let is_merged = |label: Label| state.saved.merged.is_some() || view.abandoned.contains(&label.store);
         state.label.is_some_and(|label| view.has_lineage(label.cluster) && !is_merged(label) || label.store == 0)

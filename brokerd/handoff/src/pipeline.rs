@@ -1,4 +1,4 @@
-//! Keeps several pages under way. With only one, workers and peers would idle while this thread prepares the next.
+//! Keeps several pages in flight. With only one, workers and peers would idle while this thread prepares the next.
 
 use parking_lot::Mutex;
 

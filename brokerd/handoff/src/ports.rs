@@ -48,12 +48,12 @@ pub trait Host: Send + Sync {
 /// The links and the registrars. The methods of the same names in `Cluster` and `Claims` have the details.
 pub trait Network: Send + Sync {
     fn generation(&self) -> u64;
-    /// False if `cluster.protocol` holds the switch to Raft back.
+    /// False if `cluster.protocol` prevents the switch to Raft.
     fn allows_raft(&self) -> bool {
         true
     }
     fn contacts(&self) -> Vec<Contact>;
-    /// Changes whenever the contacts may have.
+    /// Changes whenever the contacts may have changed.
     fn changes(&self) -> watch::Receiver<u64>;
     /// Whether this node is in sync with all nodes that it has found, or has stopped waiting for that.
     fn is_ready(&self) -> bool;
@@ -81,10 +81,10 @@ pub struct Contact {
     pub generation: u64,
     pub is_linked: bool,
     pub is_down: bool,
-    /// Its process has announced its stop. A refused connection does not count, because a firewall can cause it.
+    /// Whether its process has announced its stop. A refused connection does not count: a firewall can cause it.
     pub has_ended: bool,
     pub ip: IpAddr,
-    /// Whether it has replicas. `None` until it has said so.
+    /// Whether it has replicas. `None` until it has reported that.
     pub replicates: Option<bool>,
 }
 

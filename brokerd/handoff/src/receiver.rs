@@ -20,7 +20,7 @@ fn ids(name: &str) -> Option<(u64, u64)> {
     Some((u64::from_str_radix(store, 16).ok()?, u64::from_str_radix(replica, 16).ok()?))
 }
 
-/// Whether the sender of a piece owns its store.
+/// Whether the sender of a chunk owns its store.
 fn is_owner(state: &State, store: u64, generation: u64) -> bool {
     let view = state.saved.view.as_ref().filter(|_| matches!(state.role, Role::Member | Role::Leaving(_)));
     view.is_some_and(|view| view.members.iter().any(|member| member.store == store && member.generation == generation))
@@ -31,7 +31,7 @@ fn is_needed(view: &View, id: u64, replica: &HeldReplica) -> bool {
     let is_sent =
         view.members.iter().any(|member| member.store == replica.store && Some(member.generation) == replica.sender);
     match view.store(replica.store).map(|store| store.replica.as_ref()) {
-        // The owner may have dropped that one in a view that this node has not seen yet.
+        // The owner may have dropped the named replica in a view that this node has not seen yet.
         Some(Some(named)) => named.id == id || is_sent && replica.began >= view.number,
         Some(None) => is_sent,
         None => false,
@@ -79,7 +79,7 @@ impl Handoff {
             }
             let replicas = self.parts.replicas.clone();
             drop(brokerd_base::blocking(move || {
-                let _ = held.seal(); // waits for a piece that is being written
+                let _ = held.seal(); // waits for a chunk that is being written
                 drop(held);
                 if let Err(error) = replicas.remove(&name(store, id)) {
                     tracing::warn!(%error, "cannot remove the replica of another node's sessions");
@@ -92,7 +92,7 @@ impl Handoff {
         let PieceRequest { store, replica, generation, at, rows, ends, is_whole, wall } = request;
         let ahead = wall.wrapping_sub(self.parts.time.read().wall).cast_signed();
         let this = self.clone();
-        // The thread finishes even if the request times out. So a repeated piece finds the replica.
+        // The thread finishes even if the request times out, so a repeated chunk finds the replica.
         let take = move || {
             let held = this.find_or_open(store, replica, generation, at == 0)?;
             held.map(|held| held.take(&Piece { at, rows, ends, is_whole }, ahead)).transpose()

@@ -1,5 +1,5 @@
-//! Routes the messages again that a failure has left in doubt. Each member delivers them to its plain subscribers, and
-//! says which shared groups have got them. The other groups get them through an outbox.
+//! Replays the messages that a failure has left in doubt. Each member delivers them to its plain subscribers, and
+//! reports which shared groups have received them. The other groups get them through an outbox.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use super::node::Handoff;
 use super::view::View;
 use super::wire::{self, Message, Replay};
 
-/// The limits of a request. A larger message has its own.
+/// The limits of a request. A larger message gets its own request.
 const PAGE: usize = 1024;
 const PAGE_BYTES: usize = 256 << 10;
 /// A link carries no larger request.

@@ -13,7 +13,7 @@ use super::view::View;
 use super::wire::{self, Answer, Ask, Control, Step};
 
 impl Handoff {
-    /// Answers another node. The answer is empty if the request makes no sense, or if the sender has to try again.
+    /// Answers another node. The answer is empty if the request is invalid, or if the sender has to try again.
     pub async fn answer(self: Arc<Self>, request: Bytes) -> Bytes {
         let answer = async {
             match *request.first()? {
@@ -67,7 +67,7 @@ impl Handoff {
         self.ask_with(nodes, decision.as_ref(), ask, enough).await
     }
 
-    /// The same with a decision that this node need not have learned.
+    /// Like [`Self::request_all`], with a decision that this node need not have learned.
     pub(super) async fn ask_with(
         self: &Arc<Self>,
         nodes: Vec<String>,

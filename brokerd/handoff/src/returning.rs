@@ -1,4 +1,4 @@
-//! A node that returns after its failover deletes its outdated store first, and joins afterwards. Nobody waits for that.
+//! A node that returns after its failover deletes its outdated store before it joins, so that no member waits for that.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ pub(super) fn reaches_all(view: &View, contacts: &[Contact]) -> bool {
     view.members.iter().all(is_linked)
 }
 
-/// Without all members, the cluster may need this node at once. The step Load then deletes the store.
+/// False unless all members are linked: the cluster may need this node at once. The step Load then deletes the store.
 pub(super) fn must_clear(state: &State, contacts: &[Contact]) -> bool {
     let (Role::Joining, false, Some(view), Some(label)) = (state.role, state.is_loaded, &state.saved.view, state.label)
     else {

@@ -10,7 +10,7 @@ use super::wire::Merged;
 
 /// The last field. It covers the text before it.
 const CHECKSUM: &str = r#","checksum":"#;
-/// The file of a voter has the view, a snapshot, some two entries, and their voters.
+/// The file of a voter has the view, a snapshot, about two log entries, and their voters.
 const RESERVED_VIEWS: usize = 6;
 
 #[derive(Debug, Default, Serialize, Deserialize)]

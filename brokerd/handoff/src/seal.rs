@@ -50,7 +50,7 @@ impl Handoff {
             let mut rest = &outbox[..];
             while !rest.is_empty() {
                 let page = page(rest);
-                // A member that could not store a page must not go on as if it had.
+                // A member that could not store a page must not continue as if it had.
                 if !self.replay_page(view, page).await? {
                     return Some(());
                 }
@@ -61,7 +61,7 @@ impl Handoff {
         Ok(finish.await)
     }
 
-    /// The messages for plain subscribers in an outbox, whose calendar is `ahead`. New messages must not overtake them.
+    /// The messages for plain subscribers in an outbox whose clock is `ahead`. New messages must not overtake them.
     pub(super) fn outbox_in(&self, notes: &[Note], ahead: i64) -> Vec<InDoubt> {
         let convert = |note: &Note| {
             let Note::Outbox(row) = note else { return None };
@@ -106,8 +106,8 @@ impl Handoff {
         }
     }
 
-    /// An import and the deletion of an outdated store take as long as the store is large. Neither means that the majority
-    /// is lost. A disk that hangs ends both by itself.
+    /// An import and the deletion of an outdated store take time in proportion to the store. Neither means that the
+    /// quorum is lost. A hanging disk makes both fail anyway.
     pub(super) fn extend_pause(&self, state: &mut State) {
         let Some(view) = state.saved.view.as_ref().filter(|_| state.service == Service::Paused) else { return };
         let contacts = self.parts.network.contacts();
@@ -122,7 +122,7 @@ impl Handoff {
     }
 }
 
-/// The filters as routes have them.
+/// The unique filters, in the form that routes use.
 fn filters_of(subscriptions: &[Granted]) -> Vec<String> {
     let unique: platform::hash::HashSet<&str> =
         subscriptions.iter().map(|it| it.exclusive().unwrap_or(&it.filter)).collect();

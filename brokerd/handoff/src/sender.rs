@@ -1,5 +1,5 @@
-//! Sends the own store to its replica node, and chooses that node. Acknowledgements wait for a replica from before a view
-//! names it until a view no longer can.
+//! Sends the local store to its replica node, and chooses that node. Acknowledgements start waiting for a replica
+//! before a view names it, and stop once no view can name it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,18 +13,18 @@ use super::timeouts;
 use super::view::{Member, Replica, View, new_id};
 use super::wire::{self, PieceAnswer, PieceRequest};
 
-/// Why a replica is given up.
+/// Why a replica is dropped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Ended {
     /// Its node, or this one, is no longer a member.
     Gone,
-    /// Its node lacks a piece, or a node in another zone has joined.
+    /// Its node is missing a chunk, or a node in another zone has joined.
     Replaced,
     /// Its node cannot write it.
     Failed,
 }
 
-/// Nodes that could not write a replica: until when each is passed over, and for how long.
+/// Nodes that could not write a replica: until when each is skipped, and for how long.
 type Unfit = BTreeMap<String, (Instant, Duration)>;
 
 impl Handoff {
@@ -115,14 +115,14 @@ impl Handoff {
                 });
                 self.outgoing.explain(String::new());
             }
-            // One publisher that waits for each PUBACK causes two: for a message, and for the deletion of the one before.
+            // One publisher that waits for each PUBACK causes two replies: for a message, and for deleting the last.
             if replies > 2 && !piece.rows.is_empty() {
                 sleep_until(began + timeouts::GATHERING).await;
             }
         }
     }
 
-    /// Sends a piece until the replica node has it. Only the view gives up a node that does not answer.
+    /// Sends a chunk until the replica node has it. Only a view change stops the retries to a silent node.
     async fn send_piece(&self, own: &Member, replica: &Replica, piece: &Piece) -> Result<u64, Ended> {
         let Piece { at, rows, ends, is_whole } = piece.clone();
         let wall = self.parts.time.read().wall;

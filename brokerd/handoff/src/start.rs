@@ -158,7 +158,7 @@ impl Handoff {
         self.depart(Departure::Stopped { is_empty }).await;
     }
 
-    /// Founds a new cluster with the own store, after this node has left the others.
+    /// Founds a new cluster with the local store, after this node has left the others.
     pub async fn start_alone(self: &Arc<Self>, unacknowledged: Vec<brokerd_base::router::Outbound>) {
         let _stepping = self.stepping.lock().await;
         let deletions = self.fail_in_doubt(unacknowledged);
@@ -177,7 +177,7 @@ impl Handoff {
         self.save().await;
     }
 
-    /// Gives up an absent node on the order of an operator. Returns whether the view has anything of it.
+    /// Removes an absent node on request of an operator. Returns whether the view has a vote or a store of it.
     pub fn remove(&self, node: &str, is_trial: bool) -> bool {
         self.update(|state| {
             let is_known = state.saved.knows(node);
@@ -188,7 +188,7 @@ impl Handoff {
         })
     }
 
-    /// Follows the links and the deadlines.
+    /// Watches the links and the deadlines.
     async fn watch(self: Arc<Self>) {
         let (mut links, mut changes) = (self.parts.network.changes(), self.changed.subscribe());
         loop {
@@ -249,7 +249,7 @@ impl Handoff {
         });
         let is_store_down = matches!(self.parts.store.state(), store::State::Down(_));
         state.store_down_since = is_store_down.then(|| state.store_down_since.unwrap_or_else(Instant::now));
-        // The coordinator of a joining node does not rest anyway.
+        // The coordinator of a joining node keeps running anyway.
         let has_changed =
             has_changed || state.role == Role::Member && state.service.is_serving() && self.must_stand_down(&state);
         self.update_service(&mut state);
@@ -258,7 +258,7 @@ impl Handoff {
         }
     }
 
-    /// Gives up everything that this process had as a member. The view decides again what becomes of its store.
+    /// Discards everything that this process had as a member. The view decides again what becomes of its store.
     async fn rejoin(self: &Arc<Self>) {
         self.outgoing.suspend(true);
         let _stepping = self.stepping.lock().await;

@@ -1,4 +1,4 @@
-//! An orderly stop takes no last copy of a store away. Members stop one at a time, each after the failover of the one before.
+//! An orderly stop never removes the last copy of a store. Members stop one by one, each after the previous failover.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,12 +14,12 @@ use super::wire::{Intent, Status};
 #[derive(Debug, PartialEq, Eq)]
 enum Turn {
     Stop,
-    /// Another member has to give way, or is stopping already.
+    /// Another member has to yield, or is stopping already.
     Insist,
     GiveWay,
 }
 
-/// A member reports [`Intent::Stops`] before it asks the others. So of two that ask at once, at least one sees the other.
+/// A member reports [`Intent::Stops`] before it polls the others. So if two poll at once, at least one sees the other.
 fn turn(own: &str, statuses: &[Status]) -> Turn {
     match statuses.iter().filter(|it| it.name != own && it.intent == Intent::Stops).map(|it| &*it.name).min() {
         None => Turn::Stop,
@@ -35,7 +35,7 @@ impl Handoff {
     }
 
     /// Completes when the other members can serve all stores without this node, or when waiting cannot help.
-    /// `has_data` tells whether the own store has anything.
+    /// `has_data` returns whether the local store has any data.
     pub async fn await_turn_to_stop<F: Future<Output = bool>>(self: &Arc<Self>, has_data: impl Fn() -> F) {
         let (mut deadline, mut stopping) = (Instant::now() + timeouts::STOP, BTreeSet::new());
         while let Some(view) = self.view().filter(|_| self.is_active_member()) {

@@ -9,7 +9,7 @@ pub struct Timeouts {
     pub join: Duration,
     /// How long a node without a view and without peers waits for a cluster that has a replica of its sessions.
     pub first_contact: Duration,
-    /// `cluster.peer_timeout`: links open one by one, so nobody is fenced this soon after one has opened.
+    /// `cluster.peer_timeout`: links open one by one, so no member is fenced this soon after a link has opened.
     pub links: Duration,
     /// `cluster.pair_timeout`.
     pub pair: Duration,
@@ -20,7 +20,7 @@ pub struct Timeouts {
 /// For a request about the view. It may wait for a disk, and a late answer only delays a decision.
 pub(super) const REQUEST: Duration = Duration::from_secs(2);
 
-/// A candidate does not hear of a lost election, and gives up after this time. It doubles, for slow links and disks.
+/// A candidate does not learn of a lost election, and gives up after this time. It doubles, for slow links and disks.
 pub(super) const ELECTION: std::ops::RangeInclusive<Duration> = Duration::from_millis(250)..=REQUEST;
 
 /// For a page of sessions or messages, which the workers of a busy node have to process.
@@ -45,15 +45,15 @@ pub(super) const LEAVE: Duration = Duration::from_secs(2);
 /// down by then.
 pub(super) const STOP: Duration = Duration::from_secs(20);
 
-/// While several publishers wait, a piece of the replica takes at least this time, so that it has the changes of more of
-/// them. A piece costs the two nodes as much as ten messages.
+/// While several publishers wait, the shortest time between two chunks of the replica, so that a chunk batches more
+/// changes. A chunk costs the two nodes as much as ten messages.
 pub(super) const GATHERING: Duration = Duration::from_millis(1);
 
-/// How long a node that has no space for a replica is passed over, and how long a replica that could not be imported is
-/// not offered. Both grow, because each attempt copies a whole store.
+/// How long a node without space for a replica is skipped, and how long a replica that could not be imported is not
+/// offered. Both grow, because each attempt copies a whole store.
 pub(super) const UNFIT: std::ops::RangeInclusive<Duration> = Duration::from_secs(2)..=Duration::from_secs(60);
 
-/// An import waits this long for disk space. A compaction takes some for a few seconds.
+/// An import waits this long for disk space. A compaction uses extra space for a few seconds.
 pub(super) const SPACE: Duration = Duration::from_secs(5);
 
 /// A store that is down reopens every second. A failover closes all connections, so it waits for several attempts.
@@ -62,7 +62,7 @@ pub(super) const STORE_DOWN: Duration = Duration::from_secs(10);
 /// A node that has left may only be restarting with its older version. The switch to Raft would lock it out.
 pub(super) const SWITCH_DELAY: Duration = Duration::from_secs(600);
 
-/// A new replica takes a while, so its absence is no alarm before this.
+/// A new replica takes a while, so a missing replica raises an alarm only after this time.
 pub(super) const NO_REPLICA: Duration = Duration::from_secs(30);
 
 /// How long the loss of a store stays an alarm, so that an operator sees it.

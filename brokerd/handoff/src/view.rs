@@ -28,7 +28,7 @@ pub struct View {
     pub stores: Vec<StoreEntry>,
     /// Processes that must not act as members any more.
     pub former: Vec<Former>,
-    /// Stores that are not in the view, and whose sessions nobody has imported. They are merged if they return.
+    /// Stores that are not in the view, and whose sessions no member has imported. They are merged if they return.
     pub abandoned: Vec<u64>,
     /// The nodes whose stores had no current copy in this round.
     pub lost: Vec<String>,
@@ -39,7 +39,7 @@ pub struct View {
 pub struct Member {
     pub name: String,
     pub generation: u64,
-    /// Identifies its data directory. The vote belongs to the directory, which remembers the promises.
+    /// Identifies its data directory. The vote belongs to the directory, which stores the promises.
     pub directory: u64,
     /// Identifies the process in message ids.
     pub origin: u64,
@@ -71,7 +71,7 @@ pub struct StoreEntry {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Replica {
     pub node: String,
-    /// Each complete transfer of a store has its own.
+    /// Each complete transfer of a store has its own id.
     pub id: u64,
 }
 
@@ -88,7 +88,7 @@ pub enum Departure {
     Stopped {
         is_empty: bool,
     },
-    /// It goes on alone, with its store.
+    /// The node continues alone, with its store.
     Left,
 }
 
@@ -158,8 +158,8 @@ impl View {
         unowned.next().filter(|store| store.importer.is_some() && unowned.next().is_none())
     }
 
-    /// The member for a new replica of `owner`'s store. The lowest `rank` wins, and then the member with the fewest replicas.
-    /// Owners that choose at the same time take different ones of equal members.
+    /// The member for a new replica of `owner`'s store. The lowest `rank` wins, and then the member with the fewest
+    /// replicas. On a tie, owners that choose at the same time pick different members.
     pub(super) fn replica_node<R: Ord>(&self, owner: &str, rank: impl Fn(&Member) -> Option<R>) -> Option<&Member> {
         let place = self.members.iter().position(|member| member.name == owner)?;
         let replicas = self.stores.iter().filter(|store| store.node != owner).filter_map(|it| it.replica.as_ref());
@@ -174,7 +174,7 @@ impl View {
         self.cluster == cluster || self.ancestors.iter().any(|(ancestor, _)| *ancestor == cluster)
     }
 
-    /// Whether this view follows `other`, which has served nothing since they parted.
+    /// Whether this view succeeds `other`, which has served nothing since they diverged.
     pub(super) fn follows(&self, other: &Self) -> bool {
         if self.cluster == other.cluster {
             return self.number > other.number;
@@ -196,7 +196,7 @@ impl View {
         (other.forced, self.founded, self.cluster) < (self.forced, other.founded, other.cluster)
     }
 
-    /// Whether a peer's view makes sense. Everything else may rely on these properties.
+    /// Whether a peer's view is consistent. All other code may rely on these properties.
     pub(super) fn is_valid(&self) -> bool {
         let is_ordered = self.members.is_sorted_by(|one, next| one.name < next.name);
         let has_stores = self.members.iter().all(|member| self.store(member.store).is_some());

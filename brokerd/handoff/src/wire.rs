@@ -90,7 +90,7 @@ pub(super) struct Vote {
     pub(super) accepted: Option<(Ballot, Decision)>,
 }
 
-/// How far the stop of a member has come.
+/// The progress of a member's stop.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Intent {
     #[default]
@@ -156,7 +156,7 @@ pub(super) struct PieceRequest {
     pub(super) store: u64,
     #[prost(fixed64, tag = "2")]
     pub(super) replica: u64,
-    /// That of the owner.
+    /// The generation of the owner.
     #[prost(uint64, tag = "3")]
     pub(super) generation: u64,
     #[prost(uint64, tag = "4")]
@@ -167,7 +167,7 @@ pub(super) struct PieceRequest {
     pub(super) ends: bool,
     #[prost(bool, tag = "7")]
     pub(super) is_whole: bool,
-    /// The calendar of the owner.
+    /// The wall clock of the owner.
     #[prost(uint64, tag = "8")]
     pub(super) wall: u64,
 }
@@ -194,7 +194,7 @@ pub(super) struct Filters {
     pub(super) is_last: bool,
 }
 
-/// Sessions of the sender. The answer has those that lose.
+/// Sessions of the sender, to resolve duplicates. The response has those that lose.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(super) struct Contest {
     #[prost(uint64, tag = "1")]
@@ -235,14 +235,14 @@ pub(super) struct Message {
     pub(super) publisher: u64,
     #[prost(uint64, tag = "4")]
     pub(super) retained_at: u64,
-    /// 0, 1 and 2 are the variants of `Audience`.
+    /// The index of a variant of `Audience`.
     #[prost(uint32, tag = "5")]
     pub(super) audience: u32,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
 pub(super) struct Replayed {
-    /// The places of messages that a group has got, and the hashes of these groups.
+    /// The indexes of messages that a group has received, and the hashes of these groups.
     #[prost(uint64, repeated, tag = "1")]
     pub(super) places: Vec<u64>,
     #[prost(fixed64, repeated, tag = "2")]
@@ -254,14 +254,14 @@ pub(super) struct Replayed {
 
 pub(super) fn json(kind: u8, value: &impl Serialize) -> Bytes {
     let mut bytes = vec![kind];
-    let _ = serde_json::to_writer(&mut bytes, value); // only maps with other keys than texts can fail
+    let _ = serde_json::to_writer(&mut bytes, value); // only maps with non-string keys can fail
     bytes.into()
 }
 
 pub(super) fn protobuf(kind: u8, value: &impl prost::Message) -> Bytes {
     let mut bytes = Vec::with_capacity(1 + value.encoded_len());
     bytes.push(kind);
-    let _ = value.encode(&mut bytes); // a vector grows
+    let _ = value.encode(&mut bytes); // writing to a vector cannot fail
     bytes.into()
 }
 

@@ -20,8 +20,8 @@ use super::{Claims, MAX_NEWS};
 
 /// The deadline for one page. A registrar informs the previous owners before it answers.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// The pause after an unanswered page. It is short at first. The link to a new peer opens within moments, and this node
-/// is not ready before.
+/// The backoff after an unanswered page. It starts short, because the link to a new peer opens quickly and this node is
+/// not ready until then.
 const RETRY_GAPS: std::ops::RangeInclusive<Duration> = Duration::from_millis(50)..=Duration::from_secs(1);
 
 pub(super) enum ClaimEvent {
@@ -36,7 +36,7 @@ pub(super) enum ClaimEvent {
 enum Stopped {
     /// The view has changed, or this is the first contact with the peer: start again.
     Overtaken,
-    /// The peer did not answer, or has lost what it knew: start again after a pause.
+    /// The peer did not answer, or has lost its state: start again after a delay.
     Silent,
 }
 
@@ -66,8 +66,8 @@ impl Claims {
     async fn announce(self: &Arc<Self>, peer: &str, what: &Announcement) -> Result<(), Stopped> {
         // Without workers this node owns nothing yet, and must not report a complete announcement.
         self.owners.get().ok_or(Stopped::Silent)?;
-        // An empty page asks since when the peer listens. After a mere change of the view, that is known. All peers then
-        // order their pages at the same moment, and share one pass.
+        // An empty page fetches the time since which the peer tracks this node. A view change does not need it, so all
+        // announcers then request their pages at the same moment and share one scan.
         if what.base.is_none() {
             self.announce_page(peer, what, Vec::new()).await?;
         }
@@ -131,8 +131,8 @@ impl Claims {
         Ok(())
     }
 
-    /// Completes when all other nodes know what this node owns, and this node knows what it has lost to them. Gives up
-    /// if a node does not answer.
+    /// Completes when all peers have this node's announcement and have reported which sessions it lost. Gives up if a
+    /// peer does not answer.
     pub async fn await_announced(&self) {
         let until = Instant::now() + TIMEOUT;
         while !self.engine.lock().is_known() && Instant::now() < until {
@@ -141,7 +141,7 @@ impl Claims {
     }
 
     /// Drops rows that belong to other registrars, one shard at a time, once every owner has announced to those
-    /// registrars. A busy node does this later, and once for all announcements until then.
+    /// registrars. A busy node delays the sweep, so that one sweep covers several announcements.
     pub(super) fn spawn_sweep(self: &Arc<Self>) {
         if self.is_sweep_due.swap(true, Ordering::Relaxed) {
             return;
@@ -196,8 +196,8 @@ impl UnconfirmedEnds {
     }
 }
 
-/// Reports ended sessions to their registrars until those confirm, and the fate of wills to the nodes that hold them.
-/// Ends with the `Claims`.
+/// Reports ended sessions to their registrars until those confirm, and changes of wills to their executors. Ends when
+/// the `Claims` is dropped.
 pub(super) async fn report_events(claims: Weak<Claims>, mut news: mpsc::Receiver<ClaimEvent>) {
     let (mut batch, mut unconfirmed) = (Vec::new(), UnconfirmedEnds::default());
     loop {

@@ -1,5 +1,5 @@
-//! The barrier of a move with replicas: see [`brokerd_base::registry::Elsewhere::barrier`]. It takes a request to every member, so
-//! moves from the same node share one. A move never joins a barrier that has begun, because that one may miss its messages.
+//! The barrier of a session move with replicas: see [`brokerd_base::registry::Elsewhere::barrier`]. It costs a request
+//! to every member, so moves from one node share it. A move never joins a running barrier, which may miss its messages.
 
 use std::sync::Arc;
 

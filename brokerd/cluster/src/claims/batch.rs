@@ -15,10 +15,10 @@ use super::{Claims, fetching};
 
 /// No protobuf message begins with this byte, so earlier versions refuse a batch.
 const PREFIX: u8 = 0;
-/// For a whole move, and for one of its steps. A failover may have to wait for a step.
+/// The timeouts of a whole move and of one step. A failover may have to wait for a step.
 const OFFER_TIMEOUT: Duration = Duration::from_secs(30);
 const STEP_TIMEOUT: Duration = Duration::from_secs(4);
-/// Sessions may have grown since their offer. Those beyond this size of an answer stay where they are.
+/// Limits the size of a response. Sessions may have grown since their offer, and those that do not fit are not moved.
 const MAX_BYTES: usize = 6 << 20;
 
 #[derive(Clone, Copy, Debug, prost::Enumeration)]
@@ -61,7 +61,7 @@ impl Claims {
     fn encode_batch(&self, batch: Batch) -> Bytes {
         let (batch, mut bytes) = (Batch { hlc: self.clock.now(), ..batch }, vec![PREFIX]);
         bytes.reserve(batch.encoded_len());
-        let _ = batch.encode(&mut bytes); // a vector grows
+        let _ = batch.encode(&mut bytes); // writing to a vector cannot fail
         bytes.into()
     }
 

@@ -1,5 +1,5 @@
-//! The claimant's side: asks the registrar of an id, and decides alone if the registrar is silent. Takes at most
-//! `cluster.claim_timeout`, and longer while this node is late itself.
+//! The claimant's side: asks the registrar of an id, and decides alone if the registrar does not answer. A claim takes
+//! at most `cluster.claim_timeout`, or longer while this node is overloaded.
 
 use std::sync::Arc;
 
@@ -18,8 +18,8 @@ impl Claims {
         loop {
             let mut grant = self.claim_once(&claim, until).await?;
             grant.previous = grant.previous.or(search_from);
-            // Another node claimed the id after this grant was made and before it arrived. That node was not told about
-            // a session here. So this node claims again with a higher epoch: the last claim wins.
+            // Another node claimed the id after this grant was made and before it arrived. That node does not know of a
+            // session here. So this node claims again with a higher epoch: the last claim wins.
             let (fence, view) = {
                 let engine = self.engine.lock();
                 (engine.fence_of(&claim.client_id), engine.view())
@@ -28,14 +28,14 @@ impl Claims {
                 if claim.clean_start {
                     self.engine.lock().ends.note_clean(&claim.client_id, grant.epoch);
                 }
-                // With replicas, the session of a former member is on some other node. The own name starts a search.
+                // With replicas, a former member's session is on another node. Naming this node starts a search.
                 if grant.previous.take_if(|previous| !view.contains(previous)).is_some() && self.is_pinned() {
                     grant.previous = Some(self.node.clone());
                 }
                 return Ok(grant);
             }
             claim.known = fence;
-            // The next grant names no owner if this node has made another claim meanwhile. The session exists all the same.
+            // The next grant names no owner if this node has made another claim meanwhile, although the session exists.
             search_from = match self.is_pinned() {
                 true => Some(self.node.clone()),
                 false => grant.previous.or_else(|| Some(self.node.clone())),
@@ -92,8 +92,8 @@ impl Claims {
         Ok(grant)
     }
 
-    /// When a network partition ends link by link, this node may reach a later session than the registrar knows. Its own
-    /// name starts a search. A node that has a session itself would keep that instead, so it follows the registrar.
+    /// While a partition heals link by link, this node may reach a later session than the registrar knows. Naming this
+    /// node as the previous owner starts a search. A node that has a session itself trusts the registrar instead.
     fn accept(&self, claim: &Claim, pb::Granted { epoch, mut previous, considered }: pb::Granted) -> Grant {
         if considered != 0 && claim.known == Epoch(0) {
             let view = self.engine.lock().view();
@@ -109,8 +109,8 @@ impl Claims {
         if claim.needs_registrar { Err(Refusal::Silent) } else { Ok(Grant { epoch, previous: None }) }
     }
 
-    /// A node that still counts a silent registrar redirects to it. That node has this node's announcement already, and
-    /// trusts it once it is the registrar itself. Without this id, it would start an empty session.
+    /// A node that still has an unresponsive registrar in its view redirects to it. That node already has this node's
+    /// announcement, and trusts it once it becomes the registrar. Without this id, it would start an empty session.
     async fn announce_grant(self: &Arc<Self>, claim: &Claim, epoch: Epoch, silent: &str, until: Instant) {
         let registrar = self.engine.lock().view().registrar(&claim.client_id).to_owned();
         if registrar == silent || registrar == self.node || self.is_pinned() {

@@ -35,8 +35,8 @@ impl Ends {
         }
     }
 
-    /// A client has begun a clean session with this epoch. Its earlier sessions end, also those on nodes that are down
-    /// now.
+    /// Records a clean start with this epoch. It ends the client's earlier sessions, including those on nodes that are
+    /// down.
     pub(super) fn note_clean(&mut self, client_id: &str, epoch: Epoch) {
         let since = self.clean_since(client_id).max(epoch);
         if since > Epoch(0) {
@@ -48,7 +48,7 @@ impl Ends {
         self.clean_since.get(&self.hasher.hash_one(client_id)).copied().unwrap_or_default()
     }
 
-    /// A node has granted a clean start without the registrar, which may have failed. Any member may import the old session.
+    /// Records a clean start granted without the registrar, which may have failed. Any member may import the session.
     pub(super) fn note_clean_alone(&mut self, client_id: &str, epoch: Epoch) {
         self.note_clean(client_id, epoch);
         self.note(client_id, epoch);

@@ -16,10 +16,9 @@ use super::moving::HAND_OVER;
 
 /// The deadline for another node to take over a session.
 const GIVING: Duration = Duration::from_secs(10);
-/// How soon a lost link usually reopens. The node behind it may be dead.
+/// How long to wait for a lost link to reopen. The wait is short, because the peer may be dead.
 const REOPENS: Duration = Duration::from_millis(100);
-/// The same for the node that has the session. Waiting longer is worthwhile, because the client and its will depend on
-/// it.
+/// The longer wait for the link to the node that has the session. The client and its will depend on that node.
 const REOPENS_FOR_A_SESSION: Duration = Duration::from_millis(500);
 const RETRY_DELAY: Duration = Duration::from_millis(20);
 
@@ -31,7 +30,7 @@ impl Claims {
         let until = Instant::now() + patience;
         let reopened = until.min(Instant::now() + reopens);
         let Some(answer) = self.ask_any_once_open(&from, &what, until, reopened).await else {
-            // A search without a result starts an empty session. That needs more than a late answer.
+            // A search without a result starts an empty session. A late answer must not cause that.
             return (fetch.after == Fetch::NO_MESSAGE && self.peers.is_linked(&from)).then_some(Fetched::Busy);
         };
         match self.used(&from, answer) {
@@ -47,7 +46,7 @@ impl Claims {
         self.ask_once_open(node, what, until, until.min(Instant::now() + reopens)).await
     }
 
-    /// The same, with a separate deadline for the link. A refusal is final.
+    /// Like [`Self::call_retrying`], with a separate deadline for the link to reopen. A refusal is final.
     pub(super) async fn ask_once_open(
         &self,
         node: &str,

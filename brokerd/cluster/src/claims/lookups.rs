@@ -1,7 +1,7 @@
-//! A registrar asks the peers that may own an id without its knowledge.
+//! A registrar queries the peers that may own an id without its knowledge.
 //!
-//! All registrars doubt a late peer at the same time, so every CONNECT of the cluster causes a lookup there. Lookups
-//! therefore leave no faster than the peer answers. Otherwise they would keep it late.
+//! All registrars query a slow peer at the same time, so every CONNECT in the cluster causes a lookup there. Lookups
+//! are therefore sent no faster than the peer answers. Otherwise they would keep it overloaded.
 
 use std::sync::Arc;
 
@@ -22,7 +22,7 @@ pub(super) struct Asked {
     pub(super) silent: Vec<String>,
 }
 
-/// What the lookups of one claim share.
+/// The state that the lookups of one claim share.
 struct Question {
     claims: Arc<Claims>,
     claim: Claim,
@@ -41,7 +41,7 @@ impl Claims {
         self.counters.lock().add(Metric::ClaimsSearched, peers.len() as u64);
         let view = self.engine.lock().view();
         let question = Arc::new(Question { claims: self.clone(), claim: claim.clone(), view, until });
-        // These tasks outlive the claim, so that an overdue lookup keeps its place in the window.
+        // These tasks outlive the claim, so that an overdue lookup keeps its permit of the window.
         let ask = |peer: String| (self.runtime.spawn(brokerd_base::boxed(question.clone().ask(peer.clone()))), peer);
         let asked: Vec<_> = peers.into_iter().map(ask).collect();
         let mut all = Asked {
@@ -67,7 +67,7 @@ impl Claims {
 }
 
 impl Question {
-    /// What a peer knows beyond the rows. `None` if it is silent.
+    /// Returns what a peer knows beyond the rows, or `None` if it does not answer.
     async fn ask(self: Arc<Self>, peer: String) -> Option<pb::Found> {
         let Self { claims, claim, view, until } = &*self;
         let Ok(_place) = timeout_at(*until, claims.windows.enter_lookup(&peer, view.len())).await else {

@@ -54,7 +54,7 @@ use super::AskError;
 use super::quiet::Quiet;
 
 const MAX_BACKGROUND: usize = 1_024;
-/// Claims that are told to all nodes at a time, because a live registrar was late. More would make further claims late.
+/// Limit for concurrent claims that are broadcast because a live registrar was slow. More would delay further claims.
 const MAX_BROADCASTS: usize = 8;
 /// Limit for events of sessions and wills that wait to be reported to other nodes.
 const MAX_NEWS: usize = 65_536;
@@ -62,7 +62,7 @@ const MAX_NEWS: usize = 65_536;
 pub trait Peers: Send + Sync {
     /// Sends a request, which [`Claims::handle`] answers on the other node. Gives up after `deadline`.
     fn request(&self, node: &str, body: Bytes, deadline: Duration) -> Boxed<'_, Result<Bytes, AskError>>;
-    /// The additional time for answers, because this node is late itself.
+    /// The time that is added to timeouts while this node is overloaded.
     fn strain(&self) -> Duration {
         Duration::ZERO
     }
@@ -119,11 +119,11 @@ pub struct Claims {
     engine: Mutex<Engine>,
     windows: windows::Windows,
     barriers: Mutex<barriers::Barriers>,
-    /// Held by the one claim that polls for announcements. The others wait behind it.
+    /// Held by the one claim that polls for announcements. The other claims wait behind it.
     awaiting_proof: tokio::sync::Mutex<()>,
     news: mpsc::Sender<ClaimEvent>,
     scans: mpsc::Sender<scan::Order>,
-    /// Wills that this node has seen, to detect second copies.
+    /// Wills that this node has seen, to detect duplicates.
     seen_wills: Mutex<Recent<mqtt::MessageId, ()>>,
     /// The last connection of each client that had an event, and whether it has ended.
     seen_events: Mutex<Recent<u64, (Epoch, bool)>>,
@@ -208,7 +208,7 @@ impl Claims {
         }
     }
 
-    /// Other nodes were silent, and may have granted themselves client ids without asking this one.
+    /// Records that the other nodes were unreachable. They may have granted themselves client ids meanwhile.
     pub fn note_silence(&self) {
         let mut engine = self.engine.lock();
         let others: Vec<String> = engine.others().map(str::to_owned).collect();
@@ -220,7 +220,7 @@ impl Claims {
         self.note_silence();
     }
 
-    /// The same for one node.
+    /// Like [`Self::note_silence`], for one node.
     pub(crate) fn note_silence_of(&self, node: &str) {
         self.engine.lock().note_silence(node);
     }
@@ -250,8 +250,8 @@ impl Claims {
         self.successor(client_id)
     }
 
-    /// Whether this node must begin the session of a client that is part of the cluster: no live node has the session,
-    /// and exactly one node comes to this result.
+    /// Whether this node must start the session of a cluster-wide client. This is true on exactly one node, and only if
+    /// no live node has the session.
     pub async fn must_begin(&self, client_id: &Arc<str>) -> bool {
         let is_its_registrar = || {
             let engine = self.engine.lock();
@@ -458,7 +458,7 @@ impl Claims {
         Some(Found { owner: self.node.clone(), epoch, holder })
     }
 
-    /// Adds rows for own sessions with announced ids. The registrar does not know sessions that were on its own disk.
+    /// Adds rows for local sessions among the announced ids. Sessions loaded from the registrar's disk have no rows.
     async fn note_own(&self, announced: &[Owned]) {
         let Some(owners) = self.owners.get() else { return };
         let mut unknown: Vec<_> = announced.iter().map(|one| one.client_id.clone()).collect();
@@ -492,12 +492,12 @@ impl Claims {
         }
     }
 
-    /// The time for an answer. A claim that times out is sent to every node, which would keep a busy cluster busy.
+    /// The timeout of a request. It grows under load: a claim that times out is broadcast, which would add to the load.
     fn timeout(&self) -> Duration {
         self.timeout + self.peers.strain()
     }
 
-    /// The nodes of a view that this one cannot ask now.
+    /// The nodes of a view to which this node has no link.
     fn unlinked(&self, view: &View) -> Vec<String> {
         view.names().filter(|name| *name != self.node && !self.peers.is_linked(name)).map(str::to_owned).collect()
     }

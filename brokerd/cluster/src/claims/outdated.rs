@@ -10,8 +10,8 @@ use tokio::time::{Instant, timeout};
 use super::Claims;
 
 impl Claims {
-    /// Asks every node for a later session than the one of `epoch`. `None` if one is silent, or about to have the session. The
-    /// same if a node is down and may return: it may be serving the client.
+    /// Asks every node for a session later than `epoch`. Returns `None` if a node does not answer or is about to get
+    /// the session, or if a node is down and may be serving the client.
     pub(super) async fn has_later_session(self: Arc<Self>, client_id: Arc<str>, epoch: Epoch) -> Option<bool> {
         let until = Instant::now() + self.timeout();
         let others: Vec<String> = self.engine.lock().others().map(str::to_owned).collect();
@@ -25,7 +25,7 @@ impl Claims {
         while let Some(answer) = asked.join_next().await {
             let later = match answer.ok().flatten() {
                 Some(reply::What::Done(Done { held })) => Some(held > 0),
-                // An older node, which would have deleted the session. No member of a view is that old.
+                // A node of an older version, which would have deleted the session. No member of a view is that old.
                 Some(reply::What::Refused(_)) if !self.is_pinned() => Some(true),
                 _ => None,
             };

@@ -14,8 +14,8 @@ use super::rows::Rows;
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 impl Claims {
-    /// Removes the rows of nodes whose sessions have been loaded anew or are offline. They would make the loaded sessions look
-    /// outdated.
+    /// Removes the rows of nodes whose sessions were reloaded or are offline. The rows would make the reloaded sessions
+    /// look outdated.
     pub fn forget_owners(&self, removed: &[String]) {
         self.engine.lock().rows.remove_owners(removed);
     }

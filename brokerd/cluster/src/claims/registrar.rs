@@ -14,8 +14,8 @@ use super::engine::{Decided, Found, Lost, Step};
 use super::lookups::Asked;
 use super::send_wills::TIMEOUT;
 
-/// How often to inform a silent previous owner. The first attempts follow quickly, because a lost link reopens within
-/// moments. After the last one, the node must announce its sessions, and the answer lists its losses.
+/// Attempts to notify an unresponsive previous owner. The first ones follow quickly, because a lost link reopens
+/// quickly. After the last attempt, the node must announce its sessions, and the response lists those that it has lost.
 const RETRIES: u32 = 14;
 const RETRY_GAPS: std::ops::RangeInclusive<Duration> = Duration::from_millis(50)..=Duration::from_secs(1);
 
@@ -31,7 +31,7 @@ impl Claims {
         patience: Duration,
     ) -> Result<Granted, Refusal> {
         let start = Instant::now();
-        // Before the decision, because a link that opens meanwhile has told nothing.
+        // Read this before the decision: a peer whose link opens meanwhile has not contributed to it.
         let view = (!claim.clean_start && !self.is_pinned()).then(|| self.engine.lock().view());
         let unlinked = view.as_ref().map(|view| self.unlinked(view)).unwrap_or_default();
         // The owner may be a node that only the claimant sees or reaches. Naming this node makes the claimant search.
@@ -50,7 +50,7 @@ impl Claims {
             let loss = Loss { epoch, is_clean: claim.clean_start, is_awaited: true, is_alone: false };
             let (held, has_silent) = self.tell(&decided.losers, &claim.client_id, loss, until).await;
             if has_silent && claim.is_persistent() && self.is_pinned() {
-                return Err(Refusal::Silent); // it may go on with its session
+                return Err(Refusal::Silent); // the previous owner may still be serving the session
             }
             is_silent |= has_silent;
             if held < epoch {
@@ -81,8 +81,8 @@ impl Claims {
         }
     }
 
-    /// Asks other nodes if necessary, and also returns those that have not answered. The loop ends, because every owner
-    /// that is asked has given up a known row.
+    /// Queries other nodes if necessary, and also returns those that did not answer. The loop ends, because each
+    /// verified owner eliminates one known row.
     async fn decide(
         self: &Arc<Self>,
         claimant: &str,
@@ -102,7 +102,7 @@ impl Claims {
                 return Err(Refusal::Silent);
             }
             if claimant != self.node {
-                asked.found.extend(self.found_here(&claim.client_id).await); // own sessions are not announced
+                asked.found.extend(self.found_here(&claim.client_id).await); // local sessions are not announced
             }
             if claim.is_persistent() && (self.lacks_proof() || self.is_owner_unlinked(claimant, &claim.client_id)) {
                 return Err(Refusal::Silent);
@@ -155,11 +155,11 @@ impl Claims {
         }
     }
 
-    /// Informs nodes that they have lost an id. Returns the highest epoch at which one still holds it, and whether one
-    /// did not answer. Nodes that did not answer are informed again later.
+    /// Notifies nodes that they have lost an id. Returns the highest epoch at which a node still holds the id, and
+    /// whether any node did not answer. Such nodes are notified again later.
     ///
-    /// The tasks outlive the caller, whose request may run out of time. The row has changed already, so nothing else would
-    /// ever close the losers' connections.
+    /// The tasks outlive the caller, whose request may time out. The row has already changed, so nothing else would
+    /// close the losers' connections.
     async fn tell(
         self: &Arc<Self>,
         losers: &[String],
@@ -189,8 +189,8 @@ impl Claims {
         (highest, has_silent)
     }
 
-    /// Whether a client has connected to any node since epoch `since`. The caller may have been away. Its links must
-    /// open first. If it is the registrar, it may have missed claims and therefore asks all nodes.
+    /// Whether a client has connected to any node since epoch `since`. This node may have been down, so it waits for
+    /// its links. If it is the registrar, it may have missed claims and therefore asks all nodes.
     pub(super) async fn has_connected_since(self: Arc<Self>, client_id: Arc<str>, since: Epoch) -> bool {
         let until = Instant::now() + TIMEOUT;
         let (view, others) = {
@@ -281,7 +281,7 @@ impl Claims {
         }
     }
 
-    /// Informs the losers of several ids in turn. Like [`Self::tell`], this outlives its caller.
+    /// Notifies the losers of several ids in sequence. Like [`Self::notify_losers`], this outlives its caller.
     pub(super) async fn tell_all(self: &Arc<Self>, lost: Vec<Lost>) {
         if lost.is_empty() {
             return;
@@ -304,7 +304,7 @@ impl Claims {
         if let Some(held) = here.filter(|held| *held >= loss.epoch) {
             return held;
         }
-        // The client may have begun anew while this node was down, and have reconnected since.
+        // The client may have made a clean start while this node was down, and have reconnected since.
         loss.is_clean |= here.is_some_and(|here| self.engine.lock().ends.clean_since(client_id) > here);
 
         self.engine.lock().fence(client_id, loss.epoch);

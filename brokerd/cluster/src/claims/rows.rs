@@ -1,4 +1,4 @@
-//! The registrar's rows: owner and epoch by client id, with 24 bytes for each besides the id. Does not decide who wins.
+//! The registrar's table of owner and epoch by client id. A row takes 24 bytes plus the id. Makes no decisions.
 
 use std::sync::Arc;
 

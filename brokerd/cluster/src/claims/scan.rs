@@ -18,7 +18,7 @@ use super::wire::{PAGE, PAGE_BYTES};
 const WILLS: usize = 256;
 pub(super) const WILLS_BYTES: usize = 512 << 10;
 
-/// Asks for everything that belongs to `peer` in `view`, but not in `base`. Each peer has one order at most.
+/// Requests everything that belongs to `peer` in `view`, but not in `base`. Each peer has at most one request.
 pub(super) struct Order {
     pub(super) peer: String,
     pub(super) view: Arc<View>,
@@ -74,10 +74,10 @@ impl Item for LastWill {
     }
 }
 
-/// Serves orders until the `Claims` end. Orders that arrive during a pass share the next one.
+/// Serves requests until the `Claims` is dropped. Requests that arrive during a pass share the next one.
 ///
-/// Each timeout makes a node repeat an announcement. If each repetition took a long pass of its own, a busy node would cause
-/// ever more timeouts. Such a node therefore lets repetitions gather. A change of the view does not wait.
+/// Each timeout makes a node repeat an announcement. If each repetition took a long pass of its own, a busy node would
+/// cause ever more timeouts. A busy node therefore batches repetitions. A view change does not wait.
 pub(super) async fn run(claims: Weak<Claims>, mut orders_rx: mpsc::Receiver<Order>) {
     let (mut waiting, mut rested) = (Vec::new(), Instant::now());
     while orders_rx.recv_many(&mut waiting, PeerSet::CAPACITY).await > 0 {

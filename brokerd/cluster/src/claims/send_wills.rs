@@ -1,4 +1,4 @@
-//! Wills between nodes. Each node entrusts its clients' wills to another node, which sends them once if their node
+//! Wills between nodes. Each node replicates its clients' wills to an executor, which publishes them once if the node
 //! fails. The workers check whether the will's user may publish it.
 
 use std::sync::{Arc, Weak};
@@ -177,7 +177,7 @@ impl Claims {
 
     fn is_latest(&self, client: u64, event: (Epoch, bool)) -> bool {
         let mut seen = self.seen_events.lock();
-        // Another node may have told the end by mistake. Further events of the connection then correct that.
+        // Another node may have reported the disconnect by mistake. Further events of the connection correct that.
         let is_late = |last: &(Epoch, bool)| event.0 < last.0 || event == *last && event.1;
         let is_latest = !seen.get(&client).is_some_and(is_late);
         if is_latest {
@@ -219,7 +219,7 @@ impl Claims {
     }
 }
 
-/// Sends wills when they are due, for as long as the `Claims` exist. `news` signals that an earlier one may be due.
+/// Sends wills when they are due, until the `Claims` is dropped. `news` signals that an earlier will may be due.
 pub(super) async fn run(claims: Weak<Claims>, news: Arc<Notify>) {
     loop {
         let next = claims.upgrade().map(|claims| claims.engine.lock().wills.next_due());

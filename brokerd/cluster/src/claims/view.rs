@@ -21,7 +21,7 @@ impl View {
         Self { nodes, hash }
     }
 
-    /// The same nodes in another round are another view, so that each announces its sessions for that round.
+    /// Mixes the round into the hash, so that every node announces its sessions again in each round.
     pub(super) fn in_round(self, round: u64) -> Self {
         Self { hash: mix(self.hash ^ round), ..self }
     }

@@ -1,8 +1,8 @@
 //! Wills held for clients of other nodes, and when they are due: after their node is down and the delay is over. The
 //! executor checks whether the client has returned, and sends them.
 //!
-//! The holder of a will becomes the client's registrar when the client's node fails. A client that connects elsewhere
-//! therefore claims its id where the will is.
+//! A will's executor becomes the client's registrar when the client's node fails. A client that connects to another
+//! node therefore claims its id at the node that has the will.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 struct Held {
     will: LastWill,
-    /// Identifies the start of the node that entrusted it.
+    /// Identifies the run of the node that sent the will.
     instance: u64,
     /// When the will is due, if its client has disconnected.
     due: Option<Instant>,
@@ -55,7 +55,7 @@ impl Wills {
         (self.held.values().map(HashMap::len).sum::<usize>() + self.due.len(), self.bytes)
     }
 
-    /// Stores or updates a node's will. Returns false if there is no room.
+    /// Stores or updates a node's will. Returns false if that would exceed the limit.
     pub(super) fn entrust(&mut self, owner: &str, instance: u64, will: LastWill) -> bool {
         let (client_id, epoch) = (will.client_id.clone(), will.epoch);
         if self.over.get(&will_id(&client_id, epoch)).is_some() {

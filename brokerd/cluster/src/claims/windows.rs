@@ -1,5 +1,5 @@
-//! Limits the open requests to a peer that connecting clients cause. Further ones wait in order, until their deadline.
-//! A link refuses requests beyond [`IN_FLIGHT`], and the caller would take that for a silent peer.
+//! Limits the open requests to a peer that are caused by connecting clients. Further requests queue until their
+//! deadline. A link refuses requests beyond [`IN_FLIGHT`], which the caller would mistake for an unresponsive peer.
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ enum Window {
     /// The peer may need further requests for its answer. If those shared this window, nodes could wait for each other.
     Nested,
     Direct,
-    /// A registrar's lookups pass this one before the direct one.
+    /// A registrar's lookups pass this window before the direct window.
     Lookups,
 }
 
@@ -28,7 +28,7 @@ enum Window {
 pub(super) struct Windows(Mutex<HashMap<String, [Arc<Semaphore>; 3]>>);
 
 impl Windows {
-    /// Waits until the request may leave. Keep the result until it is answered.
+    /// Waits until the request may be sent. Hold the permit until the response arrives.
     pub(super) async fn enter(&self, node: &str, what: &What) -> Option<OwnedSemaphorePermit> {
         let window = match what {
             What::Claim(_) | What::Fetch(_) | What::LetGo(_) => Window::Nested,
@@ -38,7 +38,7 @@ impl Windows {
         self.window(node, window).acquire_owned().await.ok()
     }
 
-    /// Waits until a lookup fits into the share for `node`, in a cluster of so many nodes.
+    /// Waits until a lookup fits into the share for `node`, in a cluster of `nodes` nodes.
     pub(super) async fn enter_lookup(&self, node: &str, nodes: usize) -> Option<OwnedSemaphorePermit> {
         // A share fits into the direct window, and holds at least one lookup.
         let weight = (nodes * (nodes - 1)).clamp(LOOKUPS.div_ceil(SIZE), LOOKUPS) as u32;

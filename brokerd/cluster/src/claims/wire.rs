@@ -55,8 +55,8 @@ impl Claims {
         }
     }
 
-    /// Like [`Claims::ask`], but returns refusals. An older node refuses requests that it does not know. Invalid
-    /// answers and answers with an unbelievable clock count as refusals. The node has received the request, and a retry
+    /// Like [`Claims::call`], but returns refusals. An older node refuses requests that it does not know. Invalid
+    /// responses and those with a clock too far ahead count as refusals: the node has received the request, and a retry
     /// would give the same result.
     pub(super) async fn ask_any(&self, node: &str, mut what: request::What, until: Instant) -> Option<reply::What> {
         let began = Instant::now();

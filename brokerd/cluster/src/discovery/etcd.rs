@@ -20,7 +20,7 @@ use super::{Discovery, Found, MOST, Own, http, in_time, shown};
 
 /// The deadline for one endpoint. The next one is tried after it.
 const ENDPOINT: Duration = Duration::from_secs(2);
-/// The deadline for reading from an endpoint that did not take this node's key.
+/// The deadline for reading from an endpoint that did not accept this node's key.
 const SECOND: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -37,7 +37,7 @@ pub(super) struct Etcd {
     folder: String,
     node: String,
     address: SocketAddr,
-    /// The id of the lease of this node's key. Every look renews it.
+    /// The id of the lease of this node's key. Every poll renews it.
     lease: Option<String>,
 }
 
@@ -47,8 +47,8 @@ impl Etcd {
         Self { settings, folder, node: own.node.clone(), address: own.address, lease: None }
     }
 
-    /// Uses the first endpoint that handles all requests. An etcd that is full or has lost its majority takes no keys,
-    /// but still lists the existing ones. The result then has both addresses and an error.
+    /// Uses the first endpoint that handles all requests. An etcd that is full or has lost its quorum accepts no
+    /// writes, but still lists the existing keys. The result then has both addresses and an error.
     async fn ask(&mut self) -> Found {
         let (mut addresses, mut troubles) = (Vec::new(), Vec::new());
         for at in 0..self.settings.endpoints.len() {
@@ -110,7 +110,7 @@ impl Etcd {
         })
     }
 
-    /// Requests a new token for each look. Tokens expire, and a restart of etcd invalidates them.
+    /// Requests a new token for each poll. Tokens expire, and a restart of etcd invalidates them.
     async fn token(&self, at: usize) -> Result<Option<String>, String> {
         let Some((user, password_file)) = &self.settings.login else { return Ok(None) };
         let body = json!({ "name": user, "password": http::read(password_file).await? });
@@ -193,7 +193,7 @@ impl Discovery for Etcd {
         "etcd"
     }
 
-    /// Allows one failed look before the lease expires.
+    /// Allows one failed poll before the lease expires.
     fn period(&self) -> Duration {
         self.settings.ttl / 3
     }

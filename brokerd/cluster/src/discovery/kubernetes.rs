@@ -19,7 +19,7 @@ use super::{DEADLINE, Discovery, Found, MOST, http, in_time};
 
 /// Slices in one page. Each has up to a hundred endpoints.
 const SLICES: usize = 50;
-/// How often one look starts the list again after the API has forgotten its position.
+/// How often one poll restarts the list after its continue token has expired.
 const TRIES: usize = 3;
 
 pub(super) struct Kubernetes(config::Kubernetes);
@@ -53,8 +53,8 @@ impl Kubernetes {
         }
     }
 
-    /// Reads all pages of a list. Each page has a token for the next one. The API answers 410 once it has forgotten
-    /// that position. Also returns the error that ended the list early.
+    /// Reads all pages of a list. Each page has a token for the next one. The API answers 410 once that token has
+    /// expired. Also returns the error that ended the list early.
     async fn list(&self, path: &str, authorization: &str) -> (Vec<Value>, Option<http::Trouble>) {
         let (mut slices, mut page) = (Vec::new(), path.to_owned());
         loop {
@@ -95,7 +95,7 @@ async fn account(settings: &config::Kubernetes) -> Result<(String, String), Stri
 /// How many pods a StatefulSet should have.
 ///
 /// # Errors
-/// If the API does not say so in time.
+/// If the API does not answer in time.
 pub async fn statefulset_replicas(settings: &config::Kubernetes, name: &str) -> Result<u64, String> {
     let ask = async {
         let (namespace, authorization) = account(settings).await?;

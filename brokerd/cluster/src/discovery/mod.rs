@@ -1,5 +1,5 @@
-//! The search for addresses of peers: a trait, its implementations, and the task that uses them repeatedly. Finding an
-//! address does not make a member. This node gossips with the address, and gossip decides.
+//! Peer discovery: a trait, its implementations, and the task that polls them. A discovered address is not yet a
+//! member. This node gossips with the address, and gossip decides.
 
 mod dns;
 mod etcd;
@@ -22,23 +22,23 @@ pub use self::kubernetes::statefulset_replicas;
 pub(super) use self::search::{Outlook, Plan, Search};
 pub use self::seeds::Seeds;
 
-/// The deadline for one look, in case a resolver or a server does not answer.
+/// The deadline for one poll, in case a resolver or a server does not answer.
 pub const DEADLINE: Duration = Duration::from_secs(5);
-/// Limit for the addresses of one look. A longer list cannot be a list of our nodes.
+/// Limit for the addresses of one poll. A longer list cannot be a list of this cluster's nodes.
 pub const MOST: usize = 256;
 
-/// A way to find peers. A look never takes much longer than [`DEADLINE`]. Implementations cache no addresses, because
-/// nodes move.
+/// A source of peer addresses. A poll never takes much longer than [`DEADLINE`]. Implementations cache no addresses,
+/// because nodes move.
 pub trait Discovery: Send {
     fn name(&self) -> &'static str;
 
-    /// The time between two looks once there are peers, and the maximum time between failed looks.
+    /// The time between two polls once there are peers, and the maximum time between failed polls.
     fn period(&self) -> Duration;
 
     /// Finds the current addresses of peers, perhaps including this node. Called again whatever the result.
     fn look(&mut self) -> Boxed<'_, Found>;
 
-    /// Completes when the next look should start at once.
+    /// Completes when the next poll should start at once.
     fn prompted(&mut self) -> Boxed<'_, ()> {
         Box::pin(std::future::pending())
     }
@@ -53,7 +53,7 @@ pub trait Discovery: Send {
 pub struct Found {
     /// Unordered, at most [`MOST`].
     pub addresses: Vec<SocketAddr>,
-    /// What went wrong. The text does not change while the reason is the same. There may be addresses as well.
+    /// The error, whose text does not change while the cause is the same. There may be addresses as well.
     pub trouble: Option<String>,
 }
 
@@ -76,7 +76,7 @@ pub struct Own {
     pub address: SocketAddr,
 }
 
-/// The configured way besides seeds. Opens no connection yet.
+/// Creates the configured discovery method, in addition to the seeds. Opens no connection yet.
 #[must_use]
 pub fn by(settings: &config::Discovery, own: &Own) -> Option<Box<dyn Discovery>> {
     match settings {

@@ -1,5 +1,5 @@
-//! A DNS client. If a server refuses, fails or does not answer, it asks the next one, then all of them again. The wait
-//! for one datagram is short, because a look has only a few seconds.
+//! A DNS client. If a server refuses, fails or does not answer, the client asks the next one, then all of them again.
+//! The timeout of one query is short, because a poll has only a few seconds.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
@@ -48,7 +48,7 @@ pub(super) async fn resolve(servers: &[SocketAddr], name: &str, record: TYPE) ->
             }
         }
         if !was_silent {
-            break; // all servers refused or failed: leave it to the next look
+            break; // all servers refused or failed: retry at the next poll
         }
     }
     Err(last)
@@ -78,7 +78,7 @@ async fn exchange(server: SocketAddr, question: &[u8]) -> std::io::Result<Vec<u8
     loop {
         let length = socket.recv(&mut datagram).await?;
         let answer = &datagram[..length];
-        // Skip late answers and datagrams from strangers. The answer must repeat the random id and the question.
+        // Skip late answers and unrelated datagrams. The answer must repeat the random id and the question.
         let is_its = answer.len() >= question.len() && answer[..2] == question[..2] && answer[2] & 0x80 != 0;
         if is_its && answer[12..question.len()].eq_ignore_ascii_case(&question[12..]) {
             let is_cut = answer[2] & 0x02 != 0;

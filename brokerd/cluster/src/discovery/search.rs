@@ -1,5 +1,5 @@
-//! Looks for peers repeatedly and has gossip contact the addresses found. Owns the pace, the counters and the log
-//! lines. A failed way is always tried again.
+//! Polls the discovery sources and has gossip contact the addresses found. Owns the backoff, the counters and the log
+//! lines. A failed source is always tried again.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{Discovery, Found};
 
-/// The maximum time between two looks while this node is alone.
+/// The maximum time between two polls while this node is alone.
 const ALONE: Duration = Duration::from_secs(1);
 const FAREWELL: Duration = Duration::from_secs(3);
 
@@ -43,7 +43,7 @@ type Sights = Vec<(&'static str, Sight)>;
 #[derive(Clone, Debug)]
 pub(crate) struct Outlook(watch::Receiver<Sights>);
 
-/// One task for each way. The tasks end when this is dropped.
+/// One task for each source. The tasks end when this is dropped.
 pub(crate) struct Search {
     outlook: Outlook,
     leaving: CancellationToken,
@@ -99,7 +99,7 @@ impl Outlook {
         others.flatten().copied().collect()
     }
 
-    /// Why this node is alone. `None` if the looks succeeded and found no other node.
+    /// Why this node is alone. `None` if the polls succeeded and found no other node.
     pub(crate) fn alarm(&self) -> Option<String> {
         let sights = self.0.borrow();
         let troubles: Vec<String> = sights
@@ -126,7 +126,7 @@ struct One {
     counters: Arc<Counters>,
     sights: (usize, Arc<watch::Sender<Sights>>),
     leaving: CancellationToken,
-    /// Consecutive looks that failed with a known reason and found nothing.
+    /// Consecutive polls that failed and found nothing.
     failures: u32,
     said: Option<String>,
 }

@@ -10,14 +10,14 @@ use tokio::task::JoinSet;
 
 use super::{DEADLINE, Discovery, Found, MOST, in_time};
 
-/// Regular looks reunite the parts of a cluster that have forgotten each other.
+/// Regular polls reunite the parts of a cluster that have forgotten each other.
 const PERIOD: Duration = Duration::from_secs(60);
 
 #[derive(Debug)]
 pub struct Seeds(watch::Receiver<Vec<String>>);
 
 impl Seeds {
-    /// A change of the list triggers a look.
+    /// A change of the list triggers a poll.
     #[must_use]
     pub const fn new(seeds: watch::Receiver<Vec<String>>) -> Self {
         Self(seeds)

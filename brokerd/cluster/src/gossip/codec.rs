@@ -66,7 +66,7 @@ impl Codec {
         Ok(Some(&self.encoded[..length]))
     }
 
-    /// Feeds bytes whose message [`Codec::decoded`] returns. False if the kernel has no room.
+    /// Feeds bytes whose message [`Codec::decoded`] returns. Returns false if the socket buffer is full.
     pub(super) fn feed(&mut self, plain: &[u8]) -> bool {
         let is_fed = matches!(self.feeder.try_send(plain), Ok(length) if length == plain.len());
         self.expected_until = is_fed.then(|| Instant::now() + TIMEOUT);

@@ -1,5 +1,5 @@
-//! The UDP socket of gossip and probes. It wakes its thread as rarely as possible: tokio's own socket would also do so
-//! for each datagram that has left, and for each one that arrives while they gather.
+//! The UDP socket of gossip and probes. It wakes its thread as rarely as possible. tokio's own socket would also wake
+//! it for each sent datagram, and for each one that arrives during the batch delay.
 
 use std::io::{self, ErrorKind};
 use std::net::{SocketAddr, UdpSocket};
@@ -11,7 +11,7 @@ use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use tokio::time::{Instant, sleep, sleep_until};
 
-/// How many milliseconds a datagram of gossip waits for room in the kernel.
+/// How many milliseconds a gossip datagram waits for space in the socket buffer.
 const ROOM: usize = 20;
 
 pub(crate) struct Datagrams {

@@ -13,9 +13,9 @@ use super::greeting::{self, Greetings};
 use super::member::{self, KEY_ROUTES, Members, RouteHead};
 use super::probes::Probes;
 
-/// Gossip only repeats what the links say sooner.
+/// The interval is long, because the links report route changes sooner than gossip.
 const HEAD_GAP: Duration = Duration::from_secs(1);
-/// Each new head goes to every node, so larger clusters than this publish them much less often.
+/// Each new head goes to every node, so larger clusters publish heads much less often.
 const FEW: u32 = 8;
 const PUSH_GAP: Duration = Duration::from_millis(50);
 

@@ -1,5 +1,5 @@
-//! Exchanges with new nodes ahead of the next round. A node counts as alive after two heartbeats, and rounds alone would
-//! take seconds for that. Pure: sends nothing itself.
+//! Extra gossip exchanges with new nodes. A node counts as alive after two heartbeats, which would take seconds with
+//! the regular rounds alone. Performs no I/O.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -8,7 +8,7 @@ use std::time::Duration;
 use super::member::GossipMember;
 
 pub(super) const PAUSE: Duration = Duration::from_millis(50);
-/// A new node that has not answered by then is left to the usual rounds.
+/// A new node that has not answered after this many exchanges is left to the regular rounds.
 const LIMIT: u32 = 20;
 
 /// The exchanges left for each node that is not alive yet, by name and generation. Nodes that died have none left.

@@ -49,7 +49,7 @@ pub struct RouteHead {
     pub generation: u64,
     /// Number of changes since the node's start.
     pub version: u64,
-    /// Over all rows, independent of their order.
+    /// The hash of all rows, independent of their order.
     pub hash: u128,
 }
 

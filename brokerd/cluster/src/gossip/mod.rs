@@ -1,5 +1,5 @@
 //! Membership by gossip: the nodes, their addresses and states, and the heads of their route tables. Owns chitchat and
-//! the sealed UDP socket. Reports what it hears, but does not decide which members are up.
+//! the encrypted UDP socket. Reports what it receives, but does not decide which members are up.
 
 mod codec;
 mod datagrams;
@@ -32,15 +32,15 @@ pub(super) use self::probes::Probes;
 use super::discovery::{Discovery, Outlook, Plan, Search, Seeds};
 use super::secret::Ring;
 
-/// A node is dead after so many times the usual interval between its heartbeats. With chitchat's default of 8, a stall of
-/// 350 ms at an interval of 100 ms counted as a death.
+/// A node is dead after this multiple of the usual interval between its heartbeats. With chitchat's default of 8, a
+/// stall of 350 ms at an interval of 100 ms counted as a death.
 const PHI: f64 = 20.0;
 /// Longer intervals have a smaller factor, so that gossip detects a death within this time, or within eight intervals.
 const SILENCE: Duration = Duration::from_secs(12);
 const SAMPLES: usize = 1_000;
 /// Longer silences do not count towards the usual interval.
 const MAX_INTERVAL: Duration = Duration::from_secs(5);
-/// Forgets dead nodes soon. Every restart has a new id, and the digest must fit a datagram.
+/// Dead nodes are forgotten soon: every restart has a new id, and the digest must fit into a datagram.
 const GRACE: Duration = Duration::from_secs(15 * 60);
 
 pub struct GossipSettings {
@@ -69,7 +69,7 @@ pub struct GossipSettings {
 #[error("cannot start gossip: {0:#}")]
 pub struct GossipError(anyhow::Error);
 
-/// This node's gossip. Dropping it ends gossip without a farewell, like a crash.
+/// This node's gossip. Dropping it ends gossip without notifying peers, like a crash.
 pub struct Gossip {
     /// `None` on a simulated machine, which supplies the lists of members.
     chitchat: Option<Arc<ChitchatHandle>>,

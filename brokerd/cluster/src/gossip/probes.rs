@@ -1,4 +1,4 @@
-//! Small messages to single nodes over gossip's socket, with its seal. Each may be lost. Does not interpret them.
+//! Small encrypted datagrams to single nodes over the gossip socket. Each may be lost. Does not interpret them.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
@@ -17,7 +17,7 @@ pub(super) const MARK: u8 = 0xff;
 type Handler = Box<dyn Fn(&[u8]) -> bool + Send + Sync>;
 
 pub(crate) struct Probes {
-    /// `None` on a simulated machine, whose datagrams need no seal.
+    /// `None` on a simulated machine, whose datagrams are not encrypted.
     socket: Option<Arc<Datagrams>>,
     pub(super) sealer: Mutex<Sealer>,
     pub(super) thinning: Mutex<Thinning>,
@@ -45,7 +45,7 @@ impl Probes {
         self.handler.get().is_none_or(|handler| handler(message))
     }
 
-    /// Sends a message unless the kernel has no room for it.
+    /// Sends a message unless the socket buffer is full.
     pub(crate) fn send(&self, to: SocketAddr, message: &impl prost::Message) {
         let Some(socket) = &self.socket else {
             platform::simulation::with(|machine| machine.send_datagram(to, message.encode_to_vec()));

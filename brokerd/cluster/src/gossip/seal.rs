@@ -1,5 +1,5 @@
-//! Seals and opens gossip datagrams. Owns the sessions of senders and their replay windows. Keeps nothing for a sender
-//! that has not proven the cluster secret.
+//! Encrypts (seals) and decrypts (opens) gossip datagrams. Owns the sessions of senders and their replay windows. Keeps
+//! no state for a sender that has not proven the cluster secret.
 //!
 //! A datagram has a version (1 byte), the sender's session (16 bytes), a counter (8 bytes, big endian), ciphertext and
 //! tag. A session has the id of the secret (4 bytes), its start in seconds since 1970 (4 bytes, big endian) and 8
@@ -47,9 +47,9 @@ pub(super) enum Rejected {
     Malformed,
     /// Sealed with an unknown secret, or for a cluster with another name.
     Stranger,
-    /// Changed in transit, or made by somebody who knows only the id of a secret.
+    /// Changed in transit, or made by a sender that knows only the id of a secret.
     Forged,
-    /// Seen before, or too old to tell.
+    /// Seen before, or older than the replay window.
     Replayed,
     /// The session is too old, or the sender's clock is far off.
     Stale,

@@ -1,6 +1,5 @@
-//! Leaves out exchanges that would bring no news. chitchat begins three in each round, and each one carries a digest of
-//! all nodes. One is enough among live nodes, because changes are pushed, and the links show deaths sooner. Reads no
-//! clock.
+//! Suppresses redundant gossip exchanges. chitchat starts three in each round, and each carries a digest of all nodes.
+//! One is enough among live nodes, because changes are pushed and the links detect failures sooner. Reads no clock.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -27,7 +26,7 @@ impl Thinning {
         self.alive.sort_unstable();
     }
 
-    /// This node has news for all others. No exchange is left out for one interval.
+    /// Records that this node has a change for all others. No exchange is suppressed for one interval.
     pub(super) const fn push(&mut self, now: Instant) {
         self.pushed = Some(now);
     }

@@ -1,4 +1,4 @@
-//! A sealed transport for chitchat over the node's own UDP socket. chitchat receives only datagrams sealed with the
+//! An encrypted transport for chitchat over the node's own UDP socket. chitchat receives only datagrams sealed with the
 //! cluster secret, and each only once. Probes use the same socket.
 
 use std::net::SocketAddr;

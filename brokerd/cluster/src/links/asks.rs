@@ -25,7 +25,7 @@ pub(crate) enum Kind {
     Retained = 3,
     Rematch = 4,
     Identities = 5,
-    /// The replicas of earlier versions, as were 7 and 8.
+    /// Reserved: version 0.2 used the kinds 6, 7 and 8 for its replicas.
     Copies = 6,
     Handoff = 9,
     PartitionLog = 10,
@@ -109,7 +109,7 @@ impl PendingRequests {
         }
     }
 
-    /// Delivers an answer to its request. Drops it if nobody waits any more.
+    /// Delivers a response to its request. Drops it if the caller has stopped waiting.
     pub(crate) fn answered(&self, response: Response) {
         let waiting = self.0.lock().waiting.remove(&response.id);
         if let Some(answer_tx) = waiting {

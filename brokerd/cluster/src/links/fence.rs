@@ -65,7 +65,7 @@ impl Fence {
         drop(self.control.lock().await);
     }
 
-    /// Admits no further link, and waits until no message comes in any more.
+    /// Admits no further link, and waits until the messages link has ended.
     pub(crate) async fn close_for_good(&self) {
         self.announce(Link::Control, u64::MAX, u64::MAX);
         drop(self.messages.lock().await);

@@ -14,7 +14,7 @@ use crate::secret::{KeyId, Keys, Ring};
 
 const EXPORTER: &[u8] = b"brokerd peer v1";
 
-/// The side that proves itself. The role is part of the proof, so that nobody can reflect a proof to its sender.
+/// The side that authenticates. The role is part of the proof, which prevents reflection attacks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Role {
     Dialer,
@@ -78,7 +78,7 @@ impl Identity {
         self.ring.send_replace(ring);
     }
 
-    /// Completes when this node no longer proves itself with this secret.
+    /// Completes when this secret is no longer the one with which this node authenticates.
     pub(crate) async fn await_superseded(&self, id: KeyId) {
         self.until(|ring| ring.current().id() != id).await;
     }
@@ -102,7 +102,7 @@ impl Identity {
         hmac::sign(keys.peer_proof(), &self.statement(exporter, role, node, generation)).as_ref().to_vec()
     }
 
-    /// The accepted secret with which the other side has proven itself. Compares in constant time.
+    /// Returns the accepted secret that matches the other side's proof. Compares in constant time.
     pub(crate) fn proven_by(
         &self,
         exporter: &[u8; 32],
@@ -131,7 +131,7 @@ impl Identity {
     }
 }
 
-/// The exporter of a TLS session. Both ends have the same value, and nobody between them can know it.
+/// The exported keying material of a TLS session. Both ends have the same value, and no intermediary can know it.
 pub(crate) fn exporter<D>(connection: &rustls::ConnectionCommon<D>) -> Result<[u8; 32], rustls::Error> {
     connection.export_keying_material([0; 32], EXPORTER, None)
 }

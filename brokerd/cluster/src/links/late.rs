@@ -19,7 +19,7 @@ impl Lateness {
     pub(crate) fn of(&mut self, sent_ms: u64, now: Instant) -> u32 {
         /// Keeps the difference positive, because the dialer opens the link earlier than the acceptor.
         const BIAS: u64 = 1 << 40;
-        /// The own clock may be faster than the peer's by one part in so many. That must not add up to lateness.
+        /// The local clock may be faster than the peer's by one part in `DRIFT`. That must not add up to lateness.
         const DRIFT: u64 = 1000;
         if sent_ms == 0 {
             return 0;

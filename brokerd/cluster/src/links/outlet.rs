@@ -1,5 +1,5 @@
-//! The writing end of a link, shared by the link's task and the workers. A worker writes at once if nobody else is
-//! writing and the kernel takes the data. Otherwise it wakes the task. Workers never wait here.
+//! The writing end of a link, shared by the link's task and the workers. A worker writes at once if no other thread is
+//! writing and the kernel accepts the data. Otherwise it wakes the task. Workers never wait here.
 
 use std::io;
 use std::task::{Context, Poll, Waker, ready};
@@ -34,7 +34,7 @@ impl<W> Outlet<W> {
 }
 
 impl<W: AsyncWrite + Unpin> Outlet<W> {
-    /// Opens the outlet until the returned guard is dropped.
+    /// Installs the writer until the returned guard is dropped.
     pub(crate) fn open(&self, writer: FrameWriter<W>) -> Opened<'_, W> {
         *self.0.lock() = Some(writer);
         Opened(self)

@@ -1,5 +1,5 @@
-//! The members of the agreed view, in a cluster with replicas. Only the view gives such a member up. Until then, its
-//! queue and its routes stay, and this node pauses. Performs no I/O.
+//! The members of the agreed view, in a cluster with replicas. Only a view change removes such a member. Until then,
+//! its queue and its routes stay, and this node pauses. Performs no I/O.
 
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ use crate::{Departure, Process};
 pub(crate) struct Agreed {
     /// Empty unless this node is a member itself.
     members: Vec<Process>,
-    /// Processes that get no link any more.
+    /// Processes whose links are refused.
     former: Vec<Process>,
     retired: Vec<Retired>,
     /// The nodes of the offline stores.
@@ -33,7 +33,7 @@ pub(crate) struct Agreed {
 struct Retired {
     peer: Arc<Peer>,
     since: Instant,
-    /// The filters with a wildcard and the groups of its sealed replica, until the last page has arrived.
+    /// The wildcard filters and the groups of its sealed replica, until the last page has arrived.
     sealed: HashSet<String>,
 }
 
@@ -75,7 +75,7 @@ impl Core {
         self.agreed.lock().retired.iter().fold(PeerSet::default(), |slots, retired| slots.with(retired.peer.slot))
     }
 
-    /// Cuts a process off. Its queue takes messages until [`Core::take_in_doubt`].
+    /// Disconnects a process for good. Its queue accepts messages until [`Core::take_in_doubt`].
     pub(crate) fn retire(&self, peer: &Arc<Peer>) {
         self.hot.set_held(peer.slot, self.hot.up().contains(peer.slot));
         self.end_lease(peer);
@@ -115,7 +115,7 @@ impl Core {
             Departure::Left => status.list = row(State::Leaving, true),
         }
         if departure != Departure::Fenced {
-            self.forget_answers(peer); // it acknowledges nothing any more that could miss a route
+            self.forget_answers(peer); // it can no longer acknowledge a message that misses a route
         }
         if status.down_since.is_none() && departure != Departure::Left {
             let has_stopped = departure != Departure::Fenced;
@@ -139,7 +139,7 @@ impl Core {
         in_doubt
     }
 
-    /// Empties the queues to all peers of what waits for an acknowledgement, because this node is no longer a member.
+    /// Takes the unacknowledged messages from the queues to all peers, because this node is no longer a member.
     pub(crate) fn take_all(&self) -> Vec<Outbound> {
         self.agreed.lock().members.clear();
         self.all_peers().iter().for_each(|peer| self.retire(peer));
@@ -158,7 +158,7 @@ impl Core {
         left
     }
 
-    /// Names the nodes of the offline stores. Their last routes stay, if this node has them.
+    /// Sets the nodes of the offline stores. Their last routes stay, if this node has them.
     pub(crate) fn set_offline(&self, nodes: Vec<String>) {
         let mut agreed = self.agreed.lock();
         let slot = |node: &String| {
@@ -170,7 +170,7 @@ impl Core {
         agreed.offline = nodes;
     }
 
-    /// Frees the slots of retired processes. A lease that one of them holds must have ended first.
+    /// Frees the slots of retired processes, once any lease that they hold has ended.
     pub(crate) fn release_retired(&self, now: Instant) {
         let longest = self.lease + self.parts.settings.down_after + MARGIN;
         let (up, is_settled) = (self.hot.up(), self.hot.service() != Service::Paused);

@@ -1,13 +1,13 @@
-//! The time in which this node ran. While it stood still, because its machine was busy or it was suspended, frames of the
-//! others waited unread. That time is no silence of theirs. And a node that was late a moment ago expects the others to
-//! be late too, because they may share its machine or its load.
+//! Detects stalls of this node, for example on a busy or suspended machine. During a stall, the frames of peers wait
+//! unread, so that time does not count as their silence. A node that has just stalled also expects its peers to be
+//! slow, because they may share its machine or its load.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// A smaller delay is usual.
+/// Shorter delays are normal.
 const USUAL: u64 = 50;
-/// Another node may be so many times as late as this one.
+/// A peer's delay may be this multiple of this node's delay.
 const TIMES: u32 = 8;
 /// How long a delay counts.
 const REMEMBERED: u64 = 10_000;
@@ -15,19 +15,19 @@ const REMEMBERED: u64 = 10_000;
 /// All times are milliseconds on one clock. Only one thread changes this.
 #[derive(Debug, Default)]
 pub(crate) struct Awake {
-    /// When this node runs next at the latest, if nothing holds it up.
+    /// The deadline for the next tick.
     due: AtomicU64,
-    /// How long it has stood still so far.
+    /// The total duration of all stalls.
     asleep: AtomicU64,
     /// The longest recent delay, and until when it counts.
     worst: AtomicU64,
     worst_until: AtomicU64,
-    /// When the last delay began that counts as a pause.
+    /// The start of the last stall that counts as a pause.
     paused_at: AtomicU64,
 }
 
 impl Awake {
-    /// To be called again after `pause` at the latest.
+    /// Records that this node is running. The next call is due after `pause` at the latest.
     pub(crate) fn runs(&self, now: u64, pause: Duration) {
         let late = now.saturating_sub(self.due.load(Ordering::Relaxed));
         self.asleep.fetch_add(late, Ordering::Relaxed);
@@ -39,14 +39,14 @@ impl Awake {
         self.due.store(now.saturating_add(pause), Ordering::Release);
     }
 
-    /// Nobody calls [`Self::runs`] from now on, so the time until the next call is no delay.
+    /// Stops the detector. The time until the next [`Self::tick`] is not a stall.
     pub(crate) fn rests(&self) {
         self.due.store(0, Ordering::Relaxed);
         self.asleep.store(0, Ordering::Relaxed);
     }
 
-    /// When the last delay of at least `shortest` began, including the present one. 0 if there was none. Any thread may
-    /// ask. The thread that calls [`Self::runs`] must ask before each call, or the delay is not remembered.
+    /// The start of the last stall of at least `shortest`, including the present one, or 0. Any thread may call this.
+    /// The thread that calls [`Self::tick`] must call this before each tick, or the stall is not remembered.
     pub(crate) fn last_pause(&self, now: u64, shortest: Duration) -> u64 {
         let due = self.due.load(Ordering::Acquire);
         if due > 0 && Duration::from_millis(now.saturating_sub(due)) >= shortest {
@@ -55,7 +55,7 @@ impl Awake {
         self.paused_at.load(Ordering::Relaxed)
     }
 
-    /// The additional time for silent peers, `most` at most. Zero unless this node was late recently.
+    /// The additional time for silent peers, up to `most`. Zero unless this node has stalled recently.
     pub(crate) fn grace(&self, now: u64, most: Duration) -> Duration {
         self.worst(now).saturating_mul(TIMES).min(most)
     }
@@ -74,7 +74,7 @@ impl Awake {
         if now < self.worst_until.load(Ordering::Relaxed) { self.worst.load(Ordering::Relaxed) } else { 0 }
     }
 
-    /// The time `now` on a clock that stands still with this node.
+    /// The time `now` without the stalls of this node.
     pub(crate) fn time(&self, now: u64) -> u64 {
         let runs_until = now.min(self.due.load(Ordering::Relaxed));
         runs_until.saturating_sub(self.asleep.load(Ordering::Relaxed))

@@ -1,6 +1,6 @@
 //! State shared by the cluster's tasks and the workers. Performs no I/O.
 //! Lock order: a peer's locks, the table of peers, the barrier and the route table are never held together. There are
-//! two exceptions. The head of the route table is read under the barrier, and a link's outlet is locked before any of
+//! two exceptions. The head of the route table is read under the barrier, and a link's writer is locked before any of
 //! them.
 
 use std::collections::BTreeMap;
@@ -49,16 +49,16 @@ pub(crate) struct Own {
     pub(crate) state: PublishedState,
     /// The node has left its cluster and is inactive until it joins again.
     pub(crate) has_left: bool,
-    /// The process is stopping. Peers are told, and new ones are refused.
+    /// The process is stopping. Peers are notified, and new ones are refused.
     pub(crate) has_stopped: bool,
     /// The node moves its sessions to other nodes, and takes none from them.
     pub(crate) is_draining: bool,
-    /// The time for that is limited, so a move does not wait for a failed link.
+    /// The drain has a deadline, so a move does not wait for a failed link.
     pub(crate) stops_soon: bool,
     /// The stopping node has no sessions and no delayed messages, so neither its peers nor a backup need it.
     pub(crate) is_empty: bool,
     pub(crate) trouble: String,
-    /// Why this node must not get clients: the cluster that it should join refuses it.
+    /// Why this node must not serve clients: the cluster that it should join refuses it.
     pub(crate) shut_out: Option<String>,
     /// When this state began, in milliseconds since 1970.
     pub(crate) since: u64,
@@ -109,10 +109,10 @@ pub(crate) struct Core {
     pub(crate) changed: Notify,
     /// The live members, as this node lists them for its peers.
     pub(crate) list_tx: watch::Sender<Arc<Vec<MemberRow>>>,
-    /// The latest generation of this node that a peer has seen, if its current one is not later.
+    /// The latest generation of this node that a peer has seen, unless the current generation is later.
     pub(crate) outlived_tx: watch::Sender<u64>,
     pub(crate) handlers: RwLock<Handlers>,
-    /// Gone while this node has no gossip.
+    /// Dangling while this node has no gossip.
     pub(crate) probes: RwLock<Weak<Probes>>,
     /// Messages for failed nodes, kept until other nodes have their sessions.
     pub(crate) orphans: Mutex<Orphans>,
@@ -211,7 +211,7 @@ impl Core {
         Duration::from_millis(self.time().0.saturating_sub(peer.heard.load(Ordering::Relaxed)))
     }
 
-    /// Merges a peer's clock. A clock too far ahead is reported and not believed (cluster-traps 7).
+    /// Records a sign of life and merges the peer's clock. Logs and ignores a clock too far ahead (cluster-traps 7).
     pub(crate) fn hear(&self, peer: &Peer, stamp: u64) {
         let now = self.time().0.max(1);
         peer.heard.store(now, Ordering::Relaxed);
@@ -306,8 +306,8 @@ impl Core {
         self.changed.notify_one();
     }
 
-    /// The pair of links to a peer is closed, or could not be opened. `is_refused` means that nobody listens at its
-    /// address. `silence` is the time since its last frame.
+    /// Handles a pair of links that has closed or could not be opened. `is_refused` means that nothing listens at the
+    /// peer's address. `silence` is the time since its last frame.
     pub(crate) fn unlinked(&self, peer: &Peer, trouble: String, is_refused: bool, silence: Duration, now: Instant) {
         *peer.asking.lock() = Asking::default();
         self.end_lease(peer);

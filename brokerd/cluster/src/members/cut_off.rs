@@ -1,4 +1,4 @@
-//! Which peers are cut off from a node without replicas, and when it needs its partition log. Performs no I/O.
+//! Decides which peers are partitioned from a node without replicas, and when it needs its partition log. No I/O.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -51,7 +51,7 @@ pub(crate) fn unreachable(core: &Core, version: u64) -> Vec<NodeTag> {
     peers.iter().filter(is_unreachable).map(|peer| NodeTag::of_name(&peer.name)).collect()
 }
 
-/// A session needs two other nodes to move out of this node's sight.
+/// The log needs two peers: only then can a session move without this node's knowledge.
 pub(crate) fn start_log(core: &Core) {
     if uses_log(core) && core.peers.lock().len() > 1 {
         core.partition_log.start(Instant::now());
@@ -65,7 +65,7 @@ pub(crate) fn start_log_if_flooding(core: &Core) {
     }
 }
 
-/// A peer is about to lose these groups. Their last members may have moved to a node that is cut off.
+/// Records groups that a peer is about to lose. Their last members may have moved to a partitioned node.
 pub(crate) fn note_withdrawn<'a>(core: &Core, groups: impl Iterator<Item = &'a str>) {
     for group in groups.filter(|text| mqtt::topic::is_shared(text) && mqtt::topic::valid_filter(text)) {
         start_log_if_flooding(core);
@@ -73,7 +73,7 @@ pub(crate) fn note_withdrawn<'a>(core: &Core, groups: impl Iterator<Item = &'a s
     }
 }
 
-/// The same for all groups of a peer.
+/// Like [`record_withdrawn`], for all groups of a peer.
 pub(crate) fn note_all_withdrawn(core: &Core, peer: &Peer) {
     if core.partition_log.is_on() {
         core.partition_log.note_move(Instant::now());

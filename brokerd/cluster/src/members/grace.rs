@@ -1,4 +1,4 @@
-//! How much longer than usual a node waits for its peers while it is late itself. [`super::awake`] measures the delay.
+//! How much longer than usual a node waits for its peers after it has stalled. [`super::stalls`] measures the stall.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ impl Core {
         self.awake.grace(self.time().0, self.parts.settings.down_after)
     }
 
-    /// The additional time for answers. A timeout there causes work for every peer, so only a large cluster needs it.
+    /// The additional time for responses. A timeout causes work for every peer, so only a large cluster needs this.
     pub(crate) fn strain(&self) -> Duration {
         if gather::is_large(self.hot.up().len()) { self.grace() } else { Duration::ZERO }
     }
@@ -27,7 +27,7 @@ impl Core {
         if is_wanted { self.parts.settings.down_after } else { Duration::ZERO }
     }
 
-    /// To be called again after `pause` at the latest.
+    /// Ticks the stall detector. The next call is due after `pause` at the latest.
     pub(crate) fn runs(&self, pause: Duration) {
         self.last_pause();
         self.awake.runs(self.time().0, pause);
@@ -43,7 +43,7 @@ impl Core {
         self.awake.last_pause(self.time().0, if has_peers { shortest } else { Duration::MAX })
     }
 
-    /// Whether this node has just stood still. Its peers may have given it up, although their leases have not ended.
+    /// Whether this node has just stalled. Its peers may consider it down, although their leases have not ended.
     pub(crate) fn was_suspended(&self) -> bool {
         !self.longest_grace_of_lease().is_zero() && self.awake.worst(self.time().0) >= self.lease / 4
     }

@@ -1,4 +1,4 @@
-//! The members that one node lists. In a quiet cluster all lists are the same, and their hashes show it.
+//! The members that one node lists. In a stable cluster all lists are equal, and so are their hashes.
 
 use std::hash::{BuildHasher, Hash, Hasher};
 use std::sync::Arc;
@@ -12,7 +12,7 @@ pub(crate) struct MemberList {
     /// Sorted by node and generation.
     rows: Arc<[MemberRow]>,
     hash: u64,
-    /// The place of the row that came first. A node names itself first, and most questions are about that row.
+    /// The index of the row that was sent first. A node lists itself first, and most lookups are for that row.
     first: usize,
 }
 

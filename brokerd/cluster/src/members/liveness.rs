@@ -31,7 +31,7 @@ pub(crate) struct Objection {
 }
 
 impl Objection {
-    /// Whether somebody has to change something to resolve this. Other reasons pass on their own.
+    /// Whether an operator must act to resolve this. The other reasons are transient.
     pub(crate) const fn lasts(&self) -> bool {
         use Reason::{Clock, Cluster, Full, Namesake, Protocol, SameName, Secret};
         matches!(self.reason, Clock | Cluster | Full | Namesake | Protocol | SameName | Secret)
@@ -52,7 +52,7 @@ pub(crate) struct PeerStatus {
     pub(crate) gone_since: Option<Instant>,
     /// When the last frame arrived before that, or a little later.
     pub(crate) silent_since: Option<Instant>,
-    /// Since when its address refuses connections, because nobody listens. `None` after any other result.
+    /// Since when its address refuses connections, because nothing listens. `None` after any other result.
     pub(crate) refused_since: Option<Instant>,
     pub(crate) down_since: Option<Instant>,
     /// When its links last returned after a failure.
@@ -98,8 +98,8 @@ impl PeerStatus {
         }
     }
 
-    /// Applies the verdict of gossip. Its failure detector reports a member dead until it has heard from it twice. A
-    /// member never seen alive is therefore not dead. `down_after` applies to it all the same.
+    /// Applies the verdict of gossip. Its failure detector reports a member as dead until it has had two heartbeats. A
+    /// member that was never seen alive is therefore not dead, although `down_after` still applies.
     pub(crate) fn see(&mut self, is_alive: bool) {
         if is_alive {
             self.sight = Sight::Alive;
@@ -108,8 +108,8 @@ impl PeerStatus {
         }
     }
 
-    /// Both links are open. Gossip may report an old death for some seconds. If the links close again in that time, the
-    /// member must not count as down at once.
+    /// Records that both links are open. Gossip may report an old death for some seconds. If the links close again in
+    /// that time, the member must not count as down at once.
     pub(crate) fn linked(&mut self) {
         (self.gone_since, self.silent_since, self.refused_since) = (None, None, None);
         (self.disowns, self.objection) = (None, None);
@@ -136,13 +136,13 @@ impl PeerStatus {
         self.gone_since.is_some() && self.refused_since.is_some()
     }
 
-    /// Whether the member has lost its links without having said that it stops or leaves.
+    /// Whether the member has lost its links without announcing that it stops or leaves.
     pub(crate) fn is_cut_off(&self, name: &str) -> bool {
         self.gone_since.is_some() && self.was_synced && !self.has_stopped(name) && !self.is_leaving(name)
     }
 
-    /// Whether a node with this generation and address is a different node of the same name. A restarted member is not.
-    /// It has the same address, or appears after the old process has stopped, refuses connections, or has had no links
+    /// Whether a node with this generation and address is a different node of the same name. A restarted member is not:
+    /// it has the same address, or appears after the old process has stopped, refuses connections, or has had no links
     /// for `patience`.
     pub(crate) fn is_apart_from(
         &self,
@@ -180,12 +180,12 @@ impl PeerStatus {
         self.told(name, self.generation) == Some(Told::Stopped)
     }
 
-    /// What the member says about itself in its list.
+    /// The member's own row in its list.
     pub(crate) fn own_row(&self, name: &str) -> Option<&MemberRow> {
         self.list.row(name, self.generation)
     }
 
-    /// The member's own list entry for a node and generation.
+    /// The state of a node and generation in the member's list.
     pub(crate) fn told(&self, name: &str, generation: u64) -> Option<Told> {
         self.list.told(name, generation)
     }

@@ -56,7 +56,7 @@ impl Core {
             status.address = visitor.address;
             status.version.clone_from(&visitor.version);
             if status.gone_since.is_some() {
-                peer.redial.notify_one(); // the node is there: skip the rest of the pause
+                peer.redial.notify_one(); // the node is up: skip the rest of the backoff
             }
             !std::mem::replace(&mut status.is_proven, true)
         };
@@ -77,8 +77,8 @@ impl Core {
         Ok(peer)
     }
 
-    /// Refuses a second live node of the same name. The node with a link stays. If the higher generation won, a copied
-    /// machine would cut off the one that serves.
+    /// Refuses a second live node of the same name. The node with a link stays. If the higher generation won, a cloned
+    /// machine would displace the node that serves clients.
     pub(crate) fn refuse_same_name(&self, visitor: &Visitor, now: Instant) -> Result<(), Refusal> {
         let Some(peer) = self.peer(&visitor.name) else { return Ok(()) };
         let mut status = peer.status.lock();

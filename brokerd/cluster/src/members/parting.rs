@@ -13,8 +13,8 @@ use super::peer::Peer;
 impl Core {
     /// Discards everything known about the previous generation of a peer.
     ///
-    /// With a shared store, the peer's sessions survive there. Messages for them are held until the new process is met.
-    /// The old generation's routes select these messages until the new snapshot replaces them.
+    /// With a shared store, the peer's sessions survive there. Messages for them are held until the new process
+    /// connects. The old generation's routes select these messages until the new snapshot replaces them.
     pub(crate) fn renew(
         &self,
         peer: Arc<Peer>,
@@ -55,7 +55,7 @@ impl Core {
         peer.redial.notify_one();
     }
 
-    /// A peer is down and may return with its sessions: this node keeps what matches its rows, and nobody waits for it.
+    /// Marks a peer as down but expected back. Messages for its routes are queued, and no publisher waits for it.
     pub(crate) fn part(&self, peer: &Peer) {
         self.end_lease(peer);
         let (released, is_relieved) = self.hot.with_queue(peer.slot, |queue| {
@@ -69,7 +69,7 @@ impl Core {
         }
     }
 
-    /// The opposite: from now on publishers wait for it again.
+    /// Reverses [`Self::set_away`]: publishers wait for the peer again.
     pub(super) fn rejoin(&self, peer: &Peer) {
         self.hot.with_queue(peer.slot, |queue| {
             self.hot.set_up(peer.slot, true);
@@ -78,7 +78,7 @@ impl Core {
         });
     }
 
-    /// Masks a peer. It gets no further messages, and publishers stop waiting for it.
+    /// Stops forwarding to a peer. Publishers no longer wait for it.
     pub(crate) fn drop_peer(&self, peer: &Peer) {
         self.hot.set_up(peer.slot, false);
         self.hot.set_held(peer.slot, false);
@@ -128,7 +128,7 @@ impl Core {
 
     /// Keeps the queue of a peer until other nodes have its sessions.
     pub(super) fn orphan_queue(&self, peer: &Peer) {
-        let mut orphans = self.orphans.lock(); // a message is always in one of the two
+        let mut orphans = self.orphans.lock(); // a message is always in the queue or in `orphans`
         let (left, is_relieved) = self.hot.with_queue(peer.slot, |queue| {
             self.hot.set_away(peer.slot, false);
             queue.take()

@@ -34,28 +34,28 @@ pub(crate) struct Peer {
     pub(crate) received: Mutex<Received>,
     pub(crate) pending_requests: PendingRequests,
     pub(crate) fence: Fence,
-    /// Frames of the peer were carried out. Wakes the task that acknowledges them.
+    /// Signals that frames of the peer were processed. Wakes the task that acknowledges them.
     pub(crate) carried_out: Notify,
     /// Routes of the peer were applied. Wakes the task that acknowledges them.
     pub(crate) rows_applied: Notify,
     pub(crate) redial: Notify,
     /// The peer has been silent for almost `cluster.peer_timeout`. Wakes the readers of its control links.
     pub(crate) fell_silent: Notify,
-    /// Whether the peer itself has closed the last control link that it dialed. A network cut does not do that.
+    /// Whether the peer itself has closed the last control link that it dialed. A network partition does not do that.
     pub(crate) has_hung_up: AtomicBool,
     /// Ends the pair of links that this node dialed. Each pair has a new token.
     pub(crate) pair: Mutex<CancellationToken>,
     /// When the last frame or datagram of the peer arrived, on the clock for message expiry. 0 means never.
     pub(crate) heard: AtomicU64,
-    /// The same in time that this node was awake.
+    /// Like `last_seen`, on the clock that excludes the stalls of this node.
     pub(crate) heard_awake: AtomicU64,
     pub(crate) is_ahead: AtomicBool,
-    /// Whether this node has had all retained messages of the peer since it met it.
+    /// Whether this node has fetched all retained messages of the peer's current generation.
     pub(crate) is_compared: AtomicBool,
     /// Whether a new link waits for a comparison of retained messages.
     pub(crate) has_new_link: AtomicBool,
     pub(crate) is_dialed: AtomicBool,
-    /// Whether the peer answers questions in datagrams.
+    /// Whether the peer answers lease requests in datagrams.
     pub(crate) takes_probes: AtomicBool,
     /// Whether the peer has restarted with a shared store. Sessions of its previous process may be moving to nodes that
     /// have no routes for them yet. Until they have moved, this node floods the peer and also forwards its messages to

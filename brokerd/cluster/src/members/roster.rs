@@ -47,7 +47,7 @@ impl Peer {
         *self.role.lock() == Role::Counted
     }
 
-    /// The peer no longer has sessions that anybody must wait for.
+    /// Records that the peer has no sessions to wait for.
     pub(crate) fn release(&self) {
         *self.role.lock() = Role::Empty;
     }
@@ -117,7 +117,7 @@ impl Core {
     }
 }
 
-/// Whether a peer has seen the end of a node: it misses nobody who may have sessions, and yet does not list the node.
+/// Whether a peer confirms that a node is gone: the peer misses no node with sessions, and does not list this one.
 fn is_accounted_for(name: &str, peers: &[Arc<Peer>]) -> bool {
     peers.iter().filter(|peer| peer.is_counted()).any(|peer| {
         let status = peer.status.lock();

@@ -35,7 +35,7 @@ impl Core {
     }
 
     /// Holds a peer's will for the sealed replica too. No publisher would repeat it if that peer failed before the step
-    /// Replay, and each session gets only one of the copies.
+    /// Replay. Sessions drop the duplicate.
     pub(crate) fn hold_will(&self, will: &SharedMessage) {
         for slot in self.hot.sealed().iter() {
             let outbound = Outbound { message: will.clone(), ticket: None, share: None, retained_at: 0 };

@@ -1,5 +1,5 @@
-//! The queue of a peer that is down and may return with its sessions. It keeps what matches the peer's routes, and nobody
-//! waits for it. Its limit is `cluster.offline_queue`; newer messages are dropped beyond it.
+//! The queue of a peer that is down and may return with its sessions. It keeps the messages for the peer's routes, and
+//! no publisher waits for it. Newer messages are dropped beyond `cluster.offline_queue`.
 
 use std::sync::Arc;
 
@@ -9,12 +9,12 @@ use mqtt::Qos;
 use super::queue::{Queue, Released, cost};
 
 impl Queue {
-    /// The peer is down: publishers stop waiting for it. Members of shared groups elsewhere get its share.
+    /// Switches to offline mode: publishers stop waiting. The peer's messages for shared groups go to other members.
     pub(crate) fn part(&mut self, limit: usize) -> Released {
         self.away = Some(limit);
         let mut released = Released::default();
         for sent in self.sent.iter_mut().filter(|sent| !sent.is_done) {
-            // The peer may have given a member what was sent: at QoS 2 another member's copy could be a second one.
+            // The peer may have delivered a sent message to a group member. QoS 2 allows no duplicate for another.
             let messages = std::mem::take(&mut sent.messages).into_iter();
             sent.messages = messages.filter_map(|outbound| detach(outbound, Qos::AtLeastOnce, &mut released)).collect();
             sent.bytes = sent.messages.iter().map(cost).sum();
@@ -27,7 +27,7 @@ impl Queue {
         released
     }
 
-    /// Takes messages for a peer that is not up, and answers how many it keeps. If it is not expected back, all are lost.
+    /// Queues messages for a peer that is down, and returns how many it keeps. All are lost if it is not expected back.
     pub(crate) fn keep(&mut self, batch: &mut Vec<Outbound>, released: &mut Released) -> u64 {
         let Some(limit) = self.away else {
             batch.drain(..).for_each(|outbound| released.add(outbound, Qos::ExactlyOnce));
@@ -46,8 +46,8 @@ impl Queue {
         (self.waiting.len() - before) as u64
     }
 
-    /// Messages that were kept for the peer, or sent to it while other nodes may have its sessions, and that it has not
-    /// acknowledged since.
+    /// The unacknowledged messages that were queued while the peer was down, or sent while other nodes may have its
+    /// sessions.
     pub(crate) fn of_away(&self) -> impl Iterator<Item = &Outbound> {
         let is_all = self.away.is_some();
         let last = self.kept.max(self.doubted);
@@ -61,7 +61,7 @@ impl Queue {
         self.sent.iter().flat_map(|sent| &sent.messages).chain(&self.waiting)
     }
 
-    /// The peer is back. It has to acknowledge what was kept for it.
+    /// Ends offline mode. The peer has to acknowledge the messages that were queued meanwhile.
     pub(crate) fn come_back(&mut self) {
         if self.away.take().is_some() {
             self.kept = self.mark();
@@ -69,8 +69,8 @@ impl Queue {
     }
 }
 
-/// Separates a message from its waiting publisher. Answers the part that stays for the peer's own sessions. `most` is the
-/// highest QoS at which another member of a shared group may get the message.
+/// Separates a message from its waiting publisher. Returns the part that stays for the peer's own sessions. `most` is
+/// the highest QoS at which another member of a shared group may get the message.
 fn detach(mut outbound: Outbound, most: Qos, released: &mut Released) -> Option<Outbound> {
     let qos = outbound.message.qos;
     if let Some(share) = outbound.share.clone().filter(|share| !share.serve.is_empty() && !share.waits && qos <= most) {
@@ -138,7 +138,7 @@ mod tests {
         assert_eq!(later.last(), Some(&(8, false)), "nobody waits for it any more");
     }
 
-    /// A session that moves meanwhile gets them from here: this node does not know its new place yet.
+    /// A session that moves meanwhile gets the messages from this queue, because its new node is not known yet.
     #[test]
     fn messages_for_a_doubted_peer_count_as_kept() {
         let mut queue = Queue::new(1 << 20);

@@ -6,16 +6,16 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// A frame with this many messages saves enough.
+/// A frame with this many messages is sent at once.
 const ENOUGH: usize = 64;
-/// So many ticks in a row with fewer than two messages show that the delay saves nothing.
+/// This many consecutive ticks with fewer than two messages show that the delay saves nothing.
 const POOR_TICKS: u8 = 4;
-/// How long messages then leave at once. One client that waits for each message so loses about 2 % of its rate.
+/// How long batching then stays off. A single client that waits for each message loses about 2 % of its rate.
 const REST: Duration = Duration::from_millis(400);
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Batching {
-    /// With the time of the last frame, or the end of the rest.
+    /// `since` is the time of the last frame, or the end of the cooldown.
     Off {
         since: Option<Instant>,
     },
@@ -36,7 +36,7 @@ pub(crate) enum Departure {
 impl Batching {
     pub(crate) const OFF: Self = Self::Off { since: None };
 
-    /// When `count` new messages leave, if they may wait.
+    /// Decides when `count` new messages are sent, if they may wait.
     pub(crate) fn add(&mut self, count: usize, now: Instant, delay: Duration) -> Departure {
         match self {
             Self::On { messages, .. } => {
@@ -74,8 +74,8 @@ mod tests {
 
     const DELAY: Duration = Duration::from_millis(2);
 
-    /// Plays 10 s in steps of 100 µs. A message follows `gap` steps after the last one, or with `waits` after its departure.
-    /// Returns the numbers of messages and frames.
+    /// Simulates 10 s in steps of 100 µs. A message follows `gap` steps after the last one, or with `waits` after that
+    /// one was sent. Returns the numbers of messages and frames.
     fn play(gap: u32, waits: bool) -> (u32, u32) {
         let (mut batching, start) = (Batching::OFF, Instant::now());
         let (mut messages, mut frames, mut has_waiting, mut next) = (0, 0, false, 0);

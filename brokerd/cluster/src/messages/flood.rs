@@ -12,7 +12,7 @@ pub(crate) struct Flood {
     ids: [AtomicU64; PeerSet::CAPACITY],
     /// The peers that read ids. Older nodes need names.
     take_ids: SharedSet,
-    /// The peers for which copies have gathered.
+    /// The peers for which flooded messages are being batched.
     gathered: SharedSet,
 }
 
@@ -40,7 +40,7 @@ impl Flood {
         self.take_ids.get().contains(slot)
     }
 
-    /// Notes whether messages wait for a peer although nobody has woken its link. Returns whether they did before.
+    /// Records whether messages wait for a peer whose link has not been woken. Returns the previous value.
     pub(crate) fn set_gathered(&self, slot: PeerSlot, is_so: bool) -> bool {
         self.gathered.set(slot, is_so)
     }

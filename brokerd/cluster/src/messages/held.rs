@@ -11,7 +11,7 @@ pub(crate) type Orphans = HashMap<Arc<str>, Held>;
 pub(crate) struct Held {
     pub(crate) since: Instant,
     pub(crate) messages: Vec<Outbound>,
-    /// How many more are being matched again.
+    /// The number of further messages that are being matched again.
     pub(crate) under_way: usize,
 }
 

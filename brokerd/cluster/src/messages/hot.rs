@@ -37,9 +37,9 @@ pub(crate) struct Hot {
     up: SharedSet,
     /// Failed peers in `up` whose sessions will move to another node. Matching messages are still queued for them.
     held: SharedSet,
-    /// Those that are down and may return with their sessions: what matches is kept for them.
+    /// Peers that are down and may return with their sessions. Matching messages are queued for them.
     away: SharedSet,
-    /// Those in `away` whose routes this process has never had.
+    /// Peers in `away` whose routes this process has never had.
     unmet: SharedSet,
     congested: SharedSet,
     /// The peer in `held` whose routes cover its sealed replica.
@@ -124,7 +124,7 @@ impl Hot {
         self.is_importing.store(is_importing, Ordering::Release);
     }
 
-    /// A second member that is down pauses the node again.
+    /// Whether routing continues during an import. A second member that is down pauses the node again.
     pub(crate) fn routes_during_import(&self) -> bool {
         let sealed = self.sealed();
         self.is_importing.load(Ordering::Acquire) && !sealed.is_empty() && self.held() == sealed
@@ -156,8 +156,7 @@ impl Hot {
     pub(crate) fn is_in_sync(&self, slot: PeerSlot, now: Instant) -> bool {
         self.leases[place(slot)].load(Ordering::Acquire) > self.nanos(now)
     }
-    /// The next common moment for tasks with the same pause, at most one pause from now. The node then wakes up once for
-    /// all of them.
+    /// The next multiple of `pause`, at most one pause from now. Tasks with the same pause then share one wake-up.
     pub(crate) fn together(&self, now: Instant, pause: Duration) -> Instant {
         let (past, pause) = (self.nanos(now), u64::try_from(pause.as_nanos()).unwrap_or(u64::MAX).max(1));
         now + Duration::from_nanos(pause - past % pause)

@@ -120,7 +120,7 @@ fn groups(
     groups
 }
 
-/// The copy for a shared group. Without a member here, a worker looks for one on another node.
+/// The delivery for a shared group. Without a local member, a worker looks for one on another node.
 fn for_group(incoming: &Incoming<'_>, index: &Index, group: Arc<str>) -> (u16, Delivery) {
     let (message, key) = (incoming.message.clone(), incoming.sent.publisher_key);
     let terms = Terms { topic: message.topic(), key, peers: PeerSet::default(), here: true };
@@ -141,8 +141,8 @@ fn for_group(incoming: &Incoming<'_>, index: &Index, group: Arc<str>) -> (u16, D
     )
 }
 
-/// Hands messages to the workers of their local subscribers, in order. `done` is dropped once all are carried out, or
-/// at once without subscribers.
+/// Hands messages to the workers of their local subscribers, in order. `done` is dropped once all are processed, or at
+/// once without subscribers.
 pub(crate) fn deliver(
     messages: &[Incoming<'_>],
     here: &Here<'_>,

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 /// Memory for an entry, without its message.
 const ENTRY: usize = 160;
-/// For the names of withdrawn groups, and `ENTRY` for each.
+/// Limit for the names of withdrawn groups, plus `ENTRY_BYTES` for each.
 const MAX_GROUP_BYTES: usize = 8 << 20;
 /// How long the log stays after the last partition or read.
 const RETENTION: Duration = Duration::from_secs(60);

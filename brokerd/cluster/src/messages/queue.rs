@@ -32,7 +32,7 @@ pub(crate) struct Batch {
 #[derive(Debug)]
 pub(super) struct Sent {
     pub(super) number: u64,
-    /// How many messages earlier frames had. See [`Queue::mark`].
+    /// The number of messages in earlier frames. See [`Queue::position`].
     pub(super) from: u64,
     pub(super) messages: Vec<Outbound>,
     pub(super) bytes: usize,
@@ -46,18 +46,18 @@ pub(crate) struct Queue {
     pub(super) sent: VecDeque<Sent>,
     pub(super) bytes: usize,
     pub(super) number: u64,
-    /// The messages that were put into frames.
+    /// The number of messages that were put into frames.
     pub(super) framed: u64,
     /// After a reconnect, frames above this number are sent again first.
     resend_after: Option<u64>,
-    /// Up to this mark, accepted messages may belong to sessions that have moved to other nodes.
+    /// Up to this position, accepted messages may belong to sessions that have moved to other nodes.
     pub(super) doubted: u64,
     /// The limit in bytes while the peer is down and expected back.
     pub(super) away: Option<usize>,
-    /// Up to this mark, frames have to be acknowledged although no publisher waits.
+    /// Up to this position, frames have to be acknowledged although no publisher waits.
     pub(super) kept: u64,
     pub(crate) batching: Batching,
-    /// Up to this mark, messages must not wait for the commit delay of the peer.
+    /// Up to this position, messages must not wait for the commit delay of the peer.
     urgent: u64,
 }
 
@@ -114,7 +114,7 @@ impl Queue {
         ((self.waiting.len() + sent.sum::<usize>()) as u64, self.bytes as u64)
     }
 
-    /// How many messages this queue has had. It separates those from later ones.
+    /// The number of messages queued so far. It separates them from later ones.
     pub(crate) fn mark(&self) -> u64 {
         self.framed + self.waiting.len() as u64
     }
@@ -128,7 +128,7 @@ impl Queue {
         self.waiting.is_empty()
     }
 
-    /// Queues the messages of a worker's turn. Returns how many QoS 0 messages were dropped for lack of room.
+    /// Queues the messages of a worker's turn. Returns how many QoS 0 messages were dropped because the queue is full.
     pub(crate) fn push(&mut self, batch: &mut Vec<Outbound>) -> u64 {
         let mut dropped = 0;
         for outbound in batch.drain(..) {
@@ -226,13 +226,13 @@ impl Queue {
         left
     }
 
-    /// Gives up all messages, because the peer is gone.
+    /// Releases all messages, because the peer is gone.
     pub(crate) fn release(&mut self) -> Released {
         self.framed = self.mark();
         let sent = self.sent.drain(..).filter(|sent| !sent.is_done).flat_map(|sent| sent.messages);
         let mut released = Released::default();
-        // The peer may have delivered a sent message to a group member. At QoS 2, another member must not get a second
-        // copy. But a peer that was cut off has rarely got the message, and its members may have moved to other nodes.
+        // The peer may have delivered a sent message to a group member. QoS 2 allows no duplicate for another. But a
+        // partitioned peer has rarely received the message, and its members may have moved to other nodes.
         let most = if self.away.is_some() { Qos::ExactlyOnce } else { Qos::AtLeastOnce };
         sent.for_each(|outbound| released.add(outbound, most));
         self.waiting.drain(..).for_each(|outbound| released.add(outbound, Qos::ExactlyOnce));

@@ -19,18 +19,18 @@ pub(crate) struct Received {
     pending: BTreeSet<u64>,
     /// Completed frames above the lowest pending one.
     done: BTreeSet<u64>,
-    /// Those of `done` that are not yet acknowledged.
+    /// The frames in `done` that are not yet acknowledged.
     untold: Vec<u64>,
     told: u64,
-    /// Refused frames, with their number of messages and the reason. Contains the latest reported ones, then all
-    /// unreported ones.
+    /// Refused frames, with their number of messages and the reason: the latest reported frames, then all unreported
+    /// ones.
     refused: VecDeque<(u64, usize, Why)>,
     untold_refused: usize,
     refused_messages: usize,
 }
 
 impl Received {
-    /// The highest frame number accepted from this generation. Another generation starts anew.
+    /// The highest frame number accepted from this generation. Another generation resets the state.
     pub(crate) fn taken(&mut self, generation: u64) -> u64 {
         if generation != self.generation {
             *self = Self { generation, ..Self::default() };
@@ -62,7 +62,7 @@ impl Received {
         }
     }
 
-    /// Marks a frame as carried out. Ignores late reports about an earlier generation.
+    /// Marks a frame as processed. Ignores late reports about an earlier generation.
     pub(crate) fn done(&mut self, generation: u64, number: u64) {
         if generation != self.generation || !self.pending.remove(&number) {
             return;

@@ -1,5 +1,5 @@
-//! This node's part in replicating retained messages: changes from peers, and the last agreement with each of them.
-//! Never sends a message.
+//! This node's part in replicating retained messages: changes from peers, and the last sync point with each peer. Never
+//! sends a message.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -18,7 +18,7 @@ use super::hot::Tally;
 use super::inbound::BadMessage;
 use crate::quiet::Quiet;
 
-/// Limit for remembered agreements: all nodes of a cluster, and some former ones.
+/// Limit for remembered sync points: all nodes of a cluster, and some former ones.
 const AGREEMENTS: usize = 256;
 /// Limit for remembered messages that this node cannot store, at 8 bytes each. Beyond it, all are forgotten and sent
 /// once more.
@@ -30,9 +30,9 @@ pub struct RetainedParts {
     /// Persists changes from peers, if retained messages are persistent.
     pub keeper: Option<Arc<dyn Keeper>>,
     /// On the hybrid clock: messages deleted anywhere after this time are not in the set and never return. This is the
-    /// start, or an earlier time that the data directory holds.
+    /// node's start, or an earlier time from the data directory.
     pub since: u64,
-    /// On the hybrid clock: when the node last ran, if it has kept the set.
+    /// On the hybrid clock: when the node last ran, if it has persisted the set.
     pub ended: Option<u64>,
 }
 
@@ -52,7 +52,7 @@ pub(crate) struct Replica {
     pub(crate) wake: Notify,
 }
 
-/// When this node and another had the same retained messages.
+/// The last time when this node and a peer had the same retained messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Agreement {
     /// The last change of this node that was covered.
@@ -63,7 +63,7 @@ pub(crate) struct Agreement {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Taken {
     pub(crate) new: usize,
-    /// New changes that were refused, for lack of room or because of a clock too far ahead.
+    /// New changes that were refused, because the store is full or their clock is too far ahead.
     pub(crate) refused: usize,
     pub(crate) without_room: usize,
 }
@@ -94,7 +94,7 @@ impl Replica {
         self.since.load(Ordering::Acquire)
     }
 
-    /// Applies changes from a peer. `done` is dropped once they are persistent, if they are to be.
+    /// Applies changes from a peer. `done` is dropped once they are persisted, if retained messages are persistent.
     pub(crate) fn take(&self, changes: impl IntoIterator<Item = Change>, done: Option<Arc<OnDelivered>>) -> Taken {
         let (mut taken, mut kept) = (Taken::default(), Vec::new());
         for change in changes {
@@ -112,7 +112,7 @@ impl Replica {
         if let Some(keeper) = self.keeper.as_ref().filter(|_| !kept.is_empty()) {
             let of_disk = keeper.clone();
             let tell = move |is_kept: bool| {
-                // A later comparison brings what a full disk cannot store. The publisher need not act.
+                // A later comparison fetches what a full disk cannot store. The publisher need not retry.
                 if let (false, Some(done)) = (is_kept || of_disk.is_full(), &done) {
                     done.fail();
                 }

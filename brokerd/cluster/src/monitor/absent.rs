@@ -1,5 +1,5 @@
-//! Alarms for members without a link, with the cause as far as this node can tell. Never advises to forget a member
-//! that may be alive.
+//! Alarms for members without a link, with the cause as far as this node can tell. Never advises removing a member that
+//! may be alive.
 
 use std::time::Duration;
 
@@ -25,8 +25,8 @@ pub(super) struct Patience {
     pub(super) settled: Duration,
 }
 
-/// The problem of a member without a link, if it is certain yet. `is_cut_off` means that nothing arrives from any other
-/// member either.
+/// The alarm for a member without a link, once the cause is certain. `is_cut_off` means that no other member answers
+/// either.
 pub(super) fn alarm(
     name: &str,
     status: &PeerStatus,
@@ -74,7 +74,7 @@ fn ended(name: &str, status: &PeerStatus) -> Found {
     Found::critical("member_down", name, what, STATUS_COMMAND)
 }
 
-/// The member does not even refuse connections, so nobody can know from here whether it is alive.
+/// The member does not even refuse connections, so this node cannot know whether it is alive.
 fn silent(name: &str, status: &PeerStatus, is_cut_off: bool) -> Found {
     let address = status.address.ip();
     let whose = if is_cut_off {
@@ -135,13 +135,13 @@ fn objected(name: &str, status: &PeerStatus, objection: Objection, patience: Pat
         }
         // the alarm `same_name` reports these
         Reason::Namesake | Reason::SameName => return None,
-        // Most other reasons pass on their own, such as an older link or generation.
+        // Most other reasons are transient, such as an older link or generation.
         _ => return Some(cut(name, status).after(patience.settled)),
     };
     Some(found.after(patience.silence))
 }
 
-/// This is never the next command, because it can lose sessions that a restart brings back.
+/// `force-leave` is never the alarm's suggested command, because it can lose sessions that a restart brings back.
 fn removal(name: &str) -> String {
     let command = named("brokerctl cluster force-leave", name, "brokerctl cluster force-leave NAME");
     format!(" Only if it is gone for good, run `{command}`, which gives up its sessions that have no replica.")
@@ -155,8 +155,7 @@ mod tests {
 
     const PATIENCE: Patience = Patience { silence: Duration::from_secs(2), settled: Duration::from_secs(10) };
 
-    /// The alarm for a member that was up, so many seconds after its links closed, and whether it mentions
-    /// `force-leave`.
+    /// The alarm for a member `after` seconds after its links closed, and whether the alarm mentions `force-leave`.
     fn said(after: u64, change: impl FnOnce(&mut PeerStatus, Instant)) -> Option<(&'static str, bool)> {
         let gone = Instant::now();
         let now = gone + Duration::from_secs(after);

@@ -19,7 +19,7 @@ use crate::{MemberState, gossip};
 /// How long to report a node that was refused for its secret. It tries again within this time.
 const KNOCKS: Duration = Duration::from_secs(15);
 
-/// A member that does not see more others than this has one alarm for all of them. A large cluster that starts on busy
+/// A member that misses more peers than this gets one alarm for all of them. A large cluster that starts on busy
 /// machines would otherwise have thousands.
 const MAX_PAIRS: usize = 4;
 
@@ -43,7 +43,7 @@ impl Core {
         let settled = settings.down_after.max(gossip::detection(settings.gossip_interval, peers.len() + 1));
         let patience = Patience { silence: settings.peer_timeout, settled };
         let mut found = found(&seen, now, patience, settings.down_after);
-        // A node that is late cannot tell whether the others are silent or late too.
+        // A node that has stalled cannot tell whether its peers are down or have stalled too.
         let has_ended = |name: &str| seen.iter().any(|seen| seen.name == name && seen.status.has_ended());
         for found in found.iter_mut().filter(|found| !has_ended(&found.subject)) {
             found.patience += 2 * self.grace();
@@ -68,7 +68,7 @@ impl Core {
 }
 
 impl Core {
-    /// Notes a refused node. With several, the alarm stays with the first one until that one is gone.
+    /// Records a node that was refused for its secret. With several, the alarm names the first until that node is gone.
     pub(crate) fn refused_stranger(&self, from: IpAddr, now: Instant) {
         let mut stranger = self.stranger.lock();
         if stranger.is_none_or(|(known, at)| known == from || now.saturating_duration_since(at) >= KNOCKS) {
@@ -76,7 +76,7 @@ impl Core {
         }
     }
 
-    /// Reports a node with another secret. It keeps trying to connect, and the cluster lacks it.
+    /// The alarm for a node with another secret, which keeps trying to connect and may be missing from the cluster.
     fn stranger(&self, now: Instant) -> Option<Found> {
         let last = *self.stranger.lock();
         let (from, _) = last.filter(|(_, at)| now.saturating_duration_since(*at) < KNOCKS)?;

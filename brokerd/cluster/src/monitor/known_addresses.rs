@@ -12,8 +12,8 @@ use crate::members::peer::Peer;
 
 pub type Remember = Arc<dyn Fn(&[String]) + Send + Sync>;
 
-/// Peers that this node has met. A peer that is down stays while it is known, and the last peers stay for good. Only
-/// peers that leave are removed.
+/// The peers that have been up. A peer that is down stays while it is a member, and the last peers stay forever. Only
+/// peers that leave are removed at once.
 pub(crate) struct KnownPeers {
     met: BTreeMap<Arc<str>, SocketAddr>,
     told: watch::Sender<Vec<String>>,

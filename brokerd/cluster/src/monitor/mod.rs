@@ -79,12 +79,12 @@ pub(super) struct Monitor {
     pub(super) looked_tx: watch::Sender<u64>,
     /// Whether there may be other nodes to wait for.
     pub(super) has_seeds: bool,
-    /// Why the search may have found nobody.
+    /// Explains why discovery has found no peer.
     pub(super) outlook: Outlook,
     pub(super) began: Instant,
     /// Whether this node has been in sync with all members. From then on, problems are reported for the peer concerned.
     pub(super) was_complete: bool,
-    /// Whether a cluster has accepted this node, or no other node refused it. From then on, it cannot be shut out.
+    /// Whether a cluster has accepted this node, or no other node refused it. Later refusals do not keep clients out.
     pub(super) is_let_in: bool,
     pub(super) was_shut_out: bool,
     pub(super) known_peers: KnownPeers,
@@ -146,7 +146,7 @@ impl Monitor {
             }
             let early = pace.gap().saturating_sub(now.elapsed());
             if !early.is_zero() {
-                self.core.runs(early); // this wait is no delay
+                self.core.runs(early); // this wait is not a stall
                 tokio::time::sleep(early).await;
             }
         }
@@ -185,7 +185,7 @@ impl Monitor {
         self.core.all_peers().iter().map(of_peer).fold(own, Calm::min)
     }
 
-    /// Updates the state of each member. Without `may_judge`, none goes down for its silence.
+    /// Updates the state of each member. Without `may_judge`, no member is declared down for its silence.
     fn judge(&self, now: Instant, may_judge: bool) {
         for peer in self.core.all_peers() {
             self.judge_one(&peer, now, may_judge);
@@ -241,7 +241,7 @@ impl Monitor {
                     core.drop_peer(peer);
                 }
                 if has_stopped {
-                    core.forget_answers(peer); // nothing is published there any more that could miss a route
+                    core.forget_answers(peer); // a stopped node publishes nothing that could miss a route
                 }
             }
             return;
@@ -266,9 +266,9 @@ impl Monitor {
     }
 
     /// Decides whether this node is ready. Without seeds, it is ready at once. Otherwise it waits until no listed or
-    /// remembered member is missing, or until `cluster.join_timeout` with an alarm. It is never ready while a member has a link to another
-    /// node with its name. A starting node then gives up. A node that has served before continues while anyone has
-    /// links to it.
+    /// remembered member is missing, or until `cluster.join_timeout`, with an alarm. It is never ready while a member
+    /// has a link to another node with its name. A starting node then gives up. A node that has served before continues
+    /// while it has any link.
     fn check_ready(&mut self, now: Instant) {
         if self.core.own.lock().state == PublishedState::Leaving {
             return;
@@ -318,8 +318,8 @@ impl Monitor {
         }
     }
 
-    /// Why the cluster that this node should join refuses it. A node that served before the refusal is not shut out.
-    /// Otherwise a newcomer with another secret could shut out the existing nodes.
+    /// Why the cluster that this node should join refuses it. Refusals do not count once this node has been admitted.
+    /// Otherwise a newcomer with another secret could stop the existing nodes from serving.
     fn shut_out(&mut self, now: Instant) -> Option<String> {
         if self.is_let_in || !self.has_seeds {
             return None;
@@ -347,7 +347,7 @@ impl Monitor {
         why
     }
 
-    /// The peer that refuses this node because of another one with its name, and the reason.
+    /// The reason why a peer refuses this node because another node has its name.
     fn disowned(&self) -> Option<String> {
         let by = |peer: &Arc<Peer>| {
             let status = peer.status.lock();
@@ -387,7 +387,7 @@ impl Monitor {
         for peer in self.core.all_peers() {
             let is_counted = peer.is_counted();
             let status = peer.status.lock();
-            // List only members that this node has met. A node known only from gossip may no longer exist.
+            // List only members that have authenticated. A node known only from gossip may no longer exist.
             let state = match status.state(&peer.name) {
                 MemberState::Joining if status.is_proven => Told::Joining,
                 MemberState::Up => Told::Up,
@@ -436,9 +436,9 @@ impl Core {
     }
 }
 
-/// Whether a peer may return with the sessions that it had. Those in memory end with its process.
+/// Whether a peer may return with its sessions. Sessions in memory end with its process.
 fn is_expected_back(core: &Core, peer: &Peer, status: &PeerStatus, has_stopped: bool) -> bool {
-    // A firewall refuses connections too, but does not close them in good order.
+    // A firewall refuses connections too, but does not close them gracefully.
     let has_ended = has_stopped || status.refused_since.is_some() && peer.has_hung_up.load(Ordering::Relaxed);
     !core.parts.sessions_move && !core.is_replicated() && (!has_ended || core.sessions_survive.load(Ordering::Relaxed))
 }

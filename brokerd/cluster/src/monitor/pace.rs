@@ -1,21 +1,21 @@
-//! When the monitor looks again, and how a node that was late itself treats the others. Pure: time is an argument.
+//! Schedules the monitor's checks, and delays verdicts after a stall of this node. Pure: time is an argument.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// The time between two looks while a member is missing or a rule is about to apply.
+/// The time between two checks while a member is missing or a timeout is about to expire.
 const UNSETTLED: Duration = Duration::from_millis(100);
-/// The same in a quiet cluster, where a change causes a look at once.
+/// The time between two checks in a stable cluster, where a change triggers a check at once.
 const SETTLED: Duration = Duration::from_millis(500);
-/// Changes within this time cause one look, so that many changes do not fill the thread.
+/// Changes within this time cause one check, so that many changes do not saturate the thread.
 const RETRY_DELAY: Duration = Duration::from_millis(10);
-/// The same while this node is late. Peers must still learn of a stop in time.
+/// The longest debounce, while this node is overloaded. Peers must still learn of a stop in time.
 const BUSY_GAP: Duration = Duration::from_millis(250);
-/// A smaller delay is usual on a busy machine, and no verdict depends on it.
+/// Shorter delays are normal on a busy machine, and no verdict depends on them.
 const LATE: Duration = Duration::from_millis(200);
 
-/// A look costs more with each peer. So many peers add a pause between two looks.
+/// A check costs more with each peer. Every this many peers add one pause between two checks.
 const PEERS: u32 = 16;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -24,12 +24,12 @@ pub(super) enum Calm {
     Deciding,
     /// A node joins, or a member is down and may return.
     Waiting,
-    /// All members are up and linked, or were given up. Only a change makes a difference.
+    /// All members are up and linked, or no longer expected back. Only an event can change that.
     Settled,
 }
 
 impl Calm {
-    /// The number of pauses until the next look.
+    /// The number of pauses until the next check.
     pub(super) fn pauses(self, peers: u32) -> u32 {
         if self == Self::Deciding { 1 } else { 1 + peers / PEERS }
     }
@@ -38,10 +38,10 @@ impl Calm {
 #[derive(Debug)]
 pub(super) struct Pace {
     due: Instant,
-    /// The longest time to wait for the others.
+    /// The longest grace for peers after a stall.
     longest: Duration,
     excused_until: Option<Instant>,
-    /// See [`Pace::set_strain`].
+    /// See [`Pacer::set_grace`].
     strain: Duration,
     listed: Instant,
 }
@@ -51,13 +51,13 @@ impl Pace {
         Self { due: now, longest, excused_until: None, strain: Duration::ZERO, listed: now }
     }
 
-    /// In a large cluster, a node that is late lets changes gather. Each new list of members goes to all peers and causes a
-    /// look at each of them. That would keep a busy machine busy.
+    /// In a large cluster, an overloaded node batches changes. Each new member list goes to all peers and triggers a
+    /// check on each of them, which would add to the load.
     pub(super) const fn set_strain(&mut self, strain: Duration) {
         self.strain = strain;
     }
 
-    /// The shortest time between two looks.
+    /// The shortest time between two checks.
     pub(super) fn gap(&self) -> Duration {
         (self.strain / 8).clamp(RETRY_DELAY, BUSY_GAP)
     }
@@ -71,7 +71,7 @@ impl Pace {
         is_due
     }
 
-    /// How long to wait for a change before the next look.
+    /// How long to wait for a change before the next check.
     pub(super) fn pause(&mut self, is_settled: bool, now: Instant) -> Duration {
         let pause = if is_settled { SETTLED } else { UNSETTLED };
         self.due = now + pause;
@@ -82,9 +82,9 @@ impl Pace {
         now.saturating_duration_since(self.due) >= LATE
     }
 
-    /// Whether this node may declare others down. If it was late itself, their signs of life may wait unread, and they
-    /// may have closed their links to it. They get as much time as it was late. Then it judges once in any case, so that
-    /// a node that is always late notices deaths too.
+    /// Whether this node may declare peers down. After a stall, their signs of life may be unread, and they may have
+    /// closed their links. They get a grace as long as the stall. One verdict then follows in any case, so that a node
+    /// that always stalls still detects failures.
     pub(super) fn may_judge(&mut self, now: Instant) -> bool {
         if let Some(until) = self.excused_until {
             let is_over = now >= until;

@@ -1,4 +1,4 @@
-//! The peer port. Admits nodes that prove the cluster secret, and limits the cost of strangers.
+//! The peer port. Admits nodes that prove the cluster secret, and limits the cost of unauthenticated connections.
 
 use std::sync::Arc;
 use std::time::Duration;

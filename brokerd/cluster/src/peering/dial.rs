@@ -26,7 +26,7 @@ use crate::messages::queue::Acked;
 use crate::routes::Head;
 
 const PAUSES: std::ops::RangeInclusive<Duration> = Duration::from_millis(50)..=Duration::from_secs(1);
-/// The longest pause until the peer counts as down. A repaired link can thus prevent that.
+/// The longest backoff while the peer is not yet down, so that a repaired link can reopen in time.
 const PAUSE_BEFORE_DOWN: Duration = Duration::from_millis(200);
 const OUTBOX: usize = 512;
 
@@ -100,7 +100,7 @@ async fn pair(core: &Core, peer: &Peer) -> HandshakeError {
         outbox_tx.try_send(peer.pull(false)).map_err(io::Error::other)?;
         peer.pending_requests.connect(outbox_tx);
         peer.takes_probes.store(false, Ordering::Relaxed);
-        core.note_missed_claims(peer); // its own link to this node may open later
+        core.note_missed_claims(peer); // the peer's own link to this node may open later
         core.linked(peer);
         let ended: io::Result<()> = tokio::select! {
             biased; // the busiest branch comes late, so that it cannot use up the budget of the others
@@ -293,7 +293,7 @@ async fn write_control(
     }
 }
 
-/// Writes messages that the workers have left to this task. See [`crate::links::outlet`].
+/// Writes the messages that the workers have left to this task. See [`crate::links::shared_writer`].
 async fn write_messages(core: &Core, peer: &Peer, writer: Writer) -> io::Result<()> {
     let outlet = core.hot.outlet(peer.slot);
     let _opened = outlet.open(writer);

@@ -1,5 +1,5 @@
-//! Keeps flooding cheap in a large cluster. A busy machine answers late, so leases end, and every message goes to every
-//! node. If each such copy took a frame of its own and the names of all nodes, the machine would stay busy for good.
+//! Keeps flooding cheap in a large cluster. A busy machine answers late, so leases end and every message goes to every
+//! node. If each flooded message took its own frame and the names of all nodes, the machine would never recover.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use crate::messages::flood::id_of;
 use crate::routes::gather;
 
 impl Core {
-    /// Whether these messages may wait for the next frame, or for the next question about a lease.
+    /// Whether these messages may wait for the next frame, or for the next lease request.
     pub(crate) fn may_gather(&self, batch: &[Outbound]) -> bool {
         let is_guess = |one: &Outbound| one.retained_at == 0 && one.share.as_ref().is_some_and(|share| share.is_guess);
         !batch.is_empty() && batch.iter().all(is_guess) && gather::is_large(self.hot.up().len())

@@ -1,5 +1,5 @@
 //! The workers' interface: `router::Forward` with the queues, the leases and the barrier. Never blocks and never calls
-//! the index. A message costs a short lock of one peer's queue, and a write if the link takes it at once.
+//! the index. A message costs a short lock of one peer's queue, and a write if the link accepts it at once.
 
 use std::io;
 use std::sync::Arc;
@@ -37,11 +37,11 @@ impl Core {
         let delay = self.parts.settings.link_delay;
         let (count, mut may_gather) = (batch.len() as u64, self.may_gather(batch));
         if self.parts.has_replicas && self.hot.held().contains(peer) {
-            // Its queue would fill and hold up the publishers of QoS 0, who need no majority.
+            // The peer's queue would fill and block the publishers of QoS 0, which need no quorum.
             batch.retain(|outbound| outbound.message.qos != mqtt::Qos::AtMostOnce || outbound.ticket.is_some());
             self.parts.tally.add(Metric::DroppedPeerDown, count - batch.len() as u64);
         }
-        // Check under the queue's lock whether the peer is up. Once a peer is down, its queue was released or is kept.
+        // Check under the queue's lock whether the peer is up. The queue of a peer that is down is released or offline.
         let (mut released, mut kept) = (Released::default(), 0);
         let mut departure = Departure::Now;
         let (dropped, _) = self.hot.with_queue(peer, |queue| {
@@ -226,10 +226,10 @@ impl Forward for Core {
     }
 }
 
-/// Keeps routes in sync: lets rows leave for the peers, tells subscribers when all peers have them, and renews leases.
+/// Keeps routes in sync: sends rows to the peers, notifies subscribers when all peers have them, and renews leases.
 /// Runs until it is dropped.
 pub(crate) async fn run(core: &Core) {
-    // Rows leave together with the answers about leases. A peer needs both to renew its lease.
+    // Rows are sent together with the lease responses. A peer needs both to renew its lease.
     let longest = core.lease.min(core.parts.settings.subscribe_timeout);
     let pause = || {
         let (gap, now) = (gather::gap(core.hot.up().len(), longest), Instant::now());

@@ -1,5 +1,5 @@
-//! The handshake of a link: TLS, then both sides prove the cluster secret. A stranger costs at most five seconds and
-//! four kilobytes, and changes nothing. No request in a hello has an effect before the proof.
+//! The handshake of a link: TLS, then both sides prove the cluster secret. An unauthenticated peer costs at most five
+//! seconds and four kilobytes, and changes nothing. No request in a hello has an effect before the proof.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -153,10 +153,10 @@ async fn secure(core: &Core, incoming: Incoming) -> Result<(Stream, [u8; 32], Ip
     Ok((Box::new(stream), exporter, from))
 }
 
-/// Lets the kernel notice a connection that no longer carries anything, although datagrams still arrive. Its pings wake
-/// neither process. On the messages link, a peer that is busy may read nothing for longer.
+/// Lets the kernel detect a dead connection, even while datagrams still arrive. Keepalives wake neither process. Not
+/// for the messages link, where a busy peer may read nothing for longer.
 fn end_if_silent(socket: &TcpStream, patience: Duration) -> io::Result<()> {
-    const SECOND: Duration = Duration::from_secs(1); // the kernel counts whole ones
+    const SECOND: Duration = Duration::from_secs(1); // the kernel counts whole seconds
     let socket = SockRef::from(socket);
     socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(patience.max(SECOND)).with_interval(SECOND))?;
     socket.set_tcp_user_timeout(Some(patience))

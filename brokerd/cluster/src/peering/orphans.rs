@@ -92,7 +92,7 @@ impl Core {
         (queued + orphans.values().map(|held| held.under_way + held.messages.len()).sum::<usize>()) as u64
     }
 
-    /// Refuses the held messages, because nobody took over the sessions in time.
+    /// Refuses the held messages, because no node took over the sessions in time.
     pub(crate) fn give_up(&self, node: &str) {
         let left = self.orphans.lock().remove(node).unwrap_or_default();
         self.refuse(left.messages);
@@ -104,7 +104,7 @@ impl Core {
         settle(&*self.parts.mailboxes, tickets.collect());
     }
 
-    /// Delivers held messages to the nodes that now have the sessions. Messages that fail are held further, up to
+    /// Delivers held messages to the nodes that now have the sessions. Messages that fail stay held, up to
     /// `cluster.route_grace`. A refusal would make the publisher send them again, as new messages.
     pub(crate) async fn rematch(&self, node: &Arc<str>) {
         if let Some(peer) = self.peer(node).filter(|peer| self.hot.held().contains(peer.slot)) {
@@ -190,8 +190,8 @@ impl Core {
     }
 
     fn settle_frame(&self, frame: Vec<Outbound>) {
-        // Shared groups choose another member. The failed node may have delivered a message without saying so, but a
-        // duplicate is better than the loss of an acknowledged message.
+        // Shared groups choose another member. The failed node may have delivered a message without acknowledging it,
+        // but a duplicate is better than the loss of an acknowledged message.
         let mut released = Released::default();
         frame.into_iter().for_each(|outbound| released.add(outbound, mqtt::Qos::ExactlyOnce));
         released.lost = 0; // the plain subscribers have just got the messages
@@ -209,8 +209,8 @@ impl Core {
         let messages = inbound::encode(&plain, self.time());
         let body = Bytes::from(Forward { messages, ..Forward::default() }.encode_to_vec());
         let own: Vec<SharedMessage> = plain.into_iter().map(|outbound| outbound.message).collect();
-        // Ask twice. The second wave finds a session that moved between two nodes during the first. Sessions detect
-        // repeated messages.
+        // Send twice. The second wave finds a session that moved between two nodes during the first. Sessions drop
+        // duplicates.
         self.rematch_wave(&body, &own).await && self.rematch_wave(&body, &own).await
     }
 

@@ -85,7 +85,7 @@ fn log_unacknowledged(core: &Core) {
         let copy = |one: &Outbound| (one.message.id, one.clone());
         core.hot.with_queue(peer.slot, |queue| found.extend(queue.unacknowledged().filter(is_wanted).map(copy)));
     }
-    // The place of these wills and delayed messages is unknown, so they get a sequence of their own.
+    // These wills and delayed messages have no position, so they get a sequence of their own.
     let origin = NodeTag::of_name(&core.parts.identity.node).origin(0);
     for (sequence, (id, Outbound { message, share, .. })) in (core.parts.clock.now()..).zip(found) {
         let position = if is_sent_once(id) { MessageId { origin, worker: 0, sequence } } else { id };

@@ -1,5 +1,5 @@
-//! Questions about leases, and their answers. One task asks all peers, usually in datagrams, which cost a fraction of a
-//! frame. A question that stays without an answer is asked again on the link, which also serves older nodes.
+//! Lease requests and their responses. One task polls all peers, usually in datagrams, which cost a fraction of a
+//! frame. An unanswered request is repeated on the link, which also serves older nodes.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -15,10 +15,10 @@ use crate::members::peer::Peer;
 use crate::routes::gather;
 use crate::routes::lease::Question;
 
-/// In a large cluster, datagrams gather for this part of a lease before this node reads them.
+/// In a large cluster, datagrams are read in batches. The batch delay is the lease divided by this.
 const GATHER: u32 = 20;
 
-/// Asks each linked peer when its question is due, and looks for silent ones. Runs until it is dropped.
+/// Sends each linked peer its lease request when it is due, and detects silent peers. Runs until it is dropped.
 pub(crate) async fn run(core: &Core) {
     loop {
         if let Some(probes) = core.probes.read().upgrade() {
@@ -34,14 +34,14 @@ pub(crate) async fn run(core: &Core) {
 }
 
 impl Core {
-    /// Returns when the next question is due. `None` without a link.
+    /// Returns when the next request is due. `None` without a link.
     fn ask_if_due(&self, peer: &Peer, now: Instant) -> Option<Instant> {
         let due = peer.asking.lock().due?;
         if now < due {
             return Some(due);
         }
         let settings = &self.parts.settings;
-        let longest = settings.peer_timeout.min(settings.claim_timeout) / 4; // the peer doubts this node after half of it
+        let longest = settings.peer_timeout.min(settings.claim_timeout) / 4; // half of it counts as silence
         let Question { id, is_late, pause, answer_within } = peer.lease.lock().ask(now, longest);
         let due = self.hot.together(now, pause);
         let (unanswered, owes_ack) = {
@@ -64,7 +64,7 @@ impl Core {
         Some(due)
     }
 
-    /// Whether the acknowledgement of new rows leaves with the next question.
+    /// Whether the acknowledgement of new rows is sent with the next lease request.
     pub(crate) fn keeps_ack_back(&self, peer: &Peer) -> bool {
         let gap = gather::gap(self.hot.up().len(), peer.lease.lock().length());
         peer.asking.lock().keep_ack_back(gap, Instant::now())
@@ -76,7 +76,7 @@ impl Core {
             let status = peer.status.lock();
             (status.address, status.generation)
         };
-        // Read this after the generation, so that rows of the former one never count for the next.
+        // Read this after the generation, so that rows of an old generation never count for the next.
         let version = peer.remote.lock().applied().unwrap_or(0);
         let (generation, applied) = (self.generation(), question.map(|_| Applied { generation: theirs, version }));
         let (node, hlc) = (self.parts.identity.node.clone(), self.parts.clock.now());

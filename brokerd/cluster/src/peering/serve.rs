@@ -30,7 +30,7 @@ use crate::messages::{inbound, replica};
 use crate::routes::Feed;
 
 const OUTBOX: usize = IN_FLIGHT + 64;
-/// A request that is less late is younger than anything that its sender has decided alone.
+/// A request with a shorter delay is newer than anything that its sender has decided alone.
 const DELAYED_MS: u32 = 100;
 /// How long a delayed request waits, so that the link is first read to its end.
 const READ_AHEAD: Duration = Duration::from_millis(5);
@@ -115,7 +115,7 @@ async fn read_control(
     }
 }
 
-/// Answers a lease question. Records the version before the peer can know it (cluster-traps 1). Both happen under the
+/// Answers a lease request. Records the version before the peer can know it (cluster-traps 1). Both happen under the
 /// barrier's lock, so that a SUBACK sees either this answer or a later one with its version. Until the stored sessions
 /// are restored, the routes are incomplete. The answer then has no generation and only shows that this node is alive.
 pub(crate) fn head(core: &Core, peer: &Peer, id: u64) -> Head {
@@ -252,7 +252,7 @@ async fn messages(core: &Core, peer: &Arc<Peer>, generation: u64, mut reader: Re
             return Err(io::Error::new(io::ErrorKind::InvalidData, "unexpected frame on the messages link"));
         };
         let workers = u16::try_from(core.parts.mailboxes.workers()).unwrap_or(u16::MAX);
-        // Wait before taking the frame, because a newer link may replace this one meanwhile.
+        // Wait before accepting the frame, because a newer link may replace this one meanwhile.
         while (0..workers).any(|worker| core.parts.mailboxes.is_full(worker)) {
             core.parts.mailboxes.drained().await;
         }
@@ -316,8 +316,8 @@ fn receive(core: &Core, peer: &Arc<Peer>, generation: u64, forward: &Forward) {
     inbound::deliver(&messages, &here, |sent| core.also_flooded(sent), &done);
 }
 
-/// Whether this node has already seen a will (cluster-traps 13). Its own node may have seemed dead, and sent it too.
-/// Copies for members of shared groups do not count.
+/// Whether this node has already seen a will (cluster-traps 13). The will's node may have seemed dead and sent it too.
+/// Deliveries for members of shared groups do not count.
 fn was_seen(core: &Core, message: &mqtt::Message, sent: &proto::peer::Message) -> bool {
     let is_whole = brokerd_base::registry::is_sent_once(message.id) && !sent.only_groups && sent.hops == 0;
     let claims = if is_whole { core.handlers.read().claims.upgrade() } else { None };

@@ -11,7 +11,7 @@ use super::handshake::Reader;
 use crate::members::core::Core;
 use crate::members::peer::Peer;
 
-/// After this node was late itself, signs of life may still be unread. It waits this much longer for them.
+/// After a stall of this node, signs of life may still be unread. It waits this much longer for them.
 const UNREAD: Duration = Duration::from_millis(100);
 /// The longest time between two calls of [`Core::wake_if_silent`].
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(500);

@@ -1,5 +1,5 @@
-//! The last steps of a stopping node in its cluster. It sends the remaining messages, then informs each peer, so that
-//! nobody waits for it. All waits are limited. `start::join_and_leave` handles a leave.
+//! The last steps of a stopping node in its cluster. It sends the remaining messages, then notifies each peer, so that
+//! no peer waits for it. All waits are limited. `start::join_and_leave` handles a leave.
 
 use std::time::Duration;
 
@@ -29,7 +29,7 @@ impl Core {
         }
     }
 
-    /// Completes when wills and messages for shared groups have reached the peers that are up. The holders of wills
+    /// Completes when wills and messages for shared groups have reached the peers that are up. The executors of wills
     /// must also know which wills were sent or deleted. They send all others as soon as this node is down.
     async fn drained(&self) {
         let claims = self.handlers.read().claims.upgrade();

@@ -1,5 +1,5 @@
-//! When this node asks a peer for a lease next. An answer and an acknowledgement of rows can share the datagram of that
-//! question. Reads no clock.
+//! Schedules the next lease request to a peer. A lease response and an acknowledgement of rows can share the datagram
+//! of that request. Reads no clock.
 
 use std::time::Duration;
 
@@ -9,17 +9,17 @@ use tokio::time::Instant;
 pub(crate) struct Asking {
     /// `None` without a link.
     pub(crate) due: Option<Instant>,
-    /// The peer's question whose answer leaves then.
+    /// The peer's request whose response is sent at `due`.
     pub(crate) unanswered: Option<u64>,
-    /// Whether an acknowledgement of rows leaves then.
+    /// Whether an acknowledgement of rows is sent at `due`.
     pub(crate) owes_ack: bool,
-    /// Whether the peer takes acknowledgements in datagrams.
+    /// Whether the peer accepts acknowledgements in datagrams.
     pub(crate) takes_acks: bool,
     rows_came: Option<Instant>,
 }
 
 impl Asking {
-    /// Keeps the answer to a question back if this node asks `within` that time anyway. Returns whether it does.
+    /// Defers the response to a request if this node sends a datagram `within` that time anyway. Returns true if so.
     pub(crate) fn keep_back(&mut self, id: u64, within: Duration, now: Instant) -> bool {
         let is_soon = self.is_due(within, now);
         if is_soon {
@@ -28,8 +28,8 @@ impl Asking {
         is_soon
     }
 
-    /// The same for the acknowledgement of rows, if the peer lets them gather for `gap`. Its subscribers wait already then.
-    /// Rows that come alone are acknowledged at once.
+    /// Defers the acknowledgement of rows if the peer batches them for `gap`, because its subscribers are waiting
+    /// anyway. Isolated rows are acknowledged at once.
     pub(crate) fn keep_ack_back(&mut self, gap: Duration, now: Instant) -> bool {
         let is_stream = self.rows_came.replace(now).is_some_and(|last| now.saturating_duration_since(last) < 2 * gap);
         self.owes_ack = self.takes_acks && is_stream && self.is_due(gap, now);

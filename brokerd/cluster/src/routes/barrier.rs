@@ -9,8 +9,8 @@ use tokio::time::Instant;
 
 use super::lease::Answers;
 
-/// The waiting tickets, and what each peer was told and has acknowledged. Tickets wait at most `timeout` and the grace
-/// of a lease. A session has one SUBACK waiting for each SUBSCRIBE.
+/// The waiting tickets, and the versions that each peer was granted and has acknowledged. Tickets wait at most
+/// `timeout` plus the grace of a lease. A session has one SUBACK waiting for each SUBSCRIBE.
 #[derive(Debug)]
 pub(crate) struct Barrier {
     timeout: Duration,
@@ -32,7 +32,7 @@ impl Barrier {
         Self { timeout, lease, earliest: None, peers, waiting, deadlines, next: 0 }
     }
 
-    /// A peer gets a lease for a version.
+    /// Records that a peer gets a lease for a version.
     pub(crate) fn told(&mut self, slot: PeerSlot, version: u64, grace: Duration, now: Instant) {
         self.peer(slot).told(version, grace, now);
         if !grace.is_zero() {

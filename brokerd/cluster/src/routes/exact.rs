@@ -1,8 +1,8 @@
 //! The filters of one peer without a wildcard. The index has their fingerprints, and this node does not know their text.
 //!
 //! Two filters can have the same fingerprint. As long as the peer reports each filter once, counting is enough. But the
-//! changes after a snapshot repeat some that the snapshot already contains, and a repeated filter looks like another one.
-//! So until the peer's digest confirms the counts, the index keeps every fingerprint. A surplus one costs at most a
+//! changes after a snapshot repeat some filters of the snapshot, and a repeated filter looks like a collision. So the
+//! index keeps every fingerprint until the peer's digest confirms the counts. A surplus fingerprint costs at most a
 //! message that the peer does not need.
 
 use brokerd_base::router::Fingerprint;
@@ -20,7 +20,7 @@ pub(super) struct Exact {
     filters: usize,
     /// The sum of the filters' digests.
     hash: u128,
-    /// The fingerprints of several filters, with the number of further ones.
+    /// The fingerprints that several filters share, with the number of additional filters.
     further: HashMap<Fingerprint, u32>,
     is_unconfirmed: bool,
     /// Fingerprints to remove from the index once the counts are confirmed.
@@ -93,7 +93,7 @@ impl Exact {
         }
     }
 
-    /// The peer's digest is that of the counted filters.
+    /// Applies the pending removals, because the peer's digest matches the counted filters.
     pub(super) fn confirm(&mut self, index: &PeerIndex<'_>) {
         self.is_unconfirmed = false;
         for fingerprint in std::mem::take(&mut self.leaving) {
@@ -101,7 +101,7 @@ impl Exact {
         }
     }
 
-    /// These filters as the index has them. The hash is wrong if the index has other fingerprints than it should.
+    /// The sum of these filters in the index. The hash is wrong if the index has other fingerprints than it should.
     pub(super) fn in_index(&self, index: &PeerIndex<'_>) -> RouteSum {
         let found = index.whole.fingerprints(index.peer);
         let difference = sum(&found).wrapping_sub(self.sum);
@@ -161,7 +161,7 @@ mod tests {
         }
     }
 
-    /// A node, and what it holds of another one.
+    /// A node's route table, and its replica on another node.
     struct Pair {
         own: OwnTable,
         feed: Feed,
@@ -206,7 +206,7 @@ mod tests {
             self.remote.apply(rows, &index).unwrap_or_else(|error| panic!("{error}"));
             true
         }
-        /// Compares the digests, as for each answer about the lease.
+        /// Compares the digests, as for each lease response.
         fn compare(&mut self) {
             let index = PeerIndex { whole: &self.index, peer: PeerSlot(1) };
             if self.remote.needs_snapshot(self.own.head(), Instant::now(), &index) {

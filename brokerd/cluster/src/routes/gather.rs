@@ -1,22 +1,22 @@
-//! When new rows leave for the peers. Each departure costs a frame to every peer, and an acknowledgement from it. In a
-//! large cluster, rows therefore gather while clients subscribe quickly one after another.
+//! Decides when new rows are sent to the peers. Each flush costs a frame to every peer, and an acknowledgement from
+//! each. A large cluster therefore batches rows while clients subscribe in quick succession.
 
 use std::time::Duration;
 
 use super::Routes;
 
-/// Every row leaves at once if there are no more peers than this.
+/// Every row is sent at once if there are no more peers than this.
 const AT_ONCE: u32 = 8;
-/// Each further peer prolongs the gap between two departures by this.
+/// Each further peer adds this to the time between two flushes.
 const EACH: Duration = Duration::from_millis(10);
 
-/// Whether work for all peers costs so much that it should gather.
+/// Whether work for all peers costs so much that it should be batched.
 pub(crate) const fn is_large(peers: u32) -> bool {
     peers > AT_ONCE
 }
 
-/// The time between two departures. It is short enough that a peer gets the rows of a lease before it needs the next
-/// one. It divides the time between two questions about a lease.
+/// The time between two flushes. It is short enough that a peer gets the rows of a lease before it needs the next
+/// lease. It divides the time between two lease requests.
 pub(crate) fn gap(peers: u32, lease: Duration) -> Duration {
     let longest = lease / 4;
     let least = EACH.saturating_mul(peers.saturating_sub(AT_ONCE));
@@ -25,7 +25,7 @@ pub(crate) fn gap(peers: u32, lease: Duration) -> Duration {
 }
 
 impl Routes {
-    /// Wakes the feeds for changes: at once after a gap without departures, otherwise after `pause`.
+    /// Wakes the feeds for changes: at once after an idle period, otherwise after `pause`.
     pub(crate) async fn send_off(&self, pause: impl Fn() -> Duration) {
         loop {
             self.changed.notified().await;

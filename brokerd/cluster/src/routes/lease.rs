@@ -1,5 +1,5 @@
-//! When a node may assume that it has all rows of a peer (cluster-traps 1). The asking side holds a `Lease`. The
-//! answering side keeps `Answers`, which shows when no lease without a given version can still be valid. Reads no
+//! Decides when a node may assume that it has all rows of a peer (cluster-traps 1). The requesting side holds a
+//! `Lease`. The granting side keeps `Grants`, which shows when every lease without a given version has ended. Reads no
 //! clock.
 
 use std::collections::VecDeque;
@@ -7,24 +7,24 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// The duration of the shortest lease, counted from the question.
+/// The duration of the shortest lease, counted from the request.
 pub(crate) const LEASE: Duration = Duration::from_millis(400);
-/// That of the longest. A longer one would not save much.
+/// The duration of the longest lease. A longer one would not save much.
 pub(crate) const MAX_DURATION: Duration = Duration::from_secs(2);
-/// The shortest time between two questions.
+/// The shortest time between two requests.
 pub(crate) const PROBE: Duration = Duration::from_millis(100);
-/// The longest. The questions are also signs of life.
+/// The longest time between two requests, which also serve as heartbeats.
 const SIGN: Duration = Duration::from_millis(500);
-/// After a late answer, this many questions follow each other more quickly.
+/// After a late response, this many requests follow each other more quickly.
 const HURRIED: u32 = 100;
-/// The answering side waits this much longer than the lease, because clocks run at slightly different rates.
+/// The granting side waits this much longer than the lease, because clocks run at slightly different rates.
 pub(crate) const MARGIN: Duration = Duration::from_millis(50);
-/// Limit for unanswered questions, and for answers whose rows have not arrived.
+/// Limit for unanswered requests, and for responses whose rows have not arrived.
 const REMEMBERED: usize = 32;
 
-/// The lease that a node grants if its SUBACKs wait for `subscribe_timeout` at most. A silent peer delays them until its
-/// lease has ended. The lease also ends within `peer_timeout`, so that a suspended peer notices that it may have been
-/// given up.
+/// The duration of the leases that a node grants if its SUBACKs wait for `subscribe_timeout` at most. A silent peer
+/// delays them until its lease has ended. The lease also ends within `peer_timeout`, so that a suspended peer notices
+/// that it may have been declared down.
 pub(crate) fn granted(subscribe_timeout: Duration, peer_timeout: Duration) -> Duration {
     subscribe_timeout.saturating_sub(2 * MARGIN).min(peer_timeout).clamp(LEASE, MAX_DURATION)
 }
@@ -32,15 +32,15 @@ pub(crate) fn granted(subscribe_timeout: Duration, peer_timeout: Duration) -> Du
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Question {
     pub(crate) id: u64,
-    /// Whether the answer to an earlier question is overdue.
+    /// Whether the response to an earlier request is overdue.
     pub(crate) is_late: bool,
-    /// The time until the next question.
+    /// The time until the next request.
     pub(crate) pause: Duration,
-    /// How long the peer may keep the answer back.
+    /// How long the peer may defer the response.
     pub(crate) answer_within: Duration,
 }
 
-/// The asking side, for one session with a peer.
+/// The requesting side, for one session with a peer.
 #[derive(Debug, Default)]
 pub(crate) struct Lease {
     next: u64,
@@ -51,7 +51,7 @@ pub(crate) struct Lease {
     /// The duration of the last lease.
     length: Duration,
     hurried: u32,
-    /// Whether the peer may keep back its answer to the last question.
+    /// Whether the peer may defer its response to the last request.
     may_wait: bool,
 }
 
@@ -60,7 +60,7 @@ impl Lease {
         self.length
     }
 
-    /// Asks a question. The next one follows after `longest` at most.
+    /// Creates a request. The next one follows after `longest` at most.
     pub(crate) fn ask(&mut self, now: Instant, longest: Duration) -> Question {
         // A busy peer that has added a grace to the lease needs no reminder yet.
         let has_grace = self.until.is_some_and(|until| until > now + self.length);
@@ -68,18 +68,18 @@ impl Lease {
         self.hurried = if is_late { HURRIED } else { self.hurried.saturating_sub(1) };
         self.next += 1;
         push(&mut self.asked, (self.next, now));
-        // Two questions fit into a lease, so that one late answer does not end it. More than four would only add to the
-        // load that makes answers late.
+        // Two requests fit into a lease, so that one late response does not end it. More than four would only add to
+        // the load that makes responses late.
         let questions = if self.hurried == 0 && self.until.is_some() { 2 } else { 4 };
         let pause = (self.length / questions).min(SIGN).min(longest).max(PROBE);
-        // A long lease has room for an answer that waits for a pause, and for another question after that.
+        // A long lease has time for a response that is deferred by one pause, and for another request after that.
         self.may_wait = self.until.is_some() && self.length >= 4 * SIGN;
         let answer_within = if self.may_wait { pause } else { Duration::ZERO };
         Question { id: self.next, is_late, pause, answer_within }
     }
 
-    /// Handles an answer: the peer was at `version` at some time after the question, and grants a lease of `length` plus
-    /// `grace`. `applied` is the version that this node has applied completely.
+    /// Handles a response: the peer was at `version` at some time after the request, and grants a lease of `length`
+    /// plus `grace`. `applied` is the version that this node has applied completely.
     pub(crate) fn answered(
         &mut self,
         id: u64,
@@ -124,7 +124,7 @@ fn push<T>(queue: &mut VecDeque<T>, item: T) {
     queue.push_back(item);
 }
 
-/// The answering side, for all sessions of one peer: the versions that it was told, and the one that it has
+/// The granting side, for all sessions of one peer: the versions that the peer was granted, and the one that it has
 /// acknowledged.
 #[derive(Debug)]
 pub(crate) struct Answers {
@@ -157,7 +157,7 @@ impl Answers {
         }
     }
 
-    /// Returns whether this is news.
+    /// Returns whether the acknowledged version has increased.
     pub(crate) fn acked(&mut self, version: u64) -> bool {
         let before = self.acked;
         self.acked = before.max(version);
@@ -279,7 +279,7 @@ mod tests {
         assert_eq!(lease.answered(id, 0, ms(900), NONE, Some(0)), Some(start + ms(900)));
     }
 
-    /// Asks, and returns the pause and how long the answer may wait, in milliseconds.
+    /// Sends a request. Returns the pause and `answer_within` in milliseconds, and `is_late`.
     fn ask(lease: &mut Lease, length: Duration, is_answered: bool) -> (u128, u128, bool) {
         let Question { id, is_late, pause, answer_within } = lease.ask(Instant::now(), Duration::from_secs(9));
         if is_answered {

@@ -177,7 +177,7 @@ impl Routes {
         self.table.lock().rows.contains(filter)
     }
 
-    /// Changes when rows should leave.
+    /// Signals when rows should be sent.
     pub(super) fn watch(&self) -> watch::Receiver<()> {
         self.departed_tx.subscribe()
     }

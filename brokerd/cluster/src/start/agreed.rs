@@ -1,4 +1,4 @@
-//! What a node with replicas needs from its links to agree on views and to act on them.
+//! The cluster API that a node with replicas needs to agree on views and to apply them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -85,7 +85,7 @@ impl Cluster {
         core.all_peers().iter().any(|peer| core.is_member(peer) && peer.status.lock().gone_since.is_none())
     }
 
-    /// Takes a page of the filters in the sealed replica of a fenced node.
+    /// Adds a page of the filters in the sealed replica of a fenced node.
     pub fn seal_routes(&self, node: &str, filters: Vec<String>, is_last: bool) {
         self.shared.core.seal_routes(node, filters, is_last);
         if is_last {
@@ -98,12 +98,12 @@ impl Cluster {
         self.shared.core.hot.set_importing(is_importing);
     }
 
-    /// Names the members of the view, and cuts off its former members.
+    /// Sets the members of the view, and disconnects its former members.
     pub fn set_members(&self, members: Vec<Process>, former: &[(Process, Departure)]) {
         self.shared.core.set_members(members, former);
     }
 
-    /// Names the nodes of the offline stores.
+    /// Sets the nodes of the offline stores.
     pub fn set_offline(&self, nodes: Vec<String>) {
         self.shared.core.set_offline(nodes);
     }
@@ -148,7 +148,7 @@ impl Cluster {
         !has_left && *self.shared.core.outlived_tx.borrow() >= self.own_generation()
     }
 
-    /// Takes nothing more from the present peers, until [`Self::renew`].
+    /// Accepts no more frames from the present peers, until [`Self::renew`].
     pub async fn stop_receiving(&self) {
         for peer in self.shared.core.all_peers() {
             peer.fence.close_for_good().await;

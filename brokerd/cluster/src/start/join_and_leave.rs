@@ -24,14 +24,14 @@ use crate::peering::handshake::HandshakeError;
 use crate::{JoinError, MemberState};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// How often a lone node asks its seeds, and how many of them.
+/// How often a lone node probes its seeds, and how many of them.
 const ASK: Duration = Duration::from_secs(2);
 const ASKED: usize = 4;
 /// The pause before the first attempt, because gossip usually finds other nodes sooner.
 const AT_FIRST: Duration = Duration::from_millis(100);
-/// The deadline for telling others about a leave, besides gossip.
+/// The deadline for notifying peers of a leave over the links.
 const FAREWELL: Duration = Duration::from_secs(2);
-/// Gossip tells all nodes of a leave at once. This is the time for the exchange.
+/// Gossip pushes a leave to all nodes at once. This is the time for that exchange.
 const EXCHANGE: Duration = Duration::from_millis(500);
 
 /// Restarts the membership whenever a peer knows a later generation of this node.
@@ -45,8 +45,8 @@ pub(crate) async fn restart_when_outdated(shared: Weak<Shared>, mut outlived: wa
     }
 }
 
-/// Asks seeds and discovered nodes whether they would admit this node, while it has met no other. A node with another
-/// secret cannot read gossip, and would not know why it is alone.
+/// Asks seeds and discovered nodes whether they would admit this node, while it has no peer. A node with another secret
+/// cannot read gossip, and would not know why it is alone.
 pub(crate) async fn ask_seeds(shared: Weak<Shared>, seeds: Vec<String>, outlook: Outlook) {
     let mut pause = AT_FIRST;
     loop {
@@ -135,7 +135,7 @@ impl Cluster {
         Err(last)
     }
 
-    /// Why a seed that answers refuses this node or is refused, unless the reason will pass on its own.
+    /// Why a reachable seed refuses this node or is refused, unless the reason is transient.
     async fn refused_by(&self, seed: &str) -> Option<Refusal> {
         if self.is_itself(seed).await {
             return None; // all nodes may have the same list of seeds

@@ -39,7 +39,7 @@ impl Cluster {
         members
     }
 
-    /// The cluster's figures for `broker stats`.
+    /// The cluster's metrics for `broker stats`.
     #[must_use]
     pub fn figures(&self) -> Vec<(&'static str, u64)> {
         let members = self.members();

@@ -328,13 +328,13 @@ impl Cluster {
         }
     }
 
-    /// Why this node must not get clients: the cluster that it should join refuses it.
+    /// Why this node must not serve clients: the cluster that it should join refuses it.
     #[must_use]
     pub fn shut_out(&self) -> Option<String> {
         self.shared.core.own.lock().shut_out.clone()
     }
 
-    /// Says that the sessions of a node outlive its process: other nodes keep messages for a node that restarts.
+    /// Declares that sessions outlive their node's process, so that other nodes keep messages for a node that restarts.
     pub fn sessions_survive(&self) {
         self.shared.core.sessions_survive.store(true, std::sync::atomic::Ordering::Relaxed);
     }
@@ -366,7 +366,7 @@ impl Cluster {
 }
 
 impl Shared {
-    /// Boxed, because programs would otherwise compile gossip again.
+    /// Boxed, because dependent crates would otherwise compile the gossip future again.
     pub(super) fn begin<'a>(
         self: &'a Arc<Self>,
         socket: Option<UdpSocket>,
@@ -388,7 +388,7 @@ impl Shared {
         let found_as =
             discovery::Own { cluster: identity.cluster.clone(), node: identity.node.clone(), address: own.address };
         let discovery = discovery::by(&core.parts.settings.discovery, &found_as);
-        // A node whose only seed is itself has nobody to wait for.
+        // A node whose only seed is itself has no peer to wait for.
         let looked_for = [&seeds[..], peers].concat();
         let has_seeds = discovery.is_some() || looked_for.iter().any(|seed| *seed != own.address.to_string());
         let gossip = Arc::new(

@@ -1,4 +1,4 @@
-//! What the rest of the node tells the cluster about nodes and their sessions, and asks it.
+//! The cluster API for the roster and for draining: which nodes have sessions, and which accept them.
 
 use std::sync::Arc;
 
@@ -8,8 +8,8 @@ use super::Cluster;
 use crate::members::roster::{Members, Roster};
 
 impl Cluster {
-    /// Says that each node stores its own sessions, and which other nodes may have had some at the last stop. This node
-    /// waits for those before it serves. `store` gets every change, and may block. Call this right after the start.
+    /// Declares that each node stores its own sessions. Before it serves, this node waits for the `remembered` nodes,
+    /// which may have had some. `store` gets every change, and may block. Call this right after the start.
     pub async fn remember_members(&self, remembered: Members, store: impl Fn(&Members) + Send + Sync + 'static) {
         let core = &self.shared.core;
         let others = remembered.into_iter().filter(|(name, _)| *name != core.parts.identity.node);
@@ -24,7 +24,7 @@ impl Cluster {
         }));
     }
 
-    /// Tells the other nodes whether this one moves its sessions to them. It takes none from them meanwhile.
+    /// Tells the other nodes whether this node moves its sessions to them. It accepts no sessions meanwhile.
     pub fn set_draining(&self, is_draining: bool) {
         self.shared.core.own.lock().is_draining = is_draining;
         self.shared.core.changed.notify_one();

@@ -55,7 +55,7 @@ async fn killed_peer_delays_no_suback() {
         let peer = a.peer(&b);
         drop(b);
         a.until("it has ended", || peer.status.lock().has_ended()).await;
-        // A firewall may refuse connections too. The peer then still believes its lease.
+        // A firewall may refuse connections too. The peer then still relies on its lease.
         peer.has_hung_up.store(has_hung_up, Ordering::Relaxed);
         let (now, never) = (Instant::now(), Instant::now() + Duration::from_secs(600));
         a.core.barrier.lock().told(peer.slot, 0, Duration::ZERO, never);
@@ -105,7 +105,7 @@ async fn restarted_peer_is_used_again() {
     a.core.changed.notify_one();
     let mut looked_rx = a.looks();
     for _ in 0..2 {
-        looked_rx.changed().await.unwrap(); // the second check began after the news
+        looked_rx.changed().await.unwrap(); // the second check began after the change
     }
     assert!(a.is_synced(&b), "news of an earlier generation are no news");
 }

@@ -24,7 +24,7 @@ async fn cluster(size: usize) -> Vec<Node> {
     nodes
 }
 
-/// Floods a message to one peer. Returns whether all messages for that peer have left.
+/// Floods a message to one peer. Returns whether all messages for that peer were sent.
 fn flood(from: &Node, to: &Node, sequence: u64, is_guess: bool) -> bool {
     let mut message = Message::new("t", &[], b"payload");
     (message.id.sequence, message.qos) = (sequence, Qos::AtLeastOnce);
@@ -52,7 +52,7 @@ async fn small_cluster_floods_at_once() {
     assert!(flood(&nodes[0], &nodes[1], 1, true));
 }
 
-/// Lets a node believe that it has stood still for a second.
+/// Simulates a stall of one second.
 fn stall(node: &Node) {
     let now = node.core.time().0;
     node.core.awake.runs(now + 1, Duration::ZERO);

@@ -368,7 +368,7 @@ async fn down_peer_is_masked_until_it_answers() {
     connect(&[&a, &b]).await;
     b.subscribe("x", 1);
     a.until("it has the row", || a.peer(&b).remote.lock().len() == 1 && a.is_synced(&b)).await;
-    // Gossip reports an address where nobody listens, and the old links are cut.
+    // Gossip reports an address where nothing listens, and the old links are closed.
     let (right, mut wrong) = (b.sight(), b.sight());
     wrong.address.set_port(1);
     let peer = a.peer(&b);

@@ -210,7 +210,7 @@ async fn restarted_disk_node_catches_up() {
     drop(b);
     a.until("it is down", || a.core.away().contains(a.core.peer("b").unwrap().slot)).await;
     let b = Node::start_as("b", Plan { generation: 2, ..Plan::default() }).await;
-    b.subscribe("x", 1); // as its disk has it
+    b.subscribe("x", 1); // restored from its disk
     a.forward(&b, "x", 1..4);
     assert_eq!(a.settled().len(), 3, "nobody waits");
     a.sees(&[a.sight(), b.sight()]);

@@ -1,4 +1,4 @@
-//! A node without workers: its core, its peer port, its monitor, and mailboxes that record.
+//! A node without workers: its core, its peer port, its monitor, and mock mailboxes.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -43,7 +43,7 @@ pub(super) struct Post {
     pub(super) delivered: Mutex<Vec<(String, u64)>>,
     pub(super) settled: Mutex<Vec<(u64, Outcome)>>,
     pub(super) is_full: AtomicBool,
-    /// Whether deliveries are recorded but not completed until `let_go`.
+    /// Whether deliveries are recorded but not completed until `release`.
     pub(super) holds: AtomicBool,
     held: Mutex<Vec<Arc<OnDelivered>>>,
     pub(super) relieved: AtomicBool,

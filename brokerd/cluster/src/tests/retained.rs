@@ -1,5 +1,5 @@
-//! Replication of retained messages. Writes are pushed and acknowledged. After cuts, joins and long absences, only the
-//! differences are transferred.
+//! Replication of retained messages. Writes are pushed and acknowledged. After partitions, joins and long absences,
+//! only the differences are transferred.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -128,7 +128,7 @@ async fn a_node_that_was_cut_off_catches_up_by_what_differs_alone() {
     for number in 0..5_000 {
         a.core.replica.take([fixture(&a, &format!("old/{number}"))], None);
     }
-    // The new links start comparisons. One that the test began beside them would fetch the same messages again.
+    // The new links start comparisons. A concurrent comparison by the test would fetch the same messages again.
     connect(&[&a, &b]).await;
     b.until("it has all messages", || held(&b).len() == 5_000).await;
     assert!(same(&[&a, &b]));
@@ -275,7 +275,7 @@ async fn empty_new_node_deletes_nothing() {
     a.core.replica.store.raise_horizon(a.core.parts.clock.now()); // it has forgotten deletions
     drop(b);
     let b = Node::start_as("b", Plan { generation: 2, ..Plan::default() }).await;
-    b.core.replica.store.raise_horizon(b.core.parts.clock.now()); // and even that it has
+    b.core.replica.store.raise_horizon(b.core.parts.clock.now()); // the new node claims to have forgotten deletions too
     connect(&[&a, &b]).await;
     compare(&a, &b).await;
     assert_eq!((held(&a), held(&b)), (vec!["x=kept".to_owned()], vec!["x=kept".to_owned()]));

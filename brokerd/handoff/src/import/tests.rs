@@ -21,7 +21,7 @@ const STORE: u64 = 7;
 const AMPLE: u64 = 0;
 const SHORT: u64 = u64::MAX;
 
-/// Returns when no thread of the work is left, as at the end of a process.
+/// Returns when all threads of the work have ended, as at the end of a process.
 fn run<T>(work: impl Future<Output = T>) -> T {
     tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap().block_on(work)
 }

@@ -1,5 +1,5 @@
-//! Writes the contents of a replica into the own store, in small commits. If the disk has no space for both, the replica
-//! gives up the messages that the own store has, and the next transfer continues an interrupted one.
+//! Writes the contents of a replica into the local store, in small commits. If the disk has no space for both, the
+//! replica releases the messages that the local store has, and the next transfer continues an interrupted one.
 //! docs/contributing/decisions/0053-an-import-moves-messages-if-space-is-short.md
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,21 +13,21 @@ use crate::timeouts;
 
 /// The sessions that are read and claimed at a time.
 pub(super) const PAGE: usize = 1000;
-/// The limits of a commit, behind which the commits of the workers wait. A larger message has its own.
+/// The limits of a commit, because the workers' commits wait behind it. A larger message gets its own commit.
 const WRITE_OPS: usize = 4096;
 const WRITE_BYTES: usize = 1 << 20;
-/// A replica gives up its messages in steps of this size. Each step costs a few syncs.
+/// A replica releases its messages in steps of this size. Each step costs a few syncs.
 const RELEASE_BYTES: usize = 4 << 20;
 const ANCHOR_EPOCH: u64 = 1;
 
-/// Stands for the node in the sessions that are imported from a store. While that store is in the view, they do not count.
-/// The mark names the cluster, because the store may live on in another one that this node joins after a partition.
+/// The node name in sessions that are imported from a store. They do not count while that store is in the view. The
+/// name includes the cluster, because the store may live on in another cluster that this node joins after a partition.
 pub(super) fn import_mark(cluster: u64, store: u64) -> Box<str> {
     format!("import/{cluster:x}/{store:x}").into()
 }
 
-/// Whether a session of the own store has the messages that a replica has given up. A forced view may have renamed the
-/// cluster since.
+/// Whether a local session has the messages that a replica has released. A forced view may have renamed the cluster
+/// since.
 pub(super) fn is_moved(head: &SessionHead, store: u64, moved: Moved) -> bool {
     let source = head.node.strip_prefix("import/").and_then(|rest| rest.split_once('/'));
     head.sid <= moved.target && source.is_some_and(|(_, id)| u64::from_str_radix(id, 16) == Ok(store))
@@ -67,7 +67,7 @@ pub(crate) async fn read<T: Send + 'static>(
 struct Target {
     sid: Sid,
     epoch: u64,
-    /// The own store has the entries up to this one already.
+    /// The local store already has the entries up to this sequence number.
     after: u64,
 }
 
@@ -93,7 +93,7 @@ impl Claimer<'_> {
     }
 }
 
-/// What a page of claimed sessions lacks in the own store.
+/// The writes that a page of claimed sessions still needs in the local store.
 #[derive(Default)]
 pub(super) struct Plan {
     states: Vec<Op>,
@@ -105,16 +105,16 @@ pub(super) struct Transfer<'a> {
     own: &'a Store,
     held: &'a Arc<dyn Held>,
     mark: Box<str>,
-    /// How far the calendar of the replica is ahead.
+    /// How far the wall clock of the replica is ahead.
     ahead: i64,
-    /// A session without a record, and its last entry. It refers to all shared messages, which would otherwise be deleted
-    /// before their queues arrive. It also proves that the own store is the one into which messages were moved.
+    /// A session without a record, and its last entry. It refers to all shared messages, which would otherwise be
+    /// deleted before their queues arrive. It also proves that this store is the target of the moved messages.
     anchor: (Sid, u64),
     /// The sessions of an interrupted transfer, by client id, and the last session of the replica that it has reached.
     earlier: BTreeMap<Box<str>, SessionHead>,
     reached: Sid,
     is_moving: bool,
-    /// What the own store has committed, and how many bytes of that the replica still has.
+    /// What the local store has committed, and how many bytes of that the replica still has.
     copied: Moved,
     unreleased: usize,
 }
@@ -151,7 +151,7 @@ impl<'a> Transfer<'a> {
         Ok(Self { own, held, mark, ahead, anchor, earlier, reached, is_moving, copied, unreleased: 0 })
     }
 
-    /// Converts a time of the replica to this node's calendar.
+    /// Converts a time of the replica to this node's wall clock.
     pub(super) const fn here(&self, at: u64) -> u64 {
         at.saturating_add_signed(self.ahead.saturating_neg())
     }
@@ -207,7 +207,7 @@ impl<'a> Transfer<'a> {
         Claimer { own: self.own, mark: self.mark.clone(), earlier: self.earlier.keys().cloned().collect() }
     }
 
-    /// Adds claimed sessions to `imported` under their numbers in the own store. Returns what is left to write for them.
+    /// Adds claimed sessions to `imported` under their ids in the local store. Returns what is left to write for them.
     pub(super) fn plan(
         &mut self,
         Claimed { heads, sids }: Claimed,
@@ -237,7 +237,7 @@ impl<'a> Transfer<'a> {
     }
 
     pub(super) async fn copy_sessions(&mut self, Plan { states, targets, records }: Plan) -> Result<(), StoreError> {
-        // The replica shows no packet id for a message that it has given up. A record says that a session is complete.
+        // The replica shows no packet id for a released message. A record marks a session as complete.
         self.write(states).await?;
         self.copy_queues(&targets).await?;
         self.write(records).await
@@ -318,7 +318,7 @@ impl<'a> Transfer<'a> {
         read(self.held, move |held| held.release(copied)).await
     }
 
-    /// Deletes what only the transfer has needed. `result` is that of the copying.
+    /// Deletes the transfer's temporary state. `result` is the result of the copy.
     pub(super) async fn end(mut self, result: Result<(), StoreError>) -> Result<(), StoreError> {
         if result.is_ok() && self.is_moving && self.unreleased > 0 {
             self.release().await?;
@@ -332,7 +332,7 @@ impl<'a> Transfer<'a> {
     }
 }
 
-/// Returns when the own store has all changes. The import thus has one batch in its queue, which slows no publisher.
+/// Returns when the local store has all changes. The import thus queues one batch at a time, which slows no publisher.
 async fn commit(own: &Store, ops: Vec<Op>) -> Result<(), StoreError> {
     if ops.is_empty() {
         return Ok(());

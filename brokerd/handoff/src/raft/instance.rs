@@ -35,7 +35,7 @@ impl Slot {
         slot.take_if(|it| !it.storage.is_usable() || it.raft.metrics().borrow().running_state.is_err());
         if slot.is_none() {
             let (storage, peers) = (Storage::open(handoff, group, directory)?, Peers::new(handoff, group));
-            storage.save().await.ok()?; // Raft takes all that it reads for durable
+            storage.save().await.ok()?; // Raft assumes that everything it reads is durable
             let raft = Raft::new(directory, config().into(), peers.clone(), storage.clone(), storage.clone());
             let raft = Box::pin(raft).await.inspect_err(|error| tracing::error!(%error, "cannot start Raft")).ok()?;
             let election_timeout = Mutex::new(*timeouts::ELECTION.start());
@@ -44,7 +44,7 @@ impl Slot {
         slot.clone()
     }
 
-    /// Ends the instance of a group that the node has left. It would go on calling its followers.
+    /// Ends the instance of a group that the node has left. It would keep calling its followers.
     pub(crate) fn drop_outdated(&self) {
         if let Ok(mut slot) = self.0.try_lock() {
             slot.take_if(|instance| !instance.storage.is_usable());

@@ -1,4 +1,4 @@
-//! The way of a view from the coordinator into the log.
+//! Submits a view from the coordinator to the leader, which commits it to the log.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ impl Handoff {
     /// Returns a successor of the polled view. That is `next`, unless the group has chosen another one.
     pub(crate) async fn submit(self: &Arc<Self>, group: Group, quorum: &Quorum<'_>, next: View) -> Option<Decision> {
         let (leader, id) = (quorum.leader(&next)?, group.id);
-        // Nobody can tell such a node that its directory is stale. Its log must not meet a later one of the same group.
+        // A restarted sole voter cannot detect a stale directory. Its log must not meet a later log of the same group.
         let group = if quorum.is_restarted_sole_voter(leader) { Group::new(&next) } else { group };
         let call = Call::Submit(Box::new(Decision { view: next, group: Some(group) }), quorum.nodes());
         let request = wire::json(wire::RAFT, &Request { group: id, directory: leader.directory, call });
@@ -81,7 +81,7 @@ impl Instance {
         Some(())
     }
 
-    /// Waits until a majority follows this leader, and has its whole log. So a leader without one appends nothing more.
+    /// Waits until a majority follows this leader and has its whole log. A leader without one thus appends nothing.
     async fn await_commits(&self) -> Option<()> {
         let is_ready = |now: &RaftMetrics<Types>| {
             let has_lease = now.membership_config.voter_ids().eq([now.id])

@@ -24,7 +24,7 @@ const MAX_COUNT: u64 = u64::MAX / 2;
 #[derive(Serialize, Deserialize)]
 pub(super) struct Request {
     pub(super) group: u64,
-    /// That of the receiver. A node with the same name and another directory must not answer.
+    /// The directory of the receiver. A node with the same name and another directory must not answer.
     pub(super) directory: u64,
     pub(super) call: Call,
 }

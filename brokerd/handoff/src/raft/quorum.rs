@@ -1,4 +1,4 @@
-//! What a poll says about Raft: whether a majority answers, and which node can lead. Pure.
+//! Evaluates a poll for Raft: whether a majority answers, and which node can lead. Pure.
 
 use std::cmp::Reverse;
 

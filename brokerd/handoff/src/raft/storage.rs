@@ -120,7 +120,7 @@ impl Stored {
         }
     }
 
-    /// The file may be saved at any moment, so it never lacks an entry that its snapshot lacks too.
+    /// Purges only applied entries, because the file may be saved at any moment and must not lose an entry.
     fn purge(&mut self, up_to: Option<LogIdOf<Types>>) {
         self.purged = self.purged.max(up_to.min(self.applied.last_log_id));
         self.log.retain(|entry| Some(entry.log_id.index) > self.purged.map(|id| id.index));
@@ -204,7 +204,7 @@ impl RaftLogStorage<Types> for Storage {
     async fn save_vote(&mut self, vote: &VoteOf<Types>) -> io::Result<()> {
         let _writing = self.writing.lock().await;
         let before = self.with(|stored| stored.vote.replace(*vote))?;
-        // That the candidate has won is no new promise. It reaches the disk with the first entry.
+        // A candidate's victory is no new promise, so it can reach the disk with the first entry.
         if before.is_some_and(|before| before.leader_id == vote.leader_id) { Ok(()) } else { self.save().await }
     }
 

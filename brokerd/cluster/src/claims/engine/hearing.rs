@@ -1,5 +1,5 @@
-//! Which node has announced its sessions to which, and the effect of announcements on the rows. Sends nothing: the
-//! announcer does.
+//! Tracks which node has announced its sessions to which, and applies announcements to the rows. The announcer does the
+//! I/O.
 
 use std::sync::Arc;
 
@@ -12,15 +12,15 @@ use super::{Engine, Found, Lost, Ownership, UNSETTLED, View};
 
 pub(in crate::claims) struct Announcement {
     pub(in crate::claims) view: Arc<View>,
-    /// The last view for which the peer has everything.
+    /// The last view for which the peer has a complete announcement.
     pub(in crate::claims) base: Option<Arc<View>>,
-    /// Since when the peer has listened to this node, as the peer reported it.
+    /// The time since which the peer tracks this node, as the peer reported it.
     pub(in crate::claims) to: u64,
     distrusted: u64,
 }
 
 impl Engine {
-    /// Notes contact with a peer. Returns since when this node has listened to it. Earlier announcements do not count.
+    /// Records contact with a peer. Returns the time since which it is tracked. Earlier announcements do not count.
     pub(in crate::claims) fn hear(&mut self, name: &str) -> u64 {
         let now = self.clock.now();
         let since = &mut self.peers.entry_ref(name).or_default().since;
@@ -30,7 +30,7 @@ impl Engine {
         *since
     }
 
-    /// Adds the clean starts that this node knows of.
+    /// Encodes sessions, together with the clean starts that this node knows of.
     pub(in crate::claims) fn to_wire(&self, owned: Vec<Owned>) -> Vec<pb::Owned> {
         let mut sent = to_wire(owned);
         for owned in &mut sent {
@@ -39,7 +39,7 @@ impl Engine {
         sent
     }
 
-    /// Learns the clean starts that a peer knows of.
+    /// Decodes sessions, and records the clean starts that the peer knows of.
     pub(in crate::claims) fn take_from_wire(&mut self, sent: Vec<pb::Owned>) -> Vec<Owned> {
         for pb::Owned { client_id, clean_since, .. } in &sent {
             if self.clock.merge(*clean_since).is_ok() {
@@ -54,7 +54,7 @@ impl Engine {
         let (mut stale, mut lost) = (Vec::new(), Vec::new());
         for Owned { client_id, epoch, holder } in owned {
             if self.clock.merge(epoch.0).is_err() {
-                continue; // an epoch from a clock that is not believed would win forever
+                continue; // an epoch from a clock that is too far ahead would win forever
             }
             let row = self.found(&client_id);
             if let Some(row) = row.filter(|row| row.owner != from || row.epoch >= epoch) {
@@ -95,15 +95,14 @@ impl Engine {
         epoch
     }
 
-    /// Notes since when a peer has listened to this node. Announcements before that time must be repeated. Only for the
-    /// task that announces to this peer.
+    /// Records the time since which a peer tracks this node. Earlier announcements must be repeated. Only the peer's
+    /// announcer task may call this.
     pub(in crate::claims) fn meet(&mut self, name: &str, since: u64) {
         self.peers.entry_ref(name).or_default().hears_since = since;
         let _ = self.distrust(name);
     }
 
-    /// A peer reports that its announcement for this view is complete. Returns whether this node has received all of it
-    /// since `since`.
+    /// Records that a peer's announcement for this view is complete. Returns whether this node has received all of it.
     pub(in crate::claims) fn done_by(&mut self, from: &str, view: u64, since: u64) -> bool {
         let peer = self.peers.entry_ref(from).or_default();
         let is_whole = peer.since != 0 && peer.since == since;
@@ -113,14 +112,14 @@ impl Engine {
         is_whole
     }
 
-    /// A peer lacks earlier announcements. Returns whether to start a task that repeats them.
+    /// Handles a peer that is missing earlier announcements. Returns whether to start a task that repeats them.
     pub(in crate::claims) fn wanted_by(&mut self, from: &str) -> bool {
         let has_told = self.peers.get(from).is_some_and(|peer| peer.announced.is_some());
         has_told && self.distrust(from)
     }
 
-    /// A peer may still consider itself the owner of lost ids. Returns whether to start a task that asks for its
-    /// sessions.
+    /// Marks a peer's announcement as missing, because the peer may still act as the owner of lost ids. Returns whether
+    /// to start a task that requests it.
     pub(in crate::claims) fn doubt(&mut self, peer: &str) -> bool {
         if let Some(peer) = self.peers.get_mut(peer) {
             peer.done = None;
@@ -128,7 +127,7 @@ impl Engine {
         self.distrust(peer)
     }
 
-    /// Announcements to this peer may be lost. Returns whether to start a task that repeats them.
+    /// Marks the announcements to a peer as possibly lost. Returns whether to start a task that repeats them.
     pub(in crate::claims) fn distrust(&mut self, peer: &str) -> bool {
         if let Some(peer) = self.peers.get_mut(peer) {
             peer.announced = None;

@@ -1,5 +1,5 @@
-//! The knowledge and decisions of a registrar: rows, the view, and the state of announcements. Performs no I/O and
-//! never waits. Other files of this module execute its decisions.
+//! The state machine of a registrar: rows, the view, and the progress of announcements. Performs no I/O and never
+//! waits. The other files of `claims` execute its decisions.
 
 mod hearing;
 
@@ -39,7 +39,7 @@ pub(super) struct Engine {
     /// the id meanwhile.
     pending: HashMap<Arc<str>, (usize, Epoch)>,
     pub(super) ends: Ends,
-    /// The nodes that are up. They are the view, unless it is pinned to the members of an agreed one.
+    /// The nodes that are up. They form the view, unless it is pinned to the members of an agreed view.
     live: Vec<String>,
     pinning: Pinning,
     /// Ids whose claims reached this node too late, and until when their claimants may own them unreported.
@@ -52,16 +52,16 @@ pub(super) struct Engine {
 enum Pinning {
     Never,
     Pinned,
-    /// This node has no majority. Others may get theirs back first, and still take it for their registrar.
+    /// This node has lost its quorum. Other nodes may regain theirs first, and still use it as their registrar.
     Lost,
 }
 
 #[derive(Default)]
 struct Peer {
-    /// Since when this node has listened to the peer; 0 before its first announcement. A returning peer must announce
-    /// everything again, because nobody told it what it had lost.
+    /// The time since which this node tracks the peer, or 0 before its first announcement. A returning peer must
+    /// announce everything again, because it was not notified of its lost sessions.
     since: u64,
-    /// Since when the peer has listened to this node, by its last report. 0 before the first.
+    /// The time since which the peer tracks this node, as last reported, or 0 before the first report.
     hears_since: u64,
     is_announcing: bool,
     /// The view for which the peer has everything from this node.
@@ -96,7 +96,7 @@ pub(super) struct Decided {
 }
 
 impl Decided {
-    /// Whether the previous owner cannot be told, because it is gone or has not announced its sessions.
+    /// Whether the previous owner cannot be notified, because it is gone or has not announced its sessions.
     pub(super) fn is_owner_silent(&self, claimant: &str) -> bool {
         self.previous.as_ref().is_some_and(|previous| previous != claimant && !self.losers.contains(previous))
     }
@@ -104,7 +104,7 @@ impl Decided {
 
 pub(super) enum Step {
     Decided(Decided),
-    /// Too little is known. Ask these nodes first.
+    /// The rows are not sufficient. Query these nodes first.
     Ask(Vec<String>),
     /// Another holder seems to have the id. Ask this owner whether that is still true.
     Verify(Found),
@@ -157,7 +157,7 @@ impl Engine {
     pub(super) fn pin(&mut self, members: Vec<String>, round: u64, announces_all: bool) -> (Vec<String>, Vec<Owned>) {
         self.pinning = Pinning::Pinned;
         for peer in self.peers.values_mut().filter(|_| announces_all) {
-            // As the difference to an empty view, the announcements to all peers share one pass, which begins at once.
+            // As a difference to an empty view, the announcements to all peers share one scan, which begins at once.
             peer.announced = peer.announced.take().map(|_| Arc::new(View::new(Vec::new())));
             peer.distrusted += 1;
         }
@@ -204,8 +204,8 @@ impl Engine {
         self.view.names().filter(|name| *name != self.node)
     }
 
-    /// Whether a node is told about its losses. This includes nodes that have announced sessions before they are in the
-    /// view.
+    /// Whether a node is notified of its lost sessions. This includes nodes that announced sessions before they joined
+    /// the view.
     pub(super) fn is_told(&self, node: &str) -> bool {
         self.view.contains(node) || self.peers.get(node).is_some_and(|peer| peer.since != 0)
     }
@@ -321,7 +321,7 @@ impl Engine {
         Some(epoch)
     }
 
-    /// Whether the last owner may not have fetched the session before it. That one is then on a node that no row names.
+    /// Whether the last owner may not have fetched the previous session yet. No row names the node of that session.
     fn may_be_moving(&self, client_id: &Arc<str>, now: Epoch) -> bool {
         let is_recent = |epoch: Epoch| Duration::from_micros(now.0.saturating_sub(epoch.0)) < UNSETTLED;
         self.rows.get(client_id).is_some_and(|(_, row)| !row.clean_start && row.expiry > 0 && is_recent(row.epoch))

@@ -482,7 +482,7 @@ async fn late_decision_leaves_no_row() {
     let granted = registrar.grant("a", &claim, Duration::ZERO).await;
     assert_eq!((granted, sim.row("b", &id)), (Err(Refusal::Silent), None), "it had nobody to ask");
     sim.cut_off("c");
-    registrar.note_silence_of("c"); // it asks that node first, which takes all the time
+    registrar.note_silence_of("c"); // the lookup at that node uses up the timeout
     let granted = registrar.grant("a", &claim, Duration::from_micros(1)).await;
     assert_eq!((granted, sim.row("b", &id)), (Err(Refusal::Silent), None));
 }

@@ -6,7 +6,7 @@ const NAMES: [&str; 5] = ["a", "b", "c", "d", "e"];
 struct History {
     sim: Sim,
     random: u64,
-    /// The node that is cut off, as all nodes see it.
+    /// The node that is isolated, as all nodes see it.
     cut: Option<&'static str>,
     story: Vec<String>,
 }

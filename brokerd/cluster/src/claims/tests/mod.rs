@@ -25,7 +25,7 @@ use crate::links::frames::MAX_BODY;
 const TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The sessions of a node. A granted claim is a session at once. The last four fields are ids whose sessions do not
-/// exist yet, messages relayed from other nodes, ids whose clients began anew elsewhere, and the passes over all sessions.
+/// exist yet, relayed messages, ids that made a clean start on another node, and the number of scans.
 #[derive(Default)]
 struct Sessions(
     Mutex<BTreeMap<Arc<str>, Epoch>>,
@@ -37,7 +37,7 @@ struct Sessions(
     AtomicUsize,
 );
 
-/// Wills of the own sessions, and clients whose wills this node has sent for others.
+/// The wills of local sessions, and the clients whose wills this node has sent for other nodes.
 #[derive(Default)]
 struct Wills {
     own: Mutex<BTreeMap<Arc<str>, LastWill>>,
@@ -126,7 +126,7 @@ struct Net {
     strain: Mutex<Duration>,
     /// A node whose links are known to be closed.
     unlinked: Mutex<Option<&'static str>>,
-    /// Each open request of a direction has a reference.
+    /// The reference count of each entry tracks the open requests in that direction.
     open: Mutex<BTreeMap<(String, String), Arc<()>>>,
     most_open: AtomicUsize,
     /// How long a queue to a peer takes to drain, and how often a node has waited for that.

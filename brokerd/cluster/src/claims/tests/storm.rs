@@ -41,7 +41,7 @@ async fn barriers(sim: &Sim, count: u64) -> Vec<(bool, Duration)> {
     moves.join_all().await
 }
 
-/// Each registrar has to tell another node, over a link that is busy with claims too.
+/// Each registrar has to notify another node, over a link that is also busy with claims.
 #[tokio::test(start_paused = true)]
 async fn claims_leave_part_of_each_link_free() {
     let sim = pinned().await;

@@ -281,7 +281,7 @@ async fn what_is_held_has_a_bound_and_what_finds_no_room_is_counted() {
         let mut will = last_will(&id, Epoch(wall()), 0);
         will.will.message = message;
         sim.nodes["a"].claims.entrust(will.clone()).await;
-        sim.nodes["a"].claims.entrust(will).await; // the same will again takes no more room
+        sim.nodes["a"].claims.entrust(will).await; // a repeated will takes no more memory
     }
     let (count, bytes) = sim.nodes["b"].claims.engine.lock().wills.load();
     assert!(count == 5 && bytes <= 1 << 20, "{count} wills of {bytes} bytes");

@@ -22,13 +22,12 @@ use crate::messages::inbound;
 pub(super) const ANSWER: usize = 256 << 10;
 pub(super) const TOPICS: usize = 512;
 const HEADS: usize = 2048;
-/// How often one answer may lock the store. Others get their turn in between.
+/// How often one answer may lock the store. The task yields in between.
 const LOOKS: usize = 32;
 const HEAD: usize = 32;
 /// Larger messages do not use the control link, whose frames are limited.
 const LARGE: usize = 1 << 20;
-/// How long to wait for room in the peer's queue, and the interval for checking it. The peer waits longer for the
-/// answer.
+/// How long to wait for space in the peer's queue. The peer waits longer for the answer.
 const ROOM: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
@@ -113,8 +112,8 @@ async fn messages(core: &Core, peer: &Peer, ask: RetainedFetch) -> Option<Retain
     (answered > 0).then_some(RetainedMessages { messages, answered })
 }
 
-/// Waits for room in a peer's queue for a large message. While the queue is too full, workers do not read publishers.
-/// Repairs can wait longer than they can.
+/// Waits for space in a peer's queue for a large message. While the queue is congested, workers do not read publishers,
+/// and publishers have priority over repairs.
 async fn has_room(core: &Core, peer: &Peer) -> bool {
     let is_free = async {
         while !core.hot.with_queue(peer.slot, |queue| queue.is_below_half()).0 {

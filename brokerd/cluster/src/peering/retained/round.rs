@@ -26,12 +26,12 @@ use crate::messages::replica::{Agreement, Replica, change};
 
 /// The time until the next comparison with a peer after a success.
 const PERIOD: Duration = Duration::from_secs(10);
-/// The shortest time between two such comparisons, so that their cost does not grow with the cluster.
+/// The shortest time between periodic comparisons with any peers, so that their cost does not grow with the cluster.
 const RETRY_DELAY: Duration = Duration::from_millis(2_500);
 /// The time until the next comparison after a failure.
 const RETRY: Duration = Duration::from_secs(1);
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// A full node stops a comparison after fetching this many messages of known topics without having room for them.
+/// A full node stops a comparison after fetching this many messages of known topics that it could not store.
 const IN_VAIN: usize = 16;
 
 #[derive(Debug, thiserror::Error)]
@@ -125,7 +125,7 @@ struct Round<'a> {
     lacking: u64,
     refused: usize,
     is_full: bool,
-    /// Fetched messages without room. See [`IN_VAIN`].
+    /// Fetched messages that did not fit into the store. See [`MAX_WASTED`].
     in_vain: usize,
 }
 
