@@ -3,7 +3,7 @@
 
 use std::fs::read_to_string;
 
-const CHECKERS: [&str; 3] = ["tests/sim/src", "tests/src/histories", "tests/src/history"];
+const CHECKERS: [&str; 3] = ["tests/sim/src", "tests/src/stories", "tests/src/load_checker"];
 
 /// The words of a page, without emphasis and the targets of links.
 fn plain_text(page: &str) -> String {

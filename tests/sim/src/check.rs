@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::clock::{Millis, seconds};
-use crate::history::{Arrival, Form, GROUP, History, Kind, Message, Subscription, Violation};
+use crate::observations::{Arrival, Form, GROUP, History, Kind, Message, Subscription, Violation};
 
 /// A message is still in flight between nodes for this time after its acknowledgement.
 const FORWARDING_TIME: Millis = 1000;

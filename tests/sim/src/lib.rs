@@ -10,11 +10,11 @@ mod client;
 mod clock;
 mod disk;
 mod gossip;
-mod history;
 mod log;
 mod machine;
 mod network;
 mod node;
+mod observations;
 mod play;
 mod random;
 mod seeds;
@@ -31,6 +31,6 @@ pub mod packet;
 #[path = "../../src/read.rs"]
 pub mod read;
 
-pub use history::{Kind, Violation};
+pub use observations::{Kind, Violation};
 pub use seeds::{Outcome, run, run_all};
 pub use story::Theme;

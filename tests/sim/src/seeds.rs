@@ -8,7 +8,7 @@ use std::sync::mpsc::sync_channel;
 use std::time::Duration;
 
 use crate::clock;
-use crate::history::{History, Kind, Violation};
+use crate::observations::{History, Kind, Violation};
 use crate::random::Random;
 use crate::story::{Story, Theme};
 use crate::{check, log, play};

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use crate::client::Pace;
 use crate::clock::{self, Millis};
 use crate::disk::Crash;
-use crate::history::Kind;
+use crate::observations::Kind;
 use crate::random::Random;
 use crate::story::{Fault, FaultKind};
 use crate::world::{Node, World};

@@ -13,7 +13,7 @@ pub use publisher::Publisher;
 pub use subscriber::{Habit, Subscriber};
 pub use world::{Phase, World};
 
-use crate::history::Promises;
+use crate::load_checker::Promises;
 use crate::packet::{Connect, Version};
 use crate::raw::Raw;
 use crate::read::Packet;

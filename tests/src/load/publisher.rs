@@ -7,7 +7,7 @@ use tokio::sync::watch;
 
 use super::world::Now;
 use super::{Opened, Phase, World, open};
-use crate::history::{Message, Publication};
+use crate::load_checker::{Message, Publication};
 use crate::packet::{Connect, PublishOut, Version, acknowledge};
 use crate::raw::Raw;
 use crate::read::Packet;

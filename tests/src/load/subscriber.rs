@@ -8,7 +8,7 @@ use tokio::sync::watch;
 use super::publisher::SIDES;
 use super::world::Now;
 use super::{Opened, PATIENCE, Phase, World, open};
-use crate::history::{Delivery, Message, Receiver, Subscription};
+use crate::load_checker::{Delivery, Message, Receiver, Subscription};
 use crate::packet::{Connect, PINGREQ, Version, acknowledge, subscribe, unsubscribe};
 use crate::raw::Raw;
 use crate::read::{Packet, Publish};

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::watch;
 
-use crate::history::{Connection, Fault, History, Moment, Severance};
+use crate::load_checker::{Connection, Fault, History, Moment, Severance};
 use crate::node::Node;
 use crate::seed::Seeded;
 use crate::wait::within;

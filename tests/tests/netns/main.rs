@@ -6,8 +6,8 @@ mod cuts;
 mod nodes;
 mod weather;
 
-use tests::history::Promises;
 use tests::load::{Load, World};
+use tests::load_checker::Promises;
 use tests::netns::{Known, Making, NetnsCluster, agree, one_retained_set};
 use tests::seed::Seeded;
 

@@ -2,10 +2,10 @@
 
 mod cluster;
 mod exclusive;
-mod histories;
 mod owners;
 mod partitions;
 mod replay;
 mod sessions;
 mod shared;
+mod stories;
 mod takeover;

@@ -4,8 +4,8 @@
 
 use std::time::Duration;
 
-use tests::history::{Message, Promises};
 use tests::load::{Load, PATIENCE, World, rounds};
+use tests::load_checker::{Message, Promises};
 use tests::node::{Node, NodeOptions};
 use tests::packet::{Connect, Version};
 use tests::raw::Raw;

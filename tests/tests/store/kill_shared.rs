@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use tests::cluster::{Cluster, metric};
-use tests::history::Promises;
 use tests::load::{Load, PATIENCE, World, rounds};
+use tests::load_checker::Promises;
 use tests::node::NodeOptions;
 use tests::seed::Seeded;
 use tests::stores::{Backend, StoreServer};

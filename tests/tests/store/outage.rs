@@ -1,8 +1,8 @@
 //! The store server is stopped, continued, killed and started under load. Publishers are refused or wait, memory stays
 //! bounded, and the node reports the state. Then it recovers by itself, and no acknowledged message is missing.
 
-use tests::history::Promises;
 use tests::load::{Load, PATIENCE, World};
+use tests::load_checker::Promises;
 use tests::node::{Node, NodeOptions};
 use tests::packet::{Connect, PublishOut, Version};
 use tests::raw::Raw;

@@ -4,7 +4,7 @@ mod session;
 
 use self::session::Session;
 use crate::clock::{self, Millis};
-use crate::history::{Form, GROUP, History, Kind, Message};
+use crate::observations::{Form, GROUP, History, Kind, Message};
 use crate::packet::{self, Connect, Version, Will};
 use crate::random::Random;
 use crate::read::{self, Connack, Packet};

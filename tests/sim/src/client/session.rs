@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::Role;
 use crate::clock;
-use crate::history::{Arrival, Form, History, Kind, Message};
+use crate::observations::{Arrival, Form, History, Kind, Message};
 use crate::packet::{self, PublishOut, Version, acknowledge};
 use crate::read::{Packet, Publish};
 

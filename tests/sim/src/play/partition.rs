@@ -3,8 +3,8 @@
 
 use super::{BUSY_TIME, Play};
 use crate::client::{Habit, Role};
-use crate::history::Form;
 use crate::network::Path;
+use crate::observations::Form;
 use crate::random::Random;
 use crate::story::{Fault, FaultKind, Story};
 

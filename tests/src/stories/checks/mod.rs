@@ -1,8 +1,8 @@
 //! The promises, one in each file. Each is a function over the facts of a story, or over the nodes' own reports at its
 //! end, and returns the violations. Exceptions in `docs/delivery.md` are excused in the file of their promise.
 
-mod acknowledged;
-mod once;
+mod duplicates;
+mod loss;
 mod order;
 mod owner;
 mod presence;
@@ -52,11 +52,11 @@ pub struct Broken {
 
 /// Everything that must arrive and has not arrived yet.
 pub(super) fn due(facts: &Facts) -> Vec<Broken> {
-    let missing = acknowledged::missing(facts).into_iter().chain(roaming::missing(facts));
+    let missing = loss::missing(facts).into_iter().chain(roaming::missing(facts));
     let missing = missing.map(|what| Broken { promise: Promise::Acknowledged, what });
     let unserved = shared::unserved(facts).into_iter().map(|what| Broken { promise: Promise::Shared, what });
     let open = owner::still_open(facts).into_iter().map(|what| Broken { promise: Promise::Owner, what });
-    let silent = acknowledged::unanswered(facts).into_iter().map(|what| Broken { promise: Promise::Answered, what });
+    let silent = loss::unanswered(facts).into_iter().map(|what| Broken { promise: Promise::Answered, what });
     missing.chain(unserved).chain(open).chain(silent).collect()
 }
 
@@ -65,7 +65,7 @@ type Find = fn(&Facts) -> Vec<String>;
 /// Everything that must never happen.
 pub(super) fn wrong(facts: &Facts) -> Vec<Broken> {
     let kinds: [(Promise, Find); 6] = [
-        (Promise::Once, once::twice),
+        (Promise::Once, duplicates::twice),
         (Promise::Order, order::overtaken),
         (Promise::Owner, owner::ousted),
         (Promise::Owner, roaming::forgotten),

@@ -10,12 +10,12 @@ use std::time::Duration;
 use tokio::net::TcpStream;
 
 use super::Abilities;
+use super::checks::{Broken, Promise};
 use super::client::{Client, Known, named};
-use super::promises::{Broken, Promise};
+use super::observer::Witness;
 use super::record::{Conn, Event, Record};
 use super::step::{Step, Story};
 use super::views::View;
-use super::witness::Witness;
 use crate::packet::{Connect, Version};
 use crate::sandbox::Sandbox;
 

@@ -17,7 +17,7 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 
 use super::super::facts::{Facts, SHORT};
 use super::super::record::{Conn, Event};
-use super::acknowledged::ended;
+use super::loss::ended;
 
 /// Open connections that a later connection of the same client should have closed.
 pub(super) fn still_open(facts: &Facts) -> Vec<String> {

@@ -1,14 +1,14 @@
 //! The record of a run: publications and their acknowledgements, subscriptions, deliveries, and kills of nodes. `judge`
 //! decides whether it is allowed.
 
-mod judge;
+mod check;
 #[cfg(test)]
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-pub use judge::{Broken, Promise, Promises};
+pub use check::{Broken, Promise, Promises};
 
 /// Time since the start of the run.
 pub type Moment = Duration;

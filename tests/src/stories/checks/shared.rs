@@ -9,7 +9,7 @@
 use std::collections::{BTreeMap, HashSet};
 
 use super::super::facts::{Facts, Publication, SHORT, Session, Sub, matches, shared};
-use super::acknowledged::{had, is_connected};
+use super::loss::{had, is_connected};
 
 /// Acknowledged messages that no member received.
 pub(super) fn unserved(facts: &Facts) -> Vec<String> {

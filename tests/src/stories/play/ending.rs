@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use tokio::net::TcpStream;
 
-use super::super::client::{Client, named};
-use super::super::facts::{Facts, Session, Sub};
-use super::super::promises::{
+use super::super::checks::{
     Broken, Expected, Promise, RetainedSet, Told, disagreement, due, of_retained, overtaken_events, untold, wrong,
 };
+use super::super::client::{Client, named};
+use super::super::facts::{Facts, Session, Sub};
 use super::super::record::{At, Conn, Event, Record};
 use super::super::views::View;
 use super::{AGREEMENT, ANSWER, LOOK, Stage};

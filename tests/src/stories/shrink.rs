@@ -3,8 +3,8 @@
 use std::time::{Duration, Instant};
 
 use super::Abilities;
+use super::checks::{Broken, Promise};
 use super::play::replay;
-use super::promises::{Broken, Promise};
 use super::step::Story;
 
 pub async fn shrink(

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use tests::histories::{Abilities, Broken, FaultLevel, Story, StoryRunner, generate, replay, shrink};
 use tests::seed::Seeded;
+use tests::stories::{Abilities, Broken, FaultLevel, Story, StoryRunner, generate, replay, shrink};
 
 /// The number of nodes in each cluster. The clusters share the seeds.
 const THEATRES: [usize; 3] = [3, 3, 5];
@@ -13,7 +13,7 @@ const SHRINKING: Duration = Duration::from_secs(60);
 const LONGEST: Duration = Duration::from_secs(120);
 
 /// `BROKERD_HISTORIES` sets the number of stories, and `BROKERD_TEST_SEED` the first seed. A failing story is printed
-/// shortened, in the format of the files in `tests/histories`.
+/// shortened, in the format of the files in `tests/stories`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn random_histories_keep_every_promise() {
     random_histories(Abilities::NOW).await;
@@ -91,12 +91,12 @@ fn lines(broken: &[Broken]) -> String {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn what_once_broke_a_promise_does_not_again() {
-    replay_all("histories", Abilities::NOW).await;
+    replay_all("stories", Abilities::NOW).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn nor_does_what_broke_one_with_copies() {
-    replay_all("histories/copies", Abilities::with_copies("disk")).await;
+    replay_all("stories/replicas", Abilities::with_copies("disk")).await;
 }
 
 async fn replay_all(directory: &str, abilities: Abilities) {

@@ -7,7 +7,7 @@ use serde_json::Value;
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
 
-use super::promises::Told;
+use super::checks::Told;
 use crate::packet::Connect;
 use crate::raw::Raw;
 use crate::read::Packet;

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, HashSet};
 
 use super::super::facts::{Facts, Publication, Session, Sub, matches, shared};
 use super::super::record::Event;
-use super::acknowledged::{had, is_connected};
+use super::loss::{had, is_connected};
 
 /// The sessions of one client since its last clean start. [`Facts`] has several if it changed sides in a partition.
 struct Life<'a>(Vec<&'a Session>);

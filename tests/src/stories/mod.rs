@@ -1,11 +1,12 @@
 //! Random histories of a cluster. A seed gives a story, which is played on real nodes and recorded. Each promise is
 //! then checked against the record, in a file of its own. Uses nodes only as clients and operators do.
 
+mod checks;
 mod client;
 mod facts;
 mod generate;
+mod observer;
 mod play;
-mod promises;
 mod record;
 mod shrink;
 mod step;
@@ -13,11 +14,10 @@ mod step;
 mod tests;
 mod unreleased;
 mod views;
-mod witness;
 
+pub use checks::{Broken, Promise};
 pub use generate::{FaultLevel, generate};
 pub use play::{StoryRunner, replay};
-pub use promises::{Broken, Promise};
 pub use shrink::shrink;
 pub use step::{Step, Story};
 
