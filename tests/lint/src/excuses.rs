@@ -1,5 +1,5 @@
-//! A checker quotes the passage of the manual that allows an excuse, as in `delivery.md: "..."`. This test fails when the
-//! manual loses such a passage, so that the excuse goes too.
+//! Each exception in `tests/guarantees` quotes the passage of the manual that permits it, as in `delivery.md: "..."`.
+//! This test fails when the manual loses such a passage, so that the exception goes too.
 
 use std::fs::read_to_string;
 
@@ -24,20 +24,19 @@ fn quotes(source: &str) -> Vec<(String, String)> {
 }
 
 #[test]
-fn manual_has_every_passage_that_a_checker_quotes() {
-    for checker in CHECKERS {
-        let mut count = 0;
-        for file in crate::files(&crate::root().join(checker), "rs") {
-            let source = read_to_string(&file).unwrap();
-            for excuse in source.split("//! Excused").skip(1) {
-                assert!(!quotes(excuse).is_empty(), "{}: an excuse quotes no passage of the manual", file.display());
-            }
-            for (page, quote) in quotes(&source) {
-                let text = plain_text(&read_to_string(crate::root().join(&page)).unwrap());
-                assert!(text.contains(&quote), "{}: {page} does not say: {quote}", file.display());
-                count += 1;
-            }
+fn every_exception_quotes_the_manual_and_is_used() {
+    let read = |path: &str| read_to_string(crate::root().join(path)).unwrap();
+    let files = CHECKERS.iter().flat_map(|checker| crate::files(&crate::root().join(checker), "rs"));
+    let checkers: String = files.map(|file| read_to_string(file).unwrap()).collect();
+    assert_eq!(quotes(&checkers), [], "quotes belong in tests/guarantees");
+    let source = read("tests/guarantees/src/lib.rs");
+    let (variants, _) = source.split_once("pub enum Exception {").unwrap().1.split_once("\n}").unwrap();
+    for lines in variants.trim().lines().collect::<Vec<_>>().split_inclusive(|line| !line.contains("///")) {
+        let (name, quotes) = (lines[lines.len() - 1].trim_matches([' ', ',']), quotes(&lines.join("\n")));
+        assert!(!quotes.is_empty(), "{name} quotes no passage of the manual");
+        assert!(checkers.contains(&format!("Exception::{name}")), "no checker uses {name}");
+        for (page, quote) in quotes {
+            assert!(plain_text(&read(&page)).contains(&quote), "{name}: {page} does not say: {quote}");
         }
-        assert!(count > 0, "{checker} quotes nothing");
     }
 }

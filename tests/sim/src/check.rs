@@ -2,8 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use guarantees::{Arrivals, Exception, Guarantee, Violation};
+
 use crate::clock::{Millis, seconds};
-use crate::observations::{Arrival, Form, GROUP, History, Kind, Message, Subscription, Violation};
+use crate::observations::{Arrival, Form, GROUP, History, Message, Subscription};
 
 /// A message is still in flight between nodes for this time after its acknowledgement.
 const FORWARDING_TIME: Millis = 1000;
@@ -13,14 +15,13 @@ pub(crate) fn all(history: &History) -> Vec<Violation> {
     let mut found = missing(history);
     for (name, subscription) in &history.subscriptions {
         duplicates(history, name, subscription, &mut found);
-        // delivery.md: "Shared subscriptions have no order guarantee"
-        if name != GROUP {
+        if !Exception::SharedOrder.when(name == GROUP) {
             order(history, name, subscription, &mut found);
         }
     }
     retained(history, &mut found);
     found.extend(history.violations.iter().cloned());
-    found.sort_by_key(|violation| violation.kind);
+    found.sort_by_key(|violation| violation.guarantee);
     found
 }
 
@@ -35,16 +36,15 @@ pub(crate) fn missing(history: &History) -> Vec<Violation> {
             if has_arrived[number] || message.acknowledged_at.is_none() || message.sent_at < confirmed_at {
                 continue;
             }
-            let kind = match message.form {
+            let guarantee = match message.form {
                 Form::Delayed | Form::Will if name == GROUP => continue,
-                // topics.md: "The message survives a restart unless `persistence.backend` is `memory`."
-                Form::Delayed if history.stops_node_in_memory => continue,
+                Form::Delayed if Exception::DelayedInMemory.when(history.stops_node_in_memory) => continue,
                 Form::Will if !history.due_wills.contains(&number) => continue,
                 Form::Will if history.excused_wills.contains(&(number, name.clone())) => continue,
-                Form::Will => Kind::WillLost,
-                Form::Plain | Form::Retained | Form::Delayed => Kind::Lost,
+                Form::Will => Guarantee::Will,
+                Form::Plain | Form::Retained | Form::Delayed => Guarantee::NoLoss,
             };
-            found.push(Violation { kind, text: format!("{} never reached {name}", describe(history, number)) });
+            found.push(Violation { guarantee, text: format!("{} never reached {name}", describe(history, number)) });
         }
     }
     found
@@ -61,33 +61,28 @@ fn duplicates(history: &History, name: &str, subscription: &Subscription, found:
         {
             let (message, earlier, later) =
                 (describe(history, arrival.message), seconds(earlier.at), seconds(arrival.at));
-            found.push(Violation {
-                kind: Kind::Duplicate,
-                text: format!("{message} reached {name} at {earlier} and {later}"),
-            });
+            let text = format!("{message} reached {name} at {earlier} and {later}");
+            found.push(Violation { guarantee: Guarantee::NoDuplicate, text });
         }
     }
 }
 
-/// delivery.md: "A shared subscription member's node fails, or is partitioned before it has acknowledged the message."
 fn may_be_redelivered(history: &History, message: &Message) -> bool {
     let until = message.acknowledged_at.unwrap_or(Millis::MAX);
-    history.partitions_before_stops.iter().any(|cut| (message.sent_at..=until).contains(cut))
+    let mut partitions = history.partitions_before_stops.iter();
+    Exception::MemberNodeFailed.when(partitions.any(|at| (message.sent_at..=until).contains(at)))
 }
 
 fn may_arrive_twice(history: &History, message: &Message, first: &Arrival, second: &Arrival) -> bool {
     match message.form {
-        // delivery.md: "So may the will of a clean session."
-        Form::Will if !message.is_publisher_persistent => true,
-        // delivery.md: "A client gets a delayed message or a will, and changes nodes before that message has reached its
-        // new node."
-        Form::Delayed | Form::Will if history.lacks_replicas => first.moves != second.moves,
-        _ => meets_double_fault(history, message, first),
+        Form::Will if Exception::CleanWillRepeated.when(!message.is_publisher_persistent) => true,
+        Form::Delayed | Form::Will if history.lacks_replicas => {
+            Exception::MovedAfterDelayedOrWill.when(first.moves != second.moves)
+        }
+        _ => Exception::SecondFailure.when(meets_double_fault(history, message, first)),
     }
 }
 
-/// delivery.md: "If a second node fails before the failover has ended, as in a power cut, or while a store is offline, a
-/// message in flight may arrive twice."
 fn meets_double_fault(history: &History, message: &Message, first: &Arrival) -> bool {
     let published_at = match message.form {
         Form::Will => Some(first.at),
@@ -98,33 +93,26 @@ fn meets_double_fault(history: &History, message: &Message, first: &Arrival) -> 
     history.double_faults.iter().any(|fault| until >= fault.start && message.sent_at <= fault.end)
 }
 
-/// Each publisher has one topic. Only the first arrival of a message counts.
+/// Each publisher has one topic.
 fn order(history: &History, name: &str, subscription: &Subscription, found: &mut Vec<Violation>) {
-    let (mut newest, mut has_arrived) = (BTreeMap::new(), vec![false; history.messages.len()]);
+    let mut arrivals = Arrivals::default();
     for arrival in &subscription.arrivals {
         let message = &history.messages[arrival.message];
-        if std::mem::replace(&mut has_arrived[arrival.message], true)
-            || matches!(message.form, Form::Delayed | Form::Will)
-        {
-            continue;
-        }
-        let newest = newest.entry((&message.publisher, arrival.qos)).or_insert(arrival.message);
-        // A new subscription may miss a message, and still get it when its publisher resends it. It is due only those after
-        // SUBACK, by delivery.md: "the subscriber gets every later message".
-        let is_due = subscription.confirmed_at.is_some_and(|at| at <= message.sent_at);
-        // delivery.md: "After a client moves to another node, redelivered messages may arrive after newer ones."
-        let is_redelivered = arrival.has_dup_flag && arrival.moves > 0;
-        if *newest > arrival.message && is_due && !is_redelivered && !may_overtake(&history.messages[*newest], message)
+        // A new subscription may miss a message, and still get it when its publisher resends it.
+        let is_early = subscription.confirmed_at.is_none_or(|at| message.sent_at < at);
+        if matches!(message.form, Form::Plain | Form::Retained)
+            && let Some(newest) = arrivals.record(0, (message.publisher.as_str(), arrival.qos), arrival.message)
+            && !Exception::UnconfirmedSubscription.when(is_early)
+            && !Exception::Redelivered.when(arrival.has_dup_flag && arrival.moves > 0)
+            && !Exception::PublisherMoved.when(may_overtake(&history.messages[newest], message))
         {
             let text =
-                format!("{} reached {name} after {}", describe(history, arrival.message), describe(history, *newest));
-            found.push(Violation { kind: Kind::Order, text });
+                format!("{} reached {name} after {}", describe(history, arrival.message), describe(history, newest));
+            found.push(Violation { guarantee: Guarantee::Order, text });
         }
-        *newest = arrival.message.max(*newest);
     }
 }
 
-/// delivery.md: "A publisher that changes nodes keeps this order for sure only if it waits for its acknowledgements first."
 fn may_overtake(later: &Message, earlier: &Message) -> bool {
     later.publisher_moves != earlier.publisher_moves && earlier.acknowledged_at.is_none_or(|at| at > later.sent_at)
 }
@@ -135,7 +123,7 @@ fn retained(history: &History, found: &mut Vec<Violation>) {
     let Some(last) = history.messages.iter().rposition(is_acknowledged) else { return };
     for (node, retained) in history.retained.iter().filter(|(_, retained)| **retained < Some(last)) {
         let text = format!("n{} retains {retained:?} and not {}", node + 1, describe(history, last));
-        found.push(Violation { kind: Kind::Retained, text });
+        found.push(Violation { guarantee: Guarantee::Retained, text });
     }
 }
 
@@ -168,36 +156,37 @@ mod tests {
         History { messages: vec![message; 2], subscriptions, ..History::default() }
     }
 
-    fn kinds(history: &History) -> Vec<Kind> {
-        all(history).into_iter().map(|violation| violation.kind).collect()
+    fn violated(history: &History) -> Vec<Guarantee> {
+        all(history).into_iter().map(|violation| violation.guarantee).collect()
     }
 
     #[test]
     fn publisher_that_moves_keeps_its_order_if_it_waits() {
         let mut history = history(Form::Plain, &[1, 0]);
         history.double_faults.push(0..100);
-        assert_eq!(kinds(&history), [Kind::Order]);
+        assert_eq!(violated(&history), [Guarantee::Order]);
         history.messages[1].publisher_moves = 1;
-        assert_eq!(kinds(&history), []);
+        assert_eq!(violated(&history), []);
         history.messages[1].sent_at = 20;
-        assert_eq!(kinds(&history), [Kind::Order]);
+        assert_eq!(violated(&history), [Guarantee::Order]);
     }
 
     #[test]
     fn will_of_a_persistent_session_arrives_once() {
-        assert_eq!(kinds(&history(Form::Will, &[0, 0])), [Kind::Duplicate]);
+        assert_eq!(violated(&history(Form::Will, &[0, 0])), [Guarantee::NoDuplicate]);
     }
 
     #[test]
     fn each_broken_guarantee_is_found() {
-        assert_eq!(kinds(&history(Form::Plain, &[0, 1])), []);
-        assert_eq!(kinds(&history(Form::Plain, &[1])), [Kind::Lost]);
-        assert_eq!(kinds(&history(Form::Delayed, &[0])), [Kind::Lost]);
-        assert_eq!(kinds(&history(Form::Plain, &[0, 1, 0])), [Kind::Duplicate]);
-        assert_eq!(kinds(&History { lacks_replicas: true, ..history(Form::Delayed, &[0, 1, 0]) }), [Kind::Duplicate]);
-        assert_eq!(kinds(&history(Form::Plain, &[1, 0])), [Kind::Order]);
-        assert_eq!(kinds(&History { due_wills: vec![1], ..history(Form::Will, &[0]) }), [Kind::WillLost]);
+        assert_eq!(violated(&history(Form::Plain, &[0, 1])), []);
+        assert_eq!(violated(&history(Form::Plain, &[1])), [Guarantee::NoLoss]);
+        assert_eq!(violated(&history(Form::Delayed, &[0])), [Guarantee::NoLoss]);
+        assert_eq!(violated(&history(Form::Plain, &[0, 1, 0])), [Guarantee::NoDuplicate]);
+        let delayed = history(Form::Delayed, &[0, 1, 0]);
+        assert_eq!(violated(&History { lacks_replicas: true, ..delayed }), [Guarantee::NoDuplicate]);
+        assert_eq!(violated(&history(Form::Plain, &[1, 0])), [Guarantee::Order]);
+        assert_eq!(violated(&History { due_wills: vec![1], ..history(Form::Will, &[0]) }), [Guarantee::Will]);
         let retained = [(0, Some(1)), (1, Some(0)), (2, None)].into();
-        assert_eq!(kinds(&History { retained, ..history(Form::Retained, &[0, 1]) }), [Kind::Retained; 2]);
+        assert_eq!(violated(&History { retained, ..history(Form::Retained, &[0, 1]) }), [Guarantee::Retained; 2]);
     }
 }

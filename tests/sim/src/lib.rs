@@ -31,6 +31,5 @@ pub mod packet;
 #[path = "../../src/read.rs"]
 pub mod read;
 
-pub use observations::{Kind, Violation};
 pub use seeds::{Outcome, run, run_all};
 pub use story::Theme;

@@ -4,8 +4,9 @@ use std::io::Write;
 use std::ops::Range;
 use std::process::{Command, ExitCode};
 
+use guarantees::Guarantee;
 use parking_lot::Mutex;
-use sim::{Kind, Outcome, Theme};
+use sim::{Outcome, Theme};
 
 const USAGE: &str = "\
 usage: sim [THEME] SEED                   prints the story and its log; RUST_LOG filters it (default: info)
@@ -40,7 +41,8 @@ fn range(text: &str) -> Option<Range<u64>> {
 
 fn one(theme: Theme, seed: u64) -> bool {
     let outcome = sim::run(theme, seed, Some(&std::env::var("RUST_LOG").unwrap_or_else(|_| "info".to_owned())));
-    let violations = outcome.violations.iter().map(|violation| format!("{:?}: {}", violation.kind, violation.text));
+    let violations =
+        outcome.violations.iter().map(|violation| format!("{:?}: {}", violation.guarantee, violation.text));
     let lines = [outcome.story.clone()].into_iter().chain(outcome.log.clone()).chain(violations);
     let mut output = std::io::stdout().lock();
     let _ = lines.chain([outcome.to_string()]).try_for_each(|line| writeln!(output, "{line}")); // `head` may have gone
@@ -70,7 +72,7 @@ fn many((name, theme): (&str, Theme), seeds: Range<u64>, threads: usize) -> bool
     println!(
         "{failed} of {} seeds failed, {} with lost messages ({} messages acknowledged, {} delivered, {} of them without a write, {} s of virtual time)",
         outcomes.len(),
-        sum(|outcome| usize::from(outcome.violations.iter().any(|violation| violation.kind == Kind::Lost))),
+        sum(|outcome| usize::from(outcome.violations.iter().any(|violation| violation.guarantee == Guarantee::NoLoss))),
         sum(|outcome| outcome.acknowledged),
         sum(|outcome| outcome.deliveries),
         sum(|outcome| outcome.unwritten),

@@ -3,32 +3,9 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use guarantees::{Guarantee, Violation};
+
 use crate::clock::{self, Millis};
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Kind {
-    /// An acknowledged message did not reach a subscription.
-    Lost,
-    Duplicate,
-    SessionLost,
-    /// A client has sessions on two nodes.
-    SecondSession,
-    Order,
-    WillLost,
-    Retained,
-    NoRecovery,
-    /// A client could not finish although the cluster had recovered.
-    Stuck,
-    Protocol,
-    /// A node panicked, ended by itself, or never let time pass.
-    Crash,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Violation {
-    pub kind: Kind,
-    pub text: String,
-}
 
 /// The payload of a message is its index in [`History::messages`].
 #[derive(Clone, Debug)]
@@ -95,8 +72,8 @@ pub(crate) struct History {
 }
 
 impl History {
-    pub(crate) fn violate(&mut self, kind: Kind, text: &str) {
-        tracing::error!(?kind, "{text}");
-        self.violations.push(Violation { kind, text: format!("at {}, {text}", clock::seconds(clock::now())) });
+    pub(crate) fn violate(&mut self, guarantee: Guarantee, text: &str) {
+        tracing::error!(?guarantee, "{text}");
+        self.violations.push(Violation { guarantee, text: format!("at {}, {text}", clock::seconds(clock::now())) });
     }
 }

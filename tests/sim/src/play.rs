@@ -4,13 +4,15 @@ pub(crate) mod partition;
 
 use std::path::Path;
 
+use guarantees::{Exception, Guarantee};
+
 use crate::check;
 use crate::client::{Client, Habit, Pace, Role};
 use crate::clock::{self, Millis};
 use crate::disk::{Crash, Image};
 use crate::network::Path as NetworkPath;
 use crate::node::Process;
-use crate::observations::{Form, History, Kind};
+use crate::observations::{Form, History};
 use crate::random::Random;
 use crate::story::{Fault, FaultKind, Lag, Story, Theme};
 use crate::world::World;
@@ -167,22 +169,19 @@ impl Play {
     fn excuse_clean_will(&mut self, visitor: usize, Fault { kind, node, peer, .. }: Fault) {
         let World { clients, history, .. } = &mut self.world;
         let (Some(will), Some(home)) = (clients[visitor].will(), clients[visitor].node()) else { return };
-        // delivery.md: "The will is lost if both nodes die, or lose the majority, within a few seconds of each other"
-        let may_be_lost = match kind {
+        let may_be_lost = Exception::BothWillNodesFailed.when(match kind {
             FaultKind::PowerCut | FaultKind::StopAll => true,
             FaultKind::KillInImport | FaultKind::DoubleKill | FaultKind::SpreadingIsolation => {
                 home == node || home == peer
             }
             FaultKind::MovingIsolation => home == peer,
             _ => false,
-        };
-        // delivery.md: "With replicas, the will of a clean session can arrive twice at a session whose node is failing, or
-        // miss it."
+        });
         let is_failing = |at| at == node || (at == peer && kind.may_fail_peer());
         let may_miss = |client: &Client| {
             !history.lacks_replicas && !kind.only_cuts_links() && client.node().is_none_or(is_failing)
         };
-        let excused = clients.iter().filter(|client| may_be_lost || may_miss(client));
+        let excused = clients.iter().filter(|client| may_be_lost || Exception::CleanWillMissed.when(may_miss(client)));
         history.excused_wills.extend(excused.map(|client| (will, client.name.clone())));
     }
 
@@ -325,7 +324,7 @@ impl Play {
     }
 
     fn await_stop(&mut self, node: usize) {
-        self.wait(FINISH_TIMEOUT, Kind::Crash, |world| {
+        self.wait(FINISH_TIMEOUT, Guarantee::NoCrash, |world| {
             world.nodes[node].process.as_ref().map(|_| format!("n{} does not stop", node + 1))
         });
         self.world.crash(node, Crash::Process);
@@ -339,11 +338,16 @@ impl Play {
     }
 
     /// Runs until nothing is `pending`. Returns false, and reports what is pending, after `timeout`.
-    fn wait(&mut self, timeout: Millis, kind: Kind, mut pending: impl FnMut(&mut World) -> Option<String>) -> bool {
+    fn wait(
+        &mut self,
+        timeout: Millis,
+        guarantee: Guarantee,
+        mut pending: impl FnMut(&mut World) -> Option<String>,
+    ) -> bool {
         let deadline = clock::now() + timeout;
         while let Some(what) = pending(&mut self.world) {
             if clock::now() > deadline {
-                self.world.history.violate(kind, &what);
+                self.world.history.violate(guarantee, &what);
                 return false;
             }
             self.world.run_for(POLL_INTERVAL);
@@ -354,7 +358,7 @@ impl Play {
     /// Waits until all nodes are healthy in several checks in a row, because a node may not have noticed the fault yet.
     fn recover(&mut self) -> bool {
         let mut healthy_checks = 0;
-        let has_recovered = self.wait(RECOVERY_TIMEOUT, Kind::NoRecovery, |world| {
+        let has_recovered = self.wait(RECOVERY_TIMEOUT, Guarantee::Recovery, |world| {
             (0..world.nodes.len()).for_each(|node| world.with_process(node, Process::check));
             world.run_for(100);
             let trouble = world.nodes.iter().enumerate().find_map(|(number, node)| {
@@ -381,7 +385,7 @@ impl Play {
             self.world.run_for(POLL_INTERVAL);
         }
         // A connection that its client has abandoned lasts until its keep alive ends.
-        self.wait(FINISH_TIMEOUT, Kind::SecondSession, |world| {
+        self.wait(FINISH_TIMEOUT, Guarantee::SingleOwner, |world| {
             (0..world.nodes.len()).for_each(|node| world.with_process(node, Process::check));
             world.run_for(100);
             let sessions: u64 = world.nodes.iter().filter_map(|node| node.process.as_ref()?.health()?.ok()).sum();
@@ -392,6 +396,6 @@ impl Play {
             self.world.add_client(&format!("reader{}", node + 1), Role::RetainedReader { node });
         }
         self.world.run_for(2000); // duplicates may still arrive
-        self.wait(10_000, Kind::Stuck, unfinished);
+        self.wait(10_000, Guarantee::Response, unfinished);
     }
 }

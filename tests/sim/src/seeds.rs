@@ -7,8 +7,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::sync_channel;
 use std::time::Duration;
 
+use guarantees::{Guarantee, Violation};
+
 use crate::clock;
-use crate::observations::{History, Kind, Violation};
+use crate::observations::History;
 use crate::random::Random;
 use crate::story::{Story, Theme};
 use crate::{check, log, play};
@@ -26,7 +28,7 @@ static LOGGING: parking_lot::RwLock<()> = parking_lot::RwLock::new(());
 pub struct Outcome {
     pub seed: u64,
     pub story: String,
-    /// The most serious kind comes first.
+    /// Sorted by guarantee.
     pub violations: Vec<Violation>,
     pub log: Vec<String>,
     pub acknowledged: usize,
@@ -50,7 +52,7 @@ pub fn run(theme: Theme, seed: u64, log_filter: Option<&str>) -> Outcome {
     thread.spawn(move || outcome_tx.send(play_and_check(&story, &path, random, filter.as_deref()))).expect("a thread");
     let outcome = outcome.recv_timeout(SEED_TIMEOUT).unwrap_or_else(|error| {
         let text = format!("the story did not end: {error}");
-        Outcome { violations: vec![Violation { kind: Kind::Crash, text }], ..Outcome::default() }
+        Outcome { violations: vec![Violation { guarantee: Guarantee::NoCrash, text }], ..Outcome::default() }
     });
     Outcome { seed, story: title, ..outcome }
 }
@@ -69,7 +71,7 @@ pub fn run_all(theme: Theme, seeds: Range<u64>, threads: usize, report: impl Fn(
 fn play_and_check(story: &Story, root: &Path, random: Random, log_filter: Option<&str>) -> Outcome {
     let (history, log): (History, _) = log::record(log_filter, || play::play(story, root, random));
     let mut violations = check::all(&history);
-    violations.extend(log::take_panics().into_iter().map(|text| Violation { kind: Kind::Crash, text }));
+    violations.extend(log::take_panics().into_iter().map(|text| Violation { guarantee: Guarantee::NoCrash, text }));
     let root = root.display().to_string();
     Outcome {
         violations,
@@ -82,12 +84,12 @@ fn play_and_check(story: &Story, root: &Path, random: Random, log_filter: Option
     }
 }
 
-/// One line: the story, the number of violations of each kind, and the first violation.
+/// One line: the story, the number of violations of each guarantee, and the first violation.
 impl fmt::Display for Outcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "seed {} ({}):", self.seed, self.story)?;
-        for same in self.violations.chunk_by(|one, other| one.kind == other.kind) {
-            write!(f, " {} {:?};", same.len(), same[0].kind)?;
+        for same in self.violations.chunk_by(|one, other| one.guarantee == other.guarantee) {
+            write!(f, " {} {:?};", same.len(), same[0].guarantee)?;
         }
         write!(f, " {}", self.violations.first().map_or("passed", |first| &first.text))
     }

@@ -3,10 +3,11 @@
 
 use std::rc::Rc;
 
+use guarantees::Guarantee;
+
 use crate::client::Pace;
 use crate::clock::{self, Millis};
 use crate::disk::Crash;
-use crate::observations::Kind;
 use crate::random::Random;
 use crate::story::{Fault, FaultKind};
 use crate::world::{Node, World};
@@ -34,7 +35,7 @@ pub(crate) fn start_with_paxos(world: &mut World) {
 pub(crate) fn begin_switch(world: &mut World, random: &mut Random) {
     let has_begun = |world: &World| world.nodes.iter().any(|node| has_saved(node, r#""group":{"#));
     if has_begun(world) {
-        world.history.violate(Kind::Crash, "the cluster has switched to Raft in spite of cluster.protocol");
+        world.history.violate(Guarantee::NoCrash, "the cluster has switched to Raft in spite of cluster.protocol");
     }
     world.crash(0, Crash::Process);
     Rc::make_mut(&mut world.nodes[0].config).cluster.protocol = RAFT_PROTOCOL;
@@ -51,7 +52,7 @@ pub(crate) fn begin_switch(world: &mut World, random: &mut Random) {
 /// Every cluster with replicas must end with Raft.
 pub(crate) fn check_switched(world: &mut World) {
     if !world.history.lacks_replicas && !world.nodes.iter().all(|node| has_saved(node, r#""raft":{"#)) {
-        world.history.violate(Kind::NoRecovery, "a node does not use Raft");
+        world.history.violate(Guarantee::Recovery, "a node does not use Raft");
     }
 }
 

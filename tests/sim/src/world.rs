@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use brokerd::config::Config;
+use guarantees::Guarantee;
 
 use crate::agenda::{Agenda, Event};
 use crate::client::{Client, Context, Pace, Role};
@@ -14,7 +15,7 @@ use crate::gossip::Gossip;
 use crate::machine::Machine;
 use crate::network::Network;
 use crate::node::{self, Process};
-use crate::observations::{History, Kind};
+use crate::observations::History;
 use crate::random::Random;
 use crate::sockets::Sockets;
 use crate::story::{Storage, Story};
@@ -142,7 +143,7 @@ impl World {
             tracing::info!("n{} has ended", node + 1);
             self.end(node, Crash::Process);
             if let Err(why) = exit {
-                self.history.violate(Kind::Crash, &format!("n{} ended: {why}", node + 1));
+                self.history.violate(Guarantee::NoCrash, &format!("n{} ended: {why}", node + 1));
             }
         }
     }

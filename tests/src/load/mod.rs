@@ -13,7 +13,7 @@ pub use publisher::Publisher;
 pub use subscriber::{Habit, Subscriber};
 pub use world::{Phase, World};
 
-use crate::load_checker::Promises;
+use crate::load_checker::Checker;
 use crate::packet::{Connect, Version};
 use crate::raw::Raw;
 use crate::read::Packet;
@@ -63,7 +63,7 @@ impl Load {
     }
 
     /// Ends the publishing, waits until all clients have received their messages, and checks the promises.
-    pub async fn finish(self, world: &World, promises: Promises) {
+    pub async fn finish(self, world: &World, checker: Checker) {
         world.enter(Phase::Drain);
         for publisher in self.publishers {
             within(PATIENCE, "a publisher's exchanges are finished", publisher).await.expect("a publisher's end");
@@ -74,7 +74,7 @@ impl Load {
             within(PATIENCE, "a subscriber ends", subscriber).await.expect("a subscriber's end");
         }
         println!("refused: {:?}", world.refusals());
-        world.with_history(|history| promises.hold(history));
+        world.with_history(|history| checker.assert(history));
     }
 }
 

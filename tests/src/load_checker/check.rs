@@ -1,31 +1,13 @@
-//! Judges a history. Each promise is one function over the record. Excuses only what `docs/delivery.md` excludes, and
-//! accepts whatever may happen either way.
+//! Checks a history against the guarantees. Accepts whatever may happen either way.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
+use guarantees::{Exception, Guarantee, Violation, matches};
+
 use super::{Delivery, Fault, History, Message, Moment, Publication, Receiver, Subscription};
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Promise {
-    /// An acknowledged message reaches everyone who was subscribed before its publication and remained so.
-    NothingMissing,
-    OnceAtQos2,
-    /// A publisher's messages to one topic arrive in order.
-    Order,
-    /// Nothing arrives without a subscription, or if it was published after UNSUBACK.
-    NothingAfterUnsuback,
-    /// A kept session is there when its client returns.
-    SessionPresent,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Broken {
-    pub promise: Promise,
-    pub what: String,
-}
-
 #[derive(Clone, Copy, Debug)]
-pub struct Promises {
+pub struct Checker {
     storage: Storage,
     has_outages: bool,
 }
@@ -37,7 +19,7 @@ enum Storage {
     Replicas,
 }
 
-impl Promises {
+impl Checker {
     /// For one node whose store outlives its process.
     #[must_use]
     pub const fn of_one_node() -> Self {
@@ -63,46 +45,37 @@ impl Promises {
     }
 
     #[must_use]
-    pub fn judge(self, history: &History) -> Vec<Broken> {
-        let mut broken: Vec<Broken> = history.missing().map(|what| fault(Promise::NothingMissing, what)).collect();
+    pub fn violations(self, history: &History) -> Vec<Violation> {
+        let mut found: Vec<_> = Guarantee::NoLoss.violations(history.missing()).collect();
         for receiver in &history.receivers {
-            broken.extend(self.twice(history, receiver).map(|what| fault(Promise::OnceAtQos2, what)));
-            broken.extend(self.out_of_order(history, receiver).into_iter().map(|what| fault(Promise::Order, what)));
-            let sent =
-                |delivery: &Delivery| history.publications.get(&delivery.message).map(|published| published.sent);
-            let may_get = |delivery: &&Delivery| sent(delivery).is_some_and(|sent| receiver.may_get(delivery, sent));
-            let unasked = receiver.deliveries.iter().filter(|delivery| !may_get(delivery));
-            broken.extend(unasked.map(|delivery| {
-                let what =
-                    format!("{}: {delivery:?} sent at {:?} was not subscribed to", receiver.name, sent(delivery));
-                fault(Promise::NothingAfterUnsuback, what)
-            }));
+            found.extend(Guarantee::NoDuplicate.violations(self.duplicates(history, receiver)));
+            found.extend(Guarantee::Order.violations(self.out_of_order(history, receiver)));
+            let unsubscribed = receiver.deliveries.iter().filter_map(|delivery| {
+                let sent = history.publications.get(&delivery.message).map(|published| published.sent);
+                let text = || format!("{}: {delivery:?} sent at {sent:?} was not subscribed to", receiver.name);
+                sent.is_none_or(|sent| !receiver.may_get(delivery, sent)).then(text)
+            });
+            found.extend(Guarantee::OnlySubscribed.violations(unsubscribed));
         }
-        let lost =
-            history.connections.iter().filter(|one| one.expected.is_some_and(|expected| expected != one.is_present));
-        broken.extend(lost.map(|one| fault(Promise::SessionPresent, format!("{one:?}"))));
-        broken
+        let wrong = history.connections.iter().filter(|one| one.expected == Some(!one.is_present));
+        found.extend(Guarantee::SessionPresent.violations(wrong.map(|one| format!("{one:?}"))));
+        found
     }
 
-    /// Panics with the details if a promise is broken.
-    pub fn hold(self, history: &History) {
+    /// Panics with the first violations of each guarantee, if there are any.
+    pub fn assert(self, history: &History) {
         println!("{}", history.summary());
-        let broken = self.judge(history);
-        let kinds: BTreeMap<Promise, usize> = broken.iter().fold(BTreeMap::new(), |mut kinds, one| {
-            *kinds.entry(one.promise).or_default() += 1;
-            kinds
-        });
-        let mut some = vec![];
-        for kind in kinds.keys() {
-            let of_kind = broken.iter().filter(|one| one.promise == *kind).take(8);
-            some.extend(of_kind.map(|one| format!("{kind:?}: {}", one.what)));
+        let (mut counts, mut examples) = (BTreeMap::<Guarantee, usize>::new(), String::new());
+        for Violation { guarantee, text } in self.violations(history) {
+            let count = counts.entry(guarantee).or_default();
+            *count += 1;
+            examples.extend((*count <= 8).then(|| format!("{guarantee:?}: {text}\n")));
         }
-        let faults = &history.faults;
-        let came = if broken.is_empty() { String::new() } else { history.itinerary() };
-        assert!(broken.is_empty(), "promises broken: {kinds:?}\nfaults: {faults:?}\n{}\n{came}", some.join("\n"));
+        let (faults, connections) = (&history.faults, history.itinerary());
+        assert!(counts.is_empty(), "violated: {counts:?}\nfaults: {faults:?}\n{examples}{connections}");
     }
 
-    fn twice(self, history: &History, receiver: &Receiver) -> impl Iterator<Item = String> {
+    fn duplicates(self, history: &History, receiver: &Receiver) -> Vec<String> {
         let mut counts: BTreeMap<(u32, Message), Vec<Moment>> = BTreeMap::new();
         for delivery in receiver.deliveries.iter().filter(|delivery| delivery.qos == 2) {
             counts.entry((delivery.session, delivery.message)).or_default().push(delivery.at);
@@ -110,28 +83,23 @@ impl Promises {
         let is_excused = |message: &Message, times: &[Moment]| {
             let has_moved = |pair: &[Moment]| history.has_moved_during_fault(&receiver.name, pair[0], pair[1]);
             history.publications.get(message).is_some_and(|published| self.may_arrive_twice(history, published))
-                || self.storage == Storage::SharedDatabase && times.windows(2).all(has_moved)
+                || self.storage == Storage::SharedDatabase
+                    && Exception::MovedWithDatabase.when(times.windows(2).all(has_moved))
         };
         let twice = counts.into_iter().filter(|((_, message), times)| times.len() > 1 && !is_excused(message, times));
         let twice = twice.map(|((_, message), times)| {
             format!("{}: {message:?} {:?} came at {times:?}", receiver.name, history.publications.get(&message))
         });
-        twice.collect::<Vec<_>>().into_iter()
+        twice.collect()
     }
 
     fn may_arrive_twice(self, history: &History, published: &Publication) -> bool {
         let mut faults = history.faults.iter().filter(|fault| fault.has_struck(published));
         match self.storage {
-            // delivery.md: "The publisher resends the message while a subscriber's node is down, or after a database has
-            // failed."
-            _ if self.has_outages && published.is_resent => true,
+            _ if Exception::PublisherResent.when(self.has_outages && published.is_resent) => true,
             Storage::OneNode => false,
-            // The same, and delivery.md: "The publisher's node stops or crashes before it sends PUBREC", and
-            // delivery.md: "A subscriber's node crashes while another node is forwarding the message to it."
-            Storage::SharedDatabase => faults.next().is_some(),
-            // delivery.md: "If a second node fails before the failover has ended, as in a power cut, or while a store is
-            // offline, a message in flight may arrive twice."
-            Storage::Replicas => faults.any(|fault| history.is_second_fault(fault)),
+            Storage::SharedDatabase => Exception::NodeFailedInFlight.when(faults.next().is_some()),
+            Storage::Replicas => Exception::SecondFailure.when(faults.any(|fault| history.is_second_fault(fault))),
         }
     }
 
@@ -171,10 +139,6 @@ impl Promises {
     }
 }
 
-const fn fault(promise: Promise, what: String) -> Broken {
-    Broken { promise, what }
-}
-
 impl History {
     pub fn missing(&self) -> impl Iterator<Item = String> + '_ {
         self.lacking().map(|(receiver, message, published)| format!("{receiver}: {message:?} {published:?} never came"))
@@ -208,18 +172,17 @@ impl History {
     }
 
     /// Whether the message was in flight during a partition, and the publisher's node could not know the subscription.
-    /// delivery.md: "Subscriptions from during the partition may miss the latter."
     fn was_unknown(&self, publisher: usize, receiver: usize, published: &Publication) -> bool {
         let end = published.acknowledged.unwrap_or(Moment::MAX);
         self.homes > 0
             && self.severances.iter().any(|one| {
                 let is_between = one.pairs.contains(&(publisher % self.homes, receiver % self.homes));
                 let is_during = one.begun <= end && one.ended.is_none_or(|ended| published.sent <= ended);
-                is_between && is_during && !self.receivers[receiver].has_subscribed(published, one.begun)
+                let is_known = || self.receivers[receiver].has_subscribed(published, one.begun);
+                Exception::SubscribedInPartition.when(is_between && is_during && !is_known())
             })
     }
 
-    /// With a database. delivery.md: "A QoS 2 message may arrive twice if its client changes nodes while a node is slow"
     fn has_moved_during_fault(&self, client: &str, from: Moment, until: Moment) -> bool {
         let connections: Vec<_> = self.connections.iter().filter(|one| one.client == client).collect();
         let mut moves = connections.windows(2).filter(|pair| pair[0].node != pair[1].node).map(|pair| pair[1].at);
@@ -234,14 +197,14 @@ impl History {
     }
 
     /// Whether both messages were in flight at the same time while a node was down.
-    /// delivery.md: "With a shared database, so may messages that waited for a dead or stopped node."
     fn may_be_overtaken(&self, early: Message, late: Message) -> bool {
         let (Some(early), Some(late)) = (self.publications.get(&early), self.publications.get(&late)) else {
             return false;
         };
         let end = early.acknowledged.unwrap_or(Moment::MAX);
         let is_during = |until: Option<Moment>| until.is_none_or(|until| early.sent <= until);
-        late.sent <= end && self.faults.iter().any(|fault| fault.struck.0 <= end && is_during(fault.mended))
+        let was_down = self.faults.iter().any(|fault| fault.struck.0 <= end && is_during(fault.mended));
+        Exception::WaitedForDeadNode.when(late.sent <= end && was_down)
     }
 }
 
@@ -269,14 +232,13 @@ impl Receiver {
     }
 
     /// Whether the message was repeated, so that a client that subscribed in between may have received only the
-    /// repetition. It is due only later messages, by delivery.md: "the subscriber gets every later message".
+    /// repetition.
     fn had_no_place_for(&self, history: &History, message: Message) -> bool {
         let published = history.publications.get(&message);
-        published.is_some_and(|published| published.is_resent && !self.is_to_get(published))
+        Exception::UnconfirmedSubscription.when(published.is_some_and(|one| one.is_resent && !self.is_to_get(one)))
     }
 
     /// Whether a failover has resent both messages in their order, to a client that had subscribed between the two.
-    /// delivery.md: "After a client moves to another node, redelivered messages may arrive after newer ones."
     fn is_replay(&self, history: &History, early: &Delivery, later: Message) -> bool {
         let Some(published) = history.publications.get(&early.message) else { return false };
         let was_subscribed_until = |fault: &Fault| {
@@ -287,7 +249,7 @@ impl Receiver {
         let mut following = self.deliveries.iter().skip_while(|one| one.message != early.message);
         published.qos == 1
             && history.faults.iter().any(|fault| fault.has_struck(published) && !was_subscribed_until(fault))
-            && following.any(|one| one.message == later)
+            && Exception::Redelivered.when(following.any(|one| one.message == later))
     }
 
     /// Messages queued before UNSUBACK may still arrive [MQTT-3.10.4-2]. Those published after it may not.
@@ -297,18 +259,5 @@ impl Receiver {
         };
         let mut matching = self.subscriptions.iter().filter(|one| matches(&one.filter, &delivery.topic));
         matching.any(covers)
-    }
-}
-
-/// MQTT 4.7 without the rule for `$`, because no topic of a run begins with it.
-fn matches(filter: &str, topic: &str) -> bool {
-    let (mut levels, mut names) = (filter.split('/'), topic.split('/'));
-    loop {
-        match (levels.next(), names.next()) {
-            (Some("#"), _) | (None, None) => return true,
-            (Some("+"), Some(_)) => {}
-            (Some(level), Some(name)) if level == name => {}
-            _ => return false,
-        }
     }
 }

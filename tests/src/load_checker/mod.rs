@@ -8,7 +8,7 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-pub use check::{Broken, Promise, Promises};
+pub use check::Checker;
 
 /// Time since the start of the run.
 pub type Moment = Duration;

@@ -1,5 +1,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
+use guarantees::Guarantee;
+
 use super::*;
 
 fn at(millis: u64) -> Moment {
@@ -32,12 +34,12 @@ fn killed(history: &mut History, millis: u64, mended: u64) {
     history.faults.push(Fault { struck: (at(millis), at(millis + 1)), mended: Some(at(mended)) });
 }
 
-fn broken(promises: Promises, history: &History) -> Vec<Promise> {
-    promises.judge(history).into_iter().map(|broken| broken.promise).collect()
+fn broken(checker: Checker, history: &History) -> Vec<Guarantee> {
+    checker.violations(history).into_iter().map(|broken| broken.guarantee).collect()
 }
 
-fn of_both(history: &History) -> (Vec<Promise>, Vec<Promise>) {
-    (broken(Promises::of_one_node(), history), broken(Promises::of_many_nodes(), history))
+fn of_both(history: &History) -> (Vec<Guarantee>, Vec<Guarantee>) {
+    (broken(Checker::of_one_node(), history), broken(Checker::of_many_nodes(), history))
 }
 
 #[test]
@@ -53,7 +55,7 @@ fn lost_acked_message_is_refused() {
     comes(&mut history, 100, 1);
     comes(&mut history, 100, 3);
     killed(&mut history, 22, 200);
-    assert_eq!(of_both(&history), (vec![Promise::NothingMissing], vec![Promise::NothingMissing]));
+    assert_eq!(of_both(&history), (vec![Guarantee::NoLoss], vec![Guarantee::NoLoss]));
 }
 
 #[test]
@@ -63,7 +65,7 @@ fn partition_excuses_only_subscriptions_that_began_in_it() {
     let mut severed = |pair, begun| {
         let pairs = BTreeSet::from([pair]);
         history.severances = vec![Severance { begun: at(begun), ended: Some(at(29)), pairs }];
-        (broken(Promises::of_one_node(), &history).len(), history.missing().count())
+        (broken(Checker::of_one_node(), &history).len(), history.missing().count())
     };
     assert_eq!(severed((1, 0), 0), (1, 1), "publisher 1 and receiver 0: of three messages only the last is due");
     assert_eq!(severed((1, 0), 20), (3, 3), "the publisher's node knew the subscription");
@@ -77,7 +79,7 @@ fn unacked_or_early_message_may_be_missing() {
     history.receivers[0].subscriptions[0].begun = Some(at(20)); // the second message was sent at that moment
     assert_eq!(of_both(&history), (vec![], vec![]));
     history.receivers[0].subscriptions[0].begun = Some(at(19));
-    assert_eq!(broken(Promises::of_one_node(), &history), [Promise::NothingMissing]);
+    assert_eq!(broken(Checker::of_one_node(), &history), [Guarantee::NoLoss]);
 }
 
 #[test]
@@ -87,24 +89,24 @@ fn a_message_that_came_to_another_receiver_only_is_missing() {
     other.name = "other".into();
     comes(&mut history, 100, 1);
     history.receivers.push(other);
-    let broken = Promises::of_many_nodes().judge(&history);
-    assert!(broken.len() == 1 && broken[0].what.starts_with("other:"), "{broken:?}");
+    let broken = Checker::of_many_nodes().violations(&history);
+    assert!(broken.len() == 1 && broken[0].text.starts_with("other:"), "{broken:?}");
 }
 
 #[test]
 fn qos_2_duplicate_needs_a_killed_node() {
     let mut history = history(2);
     [1, 2, 1].into_iter().for_each(|number| comes(&mut history, 100, number));
-    assert_eq!(of_both(&history), (vec![Promise::OnceAtQos2], vec![Promise::OnceAtQos2]));
+    assert_eq!(of_both(&history), (vec![Guarantee::NoDuplicate], vec![Guarantee::NoDuplicate]));
     killed(&mut history, 16, 200); // after its acknowledgement
-    assert_eq!(of_both(&history).1, [Promise::OnceAtQos2]);
+    assert_eq!(of_both(&history).1, [Guarantee::NoDuplicate]);
     killed(&mut history, 12, 200);
-    assert_eq!(of_both(&history), (vec![Promise::OnceAtQos2], vec![]));
+    assert_eq!(of_both(&history), (vec![Guarantee::NoDuplicate], vec![]));
     history.faults = vec![];
     killed(&mut history, 5, 200); // before it was sent
-    assert_eq!(of_both(&history).1, [Promise::OnceAtQos2]);
+    assert_eq!(of_both(&history).1, [Guarantee::NoDuplicate]);
     history.publications.get_mut(&message(1)).unwrap().is_resent = true;
-    assert_eq!(of_both(&history), (vec![Promise::OnceAtQos2], vec![]));
+    assert_eq!(of_both(&history), (vec![Guarantee::NoDuplicate], vec![]));
 }
 
 #[test]
@@ -119,13 +121,13 @@ fn at_qos_1_a_second_copy_is_accepted() {
 fn reordered_message_is_refused() {
     let mut history = history(2);
     [2, 1].into_iter().for_each(|number| comes(&mut history, 100, number));
-    assert_eq!(of_both(&history), (vec![Promise::Order], vec![Promise::Order]));
+    assert_eq!(of_both(&history), (vec![Guarantee::Order], vec![Guarantee::Order]));
     killed(&mut history, 12, 200); // but the first was acknowledged before the second was sent
-    assert_eq!(of_both(&history).1, [Promise::Order]);
+    assert_eq!(of_both(&history).1, [Guarantee::Order]);
     history.publications.get_mut(&message(1)).unwrap().acknowledged = Some(at(30));
-    assert_eq!(of_both(&history), (vec![Promise::Order], vec![]));
+    assert_eq!(of_both(&history), (vec![Guarantee::Order], vec![]));
     history.faults[0] = Fault { struck: (at(31), at(32)), mended: Some(at(200)) };
-    assert_eq!(of_both(&history).1, [Promise::Order], "nothing was wrong while it was under way");
+    assert_eq!(of_both(&history).1, [Guarantee::Order], "nothing was wrong while it was under way");
 }
 
 #[test]
@@ -150,7 +152,7 @@ fn a_message_that_was_published_after_unsuback_is_refused() {
     history.receivers[0].subscriptions[0].ended = Some(at(11));
     assert_eq!(of_both(&history), (vec![], vec![]), "it may have been queued");
     history.receivers[0].subscriptions[0].ended = Some(at(9));
-    assert_eq!(of_both(&history).0, [Promise::NothingAfterUnsuback]);
+    assert_eq!(of_both(&history).0, [Guarantee::OnlySubscribed]);
     let again = Subscription { asked: at(99), ended: None, ..history.receivers[0].subscriptions[0].clone() };
     history.receivers[0].subscriptions.push(again);
     assert_eq!(of_both(&history), (vec![], vec![]), "it was asked for again");
@@ -161,11 +163,11 @@ fn late_subscription_excuses_the_order() {
     let mut history = history(2);
     [2, 1].into_iter().for_each(|number| comes(&mut history, 100, number));
     history.receivers[0].subscriptions[0].begun = Some(at(15));
-    assert_eq!(of_both(&history).0, [Promise::Order], "it was not repeated");
+    assert_eq!(of_both(&history).0, [Guarantee::Order], "it was not repeated");
     history.publications.get_mut(&message(1)).unwrap().is_resent = true;
     assert_eq!(of_both(&history).0, []);
     history.receivers[0].subscriptions[0].begun = Some(at(5));
-    assert_eq!(of_both(&history).0, [Promise::Order], "there was a place for it all the time");
+    assert_eq!(of_both(&history).0, [Guarantee::Order], "there was a place for it all the time");
 }
 
 #[test]
@@ -173,14 +175,14 @@ fn what_was_never_subscribed_to_is_refused() {
     let mut history = history(1);
     comes(&mut history, 100, 1);
     history.receivers[0].subscriptions[0].filter = "t/+/x".into();
-    assert_eq!(of_both(&history).0, [Promise::NothingAfterUnsuback]);
+    assert_eq!(of_both(&history).0, [Guarantee::OnlySubscribed]);
     for filter in ["#", "t/#", "t/a/#", "+/+", "t/a"] {
         history.receivers[0].subscriptions[0].filter = filter.into();
         assert_eq!(of_both(&history).0, [], "{filter}");
     }
     for filter in ["t", "+", "t/a/+", "t/b", "u/#"] {
         history.receivers[0].subscriptions[0].filter = filter.into();
-        assert_eq!(of_both(&history).0, [Promise::NothingAfterUnsuback], "{filter}");
+        assert_eq!(of_both(&history).0, [Guarantee::OnlySubscribed], "{filter}");
     }
 }
 
@@ -191,7 +193,7 @@ fn wrong_session_present_is_refused() {
     history.connections = vec![connection(true, Some(true)), connection(false, Some(false)), connection(true, None)];
     assert_eq!(of_both(&history), (vec![], vec![]));
     history.connections = vec![connection(false, Some(true)), connection(true, Some(false))];
-    assert_eq!(of_both(&history).1, [Promise::SessionPresent; 2]);
+    assert_eq!(of_both(&history).1, [Guarantee::SessionPresent; 2]);
 }
 
 #[test]
@@ -203,15 +205,15 @@ fn a_payload_gives_its_message_back() {
 
 #[test]
 fn one_kill_excuses_nothing_with_replicas() {
-    let (mut history, promises) = (history(2), Promises::of_many_nodes().with_copies());
+    let (mut history, checker) = (history(2), Checker::of_many_nodes().with_copies());
     history.publications.get_mut(&message(1)).unwrap().acknowledged = Some(at(30));
     [2, 1, 1].into_iter().for_each(|number| comes(&mut history, 100, number));
     killed(&mut history, 12, 14);
-    assert_eq!(broken(promises, &history), [Promise::OnceAtQos2, Promise::Order]);
+    assert_eq!(broken(checker, &history), [Guarantee::NoDuplicate, Guarantee::Order]);
     killed(&mut history, 16, 200); // after the recovery
-    assert_eq!(broken(promises, &history), [Promise::OnceAtQos2, Promise::Order]);
+    assert_eq!(broken(checker, &history), [Guarantee::NoDuplicate, Guarantee::Order]);
     killed(&mut history, 18, 200);
-    assert_eq!(broken(promises, &history), [Promise::Order]);
+    assert_eq!(broken(checker, &history), [Guarantee::Order]);
 }
 
 #[test]
@@ -221,10 +223,10 @@ fn move_during_a_fault_excuses_a_duplicate_only_with_a_database() {
     let connection =
         |node, millis| Connection { client: "r".into(), node, at: at(millis), is_present: true, expected: None };
     history.connections = vec![connection(1, 0), connection(2, 50)];
-    assert_eq!(of_both(&history).1, [Promise::OnceAtQos2]);
+    assert_eq!(of_both(&history).1, [Guarantee::NoDuplicate]);
     killed(&mut history, 5, 200);
     assert_eq!(of_both(&history).1, []);
-    assert_eq!(broken(Promises::of_many_nodes().with_copies(), &history), [Promise::OnceAtQos2]);
+    assert_eq!(broken(Checker::of_many_nodes().with_copies(), &history), [Guarantee::NoDuplicate]);
 }
 
 #[test]
@@ -237,11 +239,11 @@ fn replay_may_begin_before_a_new_subscription() {
         history.receivers[0].deliveries.iter_mut().for_each(|delivery| delivery.qos = 1);
         killed(&mut history, 22, 200);
         change(&mut history);
-        broken(Promises::of_many_nodes().with_copies(), &history)
+        broken(Checker::of_many_nodes().with_copies(), &history)
     };
     assert_eq!(verdict(|_| ()), []);
-    assert_eq!(verdict(|it| it.faults.clear()), [Promise::Order]);
-    assert_eq!(verdict(|it| it.receivers[0].deliveries.truncate(2)), [Promise::Order], "the older one is last");
-    assert_eq!(verdict(|it| it.receivers[0].subscriptions[0].begun = Some(at(5))), [Promise::Order]);
-    assert_eq!(verdict(|it| it.publications.values_mut().for_each(|one| one.qos = 2)), [Promise::Order]);
+    assert_eq!(verdict(|it| it.faults.clear()), [Guarantee::Order]);
+    assert_eq!(verdict(|it| it.receivers[0].deliveries.truncate(2)), [Guarantee::Order], "the older one is last");
+    assert_eq!(verdict(|it| it.receivers[0].subscriptions[0].begun = Some(at(5))), [Guarantee::Order]);
+    assert_eq!(verdict(|it| it.publications.values_mut().for_each(|one| one.qos = 2)), [Guarantee::Order]);
 }

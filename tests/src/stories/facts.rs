@@ -4,6 +4,8 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
+use guarantees::Exception;
+
 use super::Abilities;
 use super::record::{At, Event, Inner};
 
@@ -298,31 +300,12 @@ impl Facts {
         if !now.is_kept {
             return Some(false);
         }
-        if !self.has_replicas && !self.was_whole(before.begun, at) {
+        if Exception::IndependentSides.when(!self.has_replicas && !self.was_whole(before.begun, at)) {
             return None;
         }
         if before.ended.is_none() && (before.node == now.node || abilities.sessions_follow) {
             return before.is_kept.then_some(true);
         }
         None
-    }
-}
-
-/// The filter of a shared subscription without its group; `None` for a plain one.
-pub(super) fn shared(filter: &str) -> Option<&str> {
-    filter.strip_prefix("$share/").and_then(|rest| rest.split_once('/')).map(|(_, filter)| filter)
-}
-
-/// MQTT 4.7 without the rule for `$`, because no topic of a story begins with it.
-pub(super) fn matches(filter: &str, topic: &str) -> bool {
-    let filter = shared(filter).unwrap_or(filter);
-    let (mut levels, mut names) = (filter.split('/'), topic.split('/'));
-    loop {
-        match (levels.next(), names.next()) {
-            (Some("#"), _) | (None, None) => return true,
-            (Some("+"), Some(_)) => {}
-            (Some(level), Some(name)) if level == name => {}
-            _ => return false,
-        }
     }
 }

@@ -1,4 +1,4 @@
-//! Random histories of a cluster. A seed gives a story, which is played on real nodes and recorded. Each promise is
+//! Random histories of a cluster. A seed gives a story, which is played on real nodes and recorded. Each guarantee is
 //! then checked against the record, in a file of its own. Uses nodes only as clients and operators do.
 
 mod checks;
@@ -15,7 +15,6 @@ mod tests;
 mod unreleased;
 mod views;
 
-pub use checks::{Broken, Promise};
 pub use generate::{FaultLevel, generate};
 pub use play::{StoryRunner, replay};
 pub use shrink::shrink;

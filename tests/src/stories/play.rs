@@ -1,5 +1,5 @@
 //! Plays a story on real nodes and records it. Then heals all faults, reconnects all clients, publishes from every node
-//! to every topic, and checks the promises. The nodes play many stories, each with its own names.
+//! to every topic, and checks the guarantees. The nodes play many stories, each with its own names.
 
 mod ending;
 
@@ -7,10 +7,10 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
+use guarantees::{Guarantee, Violation};
 use tokio::net::TcpStream;
 
 use super::Abilities;
-use super::checks::{Broken, Promise};
 use super::client::{Client, Known, named};
 use super::observer::Witness;
 use super::record::{Conn, Event, Record};
@@ -38,7 +38,7 @@ pub struct StoryRunner {
     sandbox: Sandbox,
 }
 
-pub async fn replay(story: &Story, abilities: Abilities) -> Vec<Broken> {
+pub async fn replay(story: &Story, abilities: Abilities) -> Vec<Violation> {
     StoryRunner::open(story.nodes, abilities).await.play(story, abilities).await
 }
 
@@ -52,8 +52,8 @@ impl StoryRunner {
         Self { sandbox: Sandbox::start_with(nodes, &settings).await }
     }
 
-    /// Returns the broken promises. If there are any, these nodes must not play another story.
-    pub async fn play(&mut self, story: &Story, abilities: Abilities) -> Vec<Broken> {
+    /// Returns the broken guarantees. If there are any, these nodes must not play another story.
+    pub async fn play(&mut self, story: &Story, abilities: Abilities) -> Vec<Violation> {
         let name = format!("h{}", story.seed);
         let mut stage = Stage {
             sandbox: &mut self.sandbox,
@@ -111,7 +111,7 @@ struct Stage<'a> {
     ports: Vec<(usize, u16)>,
     /// One for each life of each node.
     witnesses: Vec<Witness>,
-    broken: Vec<Broken>,
+    broken: Vec<Violation>,
 }
 
 impl Stage<'_> {
@@ -331,8 +331,8 @@ impl Stage<'_> {
         }
     }
 
-    fn unanswered(&mut self, what: String) {
-        self.broken.push(Broken { promise: Promise::Answered, what });
+    fn unanswered(&mut self, text: String) {
+        self.broken.push(Violation { guarantee: Guarantee::Response, text });
     }
 
     async fn restart(&mut self, node: usize) {
@@ -403,8 +403,8 @@ impl Stage<'_> {
                 .ok_or_else(|| format!("{:?}", views.iter().map(|view| &view.members).collect::<Vec<_>>()))
         });
         if let Err(last) = settled.await {
-            let what = format!("the living nodes did not see each other up within {AGREEMENT:?}: {last}");
-            self.broken.push(Broken { promise: Promise::Routes, what });
+            let text = format!("the living nodes did not see each other up within {AGREEMENT:?}: {last}");
+            self.broken.push(Violation { guarantee: Guarantee::Routes, text });
         }
         self.is_unsettled = !self.dead.is_empty() && self.is_unsettled;
         self.record.note(Event::Settled);

@@ -1,28 +1,29 @@
-//! Shortens a failing story: omits steps while it still breaks the same promise. Takes limited time.
+//! Shortens a failing story: omits steps while it still breaks the same guarantee. Takes limited time.
 
 use std::time::{Duration, Instant};
 
+use guarantees::{Guarantee, Violation};
+
 use super::Abilities;
-use super::checks::{Broken, Promise};
 use super::play::replay;
 use super::step::Story;
 
 pub async fn shrink(
     story: &Story,
-    broken: &[Broken],
+    broken: &[Violation],
     patience: Duration,
     abilities: Abilities,
-) -> (Story, Vec<Broken>) {
+) -> (Story, Vec<Violation>) {
     let until = Instant::now() + patience;
     let (mut best, mut breaks) = (story.clone(), broken.to_vec());
-    let promises: Vec<Promise> = broken.iter().map(|one| one.promise).collect();
+    let guarantees: Vec<Guarantee> = broken.iter().map(|one| one.guarantee).collect();
     let mut chunk = best.steps.len() / 2;
     while chunk > 0 {
         let mut at = 0;
         while at < best.steps.len() && Instant::now() < until {
             let shorter = without(&best, at, chunk);
             let found = replay(&shorter, abilities).await;
-            if found.iter().any(|one| promises.contains(&one.promise)) {
+            if found.iter().any(|one| guarantees.contains(&one.guarantee)) {
                 (best, breaks) = (shorter, found);
             } else {
                 at += chunk;

@@ -7,7 +7,7 @@ mod nodes;
 mod weather;
 
 use tests::load::{Load, World};
-use tests::load_checker::Promises;
+use tests::load_checker::Checker;
 use tests::netns::{Known, Making, NetnsCluster, agree, one_retained_set};
 use tests::seed::Seeded;
 
@@ -41,7 +41,7 @@ impl Run {
         agree(&self.cluster, &self.world).await;
         assert_eq!(Known::of(&self.cluster).await, self.known, "a node restarted");
         let refusals = self.world.refusals();
-        self.load.finish(&self.world, Promises::of_one_node()).await;
+        self.load.finish(&self.world, Checker::of_one_node()).await;
         one_retained_set(&self.cluster).await;
         assert!(refusals.is_empty(), "somebody was refused or dropped: {refusals:?}");
         for client in ["subscriber-0", "subscriber-1", "publisher-0", "publisher-1", "publisher-2", "publisher-5"] {
@@ -58,7 +58,7 @@ impl Run {
         agree(&self.cluster, &self.world).await;
         self.world.mended();
         self.world.joined();
-        self.load.finish(&self.world, Promises::of_many_nodes().with_copies()).await;
+        self.load.finish(&self.world, Checker::of_many_nodes().with_copies()).await;
         one_retained_set(&self.cluster).await;
     }
 }

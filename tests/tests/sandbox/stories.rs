@@ -1,10 +1,11 @@
-//! Random histories of clusters with three and five nodes, each from a seed, and those that once failed. No promise may
+//! Random histories of clusters with three and five nodes, each from a seed, and those that once failed. No guarantee may
 //! be broken.
 
 use std::time::Duration;
 
+use guarantees::Violation;
 use tests::seed::Seeded;
-use tests::stories::{Abilities, Broken, FaultLevel, Story, StoryRunner, generate, replay, shrink};
+use tests::stories::{Abilities, FaultLevel, Story, StoryRunner, generate, replay, shrink};
 
 /// The number of nodes in each cluster. The clusters share the seeds.
 const THEATRES: [usize; 3] = [3, 3, 5];
@@ -47,7 +48,7 @@ async fn random_histories(abilities: Abilities) {
     for runner in playing {
         failures.extend(runner.await.expect("a runner that has not panicked"));
     }
-    assert!(failures.is_empty(), "{} histories broke a promise:\n{}", failures.len(), failures.join("\n"));
+    assert!(failures.is_empty(), "{} histories broke a guarantee:\n{}", failures.len(), failures.join("\n"));
 }
 
 /// Returns a text for each failure. Stops after the third.
@@ -85,8 +86,8 @@ fn fault_level(seed: u64, abilities: Abilities) -> FaultLevel {
     if is_storm { FaultLevel::Storm } else { FaultLevel::Calm }
 }
 
-fn lines(broken: &[Broken]) -> String {
-    broken.iter().take(10).map(|one| format!("# {:?}: {}\n", one.promise, one.what.replace('\n', "\n#   "))).collect()
+fn lines(broken: &[Violation]) -> String {
+    broken.iter().take(10).map(|one| format!("# {:?}: {}\n", one.guarantee, one.text.replace('\n', "\n#   "))).collect()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]

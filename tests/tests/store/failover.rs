@@ -10,7 +10,7 @@ use tests::cluster::Cluster;
 use tests::failover::Replicated;
 use tests::http::get;
 use tests::load::{Load, PATIENCE, World, rounds};
-use tests::load_checker::Promises;
+use tests::load_checker::Checker;
 use tests::node::{Node, NodeOptions};
 use tests::packet::Connect;
 use tests::raw::Raw;
@@ -56,7 +56,7 @@ async fn one_round(mut store: Replicated, chance: &mut Seeded) {
         is_ready(health).await;
         println!("{:?}: it goes on, {} acknowledged", world.moment(), world.count());
     }
-    load.finish(&world, Promises::of_one_node().with_outages()).await;
+    load.finish(&world, Checker::of_one_node().with_outages()).await;
     let log = node.log();
     assert!(log.contains("the store is now another server") && !log.contains("not found in the store"), "{log}");
 }
@@ -116,7 +116,7 @@ async fn all_nodes_of_a_cluster_follow_a_replica_that_took_over() {
         println!("round {round}: the primary of before {demoted:?}, from {before:?} to {:?}", world.moment());
         world.acknowledgements(500).await;
         world.mended();
-        load.finish(&world, Promises::of_many_nodes().with_outages()).await;
+        load.finish(&world, Checker::of_many_nodes().with_outages()).await;
         for node in &cluster.nodes {
             assert!(!node.log().contains("not found in the store"), "{}", node.log());
         }

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use tests::load::{Load, PATIENCE, World, rounds};
-use tests::load_checker::{Message, Promises};
+use tests::load_checker::{Checker, Message};
 use tests::node::{Node, NodeOptions};
 use tests::packet::{Connect, Version};
 use tests::raw::Raw;
@@ -37,7 +37,7 @@ async fn rounds_on(backend: Backend) {
         world.is_back(0);
         world.mended();
     }
-    load.finish(&world, Promises::of_one_node()).await;
+    load.finish(&world, Checker::of_one_node()).await;
     assert_eq!(world.refusals().keys().find(|(by, _)| *by != "end of a connection"), None, "nothing was refused");
     retained(&world, &node).await;
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tests::cluster::{Cluster, metric};
 use tests::load::{Load, PATIENCE, World, rounds};
-use tests::load_checker::Promises;
+use tests::load_checker::Checker;
 use tests::node::NodeOptions;
 use tests::seed::Seeded;
 use tests::stores::{Backend, StoreServer};
@@ -73,8 +73,8 @@ async fn rounds_on(backend: Backend) {
         world.mended();
     }
     println!("killed in turn: {killed:?}; {adopted} sessions adopted");
-    let promises = Promises::of_many_nodes();
-    load.finish(&world, if server.is_shared() { promises } else { promises.with_copies() }).await;
+    let checker = Checker::of_many_nodes();
+    load.finish(&world, if server.is_shared() { checker } else { checker.with_copies() }).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

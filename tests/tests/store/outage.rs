@@ -2,7 +2,7 @@
 //! bounded, and the node reports the state. Then it recovers by itself, and no acknowledged message is missing.
 
 use tests::load::{Load, PATIENCE, World};
-use tests::load_checker::Promises;
+use tests::load_checker::Checker;
 use tests::node::{Node, NodeOptions};
 use tests::packet::{Connect, PublishOut, Version};
 use tests::raw::Raw;
@@ -102,7 +102,7 @@ async fn outages_of(backend: Backend) {
         wait_for_state(&node, "ok").await;
         world.acknowledgements(500).await;
     }
-    load.finish(&world, Promises::of_one_node().with_outages()).await;
+    load.finish(&world, Checker::of_one_node().with_outages()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -2,9 +2,11 @@
 
 mod session;
 
+use guarantees::Guarantee;
+
 use self::session::Session;
 use crate::clock::{self, Millis};
-use crate::observations::{Form, GROUP, History, Kind, Message};
+use crate::observations::{Form, GROUP, History, Message};
 use crate::packet::{self, Connect, Version, Will};
 use crate::random::Random;
 use crate::read::{self, Connack, Packet};
@@ -334,7 +336,7 @@ impl Client {
                 }
                 Ok(None) => return self.flush(context),
                 Err(why) => {
-                    context.history.violate(Kind::Protocol, &format!("{} got {why}", self.name));
+                    context.history.violate(Guarantee::Protocol, &format!("{} got {why}", self.name));
                     self.leave("cannot decode a packet", context);
                 }
             }
@@ -352,7 +354,7 @@ impl Client {
                 }
                 if self.session.exists && !session_present {
                     let text = format!("n{} has no session for {}", connection.node + 1, self.name);
-                    context.history.violate(Kind::SessionLost, &text);
+                    context.history.violate(Guarantee::SessionPresent, &text);
                 }
                 self.session.resume(session_present, self.role, self.version);
             }

@@ -2,9 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use guarantees::Guarantee;
+
 use super::Role;
 use crate::clock;
-use crate::observations::{Arrival, Form, History, Kind, Message};
+use crate::observations::{Arrival, Form, History, Message};
 use crate::packet::{self, PublishOut, Version, acknowledge};
 use crate::read::{Packet, Publish};
 
@@ -130,14 +132,15 @@ impl Session {
                 tracing::trace!(id, code, "gets PUBCOMP");
                 self.in_flight.retain(|flight| flight.id != id || flight.publish.is_some());
             }
-            other => history.violate(Kind::Protocol, &format!("{subscription} got {other:?}")),
+            other => history.violate(Guarantee::Protocol, &format!("{subscription} got {other:?}")),
         }
         true
     }
 
     fn acknowledged(&mut self, id: u16, code: u8, history: &mut History) {
         let Some(place) = self.in_flight.iter().position(|flight| flight.id == id) else {
-            return history.violate(Kind::Protocol, &format!("packet {id} was acknowledged, but is not in flight"));
+            return history
+                .violate(Guarantee::Protocol, &format!("packet {id} was acknowledged, but is not in flight"));
         };
         let number = self.in_flight[place].message;
         tracing::debug!(id, code, "gets the acknowledgement of message {number}");
@@ -156,7 +159,7 @@ impl Session {
     fn take(&mut self, publish: &Publish, role: Role, subscription: &str, history: &mut History) {
         let Publish { id, qos, dup, retain, .. } = *publish;
         if qos == 1 && self.received.contains(&id) {
-            history.violate(Kind::Protocol, &format!("{subscription} got packet {id} at QoS 1 before its PUBREL"));
+            history.violate(Guarantee::Protocol, &format!("{subscription} got packet {id} at QoS 1 before its PUBREL"));
         }
         let is_new = qos < 2 || self.received.insert(id);
         if qos > 0 {

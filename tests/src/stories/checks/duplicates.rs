@@ -1,22 +1,17 @@
-//! A session receives a message once, and once more for each of its shared subscriptions. The retained messages for a
-//! new subscription do not count. With replicas, QoS 2 has no exception.
-//!
-//! Excused at QoS 1: repetitions with DUP. With replicas, also one duplicate if a failure met the message in flight, or
-//! met a node that may have passed it on in a group. delivery.md: "brokerd delivers at least once at QoS 1".
-//!
-//! Excused without replicas: one duplicate, if the receiver's node died before the publisher had its acknowledgement.
-//! delivery.md: "A subscriber's node crashes while another node is forwarding the message to it."
+//! `Guarantee::NoDuplicate`. Each shared subscription may deliver once more. Retained messages do not count.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::super::facts::{Facts, matches, shared};
+use guarantees::{Exception, matches, shared};
+
+use super::super::facts::Facts;
 use super::super::record::{At, Event};
 
 pub(super) fn twice(facts: &Facts) -> Vec<String> {
     let mut came: BTreeMap<(usize, usize), Vec<usize>> = BTreeMap::new();
     for (_, event) in &facts.record.events {
         if let Event::Came { conn, number, qos, is_dup, is_retained: false } = event
-            && (*qos == 2 || !is_dup)
+            && !Exception::AtLeastOnce.when(*qos != 2 && *is_dup)
             && let Some(session) = facts.session_of.get(conn)
         {
             came.entry((*session, *number)).or_default().push(facts.record.conns[*conn].node);
@@ -40,9 +35,11 @@ pub(super) fn twice(facts: &Facts) -> Vec<String> {
             .fold(publication.qos, u8::min);
         let (count, allowed) = (nodes.len(), groups.len() + usize::from(is_plain));
         let excused = match facts.has_replicas {
-            false => usize::from(has_died),
+            false => usize::from(Exception::NodeFailedInFlight.when(has_died)),
             true if qos == 2 => 0,
-            true if has_died || !facts.was_whole(publication.sent, acknowledged) => allowed,
+            true if Exception::AtLeastOnce.when(has_died || !facts.was_whole(publication.sent, acknowledged)) => {
+                allowed
+            }
             true => groups.iter().filter(|group| has_lost_member(facts, group, publication.sent)).count(),
         };
         if count > allowed.max(1) + excused {
@@ -56,7 +53,7 @@ pub(super) fn twice(facts: &Facts) -> Vec<String> {
 fn has_lost_member(facts: &Facts, group: &str, since: At) -> bool {
     let has_died = |node| facts.deaths.iter().any(|(at, dead)| *dead == node && *at > since);
     let has_failed = |node| has_died(node) || facts.was_separated(node, since, At::MAX);
-    facts.record.events.iter().any(|(_, event)| {
+    Exception::AtLeastOnce.when(facts.record.events.iter().any(|(_, event)| {
         matches!(event, Event::Subscribing { conn, filter, .. } if filter == group && has_failed(facts.record.conns[*conn].node))
-    })
+    }))
 }

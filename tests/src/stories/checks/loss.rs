@@ -1,20 +1,10 @@
-//! An acknowledged message of QoS 1 or 2 reaches every session that was subscribed before it was sent. This includes
-//! sessions that unsubscribed after the acknowledgement. Only a session that is connected at the end shows what it has.
-//!
-//! Excused across a long partition without replicas:
-//! - A session that was on both sides. delivery.md: "If a client has a session on both sides, the newer session wins."
-//! - A new subscription. delivery.md: "Subscriptions from during the partition may miss the latter."
-//! - A subscription that has ended. delivery.md: "the subscriber receives no further messages for that filter".
-//! - Any session, if a node died too. delivery.md: "The guarantees for failures apply to persistent sessions with
-//!   replicas, and to one failure at a time."
-//!
-//! Excused across a long partition with replicas:
-//! - A clean session. delivery.md: "Its clean sessions miss the messages of the majority."
-//! - A second fault. delivery.md: "With `memory`, a node is fenced while it has no replica".
+//! `Guarantee::NoLoss`, for sessions that are connected at the end. Only those show what they have.
 
 use std::collections::HashSet;
 
-use super::super::facts::{Facts, Publication, Session, Sub, matches, shared};
+use guarantees::{Exception, matches, shared};
+
+use super::super::facts::{Facts, Publication, Session, Sub};
 use super::super::record::{At, Event};
 
 pub(super) fn missing(facts: &Facts) -> Vec<String> {
@@ -75,29 +65,26 @@ fn is_due(facts: &Facts, session: &Session, publication: &Publication) -> bool {
     let subscribed = session.subs.iter().any(|sub| {
         // A session that unsubscribes after the acknowledgement already has the message.
         let stands = sub.begun.is_some_and(|begun| begun < publication.sent) && sub.left.is_none_or(|left| left > at);
-        let is_reached = is_near(facts, session, publication, at)
-            || match facts.has_replicas {
-                true => session.is_kept && !may_lack_replica(facts, session, publication, at),
-                false => is_kept_for(facts, session, sub, publication),
-            };
+        let is_reached = is_near(facts, session, publication, at) || !may_miss(facts, session, sub, publication, at);
         stands && is_reached && sub.qos > 0 && shared(&sub.filter).is_none() && matches(&sub.filter, &publication.topic)
     });
     code < 0x80 && publication.qos > 0 && subscribed
 }
 
-fn may_lack_replica(facts: &Facts, session: &Session, publication: &Publication, until: At) -> bool {
-    let mut nodes = session.conns.iter().map(|conn| facts.record.conns[*conn].node);
-    facts.has_replicas_in_memory && nodes.any(|node| facts.was_separated_by_second_fault(node, publication.sent, until))
-}
-
-/// Whether the publisher's node keeps the message until a partition ends.
-fn is_kept_for(facts: &Facts, session: &Session, sub: &Sub, publication: &Publication) -> bool {
+/// Whether the session may miss a message from the other side of a long partition.
+fn may_miss(facts: &Facts, session: &Session, sub: &Sub, publication: &Publication, until: At) -> bool {
     let nodes = || session.conns.iter().map(|conn| facts.record.conns[*conn].node);
+    if facts.has_replicas {
+        let had_second_fault = nodes().any(|node| facts.was_separated_by_second_fault(node, publication.sent, until));
+        return Exception::IsolatedCleanSession.when(!session.is_kept)
+            || Exception::FencedWithoutReplica.when(facts.has_replicas_in_memory && had_second_fault);
+    }
     let is_on_one_side = nodes().all(|one| nodes().all(|other| facts.were_together(one, other, sub.asked, At::MAX)));
-    let is_known = sub
-        .begun
-        .is_some_and(|begun| nodes().all(|node| facts.were_together(node, publication.node, sub.asked, begun)));
-    is_on_one_side && is_known && sub.left.is_none() && facts.deaths.is_empty()
+    let was_announced = |until| nodes().all(|node| facts.were_together(node, publication.node, sub.asked, until));
+    Exception::SessionOnBothSides.when(!is_on_one_side)
+        || Exception::SubscribedInPartition.when(!sub.begun.is_some_and(was_announced))
+        || Exception::Unsubscribed.when(sub.left.is_some())
+        || Exception::UncoveredFailure.when(!facts.deaths.is_empty())
 }
 
 fn is_near(facts: &Facts, session: &Session, publication: &Publication, until: At) -> bool {

@@ -1,19 +1,8 @@
-//! A client id has one owner. A later connection takes the id over, the previous connection is closed, and the later
-//! one is not. A persistent session is there when its client returns, and a clean start finds none.
-//!
-//! Excused without replicas: Session Present, if nodes could not reach each other since the session began.
-//! delivery.md: "each side considers the other side down, and serves all clients alone".
-//!
-//! Excused: an older connection or session, if the new node died before it could notify the old one.
-//! delivery.md: "The guarantees for failures apply to persistent sessions with replicas, and to one failure at a time."
-//!
-//! Excused with replicas:
-//! - A connection that a separated node closes. delivery.md: "A fenced node that is still running closes all connections".
-//! - A session that outlives a clean start. delivery.md: "a clean start there does not end the client's stored session".
-//! - A session that its client has never seen. delivery.md: "A CONNECT that ends without a CONNACK may have started or
-//!   moved its session all the same."
+//! `Guarantee::SingleOwner` and `Guarantee::SessionPresent`.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
+
+use guarantees::Exception;
 
 use super::super::facts::{Facts, SHORT};
 use super::super::record::{Conn, Event};
@@ -40,7 +29,7 @@ pub(super) fn still_open(facts: &Facts) -> Vec<String> {
     stale.collect()
 }
 
-/// Connections that were closed although they were their client's last, and wrong values of Session Present.
+/// Connections that were closed although they were their client's last.
 pub(super) fn ousted(facts: &Facts) -> Vec<String> {
     let (mut last, mut left, mut dead) = (HashMap::new(), HashSet::new(), HashSet::new());
     let mut found = vec![];
@@ -56,7 +45,7 @@ pub(super) fn ousted(facts: &Facts) -> Vec<String> {
                 let (client, node) = (facts.record.conns[*conn].client, facts.record.conns[*conn].node);
                 let is_excused = facts.has_replicas
                     && matches!(code, None | Some(0x89))
-                    && facts.was_separated(node, begin(facts, *conn), at);
+                    && Exception::FencedNode.when(facts.was_separated(node, begin(facts, *conn), at));
                 if last.get(&client) == Some(conn) && !left.contains(conn) && !dead.contains(conn) && !is_excused {
                     found
                         .push(format!("c{client} was closed on n{node} (reason {code:02x?}), and no other has its id"));
@@ -65,13 +54,15 @@ pub(super) fn ousted(facts: &Facts) -> Vec<String> {
             _ => {}
         }
     }
-    for (conn, is_present, expected) in &facts.greetings {
-        let conn = &facts.record.conns[*conn];
-        if expected.is_some_and(|expected| expected != *is_present) {
-            found.push(format!("c{} on n{}: Session Present is {is_present}", conn.client, conn.node));
-        }
-    }
     found
+}
+
+pub(super) fn wrong_session_present(facts: &Facts) -> Vec<String> {
+    let wrong = facts.greetings.iter().filter(|(_, is_present, expected)| *expected == Some(!is_present));
+    let wrong = wrong.map(|(conn, is_present, _)| (&facts.record.conns[*conn], is_present));
+    wrong
+        .map(|(conn, is_present)| format!("c{} on n{}: Session Present is {is_present}", conn.client, conn.node))
+        .collect()
 }
 
 /// Clients whose session may remain on a node: every node that could report the takeover is dead, or the new owner died before it
@@ -90,12 +81,13 @@ pub(in super::super) fn untold(facts: &Facts, node: usize) -> BTreeSet<usize> {
         let at = begin(facts, *number);
         // A fenced node is still alone after its links have healed.
         let is_apart = facts.was_struck(conn.node, at, at) || facts.was_separated(conn.node, at, at);
-        facts.has_replicas && !conn.is_kept && is_apart
+        Exception::IsolatedCleanStart.when(facts.has_replicas && !conn.is_kept && is_apart)
     };
     let is_unanswered = |(number, conn): &(usize, &Conn)| {
         let is_accepted = |later: &usize| later >= number && facts.record.conns[*later].client == conn.client;
         let is_refused = facts.record.events.iter().any(|(_, event)| *event == Event::Refused(*number));
-        facts.has_replicas && conn.is_kept && !is_refused && !facts.session_of.keys().any(is_accepted)
+        let is_answered = is_refused || facts.session_of.keys().any(is_accepted);
+        Exception::UnansweredConnect.when(facts.has_replicas && conn.is_kept && !is_answered)
     };
     let anywhere = facts.record.conns.iter().enumerate().filter(|one| is_alone(one) || is_unanswered(one));
     here.filter(is_untold).chain(anywhere).map(|(_, conn)| conn.client).collect()
@@ -109,7 +101,8 @@ fn died_untold(facts: &Facts, before: usize, later: usize) -> bool {
     let Some((at, is_sudden)) = death_after(facts, later) else { return false };
     let begun = begin(facts, later);
     let was_alone = is_sudden && facts.was_struck(other.node, begun, at);
-    one.node != other.node && (was_alone || !facts.were_together(one.node, other.node, begun, at))
+    one.node != other.node
+        && Exception::UncoveredFailure.when(was_alone || !facts.were_together(one.node, other.node, begun, at))
 }
 
 pub(super) fn begin(facts: &Facts, conn: usize) -> usize {

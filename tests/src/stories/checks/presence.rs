@@ -1,9 +1,8 @@
-//! No event about a client follows a later one.
-//!
-//! Excused: another node reports the end of a connection whose node it cannot reach. presence.md: "each side assumes the
-//! other has failed, and can publish `disconnected` for clients still connected there".
+//! `Guarantee::Presence`.
 
 use std::collections::HashMap;
+
+use guarantees::Exception;
 
 #[derive(Clone, Debug)]
 pub(in super::super) struct Told {
@@ -24,7 +23,7 @@ pub(in super::super) fn overtaken(told: &[Told], connections: &[(usize, u16)]) -
         let same = || (0..connections.len()).filter(|conn| connections[*conn] == (*client, *port));
         let step = match &**event {
             "connected" => 1,
-            "disconnected" if *is_guess => before.1,
+            "disconnected" if Exception::AssumedDisconnect.when(*is_guess) => before.1,
             "disconnected" => 3,
             _ => 2,
         };

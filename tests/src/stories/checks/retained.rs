@@ -1,10 +1,8 @@
-//! All nodes retain the same messages. For each topic, that is the last one, if it was acknowledged and no other message
-//! to the topic was in flight.
-//!
-//! Excused: a node died since, and a partition may have left the message only there. delivery.md: "A PUBACK for a
-//! retained message means that every live node has it."
+//! `Guarantee::Retained`. The latest message is certain if it was acknowledged, and no other one was in flight.
 
 use std::collections::BTreeMap;
+
+use guarantees::Exception;
 
 use super::super::facts::{Facts, Publication};
 
@@ -36,6 +34,7 @@ fn last(facts: &Facts, writes: &[&Publication]) -> Option<Option<usize>> {
     let (last, before) = writes.split_last()?;
     let is_settled = |one: &&Publication| one.acknowledged.is_some_and(|(at, _)| at < last.sent);
     let is_sure = before.iter().all(is_settled) && last.acknowledged.is_some_and(|(_, code)| code < 0x80);
+    // A partition may have left the message only on a node that died.
     let has_died = facts.deaths.iter().any(|(at, _)| *at > last.sent && !facts.was_whole(last.sent, *at));
-    (is_sure && !has_died).then(|| (!last.is_empty).then_some(last.number))
+    (is_sure && !Exception::RetainedOnDeadNode.when(has_died)).then(|| (!last.is_empty).then_some(last.number))
 }

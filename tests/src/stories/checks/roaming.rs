@@ -1,13 +1,11 @@
-//! A client that always resumes its session keeps it, wherever it connects. Its subscriptions get every acknowledged
-//! message, and so does a shared group of such clients. This holds without faults. With replicas, it also holds if one
-//! node at a time is killed, or is separated from all others.
-//!
-//! Excused: a session that began during a partition, and a subscription that began during one.
-//! delivery.md: "the subscriber gets every later message from all nodes that confirm the subscription".
+//! `Guarantee::NoLoss` and `Guarantee::SessionPresent`, for clients and shared groups that always resume their sessions
+//! on any node. Checked without faults. With replicas, also if one node at a time is killed or isolated.
 
 use std::collections::{BTreeMap, HashSet};
 
-use super::super::facts::{Facts, Publication, Session, Sub, matches, shared};
+use guarantees::{Exception, matches, shared};
+
+use super::super::facts::{Facts, Publication, Session, Sub};
 use super::super::record::Event;
 use super::loss::{had, is_connected};
 
@@ -22,7 +20,8 @@ impl Life<'_> {
     /// Whether a subscription to this filter was confirmed to all nodes before the message, and has stayed as it was.
     fn awaits(&self, facts: &Facts, filter: &str, publication: &Publication) -> bool {
         let of_filter = || self.subs().filter(|sub| sub.filter == filter);
-        let is_known = |sub: &Sub| sub.begun.is_some_and(|at| at < publication.sent && facts.was_whole(sub.asked, at));
+        let is_excused = |sub: &Sub, at| Exception::UnconfirmedSubscription.when(!facts.was_whole(sub.asked, at));
+        let is_known = |sub: &Sub| sub.begun.is_some_and(|at| at < publication.sent && !is_excused(sub, at));
         let mut events = facts.record.events.iter();
         let has_left = events.any(|(_, event)| {
             matches!(event, Event::Unsubscribing { conn, filter: left }
@@ -32,7 +31,7 @@ impl Life<'_> {
     }
 }
 
-/// Empty if the faults of the story excuse everything.
+/// Omits sessions that began during a partition. Empty if the faults of the story excuse everything.
 fn lives(facts: &Facts) -> BTreeMap<usize, Life<'_>> {
     let mut lives: BTreeMap<usize, Life<'_>> = BTreeMap::new();
     let is_calm = facts.deaths.is_empty() && facts.was_whole(0, usize::MAX);

@@ -1,6 +1,4 @@
-//! Each node's own filters are those of its live sessions. Each node holds as many routes of a peer as the peer has,
-//! and matches messages for the peer with its actual subscriptions. Each session is on one node, that of its client.
-//! Checked while all links work, and given a moment to settle.
+//! `Guarantee::Routes`. Each node has the filters and sessions of its clients, and the routes of its peers.
 
 use std::collections::BTreeSet;
 

@@ -1,14 +1,10 @@
-//! Exactly one member of a shared group receives each message, and that member is alive. Checked if the group did not
-//! change, all members are connected, and the nodes could reach each other while the message was in flight. `once` also
-//! rejects duplicates for the same member in all other cases.
-//!
-//! Excused: a QoS 2 message that follows the end of a member's connection at once. The node may send it there before it
-//! notices that end, and must not give it to another member then (MQTT 5.0, section 4.8.2). topics.md: "QoS 2 messages
-//! that were already sent stay with the member, to avoid duplicates. They are lost if its session ends."
+//! `Guarantee::Shared`, for groups that did not change, and whose members were all connected and reachable.
 
 use std::collections::{BTreeMap, HashSet};
 
-use super::super::facts::{Facts, Publication, SHORT, Session, Sub, matches, shared};
+use guarantees::{Exception, matches, shared};
+
+use super::super::facts::{Facts, Publication, SHORT, Session, Sub};
 use super::loss::{had, is_connected};
 
 /// Acknowledged messages that no member received.
@@ -62,10 +58,13 @@ fn stable<'a>(facts: &Facts, members: &[(&'a Session, &Sub)], publication: &Publ
     let mut seen = HashSet::new();
     for (session, sub) in members {
         let time = |at: usize| facts.record.events[at].0;
-        let is_noticed = |ended| publication.qos.min(sub.qos) < 2 || time(publication.sent) - time(ended) > SHORT;
+        // A node may send a message to a member before it notices the end of the connection (MQTT 5.0, section 4.8.2).
+        let is_qos_2 = publication.qos.min(sub.qos) == 2;
+        let may_have =
+            |ended| Exception::SentToEndedMember.when(is_qos_2 && time(publication.sent) - time(ended) <= SHORT);
         let has_ended_before = session
             .ended
-            .is_some_and(|ended| ended < publication.sent && is_noticed(ended) && facts.was_whole(ended, at));
+            .is_some_and(|ended| ended < publication.sent && !may_have(ended) && facts.was_whole(ended, at));
         if has_ended_before || sub.ended.is_some_and(|ended| ended < publication.sent) {
             continue;
         }

@@ -1,14 +1,16 @@
-//! Records written by hand. Each breaks one promise, or almost does.
+//! Records written by hand. Each breaks one guarantee, or almost does.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use guarantees::Guarantee;
+
 use super::super::Abilities;
 use super::super::facts::Facts;
 use super::super::record::{Conn, Event, Inner};
 use super::super::views::View;
-use super::{Expected, Promise, RetainedSet, disagreement, due, of_retained, untold, wrong};
+use super::{Expected, RetainedSet, disagreement, due, of_retained, untold, wrong};
 
 /// A record in which each event happens a millisecond after the previous one.
 #[derive(Default)]
@@ -62,15 +64,15 @@ fn facts(tale: &Tale) -> Facts {
     Facts::of(&tale.0, Abilities::NOW)
 }
 
-fn broken(tale: &Tale) -> Vec<Promise> {
+fn broken(tale: &Tale) -> Vec<Guarantee> {
     let facts = facts(tale);
-    due(&facts).into_iter().chain(wrong(&facts)).map(|broken| broken.promise).collect()
+    due(&facts).into_iter().chain(wrong(&facts)).map(|broken| broken.guarantee).collect()
 }
 
 #[test]
 fn judge_misses_an_acked_message() {
     let tale = || Tale::of(&[0, 1]).subscribes(0, "#").publishes(1, 1, 1).acknowledged(1);
-    assert_eq!(broken(&tale()), [Promise::Acknowledged]);
+    assert_eq!(broken(&tale()), [Guarantee::NoLoss]);
     assert_eq!(broken(&tale().comes(0, 1, 1, false)), []);
 }
 
@@ -81,12 +83,12 @@ fn judge_knows_the_qos_of_resubscription() {
         Tale::of(&[0, 1]).subscribes(0, "#").then(asked).publishes(1, 1, 1).acknowledged(1)
     };
     assert_eq!(broken(&again(0)), []);
-    assert_eq!(broken(&again(1)), [Promise::Acknowledged]);
+    assert_eq!(broken(&again(1)), [Guarantee::NoLoss]);
 }
 
 #[test]
 fn a_publication_that_is_never_answered_is_refused() {
-    assert_eq!(broken(&Tale::of(&[0]).publishes(0, 1, 1)), [Promise::Answered]);
+    assert_eq!(broken(&Tale::of(&[0]).publishes(0, 1, 1)), [Guarantee::Response]);
 }
 
 #[test]
@@ -97,7 +99,7 @@ fn judge_knows_when_a_client_unsubscribed() {
         tale.then(asked).then(Event::Unsubscribed { conn: 0, filter })
     };
     let tale = || Tale::of(&[0, 1]).subscribes(0, "a").publishes(1, 1, 1);
-    assert_eq!(broken(&leaves(tale().acknowledged(1))), [Promise::Acknowledged]);
+    assert_eq!(broken(&leaves(tale().acknowledged(1))), [Guarantee::NoLoss]);
     assert_eq!(broken(&leaves(tale()).acknowledged(1)), []);
 }
 
@@ -106,20 +108,20 @@ fn long_fault_excuses_only_subscriptions_that_began_in_it() {
     let lost = |tale: Tale| tale.publishes(1, 1, 1).acknowledged(1);
     let cut = |millis| Tale::of(&[0, 1]).then(Event::Struck(0, 1)).subscribes(0, "#").later(millis);
     let known = Tale::of(&[0, 1]).subscribes(0, "#").then(Event::Struck(0, 1)).later(2_000);
-    assert_eq!(broken(&lost(known)), [Promise::Acknowledged]);
+    assert_eq!(broken(&lost(known)), [Guarantee::NoLoss]);
     assert_eq!(broken(&lost(cut(2_000))), []);
     assert_eq!(broken(&lost(cut(2_000)).then(Event::Healed).then(Event::Settled)), []);
-    assert_eq!(broken(&lost(cut(2_000).then(Event::Healed).then(Event::Settled))), [Promise::Acknowledged]);
-    assert_eq!(broken(&lost(cut(100)).then(Event::Healed)), [Promise::Acknowledged]);
+    assert_eq!(broken(&lost(cut(2_000).then(Event::Healed).then(Event::Settled))), [Guarantee::NoLoss]);
+    assert_eq!(broken(&lost(cut(100)).then(Event::Healed)), [Guarantee::NoLoss]);
     let elsewhere = Tale::of(&[0, 1]).subscribes(0, "#").then(Event::Struck(1, 2)).later(2_000);
-    assert_eq!(broken(&lost(elsewhere)), [Promise::Acknowledged]);
+    assert_eq!(broken(&lost(elsewhere)), [Guarantee::NoLoss]);
 }
 
 #[test]
 fn judge_refuses_unmarked_duplicates() {
     let tale = |qos| Tale::of(&[0]).subscribes(0, "#").publishes(0, 1, qos).acknowledged(1).comes(0, 1, qos, false);
-    assert_eq!(broken(&tale(2).comes(0, 1, 2, true)), [Promise::Once]);
-    assert_eq!(broken(&tale(1).comes(0, 1, 1, false)), [Promise::Once]);
+    assert_eq!(broken(&tale(2).comes(0, 1, 2, true)), [Guarantee::NoDuplicate]);
+    assert_eq!(broken(&tale(1).comes(0, 1, 1, false)), [Guarantee::NoDuplicate]);
     assert_eq!(broken(&tale(1).comes(0, 1, 1, true)), []);
 }
 
@@ -145,39 +147,39 @@ fn a_message_that_overtakes_another_of_its_publisher_is_refused() {
         let tale = Tale::of(&[0, 1]).subscribes(0, "#").publishes(1, 1, 1).publishes(1, 2, 1);
         tale.acknowledged(1).acknowledged(2).comes(0, first, 1, false).comes(0, second, 1, false)
     };
-    assert_eq!(broken(&tale(2, 1)), [Promise::Order]);
+    assert_eq!(broken(&tale(2, 1)), [Guarantee::Order]);
     assert_eq!(broken(&tale(1, 2)), []);
 }
 
 #[test]
 fn judge_refuses_two_connections_of_a_client() {
     let closed = |conn| Event::Closed { conn, code: Some(0x8e) };
-    assert_eq!(broken(&Tale::of(&[0]).connects(0, 1)), [Promise::Owner]);
+    assert_eq!(broken(&Tale::of(&[0]).connects(0, 1)), [Guarantee::SingleOwner]);
     assert_eq!(broken(&Tale::of(&[0]).connects(0, 1).then(closed(0))), []);
-    assert_eq!(broken(&Tale::of(&[0]).connects(0, 1).then(closed(0)).then(closed(1))), [Promise::Owner]);
+    assert_eq!(broken(&Tale::of(&[0]).connects(0, 1).then(closed(0)).then(closed(1))), [Guarantee::SingleOwner]);
     let killed = |tale: Tale| tale.connects(0, 1).later(2_000).then(Event::Killed(1));
-    assert_eq!(broken(&killed(Tale::of(&[0]))), [Promise::Owner]);
+    assert_eq!(broken(&killed(Tale::of(&[0]))), [Guarantee::SingleOwner]);
     assert_eq!(broken(&killed(Tale::of(&[0]).then(Event::Struck(0, 1)))), [], "nobody was left who knew of it");
     let cut = |tale: Tale| tale.then(Event::Struck(1, 2));
-    assert_eq!(broken(&killed(cut(Tale::of(&[0])))), [Promise::Owner], "it had the time to tell");
+    assert_eq!(broken(&killed(cut(Tale::of(&[0])))), [Guarantee::SingleOwner], "it had the time to tell");
     let sudden = |tale: Tale| tale.connects(0, 1).then(Event::Killed(1));
     assert_eq!(broken(&sudden(cut(Tale::of(&[0])))), [], "the registrar may not have heard of it");
-    assert_eq!(broken(&sudden(Tale::of(&[0]))), [Promise::Owner]);
+    assert_eq!(broken(&sudden(Tale::of(&[0]))), [Guarantee::SingleOwner]);
 }
 
 #[test]
 fn a_session_that_should_not_be_there_is_refused() {
     let mut tale = Tale::of(&[0]);
     tale.0.events[1].1 = Event::Connected { conn: 0, is_present: true };
-    assert_eq!(broken(&tale), [Promise::Owner]);
+    assert_eq!(broken(&tale), [Guarantee::SessionPresent]);
 }
 
 #[test]
 fn judge_refuses_two_copies_in_a_group() {
     let tale = || Tale::of(&[0, 1]).subscribes(0, "$share/g/a").subscribes(1, "$share/g/a").publishes(1, 1, 1);
-    assert_eq!(broken(&tale().acknowledged(1)), [Promise::Shared]);
+    assert_eq!(broken(&tale().acknowledged(1)), [Guarantee::Shared]);
     assert_eq!(broken(&tale().acknowledged(1).comes(0, 1, 1, false)), []);
-    assert_eq!(broken(&tale().acknowledged(1).comes(0, 1, 1, false).comes(1, 1, 1, false)), [Promise::Shared]);
+    assert_eq!(broken(&tale().acknowledged(1).comes(0, 1, 1, false).comes(1, 1, 1, false)), [Guarantee::Shared]);
 }
 
 #[test]
@@ -186,14 +188,14 @@ fn qos_2_may_end_with_a_member_that_has_just_left() {
     let lost =
         |millis, qos| broken(&members().then(Event::Leaving(1)).later(millis).publishes(2, 1, qos).acknowledged(1));
     assert_eq!(lost(0, 2), []);
-    assert_eq!(lost(0, 1), [Promise::Shared]);
-    assert_eq!(lost(1_000, 2), [Promise::Shared]);
+    assert_eq!(lost(0, 1), [Guarantee::Shared]);
+    assert_eq!(lost(1_000, 2), [Guarantee::Shared]);
 }
 
 #[test]
 fn what_comes_unasked_is_refused() {
     let tale = Tale::of(&[0, 1]).publishes(1, 1, 0).comes(0, 1, 0, false);
-    assert_eq!(broken(&tale), [Promise::Unsuback]);
+    assert_eq!(broken(&tale), [Guarantee::OnlySubscribed]);
 }
 
 #[test]
@@ -239,16 +241,16 @@ fn roams(filter: &str, struck: &[(usize, usize)], is_present: bool) -> Tale {
 fn with_replicas_no_partition_excuses_a_lost_session() {
     let broken = |tale: Tale| {
         let facts = Facts::of(&tale.0, Abilities::with_copies("disk"));
-        let mut kinds: Vec<_> = due(&facts).into_iter().chain(wrong(&facts)).map(|broken| broken.promise).collect();
+        let mut kinds: Vec<_> = due(&facts).into_iter().chain(wrong(&facts)).map(|broken| broken.guarantee).collect();
         kinds.dedup();
         kinds
     };
     let isolated = [(0, 2), (1, 2)];
     for filter in ["a", "$share/g/a"] {
-        assert_eq!(broken(roams(filter, &isolated, false)), [Promise::Acknowledged, Promise::Owner]);
-        assert_eq!(broken(roams(filter, &isolated, true)), [Promise::Acknowledged]);
+        assert_eq!(broken(roams(filter, &isolated, false)), [Guarantee::NoLoss, Guarantee::SessionPresent]);
+        assert_eq!(broken(roams(filter, &isolated, true)), [Guarantee::NoLoss]);
         assert_eq!(broken(roams(filter, &isolated, true).comes(3, 1, 1, false)), []);
-        assert_eq!(broken(roams(filter, &isolated[..1], false)), [Promise::Owner]);
+        assert_eq!(broken(roams(filter, &isolated[..1], false)), [Guarantee::SessionPresent]);
     }
 }
 
@@ -285,5 +287,5 @@ fn failover_does_not_excuse_reordering() {
     let tale = Tale::of(&[0, 1]).subscribes(0, "#").publishes(1, 1, 1).publishes(1, 2, 1).then(Event::Killed(2));
     let tale = tale.acknowledged(1).acknowledged(2).comes(0, 2, 1, false).comes(0, 1, 1, false);
     let found = wrong(&Facts::of(&tale.0, Abilities::with_copies("disk")));
-    assert_eq!(found.iter().map(|broken| broken.promise).collect::<Vec<_>>(), [Promise::Order]);
+    assert_eq!(found.iter().map(|broken| broken.guarantee).collect::<Vec<_>>(), [Guarantee::Order]);
 }

@@ -4,10 +4,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use guarantees::Guarantee;
 use tokio::net::TcpStream;
 
 use super::super::checks::{
-    Broken, Expected, Promise, RetainedSet, Told, disagreement, due, of_retained, overtaken_events, untold, wrong,
+    Expected, RetainedSet, Told, disagreement, due, of_retained, overtaken_events, untold, wrong,
 };
 use super::super::client::{Client, named};
 use super::super::facts::{Facts, Session, Sub};
@@ -114,8 +115,8 @@ impl Stage<'_> {
                 found.push("an event about a probe is missing".to_owned());
             }
             found.extend(overtaken_events(&witness.told.borrow(), &self.ports));
-            let broken = |what| Broken { promise: Promise::Presence, what: format!("on n{}: {what}", witness.node) };
-            self.broken.extend(found.into_iter().map(broken));
+            let found = found.into_iter().map(|text| format!("on n{}: {text}", witness.node));
+            self.broken.extend(Guarantee::Presence.violations(found));
         }
     }
 
@@ -134,9 +135,8 @@ impl Stage<'_> {
             });
             disagreement(&expected, &named.collect::<Vec<_>>(), &all_rows).map_or(Ok(()), Err)
         });
-        if let Err(what) = agreed.await {
-            self.broken.push(Broken { promise: Promise::Routes, what });
-        }
+        let error = agreed.await.err();
+        self.broken.extend(Guarantee::Routes.violations(error));
     }
 
     /// `None` for the filters of a node if the subscriptions of one of its sessions are unknown.

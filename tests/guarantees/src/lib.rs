@@ -1,0 +1,167 @@
+//! The delivery guarantees and their exceptions, as all three checkers state them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Reports list violations in this order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Guarantee {
+    /// An acknowledged message reaches every session that subscribed before it was published.
+    NoLoss,
+    /// A QoS 2 message arrives once. A QoS 1 message is repeated only with DUP, or after a failure.
+    NoDuplicate,
+    /// A client that returns finds its persistent session. A clean start finds none.
+    SessionPresent,
+    /// A client id has one session and one connection. The latest connection wins.
+    SingleOwner,
+    /// Messages from the same publisher, on the same topic and at the same QoS, arrive in order.
+    Order,
+    /// A will is published if its client does not return.
+    Will,
+    /// All nodes have the same retained message for a topic: the latest one.
+    Retained,
+    /// Exactly one live member of a shared group receives each message.
+    Shared,
+    /// Nothing arrives without a subscription, or if it was published after UNSUBACK.
+    OnlySubscribed,
+    /// The presence events of a client arrive in order.
+    Presence,
+    /// All nodes see each other, and their routes and sessions match those of the clients.
+    Routes,
+    /// The cluster recovers when a fault has ended.
+    Recovery,
+    /// A healthy cluster answers every request.
+    Response,
+    /// Nodes send only valid MQTT.
+    Protocol,
+    /// No node panics, exits by itself or hangs.
+    NoCrash,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Violation {
+    pub guarantee: Guarantee,
+    pub text: String,
+}
+
+impl Guarantee {
+    pub fn violations(self, texts: impl IntoIterator<Item = String>) -> impl Iterator<Item = Violation> {
+        texts.into_iter().map(move |text| Violation { guarantee: self, text })
+    }
+}
+
+/// All that a checker may excuse. `tests/lint` fails if the manual lacks a quote, or if no checker uses an exception.
+#[derive(Clone, Copy, Debug)]
+pub enum Exception {
+    /// delivery.md: "The guarantees for failures apply to persistent sessions with replicas, and to one failure at a time."
+    UncoveredFailure,
+    /// delivery.md: "the subscriber gets every later message from all nodes that confirm the subscription"
+    UnconfirmedSubscription,
+    /// delivery.md: "the subscriber receives no further messages for that filter"
+    Unsubscribed,
+    /// delivery.md: "Subscriptions from during the partition may miss the latter."
+    SubscribedInPartition,
+    /// delivery.md: "If a client has a session on both sides, the newer session wins."
+    SessionOnBothSides,
+    /// delivery.md: "Its clean sessions miss the messages of the majority."
+    IsolatedCleanSession,
+    /// delivery.md: "With `memory`, a node is fenced while it has no replica"
+    FencedWithoutReplica,
+    /// topics.md: "The message survives a restart unless `persistence.backend` is `memory`."
+    DelayedInMemory,
+    /// topics.md: "QoS 2 messages that were already sent stay with the member, to avoid duplicates. They are lost if its
+    /// session ends."
+    SentToEndedMember,
+    /// delivery.md: "A PUBACK for a retained message means that every live node has it."
+    RetainedOnDeadNode,
+    /// delivery.md: "The will is lost if both nodes die, or lose the majority, within a few seconds of each other"
+    BothWillNodesFailed,
+    /// delivery.md: "With replicas, the will of a clean session can arrive twice at a session whose node is failing, or
+    /// miss it."
+    CleanWillMissed,
+    /// delivery.md: "So may the will of a clean session."
+    CleanWillRepeated,
+    /// delivery.md: "brokerd delivers at least once at QoS 1"
+    AtLeastOnce,
+    /// delivery.md: "The publisher resends the message while a subscriber's node is down, or after a database has failed."
+    PublisherResent,
+    /// delivery.md: "The publisher's node stops or crashes before it sends PUBREC", or
+    /// delivery.md: "A subscriber's node crashes while another node is forwarding the message to it."
+    NodeFailedInFlight,
+    /// delivery.md: "A shared subscription member's node fails, or is partitioned before it has acknowledged the message."
+    MemberNodeFailed,
+    /// delivery.md: "A QoS 2 message may arrive twice if its client changes nodes while a node is slow"
+    MovedWithDatabase,
+    /// delivery.md: "A client gets a delayed message or a will, and changes nodes before that message has reached its new
+    /// node."
+    MovedAfterDelayedOrWill,
+    /// delivery.md: "If a second node fails before the failover has ended, as in a power cut, or while a store is
+    /// offline, a message in flight may arrive twice."
+    SecondFailure,
+    /// delivery.md: "the client's subscriptions, queue and in-flight messages are restored"
+    RestoredInFlight,
+    /// delivery.md: "Shared subscriptions have no order guarantee"
+    SharedOrder,
+    /// delivery.md: "A publisher that changes nodes keeps this order for sure only if it waits for its acknowledgements first."
+    PublisherMoved,
+    /// delivery.md: "After a client moves to another node, redelivered messages may arrive after newer ones."
+    Redelivered,
+    /// delivery.md: "With a shared database, so may messages that waited for a dead or stopped node."
+    WaitedForDeadNode,
+    /// delivery.md: "each side considers the other side down, and serves all clients alone"
+    IndependentSides,
+    /// delivery.md: "A fenced node that is still running closes all connections"
+    FencedNode,
+    /// delivery.md: "a clean start there does not end the client's stored session"
+    IsolatedCleanStart,
+    /// delivery.md: "A CONNECT that ends without a CONNACK may have started or moved its session all the same."
+    UnansweredConnect,
+    /// presence.md: "each side assumes the other has failed, and can publish `disconnected` for clients still connected there"
+    AssumedDisconnect,
+}
+
+impl Exception {
+    /// Returns `applies`. Ties a checker's condition to the passage that permits it.
+    #[must_use]
+    pub const fn when(self, applies: bool) -> bool {
+        applies
+    }
+}
+
+/// Checks [`Guarantee::Order`] for messages that are numbered in the order of publishing.
+#[derive(Debug, Default)]
+pub struct Arrivals<Stream> {
+    seen: BTreeSet<(usize, usize)>,
+    newest: BTreeMap<(usize, Stream), usize>,
+}
+
+impl<Stream: Ord> Arrivals<Stream> {
+    /// Returns the newest message of the stream that has overtaken this one. Only a message's first arrival counts.
+    pub fn record(&mut self, session: usize, stream: Stream, number: usize) -> Option<usize> {
+        if !self.seen.insert((session, number)) {
+            return None;
+        }
+        let newest = self.newest.entry((session, stream)).or_default();
+        *newest = number.max(*newest);
+        (*newest > number).then_some(*newest)
+    }
+}
+
+/// The filter of a shared subscription without its group. `None` for a plain filter.
+#[must_use]
+pub fn shared(filter: &str) -> Option<&str> {
+    filter.strip_prefix("$share/").and_then(|rest| rest.split_once('/')).map(|(_, filter)| filter)
+}
+
+/// MQTT 4.7 without the rule for `$`, because no checked topic begins with it.
+#[must_use]
+pub fn matches(filter: &str, topic: &str) -> bool {
+    let (mut levels, mut names) = (shared(filter).unwrap_or(filter).split('/'), topic.split('/'));
+    loop {
+        match (levels.next(), names.next()) {
+            (Some("#"), _) | (None, None) => return true,
+            (Some("+"), Some(_)) => {}
+            (Some(level), Some(name)) if level == name => {}
+            _ => return false,
+        }
+    }
+}
