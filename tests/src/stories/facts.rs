@@ -79,7 +79,7 @@ impl Facts {
         facts.find_partitions();
         let mut current: HashMap<usize, usize> = HashMap::new();
         for (at, (_, event)) in record.events.iter().enumerate() {
-            facts.take(at, event, &mut current, abilities);
+            facts.take(at, event, &mut current);
         }
         facts
     }
@@ -105,13 +105,13 @@ impl Facts {
         self.partitions.extend(open.drain().map(|(pair, (from, ..))| Partition { pair, from, until: At::MAX }));
     }
 
+    fn partitions_in(&self, from: At, until: At) -> impl Iterator<Item = &Partition> {
+        self.partitions.iter().filter(move |one| one.from <= until && from <= one.until)
+    }
+
     /// Whether two nodes could reach each other all that time, except for moments.
     pub(super) fn were_together(&self, one: usize, other: usize, from: At, until: At) -> bool {
-        let pair = (one.min(other), one.max(other));
-        !self
-            .partitions
-            .iter()
-            .any(|partition| partition.pair == pair && partition.from <= until && from <= partition.until)
+        self.partitions_in(from, until).all(|partition| partition.pair != (one.min(other), one.max(other)))
     }
 
     /// Whether a node could not reach another one at any moment of that time, however short.
@@ -124,13 +124,12 @@ impl Facts {
 
     /// Whether all nodes could reach each other all that time, except for moments.
     pub(super) fn was_whole(&self, from: At, until: At) -> bool {
-        !self.partitions.iter().any(|partition| partition.from <= until && from <= partition.until)
+        self.partitions_in(from, until).next().is_none()
     }
 
     /// Whether a node could not reach another one for long, at some moment of that time.
     pub(super) fn was_separated(&self, node: usize, from: At, until: At) -> bool {
-        let is_of_node = |one: &&Partition| one.pair.0 == node || one.pair.1 == node;
-        self.partitions.iter().filter(is_of_node).any(|one| one.from <= until && from <= one.until)
+        self.partitions_in(from, until).any(|one| one.pair.0 == node || one.pair.1 == node)
     }
 
     /// Whether a node was separated at that time by a fault that came before the cluster had recovered from an earlier one.
@@ -139,8 +138,7 @@ impl Facts {
             let mut together = self.partitions.iter().filter(|first| first.until == one.until);
             together.any(|first| self.time(first.from) + SHORT < self.time(one.from))
         };
-        let is_of_node = |one: &&Partition| one.pair.0 == node || one.pair.1 == node;
-        self.partitions.iter().filter(is_of_node).any(|one| one.from <= until && from <= one.until && is_second(one))
+        self.partitions_in(from, until).any(|one| (one.pair.0 == node || one.pair.1 == node) && is_second(one))
     }
 
     /// The subscriptions of a session. If it is unknown which of a client's sessions was resumed, those of all of them.
@@ -167,10 +165,10 @@ impl Facts {
         self.record.events[at].0
     }
 
-    fn take(&mut self, at: At, event: &Event, current: &mut HashMap<usize, usize>, abilities: Abilities) {
+    fn take(&mut self, at: At, event: &Event, current: &mut HashMap<usize, usize>) {
         match event {
-            Event::Connecting(conn) => self.connecting(at, *conn, current, abilities),
-            Event::Connected { conn, is_present } => self.connected(at, *conn, *is_present, current, abilities),
+            Event::Connecting(conn) => self.connecting(at, *conn, current),
+            Event::Connected { conn, is_present } => self.connected(at, *conn, *is_present, current),
             Event::Leaving(conn) | Event::Closed { conn, .. } => {
                 if let Some(session) = self.session_of.get(conn).copied() {
                     let session = &mut self.sessions[session];
@@ -181,8 +179,7 @@ impl Facts {
             }
             Event::Killed(node) => {
                 self.deaths.push((at, *node));
-                let is_lost =
-                    |session: &&mut Session| session.node == *node && !(session.is_kept && abilities.copied.is_some());
+                let is_lost = |session: &&mut Session| session.node == *node && !(session.is_kept && self.has_replicas);
                 for session in self.sessions.iter_mut().filter(is_lost) {
                     session.ended = session.ended.or(Some(at));
                 }
@@ -242,27 +239,19 @@ impl Facts {
         }
     }
 
-    fn connecting(&mut self, at: At, conn: usize, current: &mut HashMap<usize, usize>, abilities: Abilities) {
+    fn connecting(&mut self, at: At, conn: usize, current: &mut HashMap<usize, usize>) {
         let now = self.record.conns[conn].clone();
         let Some(session) = current.get(&now.client).copied() else { return };
         let session = &mut self.sessions[session];
-        let is_there = session.node == now.node || abilities.sessions_follow;
-        if !(now.is_kept && session.is_kept && is_there) {
+        if !(now.is_kept && session.is_kept) {
             session.ended = session.ended.or(Some(at));
         }
     }
 
-    fn connected(
-        &mut self,
-        at: At,
-        conn: usize,
-        is_present: bool,
-        current: &mut HashMap<usize, usize>,
-        abilities: Abilities,
-    ) {
+    fn connected(&mut self, at: At, conn: usize, is_present: bool, current: &mut HashMap<usize, usize>) {
         let now = self.record.conns[conn].clone();
         let before = current.get(&now.client).copied();
-        let expected = self.expected(at, conn, before, abilities);
+        let expected = self.expected(at, conn, before);
         self.greetings.push((conn, is_present, expected));
         // Without replicas, a node that cannot reach the session's node may resume an older session of the client.
         let is_reached =
@@ -294,7 +283,7 @@ impl Facts {
     }
 
     /// The expected value of Session Present, if it is certain.
-    fn expected(&self, at: At, conn: usize, before: Option<usize>, abilities: Abilities) -> Option<bool> {
+    fn expected(&self, at: At, conn: usize, before: Option<usize>) -> Option<bool> {
         let now = &self.record.conns[conn];
         let Some(before) = before.map(|before| &self.sessions[before]) else { return Some(false) };
         if !now.is_kept {
@@ -303,9 +292,6 @@ impl Facts {
         if Exception::IndependentSides.when(!self.has_replicas && !self.was_whole(before.begun, at)) {
             return None;
         }
-        if before.ended.is_none() && (before.node == now.node || abilities.sessions_follow) {
-            return before.is_kept.then_some(true);
-        }
-        None
+        (before.ended.is_none() && before.is_kept).then_some(true)
     }
 }

@@ -3,7 +3,7 @@
 use super::step::{Step, Story};
 use crate::seed::Seeded;
 
-const TOPICS: [&str; 4] = ["a", "a/b", "a/c", "b"];
+pub(super) const TOPICS: [&str; 4] = ["a", "a/b", "a/c", "b"];
 const FILTERS: [&str; 10] = ["a", "a/b", "a/+", "a/#", "#", "+/b", "b", "$share/g/a", "$share/g/a/#", "$share/h/#"];
 const CLIENTS: usize = 5;
 

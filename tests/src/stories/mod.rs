@@ -23,8 +23,6 @@ pub use step::{Step, Story};
 /// Abilities of the cluster that do not follow from its configuration.
 #[derive(Clone, Copy, Debug)]
 pub struct Abilities {
-    /// Whether a session follows its client to another node although the nodes share no store.
-    pub sessions_follow: bool,
     /// Where the kept sessions are of which another node has a copy: on `disk` or in `memory`. They outlive their node.
     pub copied: Option<&'static str>,
     /// Whether nodes publish events about their clients.
@@ -32,7 +30,7 @@ pub struct Abilities {
 }
 
 impl Abilities {
-    pub const NOW: Self = Self { sessions_follow: true, copied: None, has_presence: false };
+    pub const NOW: Self = Self { copied: None, has_presence: false };
 
     #[must_use]
     pub const fn with_copies(backend: &'static str) -> Self {

@@ -21,7 +21,8 @@ pub async fn shrink(
     while chunk > 0 {
         let mut at = 0;
         while at < best.steps.len() && Instant::now() < until {
-            let shorter = without(&best, at, chunk);
+            let mut shorter = best.clone();
+            shorter.steps.drain(at..(at + chunk).min(best.steps.len()));
             let found = replay(&shorter, abilities).await;
             if found.iter().any(|one| guarantees.contains(&one.guarantee)) {
                 (best, breaks) = (shorter, found);
@@ -32,10 +33,4 @@ pub async fn shrink(
         chunk /= 2;
     }
     (best, breaks)
-}
-
-pub(super) fn without(story: &Story, at: usize, count: usize) -> Story {
-    let mut steps = story.steps.clone();
-    steps.drain(at..(at + count).min(story.steps.len()));
-    Story { seed: story.seed, nodes: story.nodes, steps }
 }

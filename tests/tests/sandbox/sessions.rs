@@ -113,47 +113,9 @@ async fn a_session_that_starts_clean_elsewhere_is_gone_everywhere() {
     }
 }
 
-/// Three nodes, and a publisher that does not wait. The client moves again and again while messages are in flight.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn chasing_takeovers_keep_order_in_shared_store() {
-    const COUNT: u32 = 600;
-    const WINDOW: usize = 20;
-    let sandbox = Sandbox::start_sharing(3, &[]).await;
-    let mut panel = Raw::connect(sandbox.nodes[0].mqtt, &Connect::v5("panel").persistent()).await.patient(SOON * 3);
-    panel.subscribe("t", 1).await;
-    let address = sandbox.nodes[2].mqtt;
-    let publishing = tokio::spawn(async move {
-        let mut pump = Raw::connect(address, &Connect::v5("pump")).await.patient(SOON * 3);
-        for first in (0..COUNT).step_by(WINDOW) {
-            let numbers = first..COUNT.min(first + WINDOW as u32);
-            for number in numbers.clone() {
-                let payload = number.to_string();
-                let publish = PublishOut::new("t", payload.as_bytes(), 1, 1 + u16::try_from(number).unwrap());
-                pump.send(&publish.encode(Version::V5)).await;
-            }
-            for _ in numbers {
-                assert!(matches!(pump.expect().await, Packet::Puback(_, 0)));
-            }
-        }
-    });
-    let (mut next, mut moves) = (0, 0);
-    while next < COUNT {
-        for _ in 0..20 {
-            if next == COUNT {
-                break;
-            }
-            let publish = panel.expect_publish().await;
-            let number: u32 = publish.text().parse().unwrap();
-            assert!(number <= next, "{next} was lost, or came after {number}");
-            assert!(number == next || publish.dup, "{number} came twice, though it was acknowledged");
-            panel.complete(&publish).await;
-            next = next.max(number + 1);
-        }
-        moves += 1;
-        panel = sandbox.take_up(moves % 3, "panel").await;
-    }
-    publishing.await.unwrap();
-    assert!(moves >= 10, "{moves} takeovers");
+    crate::takeover::chase(&Sandbox::start_sharing(3, &[]).await).await;
 }
 
 const CUT: &[&str] = &["cluster.down_after=1s"];

@@ -109,12 +109,12 @@ async fn a_session_with_many_long_subscriptions_follows_its_client() {
 }
 
 /// Three nodes, and a publisher that does not wait. The client moves again and again while messages are in flight.
-async fn chase(settings: &[&str], qos: u8) {
+/// Returns its last connection.
+pub(crate) async fn chase(sandbox: &Sandbox) -> Raw {
     const COUNT: u32 = 600;
     const WINDOW: usize = 20;
-    let sandbox = Sandbox::start_with(3, settings).await;
     let mut panel = sandbox.begin(0, "panel").await;
-    panel.subscribe("t", qos).await;
+    panel.subscribe("t", 1).await;
     let address = sandbox.nodes[2].mqtt;
     let publishing = tokio::spawn(async move {
         let mut pump = Raw::connect(address, &Connect::v5("pump")).await.patient(SOON * 3);
@@ -147,18 +147,18 @@ async fn chase(settings: &[&str], qos: u8) {
         panel = sandbox.take_up(moves % 3, "panel").await;
     }
     publishing.await.unwrap();
-    panel.expect_silence().await;
     assert!(moves >= 10, "{moves} takeovers");
+    panel
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn trap_3_and_11_chasing_takeovers_in_memory() {
-    chase(MEMORY, 1).await;
+    chase(&Sandbox::start_with(3, MEMORY).await).await.expect_silence().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn trap_3_and_11_chasing_takeovers_on_disk() {
-    chase(DISK, 1).await;
+    chase(&Sandbox::start_with(3, DISK).await).await.expect_silence().await;
 }
 
 /// Moves messages that were received at QoS 2 but not released, and others that were sent but not completed.

@@ -13,14 +13,10 @@ pub(super) fn missing(facts: &Facts) -> Vec<String> {
         let had = had(facts, session);
         for publication in facts.publications.iter().filter(|one| !one.is_empty && !had.contains(&one.number)) {
             if is_due(facts, session, publication) {
+                let (Publication { number, topic, qos, node, .. }, client, home) =
+                    (publication, session.client, session.node);
                 found.push(format!(
-                    "message {} to {} at QoS {}, acknowledged on n{}, never came to c{} on n{}",
-                    publication.number,
-                    publication.topic,
-                    publication.qos,
-                    publication.node,
-                    session.client,
-                    session.node
+                    "message {number} to {topic} at QoS {qos} from n{node} never reached c{client} on n{home}"
                 ));
             }
         }
@@ -29,7 +25,7 @@ pub(super) fn missing(facts: &Facts) -> Vec<String> {
 }
 
 pub(super) fn unanswered(facts: &Facts) -> Vec<String> {
-    let gone: HashSet<usize> = facts.record.events.iter().filter_map(|(_, event)| ended(event)).collect();
+    let gone = ended(facts);
     let unanswered = facts.publications.iter().filter(|one| {
         let conn = &facts.record.conns[one.conn];
         let is_dead = facts.deaths.iter().any(|(at, node)| *node == conn.node && *at > one.sent);
@@ -40,16 +36,17 @@ pub(super) fn unanswered(facts: &Facts) -> Vec<String> {
         .collect()
 }
 
-pub(super) const fn ended(event: &Event) -> Option<usize> {
-    match event {
+/// The connections that have ended.
+pub(super) fn ended(facts: &Facts) -> HashSet<usize> {
+    let conns = facts.record.events.iter().filter_map(|(_, event)| match event {
         Event::Leaving(conn) | Event::Closed { conn, .. } => Some(*conn),
         _ => None,
-    }
+    });
+    conns.collect()
 }
 
 pub(super) fn is_connected(facts: &Facts, session: &Session) -> bool {
-    let Some(last) = session.conns.last() else { return false };
-    !facts.record.events.iter().any(|(_, event)| ended(event) == Some(*last))
+    session.conns.last().is_some_and(|last| !ended(facts).contains(last))
 }
 
 pub(super) fn had(facts: &Facts, session: &Session) -> HashSet<usize> {

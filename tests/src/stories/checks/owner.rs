@@ -10,7 +10,7 @@ use super::loss::ended;
 
 /// Open connections that a later connection of the same client should have closed.
 pub(super) fn still_open(facts: &Facts) -> Vec<String> {
-    let gone: HashSet<usize> = facts.record.events.iter().filter_map(|(_, event)| ended(event)).collect();
+    let gone = ended(facts);
     let open = facts.session_of.keys().filter(|conn| !gone.contains(conn)).filter(|conn| {
         let conn = &facts.record.conns[**conn];
         !is_dead(facts, conn.node, conn.life)

@@ -36,13 +36,7 @@ fn over_groups(facts: &Facts, judge: impl Fn(&Publication, &str, usize) -> Optio
     let mut found = vec![];
     for (filter, members) in groups {
         for publication in facts.publications.iter().filter(|one| !one.is_empty && matches(filter, &one.topic)) {
-            if let Some(living) = stable(facts, &members, publication) {
-                // Ignore members that also receive the message through a plain subscription or another group.
-                let living: Vec<_> =
-                    living.into_iter().filter(|session| is_only_way(session, filter, publication)).collect();
-                if living.is_empty() {
-                    continue;
-                }
+            if let Some(living) = stable(facts, &members, publication).filter(|living| !living.is_empty()) {
                 let count = living.iter().filter(|session| had(facts, session).contains(&publication.number)).count();
                 found.extend(judge(publication, filter, count));
             }
@@ -74,6 +68,7 @@ fn stable<'a>(facts: &Facts, members: &[(&'a Session, &Sub)], publication: &Publ
         if !is_there || !facts.were_together(session.node, publication.node, publication.sent, at) {
             return None;
         }
+        // A member may also receive the message through a plain subscription or another group.
         if !is_only_way(session, &sub.filter, publication) {
             return None;
         }

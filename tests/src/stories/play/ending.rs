@@ -12,12 +12,12 @@ use super::super::checks::{
 };
 use super::super::client::{Client, named};
 use super::super::facts::{Facts, Session, Sub};
+use super::super::generate::TOPICS;
 use super::super::record::{At, Conn, Event, Record};
 use super::super::views::View;
 use super::{AGREEMENT, ANSWER, LOOK, Stage};
 use crate::packet::Connect;
 
-const TOPICS: [&str; 4] = ["a", "a/b", "a/c", "b"];
 /// Timeout for what needs no repair, on a busy machine.
 const PROMPT: Duration = Duration::from_secs(2);
 /// Client numbers that no story uses.
