@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use platform::simulation::Member;
 use platform::watch;
 
-use crate::agenda::{Agenda, Event};
 use crate::clock::{self, Millis};
+use crate::events::{Agenda, Event};
 use crate::network::node_at;
 use crate::random::Random;
 

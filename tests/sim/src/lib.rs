@@ -4,11 +4,11 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test that cannot go on says so by panicking")]
 
-mod agenda;
 mod check;
 mod client;
 mod clock;
 mod disk;
+mod events;
 mod gossip;
 mod log;
 mod machine;

@@ -13,9 +13,9 @@ use platform::simulation::{Accepted, Connecting};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::mpsc;
 
-use crate::agenda::{Agenda, Event};
 use crate::clock::{self, Millis};
 use crate::disk::Crash;
+use crate::events::{Agenda, Event};
 use crate::random::Random;
 
 const KEEP_ALIVE_INTERVAL: Millis = 500;

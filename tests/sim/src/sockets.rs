@@ -7,9 +7,9 @@ use std::io::{ErrorKind, Read, Write};
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 
-use crate::agenda::{Agenda, Event};
 use crate::clock::{self, Millis};
 use crate::disk::Crash;
+use crate::events::{Agenda, Event};
 use crate::random::Random;
 
 pub(crate) struct Sockets {

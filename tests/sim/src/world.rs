@@ -7,10 +7,10 @@ use std::rc::Rc;
 use brokerd::config::Config;
 use guarantees::Guarantee;
 
-use crate::agenda::{Agenda, Event};
 use crate::client::{Client, Context, Pace, Role};
 use crate::clock::{self, Millis};
 use crate::disk::{Crash, Disk};
+use crate::events::{Agenda, Event};
 use crate::gossip::Gossip;
 use crate::machine::Machine;
 use crate::network::Network;
