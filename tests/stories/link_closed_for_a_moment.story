@@ -1,5 +1,4 @@
-# Shared: the link to the node of the older connection of c1 was closed for a moment when c1 connected to n1: that connection stayed for a second,
-# and had what c0 should have had.
+# Shared: c1 connected to n1 while the link to its old node was briefly closed. The old connection stayed open, and got a message meant for c0.
 nodes 3
 c1 connects to n2 v5 kept
 c0 connects to n0 v5 clean

@@ -1,4 +1,4 @@
-# Acknowledged: once the links are whole and every node is `up` in every view, n2 acknowledges a probe to a/b that c0 on n0 never gets.
+# NoLoss: after the partition had healed, n2 acknowledged a message to a/b that never reached c0 on n0.
 nodes 3
 c0 connects to n0 v5 clean
 c1 connects to n2 v3 clean

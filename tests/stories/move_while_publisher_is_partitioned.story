@@ -1,4 +1,4 @@
-# Acknowledged: message 1 never came to c1. Its session moved from n2 to n1 while what n0 had for it could not reach n2. Seed 602172, shortened by hand.
+# NoLoss: the session of c1 moved from n2 to n1 while n0 could not forward message 1 to n2.
 nodes 3
 c0 connects to n0 v5 clean
 c1 connects to n2 v5 kept

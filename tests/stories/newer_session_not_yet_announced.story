@@ -1,5 +1,4 @@
-# Unsuback, Routes: right after the heal the registrar n0 did not know yet of the session on n2, and named the older one as the one that was to
-# move.
+# OnlySubscribed, Routes: right after the heal, the registrar n0 did not know the newer session on n2, and named the older one.
 nodes 3
 c0 connects to n0 v5 kept
 c0 subscribes a/b 1

@@ -1,5 +1,4 @@
-# Owner: a registrar that nobody had told of the session on n0 granted the id to n1; that session ended before n0 told of its own, which
-# then stayed.
+# SingleOwner: the registrar did not know the session on n0, and granted the id to n1. That session ended first, so the older one stayed.
 nodes 3
 stall n0
 c0 connects to n0 v5 clean

@@ -1,5 +1,4 @@
-# Acknowledged: a session that began on n2 while nobody could reach the registrar n0 was replaced, when its client connected there
-# again, by the older one that n0 still had: what it was subscribed to was lost.
+# NoLoss: a session began on n2 while the registrar n0 was unreachable. At the next CONNECT, the older session from n0 replaced it.
 nodes 3
 c0 connects to n0 v5 kept
 c0 leaves

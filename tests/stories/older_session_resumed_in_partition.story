@@ -1,5 +1,4 @@
-# Unsuback, Routes: n0 cannot reach n2 and goes on with the older session that it has itself; what n2 had begun meanwhile ends. The checker took one for
-# the other.
+# OnlySubscribed, Routes: n0 cannot reach n2 and resumes its own, older session. The checker confused it with the newer one on n2.
 nodes 3
 c0 connects to n0 v5 kept
 c0 subscribes a/# 1

@@ -1,5 +1,4 @@
-# Acknowledged, Routes: the registrar n2 did not see n0 yet, where the session of c4 was, and named nobody to n1, which did. c4 had a second
-# session then, and the older one when it came back to n0.
+# NoLoss, Routes: the registrar n2 did not see the owner n0 yet, so c4 got a second session on n1, and later the older one on n0.
 nodes 3
 c4 connects to n0 v5 kept
 c0 connects to n0 v5 kept

@@ -1,5 +1,4 @@
-# Acknowledged: the message was acknowledged and never came to c3. n2 held n1 to be down at once when the link closed, for gossip
-# still said so of the cut before. Seed 605276, shortened by hand.
+# NoLoss: n2 declared n1 down as soon as the link closed, because gossip still reported the previous partition. c3 missed a message.
 nodes 3
 stall n2
 c3 connects to n1 v3 clean

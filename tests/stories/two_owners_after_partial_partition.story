@@ -1,5 +1,4 @@
-# Owner, Routes: c1 stays connected on n2 for good: n0 could not reach n2 when it took c1 over. Seed 26, seen twice of two, in company of other
-# stories on a loaded machine; not shortened (connect n2, cut n2 n0, connect n0, outlast, heal alone passes).
+# SingleOwner, Routes: n0 could not reach n2 when it took c1 over, so c1 stayed connected on n2 too. Failed only on a busy machine.
 nodes 3
 c0 connects to n0 v5 kept
 c1 connects to n2 v5 clean

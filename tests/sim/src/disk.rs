@@ -62,7 +62,7 @@ struct Commit {
 }
 
 #[derive(Debug)]
-struct Opened {
+struct OpenTables {
     volume: Arc<RwLock<Volume>>,
     syncs: Arc<Mutex<Syncs>>,
 }
@@ -84,7 +84,7 @@ impl Disk {
                 self.last_number
             }
         };
-        Ok(Arc::new(Opened { volume: self.volumes.entry(number).or_default().clone(), syncs: self.syncs.clone() }))
+        Ok(Arc::new(OpenTables { volume: self.volumes.entry(number).or_default().clone(), syncs: self.syncs.clone() }))
     }
 
     pub(crate) fn synced_at(&self) -> Millis {
@@ -162,7 +162,7 @@ impl Volume {
     }
 }
 
-impl Tables for Opened {
+impl Tables for OpenTables {
     fn commit(&self, changes: Vec<Change>, is_durable: bool) {
         let (now, mut volume) = (clock::now(), self.volume.write());
         volume.forget_synced(now);
@@ -170,8 +170,8 @@ impl Tables for Opened {
         volume.unsynced.push_back(Commit { undo, synced_at: None });
         if is_durable {
             let syncs = &mut *self.syncs.lock();
-            let longest = syncs.delay + if syncs.random.one_in(20) { 60 } else { 6 };
-            syncs.finished_at = syncs.finished_at.max(now) + syncs.random.within(1..longest);
+            let max = syncs.delay + if syncs.random.one_in(20) { 60 } else { 6 };
+            syncs.finished_at = syncs.finished_at.max(now) + syncs.random.within(1..max);
             for commit in &mut volume.unsynced {
                 commit.synced_at.get_or_insert(syncs.finished_at);
             }

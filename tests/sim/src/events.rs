@@ -48,7 +48,7 @@ pub(crate) enum Event {
 }
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Agenda(Arc<Mutex<Events>>);
+pub(crate) struct EventQueue(Arc<Mutex<Events>>);
 
 #[derive(Debug, Default)]
 struct Events {
@@ -57,7 +57,7 @@ struct Events {
     added: u64,
 }
 
-impl Agenda {
+impl EventQueue {
     pub(crate) fn add(&self, at: Millis, event: Event) {
         let events = &mut *self.0.lock();
         events.added += 1;

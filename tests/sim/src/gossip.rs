@@ -1,4 +1,4 @@
-//! A model of chitchat, which supplies each node's list of members. News spreads from node to node in rounds, as far as
+//! A model of chitchat, which supplies each node's list of members. State spreads from node to node in rounds, as far as
 //! the network carries it. A member is alive from its second heartbeat on, until its heartbeats stop.
 
 use std::collections::BTreeMap;
@@ -7,30 +7,30 @@ use platform::simulation::Member;
 use platform::watch;
 
 use crate::clock::{self, Millis};
-use crate::events::{Agenda, Event};
+use crate::events::{Event, EventQueue};
 use crate::network::node_at;
 use crate::random::Random;
 
 /// The default of `cluster.gossip_interval`, and the silence after which gossip then reports a death.
 const INTERVAL: Millis = 1000;
-const SILENCE: Millis = 12_000;
+const FAILURE_TIMEOUT: Millis = 12_000;
 /// A node contacts a new member after this time, to get its second heartbeat.
-const GREETING_DELAY: Millis = 50;
+const FIRST_CONTACT_DELAY: Millis = 50;
 
 pub(crate) struct Gossip {
-    agenda: Agenda,
+    queue: EventQueue,
     random: Random,
     /// `None` for a node that does not gossip.
     views: Vec<Option<View>>,
 }
 
 struct View {
-    known: BTreeMap<usize, Known>,
+    known: BTreeMap<usize, Entry>,
     list: watch::Sender<Vec<Member>>,
 }
 
 #[derive(Clone)]
-struct Known {
+struct Entry {
     member: Member,
     heartbeat: u64,
     /// When the heartbeat last rose. `None` after the first one.
@@ -38,14 +38,14 @@ struct Known {
 }
 
 impl Gossip {
-    pub(crate) fn new(nodes: usize, agenda: Agenda, mut random: Random) -> Self {
-        (0..nodes).for_each(|node| agenda.add(random.within(0..INTERVAL), Event::GossipRound { node }));
-        Self { agenda, random, views: (0..nodes).map(|_| None).collect() }
+    pub(crate) fn new(nodes: usize, queue: EventQueue, mut random: Random) -> Self {
+        (0..nodes).for_each(|node| queue.add(random.within(0..INTERVAL), Event::GossipRound { node }));
+        Self { queue, random, views: (0..nodes).map(|_| None).collect() }
     }
 
     pub(crate) fn start(&mut self, node: usize, member: Member) -> watch::Receiver<Vec<Member>> {
         let (list, lists) = watch::channel(vec![member.clone()]);
-        self.views[node] = Some(View { known: [(node, Known { member, heartbeat: 0, heard_at: None })].into(), list });
+        self.views[node] = Some(View { known: [(node, Entry { member, heartbeat: 0, heard_at: None })].into(), list });
         lists
     }
 
@@ -63,12 +63,12 @@ impl Gossip {
     }
 
     pub(crate) fn contact(&mut self, from: usize, to: usize) {
-        self.agenda.add(clock::now() + self.random.within(2..20), Event::GossipExchange { from, to });
+        self.queue.add(clock::now() + self.random.within(2..20), Event::GossipExchange { from, to });
     }
 
     /// Contacts one live member and one dead one.
     pub(crate) fn round(&mut self, node: usize, is_running: bool) {
-        self.agenda.add(clock::now() + INTERVAL, Event::GossipRound { node });
+        self.queue.add(clock::now() + INTERVAL, Event::GossipRound { node });
         let Some(view) = self.views[node].as_mut().filter(|_| is_running) else { return };
         view.announce(node);
         for others in [view.others(node, true), view.others(node, false)] {
@@ -80,29 +80,29 @@ impl Gossip {
     }
 
     /// Gives `to` everything that `from` knows.
-    pub(crate) fn tell(&mut self, from: usize, to: usize) {
+    pub(crate) fn send_state(&mut self, from: usize, to: usize) {
         let Some(sender) = &mut self.views[from] else { return };
         sender.own(from).heartbeat += 1;
-        let news = sender.known.clone();
+        let states = sender.known.clone();
         let Some(view) = &mut self.views[to] else { return };
-        let version = |known: &Known| (known.member.generation, known.heartbeat);
-        for (node, new) in news.into_iter().filter(|(node, _)| *node != to) {
+        let version = |known: &Entry| (known.member.generation, known.heartbeat);
+        for (node, new) in states.into_iter().filter(|(node, _)| *node != to) {
             let heard_at = match view.known.get(&node) {
                 Some(old) if version(old) >= version(&new) => continue,
                 Some(old) if old.member.generation == new.member.generation => Some(clock::now()),
                 _ => {
-                    self.agenda.add(clock::now() + GREETING_DELAY, Event::GossipExchange { from: to, to: node });
+                    self.queue.add(clock::now() + FIRST_CONTACT_DELAY, Event::GossipExchange { from: to, to: node });
                     None
                 }
             };
-            view.known.insert(node, Known { heard_at, ..new });
+            view.known.insert(node, Entry { heard_at, ..new });
         }
         view.announce(to);
     }
 }
 
 impl View {
-    fn own(&mut self, node: usize) -> &mut Known {
+    fn own(&mut self, node: usize) -> &mut Entry {
         self.known.get_mut(&node).expect("a node knows itself")
     }
 
@@ -114,7 +114,7 @@ impl View {
     fn announce(&mut self, own: usize) {
         let now = clock::now();
         for (node, known) in &mut self.known {
-            known.member.is_alive = *node == own || known.heard_at.is_some_and(|at| now < at + SILENCE);
+            known.member.is_alive = *node == own || known.heard_at.is_some_and(|at| now < at + FAILURE_TIMEOUT);
         }
         let members = || self.known.values().map(|known| &known.member);
         if !members().eq(self.list.borrow().iter()) {

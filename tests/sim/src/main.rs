@@ -13,18 +13,18 @@ usage: sim [THEME] SEED                   prints the story and its log; RUST_LOG
        sim [THEME] FIRST..END [THREADS]   prints one line for each seed that fails
 themes: faults (default), overlap, import, drain, offline, rejoin, shutdown, firewall, upgrade, partition";
 /// A killed node does not free everything, so one process would run out of files after some 1,200 seeds.
-const SEEDS_OF_PROCESS: u64 = 500;
+const SEEDS_PER_PROCESS: u64 = 500;
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let named = Theme::ALL.into_iter().find(|(name, _)| arguments.first().is_some_and(|first| first == name));
     let theme = named.unwrap_or(Theme::ALL[0]);
     let has_passed = match &arguments[usize::from(named.is_some())..] {
-        [seed] if !seed.contains("..") => seed.parse().ok().map(|seed| one(theme.1, seed)),
-        [seeds] => range(seeds).map(|seeds| many(theme, seeds, 1)),
+        [seed] if !seed.contains("..") => seed.parse().ok().map(|seed| run_one(theme.1, seed)),
+        [seeds] => range(seeds).map(|seeds| run_many(theme, seeds, 1)),
         [seeds, threads] => range(seeds)
             .zip(threads.parse().ok().filter(|count| *count > 0))
-            .map(|(seeds, threads)| many(theme, seeds, threads)),
+            .map(|(seeds, threads)| run_many(theme, seeds, threads)),
         _ => None,
     };
     let Some(has_passed) = has_passed else {
@@ -39,7 +39,7 @@ fn range(text: &str) -> Option<Range<u64>> {
     Some(first.parse().ok()?..end.parse().ok()?)
 }
 
-fn one(theme: Theme, seed: u64) -> bool {
+fn run_one(theme: Theme, seed: u64) -> bool {
     let outcome = sim::run(theme, seed, Some(&std::env::var("RUST_LOG").unwrap_or_else(|_| "info".to_owned())));
     let violations =
         outcome.violations.iter().map(|violation| format!("{:?}: {}", violation.guarantee, violation.text));
@@ -49,15 +49,15 @@ fn one(theme: Theme, seed: u64) -> bool {
     outcome.violations.is_empty()
 }
 
-fn many((name, theme): (&str, Theme), seeds: Range<u64>, threads: usize) -> bool {
-    if seeds.end.saturating_sub(seeds.start) > SEEDS_OF_PROCESS {
+fn run_many((name, theme): (&str, Theme), seeds: Range<u64>, threads: usize) -> bool {
+    if seeds.end.saturating_sub(seeds.start) > SEEDS_PER_PROCESS {
         let play = |first: u64| {
-            let part = format!("{first}..{}", seeds.end.min(first.saturating_add(SEEDS_OF_PROCESS)));
+            let part = format!("{first}..{}", seeds.end.min(first.saturating_add(SEEDS_PER_PROCESS)));
             let status = std::env::current_exe()
                 .and_then(|own| Command::new(own).args([name, &part, &threads.to_string()]).status());
             status.inspect_err(|error| eprintln!("cannot start another process: {error}")).is_ok_and(|it| it.success())
         };
-        return seeds.clone().step_by(SEEDS_OF_PROCESS as usize).filter(|first| !play(*first)).count() == 0;
+        return seeds.clone().step_by(SEEDS_PER_PROCESS as usize).filter(|first| !play(*first)).count() == 0;
     }
     let outcomes = Mutex::new(Vec::new());
     sim::run_all(theme, seeds, threads, |outcome| {

@@ -1,5 +1,5 @@
 //! The network between nodes: connections that behave like TCP, and datagrams. Each direction between two nodes can be
-//! cut or delayed. A cut drops packets, or rejects them like a firewall.
+//! blocked or delayed. A blocked path drops packets, or rejects them like a firewall.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, ErrorKind};
@@ -15,7 +15,7 @@ use tokio::sync::mpsc;
 
 use crate::clock::{self, Millis};
 use crate::disk::Crash;
-use crate::events::{Agenda, Event};
+use crate::events::{Event, EventQueue};
 use crate::random::Random;
 
 const KEEP_ALIVE_INTERVAL: Millis = 500;
@@ -36,17 +36,17 @@ pub(crate) struct Network(Arc<Mutex<State>>);
 /// One direction between two nodes.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Path {
-    pub(crate) is_cut: bool,
+    pub(crate) is_down: bool,
     pub(crate) delay: Millis,
 }
 
 struct State {
-    agenda: Agenda,
+    queue: EventQueue,
     random: Random,
     hosts: Vec<Host>,
     connections: BTreeMap<u64, Connection>,
     last_connection: u64,
-    cuts_reject: bool,
+    has_firewall: bool,
 }
 
 #[derive(Default)]
@@ -74,7 +74,7 @@ struct End {
     /// What a read returns after the received bytes.
     ending: Option<Result<(), ErrorKind>>,
     reader: Option<Waker>,
-    /// With their times of arrival. An event is on the agenda while there are any.
+    /// With their times of arrival. An event is queued while there are any.
     sent: VecDeque<(Millis, Segment)>,
 }
 
@@ -87,16 +87,16 @@ enum Segment {
 }
 
 impl Network {
-    pub(crate) fn new(nodes: usize, agenda: Agenda, random: Random) -> Self {
+    pub(crate) fn new(nodes: usize, queue: EventQueue, random: Random) -> Self {
         let hosts = (0..nodes).map(|_| Host { paths: vec![Path::default(); nodes], ..Host::default() }).collect();
-        agenda.add(KEEP_ALIVE_INTERVAL, Event::KeepAlive);
+        queue.add(KEEP_ALIVE_INTERVAL, Event::KeepAlive);
         let connections = BTreeMap::new();
-        Self(Arc::new(Mutex::new(State { agenda, random, hosts, connections, last_connection: 0, cuts_reject: false })))
+        Self(Arc::new(Mutex::new(State { queue, random, hosts, connections, last_connection: 0, has_firewall: false })))
     }
 
-    /// Makes each cut path answer with a reset, as the kernel of a dead process does.
-    pub(crate) fn reject_at_cuts(&self) {
-        self.0.lock().cuts_reject = true;
+    /// Makes each blocked path answer with a reset, as the kernel of a dead process does.
+    pub(crate) fn enable_firewall(&self) {
+        self.0.lock().has_firewall = true;
     }
 
     pub(crate) fn set_path(&self, from: usize, to: usize, path: Path) {
@@ -160,7 +160,7 @@ impl Network {
     pub(crate) fn send_datagram(&self, from: usize, to: usize, bytes: Vec<u8>) {
         let state = &mut *self.0.lock();
         let at = state.arrival(from, to);
-        state.agenda.add(at, Event::Datagram { from, to, bytes });
+        state.queue.add(at, Event::Datagram { from, to, bytes });
     }
 
     pub(crate) fn deliver_datagram(&self, from: usize, to: usize, bytes: Vec<u8>) {
@@ -189,7 +189,7 @@ impl Network {
         }
         if !state.carries(from, to) || (matches!(first, Segment::Syn) && !state.carries(to, from)) {
             let retransmission = now + state.random.within(200..1200);
-            return state.agenda.add(retransmission, Event::Segments { connection: id, side });
+            return state.queue.add(retransmission, Event::Segments { connection: id, side });
         }
         while let Some((_, segment)) = state.end(id, side).and_then(|end| end.sent.pop_front_if(|(at, _)| *at <= now)) {
             match segment {
@@ -198,14 +198,14 @@ impl Network {
             }
         }
         if let Some(at) = state.end(id, side).and_then(|end| Some(end.sent.front()?.0)) {
-            state.agenda.add(at, Event::Segments { connection: id, side });
+            state.queue.add(at, Event::Segments { connection: id, side });
         }
     }
 
     /// Returns the connections that their dialer's kernel gives up now, with that node and the error.
     pub(crate) fn keep_alive(&self) -> Vec<(u64, usize, ErrorKind)> {
         let (now, state, mut failed) = (clock::now(), &mut *self.0.lock(), Vec::new());
-        state.agenda.add(now + KEEP_ALIVE_INTERVAL, Event::KeepAlive);
+        state.queue.add(now + KEEP_ALIVE_INTERVAL, Event::KeepAlive);
         let mut connections = std::mem::take(&mut state.connections);
         connections.retain(|_, connection| connection.ends.iter().any(|end| end.is_owned));
         for (id, Connection { ends: [dialer, acceptor], user_timeout, answered_at }) in &mut connections {
@@ -236,11 +236,11 @@ impl Network {
 
 impl State {
     fn carries(&self, from: usize, to: usize) -> bool {
-        !self.hosts[to].is_off && !self.hosts[from].paths[to].is_cut
+        !self.hosts[to].is_off && !self.hosts[from].paths[to].is_down
     }
 
     fn rejects(&self, from: usize, to: usize) -> bool {
-        self.cuts_reject && self.hosts[from].paths[to].is_cut
+        self.has_firewall && self.hosts[from].paths[to].is_down
     }
 
     fn arrival(&mut self, from: usize, to: usize) -> Millis {
@@ -256,7 +256,7 @@ impl State {
         let (from, to, is_first) = (ends[side].node, ends[1 - side].node, ends[side].sent.is_empty());
         let at = self.arrival(from, to);
         if is_first {
-            self.agenda.add(at, Event::Segments { connection: id, side });
+            self.queue.add(at, Event::Segments { connection: id, side });
         }
         self.end(id, side).expect("it was just found").sent.push_back((at, segment));
     }
@@ -265,9 +265,9 @@ impl State {
         let [dialer, acceptor] = &mut self.connections.get_mut(&id).expect("its segment has arrived").ends;
         let listener = self.hosts[acceptor.node].listener.as_ref().filter(|_| dialer.is_owned);
         let answer = match listener.and_then(|listener| listener.try_reserve().ok()) {
-            Some(place) => {
+            Some(slot) => {
                 acceptor.is_owned = true;
-                place.send((Box::new(Stream { network: network.clone(), id, side: 1 - DIALER }), address(dialer.node)));
+                slot.send((Box::new(Stream { network: network.clone(), id, side: 1 - DIALER }), address(dialer.node)));
                 Segment::SynAck
             }
             None => Segment::Reset,

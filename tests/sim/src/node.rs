@@ -1,7 +1,7 @@
 //! The process of a node. It has its own paused runtime, so a pause or a kill reaches all of its tasks, whoever spawned
 //! them.
 //!
-//! A runtime does not tell when its next timer is due. So an idle process runs in steps of up to [`LONGEST_STEP`]. Its
+//! A runtime does not tell when its next timer is due. So an idle process runs in steps of up to [`MAX_STEP`]. Its
 //! timers fire on time by its own clock, and what it sends then may take up to one step longer to arrive.
 
 use std::cell::{Cell, RefCell};
@@ -23,7 +23,7 @@ use crate::machine::Machine;
 use crate::story::{Storage, Story};
 use crate::{log, network};
 
-const LONGEST_STEP: Millis = 48;
+const MAX_STEP: Millis = 48;
 
 /// Mostly the defaults, with two workers.
 pub(crate) fn configure(node: usize, story: &Story, directory: &Path) -> Config {
@@ -105,7 +105,7 @@ impl Process {
         let until = self.machine.instant(now);
         self.enter(|| self.tasks.block_on(&self.runtime, async { tokio::time::sleep_until(until).await }));
         let synced_at = self.machine.disk.borrow().synced_at();
-        self.step = if synced_at >= now { synced_at - now + 1 } else { (self.step * 4).min(LONGEST_STEP) };
+        self.step = if synced_at >= now { synced_at - now + 1 } else { (self.step * 4).min(MAX_STEP) };
         (self.time, self.due) = (now, Some(now + self.step));
         true
     }

@@ -7,14 +7,14 @@ use guarantees::{Guarantee, Violation};
 
 use crate::clock::{self, Millis};
 
-/// The payload of a message is its index in [`History::messages`].
+/// The payload of a message is its index in [`Observations::messages`].
 #[derive(Clone, Debug)]
 pub(crate) struct Message {
     pub(crate) publisher: String,
     pub(crate) is_publisher_persistent: bool,
     /// How often its publisher had changed nodes.
     pub(crate) publisher_moves: u32,
-    pub(crate) form: Form,
+    pub(crate) kind: Kind,
     pub(crate) qos: u8,
     pub(crate) sent_at: Millis,
     /// When PUBACK or PUBREC reported success. For a will, when CONNACK did.
@@ -22,7 +22,7 @@ pub(crate) struct Message {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Form {
+pub(crate) enum Kind {
     Plain,
     Retained,
     Delayed,
@@ -50,7 +50,7 @@ pub(crate) struct Arrival {
 pub(crate) const GROUP: &str = "group";
 
 #[derive(Debug, Default)]
-pub(crate) struct History {
+pub(crate) struct Observations {
     pub(crate) lacks_replicas: bool,
     pub(crate) stops_node_in_memory: bool,
     pub(crate) messages: Vec<Message>,
@@ -63,16 +63,16 @@ pub(crate) struct History {
     pub(crate) retained: BTreeMap<usize, Option<usize>>,
     /// From the failure of one node to that of a second one, if the first failover may not have ended by then.
     pub(crate) double_faults: Vec<Range<Millis>>,
-    /// When nodes without replicas were partitioned that stopped before their links returned.
+    /// The start of each partition in which a node without replicas stopped.
     pub(crate) partitions_before_stops: Vec<Millis>,
-    /// At least so many deliveries were acknowledged without a write.
+    /// At least this many deliveries were acknowledged without a write.
     pub(crate) unwritten: u64,
-    /// Those that are evident when they happen.
+    /// Violations that were detected during the run.
     pub(crate) violations: Vec<Violation>,
 }
 
-impl History {
-    pub(crate) fn violate(&mut self, guarantee: Guarantee, text: &str) {
+impl Observations {
+    pub(crate) fn report(&mut self, guarantee: Guarantee, text: &str) {
         tracing::error!(?guarantee, "{text}");
         self.violations.push(Violation { guarantee, text: format!("at {}, {text}", clock::seconds(clock::now())) });
     }

@@ -7,12 +7,12 @@ use std::path::Path;
 use guarantees::{Exception, Guarantee};
 
 use crate::check;
-use crate::client::{Client, Habit, Pace, Role};
+use crate::client::{Client, Mobility, Pace, Role};
 use crate::clock::{self, Millis};
 use crate::disk::{Crash, Image};
 use crate::network::Path as NetworkPath;
 use crate::node::Process;
-use crate::observations::{Form, History};
+use crate::observations::{Kind, Observations};
 use crate::random::Random;
 use crate::story::{Fault, FaultKind, Lag, Story, Theme};
 use crate::world::World;
@@ -36,12 +36,12 @@ struct Play {
     random: Random,
 }
 
-pub(crate) fn play(story: &Story, root: &Path, mut random: Random) -> History {
+pub(crate) fn play(story: &Story, root: &Path, mut random: Random) -> Observations {
     let mut play = Play { theme: story.theme, world: World::new(story, root, random.fork()), random };
     if story.theme == Theme::Firewall {
-        play.world.network.reject_at_cuts();
+        play.world.network.enable_firewall();
     }
-    play.world.history.stops_node_in_memory =
+    play.world.observed.stops_node_in_memory =
         story.theme == Theme::Drain && story.storage == crate::story::Storage::Memory;
 
     if story.theme == Theme::Upgrade {
@@ -54,41 +54,41 @@ pub(crate) fn play(story: &Story, root: &Path, mut random: Random) -> History {
         partition::play(&mut play, story);
     } else if play.recover() {
         play.add_clients();
-        if story.faults.iter().enumerate().all(|(number, fault)| play.survive(number, *fault)) {
+        if story.faults.iter().enumerate().all(|(number, fault)| play.run_fault(number, *fault)) {
             play.finish();
             crate::upgrade::check_switched(&mut play.world);
         } else {
             // Without a recovery, a missing message may still be waiting.
-            play.world.history.subscriptions.values_mut().for_each(|subscription| subscription.confirmed_at = None);
+            play.world.observed.subscriptions.values_mut().for_each(|subscription| subscription.confirmed_at = None);
         }
     }
     let processes = play.world.nodes.iter().filter_map(|node| node.process.as_ref());
-    play.world.history.unwritten += processes.map(Process::unwritten).sum::<u64>();
-    std::mem::take(&mut play.world.history)
+    play.world.observed.unwritten += processes.map(Process::unwritten).sum::<u64>();
+    std::mem::take(&mut play.world.observed)
 }
 
 impl Play {
     /// Starts the nodes in a random order, within `time`.
     fn start_all(&mut self, time: Millis) {
         let mut waiting: Vec<usize> = (0..self.world.nodes.len()).collect();
-        let longest = time / waiting.len() as u64 + 1;
+        let max = time / waiting.len() as u64 + 1;
         while !waiting.is_empty() {
-            self.world.run_for(self.random.within(0..longest));
+            self.world.run_for(self.random.within(0..max));
             self.world.start(waiting.swap_remove(self.random.index(waiting.len())));
         }
     }
 
     fn add_clients(&mut self) {
-        let form = self.random.pick(&[Form::Plain, Form::Retained]);
-        let clean = Role::Publisher { qos: self.random.pick(&[1, 2]), is_persistent: false, form: Form::Plain };
+        let kind = self.random.pick(&[Kind::Plain, Kind::Retained]);
+        let clean = Role::Publisher { qos: self.random.pick(&[1, 2]), is_persistent: false, kind: Kind::Plain };
         for (name, role) in [
             ("online", Role::Subscriber { is_often_offline: false }),
             ("offline", Role::Subscriber { is_often_offline: true }),
-            ("copies", Role::CopyReader),
+            ("copies", Role::RuleSubscriber),
             ("member1", Role::GroupMember),
             ("member2", Role::GroupMember),
-            ("qos1", Role::Publisher { qos: 1, is_persistent: true, form }),
-            ("qos2", Role::Publisher { qos: 2, is_persistent: true, form: Form::Plain }),
+            ("qos1", Role::Publisher { qos: 1, is_persistent: true, kind }),
+            ("qos2", Role::Publisher { qos: 2, is_persistent: true, kind: Kind::Plain }),
             ("clean", clean),
         ] {
             self.world.add_client(name, role);
@@ -99,7 +99,7 @@ impl Play {
         if matches!(self.theme, Theme::Import | Theme::Offline | Theme::Rejoin | Theme::Shutdown) {
             // These themes need QoS 2 messages in flight and a group member, whichever node fails.
             for number in 0..self.world.nodes.len() {
-                let role = Role::Publisher { qos: 2, is_persistent: true, form: Form::Plain };
+                let role = Role::Publisher { qos: 2, is_persistent: true, kind: Kind::Plain };
                 self.world.add_client(&format!("publisher{number}"), role);
                 self.world.add_client(&format!("worker{number}"), Role::GroupMember);
             }
@@ -107,23 +107,23 @@ impl Play {
     }
 
     /// Returns whether the cluster has recovered.
-    fn survive(&mut self, number: usize, fault: Fault) -> bool {
+    fn run_fault(&mut self, number: usize, fault: Fault) -> bool {
         let will_delay = self.random.pick(&[0, 0, 2, 8]);
-        let mortal =
-            self.world.add_client(&format!("mortal{number}"), Role::Mortal { will_delay, is_persistent: true });
-        let role = Role::Mortal { will_delay: 0, is_persistent: false };
-        let visitor = self.world.add_client(&format!("visitor{number}"), role);
-        self.world.clients[visitor].habit = Habit::Stays;
+        let will_client =
+            self.world.add_client(&format!("mortal{number}"), Role::WillOwner { will_delay, is_persistent: true });
+        let role = Role::WillOwner { will_delay: 0, is_persistent: false };
+        let clean_client = self.world.add_client(&format!("visitor{number}"), role);
+        self.world.clients[clean_client].mobility = Mobility::Stays;
         let role = self.random.pick(&[Role::Subscriber { is_often_offline: false }, Role::GroupMember]);
-        let nomad = self.world.add_client(&format!("nomad{number}"), role);
+        let roamer = self.world.add_client(&format!("nomad{number}"), role);
         self.world.run_for(self.random.within(500..1500));
         let snapshot = self.world.nodes[fault.node].disk.borrow().image(Crash::Machine);
         self.world.run_for(self.random.within(500..2000));
-        self.world.clients[mortal].doom();
-        self.world.clients[nomad].habit = Habit::Restless;
+        self.world.clients[will_client].plan_exit();
+        self.world.clients[roamer].mobility = Mobility::Reconnects;
         self.set_lag(fault.lag, true);
         let time = self.random.within(BUSY_TIME..3 * BUSY_TIME);
-        self.be_busy(time);
+        self.run_busy(time);
         if self.random.one_in(4) {
             self.world.add_client(&format!("late{number}"), Role::Subscriber { is_often_offline: false });
         }
@@ -134,7 +134,7 @@ impl Play {
         tracing::warn!("fault: {fault}");
         let began = clock::now();
         self.begin(fault);
-        // A majority of five nodes may start without both copies of a store.
+        // A majority of five nodes may start without a store and its replica.
         let may_leave_store_offline = fault.kind == FaultKind::PowerCut && self.world.nodes.len() > 3;
         if may_leave_store_offline
             || matches!(
@@ -142,16 +142,16 @@ impl Play {
                 FaultKind::SpreadingIsolation | FaultKind::KillInImport | FaultKind::DoubleKill | FaultKind::StopAll
             )
         {
-            self.world.history.double_faults.push(began..clock::now());
+            self.world.observed.double_faults.push(began..clock::now());
         }
-        self.world.clients[nomad].habit = Habit::Stays; // another move would repair what the fault has left
-        self.excuse_clean_will(visitor, fault);
-        self.world.clients[visitor].vanish();
+        self.world.clients[roamer].mobility = Mobility::Stays; // another move would repair what the fault has left
+        self.excuse_clean_will(clean_client, fault);
+        self.world.clients[clean_client].vanish();
         let busy = BUSY_TIME.min(fault.lasts);
-        self.be_busy(busy);
+        self.run_busy(busy);
         match self.theme {
             Theme::Faults | Theme::Rejoin | Theme::Shutdown | Theme::Firewall => self.world.run_for(fault.lasts - busy),
-            Theme::Import | Theme::Drain | Theme::Offline | Theme::Partition => self.be_busy(fault.lasts - busy),
+            Theme::Import | Theme::Drain | Theme::Offline | Theme::Partition => self.run_busy(fault.lasts - busy),
             Theme::Overlap => self.stutter(fault),
             Theme::Upgrade => self.world.run_for(fault.lasts - busy),
         }
@@ -161,28 +161,28 @@ impl Play {
             self.world.run_for(REJOIN_TIME);
         }
         self.set_lag(fault.lag, false);
-        self.be_busy(BUSY_TIME);
+        self.run_busy(BUSY_TIME);
         self.recover()
     }
 
     /// Records the subscribers that may miss the will of this clean session.
-    fn excuse_clean_will(&mut self, visitor: usize, Fault { kind, node, peer, .. }: Fault) {
-        let World { clients, history, .. } = &mut self.world;
-        let (Some(will), Some(home)) = (clients[visitor].will(), clients[visitor].node()) else { return };
+    fn excuse_clean_will(&mut self, clean_client: usize, Fault { kind, node, peer, .. }: Fault) {
+        let World { clients, observed, .. } = &mut self.world;
+        let (Some(will), Some(own_node)) = (clients[clean_client].will(), clients[clean_client].node()) else { return };
         let may_be_lost = Exception::BothWillNodesFailed.when(match kind {
             FaultKind::PowerCut | FaultKind::StopAll => true,
             FaultKind::KillInImport | FaultKind::DoubleKill | FaultKind::SpreadingIsolation => {
-                home == node || home == peer
+                own_node == node || own_node == peer
             }
-            FaultKind::MovingIsolation => home == peer,
+            FaultKind::MovingIsolation => own_node == peer,
             _ => false,
         });
         let is_failing = |at| at == node || (at == peer && kind.may_fail_peer());
         let may_miss = |client: &Client| {
-            !history.lacks_replicas && !kind.only_cuts_links() && client.node().is_none_or(is_failing)
+            !observed.lacks_replicas && !kind.only_blocks_links() && client.node().is_none_or(is_failing)
         };
         let excused = clients.iter().filter(|client| may_be_lost || Exception::CleanWillMissed.when(may_miss(client)));
-        history.excused_wills.extend(excused.map(|client| (will, client.name.clone())));
+        observed.excused_wills.extend(excused.map(|client| (will, client.name.clone())));
     }
 
     fn stutter(&mut self, Fault { node, lasts, .. }: Fault) {
@@ -201,12 +201,13 @@ impl Play {
             None => {}
             Some(Lag::Disk { node, delay }) => self.world.nodes[node].disk.borrow().slow_down(delay * u64::from(is_on)),
             Some(Lag::Path { from, to, delay }) => {
-                self.world.network.set_path(from, to, NetworkPath { is_cut: false, delay: delay * u64::from(is_on) });
+                let path = NetworkPath { is_down: false, delay: delay * u64::from(is_on) };
+                self.world.network.set_path(from, to, path);
             }
         }
     }
 
-    fn be_busy(&mut self, time: Millis) {
+    fn run_busy(&mut self, time: Millis) {
         self.world.pace = Pace::Busy;
         self.world.run_for(time);
         self.world.pace = Pace::Calm;
@@ -214,7 +215,7 @@ impl Play {
 
     fn begin(&mut self, fault: Fault) {
         let Fault { kind, node, peer, .. } = fault;
-        let (world, cut) = (&mut self.world, NetworkPath { is_cut: true, delay: 0 });
+        let (world, blocked) = (&mut self.world, NetworkPath { is_down: true, delay: 0 });
         let both_ways = |peer, path| {
             world.network.set_path(node, peer, path);
             world.network.set_path(peer, node, path);
@@ -227,11 +228,11 @@ impl Play {
             FaultKind::Stutter => {}
             FaultKind::Sigterm => world.with_process(node, Process::terminate),
             FaultKind::StopAll => {
-                let (count, longest) = (world.nodes.len(), self.random.pick(&[20, 150, 600]));
+                let (count, max) = (world.nodes.len(), self.random.pick(&[20, 150, 600]));
                 for node in (node..node + count).map(|node| node % count) {
                     self.world.with_process(node, Process::terminate);
-                    let time = self.random.within(0..longest);
-                    self.be_busy(time);
+                    let time = self.random.within(0..max);
+                    self.run_busy(time);
                 }
                 // Messages are in flight until the last node has stopped.
                 self.world.pace = Pace::Busy;
@@ -243,36 +244,36 @@ impl Play {
             FaultKind::KillInImport => {
                 world.crash(node, Crash::Process);
                 let time = self.random.within(2000..4500);
-                self.be_busy(time);
+                self.run_busy(time);
                 self.world.crash(peer, Crash::Process);
             }
             FaultKind::InterruptedStop | FaultKind::KillInDrain => {
                 world.with_process(node, Process::terminate);
                 if self.theme == Theme::Drain {
-                    self.be_busy(DRAIN_WAIT);
+                    self.run_busy(DRAIN_WAIT);
                 }
-                let longest = self.random.pick(&[100, 400, 1500]);
-                let time = self.random.within(0..longest);
-                self.be_busy(time);
+                let max = self.random.pick(&[100, 400, 1500]);
+                let time = self.random.within(0..max);
+                self.run_busy(time);
                 self.world.crash(if kind == FaultKind::KillInDrain { peer } else { node }, Crash::Process);
             }
             FaultKind::Isolation | FaultKind::MovingIsolation => {
-                (0..world.nodes.len()).filter(|peer| *peer != node).for_each(|peer| both_ways(peer, cut))
+                (0..world.nodes.len()).filter(|peer| *peer != node).for_each(|peer| both_ways(peer, blocked))
             }
             FaultKind::HeldTraffic => {
-                let held = NetworkPath { is_cut: false, delay: fault.lasts };
+                let held = NetworkPath { is_down: false, delay: fault.lasts };
                 (0..world.nodes.len()).filter(|peer| *peer != node).for_each(|peer| both_ways(peer, held));
             }
-            FaultKind::Blackout => self.set_all_paths(cut),
-            FaultKind::BrokenLink => both_ways(peer, cut),
+            FaultKind::Blackout => self.set_all_paths(blocked),
+            FaultKind::BrokenLink => both_ways(peer, blocked),
             FaultKind::SpreadingIsolation => {
-                both_ways(peer, cut);
+                both_ways(peer, blocked);
                 world.run_for(self.random.within(4500..6500));
                 self.begin(Fault { kind: FaultKind::Isolation, ..fault });
             }
             FaultKind::DoubleKill => [node, peer].into_iter().for_each(|node| world.crash(node, Crash::Process)),
-            FaultKind::OneWayLoss => world.network.set_path(node, peer, cut),
-            FaultKind::SlowLink => both_ways(peer, NetworkPath { is_cut: false, delay: self.random.within(50..1500) }),
+            FaultKind::OneWayLoss => world.network.set_path(node, peer, blocked),
+            FaultKind::SlowLink => both_ways(peer, NetworkPath { is_down: false, delay: self.random.within(50..1500) }),
         }
     }
 
@@ -347,7 +348,7 @@ impl Play {
         let deadline = clock::now() + timeout;
         while let Some(what) = pending(&mut self.world) {
             if clock::now() > deadline {
-                self.world.history.violate(guarantee, &what);
+                self.world.observed.report(guarantee, &what);
                 return false;
             }
             self.world.run_for(POLL_INTERVAL);
@@ -361,14 +362,14 @@ impl Play {
         let has_recovered = self.wait(RECOVERY_TIMEOUT, Guarantee::Recovery, |world| {
             (0..world.nodes.len()).for_each(|node| world.with_process(node, Process::check));
             world.run_for(100);
-            let trouble = world.nodes.iter().enumerate().find_map(|(number, node)| {
+            let problem = world.nodes.iter().enumerate().find_map(|(number, node)| {
                 let health = node.process.as_ref().map_or(Some(Err("it has ended".to_owned())), Process::health);
                 let why = health.unwrap_or_else(|| Err("it does not answer".to_owned())).err()?;
                 Some(format!("n{} has not recovered: {why}", number + 1))
             });
-            trouble.iter().for_each(|trouble| tracing::debug!("{trouble}"));
-            healthy_checks = if trouble.is_some() { 0 } else { healthy_checks + 1 };
-            trouble.or_else(|| (healthy_checks < 3).then(|| "the nodes do not stay healthy".to_owned()))
+            problem.iter().for_each(|problem| tracing::debug!("{problem}"));
+            healthy_checks = if problem.is_some() { 0 } else { healthy_checks + 1 };
+            problem.or_else(|| (healthy_checks < 3).then(|| "the nodes do not stay healthy".to_owned()))
         });
         tracing::warn!(has_recovered, "the wait for the recovery ends");
         has_recovered
@@ -380,7 +381,7 @@ impl Play {
         self.world.pace = Pace::Ending;
         let deadline = clock::now() + FINISH_TIMEOUT;
         while clock::now() < deadline
-            && (unfinished(&mut self.world).is_some() || !check::missing(&self.world.history).is_empty())
+            && (unfinished(&mut self.world).is_some() || !check::missing(&self.world.observed).is_empty())
         {
             self.world.run_for(POLL_INTERVAL);
         }

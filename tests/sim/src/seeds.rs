@@ -10,7 +10,7 @@ use std::time::Duration;
 use guarantees::{Guarantee, Violation};
 
 use crate::clock;
-use crate::observations::History;
+use crate::observations::Observations;
 use crate::random::Random;
 use crate::story::{Story, Theme};
 use crate::{check, log, play};
@@ -33,7 +33,7 @@ pub struct Outcome {
     pub log: Vec<String>,
     pub acknowledged: usize,
     pub deliveries: usize,
-    /// At least so many deliveries were acknowledged without a write.
+    /// At least this many deliveries were acknowledged without a write.
     pub unwritten: usize,
     pub virtual_time: Duration,
 }
@@ -69,16 +69,16 @@ pub fn run_all(theme: Theme, seeds: Range<u64>, threads: usize, report: impl Fn(
 }
 
 fn play_and_check(story: &Story, root: &Path, random: Random, log_filter: Option<&str>) -> Outcome {
-    let (history, log): (History, _) = log::record(log_filter, || play::play(story, root, random));
-    let mut violations = check::all(&history);
+    let (observed, log): (Observations, _) = log::record(log_filter, || play::play(story, root, random));
+    let mut violations = check::all(&observed);
     violations.extend(log::take_panics().into_iter().map(|text| Violation { guarantee: Guarantee::NoCrash, text }));
     let root = root.display().to_string();
     Outcome {
         violations,
         log: log.into_iter().map(|line| line.replace(&root, "")).collect(),
-        acknowledged: history.messages.iter().filter(|message| message.acknowledged_at.is_some()).count(),
-        deliveries: history.subscriptions.values().map(|subscription| subscription.arrivals.len()).sum(),
-        unwritten: history.unwritten as usize,
+        acknowledged: observed.messages.iter().filter(|message| message.acknowledged_at.is_some()).count(),
+        deliveries: observed.subscriptions.values().map(|subscription| subscription.arrivals.len()).sum(),
+        unwritten: observed.unwritten as usize,
         virtual_time: Duration::from_millis(clock::now()),
         ..Outcome::default()
     }

@@ -9,11 +9,11 @@ use std::path::Path;
 
 use crate::clock::{self, Millis};
 use crate::disk::Crash;
-use crate::events::{Agenda, Event};
+use crate::events::{Event, EventQueue};
 use crate::random::Random;
 
 pub(crate) struct Sockets {
-    agenda: Agenda,
+    queue: EventQueue,
     random: Random,
     open: BTreeMap<u64, Socket>,
     last: u64,
@@ -28,8 +28,8 @@ struct Socket {
 }
 
 impl Sockets {
-    pub(crate) const fn new(agenda: Agenda, random: Random) -> Self {
-        Self { agenda, random, open: BTreeMap::new(), last: 0 }
+    pub(crate) const fn new(queue: EventQueue, random: Random) -> Self {
+        Self { queue, random, open: BTreeMap::new(), last: 0 }
     }
 
     pub(crate) fn connect(&mut self, client: usize, node: usize) -> u64 {
@@ -37,14 +37,14 @@ impl Sockets {
         // A near subscriber answers within the write delay, so that its QoS 1 messages are never written.
         let delay = if self.random.one_in(2) { self.random.within(0..2) } else { self.random.within(1..10) };
         self.open.insert(self.last, Socket { client, node, delay, stream: None });
-        self.agenda.add(clock::now() + delay, Event::ClientConnects { socket: self.last });
+        self.queue.add(clock::now() + delay, Event::ClientConnects { socket: self.last });
         self.last
     }
 
     /// Sends a client's bytes. `None` closes the socket.
     pub(crate) fn send(&self, socket: u64, bytes: Option<Vec<u8>>) {
         if let Some(open) = self.open.get(&socket) {
-            self.agenda.add(clock::now() + open.delay, Event::ToNode { socket, bytes });
+            self.queue.add(clock::now() + open.delay, Event::ToNode { socket, bytes });
         }
     }
 
@@ -77,7 +77,7 @@ impl Sockets {
         }
     }
 
-    /// Sends what a node has written on its way.
+    /// Forwards what a node has written to its clients.
     pub(crate) fn read(&mut self, node: usize) {
         let (mut buffer, mut closed) = ([0; 2048], Vec::new());
         for (&socket, open) in &self.open {
@@ -87,7 +87,7 @@ impl Sockets {
                     Ok(length @ 1..) => {
                         let event =
                             Event::ToClient { client: open.client, socket, bytes: Some(buffer[..length].to_vec()) };
-                        self.agenda.add(clock::now() + open.delay, event);
+                        self.queue.add(clock::now() + open.delay, event);
                     }
                     Err(error) if error.kind() == ErrorKind::WouldBlock => break,
                     _ => break closed.push(socket),
@@ -109,7 +109,7 @@ impl Sockets {
 
     fn close(&mut self, socket: u64) {
         if let Some(Socket { client, delay, .. }) = self.open.remove(&socket) {
-            self.agenda.add(clock::now() + delay, Event::ToClient { client, socket, bytes: None });
+            self.queue.add(clock::now() + delay, Event::ToClient { client, socket, bytes: None });
         }
     }
 }

@@ -6,8 +6,8 @@ use crate::clock::{Millis, seconds};
 use crate::random::Random;
 
 /// Two nodes that do not hear each other for longer may both serve, and lose messages by design.
-const LONGEST_SPLIT_OF_PAIR: Millis = 15_000;
-const LONGEST_FAULT: Millis = 30_000;
+const MAX_PAIR_PARTITION: Millis = 15_000;
+const MAX_FAULT_TIME: Millis = 30_000;
 
 /// A family of stories. All but the first repeat a situation that random faults rarely cause.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -139,7 +139,7 @@ impl FaultKind {
         )
     }
 
-    pub(crate) const fn only_cuts_links(self) -> bool {
+    pub(crate) const fn only_blocks_links(self) -> bool {
         use FaultKind::*;
         matches!(self, Isolation | MovingIsolation | Blackout | BrokenLink)
     }
@@ -251,14 +251,14 @@ impl Fault {
         ]);
         let splits_pair = nodes == 2 && matches!(kind, Pause | Isolation | BrokenLink | OneWayLoss | SlowLink);
         // Most timeouts of a cluster are between 2 and 6 s.
-        let longest = random.pick(&[2000, 8000, if splits_pair { LONGEST_SPLIT_OF_PAIR } else { LONGEST_FAULT }]);
-        let longest = if kind == MovingIsolation { 2 * LONGEST_FAULT } else { longest };
+        let max = random.pick(&[2000, 8000, if splits_pair { MAX_PAIR_PARTITION } else { MAX_FAULT_TIME }]);
+        let max = if kind == MovingIsolation { 2 * MAX_FAULT_TIME } else { max };
         let node = random.index(nodes);
         let other = |node: usize, random: &mut Random| (node + 1 + random.index(nodes - 1)) % nodes;
         let (slow, delay) = (random.index(nodes), random.within(30..400));
         let lags = [Lag::Disk { node: slow, delay }, Lag::Path { from: slow, to: other(slow, random), delay }];
         let lag = random.pick(&[None, Some(lags[0]), Some(lags[1])]);
-        Self { kind, node, peer: other(node, random), lasts: random.within(longest / 20..longest), lag }
+        Self { kind, node, peer: other(node, random), lasts: random.within(max / 20..max), lag }
     }
 }
 

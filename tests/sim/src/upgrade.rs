@@ -35,7 +35,7 @@ pub(crate) fn start_with_paxos(world: &mut World) {
 pub(crate) fn begin_switch(world: &mut World, random: &mut Random) {
     let has_begun = |world: &World| world.nodes.iter().any(|node| has_saved(node, r#""group":{"#));
     if has_begun(world) {
-        world.history.violate(Guarantee::NoCrash, "the cluster has switched to Raft in spite of cluster.protocol");
+        world.observed.report(Guarantee::NoCrash, "the cluster has switched to Raft in spite of cluster.protocol");
     }
     world.crash(0, Crash::Process);
     Rc::make_mut(&mut world.nodes[0].config).cluster.protocol = RAFT_PROTOCOL;
@@ -45,14 +45,14 @@ pub(crate) fn begin_switch(world: &mut World, random: &mut Random) {
     while !has_begun(world) && clock::now() < deadline {
         world.run_for(2);
     }
-    let longest = random.pick(&[2, 20, 150]);
-    world.run_for(random.within(0..longest));
+    let max = random.pick(&[2, 20, 150]);
+    world.run_for(random.within(0..max));
 }
 
 /// Every cluster with replicas must end with Raft.
 pub(crate) fn check_switched(world: &mut World) {
-    if !world.history.lacks_replicas && !world.nodes.iter().all(|node| has_saved(node, r#""raft":{"#)) {
-        world.history.violate(Guarantee::Recovery, "a node does not use Raft");
+    if !world.observed.lacks_replicas && !world.nodes.iter().all(|node| has_saved(node, r#""raft":{"#)) {
+        world.observed.report(Guarantee::Recovery, "a node does not use Raft");
     }
 }
 

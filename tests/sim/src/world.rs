@@ -10,12 +10,12 @@ use guarantees::Guarantee;
 use crate::client::{Client, Context, Pace, Role};
 use crate::clock::{self, Millis};
 use crate::disk::{Crash, Disk};
-use crate::events::{Agenda, Event};
+use crate::events::{Event, EventQueue};
 use crate::gossip::Gossip;
 use crate::machine::Machine;
 use crate::network::Network;
 use crate::node::{self, Process};
-use crate::observations::History;
+use crate::observations::Observations;
 use crate::random::Random;
 use crate::sockets::Sockets;
 use crate::story::{Storage, Story};
@@ -24,9 +24,9 @@ pub(crate) struct World {
     pub(crate) nodes: Vec<Node>,
     pub(crate) clients: Vec<Client>,
     pub(crate) network: Network,
-    pub(crate) history: History,
+    pub(crate) observed: Observations,
     pub(crate) pace: Pace,
-    agenda: Agenda,
+    queue: EventQueue,
     random: Random,
     gossip: Rc<RefCell<Gossip>>,
     sockets: Sockets,
@@ -42,7 +42,7 @@ pub(crate) struct Node {
 impl World {
     pub(crate) fn new(story: &Story, root: &Path, mut random: Random) -> Self {
         clock::set(0);
-        let (agenda, nodes) = (Agenda::default(), story.nodes);
+        let (queue, nodes) = (EventQueue::default(), story.nodes);
         let node = |node: usize| {
             let directory = root.join(format!("n{}", node + 1));
             let config = Rc::new(node::configure(node, story, &directory));
@@ -52,12 +52,12 @@ impl World {
         Self {
             nodes: (0..nodes).map(node).collect(),
             clients: Vec::new(),
-            network: Network::new(nodes, agenda.clone(), random.fork()),
-            history: History { lacks_replicas: story.storage != Storage::Replicas, ..History::default() },
+            network: Network::new(nodes, queue.clone(), random.fork()),
+            observed: Observations { lacks_replicas: story.storage != Storage::Replicas, ..Observations::default() },
             pace: Pace::Calm,
-            gossip: Rc::new(RefCell::new(Gossip::new(nodes, agenda.clone(), random.fork()))),
-            sockets: Sockets::new(agenda.clone(), random.fork()),
-            agenda,
+            gossip: Rc::new(RefCell::new(Gossip::new(nodes, queue.clone(), random.fork()))),
+            sockets: Sockets::new(queue.clone(), random.fork()),
+            queue,
             random,
         }
     }
@@ -65,7 +65,7 @@ impl World {
     pub(crate) fn add_client(&mut self, name: &str, role: Role) -> usize {
         let client = self.clients.len();
         self.clients.push(Client::new(client, name.to_owned(), role, self.random.fork()));
-        self.agenda.add(clock::now() + self.random.within(0..200), Event::ClientTick { client });
+        self.queue.add(clock::now() + self.random.within(0..200), Event::ClientTick { client });
         client
     }
 
@@ -97,7 +97,7 @@ impl World {
         let Node { disk, process, listener, .. } = &mut self.nodes[node];
         let Some(process) = process.take() else { return };
         let image = disk.borrow().image(crash);
-        self.history.unwritten += process.unwritten();
+        self.observed.unwritten += process.unwritten();
         process.end();
         let _ = std::fs::remove_file(listener); // a task may have removed it
         disk.borrow_mut().restore(image);
@@ -120,7 +120,7 @@ impl World {
                     (next, due_node) = (due, Some(number));
                 }
             }
-            if let Some((at, event)) = self.agenda.take(next) {
+            if let Some((at, event)) = self.queue.take(next) {
                 clock::set(at.max(clock::now()));
                 self.handle(event);
                 continue;
@@ -143,7 +143,7 @@ impl World {
             tracing::info!("n{} has ended", node + 1);
             self.end(node, Crash::Process);
             if let Err(why) = exit {
-                self.history.violate(Guarantee::NoCrash, &format!("n{} ended: {why}", node + 1));
+                self.observed.report(Guarantee::NoCrash, &format!("n{} ended: {why}", node + 1));
             }
         }
     }
@@ -180,7 +180,7 @@ impl World {
                         return;
                     }
                     self.with_process(to, Process::wake_briefly);
-                    self.gossip.borrow_mut().tell(from, to);
+                    self.gossip.borrow_mut().send_state(from, to);
                 }
             }
             Event::ClientConnects { socket } => match self.sockets.node(socket) {
@@ -197,7 +197,7 @@ impl World {
             }
             Event::ClientTick { client } => {
                 let pause = self.with_client(client, Client::tick);
-                self.agenda.add(clock::now() + pause, Event::ClientTick { client });
+                self.queue.add(clock::now() + pause, Event::ClientTick { client });
             }
             Event::ToClient { client, socket, bytes } => {
                 self.with_client(client, |client, context| client.receive(socket, bytes, context));
@@ -206,8 +206,8 @@ impl World {
     }
 
     fn with_client<T>(&mut self, client: usize, act: impl FnOnce(&mut Client, &mut Context<'_>) -> T) -> T {
-        let Self { sockets, history, pace, .. } = self;
-        act(&mut self.clients[client], &mut Context { sockets, history, nodes: self.nodes.len(), pace: *pace })
+        let Self { sockets, observed, pace, .. } = self;
+        act(&mut self.clients[client], &mut Context { sockets, observed, nodes: self.nodes.len(), pace: *pace })
     }
 }
 

@@ -56,7 +56,7 @@ fn messages_during_an_import_arrive_once_and_in_order() {
 }
 
 #[test]
-fn will_survives_the_failure_of_its_holder_during_a_failover() {
+fn will_survives_the_failure_of_its_replica_node_during_a_failover() {
     assert_guarantees(Theme::Faults, 1694..1695);
 }
 

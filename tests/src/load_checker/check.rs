@@ -40,7 +40,7 @@ impl Checker {
 
     /// For nodes with replicas. The failure of one node excuses nothing.
     #[must_use]
-    pub const fn with_copies(self) -> Self {
+    pub const fn with_replicas(self) -> Self {
         Self { storage: Storage::Replicas, ..self }
     }
 
@@ -94,7 +94,7 @@ impl Checker {
     }
 
     fn may_arrive_twice(self, history: &History, published: &Publication) -> bool {
-        let mut faults = history.faults.iter().filter(|fault| fault.has_struck(published));
+        let mut faults = history.faults.iter().filter(|fault| fault.has_hit(published));
         match self.storage {
             _ if Exception::PublisherResent.when(self.has_outages && published.is_resent) => true,
             Storage::OneNode => false,
@@ -105,19 +105,19 @@ impl Checker {
 
     fn out_of_order(self, history: &History, receiver: &Receiver) -> Vec<String> {
         // By publisher and topic: the messages that have arrived for the first time.
-        let mut came: HashMap<(u16, &str), BTreeSet<u32>> = HashMap::new();
-        let mut known = HashSet::new();
-        let mut broken = vec![];
-        for delivery in receiver.deliveries.iter().filter(|delivery| known.insert((delivery.session, delivery.message)))
+        let mut arrived: HashMap<(u16, &str), BTreeSet<u32>> = HashMap::new();
+        let mut seen = HashSet::new();
+        let mut found = vec![];
+        for delivery in receiver.deliveries.iter().filter(|delivery| seen.insert((delivery.session, delivery.message)))
         {
             let Message { publisher, number } = delivery.message;
-            let before = came.entry((publisher, &delivery.topic)).or_default();
+            let before = arrived.entry((publisher, &delivery.topic)).or_default();
             let overtaken_by = before.range(number..).find(|later| {
                 let later = Message { publisher, number: **later };
                 let is_late =
                     self.storage == Storage::SharedDatabase && history.may_be_overtaken(delivery.message, later);
                 let is_replayed = self.storage == Storage::Replicas && receiver.is_replay(history, delivery, later);
-                !is_late && !is_replayed && !receiver.had_no_place_for(history, delivery.message)
+                !is_late && !is_replayed && !receiver.subscribed_before_resend(history, delivery.message)
             });
             if let Some(later) = overtaken_by {
                 let published = history.publications.get(&delivery.message);
@@ -128,27 +128,27 @@ impl Checker {
                 let arrivals: Vec<_> = arrivals.map(|one| (one.message.number, one.at)).collect();
                 let mut subscriptions = receiver.subscriptions.iter().filter(|one| one.asked <= arrivals[0].1);
                 let subscription = subscriptions.rfind(|one| matches(&one.filter, &delivery.topic));
-                broken.push(format!(
+                found.push(format!(
                     "{}: {:?} {published:?} came at {:?}, after {later:?} sent at {sent:?}: {arrivals:?}, {subscription:?}",
                     receiver.name, delivery.message, delivery.at
                 ));
             }
             before.insert(number);
         }
-        broken
+        found
     }
 }
 
 impl History {
     pub fn missing(&self) -> impl Iterator<Item = String> + '_ {
-        self.lacking().map(|(receiver, message, published)| format!("{receiver}: {message:?} {published:?} never came"))
+        self.losses().map(|(receiver, message, published)| format!("{receiver}: {message:?} {published:?} is lost"))
     }
 
     /// How many messages of each publisher each receiver lacks, from the first to the last.
     #[must_use]
     pub fn gaps(&self) -> String {
         let mut gaps: BTreeMap<(&str, u16), Vec<(u32, Moment)>> = BTreeMap::new();
-        for (receiver, message, published) in self.lacking() {
+        for (receiver, message, published) in self.losses() {
             gaps.entry((receiver, message.publisher)).or_default().push((message.number, published.sent));
         }
         let line = |((receiver, publisher), mut lost): ((&str, u16), Vec<(u32, Moment)>)| {
@@ -159,12 +159,12 @@ impl History {
         gaps.into_iter().map(line).collect()
     }
 
-    fn lacking(&self) -> impl Iterator<Item = (&str, &Message, &Publication)> + '_ {
+    fn losses(&self) -> impl Iterator<Item = (&str, &Message, &Publication)> + '_ {
         self.receivers.iter().enumerate().flat_map(move |(index, receiver)| {
-            let had: HashSet<Message> = receiver.deliveries.iter().map(|delivery| delivery.message).collect();
+            let received: HashSet<Message> = receiver.deliveries.iter().map(|delivery| delivery.message).collect();
             let due = self.publications.iter().filter(move |(message, published)| {
                 let is_due =
-                    published.acknowledged.is_some() && !had.contains(message) && receiver.is_to_get(published);
+                    published.acknowledged.is_some() && !received.contains(message) && receiver.expects(published);
                 is_due && !self.was_unknown(message.publisher.into(), index, published)
             });
             due.map(|(message, published)| (&*receiver.name, message, published))
@@ -211,7 +211,7 @@ impl History {
 impl Fault {
     /// Whether the message was in flight at this fault, or was resent before the recovery. A message is in flight from its
     /// first PUBLISH to its acknowledgement.
-    fn has_struck(&self, published: &Publication) -> bool {
+    fn has_hit(&self, published: &Publication) -> bool {
         let is_resent_meanwhile = published.is_resent && self.mended.is_none_or(|mended| published.sent <= mended);
         (published.sent <= self.struck.1 || is_resent_meanwhile)
             && published.acknowledged.is_none_or(|acknowledged| self.struck.0 <= acknowledged)
@@ -219,23 +219,23 @@ impl Fault {
 }
 
 impl Receiver {
-    /// Whether a subscription began before the message and has not been left.
-    fn is_to_get(&self, published: &Publication) -> bool {
+    /// Whether a subscription was confirmed before the message, and the client has not unsubscribed.
+    fn expects(&self, published: &Publication) -> bool {
         self.has_subscribed(published, published.sent)
     }
 
     fn has_subscribed(&self, published: &Publication, before: Moment) -> bool {
         self.subscriptions.iter().any(|subscription| {
-            let stands = subscription.begun.is_some_and(|begun| begun < before) && subscription.left.is_none();
-            stands && matches(&subscription.filter, &published.topic)
+            let is_active = subscription.begun.is_some_and(|begun| begun < before) && subscription.left.is_none();
+            is_active && matches(&subscription.filter, &published.topic)
         })
     }
 
     /// Whether the message was repeated, so that a client that subscribed in between may have received only the
     /// repetition.
-    fn had_no_place_for(&self, history: &History, message: Message) -> bool {
+    fn subscribed_before_resend(&self, history: &History, message: Message) -> bool {
         let published = history.publications.get(&message);
-        Exception::UnconfirmedSubscription.when(published.is_some_and(|one| one.is_resent && !self.is_to_get(one)))
+        Exception::UnconfirmedSubscription.when(published.is_some_and(|one| one.is_resent && !self.expects(one)))
     }
 
     /// Whether a failover has resent both messages in their order, to a client that had subscribed between the two.
@@ -248,7 +248,7 @@ impl Receiver {
         };
         let mut following = self.deliveries.iter().skip_while(|one| one.message != early.message);
         published.qos == 1
-            && history.faults.iter().any(|fault| fault.has_struck(published) && !was_subscribed_until(fault))
+            && history.faults.iter().any(|fault| fault.has_hit(published) && !was_subscribed_until(fault))
             && Exception::Redelivered.when(following.any(|one| one.message == later))
     }
 

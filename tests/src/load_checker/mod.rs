@@ -1,5 +1,5 @@
-//! The record of a run: publications and their acknowledgements, subscriptions, deliveries, and kills of nodes. `judge`
-//! decides whether it is allowed.
+//! The history of a run under load: publications and their acknowledgements, subscriptions, deliveries, and kills of nodes.
+//! [`Checker`] checks it against the guarantees.
 
 mod check;
 #[cfg(test)]

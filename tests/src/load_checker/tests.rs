@@ -24,7 +24,7 @@ fn history(count: u32) -> History {
     History { publications: publications.collect(), receivers: vec![receiver], ..History::default() }
 }
 
-fn comes(history: &mut History, at_millis: u64, number: u32) {
+fn delivers(history: &mut History, at_millis: u64, number: u32) {
     let delivery =
         Delivery { at: at(at_millis), session: 1, message: message(number), topic: "t/a".into(), qos: 2, dup: false };
     history.receivers[0].deliveries.push(delivery);
@@ -34,26 +34,26 @@ fn killed(history: &mut History, millis: u64, mended: u64) {
     history.faults.push(Fault { struck: (at(millis), at(millis + 1)), mended: Some(at(mended)) });
 }
 
-fn broken(checker: Checker, history: &History) -> Vec<Guarantee> {
-    checker.violations(history).into_iter().map(|broken| broken.guarantee).collect()
+fn violated(checker: Checker, history: &History) -> Vec<Guarantee> {
+    checker.violations(history).into_iter().map(|one| one.guarantee).collect()
 }
 
 fn of_both(history: &History) -> (Vec<Guarantee>, Vec<Guarantee>) {
-    (broken(Checker::of_one_node(), history), broken(Checker::of_many_nodes(), history))
+    (violated(Checker::of_one_node(), history), violated(Checker::of_many_nodes(), history))
 }
 
 #[test]
-fn a_run_in_which_everything_came_once_and_in_order_is_accepted() {
+fn correct_history_has_no_violation() {
     let mut history = history(3);
-    (1..=3).for_each(|number| comes(&mut history, 100, number));
+    (1..=3).for_each(|number| delivers(&mut history, 100, number));
     assert_eq!(of_both(&history), (vec![], vec![]));
 }
 
 #[test]
-fn lost_acked_message_is_refused() {
+fn lost_acked_message_is_a_violation() {
     let mut history = history(3);
-    comes(&mut history, 100, 1);
-    comes(&mut history, 100, 3);
+    delivers(&mut history, 100, 1);
+    delivers(&mut history, 100, 3);
     killed(&mut history, 22, 200);
     assert_eq!(of_both(&history), (vec![Guarantee::NoLoss], vec![Guarantee::NoLoss]));
 }
@@ -62,14 +62,14 @@ fn lost_acked_message_is_refused() {
 fn partition_excuses_only_subscriptions_that_began_in_it() {
     let mut history = history(3);
     history.homes = 2;
-    let mut severed = |pair, begun| {
+    let mut partitioned = |pair, begun| {
         let pairs = BTreeSet::from([pair]);
         history.severances = vec![Severance { begun: at(begun), ended: Some(at(29)), pairs }];
-        (broken(Checker::of_one_node(), &history).len(), history.missing().count())
+        (violated(Checker::of_one_node(), &history).len(), history.missing().count())
     };
-    assert_eq!(severed((1, 0), 0), (1, 1), "publisher 1 and receiver 0: of three messages only the last is due");
-    assert_eq!(severed((1, 0), 20), (3, 3), "the publisher's node knew the subscription");
-    assert_eq!(severed((0, 1), 0), (3, 3), "others were severed");
+    assert_eq!(partitioned((1, 0), 0), (1, 1), "publisher 1 and receiver 0: of three messages only the last is due");
+    assert_eq!(partitioned((1, 0), 20), (3, 3), "the publisher's node knew the subscription");
+    assert_eq!(partitioned((0, 1), 0), (3, 3), "other nodes were partitioned");
 }
 
 #[test]
@@ -79,24 +79,24 @@ fn unacked_or_early_message_may_be_missing() {
     history.receivers[0].subscriptions[0].begun = Some(at(20)); // the second message was sent at that moment
     assert_eq!(of_both(&history), (vec![], vec![]));
     history.receivers[0].subscriptions[0].begun = Some(at(19));
-    assert_eq!(broken(Checker::of_one_node(), &history), [Guarantee::NoLoss]);
+    assert_eq!(violated(Checker::of_one_node(), &history), [Guarantee::NoLoss]);
 }
 
 #[test]
-fn a_message_that_came_to_another_receiver_only_is_missing() {
+fn loss_is_checked_per_receiver() {
     let mut history = history(1);
     let mut other = history.receivers[0].clone();
     other.name = "other".into();
-    comes(&mut history, 100, 1);
+    delivers(&mut history, 100, 1);
     history.receivers.push(other);
-    let broken = Checker::of_many_nodes().violations(&history);
-    assert!(broken.len() == 1 && broken[0].text.starts_with("other:"), "{broken:?}");
+    let violated = Checker::of_many_nodes().violations(&history);
+    assert!(violated.len() == 1 && violated[0].text.starts_with("other:"), "{violated:?}");
 }
 
 #[test]
 fn qos_2_duplicate_needs_a_killed_node() {
     let mut history = history(2);
-    [1, 2, 1].into_iter().for_each(|number| comes(&mut history, 100, number));
+    [1, 2, 1].into_iter().for_each(|number| delivers(&mut history, 100, number));
     assert_eq!(of_both(&history), (vec![Guarantee::NoDuplicate], vec![Guarantee::NoDuplicate]));
     killed(&mut history, 16, 200); // after its acknowledgement
     assert_eq!(of_both(&history).1, [Guarantee::NoDuplicate]);
@@ -110,42 +110,42 @@ fn qos_2_duplicate_needs_a_killed_node() {
 }
 
 #[test]
-fn at_qos_1_a_second_copy_is_accepted() {
+fn qos_1_duplicate_is_allowed() {
     let mut history = history(1);
-    [1, 1].into_iter().for_each(|number| comes(&mut history, 100, number));
+    [1, 1].into_iter().for_each(|number| delivers(&mut history, 100, number));
     history.receivers[0].deliveries.iter_mut().for_each(|delivery| delivery.qos = 1);
     assert_eq!(of_both(&history), (vec![], vec![]));
 }
 
 #[test]
-fn reordered_message_is_refused() {
+fn reordering_is_a_violation() {
     let mut history = history(2);
-    [2, 1].into_iter().for_each(|number| comes(&mut history, 100, number));
+    [2, 1].into_iter().for_each(|number| delivers(&mut history, 100, number));
     assert_eq!(of_both(&history), (vec![Guarantee::Order], vec![Guarantee::Order]));
     killed(&mut history, 12, 200); // but the first was acknowledged before the second was sent
     assert_eq!(of_both(&history).1, [Guarantee::Order]);
     history.publications.get_mut(&message(1)).unwrap().acknowledged = Some(at(30));
     assert_eq!(of_both(&history), (vec![Guarantee::Order], vec![]));
     history.faults[0] = Fault { struck: (at(31), at(32)), mended: Some(at(200)) };
-    assert_eq!(of_both(&history).1, [Guarantee::Order], "nothing was wrong while it was under way");
+    assert_eq!(of_both(&history).1, [Guarantee::Order], "nothing was wrong while it was in flight");
 }
 
 #[test]
-fn order_is_judged_per_publisher_and_topic() {
+fn order_is_checked_per_publisher_and_topic() {
     let mut history = history(3);
     history.publications.get_mut(&message(2)).unwrap().topic = "t/b".into();
-    [1, 3, 2].into_iter().for_each(|number| comes(&mut history, 100, number));
+    [1, 3, 2].into_iter().for_each(|number| delivers(&mut history, 100, number));
     history.receivers[0].deliveries[2].topic = "t/b".into();
     assert_eq!(of_both(&history), (vec![], vec![]));
-    comes(&mut history, 110, 1);
+    delivers(&mut history, 110, 1);
     history.receivers[0].deliveries.iter_mut().for_each(|delivery| delivery.qos = 1);
     assert_eq!(of_both(&history), (vec![], vec![]));
 }
 
 #[test]
-fn a_message_that_was_published_after_unsuback_is_refused() {
+fn delivery_after_unsuback_is_a_violation() {
     let mut history = history(1); // sent at 10
-    comes(&mut history, 100, 1);
+    delivers(&mut history, 100, 1);
     let subscription = &mut history.receivers[0].subscriptions[0];
     (subscription.left, subscription.ended) = (Some(at(8)), None);
     assert_eq!(of_both(&history), (vec![], vec![]), "UNSUBACK has not come");
@@ -155,25 +155,25 @@ fn a_message_that_was_published_after_unsuback_is_refused() {
     assert_eq!(of_both(&history).0, [Guarantee::OnlySubscribed]);
     let again = Subscription { asked: at(99), ended: None, ..history.receivers[0].subscriptions[0].clone() };
     history.receivers[0].subscriptions.push(again);
-    assert_eq!(of_both(&history), (vec![], vec![]), "it was asked for again");
+    assert_eq!(of_both(&history), (vec![], vec![]), "it has subscribed again");
 }
 
 #[test]
 fn late_subscription_excuses_the_order() {
     let mut history = history(2);
-    [2, 1].into_iter().for_each(|number| comes(&mut history, 100, number));
+    [2, 1].into_iter().for_each(|number| delivers(&mut history, 100, number));
     history.receivers[0].subscriptions[0].begun = Some(at(15));
     assert_eq!(of_both(&history).0, [Guarantee::Order], "it was not repeated");
     history.publications.get_mut(&message(1)).unwrap().is_resent = true;
     assert_eq!(of_both(&history).0, []);
     history.receivers[0].subscriptions[0].begun = Some(at(5));
-    assert_eq!(of_both(&history).0, [Guarantee::Order], "there was a place for it all the time");
+    assert_eq!(of_both(&history).0, [Guarantee::Order], "it was subscribed all the time");
 }
 
 #[test]
-fn what_was_never_subscribed_to_is_refused() {
+fn delivery_without_subscription_is_a_violation() {
     let mut history = history(1);
-    comes(&mut history, 100, 1);
+    delivers(&mut history, 100, 1);
     history.receivers[0].subscriptions[0].filter = "t/+/x".into();
     assert_eq!(of_both(&history).0, [Guarantee::OnlySubscribed]);
     for filter in ["#", "t/#", "t/a/#", "+/+", "t/a"] {
@@ -187,7 +187,7 @@ fn what_was_never_subscribed_to_is_refused() {
 }
 
 #[test]
-fn wrong_session_present_is_refused() {
+fn wrong_session_present_is_a_violation() {
     let connection = |is_present, expected| Connection { client: "c".into(), node: 1, at: at(1), is_present, expected };
     let mut history = history(0);
     history.connections = vec![connection(true, Some(true)), connection(false, Some(false)), connection(true, None)];
@@ -197,7 +197,7 @@ fn wrong_session_present_is_refused() {
 }
 
 #[test]
-fn a_payload_gives_its_message_back() {
+fn payload_round_trips() {
     let message = Message { publisher: 513, number: 70_000 };
     assert_eq!(Message::decode(&[&message.encode()[..], b"more"].concat()), Some(message));
     assert_eq!(Message::decode(b"short"), None);
@@ -205,28 +205,28 @@ fn a_payload_gives_its_message_back() {
 
 #[test]
 fn one_kill_excuses_nothing_with_replicas() {
-    let (mut history, checker) = (history(2), Checker::of_many_nodes().with_copies());
+    let (mut history, checker) = (history(2), Checker::of_many_nodes().with_replicas());
     history.publications.get_mut(&message(1)).unwrap().acknowledged = Some(at(30));
-    [2, 1, 1].into_iter().for_each(|number| comes(&mut history, 100, number));
+    [2, 1, 1].into_iter().for_each(|number| delivers(&mut history, 100, number));
     killed(&mut history, 12, 14);
-    assert_eq!(broken(checker, &history), [Guarantee::NoDuplicate, Guarantee::Order]);
+    assert_eq!(violated(checker, &history), [Guarantee::NoDuplicate, Guarantee::Order]);
     killed(&mut history, 16, 200); // after the recovery
-    assert_eq!(broken(checker, &history), [Guarantee::NoDuplicate, Guarantee::Order]);
+    assert_eq!(violated(checker, &history), [Guarantee::NoDuplicate, Guarantee::Order]);
     killed(&mut history, 18, 200);
-    assert_eq!(broken(checker, &history), [Guarantee::Order]);
+    assert_eq!(violated(checker, &history), [Guarantee::Order]);
 }
 
 #[test]
 fn move_during_a_fault_excuses_a_duplicate_only_with_a_database() {
     let mut history = history(1);
-    [20, 100].into_iter().for_each(|millis| comes(&mut history, millis, 1));
+    [20, 100].into_iter().for_each(|millis| delivers(&mut history, millis, 1));
     let connection =
         |node, millis| Connection { client: "r".into(), node, at: at(millis), is_present: true, expected: None };
     history.connections = vec![connection(1, 0), connection(2, 50)];
     assert_eq!(of_both(&history).1, [Guarantee::NoDuplicate]);
     killed(&mut history, 5, 200);
     assert_eq!(of_both(&history).1, []);
-    assert_eq!(broken(Checker::of_many_nodes().with_copies(), &history), [Guarantee::NoDuplicate]);
+    assert_eq!(violated(Checker::of_many_nodes().with_replicas(), &history), [Guarantee::NoDuplicate]);
 }
 
 #[test]
@@ -235,11 +235,11 @@ fn replay_may_begin_before_a_new_subscription() {
         let mut history = history(2);
         history.publications.values_mut().for_each(|one| (one.qos, one.acknowledged) = (1, Some(at(90))));
         history.receivers[0].subscriptions[0].begun = Some(at(15));
-        [(21, 2), (100, 1), (100, 2)].into_iter().for_each(|(millis, number)| comes(&mut history, millis, number));
+        [(21, 2), (100, 1), (100, 2)].into_iter().for_each(|(millis, number)| delivers(&mut history, millis, number));
         history.receivers[0].deliveries.iter_mut().for_each(|delivery| delivery.qos = 1);
         killed(&mut history, 22, 200);
         change(&mut history);
-        broken(Checker::of_many_nodes().with_copies(), &history)
+        violated(Checker::of_many_nodes().with_replicas(), &history)
     };
     assert_eq!(verdict(|_| ()), []);
     assert_eq!(verdict(|it| it.faults.clear()), [Guarantee::Order]);

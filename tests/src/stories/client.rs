@@ -16,14 +16,14 @@ use crate::packet::{self, Connect, DISCONNECT, PINGREQ, PublishOut, Version};
 use crate::read::{self, Packet, Publish};
 
 #[derive(Clone, Default)]
-pub(super) struct Known {
+pub(super) struct SessionState {
     /// Identifiers of QoS 2 messages without PUBREL.
     received: Arc<Mutex<Unreleased>>,
     /// The last identifier that the client used. An earlier one may belong to a PUBLISH whose PUBREL it never sent.
     last_id: Arc<AtomicU16>,
 }
 
-enum Asked {
+enum Request {
     Subscribe(String),
     Unsubscribe(String),
     Publish(usize),
@@ -35,8 +35,8 @@ struct Shared {
     version: Version,
     record: Arc<Record>,
     writer: Arc<tokio::sync::Mutex<OwnedWriteHalf>>,
-    asked: Arc<Mutex<HashMap<u16, Asked>>>,
-    known: Known,
+    request: Arc<Mutex<HashMap<u16, Request>>>,
+    state: SessionState,
 }
 
 pub(super) struct Client {
@@ -50,37 +50,37 @@ impl Client {
         stream: TcpStream,
         connect: &Connect,
         conn: usize,
-        known: Known,
+        state: SessionState,
         record: Arc<Record>,
     ) -> Self {
         let _ = stream.set_nodelay(true);
-        let (reads, writer) = stream.into_split();
+        let (input, writer) = stream.into_split();
         let writer = Arc::new(tokio::sync::Mutex::new(writer));
         let version = connect.version;
-        let shared = Shared { conn, version, record, writer, asked: Arc::default(), known };
+        let shared = Shared { conn, version, record, writer, request: Arc::default(), state };
         shared.write(&connect.encode()).await;
-        let reader = tokio::spawn(shared.clone().read(reads)).abort_handle();
+        let reader = tokio::spawn(shared.clone().read(input)).abort_handle();
         Self { conn, shared, reader }
     }
 
-    fn id(&self, asked: Asked) -> u16 {
-        let id = self.shared.known.last_id.fetch_add(1, Ordering::Relaxed) + 1;
-        self.shared.asked.lock().expect("nobody panicked with it").insert(id, asked);
+    fn id(&self, request: Request) -> u16 {
+        let id = self.shared.state.last_id.fetch_add(1, Ordering::Relaxed) + 1;
+        self.shared.request.lock().expect("the lock is not poisoned").insert(id, request);
         id
     }
 
     pub(super) async fn subscribe(&mut self, filter: &str, qos: u8) {
-        let id = self.id(Asked::Subscribe(filter.into()));
+        let id = self.id(Request::Subscribe(filter.into()));
         self.shared.write(&packet::subscribe(self.shared.version, id, &[(filter, qos)])).await;
     }
 
     pub(super) async fn unsubscribe(&mut self, filter: &str) {
-        let id = self.id(Asked::Unsubscribe(filter.into()));
+        let id = self.id(Request::Unsubscribe(filter.into()));
         self.shared.write(&packet::unsubscribe(self.shared.version, id, &[filter])).await;
     }
 
     pub(super) async fn publish(&mut self, topic: &str, number: usize, qos: u8, is_retained: bool, is_empty: bool) {
-        let id = self.id(Asked::Publish(number));
+        let id = self.id(Request::Publish(number));
         let payload = if is_empty { String::new() } else { number.to_string() };
         let mut publish = PublishOut::new(topic, payload.as_bytes(), qos, id);
         publish.retain = is_retained;
@@ -92,21 +92,21 @@ impl Client {
     }
 
     pub(super) async fn leave(self) {
-        self.shared.record.note(Event::Leaving(self.conn));
+        self.shared.record.push(Event::Leaving(self.conn));
         self.shared.write(DISCONNECT).await;
         // The reader continues until the broker closes.
     }
 
-    pub(super) fn tear(self) {
+    pub(super) fn abort(self) {
         self.reader.abort();
         self.shared.unreleased().close(self.conn);
-        self.shared.record.note(Event::Leaving(self.conn));
+        self.shared.record.push(Event::Leaving(self.conn));
     }
 }
 
 impl Shared {
     fn unreleased(&self) -> std::sync::MutexGuard<'_, Unreleased> {
-        self.known.received.lock().expect("nobody panicked with it")
+        self.state.received.lock().expect("the lock is not poisoned")
     }
 
     /// Ignores errors, because the reader sees whether the broker has closed.
@@ -114,7 +114,7 @@ impl Shared {
         let _ = self.writer.lock().await.write_all(bytes).await;
     }
 
-    async fn read(self, mut reads: OwnedReadHalf) {
+    async fn read(self, mut input: OwnedReadHalf) {
         let (mut bytes, mut code) = (Vec::new(), None);
         loop {
             match read::packet(&bytes, self.version) {
@@ -129,41 +129,41 @@ impl Shared {
                 Ok(None) => {}
                 Err(why) => panic!("the broker sent {why}"),
             }
-            if reads.read_buf(&mut bytes).await.unwrap_or(0) == 0 {
+            if input.read_buf(&mut bytes).await.unwrap_or(0) == 0 {
                 self.unreleased().close(self.conn);
-                return self.record.note(Event::Closed { conn: self.conn, code });
+                return self.record.push(Event::Closed { conn: self.conn, code });
             }
         }
     }
 
     async fn take(&self, packet: Packet) {
         let conn = self.conn;
-        let asked = |id| self.asked.lock().expect("nobody panicked with it").remove(&id);
+        let request = |id| self.request.lock().expect("the lock is not poisoned").remove(&id);
         match packet {
             Packet::Connack(connack) if connack.code == 0 => {
                 if !connack.session_present {
                     self.unreleased().clear();
                 }
-                self.record.note(Event::Connected { conn, is_present: connack.session_present });
+                self.record.push(Event::Connected { conn, is_present: connack.session_present });
             }
-            Packet::Connack(connack) if matches!(connack.code, 3 | 0x88) => self.record.note(Event::Refused(conn)),
+            Packet::Connack(connack) if matches!(connack.code, 3 | 0x88) => self.record.push(Event::Refused(conn)),
             Packet::Publish(publish) => self.publication(&publish).await,
             Packet::Suback(id, codes) => {
-                if let (Some(Asked::Subscribe(filter)), [code]) = (asked(id), codes.as_slice()) {
-                    self.record.note(Event::Subscribed { conn, filter: bare(&filter), code: *code });
+                if let (Some(Request::Subscribe(filter)), [code]) = (request(id), codes.as_slice()) {
+                    self.record.push(Event::Subscribed { conn, filter: without_prefix(&filter), code: *code });
                 }
             }
             Packet::Unsuback(id, _) => {
-                if let Some(Asked::Unsubscribe(filter)) = asked(id) {
-                    self.record.note(Event::Unsubscribed { conn, filter: bare(&filter) });
+                if let Some(Request::Unsubscribe(filter)) = request(id) {
+                    self.record.push(Event::Unsubscribed { conn, filter: without_prefix(&filter) });
                 }
             }
             Packet::Puback(id, code) | Packet::Pubrec(id, code) => {
-                let is_second = matches!(packet, Packet::Pubrec(..)) && code < 0x80;
-                if let Some(Asked::Publish(number)) = asked(id) {
-                    self.record.note(Event::Acknowledged { number, code });
+                let needs_pubrel = matches!(packet, Packet::Pubrec(..)) && code < 0x80;
+                if let Some(Request::Publish(number)) = request(id) {
+                    self.record.push(Event::Acknowledged { number, code });
                 }
-                if is_second {
+                if needs_pubrel {
                     self.write(&packet::acknowledge(0x62, id)).await;
                 }
             }
@@ -171,7 +171,7 @@ impl Shared {
                 self.unreleased().release(conn, id);
                 self.write(&packet::acknowledge(0x70, id)).await;
             }
-            Packet::Pingresp => self.record.note(Event::Fenced(conn)),
+            Packet::Pingresp => self.record.push(Event::Pingresp(conn)),
             _ => {}
         }
     }
@@ -181,7 +181,7 @@ impl Shared {
         if is_new && let Ok(number) = publish.text().parse() {
             let (conn, qos) = (self.conn, publish.qos);
             let (is_dup, is_retained) = (publish.dup, publish.retain);
-            self.record.note(Event::Came { conn, number, qos, is_dup, is_retained });
+            self.record.push(Event::Received { conn, number, qos, is_dup, is_retained });
         }
         match publish.qos {
             1 => self.write(&packet::acknowledge(0x40, publish.id)).await,
@@ -192,17 +192,17 @@ impl Shared {
 }
 
 /// Adds the name of the story, so that stories on the same nodes do not disturb each other.
-pub(super) fn named(story: &str, filter: &str) -> String {
+pub(super) fn with_prefix(story: &str, filter: &str) -> String {
     match filter.strip_prefix("$share/").and_then(|rest| rest.split_once('/')) {
         Some((group, filter)) => format!("$share/{group}/{story}/{filter}"),
         None => format!("{story}/{filter}"),
     }
 }
 
-fn bare(filter: &str) -> String {
-    let without = |filter: &str| filter.split_once('/').map_or("", |(_, bare)| bare).to_owned();
+fn without_prefix(filter: &str) -> String {
+    let strip = |filter: &str| filter.split_once('/').map_or("", |(_, without_prefix)| without_prefix).to_owned();
     match filter.strip_prefix("$share/").and_then(|rest| rest.split_once('/')) {
-        Some((group, filter)) => format!("$share/{group}/{}", without(filter)),
-        None => without(filter),
+        Some((group, filter)) => format!("$share/{group}/{}", strip(filter)),
+        None => strip(filter),
     }
 }

@@ -1,17 +1,17 @@
 //! Derives facts from a record: sessions and how long they lived, subscriptions, publications and their
-//! acknowledgements, and nodes that could not reach each other. Knows MQTT, but does not judge.
+//! acknowledgements, and nodes that could not reach each other. Checks nothing.
 
 use std::collections::HashMap;
 use std::time::Duration;
 
 use guarantees::Exception;
 
-use super::Abilities;
-use super::record::{At, Event, Inner};
+use super::Setup;
+use super::record::{At, Event, Log};
 
 /// A shorter fault cannot have made a node declare another one down.
-pub(super) const SHORT: Duration = Duration::from_millis(600);
-const MOMENT: Duration = Duration::from_millis(100);
+pub(super) const SHORT_FAULT: Duration = Duration::from_millis(600);
+const SAME_FAULT: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Debug)]
 pub(super) struct Sub {
@@ -31,9 +31,9 @@ pub(super) struct Session {
     pub(super) begun: At,
     /// From this event on, the session may be missing.
     pub(super) ended: Option<At>,
-    pub(super) is_kept: bool,
-    /// When the session was resumed, nobody could know whether it existed. So its subscriptions are unknown.
-    pub(super) is_murky: bool,
+    pub(super) is_persistent: bool,
+    /// The client resumed a session that the record cannot identify, so its subscriptions are unknown.
+    pub(super) is_uncertain: bool,
     pub(super) subs: Vec<Sub>,
 }
 
@@ -60,12 +60,12 @@ struct Partition {
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Facts {
-    pub(super) record: Inner,
+    pub(super) record: Log,
     pub(super) sessions: Vec<Session>,
     pub(super) publications: Vec<Publication>,
     pub(super) session_of: HashMap<usize, usize>,
     /// CONNACKs: the connection, Session Present, and the expected value, if that is certain.
-    pub(super) greetings: Vec<(usize, bool, Option<bool>)>,
+    pub(super) connacks: Vec<(usize, bool, Option<bool>)>,
     pub(super) deaths: Vec<(At, usize)>,
     pub(super) has_replicas: bool,
     pub(super) has_replicas_in_memory: bool,
@@ -73,9 +73,10 @@ pub(super) struct Facts {
 }
 
 impl Facts {
-    pub(super) fn of(record: &Inner, abilities: Abilities) -> Self {
-        let mut facts = Self { record: record.clone(), has_replicas: abilities.copied.is_some(), ..Self::default() };
-        facts.has_replicas_in_memory = abilities.copied == Some("memory");
+    pub(super) fn of(record: &Log, setup: Setup) -> Self {
+        let mut facts =
+            Self { record: record.clone(), has_replicas: setup.replica_backend.is_some(), ..Self::default() };
+        facts.has_replicas_in_memory = setup.replica_backend == Some("memory");
         facts.find_partitions();
         let mut current: HashMap<usize, usize> = HashMap::new();
         for (at, (_, event)) in record.events.iter().enumerate() {
@@ -88,11 +89,11 @@ impl Facts {
         let mut open: HashMap<(usize, usize), (At, Duration, bool)> = HashMap::new();
         for (at, (time, event)) in self.record.events.iter().enumerate() {
             match event {
-                Event::Struck(one, other) => {
+                Event::LinkDown(one, other) => {
                     open.entry((*one.min(other), *one.max(other))).or_insert((at, *time, false));
                 }
                 Event::Healed => {
-                    open.retain(|_, (_, since, is_long)| *is_long || *time - *since > SHORT);
+                    open.retain(|_, (_, since, is_long)| *is_long || *time - *since > SHORT_FAULT);
                     open.values_mut().for_each(|(.., is_long)| *is_long = true);
                 }
                 Event::Settled => {
@@ -109,43 +110,43 @@ impl Facts {
         self.partitions.iter().filter(move |one| one.from <= until && from <= one.until)
     }
 
-    /// Whether two nodes could reach each other all that time, except for moments.
-    pub(super) fn were_together(&self, one: usize, other: usize, from: At, until: At) -> bool {
+    /// Whether two nodes could reach each other all that time, except for short faults.
+    pub(super) fn were_linked(&self, one: usize, other: usize, from: At, until: At) -> bool {
         self.partitions_in(from, until).all(|partition| partition.pair != (one.min(other), one.max(other)))
     }
 
     /// Whether a node could not reach another one at any moment of that time, however short.
-    pub(super) fn was_struck(&self, node: usize, from: At, until: At) -> bool {
+    pub(super) fn had_link_failure(&self, node: usize, from: At, until: At) -> bool {
         let events = &self.record.events;
-        let mended = events[..from].iter().rposition(|(_, event)| *event == Event::Healed).unwrap_or_default();
-        let is_strike = |event: &Event| matches!(event, Event::Struck(one, other) if [one, other].contains(&&node));
-        events[mended..until].iter().any(|(_, event)| is_strike(event))
+        let healed = events[..from].iter().rposition(|(_, event)| *event == Event::Healed).unwrap_or_default();
+        let is_failure = |event: &Event| matches!(event, Event::LinkDown(one, other) if [one, other].contains(&&node));
+        events[healed..until].iter().any(|(_, event)| is_failure(event))
     }
 
-    /// Whether all nodes could reach each other all that time, except for moments.
-    pub(super) fn was_whole(&self, from: At, until: At) -> bool {
+    /// Whether all nodes could reach each other all that time, except for short faults.
+    pub(super) fn had_all_links(&self, from: At, until: At) -> bool {
         self.partitions_in(from, until).next().is_none()
     }
 
     /// Whether a node could not reach another one for long, at some moment of that time.
-    pub(super) fn was_separated(&self, node: usize, from: At, until: At) -> bool {
+    pub(super) fn was_partitioned(&self, node: usize, from: At, until: At) -> bool {
         self.partitions_in(from, until).any(|one| one.pair.0 == node || one.pair.1 == node)
     }
 
-    /// Whether a node was separated at that time by a fault that came before the cluster had recovered from an earlier one.
-    pub(super) fn was_separated_by_second_fault(&self, node: usize, from: At, until: At) -> bool {
+    /// Whether a node was partitioned at that time by a fault that came before the cluster had recovered from an earlier one.
+    pub(super) fn had_second_fault(&self, node: usize, from: At, until: At) -> bool {
         let is_second = |one: &Partition| {
             let mut together = self.partitions.iter().filter(|first| first.until == one.until);
-            together.any(|first| self.time(first.from) + SHORT < self.time(one.from))
+            together.any(|first| self.time(first.from) + SHORT_FAULT < self.time(one.from))
         };
         self.partitions_in(from, until).any(|one| (one.pair.0 == node || one.pair.1 == node) && is_second(one))
     }
 
     /// The subscriptions of a session. If it is unknown which of a client's sessions was resumed, those of all of them.
     pub(super) fn possible_subs<'s>(&'s self, session: &'s Session) -> impl Iterator<Item = &'s Sub> {
-        let is_meant =
-            move |one: &&Session| std::ptr::eq(*one, session) || session.is_murky && one.client == session.client;
-        self.sessions.iter().filter(is_meant).flat_map(|one| &one.subs)
+        let is_candidate =
+            move |one: &&Session| std::ptr::eq(*one, session) || session.is_uncertain && one.client == session.client;
+        self.sessions.iter().filter(is_candidate).flat_map(|one| &one.subs)
     }
 
     /// Whether the faults came one at a time, and each partition separated exactly one node from all others.
@@ -154,8 +155,9 @@ impl Facts {
         self.partitions.iter().all(|one| {
             let together: Vec<&Partition> = self.partitions.iter().filter(|other| other.until == one.until).collect();
             let is_isolated = |node| together.iter().all(|other| other.pair.0 == node || other.pair.1 == node);
-            // The steps of a story strike the links of an isolated node without a pause.
-            let is_sudden = together.iter().all(|other| self.time(other.from).abs_diff(self.time(one.from)) < MOMENT);
+            // The steps of a story fail all links of an isolated node at once.
+            let is_sudden =
+                together.iter().all(|other| self.time(other.from).abs_diff(self.time(one.from)) < SAME_FAULT);
             let has_death = self.deaths.iter().any(|(at, _)| *at < one.until);
             together.len() + 1 == nodes && (0..nodes).any(is_isolated) && is_sudden && !has_death
         })
@@ -172,14 +174,15 @@ impl Facts {
             Event::Leaving(conn) | Event::Closed { conn, .. } => {
                 if let Some(session) = self.session_of.get(conn).copied() {
                     let session = &mut self.sessions[session];
-                    if !session.is_kept && session.conns.last() == Some(conn) {
+                    if !session.is_persistent && session.conns.last() == Some(conn) {
                         session.ended = session.ended.or(Some(at));
                     }
                 }
             }
             Event::Killed(node) => {
                 self.deaths.push((at, *node));
-                let is_lost = |session: &&mut Session| session.node == *node && !(session.is_kept && self.has_replicas);
+                let is_lost =
+                    |session: &&mut Session| session.node == *node && !(session.is_persistent && self.has_replicas);
                 for session in self.sessions.iter_mut().filter(is_lost) {
                     session.ended = session.ended.or(Some(at));
                 }
@@ -243,7 +246,7 @@ impl Facts {
         let now = self.record.conns[conn].clone();
         let Some(session) = current.get(&now.client).copied() else { return };
         let session = &mut self.sessions[session];
-        if !(now.is_kept && session.is_kept) {
+        if !(now.is_persistent && session.is_persistent) {
             session.ended = session.ended.or(Some(at));
         }
     }
@@ -252,10 +255,10 @@ impl Facts {
         let now = self.record.conns[conn].clone();
         let before = current.get(&now.client).copied();
         let expected = self.expected(at, conn, before);
-        self.greetings.push((conn, is_present, expected));
+        self.connacks.push((conn, is_present, expected));
         // Without replicas, a node that cannot reach the session's node may resume an older session of the client.
         let is_reached =
-            |before: usize| self.has_replicas || self.were_together(self.sessions[before].node, now.node, at, at);
+            |before: usize| self.has_replicas || self.were_linked(self.sessions[before].node, now.node, at, at);
         let resumed =
             before.filter(|before| is_present && self.sessions[*before].ended.is_none() && is_reached(*before));
         let number = if let Some(before) = resumed {
@@ -271,8 +274,8 @@ impl Facts {
                 conns: vec![],
                 begun: at,
                 ended: None,
-                is_kept: now.is_kept,
-                is_murky: is_present,
+                is_persistent: now.is_persistent,
+                is_uncertain: is_present,
                 subs: vec![],
             });
             self.sessions.len() - 1
@@ -286,12 +289,12 @@ impl Facts {
     fn expected(&self, at: At, conn: usize, before: Option<usize>) -> Option<bool> {
         let now = &self.record.conns[conn];
         let Some(before) = before.map(|before| &self.sessions[before]) else { return Some(false) };
-        if !now.is_kept {
+        if !now.is_persistent {
             return Some(false);
         }
-        if Exception::IndependentSides.when(!self.has_replicas && !self.was_whole(before.begun, at)) {
+        if Exception::IndependentSides.when(!self.has_replicas && !self.had_all_links(before.begun, at)) {
             return None;
         }
-        (before.ended.is_none() && before.is_kept).then_some(true)
+        (before.ended.is_none() && before.is_persistent).then_some(true)
     }
 }

@@ -8,90 +8,90 @@ const FILTERS: [&str; 10] = ["a", "a/b", "a/+", "a/#", "#", "+/b", "b", "$share/
 const CLIENTS: usize = 5;
 
 /// The state of the story so far, so that the next step makes sense.
-struct Scene {
+struct State {
     nodes: usize,
     fault_level: FaultLevel,
     connected: [bool; CLIENTS],
     dead: Option<usize>,
-    /// Steps since a link was disturbed. 0 if all links work.
-    hurt: usize,
+    /// Steps since a link failed. 0 if all links work.
+    fault_steps: usize,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FaultLevel {
     /// At most slow links.
     Calm,
-    /// Links are cut, silent or slow. Nodes stall, are killed and return.
+    /// Links are closed, silent or slow. Nodes stall, are killed and return.
     Storm,
-    /// One node is separated from all others, while clients with persistent sessions change nodes.
+    /// One node is isolated, while clients with persistent sessions change nodes.
     Roaming,
 }
 
 /// The same seed always gives the same story.
 #[must_use]
 pub fn generate(seed: u64, nodes: usize, fault_level: FaultLevel) -> Story {
-    let mut chance = Seeded::from(seed);
+    let mut random = Seeded::from(seed);
     if fault_level == FaultLevel::Roaming {
-        return Story { seed, nodes, steps: roaming(&mut chance, nodes) };
+        return Story { seed, nodes, steps: roaming(&mut random, nodes) };
     }
-    let mut scene = Scene { nodes, fault_level, connected: [false; CLIENTS], dead: None, hurt: 0 };
-    let count = 12 + chance.below(20);
-    let (mut steps, epilogue) = sights(&mut Seeded::from(!seed), nodes);
-    let whole = steps.len() + count;
-    steps.extend((0..3).map(|client| connect(&mut scene, &mut chance, client)));
-    while steps.len() < whole {
-        steps.push(next(&mut scene, &mut chance));
+    let mut state = State { nodes, fault_level, connected: [false; CLIENTS], dead: None, fault_steps: 0 };
+    let count = 12 + random.below(20);
+    let (mut steps, epilogue) = rare_cases(&mut Seeded::from(!seed), nodes);
+    let total = steps.len() + count;
+    steps.extend((0..3).map(|client| connect(&mut state, &mut random, client)));
+    while steps.len() < total {
+        steps.push(next(&mut state, &mut random));
     }
     steps.extend(epilogue);
     Story { seed, nodes, steps }
 }
 
 /// Three clients move before, during and after a partition. A publisher on each node stays there.
-fn roaming(chance: &mut Seeded, nodes: usize) -> Vec<Step> {
+fn roaming(random: &mut Seeded, nodes: usize) -> Vec<Step> {
     const ROAMERS: usize = 3;
-    let resume = |chance: &mut Seeded, client| Step::Connect {
+    let resume = |random: &mut Seeded, client| Step::Connect {
         client,
-        node: chance.below(nodes),
-        is_v5: chance.below(3) > 0,
-        is_kept: true,
+        node: random.below(nodes),
+        is_v5: random.below(3) > 0,
+        is_persistent: true,
     };
-    let roam = |chance: &mut Seeded| {
-        let (roamer, client) = (chance.below(ROAMERS), ROAMERS + chance.below(nodes));
-        let (topic, qos) = ((*chance.pick(&TOPICS)).into(), 1 + chance.below(2) as u8);
-        match chance.below(10) {
-            0..=2 => resume(chance, roamer),
+    let roam = |random: &mut Seeded| {
+        let (roamer, client) = (random.below(ROAMERS), ROAMERS + random.below(nodes));
+        let (topic, qos) = ((*random.pick(&TOPICS)).into(), 1 + random.below(2) as u8);
+        match random.below(10) {
+            0..=2 => resume(random, roamer),
             3..=4 => Step::Leave(roamer),
             _ => Step::Publish { client, topic, qos, is_retained: false, is_awaited: true },
         }
     };
-    let publisher = |node| Step::Connect { client: ROAMERS + node, node, is_v5: true, is_kept: false };
+    let publisher = |node| Step::Connect { client: ROAMERS + node, node, is_v5: true, is_persistent: false };
     let mut steps: Vec<Step> = (0..nodes).map(publisher).collect();
     for client in 0..ROAMERS {
-        let filter = *chance.pick(&["#", "a/#", "$share/g/#"]);
-        steps.extend([resume(chance, client), Step::Subscribe(client, filter.into(), 1 + chance.below(2) as u8)]);
+        let filter = *random.pick(&["#", "a/#", "$share/g/#"]);
+        steps.extend([resume(random, client), Step::Subscribe(client, filter.into(), 1 + random.below(2) as u8)]);
     }
-    steps.extend((0..8).map(|_| roam(chance)));
-    steps.push(Step::Stall(chance.below(nodes)));
-    steps.extend((0..chance.below(3)).map(|_| roam(chance)));
-    steps.push(Step::Outlast);
-    steps.extend((0..12).map(|_| roam(chance)));
+    steps.extend((0..8).map(|_| roam(random)));
+    steps.push(Step::Stall(random.below(nodes)));
+    steps.extend((0..random.below(3)).map(|_| roam(random)));
+    steps.push(Step::AwaitDown);
+    steps.extend((0..12).map(|_| roam(random)));
     steps.push(Step::Settle);
-    steps.extend((0..4).map(|_| roam(chance)));
+    steps.extend((0..4).map(|_| roam(random)));
     steps
 }
 
-/// Provokes moments that chance alone would rarely cause, with clients of its own on distant nodes. A client looks on
-/// one node for what another has just acknowledged. Two nodes retain at the same moment. The last member of a group
+/// Provokes rare races, with separate clients on two nodes with a slow link. A client unsubscribes on one node
+/// right after the other has acknowledged a message. Two nodes retain at the same moment. The last member of a group
 /// leaves a node. A node dies right after an acknowledgement.
 ///
 /// Returns the first and the last steps of the story.
-fn sights(chance: &mut Seeded, nodes: usize) -> (Vec<Step>, Vec<Step>) {
+fn rare_cases(random: &mut Seeded, nodes: usize) -> (Vec<Step>, Vec<Step>) {
     let (one, other, third) = (CLIENTS, CLIENTS + 1, CLIENTS + 2);
-    let here = chance.below(nodes);
-    let there = (here + 1 + chance.below(nodes - 1)) % nodes;
-    let connect = |client, node| Step::Connect { client, node, is_v5: true, is_kept: false };
+    let here = random.below(nodes);
+    let there = (here + 1 + random.below(nodes - 1)) % nodes;
+    let connect = |client, node| Step::Connect { client, node, is_v5: true, is_persistent: false };
     let begin = [connect(one, here), connect(other, there), Step::Slow(here, there, 20)];
-    let topic = (*chance.pick(&TOPICS)).to_owned();
+    let topic = (*random.pick(&TOPICS)).to_owned();
     let publish = |client, is_retained, is_awaited| {
         let topic = topic.clone();
         Step::Publish { client, topic, qos: 1, is_retained, is_awaited }
@@ -99,7 +99,7 @@ fn sights(chance: &mut Seeded, nodes: usize) -> (Vec<Step>, Vec<Step>) {
     let subscribe = |client| Step::Subscribe(client, topic.clone(), 1);
     let join = |client| Step::Subscribe(client, format!("$share/s/{topic}"), 1);
     let then = |steps: Vec<Step>| begin.iter().cloned().chain(steps).collect();
-    match chance.below(8) {
+    match random.below(8) {
         0..=2 => {
             let steps = vec![subscribe(other), publish(one, false, true), Step::Unsubscribe(other, topic.clone())];
             (then(steps), vec![])
@@ -114,67 +114,67 @@ fn sights(chance: &mut Seeded, nodes: usize) -> (Vec<Step>, Vec<Step>) {
     }
 }
 
-fn next(scene: &mut Scene, chance: &mut Seeded) -> Step {
-    if scene.hurt > 0 {
-        scene.hurt += 1;
-        if scene.hurt > 5 {
-            scene.hurt = 0;
-            return if chance.below(4) == 0 { Step::Settle } else { Step::Heal };
+fn next(state: &mut State, random: &mut Seeded) -> Step {
+    if state.fault_steps > 0 {
+        state.fault_steps += 1;
+        if state.fault_steps > 5 {
+            state.fault_steps = 0;
+            return if random.below(4) == 0 { Step::Settle } else { Step::Heal };
         }
     }
-    let client = chance.below(CLIENTS);
-    if !scene.connected[client] {
-        return connect(scene, chance, client);
+    let client = random.below(CLIENTS);
+    if !state.connected[client] {
+        return connect(state, random, client);
     }
-    match chance.below(100) {
-        0..=21 => Step::Subscribe(client, (*chance.pick(&FILTERS)).into(), chance.below(3) as u8),
-        22..=29 => Step::Unsubscribe(client, (*chance.pick(&FILTERS)).into()),
-        30..=64 => publish(chance, client),
-        65..=67 => Step::Clear(client, (*chance.pick(&TOPICS)).into()),
-        68..=75 => connect(scene, chance, client), // the client moves or reconnects
+    match random.below(100) {
+        0..=21 => Step::Subscribe(client, (*random.pick(&FILTERS)).into(), random.below(3) as u8),
+        22..=29 => Step::Unsubscribe(client, (*random.pick(&FILTERS)).into()),
+        30..=64 => publish(random, client),
+        65..=67 => Step::Clear(client, (*random.pick(&TOPICS)).into()),
+        68..=75 => connect(state, random, client), // the client moves or reconnects
         76..=83 => {
-            scene.connected[client] = false;
-            if chance.below(2) == 0 { Step::Leave(client) } else { Step::Tear(client) }
+            state.connected[client] = false;
+            if random.below(2) == 0 { Step::Leave(client) } else { Step::Abort(client) }
         }
-        _ => fault(scene, chance),
+        _ => fault(state, random),
     }
 }
 
-fn connect(scene: &mut Scene, chance: &mut Seeded, client: usize) -> Step {
-    scene.connected[client] = true;
-    let node = chance.below(scene.nodes);
-    Step::Connect { client, node, is_v5: chance.below(3) > 0, is_kept: chance.below(2) == 0 }
+fn connect(state: &mut State, random: &mut Seeded, client: usize) -> Step {
+    state.connected[client] = true;
+    let node = random.below(state.nodes);
+    Step::Connect { client, node, is_v5: random.below(3) > 0, is_persistent: random.below(2) == 0 }
 }
 
-fn publish(chance: &mut Seeded, client: usize) -> Step {
-    let (qos, is_retained, is_awaited) = (chance.below(3) as u8, chance.below(5) == 0, chance.below(2) == 0);
-    Step::Publish { client, topic: (*chance.pick(&TOPICS)).into(), qos, is_retained, is_awaited }
+fn publish(random: &mut Seeded, client: usize) -> Step {
+    let (qos, is_retained, is_awaited) = (random.below(3) as u8, random.below(5) == 0, random.below(2) == 0);
+    Step::Publish { client, topic: (*random.pick(&TOPICS)).into(), qos, is_retained, is_awaited }
 }
 
-fn fault(scene: &mut Scene, chance: &mut Seeded) -> Step {
-    if let Some(node) = scene.dead
-        && scene.hurt == 0
+fn fault(state: &mut State, random: &mut Seeded) -> Step {
+    if let Some(node) = state.dead
+        && state.fault_steps == 0
     {
-        scene.dead = None;
+        state.dead = None;
         return Step::Restart(node);
     }
-    let one = chance.below(scene.nodes);
-    let other = (one + 1 + chance.below(scene.nodes - 1)) % scene.nodes;
-    if scene.fault_level == FaultLevel::Calm {
-        return Step::Slow(one, other, 1 + chance.below(30) as u64);
+    let one = random.below(state.nodes);
+    let other = (one + 1 + random.below(state.nodes - 1)) % state.nodes;
+    if state.fault_level == FaultLevel::Calm {
+        return Step::Slow(one, other, 1 + random.below(30) as u64);
     }
-    if scene.hurt > 0 && chance.below(5) == 0 {
-        return Step::Outlast;
+    if state.fault_steps > 0 && random.below(5) == 0 {
+        return Step::AwaitDown;
     }
-    match chance.below(12) {
-        0..=1 if scene.dead.is_none() => {
-            scene.dead = Some(one);
+    match random.below(12) {
+        0..=1 if state.dead.is_none() => {
+            state.dead = Some(one);
             return Step::Kill(one);
         }
-        0..=2 => return Step::Slow(one, other, 1 + chance.below(30) as u64),
-        _ => scene.hurt = scene.hurt.max(1),
+        0..=2 => return Step::Slow(one, other, 1 + random.below(30) as u64),
+        _ => state.fault_steps = state.fault_steps.max(1),
     }
-    match chance.below(4) {
+    match random.below(4) {
         0..=1 => Step::Cut(one, other),
         2 => Step::Silence(one, other),
         _ => Step::Stall(one),

@@ -1,5 +1,5 @@
-//! Random histories of a cluster. A seed gives a story, which is played on real nodes and recorded. Each guarantee is
-//! then checked against the record, in a file of its own. Uses nodes only as clients and operators do.
+//! Random stories of a cluster. A seed gives a story, which is played on real nodes and recorded. The record is then
+//! checked against the guarantees. Uses nodes only as clients and operators do.
 
 mod checks;
 mod client;
@@ -20,20 +20,20 @@ pub use play::{StoryRunner, replay};
 pub use shrink::shrink;
 pub use step::{Step, Story};
 
-/// Abilities of the cluster that do not follow from its configuration.
+/// How the nodes of a story are configured.
 #[derive(Clone, Copy, Debug)]
-pub struct Abilities {
-    /// Where the kept sessions are of which another node has a copy: on `disk` or in `memory`. They outlive their node.
-    pub copied: Option<&'static str>,
+pub struct Setup {
+    /// `disk` or `memory`, if persistent sessions have a replica and so outlive their node.
+    pub replica_backend: Option<&'static str>,
     /// Whether nodes publish events about their clients.
     pub has_presence: bool,
 }
 
-impl Abilities {
-    pub const NOW: Self = Self { copied: None, has_presence: false };
+impl Setup {
+    pub const DEFAULT: Self = Self { replica_backend: None, has_presence: false };
 
     #[must_use]
-    pub const fn with_copies(backend: &'static str) -> Self {
-        Self { copied: Some(backend), ..Self::NOW }
+    pub const fn with_replicas(backend: &'static str) -> Self {
+        Self { replica_backend: Some(backend), ..Self::DEFAULT }
     }
 }

@@ -10,18 +10,18 @@ use std::time::Duration;
 use guarantees::{Guarantee, Violation};
 use tokio::net::TcpStream;
 
-use super::Abilities;
-use super::client::{Client, Known, named};
-use super::observer::Witness;
-use super::record::{Conn, Event, Record};
+use super::Setup;
+use super::client::{Client, SessionState, with_prefix};
+use super::observer::Observer;
+use super::record::{Conn, Event, Log, Record};
 use super::step::{Step, Story};
 use super::views::View;
 use crate::packet::{Connect, Version};
 use crate::sandbox::Sandbox;
 
-const ANSWER: Duration = Duration::from_secs(10);
-const AGREEMENT: Duration = Duration::from_secs(20);
-const LOOK: Duration = Duration::from_millis(20);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Short, so that a story need not wait long until a node is declared down, but much longer than a handshake on a busy
 /// machine. Gossip stays slow, so that it does not declare a node dead that lost its links only for a moment.
@@ -38,84 +38,84 @@ pub struct StoryRunner {
     sandbox: Sandbox,
 }
 
-pub async fn replay(story: &Story, abilities: Abilities) -> Vec<Violation> {
-    StoryRunner::open(story.nodes, abilities).await.play(story, abilities).await
+pub async fn replay(story: &Story, setup: Setup) -> Vec<Violation> {
+    StoryRunner::open(story.nodes, setup).await.play(story, setup).await
 }
 
 impl StoryRunner {
-    pub async fn open(nodes: usize, abilities: Abilities) -> Self {
-        let backend = abilities.copied.map(|backend| format!("persistence.backend={backend}"));
-        let copied =
+    pub async fn open(nodes: usize, setup: Setup) -> Self {
+        let backend = setup.replica_backend.map(|backend| format!("persistence.backend={backend}"));
+        let replica_backend =
             backend.iter().flat_map(|backend| [backend.as_str(), "persistence.copies=1", "mqtt.connect_timeout=3s"]);
-        let presence = abilities.has_presence.then_some("mqtt.presence=true");
-        let settings: Vec<&str> = SETTINGS.iter().copied().chain(copied).chain(presence).collect();
+        let presence = setup.has_presence.then_some("mqtt.presence=true");
+        let settings: Vec<&str> = SETTINGS.iter().copied().chain(replica_backend).chain(presence).collect();
         Self { sandbox: Sandbox::start_with(nodes, &settings).await }
     }
 
-    /// Returns the broken guarantees. If there are any, these nodes must not play another story.
-    pub async fn play(&mut self, story: &Story, abilities: Abilities) -> Vec<Violation> {
+    /// Returns the violations. If there are any, these nodes must not play another story.
+    pub async fn play(&mut self, story: &Story, setup: Setup) -> Vec<Violation> {
         let name = format!("h{}", story.seed);
-        let mut stage = Stage {
+        let mut run = Run {
             sandbox: &mut self.sandbox,
             name,
-            abilities,
+            setup,
             record: Arc::new(Record::new()),
             clients: HashMap::new(),
             replaced: vec![],
-            known: HashMap::new(),
+            states: HashMap::new(),
             count: 0,
             deaths: HashMap::new(),
             dead: BTreeSet::new(),
-            struck: BTreeSet::new(),
+            failed_links: BTreeSet::new(),
             is_unsettled: false,
             ports: vec![],
-            witnesses: vec![],
-            broken: vec![],
+            observers: vec![],
+            violations: vec![],
         };
-        for node in 0..stage.sandbox.nodes.len() {
-            stage.witness(node).await;
+        for node in 0..run.sandbox.nodes.len() {
+            run.observe(node).await;
         }
         for step in &story.steps {
-            stage.carry_out(step).await;
-            if !stage.broken.is_empty() {
+            run.execute(step).await;
+            if !run.violations.is_empty() {
                 break;
             }
         }
-        if stage.broken.is_empty() {
-            stage.end().await;
+        if run.violations.is_empty() {
+            run.end().await;
         }
-        if !stage.broken.is_empty() && std::env::var_os("BROKERD_HISTORIES_EVENTS").is_some() {
-            let record = stage.record.so_far();
+        if !run.violations.is_empty() && std::env::var_os("BROKERD_HISTORIES_EVENTS").is_some() {
+            let record = run.record.so_far();
             record.events.iter().for_each(|(at, event)| eprintln!("{at:>12.3?} {event:?}"));
         }
-        stage.broken
+        run.violations
     }
 }
 
-struct Stage<'a> {
+struct Run<'a> {
     sandbox: &'a mut Sandbox,
     name: String,
-    abilities: Abilities,
+    setup: Setup,
     record: Arc<Record>,
     clients: HashMap<usize, Client>,
     /// Connections whose client has connected again. The broker has to close them.
     replaced: Vec<Client>,
-    known: HashMap<usize, Known>,
+    states: HashMap<usize, SessionState>,
     count: usize,
     deaths: HashMap<usize, usize>,
     dead: BTreeSet<usize>,
-    struck: BTreeSet<(usize, usize)>,
+    failed_links: BTreeSet<(usize, usize)>,
     /// A node died, and others may not know that yet.
     is_unsettled: bool,
     /// The client and its port, for each connection.
     ports: Vec<(usize, u16)>,
-    /// One for each life of each node.
-    witnesses: Vec<Witness>,
-    broken: Vec<Violation>,
+    /// One for each start of each node.
+    observers: Vec<Observer>,
+    violations: Vec<Violation>,
 }
 
-impl Stage<'_> {
-    /// Forgets the clients that a node has disconnected. Whether it was right to do so is judged later.
+impl Run<'_> {
+    /// Forgets the clients that a node has disconnected. The checks decide later whether that was right.
     fn drop_closed(&mut self) {
         for (_, event) in &self.record.so_far().events {
             if let Event::Closed { conn, .. } = event {
@@ -124,18 +124,20 @@ impl Stage<'_> {
         }
     }
 
-    async fn carry_out(&mut self, step: &Step) {
+    async fn execute(&mut self, step: &Step) {
         self.drop_closed();
         match step {
-            Step::Connect { client, node, is_v5, is_kept } => self.connect(*client, *node, *is_v5, *is_kept).await,
+            Step::Connect { client, node, is_v5, is_persistent } => {
+                self.connect(*client, *node, *is_v5, *is_persistent).await
+            }
             Step::Leave(client) => {
                 if let Some(client) = self.clients.remove(client) {
                     client.leave().await;
                 }
             }
-            Step::Tear(client) => {
+            Step::Abort(client) => {
                 if let Some(client) = self.clients.remove(client) {
-                    client.tear();
+                    client.abort();
                 }
             }
             Step::Subscribe(client, filter, qos) => self.subscribe(*client, filter, *qos).await,
@@ -147,10 +149,10 @@ impl Stage<'_> {
                 }
             }
             Step::Clear(client, topic) => self.clear(*client, topic).await,
-            Step::Outlast => self.outlast().await,
+            Step::AwaitDown => self.await_down().await,
             Step::Settle => self.settle().await,
             Step::Restart(node) => self.restart(*node).await,
-            Step::Kill(_) if self.abilities.copied.is_some() && !self.is_copied().await => {} // two faults at a time
+            Step::Kill(_) if self.setup.replica_backend.is_some() && !self.is_replicated().await => {} // two faults at a time
             _ => self.fault(step),
         }
     }
@@ -159,22 +161,22 @@ impl Stage<'_> {
         let nodes = self.sandbox.nodes.len();
         match *step {
             Step::Cut(one, other) if one != other && one < nodes && other < nodes => {
-                self.strike(one, other);
+                self.fail_link(one, other);
                 self.sandbox.cut_between(one, other);
             }
             Step::Silence(from, to) if from != to && from < nodes && to < nodes => {
-                self.strike(from, to);
+                self.fail_link(from, to);
                 self.sandbox.silence(from, to);
             }
             Step::Slow(one, other, by) => self.sandbox.slow_down(one, other, Duration::from_millis(by.min(100))),
             Step::Stall(node) if node < nodes => {
-                (0..nodes).filter(|other| *other != node).for_each(|other| self.strike(node, other));
+                (0..nodes).filter(|other| *other != node).for_each(|other| self.fail_link(node, other));
                 self.sandbox.stall(node);
             }
             Step::Heal => self.heal(),
             Step::Kill(node) if node < nodes && !self.dead.contains(&node) && self.dead.len() + 1 < nodes => {
                 let conns: Vec<_> = self.clients.iter().map(|(client, conn)| (*client, conn.conn)).collect();
-                self.record.note(Event::Killed(node));
+                self.record.push(Event::Killed(node));
                 self.sandbox.kill(node);
                 *self.deaths.entry(node).or_default() += 1;
                 self.dead.insert(node);
@@ -188,50 +190,52 @@ impl Stage<'_> {
         }
     }
 
-    fn strike(&mut self, one: usize, other: usize) {
-        self.struck.insert((one.min(other), one.max(other)));
-        self.record.note(Event::Struck(one, other));
+    fn fail_link(&mut self, one: usize, other: usize) {
+        self.failed_links.insert((one.min(other), one.max(other)));
+        self.record.push(Event::LinkDown(one, other));
     }
 
     fn heal(&mut self) {
         self.sandbox.heal();
         // Dead nodes stay isolated.
         self.dead.iter().for_each(|node| self.sandbox.isolate(*node));
-        self.struck.clear();
-        self.record.note(Event::Healed);
+        self.failed_links.clear();
+        self.record.push(Event::Healed);
     }
 
-    /// Whether the loss of any node would lose no session. Waits for new copies.
-    async fn is_copied(&self) -> bool {
-        let are_copied = |_: &Self, views: &[View]| {
-            views.iter().all(|view| view.is_copied).then_some(()).ok_or_else(|| "sessions have no copy".to_owned())
+    /// Whether the loss of any node would lose no session. Waits for new replicas.
+    async fn is_replicated(&self) -> bool {
+        let are_replicated = |_: &Self, views: &[View]| {
+            views.iter().all(|view| view.is_replicated).then_some(()).ok_or_else(|| "no replica".to_owned())
         };
-        self.struck.is_empty() && self.dead.is_empty() && self.look(AGREEMENT, are_copied).await.is_ok()
+        self.failed_links.is_empty()
+            && self.dead.is_empty()
+            && self.poll_views(SETTLE_TIMEOUT, are_replicated).await.is_ok()
     }
 
     /// Connects a client. If the broker cannot serve it yet, the client tries again. With replicas, a node may refuse
     /// it as long as a partition lasts, so the story goes on without it.
-    async fn connect(&mut self, client: usize, node: usize, is_v5: bool, is_kept: bool) {
-        let until = tokio::time::Instant::now() + AGREEMENT;
-        while !self.connect_once(client, node, is_v5, is_kept).await {
-            if self.abilities.copied.is_some() && !self.struck.is_empty() {
+    async fn connect(&mut self, client: usize, node: usize, is_v5: bool, is_persistent: bool) {
+        let until = tokio::time::Instant::now() + SETTLE_TIMEOUT;
+        while !self.connect_once(client, node, is_v5, is_persistent).await {
+            if self.setup.replica_backend.is_some() && !self.failed_links.is_empty() {
                 return self.replaced.extend(self.clients.remove(&client));
             }
             if tokio::time::Instant::now() > until {
-                return self.unanswered(format!("n{node} refused c{client} for {AGREEMENT:?}"));
+                return self.unanswered(format!("n{node} refused c{client} for {SETTLE_TIMEOUT:?}"));
             }
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
     /// Returns whether the client need not try again.
-    async fn connect_once(&mut self, client: usize, node: usize, is_v5: bool, is_kept: bool) -> bool {
+    async fn connect_once(&mut self, client: usize, node: usize, is_v5: bool, is_persistent: bool) -> bool {
         if node >= self.sandbox.nodes.len() || self.dead.contains(&node) {
             return true;
         }
         let version = if is_v5 { Version::V5 } else { Version::V311 };
         let mut connect = Connect::new(version, &format!("{}-c{client}", self.name));
-        if is_kept {
+        if is_persistent {
             connect = connect.persistent();
         }
         let Ok(stream) = TcpStream::connect(self.sandbox.nodes[node].mqtt).await else {
@@ -239,27 +243,27 @@ impl Stage<'_> {
             return true;
         };
         self.ports.push((client, stream.local_addr().expect("an address").port()));
-        let life = self.deaths.get(&node).copied().unwrap_or_default();
-        let conn = self.record.begin(Conn { client, node, life, is_kept });
-        let known = self.known.entry(client).or_default().clone();
-        let connected = Client::connect(stream, &connect, conn, known, self.record.clone()).await;
+        let restarts = self.deaths.get(&node).copied().unwrap_or_default();
+        let conn = self.record.begin(Conn { client, node, restarts, is_persistent });
+        let states = self.states.entry(client).or_default().clone();
+        let connected = Client::connect(stream, &connect, conn, states, self.record.clone()).await;
         let earlier = self.clients.insert(client, connected);
         let is_done = |event: &Event| matches!(event, Event::Connected { conn: found, .. } if *found == conn);
         self.answered(conn, &format!("CONNECT of c{client} to n{node}"), is_done).await;
         let is_refused = self.record.so_far().events.iter().any(|(_, event)| *event == Event::Refused(conn));
         match earlier {
             // A refused CONNECT takes nothing over, so the client closes its earlier connection itself.
-            Some(earlier) if is_refused => earlier.tear(),
+            Some(earlier) if is_refused => earlier.abort(),
             earlier => self.replaced.extend(earlier),
         }
         !is_refused
     }
 
     async fn subscribe(&mut self, client: usize, filter: &str, qos: u8) {
-        let name = named(&self.name, filter);
+        let name = with_prefix(&self.name, filter);
         let Some(conn) = self.clients.get_mut(&client) else { return };
         let (number, asked) = (conn.conn, filter.to_owned());
-        self.record.note(Event::Subscribing { conn: number, filter: asked.clone(), qos });
+        self.record.push(Event::Subscribing { conn: number, filter: asked.clone(), qos });
         let from = self.record.so_far().events.len();
         conn.subscribe(&name, qos).await;
         let done = Self::since(
@@ -270,10 +274,10 @@ impl Stage<'_> {
     }
 
     async fn unsubscribe(&mut self, client: usize, filter: &str) {
-        let name = named(&self.name, filter);
+        let name = with_prefix(&self.name, filter);
         let Some(conn) = self.clients.get_mut(&client) else { return };
         let (number, asked) = (conn.conn, filter.to_owned());
-        self.record.note(Event::Unsubscribing { conn: number, filter: asked.clone() });
+        self.record.push(Event::Unsubscribing { conn: number, filter: asked.clone() });
         let from = self.record.so_far().events.len();
         conn.unsubscribe(&name).await;
         let done = Self::since(
@@ -288,8 +292,8 @@ impl Stage<'_> {
         self.count += 1;
         let (number, conn_number) = (self.count, conn.conn);
         let topic = topic.to_owned();
-        let name = named(&self.name, &topic);
-        self.record.note(Event::Publishing { conn: conn_number, number, topic, qos, is_retained });
+        let name = with_prefix(&self.name, &topic);
+        self.record.push(Event::Publishing { conn: conn_number, number, topic, qos, is_retained });
         conn.publish(&name, number, qos, is_retained, false).await;
         Some(number)
     }
@@ -297,14 +301,14 @@ impl Stage<'_> {
     async fn clear(&mut self, client: usize, topic: &str) {
         let Some(conn) = self.clients.get_mut(&client) else { return };
         self.count += 1;
-        self.record.note(Event::Clearing { conn: conn.conn, number: self.count, topic: topic.into() });
-        conn.publish(&named(&self.name, topic), self.count, 1, true, true).await;
+        self.record.push(Event::Clearing { conn: conn.conn, number: self.count, topic: topic.into() });
+        conn.publish(&with_prefix(&self.name, topic), self.count, 1, true, true).await;
     }
 
     /// Waits for the acknowledgement, unless a fault may prevent it.
     async fn acknowledged(&mut self, client: usize, number: usize) {
         let Some(conn) = self.clients.get(&client) else { return };
-        if self.struck.is_empty() && !self.is_unsettled {
+        if self.failed_links.is_empty() && !self.is_unsettled {
             let is_done =
                 |event: &Event| matches!(event, Event::Acknowledged { number: found, .. } if *found == number);
             self.answered(conn.conn, &format!("message {number} of c{client}"), is_done).await;
@@ -319,65 +323,61 @@ impl Stage<'_> {
         move |events| events[from..].iter().any(|(_, event)| is_done(event))
     }
 
-    /// Waits for the answer or the end of the connection. That end is judged later.
+    /// Waits for the answer or the end of the connection. The checks decide later whether that end was right.
     async fn wait(&mut self, conn: usize, what: &str, is_done: impl Fn(&[(Duration, Event)]) -> bool) {
         let is_closed = |event: &Event| matches!(event, Event::Closed { conn: found, .. } if *found == conn);
-        let has_come = self
-            .record
-            .until(ANSWER, |so_far| is_done(&so_far.events) || so_far.events.iter().any(|(_, event)| is_closed(event)))
-            .await;
-        if !has_come {
-            self.unanswered(format!("{what} had no answer within {ANSWER:?}"));
+        let is_over = |so_far: &Log| is_done(&so_far.events) || so_far.events.iter().any(|(_, event)| is_closed(event));
+        if !self.record.until(ANSWER_TIMEOUT, is_over).await {
+            self.unanswered(format!("{what} had no answer within {ANSWER_TIMEOUT:?}"));
         }
     }
 
     fn unanswered(&mut self, text: String) {
-        self.broken.push(Violation { guarantee: Guarantee::Response, text });
+        self.violations.push(Violation { guarantee: Guarantee::Response, text });
     }
 
     async fn restart(&mut self, node: usize) {
-        if self.struck.is_empty() && self.dead.remove(&node) {
-            // Without its disk, the node gets its sessions back from their copy.
-            if self.abilities.copied == Some("disk") && self.count.is_multiple_of(2) {
+        if self.failed_links.is_empty() && self.dead.remove(&node) {
+            // Without its disk, the node gets its sessions back from their replica.
+            if self.setup.replica_backend == Some("disk") && self.count.is_multiple_of(2) {
                 self.sandbox.restart_with_disk(node).await;
             } else {
                 self.sandbox.restart(node).await;
             }
-            self.witness(node).await;
+            self.observe(node).await;
         }
     }
 
-    async fn witness(&mut self, node: usize) {
-        if self.abilities.has_presence {
-            self.witnesses.push(Witness::start(&self.name, node, self.sandbox.nodes[node].mqtt).await);
+    async fn observe(&mut self, node: usize) {
+        if self.setup.has_presence {
+            self.observers.push(Observer::start(&self.name, node, self.sandbox.nodes[node].mqtt).await);
         }
     }
 
-    fn living(&self) -> Vec<usize> {
+    fn live_nodes(&self) -> Vec<usize> {
         (0..self.sandbox.nodes.len()).filter(|node| !self.dead.contains(node)).collect()
     }
 
     async fn views(&self) -> Result<Vec<View>, String> {
         let mut views = vec![];
-        for node in self.living() {
+        for node in self.live_nodes() {
             views.push(View::of(&self.sandbox.nodes[node].admin()).await?);
         }
         Ok(views)
     }
 
-    /// Waits until the others see all disturbed and dead nodes as down, or until the time is up. Both make good
-    /// stories.
-    async fn outlast(&mut self) {
-        let pairs = self.struck.clone();
-        self.look(Duration::from_secs(6), |stage, views| {
-            let living = stage.living();
+    /// Waits until the others see all partitioned and dead nodes as down. A timeout is no violation.
+    async fn await_down(&mut self) {
+        let pairs = self.failed_links.clone();
+        self.poll_views(Duration::from_secs(6), |run, views| {
+            let live = run.live_nodes();
             let sees_down = |one: usize, other: usize| {
-                let place = living.iter().position(|node| *node == one);
+                let place = live.iter().position(|node| *node == one);
                 let member = place.and_then(|place| views[place].members.get(&format!("s{other}")));
                 member.is_none_or(|(state, _)| state == "down")
             };
             let is_down = pairs.iter().all(|(one, other)| sees_down(*one, *other) && sees_down(*other, *one));
-            let are_dead = stage.dead.iter().all(|dead| living.iter().all(|one| sees_down(*one, *dead)));
+            let are_dead = run.dead.iter().all(|dead| live.iter().all(|one| sees_down(*one, *dead)));
             (is_down && are_dead).then_some(()).ok_or_else(String::new)
         })
         .await
@@ -386,45 +386,45 @@ impl Stage<'_> {
 
     async fn settle(&mut self) {
         self.heal();
-        let settled = self.look(AGREEMENT, |stage, views| {
-            let living = stage.living();
+        let settled = self.poll_views(SETTLE_TIMEOUT, |run, views| {
+            let live = run.live_nodes();
             // A node that has just lost its links is listed as up until it is declared down.
             let reaches = |view: &View, name: &str| {
                 view.linked.contains(name) && view.members.get(name).is_some_and(|(state, _)| state == "up")
             };
             let mut pairs =
-                views.iter().zip(&living).flat_map(|(view, at)| living.iter().map(move |node| (view, at, node)));
+                views.iter().zip(&live).flat_map(|(view, at)| live.iter().map(move |node| (view, at, node)));
             let is_settled = pairs.all(|(view, at, node)| at == node || reaches(view, &format!("s{node}")));
             // A node has a replica again when its view is settled.
             let is_served =
-                stage.abilities.copied.is_none() || views.len() == 1 || views.iter().all(|view| view.is_copied);
+                run.setup.replica_backend.is_none() || views.len() == 1 || views.iter().all(|view| view.is_replicated);
             (is_settled && is_served)
                 .then_some(())
                 .ok_or_else(|| format!("{:?}", views.iter().map(|view| &view.members).collect::<Vec<_>>()))
         });
         if let Err(last) = settled.await {
-            let text = format!("the living nodes did not see each other up within {AGREEMENT:?}: {last}");
-            self.broken.push(Violation { guarantee: Guarantee::Routes, text });
+            let text = format!("the live nodes did not see each other up within {SETTLE_TIMEOUT:?}: {last}");
+            self.violations.push(Violation { guarantee: Guarantee::Routes, text });
         }
         self.is_unsettled = !self.dead.is_empty() && self.is_unsettled;
-        self.record.note(Event::Settled);
+        self.record.push(Event::Settled);
     }
 
-    /// Asks the living nodes for their views until `judge` accepts them. Returns its last error at the deadline.
-    async fn look(
+    /// Asks the live nodes for their views until `check` accepts them. Returns its last error at the deadline.
+    async fn poll_views(
         &self,
         deadline: Duration,
-        judge: impl Fn(&Self, &[View]) -> Result<(), String>,
+        check: impl Fn(&Self, &[View]) -> Result<(), String>,
     ) -> Result<(), String> {
         let until = tokio::time::Instant::now() + deadline;
         loop {
             let seen = match self.views().await {
-                Ok(views) => judge(self, &views),
+                Ok(views) => check(self, &views),
                 Err(why) => Err(why),
             };
             match seen {
                 Err(last) if tokio::time::Instant::now() >= until => return Err(last),
-                Err(_) => tokio::time::sleep(LOOK).await,
+                Err(_) => tokio::time::sleep(POLL_INTERVAL).await,
                 Ok(()) => return Ok(()),
             }
         }

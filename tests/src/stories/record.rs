@@ -12,8 +12,8 @@ pub(super) struct Conn {
     pub(super) client: usize,
     pub(super) node: usize,
     /// How often the node had been killed before.
-    pub(super) life: usize,
-    pub(super) is_kept: bool,
+    pub(super) restarts: usize,
+    pub(super) is_persistent: bool,
 }
 
 /// Connections and publications have numbers.
@@ -67,17 +67,17 @@ pub(super) enum Event {
         number: usize,
         code: u8,
     },
-    Came {
+    Received {
         conn: usize,
         number: usize,
         qos: u8,
         is_dup: bool,
         is_retained: bool,
     },
-    /// The answer to a PINGREQ.
-    Fenced(usize),
+
+    Pingresp(usize),
     /// Messages between two nodes are lost, in at least one direction.
-    Struck(usize, usize),
+    LinkDown(usize, usize),
     Healed,
     Settled,
     Killed(usize),
@@ -85,53 +85,53 @@ pub(super) enum Event {
 
 #[derive(Debug)]
 pub(super) struct Record {
-    inner: Mutex<Inner>,
-    grown: watch::Sender<usize>,
+    log: Mutex<Log>,
+    length: watch::Sender<usize>,
     began: Instant,
 }
 
 #[derive(Clone, Debug, Default)]
-pub(super) struct Inner {
+pub(super) struct Log {
     pub(super) conns: Vec<Conn>,
     pub(super) events: Vec<(Duration, Event)>,
 }
 
 impl Record {
     pub(super) fn new() -> Self {
-        Self { inner: Mutex::default(), grown: watch::Sender::new(0), began: Instant::now() }
+        Self { log: Mutex::default(), length: watch::Sender::new(0), began: Instant::now() }
     }
 
-    pub(super) fn so_far(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().expect("nobody panicked with it")
+    pub(super) fn so_far(&self) -> MutexGuard<'_, Log> {
+        self.log.lock().expect("the lock is not poisoned")
     }
 
-    pub(super) fn note(&self, event: Event) {
+    pub(super) fn push(&self, event: Event) {
         let count = {
-            let mut inner = self.so_far();
-            inner.events.push((self.began.elapsed(), event));
-            inner.events.len()
+            let mut log = self.so_far();
+            log.events.push((self.began.elapsed(), event));
+            log.events.len()
         };
-        self.grown.send_replace(count);
+        self.length.send_replace(count);
     }
 
     pub(super) fn begin(&self, conn: Conn) -> usize {
-        let mut inner = self.so_far();
-        inner.conns.push(conn);
-        let number = inner.conns.len() - 1;
-        inner.events.push((self.began.elapsed(), Event::Connecting(number)));
+        let mut log = self.so_far();
+        log.conns.push(conn);
+        let number = log.conns.len() - 1;
+        log.events.push((self.began.elapsed(), Event::Connecting(number)));
         number
     }
 
-    /// Waits until the record satisfies `says`. Returns `false` after the deadline.
-    pub(super) async fn until(&self, deadline: Duration, says: impl Fn(&Inner) -> bool) -> bool {
-        let mut grown = self.grown.subscribe();
+    /// Waits until the record satisfies `condition`. Returns `false` after the deadline.
+    pub(super) async fn until(&self, deadline: Duration, condition: impl Fn(&Log) -> bool) -> bool {
+        let mut length = self.length.subscribe();
         let waiting = async {
             loop {
-                grown.mark_unchanged();
-                if says(&self.so_far()) {
+                length.mark_unchanged();
+                if condition(&self.so_far()) {
                     return;
                 }
-                let _ = grown.changed().await; // cannot fail, because we own the sender
+                let _ = length.changed().await; // cannot fail, because we own the sender
             }
         };
         tokio::time::timeout(deadline, waiting).await.is_ok()

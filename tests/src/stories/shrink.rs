@@ -1,36 +1,36 @@
-//! Shortens a failing story: omits steps while it still breaks the same guarantee. Takes limited time.
+//! Shortens a failing story: omits steps while it still violates the same guarantee. Takes limited time.
 
 use std::time::{Duration, Instant};
 
 use guarantees::{Guarantee, Violation};
 
-use super::Abilities;
+use super::Setup;
 use super::play::replay;
 use super::step::Story;
 
 pub async fn shrink(
     story: &Story,
-    broken: &[Violation],
-    patience: Duration,
-    abilities: Abilities,
+    violations: &[Violation],
+    time_limit: Duration,
+    setup: Setup,
 ) -> (Story, Vec<Violation>) {
-    let until = Instant::now() + patience;
-    let (mut best, mut breaks) = (story.clone(), broken.to_vec());
-    let guarantees: Vec<Guarantee> = broken.iter().map(|one| one.guarantee).collect();
+    let until = Instant::now() + time_limit;
+    let (mut best, mut best_violations) = (story.clone(), violations.to_vec());
+    let guarantees: Vec<Guarantee> = violations.iter().map(|one| one.guarantee).collect();
     let mut chunk = best.steps.len() / 2;
     while chunk > 0 {
         let mut at = 0;
         while at < best.steps.len() && Instant::now() < until {
             let mut shorter = best.clone();
             shorter.steps.drain(at..(at + chunk).min(best.steps.len()));
-            let found = replay(&shorter, abilities).await;
+            let found = replay(&shorter, setup).await;
             if found.iter().any(|one| guarantees.contains(&one.guarantee)) {
-                (best, breaks) = (shorter, found);
+                (best, best_violations) = (shorter, found);
             } else {
                 at += chunk;
             }
         }
         chunk /= 2;
     }
-    (best, breaks)
+    (best, best_violations)
 }

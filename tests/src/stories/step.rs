@@ -21,11 +21,11 @@ pub enum Step {
         /// 5.0 instead of 3.1.1.
         is_v5: bool,
         /// Resumes the session, and keeps it after the connection.
-        is_kept: bool,
+        is_persistent: bool,
     },
     Leave(usize),
     /// The client loses its connection.
-    Tear(usize),
+    Abort(usize),
     /// The client subscribes and waits for SUBACK.
     Subscribe(usize, String, u8),
     /// The client unsubscribes and waits for UNSUBACK.
@@ -47,8 +47,8 @@ pub enum Step {
     /// The node neither reaches the others nor hears them.
     Stall(usize),
     Heal,
-    /// Waits until disturbed nodes are declared down.
-    Outlast,
+    /// Waits until partitioned and dead nodes are declared down.
+    AwaitDown,
     /// Restores all links, and waits until all nodes see each other.
     Settle,
     Kill(usize),
@@ -65,12 +65,12 @@ impl fmt::Display for Story {
 impl fmt::Display for Step {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Connect { client, node, is_v5, is_kept } => {
-                let (version, life) = (if *is_v5 { "v5" } else { "v3" }, if *is_kept { "kept" } else { "clean" });
-                write!(f, "c{client} connects to n{node} {version} {life}")
+            Self::Connect { client, node, is_v5, is_persistent } => {
+                let (version, kind) = (if *is_v5 { "v5" } else { "v3" }, if *is_persistent { "kept" } else { "clean" });
+                write!(f, "c{client} connects to n{node} {version} {kind}")
             }
             Self::Leave(client) => write!(f, "c{client} leaves"),
-            Self::Tear(client) => write!(f, "c{client} tears"),
+            Self::Abort(client) => write!(f, "c{client} tears"),
             Self::Subscribe(client, filter, qos) => write!(f, "c{client} subscribes {filter} {qos}"),
             Self::Unsubscribe(client, filter) => write!(f, "c{client} unsubscribes {filter}"),
             Self::Publish { client, topic, qos, is_retained, is_awaited } => {
@@ -83,7 +83,7 @@ impl fmt::Display for Step {
             Self::Slow(one, other, by) => write!(f, "slow n{one} n{other} {by}"),
             Self::Stall(node) => write!(f, "stall n{node}"),
             Self::Heal => f.write_str("heal"),
-            Self::Outlast => f.write_str("outlast"),
+            Self::AwaitDown => f.write_str("outlast"),
             Self::Settle => f.write_str("settle"),
             Self::Kill(node) => write!(f, "kill n{node}"),
             Self::Restart(node) => write!(f, "restart n{node}"),
@@ -118,15 +118,15 @@ impl FromStr for Step {
         let read = || -> Option<Self> {
             Some(match *words.as_slice() {
                 ["heal"] => Self::Heal,
-                ["outlast"] => Self::Outlast,
+                ["outlast"] => Self::AwaitDown,
                 ["settle"] => Self::Settle,
-                ["cut", one, other] => Self::Cut(of('n', one)?, of('n', other)?),
-                ["silence", from, to] => Self::Silence(of('n', from)?, of('n', to)?),
-                ["slow", one, other, by] => Self::Slow(of('n', one)?, of('n', other)?, by.parse().ok()?),
-                ["stall", node] => Self::Stall(of('n', node)?),
-                ["kill", node] => Self::Kill(of('n', node)?),
-                ["restart", node] => Self::Restart(of('n', node)?),
-                [client, ref rest @ ..] => of_client(of('c', client)?, rest)?,
+                ["cut", one, other] => Self::Cut(index('n', one)?, index('n', other)?),
+                ["silence", from, to] => Self::Silence(index('n', from)?, index('n', to)?),
+                ["slow", one, other, by] => Self::Slow(index('n', one)?, index('n', other)?, by.parse().ok()?),
+                ["stall", node] => Self::Stall(index('n', node)?),
+                ["kill", node] => Self::Kill(index('n', node)?),
+                ["restart", node] => Self::Restart(index('n', node)?),
+                [client, ref rest @ ..] => of_client(index('c', client)?, rest)?,
                 [] => return None,
             })
         };
@@ -136,11 +136,11 @@ impl FromStr for Step {
 
 fn of_client(client: usize, words: &[&str]) -> Option<Step> {
     Some(match *words {
-        ["connects", "to", node, version, life] => {
-            Step::Connect { client, node: of('n', node)?, is_v5: version == "v5", is_kept: life == "kept" }
+        ["connects", "to", node, version, kind] => {
+            Step::Connect { client, node: index('n', node)?, is_v5: version == "v5", is_persistent: kind == "kept" }
         }
         ["leaves"] => Step::Leave(client),
-        ["tears"] => Step::Tear(client),
+        ["tears"] => Step::Abort(client),
         ["subscribes", filter, qos] => Step::Subscribe(client, filter.into(), qos.parse().ok()?),
         ["unsubscribes", filter] => Step::Unsubscribe(client, filter.into()),
         ["clears", topic] => Step::Clear(client, topic.into()),
@@ -155,6 +155,6 @@ fn of_client(client: usize, words: &[&str]) -> Option<Step> {
     })
 }
 
-fn of(kind: char, word: &str) -> Option<usize> {
+fn index(kind: char, word: &str) -> Option<usize> {
     word.strip_prefix(kind)?.parse().ok()
 }

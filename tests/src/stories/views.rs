@@ -19,15 +19,15 @@ pub(super) struct View {
     /// Members with open links to this node.
     pub(super) linked: BTreeSet<String>,
     /// Digests of the subscriptions on this node, and of the routes that it announces.
-    pub(super) own: [Sum; 2],
+    pub(super) own: [Digest; 2],
     /// Digests of the routes with which this node matches messages for others, by name.
-    pub(super) held: BTreeMap<String, Sum>,
-    /// Whether another node has a copy of the sessions.
-    pub(super) is_copied: bool,
+    pub(super) held: BTreeMap<String, Digest>,
+    /// Whether another node has a replica of the sessions.
+    pub(super) is_replicated: bool,
 }
 
 /// The number of routes, and their digest.
-pub(super) type Sum = (u64, Vec<u8>);
+pub(super) type Digest = (u64, Vec<u8>);
 
 impl View {
     pub(super) async fn of(admin: &Path) -> Result<Self, String> {
@@ -65,7 +65,7 @@ impl View {
                 self.held.extend(sums.held.into_iter().map(|held| (held.owner.clone(), sum(held))));
             }
             Answer::Numbers(numbers) => {
-                self.is_copied = numbers.numbers.iter().any(|one| one.name == "store.copies" && one.value == 1);
+                self.is_replicated = numbers.numbers.iter().any(|one| one.name == "store.copies" && one.value == 1);
             }
             _ => {}
         }

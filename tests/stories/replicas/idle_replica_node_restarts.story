@@ -1,4 +1,4 @@
-# The holder of n2's copy restarted, and n2 had nothing to send to it. So n2 did not notice that its copy was gone.
+# The replica node of n2 restarted while n2 had nothing to send. So n2 did not notice that its replica was gone.
 nodes 3
 c0 connects to n2 v3 kept
 c4 connects to n2 v3 clean

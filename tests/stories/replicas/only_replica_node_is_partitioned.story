@@ -1,4 +1,4 @@
-# Only n0 was cut off from n1. Its copy lacked the last subscription of c4, and n2 took that copy although it reached n1.
+# Only n0 was partitioned from n1. Its replica lacked the last subscription of c4, and n2 imported it although n2 reached n1.
 nodes 3
 c5 connects to n2 v5 clean
 c6 connects to n1 v5 clean

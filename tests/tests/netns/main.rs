@@ -58,7 +58,7 @@ impl Run {
         agree(&self.cluster, &self.world).await;
         self.world.mended();
         self.world.joined();
-        self.load.finish(&self.world, Checker::of_many_nodes().with_copies()).await;
+        self.load.finish(&self.world, Checker::of_many_nodes().with_replicas()).await;
         one_retained_set(&self.cluster).await;
     }
 }

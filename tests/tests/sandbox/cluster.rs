@@ -1,4 +1,4 @@
-//! Whole nodes in one process: how clients of different nodes see each other, and what a cut link changes.
+//! Whole nodes in one process: how clients of different nodes see each other, and what a partition changes.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use tests::sandbox::Step::{Abandon, Connect as Connects, Expect, ExpectNothing, 
 use tests::sandbox::{Sandbox, play};
 use tests::wait::{SOON, eventually};
 
-use crate::owners::{ON_DISK, wait_for_copies};
+use crate::owners::{ON_DISK, wait_for_replicas};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn three_nodes_are_one_broker_to_their_clients() {
@@ -40,7 +40,7 @@ async fn three_nodes_are_one_broker_to_their_clients() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn reconnect_elsewhere_closes_old_connection() {
+async fn reconnect_to_another_node_closes_old_connection() {
     let sandbox = Sandbox::start(2).await;
     let mut before = Raw::connect(sandbox.nodes[0].mqtt, &Connect::v5("roamer")).await;
     play(&sandbox, &[Connects(1, "roamer"), Subscribe("roamer", "a", 1)]).await;
@@ -59,12 +59,12 @@ async fn reconnect_elsewhere_closes_old_connection() {
     .await;
 }
 
-const CUT: Duration = Duration::from_millis(300);
+const PARTITION_TIME: Duration = Duration::from_millis(300);
 
-/// The cut is shorter than `cluster.down_after`. Forwarded messages without an acknowledgement are kept, and sent again
-/// once.
+/// The partition is shorter than `cluster.down_after`. Forwarded messages without an acknowledgement are queued, and
+/// sent again once.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn cut_link_only_delays_messages() {
+async fn short_partition_only_delays_messages() {
     let sandbox = Sandbox::start(2).await;
     let mut subscriber = Raw::connect(sandbox.nodes[1].mqtt, &Connect::v5("subscriber")).await;
     subscriber.subscribe("t/#", 1).await;
@@ -75,7 +75,7 @@ async fn cut_link_only_delays_messages() {
         if number % 100 == 50 {
             sandbox.cut();
             let heal = async {
-                tokio::time::sleep(CUT).await; // the length of the cut matters
+                tokio::time::sleep(PARTITION_TIME).await; // the length of the partition matters
                 sandbox.heal();
             };
             tokio::join!(publishing, heal);
@@ -90,9 +90,9 @@ async fn cut_link_only_delays_messages() {
     subscriber.expect_silence().await;
 }
 
-/// The cut lasts long. Each side serves its own clients, and afterwards the cluster reunites without a restart.
+/// The partition lasts long. Each side serves its own clients, and afterwards the cluster reunites without a restart.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn both_sides_of_a_long_cut_serve_and_are_one_broker_after_it() {
+async fn both_sides_serve_in_a_partition_and_merge_after_it() {
     let sandbox = Sandbox::start(2).await;
     let mut near = Raw::connect(sandbox.nodes[0].mqtt, &Connect::v5("near")).await.patient(SOON * 3);
     let mut far = Raw::connect(sandbox.nodes[1].mqtt, &Connect::v5("far")).await.patient(SOON * 3);
@@ -119,7 +119,7 @@ async fn both_sides_of_a_long_cut_serve_and_are_one_broker_after_it() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn quiet_node_with_replicas_acknowledges_messages_without_subscribers() {
     let sandbox = Sandbox::start_with(3, &[ON_DISK, &["sys.interval=0s"]].concat()).await;
-    wait_for_copies(&sandbox).await;
+    wait_for_replicas(&sandbox).await;
     let mut pump = Raw::connect(sandbox.nodes[0].mqtt, &Connect::v5("pump")).await;
     for (first, second_qos) in [(1, 2), (3, 1), (5, 2), (7, 1)] {
         let publish = |qos, id| PublishOut::new("nobody", b"listens", qos, id).encode(Version::V5);

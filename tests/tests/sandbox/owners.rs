@@ -1,4 +1,4 @@
-//! Sessions whose owner or registrar is dead or cut off when their client connects to another node.
+//! Sessions whose owner or registrar is dead or partitioned when their client connects to another node.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -32,21 +32,21 @@ async fn trap_10_unreachable_owner_blocks_no_connect() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_owner_that_died_blocks_no_connect() {
+async fn dead_owner_blocks_no_connect() {
     let mut sandbox = Sandbox::start_with(3, MEMORY).await;
     for number in 0..20 {
         sandbox.begin(2, &format!("panel-{number}")).await.abandon();
     }
     sandbox.nodes[2].kill();
     let begun = Instant::now();
-    let comes = |number: usize| {
+    let reconnect = |number: usize| {
         let address = sandbox.nodes[number % 2].mqtt;
         async move {
             let connect = Connect::v5(&format!("panel-{number}")).persistent();
             Raw::connect_with_answer(address, &connect).await.1
         }
     };
-    for answer in all_of((0..20).map(comes)).await {
+    for answer in all_of((0..20).map(reconnect)).await {
         assert_eq!(answer.code, 0);
     }
     assert!(begun.elapsed() < DEADLINE, "20 CONNECTs took {:?}", begun.elapsed());
@@ -70,7 +70,7 @@ async fn ended_session_leaves_no_registrar_row() {
     };
     assert_eq!(all_of(ids.into_iter().map(last)).await, [true; 12]);
     sandbox.heal();
-    eventually(SOON, "all have forgotten them", async || {
+    eventually(SOON, "no registrar has a claim left", async || {
         let mut rows = Vec::new();
         for (number, node) in sandbox.nodes.iter().enumerate() {
             let ctl = Ctl::at(&format!("unix:{}", node.admin().display()));
@@ -91,18 +91,18 @@ async fn trap_5_a_registrar_that_died_a_moment_ago_loses_no_session() {
     }
     sandbox.nodes[2].kill();
     let address = sandbox.nodes[1].mqtt;
-    let comes = |number: usize| async move {
+    let reconnect = |number: usize| async move {
         let connect = Connect::v5(&format!("c-{number}")).persistent();
         Raw::connect_with_answer(address, &connect).await.1.session_present
     };
-    let present = all_of((0..20).map(comes)).await;
+    let present = all_of((0..20).map(reconnect)).await;
     assert_eq!(present.iter().filter(|is_present| **is_present).count(), 20, "{present:?}");
 }
 
 pub(crate) const ON_DISK: &[&str] = &["persistence.backend=disk", "persistence.copies=1"];
 
-pub(crate) async fn wait_for_copies(sandbox: &Sandbox) {
-    eventually(SOON * 3, "each node has a copy of its sessions", async || {
+pub(crate) async fn wait_for_replicas(sandbox: &Sandbox) {
+    eventually(SOON * 3, "each node has a replica", async || {
         for (number, node) in sandbox.nodes.iter().enumerate() {
             let ctl = Ctl::at(&format!("unix:{}", node.admin().display()));
             let stats = ctl.run(&["broker", "stats", "--node", &format!("s{number}")]).await.json;
@@ -125,7 +125,7 @@ async fn outdated_sessions_of_a_returned_node_are_not_resumed() {
         client.subscribe(id, 1).await;
         client.abandon();
     }
-    wait_for_copies(&sandbox).await;
+    wait_for_replicas(&sandbox).await;
     sandbox.kill(2);
     let resumed = |address: SocketAddr, id: &String| {
         let connect = Connect::v5(id).persistent();
@@ -142,7 +142,7 @@ async fn outdated_sessions_of_a_returned_node_are_not_resumed() {
         pump.publish(id, b"later", 1).await;
     }
     sandbox.restart_with_disk(2).await;
-    wait_for_copies(&sandbox).await;
+    wait_for_replicas(&sandbox).await;
     sandbox.kill(0);
     let address = sandbox.nodes[1].mqtt;
     for mut client in all_of(ids.iter().map(|id| resumed(address, id))).await {
@@ -160,7 +160,7 @@ async fn sessions_that_a_pair_has_imported_in_a_partition_survive_later_failures
         client.subscribe(id, 1).await;
         client.abandon();
     }
-    wait_for_copies(&sandbox).await;
+    wait_for_replicas(&sandbox).await;
     sandbox.cut_between(0, 1);
     for (node, id) in ids.into_iter().rev().enumerate() {
         let mut pump =
@@ -168,11 +168,11 @@ async fn sessions_that_a_pair_has_imported_in_a_partition_survive_later_failures
         pump.publish(id, b"meanwhile", 1).await;
     }
     sandbox.heal();
-    wait_for_copies(&sandbox).await;
+    wait_for_replicas(&sandbox).await;
     for node in 0..2 {
         sandbox.kill(node);
         sandbox.restart_with_disk(node).await;
-        wait_for_copies(&sandbox).await;
+        wait_for_replicas(&sandbox).await;
     }
     for id in ids {
         assert_eq!(sandbox.take_up(0, id).await.receive().await.text(), "meanwhile");

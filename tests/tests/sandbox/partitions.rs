@@ -11,7 +11,7 @@ use tests::raw::Raw;
 use tests::sandbox::Sandbox;
 use tests::wait::{SOON, eventually};
 
-async fn until_seen(sandbox: &Sandbox, node: usize, peer: &str, state: &str) {
+async fn wait_for_member_state(sandbox: &Sandbox, node: usize, peer: &str, state: &str) {
     let mut admin = Admin::connect(&sandbox.nodes[node].admin()).await.unwrap();
     eventually(SOON, &format!("s{node} sees {peer} as {state}"), async || {
         let answers = admin.ask(Question::Members(Nothing {})).await?;
@@ -29,7 +29,7 @@ async fn isolated_node_refuses_messages_until_all_its_links_are_back() {
     device.subscribe("orders", 1).await;
     sandbox.isolate(0);
     for (node, peer) in [(0, "s1"), (0, "s2"), (1, "s0"), (2, "s0")] {
-        until_seen(&sandbox, node, peer, "down").await;
+        wait_for_member_state(&sandbox, node, peer, "down").await;
     }
     device.abandon();
     let mut device = sandbox.take_up(2, "device").await;
@@ -62,32 +62,32 @@ async fn newer_session_wins_before_all_links_are_open_again() {
 async fn newer_session_wins(settings: &[&str], state_while_isolated: &str) {
     let sandbox = &Sandbox::start_with(3, settings).await;
     let ids: Vec<String> = (0..12).map(|number| format!("device-{number}")).collect();
-    let mut witness = Raw::connect(sandbox.nodes[1].mqtt, &Connect::v5("witness")).await.patient(SOON);
-    witness.subscribe("healed", 1).await;
+    let mut observer = Raw::connect(sandbox.nodes[1].mqtt, &Connect::v5("witness")).await.patient(SOON);
+    observer.subscribe("healed", 1).await;
     for id in &ids {
         sandbox.begin(0, id).await.abandon();
     }
     sandbox.isolate(0);
     for (node, peer) in [(0, "s1"), (0, "s2"), (1, "s0"), (2, "s0")] {
-        until_seen(sandbox, node, peer, state_while_isolated).await;
+        wait_for_member_state(sandbox, node, peer, state_while_isolated).await;
     }
     let mut devices = Vec::new();
     for id in &ids {
         devices.push(sandbox.begin(2, id).await);
     }
     sandbox.heal_between(0, 1);
-    until_seen(sandbox, 1, "s0", "up").await;
+    wait_for_member_state(sandbox, 1, "s0", "up").await;
     let mut pump = Raw::connect(sandbox.nodes[0].mqtt, &Connect::v5("pump")).await.patient(SOON);
 
     // Unless gossip has reported s2 dead by now, s0 floods it too, and the PUBACK waits for `down_after`.
     pump.send(&PublishOut::new("healed", b"", 1, 1).encode(Version::V5)).await;
-    witness.receive().await;
+    observer.receive().await;
 
     for device in &mut devices {
         device.subscribe("orders", 1).await;
     }
     devices.into_iter().for_each(Raw::abandon);
-    witness.publish("orders", b"for the newer session", 1).await;
+    observer.publish("orders", b"for the newer session", 1).await;
     for id in &ids {
         assert_eq!(sandbox.take_up(1, id).await.receive().await.text(), "for the newer session", "{id}");
     }
@@ -103,20 +103,20 @@ async fn moved_in_partition(sandbox: &Sandbox, node: usize) -> u64 {
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn move_waits_for_messages_behind_a_briefly_failed_link() {
     /// Longer than one request for the last messages of a session.
-    const CUT: Duration = Duration::from_millis(1500);
+    const PARTITION_TIME: Duration = Duration::from_millis(1500);
     let sandbox = Sandbox::start(3).await;
     let mut device = sandbox.begin(1, "device").await;
     device.subscribe("orders", 1).await;
     device.abandon();
-    let mut witness = Raw::connect(sandbox.nodes[0].mqtt, &Connect::v5("witness")).await;
-    witness.subscribe("orders", 0).await;
+    let mut observer = Raw::connect(sandbox.nodes[0].mqtt, &Connect::v5("witness")).await;
+    observer.subscribe("orders", 0).await;
     let mut office = Raw::connect(sandbox.nodes[0].mqtt, &Connect::v5("office")).await;
 
     sandbox.cut_between(0, 1);
     let moving = async {
-        witness.receive().await; // the message waits for s1 alone
+        observer.receive().await; // the message waits for s1 alone
         let heal = async {
-            tokio::time::sleep(CUT).await; // the length of the cut matters
+            tokio::time::sleep(PARTITION_TIME).await; // the length of the partition matters
             sandbox.heal();
         };
         tokio::join!(sandbox.take_up(2, "device"), heal).0
@@ -130,36 +130,36 @@ async fn move_waits_for_messages_behind_a_briefly_failed_link() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn session_that_moves_in_a_partition_gets_the_messages_of_the_other_side() {
-    move_while_cut_from(&[1, 2], &[2]).await;
+    move_during_partition(&[1, 2], &[2]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn session_that_moves_away_from_a_broken_link_and_back_loses_nothing() {
-    move_while_cut_from(&[1], &[2, 1]).await;
+    move_during_partition(&[1], &[2, 1]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn session_that_moves_behind_a_broken_link_loses_nothing() {
-    move_while_cut_from(&[2], &[2]).await;
+    move_during_partition(&[2], &[2]).await;
 }
 
-/// The publisher is on s0, which loses its links to `cut`. The session begins on s1.
-async fn move_while_cut_from(cut: &[usize], moves: &[usize]) {
+/// The publisher is on s0, which loses its links to `peers`. The session begins on s1.
+async fn move_during_partition(peers: &[usize], moves: &[usize]) {
     let sandbox = Sandbox::start(3).await;
     let mut device = sandbox.begin(1, "device").await;
     device.subscribe("orders", 1).await;
     let mut office = Raw::connect(sandbox.nodes[0].mqtt, &Connect::v5("office")).await.patient(SOON);
-    cut.iter().for_each(|node| sandbox.cut_between(0, *node));
+    peers.iter().for_each(|node| sandbox.cut_between(0, *node));
     office.publish("orders", b"0", 1).await;
-    for node in cut {
-        until_seen(&sandbox, *node, "s0", "down").await;
+    for node in peers {
+        wait_for_member_state(&sandbox, *node, "s0", "down").await;
     }
     for (number, node) in (1..).zip(moves) {
         device.abandon();
         device = sandbox.take_up(*node, "device").await.patient(SOON);
         office.publish("orders", format!("{number}").as_bytes(), 1).await;
     }
-    assert_eq!(moved_in_partition(&sandbox, 1).await, u64::from(cut.contains(&1)));
+    assert_eq!(moved_in_partition(&sandbox, 1).await, u64::from(peers.contains(&1)));
     sandbox.heal();
     office.publish("orders", b"last", 1).await;
     for number in 0..=moves.len() {

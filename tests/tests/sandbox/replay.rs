@@ -5,7 +5,7 @@ use tests::raw::Raw;
 use tests::sandbox::Sandbox;
 use tests::wait::SOON;
 
-use crate::owners::{ON_DISK, wait_for_copies};
+use crate::owners::{ON_DISK, wait_for_replicas};
 
 /// A client subscribes between two such messages, and gets the second. Returns what it gets after the failover.
 async fn replayed_to_new_subscription(qos: u8) -> Vec<String> {
@@ -13,9 +13,9 @@ async fn replayed_to_new_subscription(qos: u8) -> Vec<String> {
     let timeouts = ["cluster.peer_timeout=5s", "cluster.down_after=6s"];
     let mut sandbox = Sandbox::start_with(2, &[ON_DISK, &timeouts].concat()).await;
     // In this order, nodes 1 and 2 both have their replica on node 0. So neither needs the other for a commit.
-    wait_for_copies(&sandbox).await;
+    wait_for_replicas(&sandbox).await;
     sandbox.join().await;
-    wait_for_copies(&sandbox).await;
+    wait_for_replicas(&sandbox).await;
     let (mut early, mut late) = (sandbox.begin(1, "early").await, sandbox.begin(1, "late").await);
     early.subscribe("t", qos).await;
     let mut publisher = Raw::connect(sandbox.nodes[2].mqtt, &Connect::v5("publisher")).await.patient(SOON * 3);

@@ -27,7 +27,7 @@ async fn session_moves_with_queue_and_in_flight() {
     assert_eq!(panel.receive().await.text(), "queued");
     assert_eq!(panel.receive().await.text(), "once");
     pump.publish("t/1", b"live", 1).await;
-    assert_eq!(panel.receive().await.text(), "live", "its subscriptions came with it");
+    assert_eq!(panel.receive().await.text(), "live", "its subscriptions have moved too");
     panel.expect_silence().await;
 }
 
@@ -99,7 +99,7 @@ async fn clean_start_on_the_same_node_keeps_the_client_id_registered() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_session_that_starts_clean_elsewhere_is_gone_everywhere() {
+async fn clean_start_on_another_node_deletes_the_stored_session() {
     let sandbox = Sandbox::start_sharing(2, &[]).await;
     let mut panel = Raw::connect(sandbox.nodes[0].mqtt, &Connect::v5("panel").persistent()).await;
     panel.subscribe("t", 1).await;
@@ -118,11 +118,11 @@ async fn chasing_takeovers_keep_order_in_shared_store() {
     crate::takeover::chase(&Sandbox::start_sharing(3, &[]).await).await;
 }
 
-const CUT: &[&str] = &["cluster.down_after=1s"];
+const FAST_DETECTION: &[&str] = &["cluster.down_after=1s"];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stale_owner_cannot_write() {
-    let sandbox = Sandbox::start_sharing(2, CUT).await;
+    let sandbox = Sandbox::start_sharing(2, FAST_DETECTION).await;
     let mut stale = Raw::connect(sandbox.nodes[0].mqtt, &Connect::v5("panel").persistent()).await.patient(SOON * 3);
     stale.subscribe("t", 1).await;
     let mut near = Raw::connect(sandbox.nodes[0].mqtt, &Connect::v5("near")).await.patient(SOON * 3);
@@ -145,7 +145,7 @@ async fn stale_owner_cannot_write() {
 /// The other nodes adopt the sessions of a dead node. Messages published meanwhile wait for that.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn trap_4_messages_for_a_dead_owner_arrive() {
-    let mut sandbox = Sandbox::start_sharing(3, CUT).await;
+    let mut sandbox = Sandbox::start_sharing(3, FAST_DETECTION).await;
     let mut panel = Raw::connect(sandbox.nodes[2].mqtt, &Connect::v5("panel").persistent()).await;
     panel.subscribe("t", 2).await;
     let mut pump = Raw::connect(sandbox.nodes[0].mqtt, &Connect::v5("pump")).await.patient(SOON * 3);
@@ -192,7 +192,7 @@ async fn large_messages_for_a_dead_owner_arrive() {
 /// The client returns before any node knows that its node is dead.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn quick_reconnect_after_node_death_misses_nothing() {
-    let mut sandbox = Sandbox::start_sharing(3, CUT).await;
+    let mut sandbox = Sandbox::start_sharing(3, FAST_DETECTION).await;
     let mut panel = Raw::connect(sandbox.nodes[2].mqtt, &Connect::v5("panel").persistent()).await;
     panel.subscribe("t", 1).await;
     let mut pump = Raw::connect(sandbox.nodes[0].mqtt, &Connect::v5("pump")).await.patient(SOON * 3);
@@ -215,8 +215,8 @@ async fn quick_reconnect_after_node_death_misses_nothing() {
 
 /// The node is killed and returns before others adopt its sessions. Then it is killed for long.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn returned_node_keeps_only_untaken_sessions() {
-    let mut sandbox = Sandbox::start_sharing(2, CUT).await;
+async fn restarted_node_keeps_only_sessions_that_did_not_fail_over() {
+    let mut sandbox = Sandbox::start_sharing(2, FAST_DETECTION).await;
     let mut pump = Raw::connect(sandbox.nodes[0].mqtt, &Connect::v5("pump")).await.patient(SOON * 3);
     let mut panel = Raw::connect(sandbox.nodes[1].mqtt, &Connect::v5("panel").persistent()).await;
     panel.subscribe("t", 1).await;

@@ -59,7 +59,7 @@ fn once_each(count: u32) -> BTreeMap<u32, u32> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn each_group_gets_one_copy_of_1000_messages() {
+async fn each_group_gets_each_of_1000_messages_once() {
     let sandbox = Sandbox::start(3).await;
     let mut workers = Vec::new();
     for (node, id) in [(0, "w0"), (0, "w1"), (1, "w2"), (2, "w3")] {
@@ -74,7 +74,7 @@ async fn each_group_gets_one_copy_of_1000_messages() {
     let publishing = publish_from_all(&sandbox, numbers, 1);
     let reading = async {
         let (mut by_worker, mut by_audit, mut by_plain) = (vec![Vec::new(); 4], Vec::new(), Vec::new());
-        eventually(3 * SOON, "all messages came to all who are to have them", async || {
+        eventually(3 * SOON, "all subscribers have their messages", async || {
             for (worker, got) in workers.iter_mut().zip(&mut by_worker) {
                 got.append(&mut drain(worker).await);
             }
@@ -94,7 +94,7 @@ async fn each_group_gets_one_copy_of_1000_messages() {
     assert_eq!(tally(&by_audit), once_each(1_000), "the auditors");
     assert_eq!(tally(&by_plain), once_each(1_000), "the plain subscriber");
     let shares: Vec<usize> = by_worker.iter().map(Vec::len).collect();
-    assert!(shares.iter().all(|share| (225..=275).contains(share)), "nodes by their members: {shares:?}");
+    assert!(shares.iter().all(|share| (225..=275).contains(share)), "uneven shares: {shares:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -108,7 +108,7 @@ async fn unacked_messages_go_to_a_remote_member() {
     let mut other = member(&sandbox, 2, "other", "$share/workers/jobs/+", 1).await;
     leaver.abandon();
     let mut got = Vec::new();
-    eventually(SOON, "the rest came to the other", async || {
+    eventually(SOON, "the other member has the rest", async || {
         got.append(&mut drain(&mut other).await);
         if got.len() >= 299 { Ok(()) } else { Err(got.len().to_string()) }
     })
@@ -122,33 +122,33 @@ async fn unacked_messages_go_to_a_remote_member() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn remote_online_member_is_preferred() {
     let sandbox = Sandbox::start(2).await;
-    let kept = Connect::v5("away").persistent();
-    let mut away = Raw::connect(sandbox.nodes[0].mqtt, &kept).await;
-    away.subscribe("$share/workers/jobs/+", 1).await;
-    away.disconnect().await;
-    let mut there = member(&sandbox, 1, "there", "$share/workers/jobs/+", 1).await;
+    let connect = Connect::v5("away").persistent();
+    let mut offline = Raw::connect(sandbox.nodes[0].mqtt, &connect).await;
+    offline.subscribe("$share/workers/jobs/+", 1).await;
+    offline.disconnect().await;
+    let mut online = member(&sandbox, 1, "there", "$share/workers/jobs/+", 1).await;
     let mut publisher = client(&sandbox, 0, "publisher").await;
     for number in 0..50_u32 {
         publisher.publish("jobs/1", number.to_string().as_bytes(), 1).await;
     }
-    assert_eq!(tally(&drain(&mut there).await), once_each(50));
-    there.disconnect().await;
+    assert_eq!(tally(&drain(&mut online).await), once_each(50));
+    online.disconnect().await;
     publisher.publish("jobs/1", b"50", 1).await;
-    let mut back = Raw::connect(sandbox.nodes[0].mqtt, &kept).await;
-    assert_eq!(drain(&mut back).await, ["50"], "where all are away it waits for one of them");
+    let mut back = Raw::connect(sandbox.nodes[0].mqtt, &connect).await;
+    assert_eq!(drain(&mut back).await, ["50"], "queued if all members are offline");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_stops_takes_no_message_of_a_group_with_it() {
+async fn node_stop_loses_no_group_message() {
     let mut sandbox = Sandbox::start(3).await;
-    let mut stays = member(&sandbox, 1, "stays", "$share/workers/jobs/+", 1).await;
-    let mut goes = member(&sandbox, 2, "goes", "$share/workers/jobs/+", 1).await;
+    let mut survivor = member(&sandbox, 1, "stays", "$share/workers/jobs/+", 1).await;
+    let mut stopping_member = member(&sandbox, 2, "goes", "$share/workers/jobs/+", 1).await;
     let mut publisher = client(&sandbox, 0, "publisher").await;
     let (mut got, mut stopping) = (Vec::new(), None);
     for number in 0..300_u32 {
         publisher.publish("jobs/1", number.to_string().as_bytes(), 1).await;
         if number == 100 {
-            got.append(&mut drain(&mut goes).await);
+            got.append(&mut drain(&mut stopping_member).await);
         }
         if number == 150 {
             let node = sandbox.nodes.pop();
@@ -156,8 +156,8 @@ async fn a_node_that_stops_takes_no_message_of_a_group_with_it() {
         }
     }
     stopping.unwrap().await.unwrap();
-    eventually(SOON, "every message came to one of them", async || {
-        got.append(&mut drain(&mut stays).await);
+    eventually(SOON, "every message has reached a member", async || {
+        got.append(&mut drain(&mut survivor).await);
         let missing: Vec<u32> = (0..300).filter(|number| !got.contains(&number.to_string())).collect();
         if missing.is_empty() { Ok(()) } else { Err(format!("{missing:?}")) }
     })
@@ -187,8 +187,8 @@ async fn group_waits_for_the_members_of_a_stopped_node_with_a_shared_store() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_of_killed_node_get_nothing() {
     let mut sandbox = Sandbox::start(3).await;
-    let mut stays = member(&sandbox, 1, "stays", "$share/workers/jobs/+", 1).await;
-    let _ghost = member(&sandbox, 2, "ghost", "$share/workers/jobs/+", 1).await;
+    let mut survivor = member(&sandbox, 1, "stays", "$share/workers/jobs/+", 1).await;
+    let _killed = member(&sandbox, 2, "ghost", "$share/workers/jobs/+", 1).await;
     let mut publisher = client(&sandbox, 0, "publisher").await;
     sandbox.kill(2);
     // The members read all along, because a group skips one that has not read for a while.
@@ -199,7 +199,7 @@ async fn members_of_killed_node_get_nothing() {
         }
         publisher.publish("jobs/1", number.to_string().as_bytes(), 1).await;
         if number % 10 == 9 {
-            old.extend(drain(&mut stays).await);
+            old.extend(drain(&mut survivor).await);
         }
     }
     // A new member on that node is a member like any other.
@@ -207,18 +207,18 @@ async fn members_of_killed_node_get_nothing() {
     for number in 200..300_u32 {
         publisher.publish("jobs/1", number.to_string().as_bytes(), 1).await;
         if number % 10 == 9 {
-            old.extend(drain(&mut stays).await);
+            old.extend(drain(&mut survivor).await);
             new.extend(drain(&mut later).await);
         }
     }
     assert_eq!(tally(old.iter().chain(&new)), once_each(300));
-    assert!((40..=60).contains(&new.len()), "the one that came has its share: {}", new.len());
+    assert!((40..=60).contains(&new.len()), "the new member's share: {}", new.len());
 }
 
-/// While a link is cut, the nodes are out of sync and flood. The frames name the groups that are already served
+/// During a partition, the nodes are out of sync and flood. The frames name the groups that are already served
 /// (cluster-traps 14).
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn trap_14_short_cut_keeps_group_messages() {
+async fn trap_14_short_partition_keeps_group_messages() {
     let sandbox = Sandbox::start(3).await;
     let mut members = Vec::new();
     for (node, id) in [(0, "w0"), (1, "w1"), (2, "w2")] {
@@ -231,7 +231,7 @@ async fn trap_14_short_cut_keeps_group_messages() {
         if number % 100 == 50 {
             sandbox.cut();
             let heal = async {
-                tokio::time::sleep(Duration::from_millis(300)).await; // the length of the cut matters
+                tokio::time::sleep(Duration::from_millis(300)).await; // the length of the partition matters
                 sandbox.heal();
             };
             tokio::join!(publishing, heal);

@@ -1,5 +1,4 @@
-//! Sessions that follow their client if each node keeps its own, in memory or on disk. The previous node hands them
-//! over.
+//! Sessions that follow their client if each node has its own store, in memory or on disk.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -14,7 +13,7 @@ use tests::wait::{SOON, all_of, eventually, soon};
 const MEMORY: &[&str] = &["persistence.backend=memory"];
 const DISK: &[&str] = &["persistence.backend=disk"];
 
-async fn follows_with_everything(settings: &[&str], is_live: bool) {
+async fn session_moves_completely(settings: &[&str], is_live: bool) {
     let sandbox = Sandbox::start_with(2, settings).await;
     let mut panel = sandbox.begin(0, "panel").await;
     panel.subscribe("t/#", 2).await;
@@ -32,7 +31,7 @@ async fn follows_with_everything(settings: &[&str], is_live: bool) {
     }
     let mut panel = sandbox.take_up(1, "panel").await;
     if let Some(mut before) = before {
-        assert_eq!(before.expect_close().await, Some(0x8e), "the connection before is told why");
+        assert_eq!(before.expect_close().await, Some(0x8e), "the old connection is taken over");
     }
     let again = panel.receive().await;
     assert_eq!((again.text(), again.dup, again.id), ("in flight", true, sent.id));
@@ -41,7 +40,7 @@ async fn follows_with_everything(settings: &[&str], is_live: bool) {
         assert_eq!(panel.receive().await.text(), "once");
     }
     pump.publish("t/1", b"live", 1).await;
-    assert_eq!(panel.receive().await.text(), "live", "its subscriptions came with it");
+    assert_eq!(panel.receive().await.text(), "live", "its subscriptions have moved too");
     let mut near = Raw::connect(sandbox.nodes[0].mqtt, &Connect::v5("near")).await;
     near.publish("t/1", b"from where it was", 2).await;
     assert_eq!(panel.receive().await.text(), "from where it was");
@@ -56,7 +55,7 @@ async fn follows_with_everything(settings: &[&str], is_live: bool) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_offline_session_in_memory_follows_its_client() {
-    follows_with_everything(MEMORY, false).await;
+    session_moves_completely(MEMORY, false).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -70,24 +69,24 @@ async fn delayed_message_respects_no_local_elsewhere() {
     let mut panel = sandbox.take_up(1, "panel").await;
     let mut pump = Raw::connect(sandbox.nodes[1].mqtt, &Connect::v5("pump")).await.patient(SOON * 3);
     pump.subscribe("t/own", 1 | NO_LOCAL).await;
-    assert_eq!(pump.receive().await.topic, "t/own", "it comes to others");
+    assert_eq!(pump.receive().await.topic, "t/own", "other clients get it");
     pump.publish("t/next", b"", 1).await;
     assert_eq!(panel.receive().await.topic, "t/next");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_offline_session_on_disk_follows_its_client() {
-    follows_with_everything(DISK, false).await;
+    session_moves_completely(DISK, false).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_live_session_in_memory_follows_its_client() {
-    follows_with_everything(MEMORY, true).await;
+    session_moves_completely(MEMORY, true).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_live_session_on_disk_follows_its_client() {
-    follows_with_everything(DISK, true).await;
+    session_moves_completely(DISK, true).await;
 }
 
 /// The session's record is sent in pieces.
@@ -179,9 +178,9 @@ async fn qos_2_moves(settings: &[&str]) {
     pump.exchange(publish.again()).await;
     pump.publish("t", b"next", 2).await;
     let mut panel = sandbox.take_up(1, "panel").await;
-    assert!(matches!(panel.expect().await, Packet::Pubrel(id, 0) if id == sent.id), "PUBREL is what is owed");
+    assert!(matches!(panel.expect().await, Packet::Pubrel(id, 0) if id == sent.id), "PUBREL is resent");
     panel.send(&packet::acknowledge(0x70, sent.id)).await;
-    assert_eq!(panel.receive().await.text(), "next", "the repeated PUBLISH was no news");
+    assert_eq!(panel.receive().await.text(), "next", "the repeated PUBLISH is not routed again");
     panel.expect_silence().await;
 }
 
@@ -191,7 +190,7 @@ async fn qos_2_is_exactly_once_across_nodes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn qos_2_is_once_in_both_directions_where_sessions_move_on_disk() {
+async fn qos_2_is_exactly_once_across_nodes_on_disk() {
     qos_2_moves(DISK).await;
 }
 
@@ -209,7 +208,7 @@ async fn a_clean_start_on_another_node_ends_the_session_everywhere() {
 }
 
 /// The queue is longer than a page, and one message is larger than a page.
-async fn a_long_queue(settings: &[&str]) {
+async fn long_queue_moves(settings: &[&str]) {
     const COUNT: u32 = 3_000;
     let bounds = ["persistence.queue_depth=10000", "persistence.queue_bytes=100000000"];
     let settings: Vec<&str> = settings.iter().chain(&bounds).copied().collect();
@@ -241,13 +240,13 @@ async fn a_long_queue(settings: &[&str]) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_long_queue_and_a_large_message_follow_in_pages_in_memory() {
-    a_long_queue(MEMORY).await;
+async fn long_queue_moves_in_pages_in_memory() {
+    long_queue_moves(MEMORY).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_long_queue_and_a_large_message_follow_in_pages_on_disk() {
-    a_long_queue(DISK).await;
+async fn long_queue_moves_in_pages_on_disk() {
+    long_queue_moves(DISK).await;
 }
 
 /// Thirty connections of one client at three nodes at once. One remains, and has the session.
@@ -303,8 +302,8 @@ async fn connect_storm_leaves_one_on_disk() {
 async fn many_clients_change_nodes_at_once() {
     let count = std::env::var("BROKERD_TEST_CLIENTS").ok().and_then(|text| text.parse().ok()).unwrap_or(200);
     let sandbox = Sandbox::start_with(3, MEMORY).await;
-    let patience = SOON * 3 + Duration::from_millis(5 * count as u64);
-    let mut pump = Raw::connect(sandbox.nodes[2].mqtt, &Connect::v5("pump")).await.patient(patience);
+    let timeout = SOON * 3 + Duration::from_millis(5 * count as u64);
+    let mut pump = Raw::connect(sandbox.nodes[2].mqtt, &Connect::v5("pump")).await.patient(timeout);
     for number in 0..count {
         let mut client = sandbox.begin(number % 3, &format!("c-{number}")).await;
         client.subscribe(&format!("t/{number}"), 1).await;
@@ -317,7 +316,7 @@ async fn many_clients_change_nodes_at_once() {
             let connect = Connect::v5(&format!("c-{number}")).persistent();
             let (client, connack) = Raw::connect_with_answer(address, &connect).await;
             assert!(connack.session_present, "c-{number}");
-            assert_eq!(client.patient(patience).receive().await.text(), number.to_string());
+            assert_eq!(client.patient(timeout).receive().await.text(), number.to_string());
         }
     };
     for first in (0..count).step_by(500) {
@@ -325,8 +324,8 @@ async fn many_clients_change_nodes_at_once() {
     }
 }
 
-/// A node that leaves hands over its sessions without a connection.
-async fn given_away(settings: &[&str]) {
+/// A node that leaves hands over its offline sessions.
+async fn hand_over_offline_sessions(settings: &[&str]) {
     let sandbox = Sandbox::start_with(2, settings).await;
     let mut pump = Raw::connect(sandbox.nodes[1].mqtt, &Connect::v5("pump")).await;
     for number in 0..5 {
@@ -348,7 +347,7 @@ async fn given_away(settings: &[&str]) {
             }
         }
     };
-    eventually(SOON, "five are without a connection", async || match all().await.len() {
+    eventually(SOON, "five sessions are offline", async || match all().await.len() {
         5 => Ok(()),
         count => Err(format!("{count}")),
     })
@@ -357,8 +356,8 @@ async fn given_away(settings: &[&str]) {
         assert!(workers.give(&client_id, "s1").await, "{client_id}");
     }
     assert!(!workers.give(&Arc::from("staying"), "s1").await, "its client is connected");
-    assert!(!workers.give(&Arc::from("c-0"), "s1").await, "it is there already");
-    eventually(SOON, "none is left", async || match workers.count().await.total {
+    assert!(!workers.give(&Arc::from("c-0"), "s1").await, "it has moved already");
+    eventually(SOON, "no offline session is left", async || match workers.count().await.total {
         1 => Ok(()),
         count => Err(format!("{count}")),
     })
@@ -374,16 +373,16 @@ async fn given_away(settings: &[&str]) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn offline_sessions_are_handed_over_in_memory() {
-    given_away(MEMORY).await;
+    hand_over_offline_sessions(MEMORY).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn offline_sessions_are_handed_over_on_disk() {
-    given_away(DISK).await;
+    hand_over_offline_sessions(DISK).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_a_session_has_exclusively_it_has_where_it_moved() {
+async fn exclusive_subscription_moves_with_its_session() {
     let settings = [MEMORY, &["mqtt.exclusive_subscription=true"]].concat();
     let sandbox = Sandbox::start_with(2, &settings).await;
     let mut panel = sandbox.begin(0, "panel").await;
@@ -406,7 +405,7 @@ async fn return_to_another_node_cancels_the_will() {
     let connect = Connect::v5("panel").persistent().will(will);
     Raw::connect(sandbox.nodes[0].mqtt, &connect).await.abandon();
     let mut panel = sandbox.take_up(1, "panel").await;
-    eventually(SOON, "its old place has forgotten it", async || match sandbox.nodes[0].workers.count().await.total {
+    eventually(SOON, "the old node has no session", async || match sandbox.nodes[0].workers.count().await.total {
         0 => Ok(()),
         count => Err(format!("{count} sessions")),
     })

@@ -74,7 +74,7 @@ async fn rounds_on(backend: Backend) {
     }
     println!("killed in turn: {killed:?}; {adopted} sessions adopted");
     let checker = Checker::of_many_nodes();
-    load.finish(&world, if server.is_shared() { checker } else { checker.with_copies() }).await;
+    load.finish(&world, if server.is_shared() { checker } else { checker.with_replicas() }).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -6,7 +6,7 @@ use guarantees::Guarantee;
 
 use self::session::Session;
 use crate::clock::{self, Millis};
-use crate::observations::{Form, GROUP, History, Message};
+use crate::observations::{GROUP, Kind, Message, Observations};
 use crate::packet::{self, Connect, Version, Will};
 use crate::random::Random;
 use crate::read::{self, Connack, Packet};
@@ -21,16 +21,16 @@ pub(crate) enum Role {
     Publisher {
         qos: u8,
         is_persistent: bool,
-        form: Form,
+        kind: Kind,
     },
     Subscriber {
         is_often_offline: bool,
     },
     GroupMember,
     /// Subscribes to the outputs of a rule that copies every message.
-    CopyReader,
+    RuleSubscriber,
     /// Has a will with this delay in seconds, and vanishes at some point.
-    Mortal {
+    WillOwner {
         will_delay: u32,
         is_persistent: bool,
     },
@@ -54,23 +54,23 @@ pub(crate) enum Pace {
 
 /// How often a client changes nodes by itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Habit {
+pub(crate) enum Mobility {
     Roams,
     /// It reconnects as soon as it is accepted.
-    Restless,
+    Reconnects,
     Stays,
 }
 
 /// The world, as far as a client uses it.
 pub(crate) struct Context<'a> {
     pub(crate) sockets: &'a mut Sockets,
-    pub(crate) history: &'a mut History,
+    pub(crate) observed: &'a mut Observations,
     pub(crate) nodes: usize,
     pub(crate) pace: Pace,
 }
 
 pub(crate) struct Client {
-    pub(crate) habit: Habit,
+    pub(crate) mobility: Mobility,
     /// The nodes that it connects to, if not all.
     pub(crate) nodes: Vec<usize>,
     pub(crate) name: String,
@@ -81,7 +81,7 @@ pub(crate) struct Client {
     /// How long it waits for an answer before it tries another node.
     timeout: Millis,
     state: State,
-    fate: Fate,
+    exit: Exit,
     last_node: Option<usize>,
     session: Session,
 }
@@ -93,8 +93,8 @@ enum State {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Fate {
-    Lives,
+enum Exit {
+    Never,
     /// Its next accepted connection is the last one.
     StaysUntilDisconnected,
     Vanishes,
@@ -116,7 +116,7 @@ impl Role {
         !matches!(
             self,
             Self::Publisher { is_persistent: false, .. }
-                | Self::Mortal { is_persistent: false, .. }
+                | Self::WillOwner { is_persistent: false, .. }
                 | Self::RetainedReader { .. }
         )
     }
@@ -124,13 +124,13 @@ impl Role {
 
 impl Client {
     pub(crate) fn new(number: usize, name: String, role: Role, mut random: Random) -> Self {
-        let needs_v5 = matches!(role, Role::Mortal { will_delay: 1.., .. });
+        let needs_v5 = matches!(role, Role::WillOwner { will_delay: 1.., .. });
         let version = if needs_v5 || random.one_in(2) { Version::V5 } else { Version::V311 };
         let (timeout, state) = (random.within(2000..12_000), State::Offline { until: 0 });
         tracing::info!(client = name, ?role, ?version, "appears");
-        let (habit, fate) = (Habit::Roams, Fate::Lives);
+        let (mobility, exit) = (Mobility::Roams, Exit::Never);
         Self {
-            habit,
+            mobility,
             nodes: Vec::new(),
             number,
             name,
@@ -139,20 +139,20 @@ impl Client {
             random,
             timeout,
             state,
-            fate,
+            exit,
             last_node: None,
             session: Session::default(),
         }
     }
 
     /// The client never connects again once it has been accepted.
-    pub(crate) const fn doom(&mut self) {
-        self.fate = if self.random.one_in(2) { Fate::Vanishes } else { Fate::StaysUntilDisconnected };
+    pub(crate) const fn plan_exit(&mut self) {
+        self.exit = if self.random.one_in(2) { Exit::Vanishes } else { Exit::StaysUntilDisconnected };
     }
 
-    /// The same if it is connected now. It vanishes at once. Otherwise it ends without a will.
+    /// The client leaves for good. Its will is due only if it is connected now.
     pub(crate) fn vanish(&mut self) {
-        self.fate = Fate::Vanishes;
+        self.exit = Exit::Vanishes;
         if !matches!(self.state, State::Online(Connection { is_accepted: true, .. })) {
             self.state = State::Gone;
         }
@@ -176,7 +176,7 @@ impl Client {
     pub(crate) fn unfinished(&self) -> Option<String> {
         let what = match &self.state {
             State::Gone => return None,
-            State::Online(Connection { is_accepted: true, .. }) if self.fate != Fate::Lives => "is still connected",
+            State::Online(Connection { is_accepted: true, .. }) if self.exit != Exit::Never => "is still connected",
             State::Online(Connection { is_accepted: true, .. }) => self.session.unfinished()?,
             State::Online(_) | State::Offline { .. } => "is not connected",
         };
@@ -193,7 +193,7 @@ impl Client {
             }
             State::Online(Connection { is_accepted: true, .. }) => self.act(context),
             State::Online(_) if context.pace == Pace::Impatient && !self.random.one_in(3) => {
-                self.leave("loses patience", context);
+                self.leave("stops waiting for CONNACK", context);
                 self.connect(context);
             }
             State::Offline { .. } | State::Online(_) | State::Gone => {}
@@ -208,19 +208,19 @@ impl Client {
             Pace::Calm | Pace::Ending => (80, 12),
         };
         let is_ending = context.pace == Pace::Ending;
-        if self.fate == Fate::Vanishes || (self.fate != Fate::Lives && is_ending) {
+        if self.exit == Exit::Vanishes || (self.exit != Exit::Never && is_ending) {
             return self.leave("vanishes", context);
         }
-        if let Role::Publisher { qos, is_persistent, form } = self.role
+        if let Role::Publisher { qos, is_persistent, kind } = self.role
             && !is_ending
-            && self.session.has_room()
+            && self.session.has_capacity()
             && self.random.one_in(publishes_one_in)
         {
             for _ in 0..self.random.pick(&[1, 1, 1, 3]) {
-                let form = if form == Form::Plain && self.random.one_in(8) { Form::Delayed } else { form };
-                let number = self.note_message(form, qos, is_persistent, context.history);
+                let kind = if kind == Kind::Plain && self.random.one_in(8) { Kind::Delayed } else { kind };
+                let number = self.record_message(kind, qos, is_persistent, context.observed);
                 let delay = self.random.within(1..6);
-                self.session.publish(number, delay, &context.history.messages[number], self.version);
+                self.session.publish(number, delay, &context.observed.messages[number], self.version);
             }
         }
         let State::Online(connection) = &mut self.state else { return };
@@ -229,30 +229,30 @@ impl Client {
             self.session.output.extend(packet::PINGREQ);
         }
         self.flush(context);
-        if self.habit == Habit::Restless {
+        if self.mobility == Mobility::Reconnects {
             self.leave("closes its socket", context);
             self.connect(context);
-        } else if self.habit == Habit::Roams
+        } else if self.mobility == Mobility::Roams
             && !is_ending
-            && self.fate == Fate::Lives
+            && self.exit == Exit::Never
             && self.random.one_in(roams_one_in)
         {
             self.roam(context);
         }
     }
 
-    fn note_message(&self, form: Form, qos: u8, is_publisher_persistent: bool, history: &mut History) -> usize {
+    fn record_message(&self, kind: Kind, qos: u8, is_publisher_persistent: bool, observed: &mut Observations) -> usize {
         let (publisher, sent_at) = (self.name.clone(), clock::now());
-        history.messages.push(Message {
+        observed.messages.push(Message {
             publisher,
             is_publisher_persistent,
             publisher_moves: self.session.moves,
-            form,
+            kind,
             qos,
             sent_at,
             acknowledged_at: None,
         });
-        history.messages.len() - 1
+        observed.messages.len() - 1
     }
 
     fn connect(&mut self, context: &mut Context<'_>) {
@@ -267,8 +267,8 @@ impl Client {
             connect = connect.persistent();
         }
         let mut will = None;
-        if let Role::Mortal { will_delay, is_persistent } = self.role {
-            let number = *will.insert(self.note_message(Form::Will, 2, is_persistent, context.history));
+        if let Role::WillOwner { will_delay, is_persistent } = self.role {
+            let number = *will.insert(self.record_message(Kind::Will, 2, is_persistent, context.observed));
             let properties = packet::property_four(WILL_DELAY_INTERVAL, will_delay);
             connect = connect.will(Will {
                 properties,
@@ -314,8 +314,8 @@ impl Client {
         let State::Online(connection) = std::mem::replace(&mut self.state, offline) else { return };
         tracing::info!(client = self.name, "{why} at n{}", connection.node + 1);
         self.session.output.clear();
-        if connection.is_accepted && self.fate != Fate::Lives {
-            context.history.due_wills.extend(connection.will);
+        if connection.is_accepted && self.exit != Exit::Never {
+            context.observed.due_wills.extend(connection.will);
             self.state = State::Gone;
         }
     }
@@ -336,7 +336,7 @@ impl Client {
                 }
                 Ok(None) => return self.flush(context),
                 Err(why) => {
-                    context.history.violate(Guarantee::Protocol, &format!("{} got {why}", self.name));
+                    context.observed.report(Guarantee::Protocol, &format!("{} got {why}", self.name));
                     self.leave("cannot decode a packet", context);
                 }
             }
@@ -350,11 +350,11 @@ impl Client {
                 (connection.is_accepted, connection.waits_since) = (true, None);
                 tracing::info!(client = self.name, session_present, "is accepted by n{}", connection.node + 1);
                 if let Some(will) = connection.will {
-                    context.history.messages[will].acknowledged_at = Some(clock::now());
+                    context.observed.messages[will].acknowledged_at = Some(clock::now());
                 }
                 if self.session.exists && !session_present {
                     let text = format!("n{} has no session for {}", connection.node + 1, self.name);
-                    context.history.violate(Guarantee::SessionPresent, &text);
+                    context.observed.report(Guarantee::SessionPresent, &text);
                 }
                 self.session.resume(session_present, self.role, self.version);
             }
@@ -364,7 +364,7 @@ impl Client {
             packet => {
                 let subscription = if self.role == Role::GroupMember { GROUP } else { &self.name };
                 let _client = tracing::debug_span!("client", name = self.name).entered();
-                if !self.session.handle(packet, self.role, subscription, context.history) {
+                if !self.session.handle(packet, self.role, subscription, context.observed) {
                     self.leave("is refused a subscription", context);
                 }
             }

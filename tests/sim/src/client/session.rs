@@ -6,11 +6,11 @@ use guarantees::Guarantee;
 
 use super::Role;
 use crate::clock;
-use crate::observations::{Arrival, Form, History, Message};
+use crate::observations::{Arrival, Kind, Message, Observations};
 use crate::packet::{self, PublishOut, Version, acknowledge};
 use crate::read::{Packet, Publish};
 
-/// A publisher begins no further messages while so many are in flight.
+/// A publisher sends no new message while this many are in flight.
 const WINDOW: usize = 5;
 const PUBACK: u8 = 0x40;
 const PUBREC: u8 = 0x50;
@@ -50,7 +50,7 @@ struct InFlight {
 }
 
 impl Session {
-    pub(super) const fn has_room(&self) -> bool {
+    pub(super) const fn has_capacity(&self) -> bool {
         self.in_flight.len() < WINDOW
     }
 
@@ -76,9 +76,9 @@ impl Session {
         }
         let filter = match role {
             Role::Subscriber { .. } | Role::RetainedReader { .. } => "m/#",
-            Role::CopyReader => "copy/#",
+            Role::RuleSubscriber => "copy/#",
             Role::GroupMember => "$share/group/m/now/+",
-            Role::Publisher { .. } | Role::Mortal { .. } => return,
+            Role::Publisher { .. } | Role::WillOwner { .. } => return,
         };
         if self.subscription != Subscribing::Confirmed {
             self.subscription = Subscribing::Requested;
@@ -90,76 +90,72 @@ impl Session {
     pub(super) fn publish(&mut self, number: usize, delay: u64, message: &Message, version: Version) {
         // The lowest free identifier, so that a node that remembers one for too long swallows a message.
         let id = (1..).find(|id| self.in_flight.iter().all(|other| other.id != *id)).expect("a free identifier");
-        let topic = match message.form {
-            Form::Delayed => format!("$delayed/{delay}/m/later/{}", message.publisher),
+        let topic = match message.kind {
+            Kind::Delayed => format!("$delayed/{delay}/m/later/{}", message.publisher),
             _ => format!("m/now/{}", message.publisher),
         };
         tracing::debug!(client = message.publisher, id, topic, "publishes message {number}");
-        let (payload, retain) = (number.to_string(), message.form == Form::Retained);
+        let (payload, retain) = (number.to_string(), message.kind == Kind::Retained);
         let publish =
             PublishOut { retain, ..PublishOut::new(&topic, payload.as_bytes(), message.qos, id) }.encode(version);
         self.output.extend(&publish);
         self.in_flight.push(InFlight { id, message: number, publish: Some(publish) });
     }
 
-    /// Returns false if the node has refused the subscription.
-    pub(super) fn handle(&mut self, packet: Packet, role: Role, subscription: &str, history: &mut History) -> bool {
+    /// `name` identifies the subscription. Returns false if the node has refused it.
+    pub(super) fn handle(&mut self, packet: Packet, role: Role, name: &str, observed: &mut Observations) -> bool {
         match packet {
             Packet::Suback(_, codes) if codes != [2] => return false,
             Packet::Suback(..) => {
                 tracing::debug!("has subscribed");
                 self.subscription = Subscribing::Confirmed;
                 if let Role::RetainedReader { node } = role {
-                    history.retained.entry(node).or_default();
+                    observed.retained.entry(node).or_default();
                 } else {
-                    history
-                        .subscriptions
-                        .entry(subscription.to_owned())
-                        .or_default()
-                        .confirmed_at
-                        .get_or_insert(clock::now());
+                    let subscription = observed.subscriptions.entry(name.to_owned()).or_default();
+                    subscription.confirmed_at.get_or_insert(clock::now());
                 }
             }
-            Packet::Publish(publish) => self.take(&publish, role, subscription, history),
+            Packet::Publish(publish) => self.take(&publish, role, name, observed),
             Packet::Pubrel(id, _) => {
                 tracing::trace!(id, "gets PUBREL");
                 self.received.remove(&id);
                 self.output.extend(acknowledge(PUBCOMP, id));
             }
-            Packet::Puback(id, code) => self.acknowledged(id, code, history),
-            Packet::Pubrec(id, code) => self.acknowledged(id, code, history),
+            Packet::Puback(id, code) => self.acknowledged(id, code, observed),
+            Packet::Pubrec(id, code) => self.acknowledged(id, code, observed),
             Packet::Pubcomp(id, code) => {
                 tracing::trace!(id, code, "gets PUBCOMP");
                 self.in_flight.retain(|flight| flight.id != id || flight.publish.is_some());
             }
-            other => history.violate(Guarantee::Protocol, &format!("{subscription} got {other:?}")),
+            other => observed.report(Guarantee::Protocol, &format!("{name} got {other:?}")),
         }
         true
     }
 
-    fn acknowledged(&mut self, id: u16, code: u8, history: &mut History) {
-        let Some(place) = self.in_flight.iter().position(|flight| flight.id == id) else {
-            return history
-                .violate(Guarantee::Protocol, &format!("packet {id} was acknowledged, but is not in flight"));
+    fn acknowledged(&mut self, id: u16, code: u8, observed: &mut Observations) {
+        let Some(index) = self.in_flight.iter().position(|flight| flight.id == id) else {
+            return observed
+                .report(Guarantee::Protocol, &format!("packet {id} was acknowledged, but is not in flight"));
         };
-        let number = self.in_flight[place].message;
+        let number = self.in_flight[index].message;
         tracing::debug!(id, code, "gets the acknowledgement of message {number}");
-        let message = &mut history.messages[number];
+        let message = &mut observed.messages[number];
         if code < FIRST_ERROR {
             message.acknowledged_at.get_or_insert(clock::now());
         }
         if code < FIRST_ERROR && message.qos == 2 {
-            self.in_flight[place].publish = None;
+            self.in_flight[index].publish = None;
             self.output.extend(acknowledge(PUBREL, id));
         } else {
-            self.in_flight.remove(place);
+            self.in_flight.remove(index);
         }
     }
 
-    fn take(&mut self, publish: &Publish, role: Role, subscription: &str, history: &mut History) {
+    fn take(&mut self, publish: &Publish, role: Role, name: &str, observed: &mut Observations) {
         let Publish { id, qos, dup, retain, .. } = *publish;
         if qos == 1 && self.received.contains(&id) {
-            history.violate(Guarantee::Protocol, &format!("{subscription} got packet {id} at QoS 1 before its PUBREL"));
+            observed.report(Guarantee::Protocol, &format!("{name} got packet {id} at QoS 1 before its PUBREL"));
         }
         let is_new = qos < 2 || self.received.insert(id);
         if qos > 0 {
@@ -168,10 +164,10 @@ impl Session {
         let message = publish.text().parse().expect("the number of a message");
         tracing::debug!(id, qos, dup, retain, is_new, "gets message {message}");
         match role {
-            Role::RetainedReader { node } if retain => drop(history.retained.insert(node, Some(message))),
-            Role::Subscriber { .. } | Role::GroupMember | Role::CopyReader if is_new && !retain => {
+            Role::RetainedReader { node } if retain => drop(observed.retained.insert(node, Some(message))),
+            Role::Subscriber { .. } | Role::GroupMember | Role::RuleSubscriber if is_new && !retain => {
                 let arrival = Arrival { message, qos, at: clock::now(), moves: self.moves, has_dup_flag: dup };
-                history.subscriptions.entry(subscription.to_owned()).or_default().arrivals.push(arrival);
+                observed.subscriptions.entry(name.to_owned()).or_default().arrivals.push(arrival);
             }
             _ => {}
         }

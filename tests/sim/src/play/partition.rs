@@ -2,30 +2,30 @@
 //! No client changes sides, because without replicas it would get a new session.
 
 use super::{BUSY_TIME, Play};
-use crate::client::{Habit, Role};
+use crate::client::{Mobility, Role};
 use crate::network::Path;
-use crate::observations::Form;
+use crate::observations::Kind;
 use crate::random::Random;
 use crate::story::{Fault, FaultKind, Story};
 
-const CUT_OFF: usize = 0;
+const PARTITIONED: usize = 0;
 
 pub(crate) fn fault(any: Fault, nodes: usize, random: &mut Random) -> Fault {
     use FaultKind::*;
     let kind = random.pick(&[Isolation, Isolation, BrokenLink, SpreadingIsolation]);
     // The longest ones outlast the duplicate filter of an ordinary move.
     let lasts = random.pick(&[0, 4000, 10_000, 40_000]) + random.within(1000..5000);
-    Fault { kind, node: CUT_OFF, peer: 1 + random.index(nodes - 1), lasts, ..any }
+    Fault { kind, node: PARTITIONED, peer: 1 + random.index(nodes - 1), lasts, ..any }
 }
 
 pub(super) fn play(play: &mut Play, story: &Story) {
     if play.random.one_in(3) {
         tracing::warn!("a firewall rejects connections");
-        play.world.network.reject_at_cuts();
+        play.world.network.enable_firewall();
     }
     if play.recover() {
         add_clients(play);
-        if story.faults.iter().all(|fault| survive(play, *fault)) {
+        if story.faults.iter().all(|fault| run_fault(play, *fault)) {
             play.finish();
         }
     }
@@ -34,15 +34,15 @@ pub(super) fn play(play: &mut Play, story: &Story) {
 /// Few subscribers, so that some nodes have no route.
 fn add_clients(play: &mut Play) {
     let others: Vec<usize> = (1..play.world.nodes.len()).collect();
-    let publisher = |qos| Role::Publisher { qos, is_persistent: true, form: Form::Plain };
+    let publisher = |qos| Role::Publisher { qos, is_persistent: true, kind: Kind::Plain };
     let mut clients = vec![
         ("online", Role::Subscriber { is_often_offline: false }, others.clone()),
-        ("copies", Role::CopyReader, others.clone()),
+        ("copies", Role::RuleSubscriber, others.clone()),
         ("member", Role::GroupMember, others.clone()),
-        ("qos1", publisher(1), vec![CUT_OFF]),
-        ("qos2", publisher(2), vec![CUT_OFF]),
+        ("qos1", publisher(1), vec![PARTITIONED]),
+        ("qos2", publisher(2), vec![PARTITIONED]),
         // It sends no delayed messages, which a node with `memory` loses at its stop.
-        ("near", Role::Publisher { qos: 1, is_persistent: true, form: Form::Retained }, others.clone()),
+        ("near", Role::Publisher { qos: 1, is_persistent: true, kind: Kind::Retained }, others.clone()),
     ];
     if play.random.one_in(2) {
         clients.push(("offline", Role::Subscriber { is_often_offline: true }, others));
@@ -50,45 +50,45 @@ fn add_clients(play: &mut Play) {
     for (name, role, nodes) in clients {
         let client = play.world.add_client(name, role);
         let client = &mut play.world.clients[client];
-        client.habit = if nodes.len() == 1 { Habit::Stays } else { Habit::Roams };
+        client.mobility = if nodes.len() == 1 { Mobility::Stays } else { Mobility::Roams };
         client.nodes = nodes;
     }
 }
 
-fn survive(play: &mut Play, fault: Fault) -> bool {
+fn run_fault(play: &mut Play, fault: Fault) -> bool {
     play.world.run_for(2000);
     play.set_lag(fault.lag, true);
-    play.be_busy(2 * BUSY_TIME);
+    play.run_busy(2 * BUSY_TIME);
     tracing::warn!("fault: {fault}");
     let began = crate::clock::now();
     play.begin(fault);
     let busy = fault.lasts.min(9000);
-    play.be_busy(busy);
+    play.run_busy(busy);
     let stopped = (fault.lasts > busy && play.random.one_in(3)).then_some(fault.peer);
     if let Some(node) = stopped {
         tracing::warn!("n{} stops", node + 1);
         play.world.with_process(node, crate::node::Process::terminate);
         play.await_stop(node);
-        play.world.history.partitions_before_stops.push(began);
+        play.world.observed.partitions_before_stops.push(began);
     }
     play.world.run_for(fault.lasts - busy);
     heal(play);
     play.set_lag(fault.lag, false);
     stopped.into_iter().for_each(|node| play.world.start(node));
-    play.be_busy(3 * BUSY_TIME);
+    play.run_busy(3 * BUSY_TIME);
     play.recover()
 }
 
 /// All links return at once, or one by one.
 fn heal(play: &mut Play) {
     let mut peers: Vec<usize> = (1..play.world.nodes.len()).collect();
-    let longest = play.random.pick(&[1, 1000, 8000]);
+    let max = play.random.pick(&[1, 1000, 8000]);
     while !peers.is_empty() {
         let peer = peers.swap_remove(play.random.index(peers.len()));
         tracing::warn!("the link to n{} works", peer + 1);
-        play.world.network.set_path(CUT_OFF, peer, Path::default());
-        play.world.network.set_path(peer, CUT_OFF, Path::default());
-        let time = play.random.within(0..longest);
-        play.be_busy(time);
+        play.world.network.set_path(PARTITIONED, peer, Path::default());
+        play.world.network.set_path(peer, PARTITIONED, Path::default());
+        let time = play.random.within(0..max);
+        play.run_busy(time);
     }
 }

@@ -8,17 +8,17 @@ use super::super::facts::Facts;
 use super::super::record::{At, Event};
 
 pub(super) fn twice(facts: &Facts) -> Vec<String> {
-    let mut came: BTreeMap<(usize, usize), Vec<usize>> = BTreeMap::new();
+    let mut received: BTreeMap<(usize, usize), Vec<usize>> = BTreeMap::new();
     for (_, event) in &facts.record.events {
-        if let Event::Came { conn, number, qos, is_dup, is_retained: false } = event
+        if let Event::Received { conn, number, qos, is_dup, is_retained: false } = event
             && !Exception::AtLeastOnce.when(*qos != 2 && *is_dup)
             && let Some(session) = facts.session_of.get(conn)
         {
-            came.entry((*session, *number)).or_default().push(facts.record.conns[*conn].node);
+            received.entry((*session, *number)).or_default().push(facts.record.conns[*conn].node);
         }
     }
     let mut found = vec![];
-    for ((session, number), nodes) in came {
+    for ((session, number), nodes) in received {
         let session = &facts.sessions[session];
         let Some(publication) = facts.publications.iter().find(|one| one.number == number) else { continue };
         let subs = facts.possible_subs(session);
@@ -37,7 +37,7 @@ pub(super) fn twice(facts: &Facts) -> Vec<String> {
         let excused = match facts.has_replicas {
             false => usize::from(Exception::NodeFailedInFlight.when(has_died)),
             true if qos == 2 => 0,
-            true if Exception::AtLeastOnce.when(has_died || !facts.was_whole(publication.sent, acknowledged)) => {
+            true if Exception::AtLeastOnce.when(has_died || !facts.had_all_links(publication.sent, acknowledged)) => {
                 allowed
             }
             true => groups.iter().filter(|group| has_lost_member(facts, group, publication.sent)).count(),
@@ -52,7 +52,7 @@ pub(super) fn twice(facts: &Facts) -> Vec<String> {
 /// Whether a node died or may have been fenced after `since` on which a client had joined this group.
 fn has_lost_member(facts: &Facts, group: &str, since: At) -> bool {
     let has_died = |node| facts.deaths.iter().any(|(at, dead)| *dead == node && *at > since);
-    let has_failed = |node| has_died(node) || facts.was_separated(node, since, At::MAX);
+    let has_failed = |node| has_died(node) || facts.was_partitioned(node, since, At::MAX);
     Exception::AtLeastOnce.when(facts.record.events.iter().any(|(_, event)| {
         matches!(event, Event::Subscribing { conn, filter, .. } if filter == group && has_failed(facts.record.conns[*conn].node))
     }))

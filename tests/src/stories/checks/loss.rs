@@ -10,8 +10,8 @@ use super::super::record::{At, Event};
 pub(super) fn missing(facts: &Facts) -> Vec<String> {
     let mut found = vec![];
     for session in facts.sessions.iter().filter(|session| session.ended.is_none() && is_connected(facts, session)) {
-        let had = had(facts, session);
-        for publication in facts.publications.iter().filter(|one| !one.is_empty && !had.contains(&one.number)) {
+        let received = messages_of(facts, session);
+        for publication in facts.publications.iter().filter(|one| !one.is_empty && !received.contains(&one.number)) {
             if is_due(facts, session, publication) {
                 let (Publication { number, topic, qos, node, .. }, client, home) =
                     (publication, session.client, session.node);
@@ -49,21 +49,24 @@ pub(super) fn is_connected(facts: &Facts, session: &Session) -> bool {
     session.conns.last().is_some_and(|last| !ended(facts).contains(last))
 }
 
-pub(super) fn had(facts: &Facts, session: &Session) -> HashSet<usize> {
-    let came = facts.record.events.iter().filter_map(|(_, event)| match event {
-        Event::Came { conn, number, .. } if session.conns.contains(conn) => Some(*number),
+pub(super) fn messages_of(facts: &Facts, session: &Session) -> HashSet<usize> {
+    let received = facts.record.events.iter().filter_map(|(_, event)| match event {
+        Event::Received { conn, number, .. } if session.conns.contains(conn) => Some(*number),
         _ => None,
     });
-    came.collect()
+    received.collect()
 }
 
 fn is_due(facts: &Facts, session: &Session, publication: &Publication) -> bool {
     let Some((at, code)) = publication.acknowledged else { return false };
     let subscribed = session.subs.iter().any(|sub| {
         // A session that unsubscribes after the acknowledgement already has the message.
-        let stands = sub.begun.is_some_and(|begun| begun < publication.sent) && sub.left.is_none_or(|left| left > at);
-        let is_reached = is_near(facts, session, publication, at) || !may_miss(facts, session, sub, publication, at);
-        stands && is_reached && sub.qos > 0 && shared(&sub.filter).is_none() && matches(&sub.filter, &publication.topic)
+        let is_active =
+            sub.begun.is_some_and(|begun| begun < publication.sent) && sub.left.is_none_or(|left| left > at);
+        let is_reached =
+            was_reachable(facts, session, publication, at) || !may_miss(facts, session, sub, publication, at);
+        let is_match = shared(&sub.filter).is_none() && matches(&sub.filter, &publication.topic);
+        is_active && is_reached && is_match && sub.qos > 0
     });
     code < 0x80 && publication.qos > 0 && subscribed
 }
@@ -72,21 +75,21 @@ fn is_due(facts: &Facts, session: &Session, publication: &Publication) -> bool {
 fn may_miss(facts: &Facts, session: &Session, sub: &Sub, publication: &Publication, until: At) -> bool {
     let nodes = || session.conns.iter().map(|conn| facts.record.conns[*conn].node);
     if facts.has_replicas {
-        let had_second_fault = nodes().any(|node| facts.was_separated_by_second_fault(node, publication.sent, until));
-        return Exception::IsolatedCleanSession.when(!session.is_kept)
+        let had_second_fault = nodes().any(|node| facts.had_second_fault(node, publication.sent, until));
+        return Exception::IsolatedCleanSession.when(!session.is_persistent)
             || Exception::FencedWithoutReplica.when(facts.has_replicas_in_memory && had_second_fault);
     }
-    let is_on_one_side = nodes().all(|one| nodes().all(|other| facts.were_together(one, other, sub.asked, At::MAX)));
-    let was_announced = |until| nodes().all(|node| facts.were_together(node, publication.node, sub.asked, until));
+    let is_on_one_side = nodes().all(|one| nodes().all(|other| facts.were_linked(one, other, sub.asked, At::MAX)));
+    let was_announced = |until| nodes().all(|node| facts.were_linked(node, publication.node, sub.asked, until));
     Exception::SessionOnBothSides.when(!is_on_one_side)
         || Exception::SubscribedInPartition.when(!sub.begun.is_some_and(was_announced))
         || Exception::Unsubscribed.when(sub.left.is_some())
         || Exception::UncoveredFailure.when(!facts.deaths.is_empty())
 }
 
-fn is_near(facts: &Facts, session: &Session, publication: &Publication, until: At) -> bool {
+fn was_reachable(facts: &Facts, session: &Session, publication: &Publication, until: At) -> bool {
     // Also excuse messages on their way to a node where the session was before.
     let mut nodes = session.conns.iter().map(|conn| facts.record.conns[*conn].node);
     session.begun < publication.sent
-        && nodes.all(|node| facts.were_together(node, publication.node, publication.sent, until))
+        && nodes.all(|node| facts.were_linked(node, publication.node, publication.sent, until))
 }

@@ -13,8 +13,8 @@ mod shared;
 mod tests;
 mod unsuback;
 
-pub(super) use owner::untold;
-pub(super) use presence::{Told, overtaken as overtaken_events};
+pub(super) use owner::stale_sessions;
+pub(super) use presence::{PresenceEvent, overtaken as overtaken_events};
 pub(super) use retained::RetainedSet;
 pub(super) use routes::{Expected, disagreement};
 
@@ -37,19 +37,19 @@ pub(super) fn due(facts: &Facts) -> Vec<Violation> {
 }
 
 /// Everything that must never happen.
-pub(super) fn wrong(facts: &Facts) -> Vec<Violation> {
+pub(super) fn forbidden(facts: &Facts) -> Vec<Violation> {
     const CHECKS: &[Check] = &[
         (Guarantee::NoDuplicate, duplicates::twice),
         (Guarantee::Order, order::overtaken),
-        (Guarantee::SingleOwner, owner::ousted),
+        (Guarantee::SingleOwner, owner::wrongly_closed),
         (Guarantee::SessionPresent, owner::wrong_session_present),
-        (Guarantee::SessionPresent, roaming::forgotten),
-        (Guarantee::Shared, shared::doubled),
-        (Guarantee::OnlySubscribed, unsuback::unasked),
+        (Guarantee::SessionPresent, roaming::lost_sessions),
+        (Guarantee::Shared, shared::duplicated),
+        (Guarantee::OnlySubscribed, unsuback::unsubscribed),
     ];
     CHECKS.iter().flat_map(|(guarantee, check)| guarantee.violations(check(facts))).collect()
 }
 
 pub(super) fn of_retained(facts: &Facts, retained_sets: &[RetainedSet]) -> Vec<Violation> {
-    Guarantee::Retained.violations(retained::wrong(facts, retained_sets)).collect()
+    Guarantee::Retained.violations(retained::forbidden(facts, retained_sets)).collect()
 }

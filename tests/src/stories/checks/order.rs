@@ -11,7 +11,7 @@ pub(super) fn overtaken(facts: &Facts) -> Vec<String> {
     let published: HashMap<usize, _> = facts.publications.iter().map(|one| (one.number, one)).collect();
     let (mut arrivals, mut found) = (Arrivals::default(), vec![]);
     for (_, event) in &facts.record.events {
-        let Event::Came { conn, number, qos, is_retained: false, .. } = event else { continue };
+        let Event::Received { conn, number, qos, is_retained: false, .. } = event else { continue };
         let (Some(session), Some(publication)) = (facts.session_of.get(conn), published.get(number)) else { continue };
         let topic = publication.topic.as_str();
         let mut subs = facts.possible_subs(&facts.sessions[*session]);

@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 
 use guarantees::Exception;
 
-use super::super::facts::{Facts, SHORT};
+use super::super::facts::{Facts, SHORT_FAULT};
 use super::super::record::{Conn, Event};
 use super::loss::ended;
 
@@ -13,13 +13,13 @@ pub(super) fn still_open(facts: &Facts) -> Vec<String> {
     let gone = ended(facts);
     let open = facts.session_of.keys().filter(|conn| !gone.contains(conn)).filter(|conn| {
         let conn = &facts.record.conns[**conn];
-        !is_dead(facts, conn.node, conn.life)
+        !is_dead(facts, conn.node, conn.restarts)
     });
     let has_moved = |conn: &&usize| {
         let client = facts.record.conns[**conn].client;
         let later =
             facts.session_of.keys().filter(|later| *later > *conn && facts.record.conns[**later].client == client);
-        later.into_iter().any(|later| !died_untold(facts, **conn, *later))
+        later.into_iter().any(|later| !died_unannounced(facts, **conn, *later))
     };
     let stale = open.filter(has_moved);
     let stale = stale.map(|conn| {
@@ -30,7 +30,7 @@ pub(super) fn still_open(facts: &Facts) -> Vec<String> {
 }
 
 /// Connections that were closed although they were their client's last.
-pub(super) fn ousted(facts: &Facts) -> Vec<String> {
+pub(super) fn wrongly_closed(facts: &Facts) -> Vec<String> {
     let (mut last, mut left, mut dead) = (HashMap::new(), HashSet::new(), HashSet::new());
     let mut found = vec![];
     for (at, (_, event)) in facts.record.events.iter().enumerate() {
@@ -45,7 +45,7 @@ pub(super) fn ousted(facts: &Facts) -> Vec<String> {
                 let (client, node) = (facts.record.conns[*conn].client, facts.record.conns[*conn].node);
                 let is_excused = facts.has_replicas
                     && matches!(code, None | Some(0x89))
-                    && Exception::FencedNode.when(facts.was_separated(node, begin(facts, *conn), at));
+                    && Exception::FencedNode.when(facts.was_partitioned(node, begin(facts, *conn), at));
                 if last.get(&client) == Some(conn) && !left.contains(conn) && !dead.contains(conn) && !is_excused {
                     found
                         .push(format!("c{client} was closed on n{node} (reason {code:02x?}), and no other has its id"));
@@ -58,7 +58,7 @@ pub(super) fn ousted(facts: &Facts) -> Vec<String> {
 }
 
 pub(super) fn wrong_session_present(facts: &Facts) -> Vec<String> {
-    let wrong = facts.greetings.iter().filter(|(_, is_present, expected)| *expected == Some(!is_present));
+    let wrong = facts.connacks.iter().filter(|(_, is_present, expected)| *expected == Some(!is_present));
     let wrong = wrong.map(|(conn, is_present, _)| (&facts.record.conns[*conn], is_present));
     wrong
         .map(|(conn, is_present)| format!("c{} on n{}: Session Present is {is_present}", conn.client, conn.node))
@@ -67,42 +67,44 @@ pub(super) fn wrong_session_present(facts: &Facts) -> Vec<String> {
 
 /// Clients whose session may remain on a node: every node that could report the takeover is dead, or the new owner died before it
 /// had the session. With replicas, a node may also have stored a session and been fenced before its CONNACK.
-pub(in super::super) fn untold(facts: &Facts, node: usize) -> BTreeSet<usize> {
+pub(in super::super) fn stale_sessions(facts: &Facts, node: usize) -> BTreeSet<usize> {
     let here = facts.record.conns.iter().enumerate().filter(|(_, conn)| conn.node == node);
-    let is_untold = |(number, conn): &(usize, &Conn)| {
+    let is_stale = |(number, conn): &(usize, &Conn)| {
         facts.session_of.keys().any(|later| {
             let successor = &facts.record.conns[*later];
             let was_sudden =
                 || successor.node != node && death_after(facts, *later).is_some_and(|(_, is_sudden)| is_sudden);
-            *later > *number && successor.client == conn.client && (was_sudden() || died_untold(facts, *number, *later))
+            *later > *number
+                && successor.client == conn.client
+                && (was_sudden() || died_unannounced(facts, *number, *later))
         })
     };
     let is_alone = |(number, conn): &(usize, &Conn)| {
         let at = begin(facts, *number);
         // A fenced node is still alone after its links have healed.
-        let is_apart = facts.was_struck(conn.node, at, at) || facts.was_separated(conn.node, at, at);
-        Exception::IsolatedCleanStart.when(facts.has_replicas && !conn.is_kept && is_apart)
+        let is_partitioned = facts.had_link_failure(conn.node, at, at) || facts.was_partitioned(conn.node, at, at);
+        Exception::IsolatedCleanStart.when(facts.has_replicas && !conn.is_persistent && is_partitioned)
     };
     let is_unanswered = |(number, conn): &(usize, &Conn)| {
         let is_accepted = |later: &usize| later >= number && facts.record.conns[*later].client == conn.client;
         let is_refused = facts.record.events.iter().any(|(_, event)| *event == Event::Refused(*number));
         let is_answered = is_refused || facts.session_of.keys().any(is_accepted);
-        Exception::UnansweredConnect.when(facts.has_replicas && conn.is_kept && !is_answered)
+        Exception::UnansweredConnect.when(facts.has_replicas && conn.is_persistent && !is_answered)
     };
     let anywhere = facts.record.conns.iter().enumerate().filter(|one| is_alone(one) || is_unanswered(one));
-    here.filter(is_untold).chain(anywhere).map(|(_, conn)| conn.client).collect()
+    here.filter(is_stale).chain(anywhere).map(|(_, conn)| conn.client).collect()
 }
 
-/// Whether the node of the later connection died before it could notify the previous node. Either both were separated
+/// Whether the node of the later connection died before it could notify the previous node. Either both were partitioned
 /// for long. Or the node accepted the client while it could not reach another node, perhaps the registrar, and died a
 /// moment later.
-fn died_untold(facts: &Facts, before: usize, later: usize) -> bool {
+fn died_unannounced(facts: &Facts, before: usize, later: usize) -> bool {
     let (one, other) = (&facts.record.conns[before], &facts.record.conns[later]);
     let Some((at, is_sudden)) = death_after(facts, later) else { return false };
     let begun = begin(facts, later);
-    let was_alone = is_sudden && facts.was_struck(other.node, begun, at);
+    let was_alone = is_sudden && facts.had_link_failure(other.node, begun, at);
     one.node != other.node
-        && Exception::UncoveredFailure.when(was_alone || !facts.were_together(one.node, other.node, begun, at))
+        && Exception::UncoveredFailure.when(was_alone || !facts.were_linked(one.node, other.node, begun, at))
 }
 
 pub(super) fn begin(facts: &Facts, conn: usize) -> usize {
@@ -115,9 +117,9 @@ fn death_after(facts: &Facts, conn: usize) -> Option<(usize, bool)> {
     let (at, _) = facts.deaths.iter().find(|(at, node)| *node == facts.record.conns[conn].node && *at > begun)?;
     let is_answer = |event: &Event| matches!(event, Event::Connected { conn: one, .. } if *one == conn);
     let answered = events[begun..*at].iter().find(|(_, event)| is_answer(event)).map(|(time, _)| *time);
-    Some((*at, answered.is_none_or(|answered| events[*at].0 - answered < SHORT)))
+    Some((*at, answered.is_none_or(|answered| events[*at].0 - answered < SHORT_FAULT)))
 }
 
-fn is_dead(facts: &Facts, node: usize, life: usize) -> bool {
-    facts.deaths.iter().filter(|(_, dead)| *dead == node).count() > life
+fn is_dead(facts: &Facts, node: usize, restarts: usize) -> bool {
+    facts.deaths.iter().filter(|(_, dead)| *dead == node).count() > restarts
 }

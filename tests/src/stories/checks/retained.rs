@@ -9,7 +9,7 @@ use super::super::facts::{Facts, Publication};
 /// The messages that a node gave to a new subscriber: numbers by topic.
 pub(in super::super) type RetainedSet = BTreeMap<String, usize>;
 
-pub(super) fn wrong(facts: &Facts, retained_sets: &[RetainedSet]) -> Vec<String> {
+pub(super) fn forbidden(facts: &Facts, retained_sets: &[RetainedSet]) -> Vec<String> {
     let mut found = vec![];
     for (node, retained_set) in retained_sets.iter().enumerate().skip(1) {
         if *retained_set != retained_sets[0] {
@@ -22,9 +22,9 @@ pub(super) fn wrong(facts: &Facts, retained_sets: &[RetainedSet]) -> Vec<String>
     }
     for (topic, writes) in topics {
         let Some(expected) = last(facts, &writes) else { continue };
-        let kept = retained_sets[0].get(topic).copied();
-        if kept != expected {
-            found.push(format!("n0 retains {kept:?} for {topic}, the last write left {expected:?}"));
+        let actual = retained_sets[0].get(topic).copied();
+        if actual != expected {
+            found.push(format!("n0 retains {actual:?} for {topic}, the last write left {expected:?}"));
         }
     }
     found
@@ -35,6 +35,6 @@ fn last(facts: &Facts, writes: &[&Publication]) -> Option<Option<usize>> {
     let is_settled = |one: &&Publication| one.acknowledged.is_some_and(|(at, _)| at < last.sent);
     let is_sure = before.iter().all(is_settled) && last.acknowledged.is_some_and(|(_, code)| code < 0x80);
     // A partition may have left the message only on a node that died.
-    let has_died = facts.deaths.iter().any(|(at, _)| *at > last.sent && !facts.was_whole(last.sent, *at));
+    let has_died = facts.deaths.iter().any(|(at, _)| *at > last.sent && !facts.had_all_links(last.sent, *at));
     (is_sure && !Exception::RetainedOnDeadNode.when(has_died)).then(|| (!last.is_empty).then_some(last.number))
 }

@@ -7,12 +7,12 @@ use guarantees::{Exception, matches, shared};
 
 use super::super::facts::{Facts, Publication, Session, Sub};
 use super::super::record::Event;
-use super::loss::{had, is_connected};
+use super::loss::{is_connected, messages_of};
 
 /// The sessions of one client since its last clean start. [`Facts`] has several if it changed sides in a partition.
-struct Life<'a>(Vec<&'a Session>);
+struct Chain<'a>(Vec<&'a Session>);
 
-impl Life<'_> {
+impl Chain<'_> {
     fn subs(&self) -> impl Iterator<Item = &Sub> {
         self.0.iter().flat_map(|session| &session.subs)
     }
@@ -20,7 +20,7 @@ impl Life<'_> {
     /// Whether a subscription to this filter was confirmed to all nodes before the message, and has stayed as it was.
     fn awaits(&self, facts: &Facts, filter: &str, publication: &Publication) -> bool {
         let of_filter = || self.subs().filter(|sub| sub.filter == filter);
-        let is_excused = |sub: &Sub, at| Exception::UnconfirmedSubscription.when(!facts.was_whole(sub.asked, at));
+        let is_excused = |sub: &Sub, at| Exception::UnconfirmedSubscription.when(!facts.had_all_links(sub.asked, at));
         let is_known = |sub: &Sub| sub.begun.is_some_and(|at| at < publication.sent && !is_excused(sub, at));
         let mut events = facts.record.events.iter();
         let has_left = events.any(|(_, event)| {
@@ -32,62 +32,63 @@ impl Life<'_> {
 }
 
 /// Omits sessions that began during a partition. Empty if the faults of the story excuse everything.
-fn lives(facts: &Facts) -> BTreeMap<usize, Life<'_>> {
-    let mut lives: BTreeMap<usize, Life<'_>> = BTreeMap::new();
-    let is_calm = facts.deaths.is_empty() && facts.was_whole(0, usize::MAX);
-    if is_calm || facts.has_replicas && facts.has_only_single_faults() {
+fn chains(facts: &Facts) -> BTreeMap<usize, Chain<'_>> {
+    let mut chains: BTreeMap<usize, Chain<'_>> = BTreeMap::new();
+    let is_faultless = facts.deaths.is_empty() && facts.had_all_links(0, usize::MAX);
+    if is_faultless || facts.has_replicas && facts.has_only_single_faults() {
         for session in &facts.sessions {
-            match lives.get_mut(&session.client) {
-                _ if !session.is_kept => drop(lives.remove(&session.client)),
-                Some(life) => life.0.push(session),
-                None if facts.was_whole(session.begun, session.begun) => {
-                    lives.insert(session.client, Life(vec![session]));
+            match chains.get_mut(&session.client) {
+                _ if !session.is_persistent => drop(chains.remove(&session.client)),
+                Some(chain) => chain.0.push(session),
+                None if facts.had_all_links(session.begun, session.begun) => {
+                    chains.insert(session.client, Chain(vec![session]));
                 }
                 None => {}
             }
         }
     }
-    lives
+    chains
 }
 
 /// Clients that got an empty session in place of theirs.
-pub(super) fn forgotten(facts: &Facts) -> Vec<String> {
-    let later = lives(facts).into_values().flat_map(|life| life.0.into_iter().skip(1));
-    let empty = later.filter(|session| !session.is_murky);
+pub(super) fn lost_sessions(facts: &Facts) -> Vec<String> {
+    let later = chains(facts).into_values().flat_map(|chain| chain.0.into_iter().skip(1));
+    let empty = later.filter(|session| !session.is_uncertain);
     empty.map(|session| format!("c{} got an empty session on n{}", session.client, session.node)).collect()
 }
 
 pub(super) fn missing(facts: &Facts) -> Vec<String> {
-    let mut lives = lives(facts);
-    lives.retain(|_, life| life.0.last().is_some_and(|last| last.ended.is_none() && is_connected(facts, last)));
-    let got = |sessions: &[&Session]| sessions.iter().flat_map(|session| had(facts, session)).collect::<HashSet<_>>();
+    let mut chains = chains(facts);
+    chains.retain(|_, chain| chain.0.last().is_some_and(|last| last.ended.is_none() && is_connected(facts, last)));
+    let got =
+        |sessions: &[&Session]| sessions.iter().flat_map(|session| messages_of(facts, session)).collect::<HashSet<_>>();
     let is_acknowledged = |one: &&Publication| one.qos > 0 && one.acknowledged.is_some_and(|(_, code)| code < 0x80);
     let mut found = vec![];
-    for (client, life) in &lives {
-        for filter in life.subs().map(|sub| sub.filter.as_str()).collect::<HashSet<_>>() {
-            let mut receivers = life.0.clone();
+    for (client, chain) in &chains {
+        for filter in chain.subs().map(|sub| sub.filter.as_str()).collect::<HashSet<_>>() {
+            let mut receivers = chain.0.clone();
             if shared(filter).is_some() {
                 receivers =
                     facts.sessions.iter().filter(|one| one.subs.iter().any(|sub| sub.filter == filter)).collect();
                 // A member that has left or ended may have taken messages with it.
-                let life_of = |member: &Session| {
-                    lives.get(&member.client).filter(|life| life.0.iter().any(|one| std::ptr::eq(*one, member)))
+                let chain_of = |member: &Session| {
+                    chains.get(&member.client).filter(|chain| chain.0.iter().any(|one| std::ptr::eq(*one, member)))
                 };
-                let Some(members) = receivers.iter().map(|one| life_of(one)).collect::<Option<Vec<_>>>() else {
+                let Some(members) = receivers.iter().map(|one| chain_of(one)).collect::<Option<Vec<_>>>() else {
                     continue;
                 };
-                let is_unsteady = |sub: &Sub| sub.filter == filter && (sub.left.is_some() || sub.qos == 0);
-                if members.iter().flat_map(|life| life.subs()).any(is_unsteady) {
+                let has_changed = |sub: &Sub| sub.filter == filter && (sub.left.is_some() || sub.qos == 0);
+                if members.iter().flat_map(|chain| chain.subs()).any(has_changed) {
                     continue;
                 }
-                receivers = members.iter().flat_map(|life| life.0.iter().copied()).collect();
+                receivers = members.iter().flat_map(|chain| chain.0.iter().copied()).collect();
             }
             let got = got(&receivers);
             let due = facts
                 .publications
                 .iter()
                 .filter(is_acknowledged)
-                .filter(|one| !one.is_empty && matches(filter, &one.topic) && life.awaits(facts, filter, one));
+                .filter(|one| !one.is_empty && matches(filter, &one.topic) && chain.awaits(facts, filter, one));
             found.extend(due.filter(|one| !got.contains(&one.number)).map(|one| {
                 format!("message {}, acknowledged on n{}, never came for {filter} of c{client}", one.number, one.node)
             }));

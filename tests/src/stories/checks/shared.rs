@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, HashSet};
 
 use guarantees::{Exception, matches, shared};
 
-use super::super::facts::{Facts, Publication, SHORT, Session, Sub};
-use super::loss::{had, is_connected};
+use super::super::facts::{Facts, Publication, SHORT_FAULT, Session, Sub};
+use super::loss::{is_connected, messages_of};
 
 /// Acknowledged messages that no member received.
 pub(super) fn unserved(facts: &Facts) -> Vec<String> {
@@ -18,7 +18,7 @@ pub(super) fn unserved(facts: &Facts) -> Vec<String> {
 }
 
 /// Messages that more than one member received.
-pub(super) fn doubled(facts: &Facts) -> Vec<String> {
+pub(super) fn duplicated(facts: &Facts) -> Vec<String> {
     over_groups(facts, |publication, filter, count| {
         let what =
             || format!("message {} to {}: {count} members of {filter} got it", publication.number, publication.topic);
@@ -26,7 +26,7 @@ pub(super) fn doubled(facts: &Facts) -> Vec<String> {
     })
 }
 
-fn over_groups(facts: &Facts, judge: impl Fn(&Publication, &str, usize) -> Option<String>) -> Vec<String> {
+fn over_groups(facts: &Facts, check: impl Fn(&Publication, &str, usize) -> Option<String>) -> Vec<String> {
     let mut groups: BTreeMap<&str, Vec<(&Session, &Sub)>> = BTreeMap::new();
     for session in &facts.sessions {
         for sub in session.subs.iter().filter(|sub| shared(&sub.filter).is_some()) {
@@ -36,9 +36,10 @@ fn over_groups(facts: &Facts, judge: impl Fn(&Publication, &str, usize) -> Optio
     let mut found = vec![];
     for (filter, members) in groups {
         for publication in facts.publications.iter().filter(|one| !one.is_empty && matches(filter, &one.topic)) {
-            if let Some(living) = stable(facts, &members, publication).filter(|living| !living.is_empty()) {
-                let count = living.iter().filter(|session| had(facts, session).contains(&publication.number)).count();
-                found.extend(judge(publication, filter, count));
+            if let Some(live) = stable(facts, &members, publication).filter(|live| !live.is_empty()) {
+                let count =
+                    live.iter().filter(|session| messages_of(facts, session).contains(&publication.number)).count();
+                found.extend(check(publication, filter, count));
             }
         }
     }
@@ -48,24 +49,24 @@ fn over_groups(facts: &Facts, judge: impl Fn(&Publication, &str, usize) -> Optio
 /// The members, if they are known for certain, all connected and all reachable.
 fn stable<'a>(facts: &Facts, members: &[(&'a Session, &Sub)], publication: &Publication) -> Option<Vec<&'a Session>> {
     let (at, _) = publication.acknowledged?;
-    let mut living = vec![];
+    let mut live = vec![];
     let mut seen = HashSet::new();
     for (session, sub) in members {
         let time = |at: usize| facts.record.events[at].0;
         // A node may send a message to a member before it notices the end of the connection (MQTT 5.0, section 4.8.2).
         let is_qos_2 = publication.qos.min(sub.qos) == 2;
         let may_have =
-            |ended| Exception::SentToEndedMember.when(is_qos_2 && time(publication.sent) - time(ended) <= SHORT);
+            |ended| Exception::SentToEndedMember.when(is_qos_2 && time(publication.sent) - time(ended) <= SHORT_FAULT);
         let has_ended_before = session
             .ended
-            .is_some_and(|ended| ended < publication.sent && !may_have(ended) && facts.was_whole(ended, at));
+            .is_some_and(|ended| ended < publication.sent && !may_have(ended) && facts.had_all_links(ended, at));
         if has_ended_before || sub.ended.is_some_and(|ended| ended < publication.sent) {
             continue;
         }
-        let stands =
+        let is_active =
             session.ended.is_none() && sub.left.is_none() && sub.begun.is_some_and(|begun| begun < publication.sent);
-        let is_there = stands && sub.qos > 0 && is_connected(facts, session) && session.conns.len() == 1;
-        if !is_there || !facts.were_together(session.node, publication.node, publication.sent, at) {
+        let is_there = is_active && sub.qos > 0 && is_connected(facts, session) && session.conns.len() == 1;
+        if !is_there || !facts.were_linked(session.node, publication.node, publication.sent, at) {
             return None;
         }
         // A member may also receive the message through a plain subscription or another group.
@@ -73,10 +74,10 @@ fn stable<'a>(facts: &Facts, members: &[(&'a Session, &Sub)], publication: &Publ
             return None;
         }
         if seen.insert(session.begun) {
-            living.push(*session);
+            live.push(*session);
         }
     }
-    facts.was_whole(publication.sent, at).then_some(living)
+    facts.had_all_links(publication.sent, at).then_some(live)
 }
 
 fn is_only_way(session: &Session, filter: &str, publication: &Publication) -> bool {

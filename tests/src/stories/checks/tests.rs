@@ -1,4 +1,4 @@
-//! Records written by hand. Each breaks one guarantee, or almost does.
+//! Invented records. Each violates one guarantee, or almost does.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use std::collections::BTreeMap;
@@ -6,27 +6,28 @@ use std::time::Duration;
 
 use guarantees::Guarantee;
 
-use super::super::Abilities;
+use super::super::Setup;
 use super::super::facts::Facts;
-use super::super::record::{Conn, Event, Inner};
+use super::super::record::{Conn, Event, Log};
 use super::super::views::View;
-use super::{Expected, RetainedSet, disagreement, due, of_retained, untold, wrong};
+use super::{Expected, RetainedSet, disagreement, due, forbidden, of_retained, stale_sessions};
 
 /// A record in which each event happens a millisecond after the previous one.
 #[derive(Default)]
-struct Tale(Inner, Duration);
+struct Trace(Log, Duration);
 
-impl Tale {
+impl Trace {
     /// Connects clients 0, 1, ... to these nodes.
     fn of(nodes: &[usize]) -> Self {
-        let tale = nodes.iter().enumerate().fold(Self::default(), |tale, (client, node)| tale.connects(client, *node));
-        assert!(broken(&tale).is_empty());
-        tale
+        let trace =
+            nodes.iter().enumerate().fold(Self::default(), |trace, (client, node)| trace.connects(client, *node));
+        assert!(violated(&trace).is_empty());
+        trace
     }
 
     fn connects(mut self, client: usize, node: usize) -> Self {
         let conn = self.0.conns.len();
-        self.0.conns.push(Conn { client, node, life: 0, is_kept: false });
+        self.0.conns.push(Conn { client, node, restarts: 0, is_persistent: false });
         self.then(Event::Connecting(conn)).then(Event::Connected { conn, is_present: false })
     }
 
@@ -55,156 +56,156 @@ impl Tale {
         self.then(Event::Acknowledged { number, code: 0 })
     }
 
-    fn comes(self, conn: usize, number: usize, qos: u8, is_dup: bool) -> Self {
-        self.then(Event::Came { conn, number, qos, is_dup, is_retained: false })
+    fn gets(self, conn: usize, number: usize, qos: u8, is_dup: bool) -> Self {
+        self.then(Event::Received { conn, number, qos, is_dup, is_retained: false })
     }
 }
 
-fn facts(tale: &Tale) -> Facts {
-    Facts::of(&tale.0, Abilities::NOW)
+fn facts(trace: &Trace) -> Facts {
+    Facts::of(&trace.0, Setup::DEFAULT)
 }
 
-fn broken(tale: &Tale) -> Vec<Guarantee> {
-    let facts = facts(tale);
-    due(&facts).into_iter().chain(wrong(&facts)).map(|broken| broken.guarantee).collect()
-}
-
-#[test]
-fn judge_misses_an_acked_message() {
-    let tale = || Tale::of(&[0, 1]).subscribes(0, "#").publishes(1, 1, 1).acknowledged(1);
-    assert_eq!(broken(&tale()), [Guarantee::NoLoss]);
-    assert_eq!(broken(&tale().comes(0, 1, 1, false)), []);
+fn violated(trace: &Trace) -> Vec<Guarantee> {
+    let facts = facts(trace);
+    due(&facts).into_iter().chain(forbidden(&facts)).map(|one| one.guarantee).collect()
 }
 
 #[test]
-fn judge_knows_the_qos_of_resubscription() {
+fn lost_acked_message_is_a_violation() {
+    let trace = || Trace::of(&[0, 1]).subscribes(0, "#").publishes(1, 1, 1).acknowledged(1);
+    assert_eq!(violated(&trace()), [Guarantee::NoLoss]);
+    assert_eq!(violated(&trace().gets(0, 1, 1, false)), []);
+}
+
+#[test]
+fn resubscription_at_qos_0_excuses_a_loss() {
     let again = |qos| {
         let asked = Event::Subscribing { conn: 0, filter: "#".into(), qos };
-        Tale::of(&[0, 1]).subscribes(0, "#").then(asked).publishes(1, 1, 1).acknowledged(1)
+        Trace::of(&[0, 1]).subscribes(0, "#").then(asked).publishes(1, 1, 1).acknowledged(1)
     };
-    assert_eq!(broken(&again(0)), []);
-    assert_eq!(broken(&again(1)), [Guarantee::NoLoss]);
+    assert_eq!(violated(&again(0)), []);
+    assert_eq!(violated(&again(1)), [Guarantee::NoLoss]);
 }
 
 #[test]
-fn a_publication_that_is_never_answered_is_refused() {
-    assert_eq!(broken(&Tale::of(&[0]).publishes(0, 1, 1)), [Guarantee::Response]);
+fn unanswered_publish_is_a_violation() {
+    assert_eq!(violated(&Trace::of(&[0]).publishes(0, 1, 1)), [Guarantee::Response]);
 }
 
 #[test]
-fn judge_knows_when_a_client_unsubscribed() {
-    let leaves = |tale: Tale| {
+fn unsubscribe_before_the_ack_excuses_a_loss() {
+    let leaves = |trace: Trace| {
         let filter = "a".to_owned();
         let asked = Event::Unsubscribing { conn: 0, filter: filter.clone() };
-        tale.then(asked).then(Event::Unsubscribed { conn: 0, filter })
+        trace.then(asked).then(Event::Unsubscribed { conn: 0, filter })
     };
-    let tale = || Tale::of(&[0, 1]).subscribes(0, "a").publishes(1, 1, 1);
-    assert_eq!(broken(&leaves(tale().acknowledged(1))), [Guarantee::NoLoss]);
-    assert_eq!(broken(&leaves(tale()).acknowledged(1)), []);
+    let trace = || Trace::of(&[0, 1]).subscribes(0, "a").publishes(1, 1, 1);
+    assert_eq!(violated(&leaves(trace().acknowledged(1))), [Guarantee::NoLoss]);
+    assert_eq!(violated(&leaves(trace()).acknowledged(1)), []);
 }
 
 #[test]
 fn long_fault_excuses_only_subscriptions_that_began_in_it() {
-    let lost = |tale: Tale| tale.publishes(1, 1, 1).acknowledged(1);
-    let cut = |millis| Tale::of(&[0, 1]).then(Event::Struck(0, 1)).subscribes(0, "#").later(millis);
-    let known = Tale::of(&[0, 1]).subscribes(0, "#").then(Event::Struck(0, 1)).later(2_000);
-    assert_eq!(broken(&lost(known)), [Guarantee::NoLoss]);
-    assert_eq!(broken(&lost(cut(2_000))), []);
-    assert_eq!(broken(&lost(cut(2_000)).then(Event::Healed).then(Event::Settled)), []);
-    assert_eq!(broken(&lost(cut(2_000).then(Event::Healed).then(Event::Settled))), [Guarantee::NoLoss]);
-    assert_eq!(broken(&lost(cut(100)).then(Event::Healed)), [Guarantee::NoLoss]);
-    let elsewhere = Tale::of(&[0, 1]).subscribes(0, "#").then(Event::Struck(1, 2)).later(2_000);
-    assert_eq!(broken(&lost(elsewhere)), [Guarantee::NoLoss]);
+    let lost = |trace: Trace| trace.publishes(1, 1, 1).acknowledged(1);
+    let partition = |millis| Trace::of(&[0, 1]).then(Event::LinkDown(0, 1)).subscribes(0, "#").later(millis);
+    let known = Trace::of(&[0, 1]).subscribes(0, "#").then(Event::LinkDown(0, 1)).later(2_000);
+    assert_eq!(violated(&lost(known)), [Guarantee::NoLoss]);
+    assert_eq!(violated(&lost(partition(2_000))), []);
+    assert_eq!(violated(&lost(partition(2_000)).then(Event::Healed).then(Event::Settled)), []);
+    assert_eq!(violated(&lost(partition(2_000).then(Event::Healed).then(Event::Settled))), [Guarantee::NoLoss]);
+    assert_eq!(violated(&lost(partition(100)).then(Event::Healed)), [Guarantee::NoLoss]);
+    let elsewhere = Trace::of(&[0, 1]).subscribes(0, "#").then(Event::LinkDown(1, 2)).later(2_000);
+    assert_eq!(violated(&lost(elsewhere)), [Guarantee::NoLoss]);
 }
 
 #[test]
-fn judge_refuses_unmarked_duplicates() {
-    let tale = |qos| Tale::of(&[0]).subscribes(0, "#").publishes(0, 1, qos).acknowledged(1).comes(0, 1, qos, false);
-    assert_eq!(broken(&tale(2).comes(0, 1, 2, true)), [Guarantee::NoDuplicate]);
-    assert_eq!(broken(&tale(1).comes(0, 1, 1, false)), [Guarantee::NoDuplicate]);
-    assert_eq!(broken(&tale(1).comes(0, 1, 1, true)), []);
+fn only_qos_1_with_dup_may_repeat() {
+    let trace = |qos| Trace::of(&[0]).subscribes(0, "#").publishes(0, 1, qos).acknowledged(1).gets(0, 1, qos, false);
+    assert_eq!(violated(&trace(2).gets(0, 1, 2, true)), [Guarantee::NoDuplicate]);
+    assert_eq!(violated(&trace(1).gets(0, 1, 1, false)), [Guarantee::NoDuplicate]);
+    assert_eq!(violated(&trace(1).gets(0, 1, 1, true)), []);
 }
 
 /// `docs/delivery.md` names this exception.
 #[test]
-fn judge_excuses_a_duplicate_at_qos_1_if_a_node_dies_meanwhile() {
-    let tale = |dead, qos| {
-        let tale = Tale::of(&[0, 1]).subscribes(0, "#").publishes(1, 1, qos).comes(0, 1, qos, false);
-        let mut tale = tale.then(Event::Killed(dead)).acknowledged(1);
-        tale.0.conns.push(Conn { client: 0, node: 2, life: 0, is_kept: true });
-        tale.0.conns[0].is_kept = true;
-        tale.then(Event::Connecting(2)).then(Event::Connected { conn: 2, is_present: true }).comes(2, 1, qos, false)
+fn node_failure_excuses_a_qos_1_duplicate() {
+    let trace = |dead, qos| {
+        let trace = Trace::of(&[0, 1]).subscribes(0, "#").publishes(1, 1, qos).gets(0, 1, qos, false);
+        let mut trace = trace.then(Event::Killed(dead)).acknowledged(1);
+        trace.0.conns.push(Conn { client: 0, node: 2, restarts: 0, is_persistent: true });
+        trace.0.conns[0].is_persistent = true;
+        trace.then(Event::Connecting(2)).then(Event::Connected { conn: 2, is_present: true }).gets(2, 1, qos, false)
     };
-    let copied = |tale: &Tale| wrong(&Facts::of(&tale.0, Abilities::with_copies("disk")));
-    assert_eq!(copied(&tale(0, 1)), []);
-    assert_eq!(copied(&tale(1, 1)).len(), 1);
-    assert_eq!(copied(&tale(0, 2)).len(), 1, "QoS 2 is exactly once");
+    let with_replicas = |trace: &Trace| forbidden(&Facts::of(&trace.0, Setup::with_replicas("disk")));
+    assert_eq!(with_replicas(&trace(0, 1)), []);
+    assert_eq!(with_replicas(&trace(1, 1)).len(), 1);
+    assert_eq!(with_replicas(&trace(0, 2)).len(), 1, "QoS 2 is exactly once");
 }
 
 #[test]
-fn a_message_that_overtakes_another_of_its_publisher_is_refused() {
-    let tale = |first, second| {
-        let tale = Tale::of(&[0, 1]).subscribes(0, "#").publishes(1, 1, 1).publishes(1, 2, 1);
-        tale.acknowledged(1).acknowledged(2).comes(0, first, 1, false).comes(0, second, 1, false)
+fn reordering_is_a_violation() {
+    let trace = |first, second| {
+        let trace = Trace::of(&[0, 1]).subscribes(0, "#").publishes(1, 1, 1).publishes(1, 2, 1);
+        trace.acknowledged(1).acknowledged(2).gets(0, first, 1, false).gets(0, second, 1, false)
     };
-    assert_eq!(broken(&tale(2, 1)), [Guarantee::Order]);
-    assert_eq!(broken(&tale(1, 2)), []);
+    assert_eq!(violated(&trace(2, 1)), [Guarantee::Order]);
+    assert_eq!(violated(&trace(1, 2)), []);
 }
 
 #[test]
-fn judge_refuses_two_connections_of_a_client() {
+fn second_connection_is_a_violation() {
     let closed = |conn| Event::Closed { conn, code: Some(0x8e) };
-    assert_eq!(broken(&Tale::of(&[0]).connects(0, 1)), [Guarantee::SingleOwner]);
-    assert_eq!(broken(&Tale::of(&[0]).connects(0, 1).then(closed(0))), []);
-    assert_eq!(broken(&Tale::of(&[0]).connects(0, 1).then(closed(0)).then(closed(1))), [Guarantee::SingleOwner]);
-    let killed = |tale: Tale| tale.connects(0, 1).later(2_000).then(Event::Killed(1));
-    assert_eq!(broken(&killed(Tale::of(&[0]))), [Guarantee::SingleOwner]);
-    assert_eq!(broken(&killed(Tale::of(&[0]).then(Event::Struck(0, 1)))), [], "nobody was left who knew of it");
-    let cut = |tale: Tale| tale.then(Event::Struck(1, 2));
-    assert_eq!(broken(&killed(cut(Tale::of(&[0])))), [Guarantee::SingleOwner], "it had the time to tell");
-    let sudden = |tale: Tale| tale.connects(0, 1).then(Event::Killed(1));
-    assert_eq!(broken(&sudden(cut(Tale::of(&[0])))), [], "the registrar may not have heard of it");
-    assert_eq!(broken(&sudden(Tale::of(&[0]))), [Guarantee::SingleOwner]);
+    assert_eq!(violated(&Trace::of(&[0]).connects(0, 1)), [Guarantee::SingleOwner]);
+    assert_eq!(violated(&Trace::of(&[0]).connects(0, 1).then(closed(0))), []);
+    assert_eq!(violated(&Trace::of(&[0]).connects(0, 1).then(closed(0)).then(closed(1))), [Guarantee::SingleOwner]);
+    let killed = |trace: Trace| trace.connects(0, 1).later(2_000).then(Event::Killed(1));
+    assert_eq!(violated(&killed(Trace::of(&[0]))), [Guarantee::SingleOwner]);
+    assert_eq!(violated(&killed(Trace::of(&[0]).then(Event::LinkDown(0, 1)))), [], "no survivor knew of it");
+    let partition = |trace: Trace| trace.then(Event::LinkDown(1, 2));
+    assert_eq!(violated(&killed(partition(Trace::of(&[0])))), [Guarantee::SingleOwner], "it had time to notify");
+    let sudden = |trace: Trace| trace.connects(0, 1).then(Event::Killed(1));
+    assert_eq!(violated(&sudden(partition(Trace::of(&[0])))), [], "the registrar may not have heard of it");
+    assert_eq!(violated(&sudden(Trace::of(&[0]))), [Guarantee::SingleOwner]);
 }
 
 #[test]
-fn a_session_that_should_not_be_there_is_refused() {
-    let mut tale = Tale::of(&[0]);
-    tale.0.events[1].1 = Event::Connected { conn: 0, is_present: true };
-    assert_eq!(broken(&tale), [Guarantee::SessionPresent]);
+fn unexpected_session_present_is_a_violation() {
+    let mut trace = Trace::of(&[0]);
+    trace.0.events[1].1 = Event::Connected { conn: 0, is_present: true };
+    assert_eq!(violated(&trace), [Guarantee::SessionPresent]);
 }
 
 #[test]
-fn judge_refuses_two_copies_in_a_group() {
-    let tale = || Tale::of(&[0, 1]).subscribes(0, "$share/g/a").subscribes(1, "$share/g/a").publishes(1, 1, 1);
-    assert_eq!(broken(&tale().acknowledged(1)), [Guarantee::Shared]);
-    assert_eq!(broken(&tale().acknowledged(1).comes(0, 1, 1, false)), []);
-    assert_eq!(broken(&tale().acknowledged(1).comes(0, 1, 1, false).comes(1, 1, 1, false)), [Guarantee::Shared]);
+fn exactly_one_group_member_gets_a_message() {
+    let trace = || Trace::of(&[0, 1]).subscribes(0, "$share/g/a").subscribes(1, "$share/g/a").publishes(1, 1, 1);
+    assert_eq!(violated(&trace().acknowledged(1)), [Guarantee::Shared]);
+    assert_eq!(violated(&trace().acknowledged(1).gets(0, 1, 1, false)), []);
+    assert_eq!(violated(&trace().acknowledged(1).gets(0, 1, 1, false).gets(1, 1, 1, false)), [Guarantee::Shared]);
 }
 
 #[test]
 fn qos_2_may_end_with_a_member_that_has_just_left() {
-    let members = || Tale::of(&[0, 1, 1]).subscribes(0, "$share/g/a").subscribes(1, "$share/g/a");
+    let members = || Trace::of(&[0, 1, 1]).subscribes(0, "$share/g/a").subscribes(1, "$share/g/a");
     let lost =
-        |millis, qos| broken(&members().then(Event::Leaving(1)).later(millis).publishes(2, 1, qos).acknowledged(1));
+        |millis, qos| violated(&members().then(Event::Leaving(1)).later(millis).publishes(2, 1, qos).acknowledged(1));
     assert_eq!(lost(0, 2), []);
     assert_eq!(lost(0, 1), [Guarantee::Shared]);
     assert_eq!(lost(1_000, 2), [Guarantee::Shared]);
 }
 
 #[test]
-fn what_comes_unasked_is_refused() {
-    let tale = Tale::of(&[0, 1]).publishes(1, 1, 0).comes(0, 1, 0, false);
-    assert_eq!(broken(&tale), [Guarantee::OnlySubscribed]);
+fn delivery_without_subscription_is_a_violation() {
+    let trace = Trace::of(&[0, 1]).publishes(1, 1, 0).gets(0, 1, 0, false);
+    assert_eq!(violated(&trace), [Guarantee::OnlySubscribed]);
 }
 
 #[test]
-fn judge_refuses_differing_retained_sets() {
-    let write = |tale: Tale, number| {
+fn stale_retained_message_is_a_violation() {
+    let write = |trace: Trace, number| {
         let write = Event::Publishing { conn: 0, number, topic: "a".into(), qos: 1, is_retained: true };
-        tale.then(write).acknowledged(number)
+        trace.then(write).acknowledged(number)
     };
-    let facts = facts(&write(write(Tale::of(&[0]), 1), 2));
+    let facts = facts(&write(write(Trace::of(&[0]), 1), 2));
     let retained_set = |number| -> RetainedSet { BTreeMap::from([("a".to_owned(), number)]) };
     assert_eq!(of_retained(&facts, &[retained_set(2), retained_set(2)]), []);
     assert_eq!(of_retained(&facts, &[retained_set(2), retained_set(1)]).len(), 1);
@@ -212,7 +213,7 @@ fn judge_refuses_differing_retained_sets() {
 }
 
 #[test]
-fn judge_refuses_foreign_routes() {
+fn stale_route_is_a_violation() {
     let view = |peer: &str, held| View {
         members: BTreeMap::from([("s0".to_owned(), ("up".to_owned(), 0)), ("s1".to_owned(), ("up".to_owned(), 0))]),
         held: BTreeMap::from([(peer.to_owned(), (held, vec![]))]),
@@ -220,18 +221,19 @@ fn judge_refuses_foreign_routes() {
     };
     let expected = vec![Expected::default(); 2];
     assert_eq!(disagreement(&expected, &[view("s1", 0), view("s0", 0)], &[0, 0]), None);
-    let told = disagreement(&expected, &[view("s1", 1), view("s0", 0)], &[0, 0]).unwrap();
-    assert!(told.contains("n0 matches with"), "{told}");
+    let text = disagreement(&expected, &[view("s1", 1), view("s0", 0)], &[0, 0]).unwrap();
+    assert!(text.contains("n0 matches with"), "{text}");
 }
 
 /// Client 0 subscribes on n0 and leaves. A message is acknowledged. Then the client resumes on n2, which is isolated.
-fn roams(filter: &str, struck: &[(usize, usize)], is_present: bool) -> Tale {
-    let mut tale = Tale::of(&[0, 0, 2]);
-    tale.0.conns[0].is_kept = true;
-    tale = tale.subscribes(0, filter).then(Event::Leaving(0)).publishes(1, 1, 1).acknowledged(1);
-    tale = struck.iter().fold(tale, |tale, (one, other)| tale.then(Event::Struck(*one, *other))).later(5_000);
-    tale.0.conns.push(Conn { client: 0, node: 2, life: 0, is_kept: true });
-    tale.then(Event::Connecting(3))
+fn roams(filter: &str, links: &[(usize, usize)], is_present: bool) -> Trace {
+    let mut trace = Trace::of(&[0, 0, 2]);
+    trace.0.conns[0].is_persistent = true;
+    trace = trace.subscribes(0, filter).then(Event::Leaving(0)).publishes(1, 1, 1).acknowledged(1);
+    trace = links.iter().fold(trace, |trace, (one, other)| trace.then(Event::LinkDown(*one, *other))).later(5_000);
+    trace.0.conns.push(Conn { client: 0, node: 2, restarts: 0, is_persistent: true });
+    trace
+        .then(Event::Connecting(3))
         .then(Event::Connected { conn: 3, is_present })
         .then(Event::Healed)
         .then(Event::Settled)
@@ -239,43 +241,44 @@ fn roams(filter: &str, struck: &[(usize, usize)], is_present: bool) -> Tale {
 
 #[test]
 fn with_replicas_no_partition_excuses_a_lost_session() {
-    let broken = |tale: Tale| {
-        let facts = Facts::of(&tale.0, Abilities::with_copies("disk"));
-        let mut kinds: Vec<_> = due(&facts).into_iter().chain(wrong(&facts)).map(|broken| broken.guarantee).collect();
+    let violated = |trace: Trace| {
+        let facts = Facts::of(&trace.0, Setup::with_replicas("disk"));
+        let mut kinds: Vec<_> = due(&facts).into_iter().chain(forbidden(&facts)).map(|one| one.guarantee).collect();
         kinds.dedup();
         kinds
     };
     let isolated = [(0, 2), (1, 2)];
     for filter in ["a", "$share/g/a"] {
-        assert_eq!(broken(roams(filter, &isolated, false)), [Guarantee::NoLoss, Guarantee::SessionPresent]);
-        assert_eq!(broken(roams(filter, &isolated, true)), [Guarantee::NoLoss]);
-        assert_eq!(broken(roams(filter, &isolated, true).comes(3, 1, 1, false)), []);
-        assert_eq!(broken(roams(filter, &isolated[..1], false)), [Guarantee::SessionPresent]);
+        assert_eq!(violated(roams(filter, &isolated, false)), [Guarantee::NoLoss, Guarantee::SessionPresent]);
+        assert_eq!(violated(roams(filter, &isolated, true)), [Guarantee::NoLoss]);
+        assert_eq!(violated(roams(filter, &isolated, true).gets(3, 1, 1, false)), []);
+        assert_eq!(violated(roams(filter, &isolated[..1], false)), [Guarantee::SessionPresent]);
     }
 }
 
 #[test]
 fn only_a_second_fault_excuses_a_loss_with_replicas_in_memory() {
     let is_missed = |backend, earlier: &[Event]| {
-        let mut tale = Tale::of(&[1, 0]).subscribes(0, "#");
-        tale.0.conns[0].is_kept = true;
-        let tale = earlier.iter().cloned().fold(tale, Tale::then).later(3000).then(Event::Struck(0, 1)).later(3000);
-        let tale = tale.publishes(1, 1, 1).acknowledged(1).then(Event::Healed).then(Event::Settled);
-        !due(&Facts::of(&tale.0, Abilities::with_copies(backend))).is_empty()
+        let mut trace = Trace::of(&[1, 0]).subscribes(0, "#");
+        trace.0.conns[0].is_persistent = true;
+        let trace =
+            earlier.iter().cloned().fold(trace, Trace::then).later(3000).then(Event::LinkDown(0, 1)).later(3000);
+        let trace = trace.publishes(1, 1, 1).acknowledged(1).then(Event::Healed).then(Event::Settled);
+        !due(&Facts::of(&trace.0, Setup::with_replicas(backend))).is_empty()
     };
-    assert!(!is_missed("memory", &[Event::Struck(1, 2)]));
-    assert!(is_missed("disk", &[Event::Struck(1, 2)]));
+    assert!(!is_missed("memory", &[Event::LinkDown(1, 2)]));
+    assert!(is_missed("disk", &[Event::LinkDown(1, 2)]));
     assert!(is_missed("memory", &[]));
-    assert!(is_missed("memory", &[Event::Struck(1, 2), Event::Settled]));
+    assert!(is_missed("memory", &[Event::LinkDown(1, 2), Event::Settled]));
 }
 
 #[test]
 fn unanswered_connect_may_leave_a_session_on_any_node() {
     let stray = |answer: Event| {
-        let mut tale = Tale::default();
-        tale.0.conns.push(Conn { client: 7, node: 2, life: 0, is_kept: true });
-        let tale = tale.then(Event::Connecting(0)).then(answer);
-        untold(&Facts::of(&tale.0, Abilities::with_copies("disk")), 0).len()
+        let mut trace = Trace::default();
+        trace.0.conns.push(Conn { client: 7, node: 2, restarts: 0, is_persistent: true });
+        let trace = trace.then(Event::Connecting(0)).then(answer);
+        stale_sessions(&Facts::of(&trace.0, Setup::with_replicas("disk")), 0).len()
     };
     assert_eq!(stray(Event::Closed { conn: 0, code: None }), 1);
     assert_eq!(stray(Event::Refused(0)), 0);
@@ -284,8 +287,8 @@ fn unanswered_connect_may_leave_a_session_on_any_node() {
 
 #[test]
 fn failover_does_not_excuse_reordering() {
-    let tale = Tale::of(&[0, 1]).subscribes(0, "#").publishes(1, 1, 1).publishes(1, 2, 1).then(Event::Killed(2));
-    let tale = tale.acknowledged(1).acknowledged(2).comes(0, 2, 1, false).comes(0, 1, 1, false);
-    let found = wrong(&Facts::of(&tale.0, Abilities::with_copies("disk")));
-    assert_eq!(found.iter().map(|broken| broken.guarantee).collect::<Vec<_>>(), [Guarantee::Order]);
+    let trace = Trace::of(&[0, 1]).subscribes(0, "#").publishes(1, 1, 1).publishes(1, 2, 1).then(Event::Killed(2));
+    let trace = trace.acknowledged(1).acknowledged(2).gets(0, 2, 1, false).gets(0, 1, 1, false);
+    let found = forbidden(&Facts::of(&trace.0, Setup::with_replicas("disk")));
+    assert_eq!(found.iter().map(|one| one.guarantee).collect::<Vec<_>>(), [Guarantee::Order]);
 }

@@ -8,22 +8,22 @@ use guarantees::Guarantee;
 use tokio::net::TcpStream;
 
 use super::super::checks::{
-    Expected, RetainedSet, Told, disagreement, due, of_retained, overtaken_events, untold, wrong,
+    Expected, PresenceEvent, RetainedSet, disagreement, due, forbidden, of_retained, overtaken_events, stale_sessions,
 };
-use super::super::client::{Client, named};
+use super::super::client::{Client, with_prefix};
 use super::super::facts::{Facts, Session, Sub};
 use super::super::generate::TOPICS;
-use super::super::record::{At, Conn, Event, Record};
+use super::super::record::{At, Conn, Event, Log, Record};
 use super::super::views::View;
-use super::{AGREEMENT, ANSWER, LOOK, Stage};
+use super::{ANSWER_TIMEOUT, POLL_INTERVAL, Run, SETTLE_TIMEOUT};
 use crate::packet::Connect;
 
-/// Timeout for what needs no repair, on a busy machine.
-const PROMPT: Duration = Duration::from_secs(2);
+/// For retained messages to agree in a story without faults, on a busy machine.
+const RETAINED_TIMEOUT: Duration = Duration::from_secs(2);
 /// Client numbers that no story uses.
 const PROBE: usize = 100;
 
-impl Stage<'_> {
+impl Run<'_> {
     pub(super) async fn end(&mut self) {
         self.heal();
         for node in self.dead.clone() {
@@ -31,30 +31,30 @@ impl Stage<'_> {
         }
         self.settle().await;
         self.is_unsettled = false;
-        self.come_back().await;
+        self.reconnect_clients().await;
         self.probe().await;
         self.until_nothing_is_due().await;
-        self.fence().await;
+        self.ping_all().await;
         let facts = self.facts();
-        self.broken.extend(wrong(&facts));
-        self.hear_witnesses().await;
-        self.agree(&facts).await;
+        self.violations.extend(forbidden(&facts));
+        self.check_presence().await;
+        self.check_routes(&facts).await;
         self.compare_retained(&facts).await;
-        if self.broken.is_empty() {
+        if self.violations.is_empty() {
             self.clean_up(&facts).await;
         }
     }
 
     fn facts(&self) -> Facts {
-        Facts::of(&self.record.so_far(), self.abilities)
+        Facts::of(&self.record.so_far(), self.setup)
     }
 
-    /// Reconnects absent clients with kept sessions, which then receive their queued messages.
-    async fn come_back(&mut self) {
-        self.fence().await; // a fenced node has closed its connections, but the clients may not have read that yet
+    /// Reconnects offline clients with persistent sessions, which then receive their queued messages.
+    async fn reconnect_clients(&mut self) {
+        self.ping_all().await; // a fenced node has closed its connections, but the clients may not have read that yet
         self.drop_closed();
         let facts = self.facts();
-        for session in facts.sessions.iter().filter(|session| session.ended.is_none() && session.is_kept) {
+        for session in facts.sessions.iter().filter(|session| session.ended.is_none() && session.is_persistent) {
             if !self.clients.contains_key(&session.client) {
                 self.connect(session.client, session.node, true, true).await;
             }
@@ -71,72 +71,65 @@ impl Stage<'_> {
     }
 
     async fn until_nothing_is_due(&mut self) {
-        let abilities = self.abilities;
-        let is_over = self.record.until(ANSWER, |so_far| due(&Facts::of(so_far, abilities)).is_empty()).await;
+        let setup = self.setup;
+        let is_over = self.record.until(ANSWER_TIMEOUT, |so_far| due(&Facts::of(so_far, setup)).is_empty()).await;
         if !is_over {
-            self.broken.extend(due(&self.facts()));
+            self.violations.extend(due(&self.facts()));
         }
     }
 
     /// Waits until all messages on their way to clients have arrived.
-    async fn fence(&mut self) {
+    async fn ping_all(&mut self) {
         let from = self.record.so_far().events.len();
         for client in self.clients.values() {
             client.ping().await;
         }
         let open: Vec<usize> = self.clients.values().map(|client| client.conn).collect();
-        let is_over = |event: &Event, conn: usize| {
-            matches!(event, Event::Fenced(found) if *found == conn)
-                || matches!(event, Event::Closed { conn: found, .. } if *found == conn)
-        };
-        let have_come = self
-            .record
-            .until(ANSWER, |so_far| {
-                open.iter().all(|conn| {
-                    let mut events = so_far.events.iter().enumerate();
-                    events.any(|(at, (_, event))| {
-                        is_over(event, *conn) && (at >= from || matches!(event, Event::Closed { .. }))
-                    })
-                })
+        let is_over = |so_far: &Log, conn: usize| {
+            so_far.events.iter().enumerate().any(|(at, (_, event))| match event {
+                Event::Pingresp(found) => *found == conn && at >= from,
+                Event::Closed { conn: found, .. } => *found == conn,
+                _ => false,
             })
-            .await;
-        if !have_come {
+        };
+        if !self.record.until(ANSWER_TIMEOUT, |so_far| open.iter().all(|conn| is_over(so_far, *conn))).await {
             self.unanswered("a PINGREQ had no answer".into());
         }
     }
 
     /// Links keep the order, so a node's earlier events have arrived when those about its probe have.
-    async fn hear_witnesses(&mut self) {
+    async fn check_presence(&mut self) {
         let nodes = self.sandbox.nodes.len();
-        let has_all = |told: &Vec<Told>| (0..nodes).all(|node| told.iter().any(|told| told.client == PROBE + node));
-        for witness in &mut self.witnesses {
+        let has_all =
+            |seen: &Vec<PresenceEvent>| (0..nodes).all(|node| seen.iter().any(|seen| seen.client == PROBE + node));
+        for observer in &mut self.observers {
             let mut found = vec![];
-            if tokio::time::timeout(ANSWER, witness.told.wait_for(has_all)).await.is_err() {
+            if tokio::time::timeout(ANSWER_TIMEOUT, observer.seen.wait_for(has_all)).await.is_err() {
                 found.push("an event about a probe is missing".to_owned());
             }
-            found.extend(overtaken_events(&witness.told.borrow(), &self.ports));
-            let found = found.into_iter().map(|text| format!("on n{}: {text}", witness.node));
-            self.broken.extend(Guarantee::Presence.violations(found));
+            found.extend(overtaken_events(&observer.seen.borrow(), &self.ports));
+            let found = found.into_iter().map(|text| format!("on n{}: {text}", observer.node));
+            self.violations.extend(Guarantee::Presence.violations(found));
         }
     }
 
-    async fn agree(&mut self, facts: &Facts) {
+    async fn check_routes(&mut self, facts: &Facts) {
         let expected = self.expected(facts);
         let (ours, group) = (format!("{}/", self.name), format!("/{}/", self.name));
         let is_ours =
             |filter: &String| filter.starts_with(&ours) || filter.starts_with("$share/") && filter.contains(&group);
         let id = format!("{}-", self.name);
-        let agreed = self.look(AGREEMENT, |_, views| {
+        let agreed = self.poll_views(SETTLE_TIMEOUT, |_, views| {
             let all_rows: Vec<usize> = views.iter().map(|view| view.filters.len()).collect();
-            let named = views.iter().map(|view| View {
+            let own = views.iter().map(|view| View {
                 filters: view.filters.iter().filter(|filter| is_ours(filter)).cloned().collect(),
                 sessions: view.sessions.iter().filter(|session| session.starts_with(&id)).cloned().collect(),
                 ..view.clone()
             });
-            disagreement(&expected, &named.collect::<Vec<_>>(), &all_rows).map_or(Ok(()), Err)
+            disagreement(&expected, &own.collect::<Vec<_>>(), &all_rows).map_or(Ok(()), Err)
         });
         let error = agreed.await.err();
-        self.broken.extend(Guarantee::Routes.violations(error));
+        self.violations.extend(Guarantee::Routes.violations(error));
     }
 
     /// `None` for the filters of a node if the subscriptions of one of its sessions are unknown.
@@ -145,24 +138,25 @@ impl Stage<'_> {
         let filters = |node: usize| -> Option<BTreeSet<String>> {
             let is_open = |sub: &Sub| sub.ended.is_none() && (sub.begun.is_none() || sub.left.is_some() && sub.qos > 0);
             let is_certain =
-                |session: &Session| !(session.is_murky || facts.has_replicas && session.subs.iter().any(is_open));
-            let is_known = here(node).all(is_certain) && untold(facts, node).is_empty();
+                |session: &Session| !(session.is_uncertain || facts.has_replicas && session.subs.iter().any(is_open));
+            let is_known = here(node).all(is_certain) && stale_sessions(facts, node).is_empty();
             let live = |session: &Session| -> Vec<String> {
                 let subs = session.subs.iter().filter(|sub| sub.begun.is_some() && sub.ended.is_none());
-                subs.map(|sub| named(&self.name, &sub.filter)).collect()
+                subs.map(|sub| with_prefix(&self.name, &sub.filter)).collect()
             };
             is_known.then(|| here(node).flat_map(live).collect())
         };
         let ids = |node: usize| here(node).map(|session| format!("{}-c{}", self.name, session.client)).collect();
-        let stray = |node| untold(facts, node).into_iter().map(|client| format!("{}-c{client}", self.name)).collect();
+        let stray =
+            |node| stale_sessions(facts, node).into_iter().map(|client| format!("{}-c{client}", self.name)).collect();
         let nodes = 0..self.sandbox.nodes.len();
         nodes.map(|node| Expected { filters: filters(node), sessions: ids(node), stray: stray(node) }).collect()
     }
 
     /// Without faults, nodes must agree as soon as messages are acknowledged, not only after the comparison every 10 s.
     async fn compare_retained(&mut self, facts: &Facts) {
-        let is_calm = facts.was_whole(0, At::MAX) && facts.deaths.is_empty();
-        let until = tokio::time::Instant::now() + if is_calm { PROMPT } else { AGREEMENT };
+        let is_faultless = facts.had_all_links(0, At::MAX) && facts.deaths.is_empty();
+        let until = tokio::time::Instant::now() + if is_faultless { RETAINED_TIMEOUT } else { SETTLE_TIMEOUT };
         loop {
             let mut retained_sets = vec![];
             for node in 0..self.sandbox.nodes.len() {
@@ -170,9 +164,9 @@ impl Stage<'_> {
             }
             let found = of_retained(facts, &retained_sets);
             if found.is_empty() || tokio::time::Instant::now() >= until {
-                return self.broken.extend(found);
+                return self.violations.extend(found);
             }
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -182,29 +176,30 @@ impl Stage<'_> {
         let record = Arc::new(Record::new());
         let mut retained_set = RetainedSet::new();
         let Ok(stream) = TcpStream::connect(self.sandbox.nodes[node].mqtt).await else { return retained_set };
-        let conn = record.begin(Conn { client: 0, node, life: 0, is_kept: false });
+        let conn = record.begin(Conn { client: 0, node, restarts: 0, is_persistent: false });
         let connect = Connect::v5(&format!("{}-looks{node}", self.name));
         let mut client = Client::connect(stream, &connect, conn, <_>::default(), record.clone()).await;
-        client.subscribe(&named(&self.name, "#"), 1).await;
+        client.subscribe(&with_prefix(&self.name, "#"), 1).await;
         let is_begun = |event: &Event| matches!(event, Event::Subscribed { .. });
-        record.until(ANSWER, |so_far| so_far.events.iter().any(|(_, event)| is_begun(event))).await;
-        let (mut fences, mut seen, mut silences) = (0, 0, 0);
-        while silences < 2 {
+        record.until(ANSWER_TIMEOUT, |so_far| so_far.events.iter().any(|(_, event)| is_begun(event))).await;
+        let (mut pings, mut seen, mut idle_rounds) = (0, 0, 0);
+        while idle_rounds < 2 {
             client.ping().await;
-            fences += 1;
+            pings += 1;
             let count = |events: &[(Duration, Event)]| {
-                events.iter().filter(|(_, event)| matches!(event, Event::Fenced(_))).count()
+                events.iter().filter(|(_, event)| matches!(event, Event::Pingresp(_))).count()
             };
-            if !record.until(ANSWER, |so_far| count(&so_far.events) >= fences).await {
-                self.unanswered(format!("a look at what n{node} retains had no answer"));
+            if !record.until(ANSWER_TIMEOUT, |so_far| count(&so_far.events) >= pings).await {
+                self.unanswered(format!("n{node} did not answer while it sent its retained messages"));
                 return retained_set;
             }
-            let came = record.so_far().events.iter().filter(|(_, event)| matches!(event, Event::Came { .. })).count();
-            silences = if came == seen { silences + 1 } else { 0 };
-            seen = came;
+            let received =
+                record.so_far().events.iter().filter(|(_, event)| matches!(event, Event::Received { .. })).count();
+            idle_rounds = if received == seen { idle_rounds + 1 } else { 0 };
+            seen = received;
         }
         for (_, event) in &record.so_far().events {
-            if let Event::Came { number, is_retained: true, .. } = event
+            if let Event::Received { number, is_retained: true, .. } = event
                 && let Some(publication) = facts.publications.iter().find(|one| one.number == *number)
             {
                 retained_set.insert(publication.topic.clone(), *number);
