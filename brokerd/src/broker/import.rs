@@ -1,6 +1,6 @@
 //! Imports an archive into this node, which must be new and alone. A checked archive is kept until all its data is in
 //! the stores. After a crash, the next start finishes the import.
-//! docs/contributing/decisions/0050-an-import-pauses-the-node.md
+//! docs/contributing/decisions/0050-pause-the-node-during-an-archive-import.md
 
 pub(super) mod at_start;
 mod merge;

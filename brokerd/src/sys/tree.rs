@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use super::Figures;
 use super::load::Loads;
-use super::{Figures, date};
 
 pub(super) struct Snapshot<'a> {
     pub(super) node: &'a str,

@@ -1,5 +1,5 @@
 //! Samples the topics that one worker routes, while somebody watches them. Performs no I/O, and takes no lock.
-//! docs/contributing/decisions/0041-workers-sample-topics-while-somebody-reads.md
+//! docs/contributing/decisions/0041-sample-topics-only-while-watched.md
 
 use mqtt::{Message, Qos, Time, topic};
 use platform::hash::HashMap;

@@ -1,6 +1,6 @@
 //! Decides when the messages for a peer wait for the next tick of `cluster.link_delay`, to share a frame. Each frame wakes
 //! threads on both nodes, which costs far more than a message. Performs no I/O.
-//! docs/contributing/decisions/0040-busy-links-send-once-a-tick.md
+//! docs/contributing/decisions/0040-batch-messages-on-busy-links.md
 
 use std::time::Duration;
 

@@ -1,6 +1,6 @@
 //! Writes the contents of a replica into the local store, in small commits. If the disk has no space for both, the
 //! replica releases the messages that the local store has, and the next transfer continues an interrupted one.
-//! docs/contributing/decisions/0053-an-import-moves-messages-if-space-is-short.md
+//! docs/contributing/decisions/0053-a-replica-import-moves-messages-if-space-is-short.md
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

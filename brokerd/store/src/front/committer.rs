@@ -1,5 +1,5 @@
 //! Runs queued work in order, one commit at a time. Everything that arrives during a commit becomes the next one.
-//! docs/contributing/decisions/0044-a-busy-store-commits-once-a-tick.md
+//! docs/contributing/decisions/0044-delay-commits-on-a-busy-store.md
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;

@@ -1,6 +1,6 @@
 //! The write delay: a batch waits for the PUBACKs of its messages. An acknowledged message and its deletion cancel out, so
 //! neither reaches the store. The store passes through the same states as without the delay, less those messages.
-//! docs/contributing/decisions/0039-a-batch-waits-for-acknowledgements.md
+//! docs/contributing/decisions/0039-delay-writes-until-subscribers-acknowledge.md
 
 #[cfg(test)]
 mod tests;

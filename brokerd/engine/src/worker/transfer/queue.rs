@@ -1,6 +1,6 @@
 //! The queue of CONNECTs with persistent sessions in a cluster. Each step of a move has a deadline. If all
 //! clients of a failed node moved at once, most would miss one, and begin again.
-//! docs/contributing/decisions/0043-a-reconnect-storm-waits-in-queues.md
+//! docs/contributing/decisions/0043-queue-connects-in-a-reconnect-storm.md
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
 //! Reads the messages of a replica in the order of its files, so that an import can free these files as it goes.
-//! docs/contributing/decisions/0053-an-import-moves-messages-if-space-is-short.md
+//! docs/contributing/decisions/0053-a-replica-import-moves-messages-if-space-is-short.md
 
 use std::ops::{Bound, ControlFlow};
 use std::sync::Arc;
