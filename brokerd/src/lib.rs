@@ -1,5 +1,5 @@
 //! The broker as a library, for its program and for tests that run several nodes in one process.
-//! `docs/contributing/architecture.md` lists the crates and modules, and their permitted imports.
+//! `docs/contributing/modules.md` lists the crates and modules, and their permitted imports.
 
 pub mod broker;
 pub mod cli;

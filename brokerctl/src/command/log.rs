@@ -68,7 +68,7 @@ pub(crate) struct LogLevel {
 #[derive(Debug, Args)]
 #[group(id = "whose", multiple = false)]
 pub(crate) struct Whose {
-    /// Log one module, such as cluster or worker::connect (see docs/contributing/architecture.md).
+    /// Log one module, such as cluster or worker::connect (see docs/contributing/modules.md).
     /// The module `clients` logs connects and disconnects
     #[arg(long = "module", alias = "room", value_name = "MODULE", requires = "level")]
     room: Option<String>,

@@ -1,5 +1,5 @@
 //! The modules that the rest of a node builds on. They know neither connections of clients nor other nodes.
-//! `docs/contributing/architecture.md` lists which module may import which.
+//! `docs/contributing/modules.md` lists which module may import which.
 
 pub mod alarms;
 pub mod audit;

@@ -1,11 +1,11 @@
-//! Checks the imports of all modules of `brokerd` against the tables of `docs/contributing/architecture.md`. To allow
+//! Checks the imports of all modules of `brokerd` against the tables of `docs/contributing/modules.md`. To allow
 //! another import, change the table there, and explain it in a decision record. The files of `brokerctl` have no table,
-//! but may not import each other in a circle.
+//! but may not import each other in a cycle.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-const PAGE: &str = include_str!("../../../docs/contributing/architecture.md");
+const PAGE: &str = include_str!("../../../docs/contributing/modules.md");
 
 /// The rows of all tables of the page that have this header, as cells.
 fn rows(header: &str) -> Vec<Vec<&'static str>> {
@@ -16,7 +16,7 @@ fn rows(header: &str) -> Vec<Vec<&'static str>> {
             rows.push(line.trim_matches('|').split('|').map(str::trim).collect());
         }
     }
-    assert!(!rows.is_empty(), "architecture.md has no table with the header {header}");
+    assert!(!rows.is_empty(), "modules.md has no table with the header {header}");
     rows
 }
 
@@ -24,7 +24,7 @@ fn rows(header: &str) -> Vec<Vec<&'static str>> {
 fn names(cell: &'static str) -> Vec<&'static str> {
     let names: Vec<&'static str> = cell.split('`').skip(1).step_by(2).collect();
     let expected = if names.is_empty() { "-".to_owned() } else { format!("`{}`", names.join("`, `")) };
-    assert_eq!(cell, expected, "architecture.md: a cell must be a list such as `a`, `b`, or - for none");
+    assert_eq!(cell, expected, "modules.md: a cell must be a list such as `a`, `b`, or - for none");
     names
 }
 
@@ -32,43 +32,52 @@ fn names(cell: &'static str) -> Vec<&'static str> {
 fn may_import() -> BTreeMap<&'static str, Vec<&'static str>> {
     let mut table = BTreeMap::new();
     for row in rows("| module | owns | may import |") {
-        assert_eq!(row.len(), 3, "architecture.md: this row must have three cells: {row:?}");
+        assert_eq!(row.len(), 3, "modules.md: this row must have three cells: {row:?}");
         for module in names(row[0]) {
             let former = table.insert(module, names(row[2]));
-            assert!(former.is_none(), "architecture.md: `{module}` has two rows");
+            assert!(former.is_none(), "modules.md: `{module}` has two rows");
         }
     }
     table
 }
 
-/// The modules inside a large one, from the top. Each imports only those below it. All may use the items that the large
-/// module itself declares.
-fn floors_of(large: &str) -> Vec<&'static str> {
-    rows(&format!("| in `{large}` | owns |")).into_iter().flat_map(|row| names(row[0])).collect()
+/// The layers inside a large module, from the top. Each imports only its own modules and those below it. All may use the
+/// items that the large module itself declares.
+fn layers_of(large: &str) -> Vec<Vec<&'static str>> {
+    rows(&format!("| in `{large}` | owns |")).into_iter().map(|row| names(row[0])).collect()
 }
 
-fn rust_files(folder: &Path, found: &mut Vec<PathBuf>) {
-    for entry in std::fs::read_dir(folder).unwrap() {
-        let path = entry.unwrap().path();
-        if path.is_dir() {
-            rust_files(&path, found);
-        } else if path.extension().is_some_and(|extension| extension == "rs") {
-            found.push(path);
+/// The crates that have several modules, by their folders in `brokerd`, and those that are one module.
+const WITH_MODULES: [&str; 5] = [".", "access", "admin", "base", "engine"];
+const SINGLE_MODULES: [&str; 5] = ["cluster", "config", "connectors", "handoff", "http"];
+
+fn top_module(file: &Path, source: &Path) -> String {
+    let first = file.strip_prefix(source).unwrap().iter().next().unwrap();
+    first.to_str().unwrap().trim_end_matches(".rs").to_owned()
+}
+
+/// The files of a large module without its tests, each with the number of its layer.
+fn files_with_layers(large: &str) -> Vec<(PathBuf, usize)> {
+    let (layers, source, mut found, mut seen) = (layers_of(large), folder_of(large), Vec::new(), BTreeSet::new());
+    for file in crate::files(&source, "rs") {
+        let module = top_module(&file, &source);
+        let is_test = file.strip_prefix(&source).unwrap().iter().any(|part| part == "tests");
+        if !is_test && !["mod", "lib", "compat", "tests", "fuzz"].contains(&module.as_str()) {
+            let layer = layers.iter().position(|names| names.contains(&module.as_str()));
+            found.push((file, layer.unwrap_or_else(|| panic!("`{module}` of `{large}` has no row in modules.md"))));
+            seen.insert(module);
         }
     }
-}
-
-/// The source folders of brokerd's crates. In all of them, a module is called `crate::MODULE`.
-fn sources() -> Vec<PathBuf> {
-    let own = crate::root().join("brokerd");
-    ["src", "access/src", "base/src", "cluster/src", "config/src", "engine/src", "handoff/src"]
-        .iter()
-        .map(|folder| own.join(folder))
-        .collect()
+    assert_eq!(seen.len(), layers.concat().len(), "{large}: modules.md lists {layers:?}, but the code has {seen:?}");
+    found
 }
 
 fn folder_of(module: &str) -> PathBuf {
-    sources().into_iter().map(|source| source.join(module)).find(|folder| folder.is_dir()).unwrap()
+    crate::root().join("brokerd").join(match module {
+        "cluster" => "cluster/src",
+        "worker" => "engine/src/worker",
+        _ => "engine/src/worker/shard",
+    })
 }
 
 /// The modules named after `from`, such as `crate::`, in `use` lines (grouped ones too) and in paths.
@@ -99,64 +108,49 @@ fn imports(text: &str, from: &str) -> BTreeSet<String> {
 }
 
 #[test]
-fn every_room_imports_only_what_the_table_allows() {
-    let mut files = Vec::new();
-    sources().iter().for_each(|source| rust_files(source, &mut files));
-    let table = may_import();
-    let mut wrong = Vec::new();
-    let mut seen = BTreeSet::new();
-    for file in files {
-        let inside = sources().iter().find_map(|source| file.strip_prefix(source).ok()).unwrap().to_path_buf();
-        let first = inside.components().next().unwrap().as_os_str().to_str().unwrap();
-        let module = first.trim_end_matches(".rs").to_owned();
-        seen.insert(module.clone());
-        if ["lib", "main", "program", "broker"].contains(&module.as_str()) {
-            continue;
-        }
-        let Some(allowed) = table.get(module.as_str()) else {
-            wrong.push(format!("module `{module}` has no row in architecture.md"));
-            continue;
-        };
-        for import in imports(&std::fs::read_to_string(&file).unwrap(), "crate::") {
-            let is_module = table.contains_key(import.as_str()) || import == "broker";
-            if is_module && import != module && !allowed.contains(&import.as_str()) {
-                wrong.push(format!("{}: `{module}` may not import `{import}`", inside.display()));
+fn modules_import_only_what_the_table_allows() {
+    let (table, mut wrong, mut seen) = (may_import(), Vec::new(), BTreeSet::new());
+    for name in WITH_MODULES.iter().chain(&SINGLE_MODULES) {
+        let source = crate::root().join("brokerd").join(name).join("src");
+        for file in crate::files(&source, "rs") {
+            let (text, is_single) = (std::fs::read_to_string(&file).unwrap(), SINGLE_MODULES.contains(name));
+            let module = if is_single { (*name).to_owned() } else { top_module(&file, &source) };
+            seen.insert(module.clone());
+            if ["lib", "main", "compat", "program", "broker"].contains(&module.as_str()) {
+                continue;
+            }
+            let Some(allowed) = table.get(module.as_str()) else {
+                wrong.push(format!("module `{module}` has no row in modules.md"));
+                continue;
+            };
+            let mut used = if is_single { BTreeSet::new() } else { imports(&text, "crate::") };
+            let text = text.replace("\"brokerd_", ""); // log targets are no imports
+            used.extend(WITH_MODULES.iter().flat_map(|other| imports(&text, &format!("brokerd_{other}::"))));
+            let crates = imports(&text, "brokerd_");
+            used.extend(crates.into_iter().filter(|other| SINGLE_MODULES.contains(&other.as_str())));
+            for import in used {
+                let is_module = table.contains_key(import.as_str()) || import == "broker";
+                if is_module && import != module && !allowed.contains(&import.as_str()) {
+                    wrong.push(format!("{}: `{module}` may not import `{import}`", file.display()));
+                }
             }
         }
     }
-    let named = table.keys().chain(table.values().flatten());
-    let missing = named.filter(|module| !seen.contains(**module));
-    wrong.extend(missing.map(|module| format!("architecture.md names `{module}`, which is not a module of brokerd")));
+    let missing = table.keys().chain(table.values().flatten()).filter(|module| !seen.contains(**module));
+    wrong.extend(missing.map(|module| format!("modules.md names `{module}`, which is not a module of brokerd")));
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
 #[test]
-fn rooms_inside_a_room_import_only_downwards() {
-    for large in ["worker", "cluster"] {
-        let floors = floors_of(large);
-        let source = folder_of(large);
-        let mut files = Vec::new();
-        rust_files(&source, &mut files);
-        let (mut wrong, mut seen) = (Vec::new(), BTreeSet::new());
-        for file in files {
-            let inside = file.strip_prefix(&source).unwrap();
-            let module = inside.components().next().unwrap().as_os_str().to_str().unwrap().trim_end_matches(".rs");
-            if ["mod", "tests", "fuzz"].contains(&module) || inside.iter().any(|part| part == "tests") {
-                continue;
-            }
-            let Some(floor) = floors.iter().position(|name| *name == module) else {
-                wrong.push(format!("module `{module}` has no row in architecture.md"));
-                continue;
-            };
-            seen.insert(module.to_owned());
-            for import in imports(&std::fs::read_to_string(&file).unwrap(), &format!("crate::{large}::")) {
-                if floors[..floor].contains(&import.as_str()) {
-                    wrong.push(format!("{}: `{module}` imports `{import}`, which is above it", inside.display()));
-                }
-            }
+fn inner_modules_import_only_downwards() {
+    for (large, prefix) in [("worker", "crate::worker::"), ("cluster", "crate::")] {
+        let (layers, mut wrong) = (layers_of(large), Vec::new());
+        for (file, layer) in files_with_layers(large) {
+            let used = imports(&std::fs::read_to_string(&file).unwrap(), prefix);
+            let above = used.iter().filter(|import| layers[..layer].concat().contains(&import.as_str()));
+            wrong.extend(above.map(|import| format!("{} imports `{import}`, which is above it", file.display())));
         }
         assert!(wrong.is_empty(), "{large}:\n{}", wrong.join("\n"));
-        assert_eq!(seen.len(), floors.len(), "{large}: architecture.md lists {floors:?}, but the code has {seen:?}");
     }
 }
 
@@ -176,32 +170,28 @@ fn called(text: &str, on: &str) -> BTreeSet<String> {
 /// Method calls need no `use` line, so imports alone do not show what a module depends on.
 #[test]
 fn methods_of_a_shard_call_only_downwards() {
-    let floors = floors_of("worker");
-    let source = folder_of("worker");
-    let mut files = Vec::new();
-    rust_files(&source, &mut files);
     let (mut home, mut calls) = (BTreeMap::new(), Vec::new());
-    for file in files {
-        let inside = file.strip_prefix(&source).unwrap().to_path_buf();
-        let module = inside.components().next().unwrap().as_os_str().to_str().unwrap();
-        let Some(floor) = floors.iter().position(|name| *name == module) else { continue };
+    for (file, layer) in files_with_layers("shard") {
         let code = code(&file);
-        let mut names = called(&code, "shard.");
-        names.extend(called(&code, "shard.borrow_mut()."));
-        names.extend(called(&code, "shard.borrow()."));
-        for block in code.split("\nimpl Shard {\n").skip(1) {
-            let block = block.split("\n}\n").next().unwrap();
-            names.extend(called(block, "self."));
+        for block in code.split("\nimpl Shard {\n").skip(1).filter_map(|block| block.split("\n}\n").next()) {
+            let names = called(block, "self.").into_iter().chain(called(block, "shard."));
+            calls.extend(names.map(|name| (file.clone(), layer, name)));
             for method in block.lines().filter(|line| line.starts_with("    ") && !line.starts_with("     ")) {
-                home.extend(called(&method.replace('<', "("), "fn ").into_iter().map(|name| (name, floor)));
+                home.extend(called(&method.replace('<', "("), "fn ").into_iter().map(|name| (name, layer)));
             }
         }
-        calls.extend(names.into_iter().map(|name| (inside.clone(), floor, name)));
     }
     assert!(home.len() > 200, "only {} methods were found", home.len());
-    let is_up = |(_, floor, name): &&(PathBuf, usize, String)| home.get(name).is_some_and(|home| home < floor);
+    let is_up = |(_, layer, name): &&(PathBuf, usize, String)| home.get(name).is_some_and(|home| home < layer);
     let up: Vec<_> = calls.iter().filter(is_up).map(|(file, _, name)| format!("{}: {name}", file.display())).collect();
     assert!(up.is_empty(), "these files call methods of modules above their own:\n{}", up.join("\n"));
+}
+
+#[test]
+fn only_the_folder_shard_has_methods_of_the_shard() {
+    let mut outside = crate::files(&folder_of("worker"), "rs");
+    outside.retain(|file| !file.starts_with(folder_of("shard")) && code(file).contains("impl Shard"));
+    assert!(outside.is_empty(), "give the new state to a part instead: {outside:?}");
 }
 
 #[test]
@@ -211,13 +201,13 @@ fn a_grouped_import_is_seen() {
 }
 
 #[test]
-fn the_table_has_no_circle() {
+fn the_table_has_no_cycle() {
     let mut left: Vec<_> = may_import().into_iter().collect();
     while !left.is_empty() {
         let names: BTreeSet<&str> = left.iter().map(|(module, _)| *module).collect();
         let before = left.len();
         left.retain(|(_, imports)| imports.iter().any(|import| names.contains(import)));
-        assert!(left.len() < before, "these modules import each other in a circle: {names:?}");
+        assert!(left.len() < before, "these modules import each other in a cycle: {names:?}");
     }
 }
 
@@ -249,15 +239,14 @@ fn add_used(text: &str, module: &str, files: &BTreeMap<String, PathBuf>, used: &
 
 /// A parent knows its children, so they may import nothing from its file.
 #[test]
-fn files_of_brokerctl_do_not_import_each_other_in_a_circle() {
-    assert_no_circle("brokerctl/src");
-    assert_no_circle("brokerctl/bench/src");
+fn files_of_brokerctl_do_not_import_each_other_in_a_cycle() {
+    assert_no_cycle("brokerctl/src");
+    assert_no_cycle("brokerctl/bench/src");
 }
 
-fn assert_no_circle(folder: &str) {
+fn assert_no_cycle(folder: &str) {
     let source = crate::root().join(folder);
-    let mut files = Vec::new();
-    rust_files(&source, &mut files);
+    let mut files = crate::files(&source, "rs");
     files.retain(|file| !file.ends_with("main.rs") && !file.ends_with("tests.rs"));
     let files = files.iter().map(|file| file.strip_prefix(&source).unwrap());
     let files: BTreeMap<String, PathBuf> = files.map(|file| (module_of(file), file.to_owned())).collect();
@@ -270,7 +259,7 @@ fn assert_no_circle(folder: &str) {
         used.remove(module);
         left.insert(module.clone(), used);
     }
-    // What remains in the end is in a circle, or between two.
+    // What remains in the end is in a cycle, or between two.
     let mut before = 0;
     while left.len() != before {
         before = left.len();
@@ -278,6 +267,6 @@ fn assert_no_circle(folder: &str) {
         let names: BTreeSet<String> = left.keys().cloned().collect();
         left.retain(|module, uses| used.contains(module) && !uses.is_disjoint(&names));
     }
-    let circle: Vec<_> = left.keys().map(|module| files[module].display().to_string()).collect();
-    assert!(circle.is_empty(), "these files of brokerctl import each other in a circle:\n{}", circle.join("\n"));
+    let cycle: Vec<_> = left.keys().map(|module| files[module].display().to_string()).collect();
+    assert!(cycle.is_empty(), "these files of brokerctl import each other in a cycle:\n{}", cycle.join("\n"));
 }

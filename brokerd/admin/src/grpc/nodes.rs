@@ -1,10 +1,9 @@
 //! The management API's interface to the cluster.
 
-use brokerd_cluster::Cluster;
 use std::time::Duration;
 
 use brokerd_base::registry::Boxed;
-use brokerd_cluster::{AskError, JoinError, Member};
+use brokerd_cluster::{AskError, Cluster, JoinError, Member};
 use bytes::Bytes;
 
 pub trait Nodes: Send + Sync {

@@ -5,9 +5,7 @@ use std::time::Duration;
 use files::tls::Keys;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Bytes;
-
 use hyper::{Method, Request, StatusCode, header};
-
 use parking_lot::Mutex;
 use store::backoff::Backoff;
 use tokio::io::{AsyncRead, AsyncWrite};

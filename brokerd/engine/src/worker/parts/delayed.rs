@@ -13,6 +13,7 @@ use mqtt::{Message, MessageId, Time, topic};
 use platform::hash::HashSet;
 
 use crate::worker::parts::client_log::limit_texts::allows;
+use crate::worker::settings::DelayLimits;
 
 /// The longest delay, 497 days as in EMQX. A larger number is a time in seconds since 1970.
 const MAX_VALUE: u64 = 42_949_670;
@@ -33,12 +34,6 @@ impl DelayedBudget {
     pub(crate) fn messages(&self) -> usize {
         self.messages.load(Relaxed)
     }
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct DelayLimits {
-    pub(crate) messages: usize,
-    pub(crate) bytes: usize,
 }
 
 /// A delayed message with its publisher, whose rights are checked again when the message is due.

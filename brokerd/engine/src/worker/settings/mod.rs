@@ -11,7 +11,6 @@ use brokerd_config::Config;
 use mqtt::codec::Limits;
 use mqtt::session::{Capabilities, Priorities, QueueLimits, ServerLimits, SessionLimits, WhenFull};
 
-use crate::worker::parts::delayed::DelayLimits;
 use crate::worker::settings::own_queues::{OwnQueues, QueueTroubles};
 
 /// How long duplicates are filtered after a session has arrived.
@@ -134,4 +133,10 @@ pub(crate) struct Settings {
     pub(crate) own_queues: OwnQueues,
     /// The filters of bridges that write the publisher of a message into its JSON.
     pub(crate) publishers_wanted: Vec<String>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct DelayLimits {
+    pub(crate) messages: usize,
+    pub(crate) bytes: usize,
 }

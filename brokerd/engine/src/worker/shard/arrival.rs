@@ -1,6 +1,5 @@
 //! The steps of a worker for a session that arrives from another node's store. The tasks in `transfer` call them.
 
-use crate::worker::turn::Waiting;
 use std::sync::Arc;
 
 use brokerd_access::auth::Identity;
@@ -21,6 +20,7 @@ use crate::worker::parts::takeover::watermarks::Watermarks;
 use crate::worker::sessions::entry::Stay;
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;
+use crate::worker::turn::Waiting;
 
 /// A session whose pages have all arrived.
 pub(crate) struct FetchedSession {

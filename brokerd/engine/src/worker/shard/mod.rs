@@ -277,7 +277,18 @@ impl Shard {
 
     pub(crate) fn log(&self) -> ClientLog<'_> {
         let Self { sessions, shared, limits, tracer, .. } = self;
-        ClientLog { sessions, shared, limits, policy: self.authorizer.policy(), tracer }
+        let Shared { settings, refusals: log_limits, repeats, access, time, .. } = &**shared;
+        ClientLog {
+            sessions,
+            settings,
+            log_limits,
+            repeats,
+            access,
+            time,
+            limits,
+            policy: self.authorizer.policy(),
+            tracer,
+        }
     }
 
     pub(crate) const fn worker(&self) -> u16 {

@@ -1,6 +1,5 @@
 //! Finds the subscriptions and queued messages that a session may no longer have.
 
-use crate::worker::parts::authorizer::MAX_FILTERS;
 use brokerd_access::auth::{Action, Decisions, Known, Question, Recheck};
 use mqtt::packet::SubscriptionOptions;
 use mqtt::session::Granted;
@@ -9,7 +8,7 @@ use mqtt::{Qos, Time, topic};
 use platform::hash::HashSet;
 
 use crate::worker::parts::authorizer::reviews::Priority;
-use crate::worker::parts::authorizer::{Authorizer, without_exclusive};
+use crate::worker::parts::authorizer::{Authorizer, MAX_FILTERS, without_exclusive};
 use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::table::Sessions;
 

@@ -32,14 +32,14 @@ impl ClientLog<'_> {
                     named("brokerctl trace client", client, "brokerctl clients list"),
                 ),
                 _ => {
-                    let Remedy { what, next } = self.shared.access.login_remedy(&listener.config, user, client);
+                    let Remedy { what, next } = self.access.login_remedy(&listener.config, user, client);
                     (what, next)
                 }
             };
             let remedy = format!("The last one was `{shown}` from {from}. {mend}");
             (Description::new(format!("{who} are repeatedly refused: {reason}"), remedy), next)
         };
-        self.shared.repeats.note(Repeated::Login, short(user.unwrap_or(NOBODY)), Instant::now(), told);
+        self.repeats.note(Repeated::Login, short(user.unwrap_or(NOBODY)), Instant::now(), told);
     }
 
     /// A client was refused for its certificate, before it could send a CONNECT.
@@ -58,7 +58,7 @@ impl ClientLog<'_> {
             let what = format!("clients at {address} are repeatedly refused by listener {listener}: {why}");
             (Description::new(what, mend), next.to_owned())
         };
-        self.shared.repeats.note(Repeated::Certificate, &address, Instant::now(), told);
+        self.repeats.note(Repeated::Certificate, &address, Instant::now(), told);
     }
 
     /// A connection ends because another one uses its client id. Sessions without a connection are ignored, because
@@ -75,7 +75,7 @@ impl ClientLog<'_> {
             );
             (what, show(id))
         };
-        self.shared.repeats.note(Repeated::Takeover, short(id), Instant::now(), told);
+        self.repeats.note(Repeated::Takeover, short(id), Instant::now(), told);
     }
 
     pub(crate) fn report_denied(&self, slot: u32, action: Action<'_>, qos: mqtt::Qos, retain: bool) {
@@ -96,7 +96,7 @@ impl ClientLog<'_> {
             );
             (Description::new(statement, what), next)
         };
-        self.shared.repeats.note(Repeated::Forbidden, short(id), Instant::now(), told);
+        self.repeats.note(Repeated::Forbidden, short(id), Instant::now(), told);
     }
 
     pub(crate) fn report_lost_messages(&self, session: SessionHandle) {
@@ -113,7 +113,7 @@ impl ClientLog<'_> {
             .field("queued_messages", entry.session.depths().2);
             (what, show(id))
         };
-        self.shared.repeats.note(Repeated::Lost, short(id), Instant::now(), told);
+        self.repeats.note(Repeated::Lost, short(id), Instant::now(), told);
     }
 
     /// A connected client hardly reads, and its queue is half full.
@@ -132,7 +132,7 @@ impl ClientLog<'_> {
             .field("queued_messages", waiting);
             (what, show(id))
         };
-        self.shared.repeats.note(Repeated::Slow, short(id), Instant::now(), told);
+        self.repeats.note(Repeated::Slow, short(id), Instant::now(), told);
     }
 
     /// A client's request exceeded a limit. `limit_texts` supplies the text.
@@ -147,7 +147,7 @@ impl ClientLog<'_> {
             );
             (what, caller.client.map_or_else(|| "brokerctl clients list".to_owned(), show))
         };
-        self.shared.repeats.note(Repeated::Limit, who, Instant::now(), told);
+        self.repeats.note(Repeated::Limit, who, Instant::now(), told);
     }
 
     /// The node has reached a limit, whichever client the request came from.
@@ -159,7 +159,7 @@ impl ClientLog<'_> {
             );
             (what, "brokerctl broker stats".to_owned())
         };
-        self.shared.repeats.note(Repeated::Limit, subject, Instant::now(), told);
+        self.repeats.note(Repeated::Limit, subject, Instant::now(), told);
     }
 
     /// A client exceeds its rate, or sends as fast as the worker can read.
@@ -178,7 +178,7 @@ impl ClientLog<'_> {
             );
             (what, show(id))
         };
-        self.shared.repeats.note(Repeated::Flood, short(id), Instant::now(), told);
+        self.repeats.note(Repeated::Flood, short(id), Instant::now(), told);
     }
 }
 

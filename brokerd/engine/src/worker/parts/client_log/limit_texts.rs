@@ -21,7 +21,7 @@ const BOUNDLESS: Limits = Limits {
 
 impl ClientLog<'_> {
     pub(crate) fn subscription_limit(&self, slot: u32, reason: ReasonCode) -> Option<String> {
-        let settings = &self.shared.settings;
+        let settings = self.settings;
         if reason != ReasonCode::QuotaExceeded {
             return of_reason(reason, settings);
         }
@@ -40,7 +40,7 @@ impl ClientLog<'_> {
         let Some(entry) = self.sessions.at(slot) else { return String::new() };
         let (_, _, messages, bytes) = entry.session.depths();
         if entry.own_queue() != 0 {
-            let most = self.shared.settings.own_queues.at(entry.own_queue()).queue.bytes;
+            let most = self.settings.own_queues.at(entry.own_queue()).queue.bytes;
             let id = &**entry.session.client_id();
             let key = match id.strip_prefix("$bridge/") {
                 Some(name) => format!("bridges.{name}.queue_bytes"),

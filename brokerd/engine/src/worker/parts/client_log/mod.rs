@@ -9,17 +9,19 @@ pub(crate) mod refusal;
 use std::fmt::Display;
 use std::net::SocketAddr;
 
-use brokerd_access::auth::Rules;
-use brokerd_base::time::wall_millis;
+use brokerd_access::auth::{Access, Rules};
+use brokerd_base::alarms::Repeats;
+use brokerd_base::time::{NodeClock, wall_millis};
 use brokerd_base::trace;
 use mqtt::packet::Connect;
 use mqtt::session::{Closing, SessionLimits};
 use tracing::Level;
 
 use crate::listener::{Connected, Listener};
+use crate::worker::parts::client_log::rate_limit::LogLimits;
 use crate::worker::parts::tracer::Tracer;
 use crate::worker::sessions::table::Sessions;
-use crate::worker::shared::Shared;
+use crate::worker::settings::Settings;
 
 /// The log target for normal connections and disconnections: `log.filter = "info,brokerd::clients=debug"`.
 const CLIENTS: &str = "brokerd::clients";
@@ -34,7 +36,11 @@ pub(crate) const WILL_DENIED: &str = "not authorized to publish the will";
 /// Everything that the log lines and alarms about clients need.
 pub(crate) struct ClientLog<'a> {
     pub(crate) sessions: &'a Sessions,
-    pub(crate) shared: &'a Shared,
+    pub(crate) settings: &'a Settings,
+    pub(crate) log_limits: &'a LogLimits,
+    pub(crate) repeats: &'a Repeats,
+    pub(crate) access: &'a Access,
+    pub(crate) time: &'a NodeClock,
     pub(crate) limits: &'a SessionLimits,
     pub(crate) policy: &'a Rules,
     pub(crate) tracer: &'a Tracer,
@@ -101,7 +107,7 @@ impl<'a> ClientLog<'a> {
                 fields.text("cause", cause);
             });
         }
-        let Some(unsaid) = self.shared.refusals.denied.allows(self.shared.now()) else { return };
+        let Some(unsaid) = self.log_limits.denied.allows(self.time.now()) else { return };
         let Some(Caller { client, user, peer, listener, .. }) = self.caller(slot) else { return };
         let (peer, listener) = (listener.peername(peer), listener.id());
         tracing::info!(
@@ -127,7 +133,7 @@ impl<'a> ClientLog<'a> {
         }
         let Some(caller) = self.caller(slot) else { return };
         self.report_limit(caller, limit);
-        let Some(unsaid) = self.shared.refusals.denied.allows(self.shared.now()) else { return };
+        let Some(unsaid) = self.log_limits.denied.allows(self.time.now()) else { return };
         let Caller { client, user, peer, listener, .. } = caller;
         let (peer, listener) = (listener.peername(peer), listener.id());
         tracing::info!(client, user, peer, listener, reason = limit, unsaid, "{what}");
@@ -137,7 +143,7 @@ impl<'a> ClientLog<'a> {
     #[cold]
     pub(crate) fn node_limit(&self, subject: &str, limit: &str) {
         self.report_node_limit(subject, limit);
-        let Some(unsaid) = self.shared.refusals.losing.allows(self.shared.now()) else { return };
+        let Some(unsaid) = self.log_limits.losing.allows(self.time.now()) else { return };
         tracing::info!(reason = limit, unsaid, "refusing more {subject}");
     }
 
@@ -149,7 +155,7 @@ impl<'a> ClientLog<'a> {
         if lasted >= SOON {
             return;
         }
-        let Some(unsaid) = self.shared.refusals.losing.allows(self.shared.now()) else { return };
+        let Some(unsaid) = self.log_limits.losing.allows(self.time.now()) else { return };
         let Some(Caller { client, user, peer, listener, .. }) = self.caller(slot) else { return };
         let (peer, listener, seconds) = (listener.peername(peer), listener.id(), lasted / 1000);
         let reason = "another connection uses its client id: perhaps two clients have the same one";
@@ -164,7 +170,7 @@ impl<'a> ClientLog<'a> {
         if dropped.checked_ilog10() == before.checked_ilog10() {
             return;
         }
-        let Some(unsaid) = self.shared.refusals.losing.allows(self.shared.now()) else { return };
+        let Some(unsaid) = self.log_limits.losing.allows(self.time.now()) else { return };
         let (client, user) = (&**entry.session.client_id(), entry.username());
         let (connected, waiting, reason) = (entry.conn.is_some(), entry.session.depths().2, "queue_full");
         let limit = self.queue_limit(slot);
@@ -188,7 +194,7 @@ impl<'a> ClientLog<'a> {
         if what == REFUSED && self.tracer.is_on() {
             self.tracer.refused(caller, reason);
         }
-        let Some(unsaid) = self.shared.refusals.refused.allows(self.shared.now()) else { return };
+        let Some(unsaid) = self.log_limits.refused.allows(self.time.now()) else { return };
         let Caller { listener, peer, client, user, cause } = caller;
         let (peer, listener, reason) = (listener.peername(peer), listener.id(), reason.to_string());
         tracing::info!(client, user, peer, listener, reason, cause, unsaid, "{what}");
@@ -203,7 +209,7 @@ impl<'a> ClientLog<'a> {
 
     #[cold]
     pub(crate) fn queue_refuses(&self, client: &str, waiting: usize) {
-        if let Some(unsaid) = self.shared.refusals.losing.allows(self.shared.now()) {
+        if let Some(unsaid) = self.log_limits.losing.allows(self.time.now()) {
             tracing::warn!(client, waiting, unsaid, "a queue is full, and its publishers are refused");
         }
     }
