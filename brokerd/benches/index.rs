@@ -1,5 +1,5 @@
-//! What the filter index and the retained store cost: `cargo bench -p brokerd --bench index`. Each row is a process of
-//! its own, so that no row measures what another left on the heap.
+//! Benchmarks the filter index and the retained store: `cargo bench -p brokerd --bench index`. Each row runs in its own
+//! process, so that heap left over from one row does not affect the next.
 
 use std::hint::black_box;
 use std::process::Command;
@@ -13,7 +13,7 @@ use mqtt::{Message, Qos, Time};
 
 const MILLION: u32 = 1_000_000;
 
-/// A kind of filter: the i-th one, and a topic that only it matches.
+/// A filter pattern: its name, a generator of the i-th filter, and one of a topic that only this filter matches.
 type Shape = (&'static str, fn(u32) -> String, fn(u32) -> String);
 
 const SHAPES: [Shape; 6] = [
@@ -79,7 +79,7 @@ fn shape((name, filter, topic): Shape) -> Result<()> {
         index.unsubscribe(&filter, 0, i, || ());
         removing += start.elapsed();
     }
-    // glibc joins small chunks that were freed, and gives them back, only when a large one is freed.
+    // glibc merges freed small chunks and returns them to the kernel only when a large chunk is freed.
     drop(black_box(vec![1_u8; 100_000]));
     let left = resident()?.saturating_sub(before);
     fill(&index, filter);
@@ -100,7 +100,7 @@ fn shape((name, filter, topic): Shape) -> Result<()> {
     Ok(())
 }
 
-/// A million subscriptions: the time in all and of the slowest.
+/// Adds a million subscriptions. Returns the total time, and the time of the slowest insert.
 fn fill(index: &Index, filter: fn(u32) -> String) -> (Duration, Duration) {
     let (mut busy, mut slowest) = (Duration::ZERO, Duration::ZERO);
     for i in 0..MILLION {
@@ -122,7 +122,7 @@ fn filled(count: u32, filter: fn(u32) -> String) -> Index {
     index
 }
 
-/// Nanoseconds a match, over topics drawn at random.
+/// Nanoseconds per match, averaged over random topics.
 fn time_matches(index: &Index, count: u32, topic: fn(u32) -> String) -> f64 {
     const TOPICS: u32 = 100_000;
     let mut random = 1_u64;
@@ -218,7 +218,6 @@ fn per_million(total: usize) -> f64 {
     total as f64 / f64::from(MILLION)
 }
 
-/// Bytes of memory that this process has.
 fn resident() -> Result<usize> {
     let status = std::fs::read_to_string("/proc/self/status")?;
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).context("no VmRSS")?;

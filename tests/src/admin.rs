@@ -1,4 +1,4 @@
-//! Requests to the management API of a node, for what no command of brokerctl shows.
+//! A client of a node's management API, for data that no brokerctl command shows.
 
 use std::path::Path;
 
@@ -26,7 +26,7 @@ impl Admin {
         Ok(Self(AdminClient::new(channel)))
     }
 
-    /// Asks only this node. Fails with its reason if it refuses to answer.
+    /// Queries only this node. Returns the node's reason as the error if it does not answer.
     pub async fn ask(&mut self, question: Question) -> Result<Vec<Answer>, String> {
         let question = Some(NodeQuestion { question: Some(question) });
         let request = AskRequest { question, here: true, timeout_ms: 2000, ..AskRequest::default() };

@@ -12,7 +12,7 @@ use crate::node::Node;
 use crate::ports;
 use crate::wait::{SOON, eventually};
 
-/// The node's listener for connections from a balancer.
+/// The id of the node's listener for connections from the load balancer.
 pub const BALANCED: &str = "tcp:balanced";
 
 #[derive(Debug)]
@@ -28,7 +28,7 @@ impl Balancer {
         Self::haproxy_with(nodes, |config| config).await
     }
 
-    /// HAProxy with checks that only connect and send a LOCAL header.
+    /// HAProxy with health checks that only connect and send a PROXY LOCAL header.
     pub async fn haproxy_without_readyz(nodes: &[Node]) -> Self {
         let change = |config: String| {
             let lines = config.lines().filter(|line| !line.contains("httpchk") && !line.contains("http-check"));
@@ -45,7 +45,7 @@ impl Balancer {
         let directory = directory();
         let front = ports::free();
         let config = example("haproxy.cfg", nodes, "bind :1883", &format!("bind {front}"));
-        // Checks are more frequent than in the example.
+        // Runs health checks more often than the example does.
         let config = config.replace("inter 2s", "inter 100ms").replace("fastinter 500ms", "fastinter 50ms");
         std::fs::write(directory.path().join("haproxy.cfg"), change(config)).expect("a file");
         Self::start(front, directory, program("haproxy").args(["-db", "-f", "haproxy.cfg"])).await

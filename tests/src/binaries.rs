@@ -1,4 +1,4 @@
-//! The paths of the compiled binaries. They are always current.
+//! The paths of the compiled binaries, which are rebuilt first if necessary.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
@@ -33,7 +33,7 @@ pub fn directory() -> &'static Path {
         if directory.ends_with("deps") {
             directory.pop();
         }
-        // `tests/run` names the directory in which it has just built them. That saves a call of cargo for each test.
+        // `tests/run` sets this variable to the directory that it has just built. That saves one cargo call per test.
         if std::env::var_os("BROKERD_TEST_BUILT").is_none_or(|built| directory != built) {
             build(&directory);
         }
@@ -52,7 +52,7 @@ fn build(directory: &Path) {
     if cfg!(feature = "kafka") {
         cargo.args(["--features", "tests/kafka"]);
     }
-    // Cargo has set these for the test. Some build scripts watch them, and would run again.
+    // Cargo set these variables for the test. Some build scripts watch them, and would run again.
     let names = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
     for name in names.filter(|name| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_")) {
         cargo.env_remove(name);

@@ -1,5 +1,5 @@
-//! The broker for tests of plain MQTT: a new `brokerd`, or any broker named by `BROKERD_TEST_BROKER=host:port`, which
-//! verifies the tests themselves.
+//! The broker for tests of plain MQTT: a new `brokerd`, or an external broker at `BROKERD_TEST_BROKER=host:port`. An
+//! external broker validates the tests themselves.
 
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -15,12 +15,12 @@ pub struct Broker {
 }
 
 impl Broker {
-    /// Starts a broker, or uses the named one.
+    /// Starts a broker, or uses the external one.
     pub async fn start() -> Self {
         static COUNT: AtomicU32 = AtomicU32::new(0);
         let count = COUNT.fetch_add(1, Ordering::Relaxed);
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        // All tests share a named broker, so each adds its own mark to names.
+        // All tests share an external broker, so each test adds a unique prefix to its topics and client ids.
         let mark = format!("{:x}{count:x}", now.as_nanos() as u64 & 0xff_ffff_ffff);
         if let Ok(named) = std::env::var("BROKERD_TEST_BROKER") {
             let address = named.to_socket_addrs().ok().and_then(|mut found| found.next());
@@ -55,7 +55,7 @@ impl Broker {
         assert!(given == expected || is_tolerable, "{about}: closed with {given:02x?}, expected {expected:02x?}");
     }
 
-    /// Whether this is another broker, which may make other choices within the specification.
+    /// Whether this is an external broker, which may behave differently within the specification.
     #[must_use]
     pub const fn is_foreign(&self) -> bool {
         self.node.is_none()

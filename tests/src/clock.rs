@@ -1,4 +1,4 @@
-//! A wall clock that tests set for selected processes. Their other clocks stay right, and so does the machine's.
+//! A fake wall clock for selected processes. Their other clocks and the system clock are not affected.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -27,7 +27,7 @@ pub struct Clock {
 }
 
 impl Clock {
-    /// A clock that is off by this many seconds. Compiled with `cc`, which also links all programs here.
+    /// A clock that is off by this many seconds. Compiles the shim with `cc`, which Rust needs as its linker anyway.
     #[must_use]
     pub fn off_by(seconds: i64) -> Self {
         let directory = tempfile::Builder::new().prefix("brokerd-clock").tempdir().expect("a directory");
@@ -40,7 +40,7 @@ impl Clock {
         clock
     }
 
-    /// Moves the clock in one step.
+    /// Changes the offset atomically.
     pub fn set(&self, seconds: i64) {
         std::fs::write(self.path("new"), seconds.to_string()).expect("a file");
         std::fs::rename(self.path("new"), self.path("off")).expect("a file");

@@ -1,4 +1,4 @@
-//! Several nodes with a common seed. Asks them only what an operator can ask.
+//! A cluster of node processes with a common seed. Inspects the nodes only through operator commands.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::node::{Node, NodeOptions};
 use crate::wait::{SOON, eventually};
 
-/// Timeout for the other nodes to declare a killed one down and to agree again.
+/// Timeout for the other nodes to declare a killed node down and to converge.
 pub const MEMBERSHIP: Duration = Duration::from_secs(30);
 
 #[derive(Debug)]
@@ -99,7 +99,7 @@ pub async fn routes(node: &Node) -> Result<Vec<(String, String)>, String> {
     Ok(rows)
 }
 
-/// Waits until this node has the expected number of routes for every node, and so a complete copy of their tables.
+/// Waits until this node has replicated the route tables: its route count for each member is as expected.
 pub async fn wait_for_copies(node: &Node, expected: &[(String, String)]) {
     let what = format!("{} holds a copy of the {} routes", node.name(), expected.len());
     eventually(SOON, &what, async || {

@@ -1,4 +1,4 @@
-//! The reason codes that MQTT allows in each packet of a server. Any other fails the test that reads it. The tables
+//! The reason codes that MQTT allows in each server packet. Any other code fails the test that receives it. The tables
 //! come from the specification, not from the broker's code.
 
 use crate::packet::Version;
@@ -14,7 +14,7 @@ const SUBACK: &[u8] = &[0, 1, 2, 0x80, 0x83, 0x87, 0x8f, 0x91, 0x97, 0x9e, 0xa1,
 const UNSUBACK: &[u8] = &[0, 0x11, 0x80, 0x83, 0x87, 0x8f, 0x91];
 /// Without 0x19, which only clients send.
 const AUTH: &[u8] = &[0, 0x18];
-/// Only the table of section 2.4 contains 0x8C.
+/// The specification lists 0x8C for DISCONNECT only in the table of section 2.4.
 const DISCONNECT: &[u8] = &[
     0, 0x80, 0x81, 0x82, 0x83, 0x87, 0x89, 0x8b, 0x8c, 0x8d, 0x8e, 0x8f, 0x90, 0x93, 0x94, 0x95, 0x96, 0x97, 0x98,
     0x99, 0x9a, 0x9b, 0x9c, 0x9d, 0x9e, 0x9f, 0xa0, 0xa1, 0xa2,
@@ -23,7 +23,7 @@ const DISCONNECT: &[u8] = &[
 pub fn check(packet: &Packet, version: Version) -> Result<(), String> {
     let is_v5 = version.has_properties();
     let is_right = match packet {
-        // Tests that send a CONNECT of 3.x, or without a valid level, read the answer as one of 5.0.
+        // Tests that send a 3.x CONNECT, or one with an invalid protocol level, decode the CONNACK as 5.0.
         Packet::Connack(connack) if is_v5 && [1, 2].contains(&connack.code) => connack.properties.0.is_empty(),
         Packet::Connack(connack) if is_v5 => CONNACK.contains(&connack.code),
         Packet::Connack(connack) => connack.code <= 5,
@@ -52,7 +52,7 @@ mod tests {
     use crate::packet::Version;
     use crate::read::packet;
 
-    /// The codes that are accepted in this packet of 5.0.
+    /// The reason codes that the decoder accepts in this MQTT 5 packet.
     fn taken(first: u8, before: &[u8], after: &[u8]) -> Vec<u8> {
         let is_taken = |code: &u8| {
             let body = [before, &[*code], after].concat();

@@ -12,7 +12,6 @@ use crate::stores::Backend;
 #[derive(Debug)]
 pub enum Replicated {
     Redis(Box<Pair<redis::Server>>),
-    /// Redis with Sentinel.
     Watched(Box<Pair<Watched>>),
     /// PostgreSQL, with the name of the database.
     Postgres(Box<Pair<Postgres>>, String),
@@ -24,7 +23,7 @@ impl Replicated {
     /// Starts a primary and a replica.
     ///
     /// # Panics
-    /// For the node's own disk, which has no replica.
+    /// With `Backend::Disk`, which has no replica server.
     #[must_use]
     pub fn start(backend: Backend) -> Self {
         match backend {
@@ -78,7 +77,6 @@ impl Replicated {
         }
     }
 
-    /// Gives the new primary a replica.
     pub fn renew(&mut self) {
         match self {
             Self::Redis(pair) => pair.renew(),

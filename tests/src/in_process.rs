@@ -1,4 +1,4 @@
-//! A single node in this process, for what only the library offers, such as mechanisms of enhanced authentication.
+//! A single node in this process, for features that only the library offers, such as custom enhanced authentication.
 
 use std::net::SocketAddr;
 use std::thread::JoinHandle;

@@ -1,5 +1,5 @@
-//! The harness of the black-box tests. Runs both binaries, speaks MQTT with them byte by byte, and waits for events
-//! instead of sleeping. Does not use the broker's codec, so that an error there cannot hide itself.
+//! The harness of the black-box tests. Runs both binaries, speaks MQTT byte by byte, and waits for events instead of
+//! sleeping. Does not use the broker's codec, so that a codec bug cannot cancel itself out.
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test that cannot go on says so by panicking")]
 
 pub mod admin;

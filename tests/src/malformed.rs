@@ -1,5 +1,4 @@
-//! Packets that a broker must refuse, with the right reason codes. This is the codec's acceptance list, seen from
-//! outside.
+//! Packets that a broker must refuse, with the expected reason codes. Tests the codec's validation from outside.
 
 use crate::packet::{
     self, Connect, Version, acknowledge, binary, frame, property_byte, property_four, property_text, property_two,
@@ -17,7 +16,7 @@ pub struct Case {
 
 const MALFORMED: u8 = 0x81;
 const PROTOCOL: u8 = 0x82;
-/// For some errors, the specification and some servers use different codes. Both close the connection.
+/// Either code is accepted where the specification and some servers disagree. Both close the connection.
 const EITHER: &[u8] = &[MALFORMED, PROTOCOL];
 
 #[derive(Debug)]

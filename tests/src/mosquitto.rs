@@ -53,14 +53,14 @@ impl Server {
         self.process.kill().await.expect("a signal to our own child");
     }
 
-    /// Ends it in an orderly way, so that it saves its sessions if it has a place for them.
+    /// Stops mosquitto with SIGTERM, so that it saves its sessions if persistence is configured.
     pub async fn stop(&mut self) {
         let process = self.process.id().and_then(|id| Pid::from_raw(id.cast_signed())).expect("a running child");
         kill_process(process, Signal::TERM).expect("a signal to our own child");
         soon("mosquitto ends", self.process.wait()).await.expect("an exit code");
     }
 
-    /// Starts it again at the same address.
+    /// Restarts mosquitto at the same address.
     pub async fn start_again(&mut self) {
         self.process = Self::spawn(&self.directory);
         self.wait_until_ready().await;

@@ -1,4 +1,4 @@
-//! Runs nats-server, an MQTT 3.1.1 broker by another maker. It is killed on drop.
+//! Runs nats-server as a third-party MQTT 3.1.1 broker. It is killed on drop.
 
 use std::net::SocketAddr;
 use std::process::Stdio;
@@ -20,7 +20,7 @@ impl Nats {
     pub async fn start() -> Self {
         let (directory, mqtt) = (tempfile::tempdir().expect("a directory"), ports::free());
         let (file, store) = (directory.path().join("nats.conf"), directory.path().display());
-        // MQTT needs a name and JetStream. The kernel chooses the port of the server's own protocol.
+        // MQTT needs a server name and JetStream. The kernel chooses the port for the NATS protocol.
         let lines = format!(
             "server_name: hub\nhost: 127.0.0.1\nport: -1\njetstream {{ store_dir: '{store}' }}\nmqtt {{ listen: '{mqtt}' }}\n"
         );

@@ -19,8 +19,7 @@ use crate::{binaries, ports, wait};
 
 pub const SECRET: &str = "a secret for tests, not for you";
 
-/// Timeout from the start of the process to its `ready`. A joining node may wait `cluster.join_timeout` for silent
-/// seeds.
+/// Timeout for the process to print `ready`. A joining node may wait `cluster.join_timeout` for unresponsive seeds.
 const START_DEADLINE: Duration = Duration::from_secs(40);
 
 #[derive(Clone, Debug)]
@@ -39,9 +38,9 @@ pub struct NodeOptions {
     pub file: Option<PathBuf>,
     pub sets: Vec<(String, String)>,
     pub environment: Vec<(String, String)>,
-    /// A script that mounts file systems for this node only: see [`NodeOptions::mounting`].
+    /// A script that mounts file systems for this node only: see [`NodeOptions::with_mounts`].
     pub mounts: Option<String>,
-    /// The node's network namespace, as a link under `/proc`. `None` for that of the test.
+    /// The node's network namespace, as a link under `/proc`. `None` uses the test's namespace.
     pub network: Option<PathBuf>,
 }
 
@@ -135,8 +134,8 @@ impl NodeOptions {
     }
 }
 
-/// `tests/nightly` selects the disk store for tests that choose none. That must not give them replicas too, which change
-/// what a cluster does. `settings` begin with their keys.
+/// `tests/nightly` selects the disk store for tests that choose none. Such tests must not get replicas too, because
+/// replicas change how a cluster behaves. Each item of `settings` starts with its key.
 pub(crate) fn has_unasked_replicas<'a>(mut settings: impl Iterator<Item = &'a String>) -> bool {
     std::env::var_os("BROKERD_PERSISTENCE__BACKEND").is_some()
         && !settings.any(|setting| setting.starts_with("persistence.backend"))
@@ -148,7 +147,7 @@ fn unshare() -> Command {
     command
 }
 
-/// Whether processes may have their own mounts here. Otherwise, reports the test as skipped.
+/// Whether this user can create mount namespaces. If not, reports the test as skipped.
 #[must_use]
 pub fn mounts_are_allowed() -> bool {
     let tried = unshare().args(["mount", "-t", "tmpfs", "tmpfs", "/mnt"]).stderr(Stdio::null()).status();
@@ -165,9 +164,9 @@ pub struct Node {
     directory: tempfile::TempDir,
     child: Option<Child>,
     reported: Reported,
-    /// The ports of the stopped process, which its next start needs.
+    /// Reserves the TCP ports of the stopped process for its next start.
     reserved: Vec<tokio::net::TcpSocket>,
-    /// The same for gossip. A UDP port cannot be shared, so this is closed just before the start.
+    /// Reserves the gossip port. A UDP port cannot be shared, so this socket is closed just before the start.
     reserved_udp: Option<UdpSocket>,
 }
 
@@ -276,14 +275,14 @@ impl Node {
         self.directory.path().join("data")
     }
 
-    /// The data directory with the node's own mounts, while the node runs.
+    /// The data directory as seen from the running node's mount namespace.
     #[must_use]
     pub fn mounted_data_dir(&self) -> PathBuf {
         let path = self.data_dir();
         Path::new("/proc").join(self.pid().to_string()).join("root").join(path.strip_prefix("/").unwrap_or(&path))
     }
 
-    /// Sets the mounts for the next start: see [`NodeOptions::mounting`]. An empty script removes them.
+    /// Sets the mounts for the next start: see [`NodeOptions::with_mounts`]. An empty script removes them.
     pub fn mount(&mut self, script: &str) {
         self.options.mounts = Some(script.to_owned()).filter(|script| !script.is_empty());
     }
@@ -317,7 +316,7 @@ impl Node {
         self.memory("VmRSS:")
     }
 
-    /// The same without the pages of the program's file, which the kernel maps and evicts as it likes.
+    /// Resident bytes without file-backed pages, which the kernel maps and evicts unpredictably.
     #[must_use]
     pub fn allocated(&self) -> usize {
         self.memory("RssAnon:")
@@ -424,7 +423,7 @@ fn tail(log: &str) -> String {
     lines[from..].iter().map(|line| format!("{line}\n")).collect()
 }
 
-/// Forwards lines while somebody reads them. Empties the pipe as long as the process writes.
+/// Forwards stdout lines while the channel is open. Keeps draining the pipe until the process closes it.
 fn forward_lines(stdout: ChildStdout, copy: &Path, line_tx: &mpsc::Sender<String>) {
     let mut copy = File::options().create(true).append(true).open(copy).expect("a file");
     for line in BufReader::new(stdout).lines().map_while(Result::ok) {

@@ -14,8 +14,8 @@ pub async fn run(script: &str, arguments: &[&str]) {
     run_within(Duration::from_secs(60), script, arguments).await;
 }
 
-/// Like [`run`], for a script that drives Chromium. Each of its steps has a timeout that names the step, so the limit here only ends
-/// a script that hangs. `tests/nextest.toml` reserves a core for the test if its name ends with `in_browser`.
+/// Like [`run`], for a script that drives Chromium. Each step has its own timeout, so the limit here only ends a hung
+/// script. `tests/nextest.toml` reserves a core for the test if its name ends with `in_browser`.
 pub async fn browse(script: &str, arguments: &[&str]) {
     if !Path::new(&std::env::var("CHROMIUM").unwrap_or_else(|_| "/usr/bin/chromium".to_owned())).exists() {
         return println!("SKIPPED: Chromium is missing");
@@ -25,7 +25,7 @@ pub async fn browse(script: &str, arguments: &[&str]) {
 
 async fn run_within(patience: Duration, script: &str, arguments: &[&str]) {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("npm").join(script);
-    // `tests/run` installs the packages there. That is not above the script, so Node.js needs `NODE_PATH`.
+    // `tests/run` installs the packages here, outside the script's ancestors, so Node.js needs `NODE_PATH`.
     let modules = binaries::directory().join("../tests-npm/node_modules");
     let mut command = Command::new("node");
     command.arg(&path).args(arguments).env("NODE_PATH", &modules).stdin(Stdio::null()).kill_on_drop(true);

@@ -1,4 +1,4 @@
-//! The other end of a bridge, which does exactly what a test says: it accepts, answers and refuses packet by packet.
+//! A mock of a bridge's remote broker. The test controls every packet that it accepts, sends or refuses.
 
 use std::net::SocketAddr;
 use std::time::Duration;

@@ -156,7 +156,7 @@ pub struct PublishOut<'a> {
 }
 
 impl<'a> PublishOut<'a> {
-    /// Neither retained nor a repetition.
+    /// A PUBLISH without the retain and DUP flags.
     #[must_use]
     pub const fn new(topic: &'a str, payload: &'a [u8], qos: u8, id: u16) -> Self {
         Self { topic, payload, qos, id, retain: false, dup: false, properties: vec![] }
@@ -240,7 +240,7 @@ pub fn frame(first: u8, body: &[u8]) -> Vec<u8> {
     packet
 }
 
-/// The bytes after their length, which is a variable byte integer.
+/// Prefixes the bytes with their length, as a variable byte integer.
 #[must_use]
 pub fn with_length(bytes: &[u8]) -> Vec<u8> {
     let mut out = variable(bytes.len());

@@ -21,8 +21,8 @@ pub async fn run(script: &str, arguments: &[&str]) {
     assert!(output.status.success(), "{script} {arguments:?}: {}\n{said}{complained}", output.status);
 }
 
-/// The interpreter: `BROKERD_TEST_PYTHON`, that of the virtual environment that `tests/run` creates beside the
-/// binaries, or that of the PATH.
+/// The Python interpreter: `BROKERD_TEST_PYTHON`, or else the virtual environment that `tests/run` creates beside the
+/// binaries, or else `python3` from the PATH.
 #[must_use]
 pub fn python() -> PathBuf {
     if let Some(named) = std::env::var_os("BROKERD_TEST_PYTHON") {

@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-/// For `openssl ca`. Without `crlnumber` and extensions, it writes lists of version 1.
+/// The configuration of `openssl ca`. Without `crlnumber` and extensions, it writes version 1 CRLs.
 const CONFIG: &str = "[ca]
 default_ca = own
 [own]
@@ -53,13 +53,13 @@ impl Pki {
         std::fs::read_to_string(self.file(name)).unwrap()
     }
 
-    /// Replaces the file in one step, because a node may look at it at any time.
+    /// Replaces the file atomically, because a node may read it at any time.
     pub fn write(&self, name: &str, content: impl AsRef<[u8]>) {
         std::fs::write(self.file("new"), content).unwrap();
         std::fs::rename(self.file("new"), self.file(name)).unwrap();
     }
 
-    /// Creates a CA. Its common name ends before a `+` in `name`, so that two CAs can have the same one.
+    /// Creates a CA. Its common name is `name` up to the first `+`, so that two CAs can share a common name.
     pub fn ca(&self, name: &str, issuer: Option<&str>, serial: u32) {
         self.issue(name, issuer, serial, true);
     }
@@ -85,7 +85,7 @@ impl Pki {
         self.openssl(&format!("ca -config ca.cnf -gencrl -cert {ca}.pem -keyfile {ca}.key {options}"))
     }
 
-    /// A list with a number, issued on this day of January 2020.
+    /// A CRL with a CRL number, issued on this day of January 2020.
     #[must_use]
     pub fn numbered_crl(&self, ca: &str, serials: &[u32], number: u8, day: u8) -> String {
         self.write("number.txt", format!("{number:02X}\n"));

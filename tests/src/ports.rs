@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use tokio::net::TcpSocket;
 
-/// Below the range from which the kernel chooses ports, so that nobody else gets one of these meanwhile.
+/// The range lies below the kernel's ephemeral ports, so that no outgoing connection takes a chosen port.
 const FIRST: u32 = 16_384;
 const COUNT: u32 = 16_384;
 
@@ -18,7 +18,7 @@ const COUNT: u32 = 16_384;
 #[must_use]
 pub fn free() -> SocketAddr {
     static TAKEN: AtomicU32 = AtomicU32::new(0);
-    // Programs that run side by side start far from each other.
+    // Concurrent processes start at offsets that are far apart.
     let begin = std::process::id().wrapping_mul(2_654_435_761) >> 18;
     for _ in 0..1_000 {
         let port = FIRST + (begin + TAKEN.fetch_add(1, Ordering::Relaxed)) % COUNT;
@@ -30,7 +30,7 @@ pub fn free() -> SocketAddr {
     panic!("no port is free on both TCP and UDP")
 }
 
-/// Each test is a process. The name of an abstract socket is a lock between them, which ends with its process.
+/// Locks the port against other test processes by binding an abstract socket. The lock ends with this process.
 fn claim(port: u32) -> bool {
     let name = unix::SocketAddr::from_abstract_name(format!("brokerd-test-port-{port}")).expect("a short name");
     UnixDatagram::bind_addr(&name).map(std::mem::forget).is_ok()

@@ -1,5 +1,5 @@
-//! A client that does exactly what a test says, byte by byte. Never acknowledges, retries or reconnects by itself,
-//! unless the name of the method says so. Proves silence with a round trip instead of waiting.
+//! A low-level MQTT client that sends exactly what the test says. Never acknowledges, retries or reconnects unless the
+//! method's name says so. Checks for the absence of packets with a ping round trip instead of a sleep.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -67,7 +67,7 @@ impl Raw {
         (client, connack)
     }
 
-    /// Like [`Self::connect_with_answer`], from this local address.
+    /// Like [`Self::connect_with_ack`], from this local address.
     pub async fn connect_from(from: SocketAddr, address: SocketAddr, connect: &Connect) -> (Self, Connack) {
         let (client, connack) = Self::try_connect_from(from, address, connect).await;
         assert_eq!(connack.code, 0, "CONNECT of {} was refused", connect.client_id);
@@ -109,8 +109,7 @@ impl Raw {
         let _ = within(self.patience, "room in the socket", self.stream.write_all(bytes)).await;
     }
 
-    /// Writes raw bytes. Returns whether the broker has sent something or closed meanwhile, which is then there to be
-    /// read.
+    /// Writes raw bytes. Returns whether the broker has sent data or closed the connection. Consumes no input.
     pub async fn send_until_answered(&mut self, bytes: &[u8]) -> bool {
         self.send(bytes).await;
         let mut peeked = [0];
@@ -148,7 +147,7 @@ impl Raw {
             }
             let reading = self.stream.read_buf(&mut self.bytes);
             let read = within(self.patience, "a packet or the end of the connection", reading).await;
-            // A reset is an end too: the broker closed while bytes of ours were unread.
+            // A reset counts as a close: the broker closed the socket with unread input.
             if read.unwrap_or(0) == 0 {
                 return None;
             }
@@ -277,14 +276,14 @@ impl Raw {
         }
     }
 
-    /// All packets that arrive before the answer to a PINGREQ.
+    /// Sends a PINGREQ, and returns all packets that arrive before the PINGRESP.
     pub async fn fence(&mut self) -> Vec<Packet> {
         self.send(PINGREQ).await;
         self.wait_for("PINGRESP", |packet| *packet == Packet::Pingresp).await;
         self.inbox.drain(..).collect()
     }
 
-    /// `None` if the connection is open. If it has ended, the code of the DISCONNECT, if there was one.
+    /// Pings the broker. Returns `None` if the connection is open, or else the DISCONNECT reason code, if any.
     pub async fn fence_or_close(&mut self) -> Option<Option<u8>> {
         self.send(PINGREQ).await;
         let mut reason = None;

@@ -1,4 +1,4 @@
-//! Decodes MQTT packets of a broker. Anything that a server must not send is an error, and fails the test.
+//! Decodes the packets that a broker sends. Anything that a server must not send is an error, and fails the test.
 
 use crate::codes;
 use crate::packet::Version;
@@ -47,7 +47,7 @@ impl Publish {
     }
 }
 
-/// In the order of the packet.
+/// MQTT 5 properties, in wire order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Properties(pub Vec<(u8, Value)>);
 
@@ -250,7 +250,7 @@ impl<'a> Cursor<'a> {
         Ok(Packet::Disconnect(code))
     }
 
-    /// An answer or a DISCONNECT may contain only Reason String, Server Reference and User Property.
+    /// An acknowledgement or a DISCONNECT may contain only Reason String, Server Reference and User Property.
     fn explanation(&mut self) -> Result<(), String> {
         let properties = self.properties()?;
         let stray = properties.0.iter().find(|(id, _)| ![0x1c, 0x1f, 0x26].contains(id));

@@ -10,7 +10,7 @@ pub fn first(name: &str) -> String {
     format!("n,,n={},r=fyko+d2lbbFgONRv9qkxdawL", name.replace('=', "=3D").replace(',', "=2C"))
 }
 
-/// The client's answer to the broker's challenge, and the final message that the broker must send.
+/// The client-final message for the broker's challenge, and the server-final message that the broker must send.
 ///
 /// # Panics
 /// If `question` is not a challenge.

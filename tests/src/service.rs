@@ -1,4 +1,4 @@
-//! An HTTP service whose answers the test chooses. Accepts any number of requests on a connection.
+//! A mock HTTP service whose responses the test chooses. Accepts any number of requests on a connection.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use tokio::task::{JoinHandle, JoinSet};
 
 type Says = dyn Fn(Request) + Send + Sync;
 
-/// Dropping it closes the connection without an answer.
+/// A received request. Dropping it closes the connection without a response.
 #[derive(Debug)]
 pub struct Request {
     /// The request line and the headers.
@@ -25,13 +25,13 @@ impl Request {
         let _ = self.answer.send((status, body.to_owned())); // the node may have given up
     }
 
-    /// Answers in the format of EMQX.
+    /// Responds with this result, in the JSON format of EMQX's HTTP authentication.
     pub fn result(self, result: &str) {
         self.answer(200, &format!(r#"{{"result":"{result}"}}"#));
     }
 }
 
-/// Stops on drop. Then nobody answers at its address.
+/// The server stops on drop, which closes its port.
 #[derive(Debug)]
 pub struct Service {
     address: SocketAddr,
@@ -52,7 +52,7 @@ impl Service {
         .await
     }
 
-    /// The test answers each request when it wants to.
+    /// Passes each request to the returned channel, so that the test decides when to respond.
     pub async fn holding() -> (Self, mpsc::Receiver<Request>) {
         let (sender, requests) = mpsc::channel(1000);
         (Self::handling(move |request| drop(sender.try_send(request))).await, requests)

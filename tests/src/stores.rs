@@ -1,5 +1,5 @@
-//! The stores for sessions, each with its own server if it needs one. The servers come from Debian's packages. Tests
-//! stop, continue, kill and start them.
+//! The session stores, each with its own server if it needs one. The servers come from Debian's packages. Tests pause,
+//! resume, kill and restart them.
 
 use store::contract::{redis, servers as sql};
 

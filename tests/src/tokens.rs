@@ -27,7 +27,7 @@ impl Default for Tokens {
 }
 
 impl Tokens {
-    /// Makes a node accept these tokens, and gives it a table of identities.
+    /// Makes a node accept these tokens, and enables its built-in user database.
     #[must_use]
     pub fn trusted_by(&self, options: NodeOptions) -> NodeOptions {
         let options = options.set("auth.identities", "true").set("auth.sources", "jwt,identities");
@@ -45,7 +45,7 @@ impl Tokens {
         self.0.path().join("secret").display().to_string()
     }
 
-    /// A token that is valid for an hour, issued this many seconds from now. `None` omits the time of issue.
+    /// A token that is valid for an hour, issued this many seconds from now. `None` omits the `iat` claim.
     #[must_use]
     pub fn of(&self, user: &str, issued: Option<i64>) -> String {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();

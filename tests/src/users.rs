@@ -7,9 +7,9 @@ use argon2::{Algorithm, Argon2, Params, PasswordHasher, Version};
 
 use crate::node::NodeOptions;
 
-/// KiB of memory and passes for a password check that takes no time.
+/// Argon2 memory in KiB and passes, for a fast password check.
 const CHEAP: (u32, u32) = (8, 1);
-/// The same for a check that takes about a second of a core.
+/// Argon2 parameters for a password check that takes about a second of CPU time.
 const SLOW: (u32, u32) = (64 * 1024, 16);
 
 #[derive(Debug)]

@@ -3,14 +3,14 @@
 use std::future::Future;
 use std::time::{Duration, Instant};
 
-/// Timeout for immediate events, on a busy machine.
+/// Timeout for events that should happen at once, with a margin for a busy machine.
 pub const SOON: Duration = Duration::from_secs(20);
 
-/// Most questions start brokerctl. So a long wait asks less often, and leaves the CPU to the nodes.
+/// Most polls start brokerctl, so a long wait polls less often and leaves the CPU to the nodes.
 const MIN_INTERVAL: Duration = Duration::from_millis(20);
 const MAX_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Repeats the question until the answer is `Ok`, and returns it. Panics with the last `Err` after the deadline.
+/// Polls `ask` until it returns `Ok`, and returns that value. Panics with the last `Err` after the deadline.
 pub async fn eventually<T>(deadline: Duration, what: &str, mut ask: impl AsyncFnMut() -> Result<T, String>) -> T {
     let started = Instant::now();
     loop {
@@ -25,7 +25,7 @@ pub async fn eventually<T>(deadline: Duration, what: &str, mut ask: impl AsyncFn
     }
 }
 
-/// Waits for a future, but at most [`SOON`].
+/// Waits for a future, but at most [`MAX_WAIT`].
 pub async fn soon<T>(what: &str, future: impl Future<Output = T>) -> T {
     within(SOON, what, future).await
 }

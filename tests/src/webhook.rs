@@ -1,4 +1,4 @@
-//! An HTTP server for a bridge, which does exactly what a test says with each request.
+//! A mock HTTP server for a webhook bridge. The test controls the response to each request.
 
 use std::net::SocketAddr;
 
@@ -34,7 +34,7 @@ impl Request {
     }
 }
 
-/// A server for any number of connections, which answers by itself.
+/// A server for any number of connections, which responds automatically and records the accepted requests.
 #[derive(Debug)]
 pub struct Recorder {
     address: SocketAddr,
@@ -112,7 +112,7 @@ impl Webhook {
         .await
     }
 
-    /// Waits for messages. Accepts the empty arrays with which the bridge logs in.
+    /// Waits for a request with messages. Responds with 200 to the empty arrays that the bridge sends when it connects.
     pub async fn messages(&mut self) -> Vec<Value> {
         loop {
             let request = self.request().await;

@@ -1,4 +1,4 @@
-//! The ACL file, compared with a slow and simple interpretation of it, and the password file.
+//! Fuzzes the password file parser, and compares the ACL engine with a simple reference implementation.
 
 use std::net::IpAddr;
 
@@ -31,7 +31,7 @@ pub(crate) fn acl(bytes: &[u8]) {
             assert_eq!(allows(Action::Publish(name)), expected, "{client:?} {user:?} {name:?}");
         }
     }
-    // `subscribe-` rules concern filters, and say nothing about the topics that match them.
+    // `subscribe-` rules apply to filters, not to the topics that the filters match.
     let is_about_topics = !file.contains("subscribe-");
     let is_asked_for =
         is_about_topics && topic::valid_name(name) && topic::valid_filter(filter) && topic::matches(filter, name);
@@ -74,7 +74,7 @@ fn fits(pattern: &str, client: &str, user: Option<&str>, name: &str) -> bool {
             }),
             _ => None,
         };
-        // CVE-2017-7650, and access to `$SYS` through the name of a client.
+        // Guards against CVE-2017-7650, and against access to `$SYS` through a client id.
         let is_more = |value: &str| value.contains(['+', '#', '/', '\0']) || (at == 0 && value.starts_with('$'));
         if value.is_some_and(is_more) {
             return false;
@@ -84,7 +84,7 @@ fn fits(pattern: &str, client: &str, user: Option<&str>, name: &str) -> bool {
     topic::matches(&levels.join("/"), name)
 }
 
-/// Every line is a user or a comment, or the error names a line that exists.
+/// Checks that the parser loses no user, or that its error names an existing line.
 pub(crate) fn passwords(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else { return };
     let users = || text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));

@@ -1,4 +1,4 @@
-//! The configuration, from a file, or from `--set` and the environment.
+//! Fuzzes the configuration loader with a file, or with `--set` options and environment variables.
 
 use brokerd::config::{FileText, Sources, load};
 

@@ -1,5 +1,5 @@
-//! All packets of clients, in every version. Finds frames at any cut, decodes packets, and encodes and decodes again
-//! whatever we can write.
+//! Fuzzes the decoder with client packets of every MQTT version. Checks framing at every truncation point, and
+//! round-trips the packets that the broker can encode.
 
 use mqtt::codec::{
     Framed, Limits, PublishOut, Recipient, ack, check_forwardable, decode, decode_connect, forwardable, frame, publish,
@@ -8,7 +8,7 @@ use mqtt::codec::{
 use mqtt::packet::{Packet, Properties, Publish};
 use mqtt::{Qos, Version};
 
-/// Generous, so that only inputs about limits reach them.
+/// High limits, so that only deliberately extreme inputs reach them.
 const LIMITS: Limits = Limits {
     max_packet_size: 70_000,
     max_topic_len: 65_000,
@@ -44,7 +44,7 @@ pub(crate) fn target(bytes: &[u8]) {
     }
 }
 
-/// A shortened stream gives the same result, or asks for more bytes, but never for bytes that are there already.
+/// A truncated stream must give the same result, or ask for more bytes than it has.
 fn check_cuts(stream: &[u8], version: Option<Version>, whole: Result<Framed, mqtt::codec::Violation>) {
     for cut in (0..stream.len()).take(300) {
         let part = frame(&stream[..cut], version, &LIMITS);
@@ -129,7 +129,7 @@ fn check_publish(version: Version, read: &Publish<'_>) {
     assert_eq!(forwardable(again.properties), passed_on);
 }
 
-/// Validated properties can be read to their end.
+/// Checks that validated properties can be iterated to their end.
 fn walk(properties: Properties<'_>) {
     let count = properties.iter().count();
     assert!(count <= properties.as_bytes().len());

@@ -1,4 +1,4 @@
-//! The fuzz targets, one function each. They accept any bytes, and panic if a promise is broken. They work without
+//! The fuzz targets, one function each. They accept any bytes, and panic if an invariant is violated. They work without
 //! libFuzzer, so that plain tests can run the corpus.
 #![allow(clippy::unwrap_used, clippy::expect_used)] // targets report errors by panicking
 

@@ -1,19 +1,18 @@
-//! What precedes MQTT on a connection: PROXY header, upgrade request, WebSocket frames.
+//! Fuzzes the layers below MQTT: the PROXY header, the HTTP upgrade request, and WebSocket frames.
 
 use brokerd::transport::fuzz;
 use brokerd::transport::proxy::{Header, parse};
 
-/// The longest header of version 2. The parser never waits for more bytes.
+/// Maximum size of a PROXY v2 header. The parser never waits for more bytes.
 const MOST_HEADER: usize = 4096;
-/// The parser never waits for more bytes.
+/// Maximum size of an upgrade request. The parser never waits for more bytes.
 const MOST_REQUEST: usize = 8 * 1024;
 /// Maximum size of a message in bytes, small enough to be reached.
 const MOST_MESSAGE: u64 = 2000;
-/// Maximum size of waiting pongs and close frames: 512 bytes, and one more frame.
+/// Maximum size of queued pong and close frames: 512 bytes plus one frame.
 const MOST_CONTROL: usize = 512 + 127 + 4;
 
-/// A header is complete, malformed or incomplete. The bytes after it do not matter, and no part of it counts as
-/// complete.
+/// Checks that bytes after a PROXY header do not change the result, and that no prefix of it parses as complete.
 pub(crate) fn proxy(bytes: &[u8]) {
     let parsed = parse(bytes);
     match parsed {
@@ -40,7 +39,7 @@ pub(crate) fn proxy(bytes: &[u8]) {
     }
 }
 
-/// The answer is valid HTTP, and comes within the first 8 KiB.
+/// Checks that the server responds with valid HTTP before the request reaches 8 KiB.
 pub(crate) fn upgrade(bytes: &[u8]) {
     match fuzz::upgrade(bytes, "/mqtt") {
         None => {
@@ -56,7 +55,7 @@ pub(crate) fn upgrade(bytes: &[u8]) {
     }
 }
 
-/// The first byte seeds the cuts. The stream and the answers do not depend on them.
+/// The first byte seeds how the input is split into chunks. The output must not depend on that split.
 pub(crate) fn web_socket(bytes: &[u8]) {
     let Some((&seed, frames)) = bytes.split_first() else { return };
     let whole = fuzz::web_socket(frames, std::iter::repeat(usize::MAX), MOST_MESSAGE);

@@ -1,4 +1,4 @@
-//! The SQL of rules. Any text compiles or is refused, and a rule ends with JSON rows or an error for any payload.
+//! Fuzzes rule SQL. Any text must compile or be refused, and any payload must yield JSON rows or an error.
 
 use mqtt::Message;
 use rules::{Definition, Input, Limits, Publication, Rule, Sinks};

@@ -1,5 +1,5 @@
-//! The session state machine, with any sequence of client packets, router answers, deliveries, lost connections and
-//! returns. Checks what must hold from outside. The model of the unit tests checks more, but tries fewer inputs.
+//! Fuzzes the session state machine with client packets, routing results, deliveries, disconnects and reconnects.
+//! Checks only externally visible invariants. The model in the unit tests checks more, but tries fewer inputs.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ const DECODE: Limits = Limits {
     max_topic_levels: 10,
     max_user_properties: 100,
 };
-/// Small enough to be reached.
+/// The limits are small, so that inputs reach them.
 const DEPTH: usize = 5;
 const QUEUE_BYTES: usize = 3_000;
 const WINDOW: u16 = 3;
@@ -148,7 +148,7 @@ impl World<'_> {
         }
     }
 
-    /// Connects with any valid CONNECT of the input, or with one of these.
+    /// Connects with a CONNECT from the input, or with a predefined one.
     fn connect(&mut self) {
         self.lose(Closing::Lost);
         let flags = self.choices.byte();
@@ -291,7 +291,7 @@ impl World<'_> {
         }
     }
 
-    /// The client reads everything that was written, which must be complete and valid packets.
+    /// Reads all output as the client would. The output must consist of complete, valid packets.
     fn flush(&mut self) {
         let wire = std::mem::take(&mut self.out.wire);
         let mut rest = &wire[..];
@@ -310,7 +310,7 @@ impl World<'_> {
         }
     }
 
-    /// Our PUBLISH packets are valid, except for properties that only servers may send.
+    /// Outgoing PUBLISH packets must pass the client packet decoder, except for server-only properties.
     fn check_publish(&self, packet: &[u8]) {
         let version = self.session.version();
         match codec::decode(version, packet, &DECODE) {

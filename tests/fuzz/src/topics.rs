@@ -1,4 +1,4 @@
-//! Topic names and filters: compares the trie with the definition of matching, while filters are added and removed.
+//! Fuzzes the filter trie: compares its matches with a reference matcher while filters are added and removed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -6,7 +6,7 @@ use std::sync::Arc;
 use mqtt::topic;
 use mqtt::trie::Trie;
 
-/// More filters would only take longer.
+/// More filters would only slow the run down.
 const MOST_FILTERS: usize = 64;
 
 /// Each line is a step: `-filter` removes a filter, `=topic` looks a topic up, and anything else adds a filter.
@@ -47,7 +47,7 @@ fn ask(trie: &Trie<usize>, plain: &BTreeMap<String, usize>, name: &str) {
     }
 }
 
-/// Section 4.7 taken literally.
+/// A literal implementation of section 4.7 of the MQTT specification.
 fn by_definition(filter: &str, name: &str) -> bool {
     if name.starts_with('$') && filter.starts_with(['+', '#']) {
         return false; // [MQTT-4.7.2-1]

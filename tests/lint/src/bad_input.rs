@@ -1,4 +1,4 @@
-//! The tests that `docs/contributing/bad-input.md` names exist.
+//! Checks that the tests named in `docs/contributing/bad-input.md` exist.
 
 const DOCUMENT: &str = include_str!("../../../docs/contributing/bad-input.md");
 

@@ -1,11 +1,11 @@
 //! Each exception in `tests/guarantees` quotes the passage of the manual that permits it, as in `delivery.md: "..."`.
-//! This test fails when the manual loses such a passage, so that the exception goes too.
+//! This test fails when such a passage is removed, so that the exception is removed too.
 
 use std::fs::read_to_string;
 
 const CHECKERS: [&str; 3] = ["tests/sim/src", "tests/src/stories", "tests/src/load_checker"];
 
-/// The words of a page, without emphasis and the targets of links.
+/// The text of a Markdown page, without emphasis and link targets.
 fn plain_text(page: &str) -> String {
     let mut parts = page.split("](");
     let first = parts.next().unwrap_or_default().to_owned();

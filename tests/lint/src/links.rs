@@ -1,4 +1,4 @@
-//! Links between the pages lead to files that exist and, if they name one, to an existing heading.
+//! Checks that links between documentation pages point to existing files and headings.
 
 fn anchor(heading: &str) -> String {
     let kept =

@@ -1,8 +1,8 @@
-//! `tests/report` decides whether a run with a skipped test is green.
+//! Tests the script `tests/report`, which decides whether a run with a skipped test passes.
 
 use std::process::Command;
 
-/// Whether the run is green, and its last line.
+/// Returns whether the script succeeded, and the last line of its output.
 fn report(ci: &str, name: &str, content: &str) -> (bool, String) {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join(name);

@@ -1,5 +1,4 @@
-//! Checks that the tests in `docs/contributing/cluster-traps.md` exist, and that each trap of the cluster protocol has
-//! one.
+//! Checks that each pitfall in `docs/contributing/cluster-traps.md` names a test, and that those tests exist.
 
 use std::collections::BTreeSet;
 use std::fs;

@@ -76,7 +76,7 @@ impl Etcd {
         assert!(answer.starts_with("HTTP/1.0 200"), "{answer}");
     }
 
-    /// Makes etcd answer only to `root` with this password.
+    /// Enables authentication, with `root` and this password as the only user.
     pub async fn lock(&self, password: &str) {
         let steps = [
             ("role/add", r#"{"name":"root"}"#.to_owned()),

@@ -1,4 +1,4 @@
-//! An API that serves the EndpointSlices of one service like Kubernetes: over TLS, and only with its token.
+//! A mock Kubernetes API that serves the EndpointSlices of one service. Requires TLS and a bearer token.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;

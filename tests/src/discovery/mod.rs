@@ -1,5 +1,5 @@
-//! Services for the discovery of nodes: a name server, etcd, and an API like that of Kubernetes. Each can be made to
-//! fail. All listen on free ports of loopback.
+//! Services for node discovery: a DNS server, etcd, and a mock Kubernetes API. Each can be made to fail. All listen on
+//! free loopback ports.
 
 mod etcd;
 mod kubernetes;

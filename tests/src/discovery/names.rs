@@ -1,4 +1,4 @@
-//! A name server over UDP with the A, AAAA and SRV records of a test. It can be made to fail.
+//! A mock DNS server over UDP, with A, AAAA and SRV records that the test sets. It can be made to fail.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -26,7 +26,7 @@ struct Zone {
     services: BTreeMap<String, Vec<(String, u16)>>,
     is_broken: bool,
     is_silent: bool,
-    /// Drops questions for IPv6 addresses, as some middleboxes do.
+    /// Drops AAAA queries, as some middleboxes do.
     drops_v6: bool,
     dropped: Vec<String>,
     asked: u64,
@@ -106,8 +106,8 @@ async fn serve(socket: UdpSocket, zone: Arc<Mutex<Zone>>) {
 }
 
 impl Zone {
-    /// An answer according to RFC 1035, 4.1: the header, the original question, and the records. Their owner is a
-    /// pointer to the name in the question.
+    /// Builds a response as in RFC 1035, 4.1: the header, the original question, and the records. Each record's name is
+    /// a compression pointer to the name in the question.
     fn answer(&self, query: &[u8]) -> Option<Vec<u8>> {
         let (name, end) = read_name(query.get(12..)?)?;
         let question = query.get(12..12 + end + 4)?;

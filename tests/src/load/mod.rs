@@ -1,5 +1,5 @@
-//! Load for runs that kill brokers and stores: publishers with many messages in flight, and receivers with kept
-//! sessions, some of them absent. Records everything in a `History`.
+//! Load for tests that kill brokers and stores: publishers with many messages in flight, and subscribers with
+//! persistent sessions, some of them offline. Records everything in a `History`.
 
 mod publisher;
 mod subscriber;
@@ -23,13 +23,13 @@ use crate::wait::{SOON, within};
 /// Timeout from the last fault until every message has arrived, on a busy machine.
 pub const PATIENCE: Duration = Duration::from_secs(60);
 
-/// The rounds of a test: `BROKERD_TEST_ROUNDS`, which `tests/nightly` sets, or the test's own number.
+/// The number of test iterations: `BROKERD_TEST_ROUNDS`, which `tests/nightly` sets, or else `usual`.
 #[must_use]
 pub fn rounds(usual: usize) -> usize {
     std::env::var("BROKERD_TEST_ROUNDS").ok().and_then(|text| text.parse().ok()).unwrap_or(usual)
 }
 
-/// The size of a test that gains from a larger one in `tests/nightly`.
+/// Selects the size of a test: `nightly` under `tests/nightly`, and `each_change` otherwise.
 #[must_use]
 pub fn size(each_change: usize, nightly: usize) -> usize {
     if std::env::var_os("BROKERD_NIGHTLY").is_some() { nightly } else { each_change }
@@ -62,7 +62,7 @@ impl Load {
         Self { publishers, subscribers }
     }
 
-    /// Ends the publishing, waits until all clients have received their messages, and checks the promises.
+    /// Stops the publishers, waits until all clients have received their messages, and checks the guarantees.
     pub async fn finish(self, world: &World, checker: Checker) {
         world.enter(Phase::Drain);
         for publisher in self.publishers {
@@ -82,7 +82,7 @@ enum Opened {
     /// With the value of Session Present.
     Accepted(Box<Raw>, bool),
     Refused(u8),
-    /// The connection ended without an answer.
+    /// The connection ended without a CONNACK.
     Lost,
 }
 

@@ -15,9 +15,8 @@ use crate::seed::Seeded;
 
 const WINDOW: usize = 50;
 const TOPICS: u32 = 3;
-/// One message in this many goes to a filter that subscribers join and leave.
+/// Every n-th message goes to a churn topic, to which subscribers repeatedly subscribe and unsubscribe.
 const SIDE: u32 = 8;
-/// The number of filters that subscribers join and leave.
 pub(super) const SIDES: u32 = 4;
 
 #[derive(Debug)]
@@ -116,7 +115,7 @@ impl Publisher {
         }
     }
 
-    /// Repeats what was in flight on the last connection, in its order [MQTT-4.4.0-1].
+    /// Resends the packets that were in flight on the last connection, in their original order [MQTT-4.4.0-1].
     fn again(&self) -> Vec<u8> {
         self.world.with_history(|history| {
             for open in self.open.iter().filter(|open| !open.is_received) {
@@ -155,7 +154,7 @@ impl Publisher {
     fn encode(&self, open: &Open, is_again: bool) -> Vec<u8> {
         let publish = PublishOut::new(&open.topic, &open.payload, self.qos, open.id);
         let publish = if is_again { publish.again() } else { publish };
-        // For each topic, the last message of this publisher is retained at the end.
+        // Each topic of this publisher ends up with its last message retained.
         let publish = if self.retains() { publish.retained() } else { publish };
         publish.encode(self.version)
     }
@@ -193,7 +192,7 @@ impl Publisher {
         self.world.acknowledged();
     }
 
-    /// The node may have forgotten the message, because an earlier PUBCOMP may have been lost.
+    /// Accepts any reason code: the node no longer knows the packet id if an earlier PUBCOMP was lost.
     fn completed(&mut self, id: u16) -> Vec<u8> {
         let at = self.open.iter().position(|open| open.id == id && open.is_received);
         self.open.remove(at.unwrap_or_else(|| panic!("{}: PUBCOMP of {id}, which was not released", self.name)));

@@ -1,5 +1,5 @@
-//! A receiver with a kept session. Depending on its habit, it stays connected, reconnects or is absent, and it
-//! subscribes and unsubscribes meanwhile. Keeps the state that MQTT requires of a receiver at QoS 2.
+//! A subscriber with a persistent session. Depending on its `Behavior`, it stays connected, reconnects or is offline.
+//! It subscribes and unsubscribes meanwhile, and keeps the state that MQTT requires of a QoS 2 receiver.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,7 +17,7 @@ use crate::seed::Seeded;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Habit {
     Stays,
-    /// Drops its connection now and then, and returns at once or after the next kill.
+    /// Drops its connection from time to time, and reconnects at once or after the next node kill.
     ComesAndGoes,
     Away,
 }
@@ -34,11 +34,11 @@ pub struct Subscriber {
     now: watch::Receiver<Now>,
     client: Option<Raw>,
     session: u32,
-    /// QoS 2 identifiers without PUBREL.
+    /// Packet ids of QoS 2 messages that wait for PUBREL.
     received: BTreeSet<u16>,
-    /// By packet id: the subscription in the record that the answer concerns.
+    /// Unanswered SUBSCRIBE and UNSUBSCRIBE packets: from packet id to the subscription's index in the history.
     asked: BTreeMap<u16, usize>,
-    /// Filters that the client has joined, with their subscriptions in the record.
+    /// Subscribed churn topics: from topic number to the subscription's index in the history.
     sides: BTreeMap<u32, usize>,
     last_id: u16,
 }
@@ -195,7 +195,7 @@ impl Subscriber {
         acknowledge(if publish.qos == 2 { 0x50 } else { 0x40 }, publish.id)
     }
 
-    /// Joins a random filter, or leaves it if the client is subscribed.
+    /// Subscribes to a random churn topic, or unsubscribes if the client is already subscribed.
     fn ask(&mut self) -> Vec<u8> {
         self.last_id = self.last_id % 60_000 + 1;
         let (id, side) = (self.last_id, self.chance.below(SIDES as usize) as u32);

@@ -1,4 +1,4 @@
-//! What the clients of a run share: the nodes, the phase and the record.
+//! The state that the clients of a load test share: node addresses, phase and history.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -13,9 +13,8 @@ use crate::node::Node;
 use crate::seed::Seeded;
 use crate::wait::within;
 
-/// Pause before a refused client tries again.
 const PAUSE: Duration = Duration::from_millis(50);
-/// Pause between two messages of a publisher, see [`World::slow`].
+/// Time between two messages of a throttled publisher, see [`World::throttle`].
 const PACE: Duration = Duration::from_millis(20);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,7 +34,7 @@ pub struct World(Arc<Shared>);
 struct Shared {
     begun: Instant,
     places: Vec<SocketAddr>,
-    /// Whether each client stays on the node of its number.
+    /// Whether each client is pinned to one node, selected by the client's number.
     is_settled: bool,
     is_slow: AtomicBool,
     now: watch::Sender<Now>,
@@ -57,8 +56,8 @@ impl World {
         Self::of(places, false)
     }
 
-    /// Like [`Self::new`], but each client stays on the node of its number, and each publisher sends about 50 messages
-    /// per second. For faults that clients cannot avoid by moving.
+    /// Like [`Self::new`], but each client is pinned to one node, and each publisher sends about 50 messages per
+    /// second. For faults that clients cannot avoid by moving to another node.
     #[must_use]
     pub fn settled(places: &[SocketAddr]) -> Self {
         let world = Self::of(places, true);
@@ -112,7 +111,7 @@ impl World {
         self.0.now.send_modify(|now| now.alive[index] = true);
     }
 
-    /// Records that everything works again.
+    /// Records the end of all open faults.
     pub fn mended(&self) {
         let now = self.moment();
         self.with_history(|history| {
@@ -144,7 +143,7 @@ impl World {
         }
     }
 
-    /// Records that these nodes cannot reach each other until [`World::joined`].
+    /// Records that these nodes cannot reach each other until [`World::record_heal`].
     pub fn severed(&self, pairs: &[(usize, usize)]) {
         let begun = self.moment();
         let pairs = pairs.iter().flat_map(|(one, other)| [(*one, *other), (*other, *one)]).collect();
@@ -160,7 +159,7 @@ impl World {
         });
     }
 
-    /// Waits until something changes, but at most [`PAUSE`].
+    /// Waits until the run state changes, but at most [`RETRY_DELAY`].
     pub(super) async fn pause(&self) {
         let mut now = self.watch();
         now.mark_unchanged();
@@ -183,7 +182,7 @@ impl World {
         within(super::PATIENCE, &what, count.wait_for(|count| *count >= goal)).await.expect("a run");
     }
 
-    /// Counts a refusal: an error in CONNACK, PUBACK, PUBREC or DISCONNECT, or the end of a connection of 3.x.
+    /// Counts an error code in CONNACK, PUBACK, PUBREC or DISCONNECT, or a closed MQTT 3 connection.
     pub(super) fn refused(&self, by: &'static str, code: u8) {
         *self.0.refusals.lock().unwrap().entry((by, code)).or_default() += 1;
     }
@@ -203,7 +202,7 @@ impl World {
         read(&mut self.0.history.lock().unwrap())
     }
 
-    /// Fails if messages are missing and none has arrived for this time.
+    /// Panics if messages are missing and none arrives within the timeout.
     pub async fn wait_until_nothing_is_missing(&self, patience: Duration) {
         let (mut fewest, mut since) = (usize::MAX, Instant::now());
         loop {

@@ -1,4 +1,4 @@
-//! The nodes of one cluster, each on its own host. Lasting faults are recorded before they begin.
+//! A cluster with each node in its own network namespace. Partitions are recorded in the history before they begin.
 
 use std::time::Duration;
 
@@ -38,7 +38,7 @@ impl Making {
         let advertise = self.dialled(number).to_string();
         options = options.set("cluster.advertise", &advertise).set("listeners.tcp.default.allow_anonymous", "true");
         options = options.set("cluster.peer_timeout", "3s").set("cluster.down_after", "1s");
-        // Clients that are absent until the end must not lose messages.
+        // Clients that are offline until the end must not lose messages.
         options = options.set("persistence.queue_depth", "1000000").set("persistence.queue_bytes", "1000000000");
         self.sets.iter().fold(options, |options, (key, value)| options.set(key, value))
     }
@@ -71,7 +71,7 @@ impl NetnsCluster {
         cluster
     }
 
-    /// A record in which each client stays on one node.
+    /// The shared state for a load test in which each client is pinned to one node.
     #[must_use]
     pub fn world(&self) -> World {
         World::settled(&self.nodes.iter().map(Node::mqtt).collect::<Vec<_>>())
@@ -92,7 +92,7 @@ impl NetnsCluster {
         }
     }
 
-    /// Cuts these links in both directions, and waits until both ends know.
+    /// Cuts these links in both directions, and waits until both ends see each other as down.
     pub async fn cut(&self, world: &World, pairs: &[Way]) {
         println!("{:?}: cut {pairs:?}", world.moment());
         world.severed(pairs);

@@ -1,5 +1,5 @@
-//! Hosts on one bridge, with nftables rules that disturb packets between them. Clients use the bridge's own address,
-//! and are never disturbed.
+//! Hosts on one Linux bridge, with nftables rules that drop packets between them. Clients use the bridge's own address,
+//! so faults never affect them.
 
 use std::collections::BTreeSet;
 use std::fmt::Write;
@@ -10,7 +10,7 @@ use std::sync::Mutex;
 
 use super::namespace::{Namespace, finish};
 
-/// From the first host to the second, by number from 0.
+/// A directed link, as the indexes of the source host and the destination host.
 pub type Way = (usize, usize);
 
 /// The bridge's address, which clients and relays use.
@@ -126,7 +126,6 @@ pub(super) fn mqtt(number: usize) -> SocketAddr {
     (address(number), 1883).into()
 }
 
-/// The address of the node's relay.
 pub(super) fn relay(number: usize) -> SocketAddr {
     (STREET, RELAYS + u16::try_from(number).expect("few hosts")).into()
 }

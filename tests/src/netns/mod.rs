@@ -1,6 +1,6 @@
-//! Nodes as processes, each in its own network namespace, on one bridge whose links can be cut, lossy or slow. The
-//! namespaces have no names or files, so they end with their processes and threads, however those end. Never touches
-//! the machine's network.
+//! Node processes, each in its own network namespace, on one Linux bridge whose links can be cut, lossy or slow. The
+//! namespaces are anonymous, so the kernel removes them when their processes and threads exit, even after a crash.
+//! Never touches the machine's network.
 
 mod cluster;
 mod links;

@@ -1,4 +1,4 @@
-//! A network namespace without a name. Its process ends when its input closes, so at the latest with this process.
+//! An anonymous network namespace. A child process keeps it alive, and exits when its stdin closes.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Write};

@@ -12,7 +12,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-/// Maximum number of delayed pieces on one connection. Then the relay stops reading.
+/// Maximum number of delayed chunks on one connection. At this limit, the relay stops reading.
 const UNDER_WAY: usize = 1024;
 
 #[derive(Debug)]
@@ -66,7 +66,7 @@ async fn late(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin,
     tokio::join!(read, write);
 }
 
-/// Each sender gets its own socket towards the node, so that answers find their way back.
+/// Each sender gets its own socket towards the node, so that replies reach the right sender.
 async fn datagrams(front: Arc<UdpSocket>, to: SocketAddr, delay: Duration) {
     let mut senders: HashMap<SocketAddr, Arc<UdpSocket>> = HashMap::new();
     let mut tasks = JoinSet::new();

@@ -1,5 +1,5 @@
-//! Checks a cluster from outside: groups serve their clients, views agree, no node restarted, and all nodes retain the
-//! same messages. Asks only what operators and clients can ask.
+//! Checks a cluster from outside: node groups serve their clients, views agree, no node restarted, and all nodes retain
+//! the same messages. Uses only the interfaces of operators and clients.
 
 use std::collections::BTreeMap;
 
@@ -30,7 +30,7 @@ impl Known {
     }
 }
 
-/// Alarms that the load's clients cause while nodes come and go. They last for another minute.
+/// Alarms that the load test's clients raise while nodes fail and return. They stay active for another minute.
 const OF_CLIENTS: [&str; 8] =
     ["client_id", "login", "forbidden", "lost_messages", "slow_client", "flood", "limit", "client_certificate"];
 

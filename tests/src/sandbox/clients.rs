@@ -1,4 +1,4 @@
-//! Clients with kept sessions, on any node.
+//! Connects clients with persistent sessions to the nodes of a sandbox.
 
 use super::Sandbox;
 use crate::packet::Connect;
@@ -6,7 +6,7 @@ use crate::raw::Raw;
 use crate::wait::SOON;
 
 impl Sandbox {
-    /// Connects with a kept session, and returns whether it existed before.
+    /// Connects with a persistent session, and returns the client and Session Present.
     pub async fn connect(&self, node: usize, client: &str) -> (Raw, bool) {
         let connect = Connect::v5(client).persistent();
         let (raw, connack) = Raw::connect_with_answer(self.nodes[node].mqtt, &connect).await;

@@ -1,5 +1,5 @@
-//! A node's access to the store that all nodes of a sandbox share. Once cut, it never answers, as if the process were
-//! gone.
+//! A node's link to the store that all nodes of a sandbox share. Once the link is cut, requests hang forever, as if the
+//! node's process had died.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

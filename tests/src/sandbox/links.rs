@@ -31,7 +31,7 @@ pub(super) struct Links {
 }
 
 impl Links {
-    /// Changes these directions. When this returns, nothing passes through cut ones any more.
+    /// Sets the state of these directions. For `Cut`, waits until their connections have closed.
     pub(super) fn set(&self, pairs: &[Pair], way: Way) {
         self.ways.send_modify(|ways| {
             for pair in pairs {

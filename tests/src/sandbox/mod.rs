@@ -1,5 +1,5 @@
-//! Real nodes in this process, each with its own threads, and links that tests can disturb. Looks at nodes only as
-//! their clients do.
+//! Real nodes in this process, each with its own threads, and links into which tests can inject faults. Observes nodes
+//! only through their clients.
 
 mod clients;
 mod line;
@@ -42,11 +42,11 @@ pub struct Sandbox {
 
 pub struct SandboxNode {
     pub mqtt: SocketAddr,
-    /// The node's sessions, as the modules that move them see them.
+    /// The node's workers, through the interface that session handoff uses.
     pub workers: Workers,
     stop: CancellationToken,
     thread: Option<JoinHandle<()>>,
-    /// `None` once the next process has it.
+    /// `None` once a restart has taken the directory.
     directory: Option<TempDir>,
     relay: Option<Relay>,
     line: Option<Arc<Line>>,
@@ -92,8 +92,8 @@ impl Sandbox {
         self.restart_in(number, None).await;
     }
 
-    /// Restarts a killed node with everything that is on its disk. In this process, parts of the old node may live on and keep their
-    /// directory, so the new one gets a copy.
+    /// Restarts a killed node with its data directory. Parts of the old node may still run in this process and hold the
+    /// directory, so the new node gets a copy.
     pub async fn restart_with_disk(&mut self, number: usize) {
         let directory = self.nodes[number].directory.take();
         self.restart_in(number, directory).await;
@@ -147,7 +147,7 @@ impl Sandbox {
         self.links.set(&[(one, other), (other, one)], Way::Slow(by));
     }
 
-    /// The other nodes neither reach this one nor hear from it, as if it were stopped. Its clients are still served.
+    /// Silently blocks all traffic between this node and its peers, as if it were paused. It still serves its clients.
     pub fn stall(&self, number: usize) {
         self.links.set(&self.ways_of(number), Way::Silent);
     }
@@ -189,7 +189,7 @@ impl SandboxNode {
         self.relay.as_ref().map(Relay::address)
     }
 
-    /// Waits for the end of the node, but keeps its relay.
+    /// Waits until the node has stopped, and returns its relay.
     async fn end(mut self) -> Relay {
         let relay = self.relay.take().expect("only the end takes it");
         let ending = tokio::task::spawn_blocking(move || drop(self));
@@ -246,8 +246,8 @@ impl Drop for SandboxNode {
     }
 }
 
-/// Runs work that blocks. A blocked thread of the test's runtime can silence the relays of all its clusters, and their nodes
-/// would then lose their majority.
+/// Runs blocking work. A blocked thread of the test's runtime can stall the relays of all its clusters, whose nodes
+/// would then lose their quorum.
 fn beside_relays<T>(work: impl FnOnce() -> T) -> T {
     match Handle::try_current().map(|runtime| runtime.runtime_flavor()) {
         Ok(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(work),
@@ -259,7 +259,7 @@ fn new_directory() -> TempDir {
     tempfile::Builder::new().prefix("brokerd-sandbox").tempdir().expect("a directory")
 }
 
-/// Keeps the holes in files. A journal consists mostly of them, and its next start would read and sync them all.
+/// Preserves sparse files. A journal consists mostly of holes, which the next start would otherwise read and sync.
 fn copy(from: &Path, to: &Path) {
     let copied = beside_relays(|| Command::new("cp").arg("-a").args([from, to]).status()).expect("cp runs");
     assert!(copied.success(), "a copy of the node's data");

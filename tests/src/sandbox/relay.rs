@@ -119,7 +119,7 @@ async fn copy(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin,
     links.passes(pair).await; // delays the end of the stream too
 }
 
-/// Each sender gets its own socket towards the node, so that answers find their way back.
+/// Each sender gets its own socket towards the node, so that replies reach the right sender.
 async fn datagrams(number: usize, front: Arc<UdpSocket>, upstream: Upstream, links: Arc<Links>) {
     let mut senders: HashMap<(SocketAddr, SocketAddr), Arc<UdpSocket>> = HashMap::new();
     let mut answers = JoinSet::new();
@@ -137,7 +137,7 @@ async fn datagrams(number: usize, front: Arc<UdpSocket>, upstream: Upstream, lin
     }
 }
 
-/// Slow links do not delay datagrams, because that would not be worth the effort.
+/// For simplicity, slow links do not delay datagrams.
 fn is_heard(links: &Links, pair: Pair) -> bool {
     matches!(links.way(pair), Way::Open | Way::Slow(_))
 }

@@ -10,7 +10,7 @@ use crate::raw::Raw;
 /// Nodes have numbers, and clients have names.
 #[derive(Clone, Debug)]
 pub enum Step {
-    /// A 5.0 client connects with a kept session. It may still be connected elsewhere.
+    /// An MQTT 5 client connects with a persistent session. It may still be connected to another node.
     Connect(usize, &'static str),
     Disconnect(&'static str),
     /// The client loses its connection.
@@ -53,7 +53,7 @@ pub async fn play(sandbox: &Sandbox, steps: &[Step]) {
     told.0.clear();
 }
 
-/// Prints the steps so far if the story ends early.
+/// Prints the executed steps if the scenario panics.
 struct StepPrinter(Vec<String>);
 
 impl Drop for StepPrinter {

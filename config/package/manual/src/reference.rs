@@ -24,8 +24,8 @@ pub(crate) fn commands(mut command: Command) -> String {
     page
 }
 
-/// `shared` are the options that the page has described for all commands of this section. `described` are
-/// those that it has described for an earlier command of this section.
+/// `shared` holds the options already listed for all commands of this section. `described` holds those already listed
+/// for an earlier command of this section.
 fn section(
     page: &mut String,
     command: &mut Command,
@@ -67,7 +67,7 @@ fn section(
     }
 }
 
-/// Names the flags of these rows. Positional arguments are in the usage line already.
+/// Lists the flags of already described options. Positional arguments are in the usage line.
 fn mention(page: &mut String, rows: &[String]) {
     let flags = rows.iter().filter_map(|row| row.split(['`', ' ']).nth(2).filter(|name| name.starts_with("--")));
     let flags: Vec<String> = flags.map(|flag| format!("`{flag}`")).collect();
@@ -76,7 +76,7 @@ fn mention(page: &mut String, rows: &[String]) {
     }
 }
 
-/// The options that all commands below this one have, if there are several.
+/// The options that all subcommands share. Empty for fewer than three subcommands.
 fn of_all(command: &Command, of_lists: &[String], shared: &[String]) -> Vec<String> {
     let leaves = leaves(command);
     let (Some(first), true) = (leaves.first(), leaves.len() > 2) else { return Vec::new() };

@@ -1,8 +1,8 @@
 //! The baseline for measurements of brokers: one thread that reads, looks up the topic in a hash map, and writes.
 //! Supports only the part of MQTT 3.1.1 that `brokerctl bench` uses. Stores and checks nothing.
 //!
-//! `floor` listens on a free port of 127.0.0.1, prints its address, and runs until it is stopped. `floor MICROSECONDS` sleeps
-//! that long after each round, which shows how much CPU time a broker can save by adding latency.
+//! `floor` listens on a free port of 127.0.0.1, prints its address, and runs until it is stopped. `floor MICROSECONDS`
+//! sleeps that long in each loop pass, to show how much CPU time added latency can save.
 
 use std::collections::HashMap;
 use std::io::{self, ErrorKind, Read as _, Write as _};
@@ -17,7 +17,7 @@ const EVENTS: usize = 1024;
 const READ: usize = 64 << 10;
 /// A client with more unwritten bytes than this is dropped.
 const MOST: usize = 64 << 20;
-/// The listener's key in epoll. Those of clients follow.
+/// The listener's epoll key. Client keys start at 1.
 const LISTENER: u64 = 0;
 
 struct Client {
@@ -29,8 +29,8 @@ struct Client {
     is_blocked: bool,
 }
 
-/// The subscribers of a topic. All of `each` receive a message, while the `members` of a shared subscription take
-/// turns.
+/// The subscribers of a topic. A message goes to all `unshared` subscribers, and round-robin to one of the `members` of
+/// the shared subscription.
 #[derive(Default)]
 struct Readers {
     each: Vec<u64>,
@@ -41,7 +41,7 @@ struct Readers {
 struct Floor {
     epoll: OwnedFd,
     listener: TcpListener,
-    /// By key. Keys are never reused.
+    /// Indexed by epoll key. Keys are never reused.
     clients: Vec<Option<Client>>,
     topics: HashMap<Vec<u8>, Readers>,
     dirty: Vec<u64>,
@@ -168,7 +168,7 @@ impl Floor {
         }
     }
 
-    /// Answers with the packet identifier at this offset.
+    /// Sends an acknowledgement with the packet id at offset `id_at`.
     fn acknowledge(&mut self, key: u64, first: u8, packet: &[u8], id_at: usize) {
         if let Some(&[high, low]) = packet.get(id_at..id_at + 2) {
             self.answer(key, &[first, 2, high, low]);

@@ -1,4 +1,4 @@
-//! Tests of the check itself: it finds every kind of error in a table, and accepts a correct one.
+//! Tests the conformance lint itself: it must find every kind of error in a table, and accept a correct table.
 
 use std::fs;
 

@@ -1,4 +1,4 @@
-//! The conformance tables contain every statement, and the tests that they name exist and run.
+//! Checks that the conformance tables list every normative statement, and that their tests exist and are not ignored.
 
 mod broken;
 mod statements;
@@ -15,7 +15,7 @@ use crate::root;
 
 const SPECIFICATIONS: &[Specification] = &[v3_1_1::V3_1_1, v5_0::V5_0];
 
-/// The index, with the number of statements in each table by kind of answer.
+/// The overview page, which counts the statements of each table by status.
 const INDEX: &str = "docs/conformance.md";
 
 fn document(path: &str) -> String {

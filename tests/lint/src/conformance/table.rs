@@ -7,7 +7,7 @@ use std::path::Path;
 
 use super::statements::Specification;
 
-/// The number of statements by kind of answer.
+/// The number of statements by status.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Counts {
     pub(crate) statements: usize,
@@ -17,7 +17,7 @@ pub(crate) struct Counts {
     pub(crate) shortfalls: usize,
 }
 
-/// The errors in `text`, the table of `specification`, one sentence each. `root` contains the source code.
+/// Checks `text`, the table of `specification`, against the sources in `root`. Returns one message per error.
 pub(crate) fn problems(specification: &Specification, text: &str, root: &Path) -> Vec<String> {
     let rows = rows(text);
     let mut problems = missing_repeated_and_unknown(specification, &rows);
@@ -117,7 +117,7 @@ fn row_problems(row: &Row<'_>, root: &Path) -> Vec<String> {
     problems
 }
 
-/// Why `name` (`file::test`) does not prove anything.
+/// Why `name` (`file::test`) is not a valid test reference, or `None` if it is valid.
 pub(crate) fn unproven(name: &str, root: &Path) -> Option<String> {
     let Some((file, name)) = name.split_once("::") else {
         return Some(format!("`{name}` is not `file::test`"));
