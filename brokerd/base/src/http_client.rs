@@ -1,6 +1,6 @@
 //! Sends HTTP/1.1 requests, with or without TLS, to configured services. Each request has its own connection, unless
-//! the caller [keeps](Kept) some. It follows no redirects, and limits the size of an answer. The caller sets a
-//! deadline.
+//! the caller passes a [`HttpPool`]. The client follows no redirects, and limits the size of a response. The caller
+//! sets a deadline.
 
 mod connection;
 mod kept;
@@ -27,7 +27,7 @@ use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio_rustls::TlsConnector;
 
-/// The error for an answer beyond [`Question::largest`].
+/// The error for a response that exceeds [`HttpRequest::largest`].
 pub const TOO_LARGE: &str = "its answer: length limit exceeded";
 
 /// Kubernetes needs about 1 MiB to describe a thousand endpoints.
@@ -37,8 +37,8 @@ const LARGEST_FILE: u64 = 1 << 20;
 /// The delay between attempts to connect to the addresses of one name (RFC 8305, 5).
 const NEXT: Duration = Duration::from_millis(250);
 
-/// Most clouds give a machine its secrets in 169.254.0.0/16. These are the other addresses: AWS over IPv6, Alibaba,
-/// Azure, Oracle.
+/// Most clouds serve instance metadata, with its secrets, in 169.254.0.0/16. These are the other addresses: AWS over
+/// IPv6, Alibaba, Azure, Oracle.
 const METADATA: [IpAddr; 4] = [
     IpAddr::V6(Ipv6Addr::new(0xfd00, 0xec2, 0, 0, 0, 0, 0, 0x254)),
     IpAddr::V4(Ipv4Addr::new(100, 100, 100, 200)),
@@ -61,18 +61,18 @@ pub struct Question<'a> {
     pub body: Option<Value>,
     /// Like `body`, but already encoded.
     pub json: Option<Bytes>,
-    /// Replaces the method that follows from the body.
+    /// Overrides the method that the body implies.
     pub method: Option<Method>,
     /// Further headers. They replace those of the same name.
     pub headers: HeaderMap,
-    /// The result of [`trust`], if the caller keeps it. It replaces the files.
+    /// A cached result of [`trust`]. It replaces the certificate and key files.
     pub trust: Option<Arc<ClientConfig>>,
-    /// The largest answer, in bytes; 0 is 4 MiB.
+    /// The maximum size of the response, in bytes. 0 means 4 MiB.
     pub largest: usize,
     /// Whether the name may only resolve to addresses that `is_service` accepts.
     pub is_guarded: bool,
-    /// Connections to reuse. If one has broken, the request is repeated on a new one, so the service may see it twice.
-    /// Failed connections back off.
+    /// A pool of connections to reuse. If a reused connection has broken, the request is repeated on a new one, so the
+    /// service may see it twice. Failed connection attempts back off.
     pub kept: Option<&'a Kept>,
 }
 
@@ -113,7 +113,7 @@ impl From<Trouble> for String {
     }
 }
 
-/// Returns the JSON of a successful answer.
+/// Sends the request, and returns the JSON body of a successful response.
 pub async fn ask(question: Question<'_>) -> Result<Value, Trouble> {
     let (status, body) = send(question).await?;
     let answer: Result<Value, _> = serde_json::from_slice(&body);
@@ -126,7 +126,7 @@ pub async fn ask(question: Question<'_>) -> Result<Value, Trouble> {
     Err(Trouble { status: Some(status), why })
 }
 
-/// Returns the answer, whatever its status.
+/// Sends the request, and returns the response, whatever its status.
 // Without the box, each crate that awaits this would compile hyper's client again.
 #[must_use]
 #[inline(never)]
@@ -230,13 +230,13 @@ fn request(question: &Question<'_>, authority: &str) -> Result<Request<Full<Byte
     Ok(request)
 }
 
-/// Truncates and escapes foreign text for a line of the log.
+/// Truncates and escapes untrusted text for a log line.
 pub fn shown(text: &str) -> String {
     const MAX_LENGTH: usize = 200;
     text.chars().take(MAX_LENGTH).flat_map(char::escape_debug).collect()
 }
 
-/// Reads the files again at each call, because rotation replaces them.
+/// Builds the TLS configuration. Reads the files again at each call, because rotation replaces them.
 pub fn trust(ca_file: &Path, own: Option<&(PathBuf, PathBuf)>) -> Result<Arc<ClientConfig>, String> {
     tls::client(ca_file, own.map(|(certificate, key)| (&**certificate, &**key))).map(Arc::new)
 }

@@ -1,4 +1,4 @@
-//! What the machine asks of its driver. Each variant names the method that reports its result.
+//! The actions that the state machine requests from its driver. Each variant names the method that reports its result.
 
 use std::sync::Arc;
 
@@ -37,19 +37,19 @@ pub enum Action {
     OpenQueue {
         window: u16,
     },
-    /// Close that connection. Its unacknowledged messages come again.
+    /// Close the connection to the queue. Its unacknowledged messages are redelivered.
     CloseQueue,
     /// Remove a message from the queue.
     Acknowledge(PacketId),
-    /// Queue the retained messages of new and changed lines, or of all.
+    /// Queue the retained messages of new and changed topic lines, or of all lines.
     ResendRetained {
         of_all: bool,
     },
-    /// Search the messages that the queue has not handed out: `looked_ahead`.
+    /// Search the messages that the queue has not delivered yet: `looked_ahead`.
     LookAhead(Search),
-    /// Look up the retained message of this one's topic: `retained_is`.
+    /// Look up the current retained message of this message's topic: `retained_is`.
     CheckRetained(Delivered),
-    /// Store a note with the queue. A `fingerprint` of 0 deletes it.
+    /// Store a subscription record with the queue. A `fingerprint` of 0 deletes the record.
     Note(Note),
     /// Write this PUBLISH to this broker: `published`, if it has a packet identifier.
     Publish(Vec<u8>),
@@ -67,7 +67,7 @@ pub enum Action {
 }
 
 impl Action {
-    /// Whether it is void once the connection to the target has ended.
+    /// Whether the action must be discarded when the connection to the target ends.
     pub(crate) const fn is_for_target(&self) -> bool {
         matches!(self, Self::Send(_) | Self::Subscribe { .. } | Self::Unsubscribe(_) | Self::Ping | Self::Answer(..))
     }
@@ -95,6 +95,6 @@ pub struct Delivered {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Note {
     pub filter: String,
-    /// Changes with the lines that the subscription serves, and with the target. Fits a Subscription Identifier.
+    /// Changes with the subscription's topic lines, and with the target. Fits a Subscription Identifier.
     pub fingerprint: u32,
 }

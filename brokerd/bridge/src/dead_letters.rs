@@ -1,5 +1,5 @@
-//! The dead-letter queue. Its session hands out all its messages, and they stay unacknowledged until they are dropped or
-//! delivered. Each has its reason in its first user property: see `docs/contributing/store-format.md`.
+//! The dead-letter queue. Its session delivers all its messages, which stay unacknowledged until they are dropped or
+//! retried successfully. The first user property holds the reason: see `docs/contributing/store-format.md`.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use mqtt::{Message, PacketId, Qos};
 use crate::{Action, Direction, Envelope};
 
 const NAME: &str = "brokerd-rejected";
-/// Below the number of packet identifiers.
+/// Must stay below the number of packet identifiers.
 const MAX_LETTERS: usize = 60_000;
 const MAX_REASON: usize = 300;
 
@@ -38,17 +38,17 @@ pub(crate) struct DeadLetters {
     pub(crate) is_open: bool,
     limit: usize,
     refuses: bool,
-    /// By their order of arrival.
+    /// Keyed by a sequence number in the order of arrival.
     letters: BTreeMap<u64, DeadLetter>,
     places: HashMap<u128, u64>,
     last_place: u64,
-    /// The sizes of those that were taken, and have not arrived yet.
+    /// The sizes of the messages that are being stored and have not arrived yet, by id.
     coming: HashMap<u128, usize>,
-    /// Of both.
+    /// The total size of the stored and the pending messages.
     bytes: usize,
     to_store: Vec<(u128, Message)>,
     wanted: VecDeque<u128>,
-    /// Whether the last message found no room.
+    /// Whether the last message was refused for lack of capacity.
     pub(crate) is_full: bool,
     pub(crate) dropped: u64,
 }
@@ -98,7 +98,7 @@ impl DeadLetters {
         let letter = decode(packet_id, message);
         let id = letter.envelope.id;
         self.stop_expecting(id);
-        self.remove(id, actions); // a crash before its acknowledgement in the queue has stored it twice
+        self.remove(id, actions); // a crash before the queue's acknowledgement stores a message twice
         self.bytes += letter.size;
         self.last_place += 1;
         self.places.insert(id, self.last_place);
@@ -138,14 +138,14 @@ impl DeadLetters {
         None
     }
 
-    /// Keeps a message whose retry has failed.
+    /// Keeps the message, and updates its reason and time.
     pub(crate) fn keep(&mut self, id: u128, why: String, wall: u64) {
         if let Some(letter) = self.get(id) {
             (letter.retry, letter.why, letter.rejected_at) = (Retry::No, why, wall);
         }
     }
 
-    /// Begins the running retries anew, because the outbox has forgotten them.
+    /// Queues the running retries again, because the outbox was cleared.
     pub(crate) fn restart_retries(&mut self) {
         for letter in self.letters.values_mut().rev().filter(|letter| letter.retry == Retry::Running) {
             letter.retry = Retry::Wanted;
@@ -167,7 +167,7 @@ fn encode(envelope: &Envelope, direction: Direction, why: &str, wall: u64) -> Me
     letter
 }
 
-/// A message without readable facts is kept too, under a digest as its id.
+/// A message without readable metadata is kept too, with a digest as its id.
 fn decode(packet_id: PacketId, stored: &Message) -> DeadLetter {
     let facts = match codec::properties(stored.properties()).next() {
         Some(Property::User(NAME, facts)) => Some(facts),

@@ -1,4 +1,4 @@
-//! A message with the facts that its queue keeps beside it.
+//! A message with the metadata that its queue stores for it.
 
 use mqtt::{Message, Time};
 
@@ -8,7 +8,7 @@ pub struct Envelope {
     pub id: u128,
     /// When it entered the queue, in milliseconds since 1970.
     pub at: u64,
-    /// Has the topic of the side that it comes from, and the QoS and RETAIN flag of its publication.
+    /// Has the topic as the source broker knows it, and the QoS and RETAIN flag of the original PUBLISH.
     pub message: Message,
 }
 
@@ -27,7 +27,7 @@ pub(crate) fn key_of(message: &Message) -> u64 {
     xxhash_rust::xxh3::xxh3_64(message.topic_bytes())
 }
 
-/// The usual text of a UUID.
+/// Formats an id as a hyphenated UUID.
 #[must_use]
 pub fn uuid(id: u128) -> String {
     let low = id as u64;

@@ -1,4 +1,4 @@
-//! Why the other side has not accepted something. The kind decides what the bridge does, and the text is for people.
+//! Why the target has not accepted a request. The kind decides what the bridge does, and the text is for operators.
 
 use std::fmt;
 
@@ -13,13 +13,13 @@ pub struct Failure {
 pub enum Kind {
     /// The other side refuses the message, or one message of the batch.
     Refused,
-    /// The message may be the cause, or an outage: a closed connection, or HTTP 500.
+    /// The cause may be the message or an outage: a closed connection, or HTTP 500.
     Unclear,
     /// Like `Unclear`, but each attempt takes long.
     Timeout,
-    /// The other side is unreachable or busy. It may have said how many milliseconds to wait.
+    /// The other side is unreachable or busy. The value is the delay that it has requested, in milliseconds.
     Later(Option<u64>),
-    /// No message can pass until somebody changes a setting on one of the sides.
+    /// No message can be delivered until an operator changes a setting on one side.
     Misconfigured,
 }
 

@@ -9,10 +9,10 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{Action, Delivered, Envelope, LocalTerms};
 
-/// The most bytes that wait for this broker, and one more message.
+/// Limits the bytes that wait for this broker. One message may exceed the limit.
 const MAX_BYTES: usize = 8 << 20;
 
-/// A PUBLISH of the target.
+/// A PUBLISH from the target.
 #[derive(Debug)]
 pub struct Incoming {
     pub packet_id: Option<PacketId>,
@@ -34,9 +34,9 @@ pub(crate) struct Open {
     pub(crate) packet_id: Option<PacketId>,
     pub(crate) envelope: Envelope,
     pub(crate) stage: Stage,
-    /// Outgoing retained messages that have crossed this one.
+    /// Outgoing retained messages of the same topic that were in flight at the same time.
     pub(crate) crossed: Vec<Delivered>,
-    /// Whether its connection has ended.
+    /// Whether the connection that delivered the message has ended.
     pub(crate) is_orphan: bool,
 }
 
@@ -83,7 +83,7 @@ impl Inbox {
         Some(open)
     }
 
-    /// Whether this repeats the last message for another subscription. Some brokers send a copy for each that matches.
+    /// Whether this repeats the last message for another subscription. Some brokers send one copy per subscription.
     pub(crate) fn is_second_copy(&mut self, incoming: &Incoming) -> bool {
         let Incoming { subscription_ids: ids, message, .. } = incoming;
         if ids.is_empty() {
@@ -102,7 +102,7 @@ impl Inbox {
 /// Encodes a message for this broker, and returns its QoS there.
 ///
 /// # Errors
-/// This broker would close the connection because of it, again and again.
+/// The packet would make this broker close the connection at every attempt.
 pub(crate) fn encode(
     message: &Message,
     (topic, properties): (&str, &[u8]),

@@ -1,5 +1,5 @@
-//! The user property that a bridge leaves on each message, so that loops end. Only MQTT 5.0 can carry it. It contains
-//! digests of the payload and the topic, because an answer that copies the properties of its request is a new message.
+//! The user property that a bridge adds to each message to detect loops. Only MQTT 5.0 can carry it. It contains
+//! digests of the payload and the topic, because a response that copies the properties of its request is a new message.
 
 use mqtt::Message;
 use mqtt::codec::{self, Property};
@@ -17,7 +17,7 @@ const MAX_CROSSINGS: usize = 2;
 pub struct Marks {
     /// Identifies this bridge, and contains no `-`.
     pub own: String,
-    /// Other bridges of this broker to the same target. A message that one has fetched must not return by another.
+    /// Other bridges of this broker to the same target. A fetched message must not return through any of them.
     pub siblings: Vec<String>,
 }
 
@@ -50,8 +50,8 @@ fn marks(message: &Message) -> impl Iterator<Item = Mark<'_>> {
     codec::properties(message.properties()).filter_map(|property| Mark::of(&property))
 }
 
-/// Writes the marks of `original` for a message that a rule has made of it. Both count as one message, so a ring ends although
-/// the rule changes the payload in every round.
+/// Copies the loop markers of `original` to a message that a rule has derived from it. Both count as one message, so a
+/// loop ends even if the rule changes the payload in every round.
 pub fn inherit_marks(original: &Message, payload: &[u8], out: &mut Vec<u8>) {
     for Mark { bridge, crossing } in marks(original) {
         match crossing {
@@ -76,21 +76,21 @@ impl Marks {
         })
     }
 
-    /// Whether this bridge has sent this very message. `remote_topic` is called only for a message with its mark.
+    /// Whether this bridge has sent this exact message. `remote_topic` is called only for a message with its marker.
     pub(crate) fn went_out(&self, message: &Message, remote_topic: impl Fn() -> Option<String>) -> bool {
         let crossing = |topic: String| (word(Direction::Out), digest(message.payload()), digest(topic.as_bytes()));
         let mut own = marks(message).filter(|mark| mark.bridge == self.own).filter_map(|mark| mark.crossing).peekable();
         own.peek().is_some() && remote_topic().map(crossing).is_some_and(|sent| own.any(|mark| mark == sent))
     }
 
-    /// Whether this bridge has fetched this very message.
+    /// Whether this bridge has fetched this exact message.
     pub(crate) fn came_in(&self, message: &Message, remote_topic: &str) -> bool {
         let crossing = Some((word(Direction::In), digest(message.payload()), digest(remote_topic.as_bytes())));
         marks(message).any(|mark| mark.bridge == self.own && mark.crossing == crossing)
     }
 
-    /// Writes the properties of a message that crosses the bridge. Marks of other payloads are left out, so that a long
-    /// conversation does not collect them.
+    /// Writes the properties of a message that crosses the bridge. Omits the markers of other payloads, so that a long
+    /// series of requests and responses does not accumulate them.
     pub fn write(&self, direction: Direction, message: &Message, remote_topic: &str, out: &mut Vec<u8>) {
         let (payload, topic) = (digest(message.payload()), digest(remote_topic.as_bytes()));
         let is_current = |property: &Property<'_>| match Mark::of(property) {

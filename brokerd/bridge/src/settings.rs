@@ -6,7 +6,7 @@ use mqtt::{Message, Qos};
 
 use crate::Marks;
 
-/// The most messages that the queue hands out before it gets acknowledgements.
+/// The maximum number of unacknowledged messages that the queue delivers.
 pub const WINDOW: u16 = 1000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,7 +28,7 @@ pub struct Settings {
     pub refuses: bool,
     pub has_clean_session: bool,
     pub marks: Marks,
-    /// Changes with the addresses and the client id.
+    /// A digest of the addresses and the client id.
     pub target: u64,
 }
 
@@ -36,7 +36,7 @@ pub struct Settings {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Terms {
     pub has_session: bool,
-    /// The most messages in flight, or in a batch.
+    /// The maximum number of messages in flight, or in a batch.
     pub window: usize,
     /// Whether it has the subscription options of MQTT 5.0.
     pub is_v5: bool,
@@ -47,9 +47,9 @@ pub struct Terms {
 #[derive(Clone, Copy, Debug)]
 pub struct LocalTerms {
     pub limits: Limits,
-    /// The most incoming messages that it has not confirmed.
+    /// The maximum number of incoming messages that this broker has not confirmed.
     pub window: usize,
-    /// The most messages that the queue hands out.
+    /// The maximum number of unacknowledged messages that the queue delivers.
     pub queue_window: usize,
     pub maximum_qos: Qos,
     pub takes_retained: bool,
@@ -62,7 +62,7 @@ impl Settings {
         self.marks.went_out(message, || Some(self.translate(Direction::Out, message.topic())?.0))
     }
 
-    /// The name of a topic on the other side, and the QoS of its line. `None` if no line is about the topic.
+    /// The name of a topic on the other side, and the QoS of its topic line. `None` if no line matches the topic.
     pub(crate) fn translate(&self, direction: Direction, topic: &str) -> Option<(String, Qos)> {
         let mut name = String::new();
         let line = self.lines.iter().find(|line| match direction {

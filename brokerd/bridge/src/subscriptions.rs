@@ -18,7 +18,7 @@ enum State {
         why: String,
         again_at: Time,
     },
-    /// A wider subscription brings its messages. Both together would bring them twice.
+    /// A wider subscription delivers its messages. Both together would cause duplicates.
     Covered,
 }
 
@@ -31,7 +31,7 @@ struct Subscription {
     /// Whether outgoing messages change its retained messages too.
     is_both: bool,
     fingerprint: u32,
-    /// Whether the queue has a note with this fingerprint.
+    /// Whether the queue has a [`Note`] with this fingerprint.
     is_noted: bool,
     state: State,
     refusals: u32,
@@ -40,10 +40,10 @@ struct Subscription {
 #[derive(Debug)]
 pub(crate) struct Subscriptions {
     all: Vec<Subscription>,
-    /// The one that waits for its SUBACK, and since when.
+    /// The subscription that waits for its SUBACK, and since when.
     pub(crate) asked: Option<(usize, Time)>,
     terms: Option<Terms>,
-    /// When one has last asked for all retained messages.
+    /// When a subscription last requested all retained messages.
     pub(crate) fetched_at: Option<Time>,
 }
 
@@ -81,7 +81,7 @@ impl Subscriptions {
         self.all.iter().any(|one| one.is_both)
     }
 
-    /// Reads the notes of the queue, and ends the subscriptions of removed lines.
+    /// Reads the subscription records of the queue, and unsubscribes from the filters of removed topic lines.
     pub(crate) fn read_notes(&mut self, notes: Vec<Note>, actions: &mut VecDeque<Action>) {
         for one in &mut self.all {
             one.is_noted = notes.iter().any(|note| note.filter == one.filter && note.fingerprint == one.fingerprint);
@@ -92,7 +92,7 @@ impl Subscriptions {
         }
     }
 
-    /// `is_known` says whether the target has the session that the notes are about.
+    /// `is_known` says whether the target still has the session that the records describe.
     pub(crate) fn connected(&mut self, terms: Terms, is_known: bool, actions: &mut VecDeque<Action>) {
         self.terms = Some(terms);
         for one in &mut self.all {
@@ -106,7 +106,7 @@ impl Subscriptions {
         }
     }
 
-    /// Returns whether a subscription is blamed. `why` is `None` if none can be the cause.
+    /// Returns whether a subscription counts as the cause. `why` is `None` if no subscription can be the cause.
     pub(crate) fn disconnected(&mut self, why: Option<&str>, now: Time) -> bool {
         self.terms = None;
         let Some(((at, _), why)) = self.asked.take().zip(why) else { return false };
@@ -136,7 +136,7 @@ impl Subscriptions {
             .min_by_key(|state| **state != State::Granted)
     }
 
-    /// Requests the next subscription. While `has_backlog`, those wait that would fetch retained messages of `both` lines.
+    /// Requests the next subscription. During a backlog, defers those that fetch retained messages of `both` lines.
     pub(crate) fn poll(&mut self, now: Time, has_backlog: bool, actions: &mut VecDeque<Action>) {
         let Some(terms) = self.terms.filter(|_| self.asked.is_none()) else { return };
         for at in 0..self.all.len() {
@@ -180,7 +180,7 @@ impl Subscriptions {
         self.all.iter().any(|one| matches!(one.state, State::Refused { .. }))
     }
 
-    /// Whether a request is due, or waits for its answer.
+    /// Whether a SUBSCRIBE is due, or waits for its SUBACK.
     pub(crate) fn is_open(&self, now: Time) -> bool {
         self.all.iter().any(|one| one.is_due(now))
     }

@@ -1,4 +1,4 @@
-//! All times of a bridge, in milliseconds, with their reasons.
+//! All timeouts and delays of a bridge, in milliseconds, with their reasons.
 
 /// The first pause before connecting again, or after "try later".
 pub(crate) const FIRST_PAUSE: u64 = 1000;
@@ -11,11 +11,11 @@ pub(crate) const MAX_FLAPPING_PAUSE: u64 = 60_000;
 pub(crate) const MAX_RETRY_AFTER: u64 = 3_600_000;
 /// A connection that lasts this long has not broken because of a message.
 pub(crate) const STABLE: u64 = 10_000;
-/// How long refused messages are passed at full speed in search of one that is accepted.
+/// How long the bridge skips refused messages at full speed, in search of one that the target accepts.
 pub(crate) const SEARCH: u64 = 3000;
-/// How long after the last accepted message a failure leaves the bridge up. A rate limit causes such failures.
+/// Failures leave the bridge up for this long after the last accepted message. A rate limit causes such failures.
 pub(crate) const STALL: u64 = 10_000;
-/// The same for a topic whose messages were rejected before. One bad device must not make the bridge look broken.
+/// The stall timeout for a topic with earlier rejections. One bad device must not make the bridge look broken.
 pub(crate) const STALL_OF_BAD_TOPIC: u64 = 60_000;
 /// A bridge that recovers sooner causes no alarm.
 pub(crate) const ALARM_DELAY: u64 = 5000;

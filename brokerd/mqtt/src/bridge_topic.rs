@@ -19,7 +19,7 @@ pub struct BridgeTopic {
     pub share: Option<String>,
 }
 
-/// The topics of a line as one of the two brokers knows them.
+/// The topics of a topic line, as one of the two brokers names them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Side {
     prefix: String,
@@ -28,10 +28,10 @@ pub struct Side {
 }
 
 impl BridgeTopic {
-    /// Reads a line.
+    /// Parses a topic line.
     ///
     /// # Errors
-    /// The reason, for the person who wrote the line.
+    /// What is wrong with the line, as a message for the operator.
     pub fn parse(line: &str) -> Result<Self, String> {
         let words = words(line)?;
         let word = |at: usize| words.get(at).map(String::as_str);
@@ -127,7 +127,7 @@ impl Side {
         Ok(Self { prefix: prefix.to_owned(), filter })
     }
 
-    /// Appends the topic as the other side knows it. Returns false if this line is not about the topic.
+    /// Appends the topic as the other side names it. Returns false if this line does not match the topic.
     pub fn translate(&self, to: &Self, topic: &str, into: &mut String) -> bool {
         let Some(rest) = topic.strip_prefix(&*self.prefix).filter(|_| topic::matches(&self.filter, topic)) else {
             return false;

@@ -7,7 +7,7 @@ use std::vec::IntoIter;
 /// Elements in a chunk. With 24 to 48 bytes each, a chunk has a size that the allocator supports well.
 const CHUNK: usize = 256;
 
-/// A vector that grows by chunks. Removing an element moves the last one to the free place.
+/// A vector that grows by chunks. Removing an element moves the last one to its index.
 #[derive(Debug)]
 pub struct Chunks<T> {
     chunks: Vec<Vec<T>>,
@@ -38,12 +38,12 @@ impl<T> Chunks<T> {
         self.chunks.get(place / CHUNK)?.get(place % CHUNK)
     }
 
-    /// The element at `place`, for changes.
+    /// A mutable reference to the element at `place`.
     pub fn get_mut(&mut self, place: usize) -> Option<&mut T> {
         self.chunks.get_mut(place / CHUNK)?.get_mut(place % CHUNK)
     }
 
-    /// Appends an element and returns its place.
+    /// Appends an element and returns its index.
     pub fn push(&mut self, element: T) -> usize {
         let place = self.len();
         if place.is_multiple_of(CHUNK) {
@@ -82,7 +82,7 @@ impl<T> Chunks<T> {
         last
     }
 
-    /// Iterates over all elements by place.
+    /// Iterates over all elements in index order.
     pub fn iter(&self) -> impl Iterator<Item = &T> {
         self.chunks.iter().flatten()
     }

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use crate::publisher::Publisher;
 use crate::{Qos, Time, codec, text};
 
-/// The length of the properties needs only 28 bits. The others mark control characters and a named publisher, so that
-/// a delivery tests one word and a message does not grow.
+/// The length of the properties needs only 28 bits. The other bits flag control characters and a named publisher, so
+/// that a delivery tests one word and a message does not grow.
 const LENGTH: u32 = (1 << 28) - 1;
 const CONTROL_IN_TOPIC: u32 = 1 << 31;
 const CONTROL_IN_PROPERTIES: u32 = 1 << 30;
@@ -24,7 +24,7 @@ pub struct MessageId {
 }
 
 impl MessageId {
-    /// In the identity of a presence event, this number and the next 255 replace that of a worker.
+    /// In the id of a presence event, this number and the next 255 replace the worker number.
     pub const EVENTS: u16 = 0xfe00;
 }
 
@@ -40,7 +40,7 @@ pub struct Message {
     /// The expiry time on the clock of this process. The 5.0 Message Expiry Interval counts from the arrival.
     pub expires_at: Option<Time>,
     topic_len: u16,
-    /// See [`LENGTH`].
+    /// The length and flags: see [`LENGTH_MASK`].
     properties_len: u32,
     bytes: Vec<u8>,
 }
@@ -75,7 +75,7 @@ impl Message {
         *self = Self { topic_len, properties_len, bytes, ..Self::default() };
     }
 
-    /// A copy that names this publisher, or none. Whatever publisher the message has named before is removed.
+    /// Returns a copy that names this publisher, or none. Any earlier publisher property is removed.
     #[must_use]
     pub fn with_publisher(&self, publisher: Option<Publisher<'_>>) -> Self {
         let mut others = self.properties();
@@ -95,7 +95,7 @@ impl Message {
         self.properties_len & HAS_PUBLISHER != 0
     }
 
-    /// Whether some clients must not get the message as it is.
+    /// Whether some clients must not receive the message unchanged.
     pub(crate) const fn needs_filtering(&self) -> bool {
         self.properties_len > LENGTH
     }

@@ -2,7 +2,7 @@
 
 use hashbrown::HashTable;
 
-/// The most positions in a single table.
+/// The maximum number of positions while the index has a single table.
 const ALONE: usize = 14_336;
 
 /// The number of tables for a larger index. A single table with a million entries would block for 40 ms when it grows.

@@ -7,9 +7,9 @@ use std::sync::Arc;
 use crate::Message;
 use crate::message::SharedMessage;
 
-/// The most messages in the pool. Receivers on other threads release theirs late.
+/// Receivers on other threads release their messages late, so the pool needs some depth.
 const LIMIT: usize = 128;
-/// The largest message in the pool, in bytes.
+/// In bytes.
 const LARGEST: usize = 1 << 10;
 
 /// Used messages, some of which may still have receivers.

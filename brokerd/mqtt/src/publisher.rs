@@ -5,7 +5,7 @@
 /// The identifier of a user property, and its name.
 const HEAD: &[u8] = b"\x26\x00\x03\x01by";
 
-/// See the module.
+/// The client that has published a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Publisher<'a> {
     /// The Client Identifier.

@@ -1,17 +1,17 @@
-//! The facts about a message that a bridge needs, but that no PUBLISH contains. They
-//! travel as Subscription Identifiers, because queues, stores and other nodes already keep these with each copy. So the
-//! stored format is the same as before, and other sessions pay nothing.
+//! The metadata of a message that a bridge needs, but that no PUBLISH contains. It is encoded as Subscription
+//! Identifiers, because queues, stores and other nodes already keep these with each delivery. So the stored format is
+//! unchanged, and other sessions pay nothing.
 
 use crate::session::Delivery;
 use crate::{MessageId, Qos};
 
-/// 0 is not a valid Subscription Identifier, so the bit above these is always set.
+/// Data bits in each identifier. The bit above them is always set, because 0 is not a valid Subscription Identifier.
 const BITS: u32 = 27;
 const MASK: u128 = (1 << BITS) - 1;
 const PARTS_OF_ID: u32 = 5;
 const PARTS_OF_REST: u32 = 2;
 
-/// See the module.
+/// The id, queue time and original QoS of a message in a bridge's queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Receipt {
     /// A UUID. It stays the same whenever the message is sent again.
@@ -37,7 +37,7 @@ impl Receipt {
         delivery.qos = Qos::AtLeastOnce;
     }
 
-    /// `None` if the identifiers are those of subscriptions.
+    /// Decodes a receipt. `None` if these are ordinary Subscription Identifiers.
     #[must_use]
     pub fn of(identifiers: &[u32]) -> Option<Self> {
         let (id, rest) = identifiers.split_at_checked(PARTS_OF_ID as usize)?;
@@ -56,8 +56,8 @@ impl Receipt {
     }
 }
 
-/// Converts an identity to a UUID of version 8 (RFC 9562), which databases store in 16 bytes. Delayed messages and wills
-/// have sequence numbers above 48 bits, so the excess changes the part of the node.
+/// Converts a message id to a UUID of version 8 (RFC 9562), which databases store in 16 bytes. Delayed messages and
+/// wills have sequence numbers above 48 bits, so the excess bits are mixed into the node's part.
 const fn uuid(id: MessageId) -> u128 {
     if id.worker & 0xff00 == MessageId::EVENTS {
         return uuid_of_event(id);

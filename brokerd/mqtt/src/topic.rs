@@ -77,7 +77,7 @@ pub fn expand_queue(filter: &str) -> Cow<'_, str> {
     Cow::Borrowed(filter)
 }
 
-/// The reverse of [`expand_queue`], for people.
+/// The reverse of [`expand_queue`], for display.
 #[must_use]
 pub fn abbreviate_queue(filter: &str) -> &str {
     filter.strip_prefix(SHARE).filter(|rest| is_queue(rest)).unwrap_or(filter)

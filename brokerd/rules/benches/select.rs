@@ -1,4 +1,4 @@
-//! What a rule that matches costs: `cargo bench -p rules --bench select`.
+//! Measures the cost of a rule that matches: `cargo bench -p rules --bench select`.
 
 use std::hint::black_box;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Reads the actions of a rule, and makes their messages.
+//! Parses the actions of a rule, and builds their messages.
 
 use std::sync::Arc;
 
@@ -27,7 +27,7 @@ const PROPERTIES: [(&str, u8); 5] = [
 ];
 const PAYLOAD_FORMAT: u8 = 0x01;
 const MESSAGE_EXPIRY: u8 = 0x02;
-/// Only the broker publishes there, or nobody.
+/// Rules must not publish under these first levels.
 const RESERVED: [&str; 7] = ["$SYS", "$presence", "$rule", "$events", "$share", "$queue", "$exclusive"];
 
 #[derive(Debug)]
@@ -36,7 +36,7 @@ pub(crate) enum Action {
     Bridge(Arc<str>, Arc<Shape>),
     Console,
     Reject,
-    /// Stands for actions that this node cannot perform.
+    /// Replaces an action that this node cannot perform.
     Impossible,
 }
 
@@ -55,7 +55,7 @@ pub(crate) struct Republish {
 pub(crate) struct Republished {
     pub(crate) message: Message,
     pub(crate) expires_in: Option<u32>,
-    /// Whether no rule runs for it.
+    /// Whether the message bypasses all rules (`direct_dispatch`).
     pub(crate) is_direct: bool,
 }
 
@@ -237,7 +237,7 @@ pub(crate) fn put_binary(out: &mut Vec<u8>, identifier: u8, bytes: &[u8]) -> Res
     Ok(())
 }
 
-/// `fixed` is the beginning of the topic that no placeholder has made.
+/// `fixed` is the literal prefix of the topic, before any placeholder.
 pub(crate) fn check_topic(name: &str, fixed: &str, limits: &Limits) -> Result<()> {
     if !topic::valid_name(name) || name.chars().any(char::is_control) {
         return Err(Failure::new("it is empty, or has a wildcard or a control character: write a topic name"));

@@ -1,12 +1,12 @@
-//! The work that a rule may do for one message, and how the rules of a message share theirs.
+//! The work that a rule may do for one message, and how all rules for a message share its budget.
 
 use crate::error::{Failure, Result};
 
-/// Of one rule.
+/// The limit for one rule.
 pub const MAX_STEPS: usize = 100_000;
-/// Of all rules of a message. The other clients of the worker wait for them.
+/// The limit for all rules of a message together. The other clients of the worker wait meanwhile.
 const STEPS_OF_MESSAGE: usize = 180_000;
-/// Of all rules of a message, for the values that wait with their outputs. No output is lost for those.
+/// A separate limit for each message, for the values that are queued with outputs. Exceeding it loses no output.
 const STEPS_ASIDE: usize = 30_000;
 /// Includes the routing, which the worker does later.
 pub(crate) const STEPS_OF_OUTPUT: usize = 16;
@@ -21,7 +21,7 @@ pub struct Limits {
     pub max_topic_levels: usize,
 }
 
-/// Those of a node with the default configuration.
+/// The limits of the default configuration.
 impl Default for Limits {
     fn default() -> Self {
         Self { max_packet_size: 1 << 20, max_topic_len: 65_535, max_topic_levels: 128 }
@@ -30,9 +30,9 @@ impl Default for Limits {
 
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Amount {
-    /// In bytes of reading, so that parts of a step add up.
+    /// Counted in bytes read, so that fractions of a step add up.
     work: usize,
-    /// The bytes that are built.
+    /// The bytes that are allocated.
     bytes: usize,
 }
 
@@ -65,8 +65,8 @@ impl Amount {
         self.with(other, usize::saturating_sub)
     }
 
-    /// Half is reserved in equal parts, so that expensive rules cannot starve later ones. Returns the parts of
-    /// so many `later` rules among `all`.
+    /// Half of the budget is reserved in equal shares, so that expensive rules cannot starve later ones. Returns the
+    /// shares of `later` rules out of `all`.
     pub(crate) fn reserved(self, later: usize, all: usize) -> Self {
         self.with(self, |whole, _| if later == 0 { 0 } else { whole / 2 / all * later })
     }
@@ -76,14 +76,14 @@ pub(crate) struct Budget {
     pub(crate) limits: Limits,
     allowed: Amount,
     used: Amount,
-    /// What the message has left for [`Self::aside`].
+    /// What remains of the message's budget for [`Self::run_on_side`].
     pub(crate) aside: Amount,
-    /// How many random values were made for the message.
+    /// How many random values were generated for the message.
     pub(crate) draws: u64,
 }
 
 impl Budget {
-    /// That of a rule that runs alone.
+    /// The budget of a rule that runs alone.
     pub(crate) const fn new(limits: Limits) -> Self {
         Self {
             limits,
@@ -99,7 +99,7 @@ impl Budget {
         Self { allowed: alone.allowed.with(share, usize::min), draws, ..alone }
     }
 
-    /// For work that must take nothing from the rule.
+    /// Runs work on the side budget, so that it costs the rule nothing.
     pub(crate) fn aside<T>(&mut self, work: impl FnOnce(&mut Self) -> Result<T>) -> Option<T> {
         let mut part = (self.aside.work > 0).then(|| Self::within(self.aside, self.limits, self.draws))?;
         let result = work(&mut part);
@@ -107,7 +107,7 @@ impl Budget {
         result.ok()
     }
 
-    /// For work that the rule can do without. It may build so many bytes, and use an eighth of what is left.
+    /// Runs work that the rule can do without. It may allocate `bytes`, and use an eighth of the remaining budget.
     pub(crate) fn optional<T>(&mut self, bytes: usize, work: impl FnOnce(&mut Self) -> Result<T>) -> Option<T> {
         let wanted = Amount { work: bytes.saturating_mul(8), bytes };
         let share = self.allowed.minus(self.used).with(wanted, |left, wanted| wanted.min(left / 8));
@@ -134,19 +134,19 @@ impl Budget {
         self.read(steps.saturating_mul(BYTES_OF_STEP))
     }
 
-    /// Call this before reading so many bytes.
+    /// Charges for reading. Call this before reading the bytes.
     #[inline]
     pub(crate) fn read(&mut self, bytes: usize) -> Result<()> {
         self.used.work = self.used.work.saturating_add(bytes);
         if self.is_exceeded() { Err(exceeded(self.allowed.steps(), "steps")) } else { Ok(()) }
     }
 
-    /// Call this too if the bytes are handled one by one.
+    /// Charges extra for bytes that are handled one by one.
     pub(crate) fn scan(&mut self, bytes: usize) -> Result<()> {
         self.read(bytes.saturating_mul(2))
     }
 
-    /// Call this before building so many bytes. An absurd size leaves steps for the other rows.
+    /// Charges for an allocation, before it happens. An oversized request leaves steps for the other rows.
     #[inline]
     pub(crate) fn build(&mut self, bytes: usize) -> Result<()> {
         let kept = self.keep(bytes);
@@ -154,7 +154,7 @@ impl Budget {
         kept.and(read)
     }
 
-    /// The same without steps.
+    /// Charges only for memory, without steps.
     #[inline]
     pub(crate) fn keep(&mut self, bytes: usize) -> Result<()> {
         if bytes > self.allowed.bytes - self.used.bytes {
@@ -164,19 +164,19 @@ impl Budget {
         Ok(())
     }
 
-    /// Call this before copying or comparing so many elements of an array or object.
+    /// Charges for copying or comparing elements of an array or object. Call this beforehand.
     #[inline]
     pub(crate) fn visit(&mut self, elements: usize) -> Result<()> {
         self.read(elements.saturating_mul(8))
     }
 
-    /// Call this before looking for a key among so many.
+    /// Charges for searching `entries` entries for a key. Call this beforehand.
     #[inline]
     pub(crate) fn look_up(&mut self, key: &[u8], entries: usize) -> Result<()> {
         self.visit(entries.saturating_mul(1 + key.len() / BYTES_OF_STEP))
     }
 
-    /// For a caller that counts the bytes only if they are text.
+    /// Checks UTF-8, and charges for the bytes if they are invalid. The caller charges for valid text.
     #[inline]
     pub(crate) fn utf8<'t>(&mut self, bytes: &'t [u8]) -> Result<&'t str> {
         crate::value::utf8(bytes).or_else(|failure| self.read(bytes.len()).and(Err(failure)))

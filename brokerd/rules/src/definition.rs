@@ -1,4 +1,4 @@
-//! A rule as people write it, in the configuration or through the API.
+//! A rule as users write it, in the configuration or through the API.
 
 use serde::{Deserialize, Deserializer, Serialize};
 
@@ -32,7 +32,7 @@ impl Default for Definition {
     }
 }
 
-/// A message, and what the rule must make of it. A rule is refused if that differs.
+/// A sample message and the expected rows. A rule that produces other rows is refused.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Example {
     pub topic: String,

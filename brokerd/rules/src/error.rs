@@ -1,4 +1,4 @@
-//! The two kinds of errors: a mistake in a rule, and the failure of a rule for one message.
+//! The two kinds of errors: an invalid rule, and the failure of a rule for one message.
 
 use std::fmt;
 use std::ops::Range;
@@ -6,7 +6,7 @@ use std::ops::Range;
 /// Why a rule is refused when it is saved.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Mistake {
-    /// The key of the rule or bridge that has the mistake, such as `sql` or `actions`.
+    /// The key of the rule or bridge that has the error, such as `sql` or `actions`.
     pub key: &'static str,
     /// The position, the reason and the remedy.
     pub why: String,
@@ -48,13 +48,13 @@ impl Failure {
         self
     }
 
-    /// The actions that the rule has run for this message all the same.
+    /// The number of actions that the rule has run for this message despite the failure.
     #[must_use]
     pub fn actions(&self) -> usize {
         self.0.actions
     }
 
-    /// Those of them that have no output.
+    /// How many of those actions have produced no output.
     #[must_use]
     pub fn failed_actions(&self) -> usize {
         self.0.failed_actions
@@ -76,7 +76,7 @@ impl std::error::Error for Failure {}
 
 pub(crate) type Result<T, E = Failure> = std::result::Result<T, E>;
 
-/// Bytes of the text of a rule.
+/// A byte range in the text of a rule.
 pub(crate) type Span = Range<usize>;
 
 /// `line 1, column 8`, counted from 1.

@@ -13,9 +13,9 @@ pub(crate) struct Evaluation<'e, 'a> {
     query: &'a Query,
     fields: &'e Fields<'a>,
     budget: &'e mut Budget,
-    /// The slots that are computed.
+    /// The values of the slots that are computed so far.
     slots: Vec<Option<Value<'a>>>,
-    /// If somebody asks why there is no row: the tests that were false.
+    /// Collects the conditions that were false, if the caller wants to know why there is no row.
     reasons: Option<&'e mut Vec<String>>,
 }
 
@@ -124,7 +124,7 @@ impl<'e, 'a> Evaluation<'e, 'a> {
             Expr::Array(items) => self.values(items).and_then(Value::array),
             Expr::Sequence(first, last) => self.sequence(*first, *last),
             Expr::Put { object, path, slot } => self.put(object, path, *slot),
-            // As in EMQX, only false has an opposite.
+            // As in EMQX, NOT is true only for the value false.
             Expr::Not(inner) => self.value(inner).map(|value| Value::Bool(matches!(value, Value::Bool(false)))),
             Expr::And(parts) => self.any_is(false, parts).map(|has_false| Value::Bool(!has_false)),
             Expr::Or(parts) => self.any_is(true, parts).map(Value::Bool),
@@ -275,7 +275,7 @@ fn keys(path: &[Box<str>]) -> impl ExactSizeIterator<Item = Text<'_>> {
     path.iter().map(|key| Text::from(&**key))
 }
 
-/// Converts a position that counts from 1, or from -1 for the last.
+/// Converts a position that counts from 1, or from -1 for the last, to an index.
 fn place(length: usize, position: i64) -> Option<usize> {
     let distance = usize::try_from(position.unsigned_abs()).ok()?;
     if position < 0 { length.checked_sub(distance) } else { distance.checked_sub(1) }
@@ -286,7 +286,7 @@ pub(crate) fn element<'a>(array: &Value<'a>, position: i64) -> Value<'a> {
     place(items.len(), position).and_then(|place| items.get(place)).cloned().unwrap_or_default()
 }
 
-/// A value for somebody who tests a rule.
+/// A short text of a value, for the report of a rule test.
 fn shown(value: &Value<'_>) -> String {
     let mut budget = Budget::new(crate::Limits { max_packet_size: 1024, ..Default::default() });
     let mut text = Vec::new();

@@ -46,7 +46,7 @@ const OF_EVENTS: [&str; 9] = [
     "is_bridge",
 ];
 
-/// Explains a name that only EMQX has.
+/// The error message for a field that only EMQX has.
 pub(crate) fn field_of_emqx(name: &str) -> Option<String> {
     let names = ["sockname", "mountpoint", "receive_maximum", "metadata", "headers"];
     let is_of_emqx =
@@ -58,7 +58,7 @@ pub(crate) fn field_names() -> impl Iterator<Item = &'static str> {
     OF_MESSAGE.into_iter().chain(OF_BRIDGE).chain(OF_EVENTS)
 }
 
-/// A message, and who has published it.
+/// A message and its publisher.
 #[derive(Clone, Copy, Debug)]
 pub struct Publication<'a> {
     pub message: &'a Message,
@@ -79,7 +79,7 @@ pub struct Publication<'a> {
     pub node: &'a str,
 }
 
-/// The fields of an event, or of a message that somebody has made up for a test.
+/// The fields of an event, or of a sample message for a test.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Context {
     pub fields: serde_json::Map<String, serde_json::Value>,
@@ -205,7 +205,7 @@ pub(crate) struct Fields<'a> {
     /// The rule that has republished the message. As in EMQX, it stands for the client.
     pub(crate) republisher: Option<&'a str>,
     payload: Option<Payload<'a>>,
-    /// An empty message with the marks that bridges have given to the input.
+    /// An empty message with the loop markers that bridges have added to the input.
     marks: OnceCell<Message>,
 }
 
@@ -224,7 +224,7 @@ impl<'a> Fields<'a> {
         }
     }
 
-    /// Each mark needs a digest of the payload. That of the original is not computed again for each row.
+    /// Each loop marker needs a digest of the payload. The original's digest is computed once for all rows.
     pub(crate) fn inherit_marks(&self, payload: &[u8], out: &mut Vec<u8>, budget: &mut Budget) -> Result<()> {
         let Some(original) = self.input.message().filter(|it| !it.properties().is_empty()) else { return Ok(()) };
         let mut inherit = |from: &Message, payload: &[u8], out: &mut Vec<u8>| {
@@ -270,7 +270,7 @@ impl<'a> Fields<'a> {
         self.as_payload(text).map_or(Ok(None), |payload| payload.outline(budget))
     }
 
-    /// Fails beyond the limits, where neither answer is certain.
+    /// Fails if the text exceeds the limits, because the result is then unknown.
     pub(crate) fn is_json(&self, text: &Text<'a>, budget: &mut Budget) -> Result<bool> {
         match self.outline(text, budget)? {
             Some(outline) => Ok(!matches!(outline, Outline::Malformed)),
@@ -307,7 +307,7 @@ impl<'a> Fields<'a> {
         }
     }
 
-    /// Text is read as JSON, and is missing if it is none.
+    /// Parses text as JSON, with a missing value for invalid JSON. Returns other values unchanged.
     pub(crate) fn decoded(&self, value: Value<'a>, budget: &mut Budget) -> Result<Value<'a>> {
         if let Value::Text(text) = &value { json::or_missing(self.parse(text, budget)) } else { Ok(value) }
     }

@@ -14,11 +14,11 @@ use crate::value::{Entry, MAX_DEPTH, Text, Value};
 /// Up to this size, comparing all keys of an object is faster than sorting them.
 const SMALL_OBJECT: usize = 32;
 
-/// Why a text was not read.
+/// Why a text could not be parsed.
 #[derive(Clone)]
 pub(crate) enum NotRead {
     Malformed(Failure),
-    /// It may be JSON.
+    /// The text exceeds a limit, but may be valid JSON.
     BeyondLimit(Failure),
 }
 
@@ -64,7 +64,7 @@ pub(crate) fn is_valid(text: &str) -> bool {
     serde_json::from_str::<IgnoredAny>(text).is_ok()
 }
 
-/// Windows writes a byte order mark before JSON, and firmware in C often sends the NUL behind it.
+/// Windows writes a byte order mark before JSON, and firmware in C often sends a NUL after it.
 pub(crate) fn without_padding(text: &str) -> &str {
     text.strip_prefix('\u{feff}').unwrap_or(text).trim_end_matches('\0')
 }
@@ -105,7 +105,7 @@ impl<'b, 'de, 'a> Reading<'_, 'b, 'de, 'a> {
         if self.progress.is_too_deep { Err(E::custom("too deep")) } else { self.count(8) }
     }
 
-    /// Eight elements are a step, which is the price of an allocation.
+    /// Eight elements cost one step, like an allocation.
     fn count<E: de::Error>(&mut self, elements: usize) -> Result<(), E> {
         self.progress.budget.visit(elements).map_err(E::custom)
     }
@@ -219,7 +219,7 @@ pub(crate) fn write(value: &Value<'_>, out: &mut Vec<u8>, budget: &mut Budget) -
     }
     budget.visit(if value.is_float() { 3 } else { 0 })?;
     let before = out.len();
-    // A vector takes all bytes.
+    // Writing to a vector cannot fail.
     let _ = match value {
         Value::Bool(value) => serde_json::to_writer(&mut *out, value),
         Value::Int(number) => serde_json::to_writer(&mut *out, number),
@@ -261,7 +261,7 @@ pub(crate) fn write_object(entries: &[Entry<'_>], out: &mut Vec<u8>, budget: &mu
 pub(crate) fn write_string(text: &str, out: &mut Vec<u8>, budget: &mut Budget) -> Result<()> {
     budget.build(text.len())?;
     let least = out.len() + text.len();
-    let _ = serde_json::to_writer(&mut *out, text); // a vector takes all bytes
+    let _ = serde_json::to_writer(&mut *out, text); // writing to a vector cannot fail
     budget.scan(out.len() - least)?;
     budget.build(out.len() - least)
 }

@@ -9,11 +9,11 @@ use crate::value::{Text, Value};
 
 #[derive(Debug)]
 pub(crate) struct Exact<'a> {
-    /// A number of JSON.
+    /// The number as written in JSON.
     pub(crate) digits: Text<'a>,
     /// Always finite.
     pub(crate) nearest: f64,
-    /// An integer is beyond 64 bits.
+    /// Set for an integer beyond 64 bits.
     pub(crate) is_integer: bool,
 }
 
@@ -82,8 +82,8 @@ pub(crate) fn survives_as_float(digits: &[u8]) -> bool {
         && !digits.starts_with(b"0.0000")
 }
 
-/// Follows `serde_json` through a text to find the digits of a number, which it does not tell. Its feature
-/// `arbitrary_precision` would change all JSON of the program.
+/// Follows `serde_json` through a text to find the original digits of a number, which it does not expose. Its feature
+/// `arbitrary_precision` would affect all JSON in the program.
 pub(crate) struct Digits<'t> {
     rest: &'t [u8],
     /// The numbers in `rest` that come before the next wanted one.

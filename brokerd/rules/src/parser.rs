@@ -16,12 +16,12 @@ const MAX_HEIGHT: usize = 64;
 struct Parser<'t> {
     scanner: Scanner<'t>,
     slots: Vec<Expr>,
-    /// For each slot.
+    /// The expression height of each slot.
     heights: Vec<usize>,
     /// The names after AS, with their slots. Later ones hide earlier ones.
     scope: Vec<(Box<str>, usize)>,
     nesting: usize,
-    /// Of the field that is being parsed.
+    /// The expression height of the field that is being parsed.
     height: usize,
 }
 
@@ -232,7 +232,7 @@ impl Parser<'_> {
     }
 }
 
-/// The place in the row of a field without AS, such as `payload.a.b`.
+/// The path in the row of a field without AS, such as `payload.a.b`.
 fn path_of(root: Box<str>, expr: &Expr) -> Option<Vec<Box<str>>> {
     let is_name = |expr: &Expr| matches!(expr, Expr::Field(_) | Expr::Slot(_) | Expr::Payload);
     let steps = match expr {

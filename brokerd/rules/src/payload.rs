@@ -13,7 +13,7 @@ use crate::error::Result;
 use crate::json::{self, NotRead};
 use crate::value::{Text, Value};
 
-/// Beyond this, a second pass would take too many of a rule's steps.
+/// The payload sizes that are outlined first. Above them, a second pass would take too many of a rule's steps.
 const LARGE: RangeInclusive<usize> = 64 << 10..=3 << 19;
 const BLANKS: [char; 4] = [' ', '\t', '\r', '\n'];
 
@@ -43,7 +43,7 @@ impl<'a> Lazy<'a> {
         if let Some(parsed) = self.parsed.get() {
             return parsed.clone();
         }
-        // A rule that runs out of steps must not decide for the others.
+        // A failure for lack of steps is not cached, because other rules have their own budgets.
         let parsed = json::parse(&Text::Borrowed(self.text), budget);
         if budget.is_exceeded() { parsed } else { self.parsed.get_or_init(|| parsed).clone() }
     }
@@ -83,7 +83,7 @@ fn members<'a>(mut rest: &'a str, budget: &mut Budget) -> Option<Vec<(String, La
     Some(members)
 }
 
-/// Takes a sign and the value behind it. Returns the value with its text.
+/// Consumes a separator and the value after it. Returns the value with its text.
 fn take<'a, T: DeserializeOwned>(rest: &mut &'a str, sign: &str) -> Option<(T, &'a str)> {
     let text = rest.trim_start_matches(BLANKS).strip_prefix(sign)?;
     let mut values = serde_json::Deserializer::from_str(text).into_iter();

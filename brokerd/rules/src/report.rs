@@ -1,4 +1,4 @@
-//! Runs one rule for somebody who tests it, and shows everything that it has made.
+//! Runs one rule as a test, and reports all its results.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -18,7 +18,7 @@ pub struct Report {
     pub outputs: Vec<ShownOutput>,
     /// Whether the message would be refused.
     pub rejected: bool,
-    /// Why there is no row. They show values of the message.
+    /// Why there is no row. The reasons show values of the message.
     pub reasons: Vec<String>,
     /// Why the rule has failed. The other rows and actions have their outputs, and that of `on_error` is the last.
     pub error: Option<String>,

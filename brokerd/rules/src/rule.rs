@@ -22,7 +22,7 @@ use crate::{json, parser};
 const MAX_ID: usize = 64;
 const MAX_ACTIONS: usize = 16;
 const MAX_EXAMPLES: usize = 32;
-/// Of a definition as JSON. All nodes store it.
+/// Measured on the definition as JSON, which all nodes store.
 const MAX_BYTES: usize = 64 << 10;
 
 #[derive(Debug)]
@@ -54,18 +54,18 @@ pub struct Output {
     pub expires_in: Option<u32>,
 }
 
-/// What one run of a rule has made.
+/// The result of one run of a rule.
 #[derive(Default)]
 pub(crate) struct Made {
     pub(crate) outputs: Vec<Output>,
     pub(crate) rows: usize,
-    /// The first one. Other rows and actions have their outputs all the same.
+    /// The first failure. Other rows and actions still produce their outputs.
     pub(crate) failure: Option<Failure>,
     pub(crate) failed_actions: usize,
 }
 
 impl Made {
-    /// Fails if no steps are left to go on.
+    /// Records a failure. Returns an error if the budget is used up.
     fn note(&mut self, failure: Failure, budget: &mut Budget) -> Result<()> {
         if budget.is_exceeded() {
             return Err(failure);
@@ -77,7 +77,7 @@ impl Made {
 
 impl Rule {
     /// # Errors
-    /// The first mistake.
+    /// The first error in the definition.
     pub fn compile(definition: Definition, sinks: &Sinks) -> Result<Self, Mistake> {
         check_sizes(&definition)?;
         let query = parser::parse(&definition.sql).map_err(|why| Mistake::new("sql", why))?;
@@ -108,7 +108,7 @@ impl Rule {
         rule.check_examples().map(|()| rule)
     }
 
-    /// Stands in for a rule whose actions this node cannot perform. `None` if the SQL has a mistake too.
+    /// A placeholder for a rule whose actions this node cannot perform. `None` if the SQL is invalid too.
     #[must_use]
     pub fn without_actions(definition: Definition) -> Option<Self> {
         let query = parser::parse(&definition.sql).ok()?;

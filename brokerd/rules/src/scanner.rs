@@ -1,14 +1,14 @@
-//! Reads the words, signs and quoted texts of a rule or a placeholder.
+//! Reads the words, symbols and quoted texts of a rule or a placeholder.
 
 use crate::error::{excerpt, position};
 
-/// The position, the reason and the remedy.
+/// The error has the position, the reason and the remedy.
 pub(crate) type Parsed<T> = Result<T, String>;
 
 #[derive(Clone, Copy)]
 pub(crate) struct Scanner<'t> {
     pub(crate) text: &'t str,
-    /// Behind the last token.
+    /// The offset after the last token.
     pub(crate) end: usize,
 }
 

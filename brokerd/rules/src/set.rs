@@ -11,7 +11,7 @@ use crate::rule::{Destination, Made, Output, Rule};
 use crate::source::Source;
 
 pub const MAX_RULES: usize = 1000;
-/// The most rules that can follow each other through `republish`.
+/// The maximum number of rules that can follow each other through `republish`.
 const MAX_CHAIN: usize = 8;
 
 #[derive(Debug, Default)]
@@ -19,7 +19,7 @@ pub struct RuleSet {
     rules: Vec<Arc<Rule>>,
     /// The positions of the enabled rules with this filter.
     by_topic: Trie<Vec<usize>>,
-    /// Those of the enabled rules with other sources.
+    /// The positions of the enabled rules with other sources.
     others: Vec<usize>,
     ends: Ends,
 }
@@ -52,7 +52,7 @@ impl Ends {
     }
 }
 
-/// What one rule has made of one input.
+/// The result of one rule for one input.
 #[derive(Clone, Copy, Debug)]
 pub enum Verdict<'v> {
     /// It has at least one row.
@@ -76,7 +76,7 @@ pub struct Outcome {
 struct Run<'r> {
     set: &'r RuleSet,
     limits: Limits,
-    /// Of the budget of the message.
+    /// What remains of the message's budget.
     left: Amount,
     aside: Amount,
     draws: u64,
@@ -224,7 +224,7 @@ impl<'r> Run<'r> {
         made
     }
 
-    /// Adds the outputs of the rules that a republished message meets. One that they reject is left out.
+    /// Adds the outputs of the rules that match republished messages. A message that they reject is left out.
     fn with_followers(&mut self, input: Input<'_>, outputs: Vec<Output>, spared: Amount) -> Vec<Output> {
         let (set, whole) = (self.set, self.left.minus(spared));
         let has_followers = |output: &Output| {

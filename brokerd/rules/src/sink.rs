@@ -1,4 +1,4 @@
-//! What a bridge sends to a webhook, a database or Kafka: its templates, and how their result waits in its queue.
+//! The templates for what a bridge sends to a webhook, a database or Kafka, and how their results are queued.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ const PATH: &str = "path";
 const TEMPLATES: &str = "templates";
 const VALUES: &str = "values";
 const CORRELATION_DATA: u8 = 0x09;
-/// Of a path or a key. Most HTTP servers refuse longer paths.
+/// The limit for a path or a key. Most HTTP servers refuse longer paths.
 const MAX_LENGTH: usize = 8 << 10;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,7 +29,7 @@ pub enum SinkKind {
     Http,
     Postgres,
     Kafka,
-    /// It takes no rows.
+    /// Rules cannot send rows to an MQTT bridge.
     Mqtt,
 }
 
@@ -90,7 +90,7 @@ impl Format {
     }
 }
 
-/// The keys of a bridge that shape its messages.
+/// The configuration keys of a bridge that format its messages.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ShapeText<'t> {
     pub body: Option<&'t str>,
@@ -115,14 +115,14 @@ pub struct Shape {
 pub struct Request {
     /// `None` for the bridge's usual JSON.
     pub body: Option<Vec<u8>>,
-    /// Follows the path of the address.
+    /// Appended to the path of the address.
     pub path: Option<String>,
     pub key: Option<Vec<u8>>,
 }
 
 impl Shape {
     /// # Errors
-    /// A template has a mistake, or does not fit the kind of the bridge or its format.
+    /// A template is invalid, or does not fit the kind of the bridge or its format.
     pub fn new(kind: SinkKind, text: ShapeText<'_>) -> Result<Self, Mistake> {
         let is_http = kind == SinkKind::Http;
         let unused = [
@@ -188,10 +188,10 @@ impl Shape {
         })
     }
 
-    /// Shapes a message from the queue. One that no rule has sent is the row of `SELECT *`.
+    /// Builds the request for a queued message. A message that no rule has sent counts as the row of `SELECT *`.
     ///
     /// # Errors
-    /// A value does not fit its place.
+    /// A value is not allowed at its position in the template.
     pub fn request(&self, publication: &Publication<'_>) -> Result<Request> {
         if let Some(made) = Request::of_output(publication.message) {
             return Ok(self.corrected(made, publication));
@@ -282,7 +282,7 @@ impl Shape {
         };
         let body = body.map_or_else(row, Ok)?;
         budget.build(properties.len())?;
-        // What follows must not make the output too large.
+        // The optional properties below must not make the output too large.
         let (needed, most) = (properties.len(), budget.limits.max_packet_size.saturating_sub(body.len()));
         put_user_property(&mut properties, TEMPLATES, &self.digests().join(","));
         if self.templates().iter().any(Option::is_some) {

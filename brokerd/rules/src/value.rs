@@ -7,7 +7,7 @@ use crate::budget::Budget;
 use crate::error::{Failure, Result};
 use crate::number::Exact;
 
-/// Of arrays and objects. Comparing, writing and dropping a value recurse this deep.
+/// The nesting limit for arrays and objects. Comparing, writing and dropping a value recurse this deep.
 pub(crate) const MAX_DEPTH: u8 = 64;
 
 #[derive(Clone, Debug, Default)]
@@ -185,7 +185,7 @@ pub(crate) fn find<'e, 'a>(entries: &'e [Entry<'a>], key: &[u8]) -> Option<&'e V
     entries.iter().find(|(name, _)| **name == *key).map(|(_, value)| value)
 }
 
-/// Sets the value at a path, and makes the objects on the way. Text there is read as JSON.
+/// Sets the value at a path, and creates missing objects along it. Text on the path is parsed as JSON.
 pub(crate) fn put<'a>(
     entries: &mut Vec<Entry<'a>>,
     mut path: impl ExactSizeIterator<Item = Text<'a>>,

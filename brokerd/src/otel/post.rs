@@ -1,5 +1,5 @@
 //! Sends one report to a collector, by HTTP/1.1 or gRPC. Each report has its own connection, because they are seconds
-//! apart. Limits the time and the size of the answer.
+//! apart. Limits the time and the size of the response.
 
 use brokerd_base::http_client::{self, Question, shown};
 use brokerd_config::{Collector, Protocol};
@@ -40,7 +40,7 @@ async fn by_http(to: &Collector, body: Vec<u8>) -> Result<PartialSuccess, String
         headers.extend([header.ok_or_else(|| format!("the header `{}` is not valid in HTTP", shown(name)))?]);
     }
     let (base, path, json) = (&*to.base, &*to.path, Some(body.into()));
-    // An unreadable answer with a success status still means that the report was taken.
+    // An unreadable response with a success status still means that the report was accepted.
     let answer = match http_client::send(Question {
         base,
         path,

@@ -11,14 +11,14 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
-/// How long a connection is reused. A new one follows changes of DNS and of the files.
+/// How long a connection is reused. A new connection picks up changes in DNS and in the credential files.
 const MAX_AGE: Duration = Duration::from_secs(60);
-/// How long to wait until a reused connection is ready. A new one is cheaper than a slower body of the last answer.
+/// How long to wait until a reused connection is ready. Reconnecting is cheaper than draining a slow response body.
 const READY_TIMEOUT: Duration = Duration::from_millis(100);
 
 pub struct Connection {
     sender: SendRequest<Full<Bytes>>,
-    /// They drive the connection and discard bodies, and end with this value.
+    /// The tasks that drive the connection and discard bodies. Dropping the set cancels them.
     tasks: JoinSet<()>,
     opened: Instant,
 }

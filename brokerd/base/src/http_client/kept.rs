@@ -14,7 +14,7 @@ use super::Connection;
 
 /// A connection is closed after this time, even if it is idle. No request on it may wait longer.
 const MAX_LIFETIME: Duration = Duration::from_secs(150);
-/// After this many new connections in a row have ended without an answer, the service itself is suspected.
+/// After this many new connections in a row have ended without a response, the pool probes the service itself.
 const MAX_UNANSWERED: u32 = 3;
 
 pub(super) struct Open {
@@ -38,7 +38,7 @@ impl Open {
         Ok(Self { connection, keys, has_answered: false })
     }
 
-    /// Sends one request. `largest` limits the answer, in bytes.
+    /// Sends one request. `largest` limits the response, in bytes.
     pub(super) async fn exchange(
         &mut self,
         request: Request<Full<Bytes>>,
@@ -57,7 +57,7 @@ impl Open {
     }
 }
 
-/// Idle connections to one service: see [`super::Question::kept`].
+/// A pool of idle connections to one service: see [`super::HttpRequest::kept`].
 pub struct Kept {
     idle: Mutex<Vec<Open>>,
     most: usize,
@@ -98,8 +98,8 @@ impl Kept {
         match &answer {
             Ok(_) => self.put(new),
             Err(why) if !new.has_answered && self.unanswered.fetch_add(1, Relaxed) >= MAX_UNANSWERED => {
-                // The values of one client may break connections, and must not lock out the others. So a request
-                // without such values decides.
+                // One client's values may break connections, and must not lock out the other clients. So a request
+                // without client values tests the service.
                 let mut neutral = Request::new(Full::default());
                 *neutral.method_mut() = Method::OPTIONS;
                 neutral.headers_mut().extend(host.map(|host| (header::HOST, host)));
@@ -112,12 +112,12 @@ impl Kept {
         answer
     }
 
-    /// Allows a new connection at once, although the last one has failed.
+    /// Ends the backoff, so that a new connection can be opened at once.
     pub fn end_pause(&self) {
         self.backoff.end_pause();
     }
 
-    /// Takes the connection that was used last, so that connections that are not needed expire.
+    /// Takes the most recently used connection, so that surplus connections expire.
     async fn take(&self) -> Option<Open> {
         loop {
             let mut last = self.idle.lock().pop()?;

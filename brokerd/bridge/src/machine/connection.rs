@@ -1,4 +1,4 @@
-//! The connections to the target and to the queue: when to open them, and what their end means.
+//! The connections to the target and to the queue: when to open them, and how to handle their end.
 
 use mqtt::Time;
 
@@ -14,9 +14,9 @@ pub(super) struct Attempts {
     pub(super) address: usize,
     /// The address of the last connection.
     last_address: Option<usize>,
-    /// The addresses that have failed since the last pause.
+    /// How many addresses have failed since the last pause.
     failed: usize,
-    /// Pauses since the last connection that lasted.
+    /// Backoff pauses since the last stable connection.
     pauses: u32,
     /// Connections that a message may have closed, since the last rejection.
     pub(super) suspicious: u32,
@@ -24,7 +24,7 @@ pub(super) struct Attempts {
     has_failed_greeting: bool,
     /// Whether the target has reported no session, and the bridge has not acted on that yet.
     has_lost_session: bool,
-    /// Whether an operator waits for the result of this attempt.
+    /// Whether an operator's test waits for the result of this attempt.
     pub(super) is_tested: bool,
     /// Why there is no connection.
     pub(super) why: Option<String>,
@@ -103,7 +103,7 @@ impl Machine {
         self.dead_letters.restart_retries();
     }
 
-    /// Ends the pause before the next connection and before refused subscriptions, because an operator tests the bridge.
+    /// Retries the connection and the refused subscriptions at once, because an operator tests the bridge.
     pub fn try_now(&mut self) {
         self.subscriptions.ask_again(self.now);
         if !self.is_connected() {
@@ -123,7 +123,7 @@ impl Machine {
         }
     }
 
-    /// `is_answer` says that the target was reached, but has failed the greeting.
+    /// `is_answer` means that the target was reached, but has failed the initial empty request.
     pub fn connect_failed(&mut self, failure: Failure, is_answer: bool) {
         self.close_queue();
         let attempts = &mut self.attempts;
@@ -144,7 +144,7 @@ impl Machine {
         self.begin();
     }
 
-    /// Begins the work once both connections exist.
+    /// Starts forwarding once both connections are open.
     fn begin(&mut self) {
         let Target::Connected { terms, has_greeted, .. } = self.target else { return };
         self.target = Target::Connected { since: self.now, terms, has_greeted };
@@ -157,7 +157,7 @@ impl Machine {
         if !self.settings.takes_batches {
             // A full queue may have dropped the last change of a retained message.
             let has_dropped = std::mem::replace(&mut self.dropped_before, self.length.dropped) < self.length.dropped;
-            // Until the target accepts a message, the queue has all retained messages from the last time.
+            // Until the target accepts a message, the queue still holds all retained messages of the last resend.
             let is_queued = self.resent_at == Some(self.outbox.acceptances);
             of_all = !is_known && !is_queued || has_dropped;
             if of_all {
@@ -191,7 +191,7 @@ impl Machine {
         }
     }
 
-    /// Reports that bytes have moved which the oldest message in flight waits for.
+    /// Reports network progress for the oldest message in flight, which restarts its timeout.
     pub const fn progressed(&mut self) {
         self.outbox.progress_at = self.now;
     }
@@ -223,7 +223,7 @@ impl Machine {
         if lasted > FIRST_PAUSE << (attempts.pauses + 1).min(7) {
             attempts.pauses = 0;
         }
-        // The bridge finds a bad message or subscription only by trying again, so that comes sooner.
+        // Only another attempt can identify a bad message or subscription, so the pause is shorter then.
         let pause =
             if is_suspicious { timers::backoff(attempts.suspicious) } else { attempts.pause(MAX_FLAPPING_PAUSE) };
         attempts.suspicious += u32::from(is_suspicious);

@@ -1,4 +1,4 @@
-//! Whether the bridge does its work. An open connection is not enough.
+//! The health of a bridge. An open connection is not enough: messages must flow.
 
 use mqtt::Time;
 
@@ -8,11 +8,11 @@ use crate::{DeadLetter, Kind};
 
 #[derive(Debug)]
 pub struct Health<'m> {
-    /// Why the bridge is down. `None` if it is connected, has all subscriptions, and its messages move.
+    /// Why the bridge is down. `None` if it is connected, has all subscriptions, and delivers messages.
     pub problem: Option<String>,
     /// Whether nothing has failed, and the bridge only waits for a connection or a SUBACK.
     pub is_starting: bool,
-    /// The same, but only for a problem that lasts, and until the bridge has worked for a while.
+    /// The problem, once it has persisted for a while. The alarm stays until the bridge has worked for a while.
     pub alarm: Option<String>,
     /// The address in use, or the next to try.
     pub address: usize,
@@ -22,7 +22,7 @@ pub struct Health<'m> {
     pub last_rejected: Option<&'m DeadLetter>,
     /// Whether rejected messages stay in the queue, because the dead-letter queue refuses them.
     pub is_dead_letter_queue_full: bool,
-    /// The last message that was dropped as a loop or for lack of a line, and when.
+    /// The last message that was dropped as a loop or because no topic line matches it, and when.
     pub last_dropped: Option<&'m (String, Time)>,
 }
 
@@ -61,13 +61,13 @@ impl Machine {
         }
     }
 
-    /// Whether the target has the bridge's connection, so that a second one would end it.
+    /// Whether the bridge is connected to the target. A second connection would cause a takeover.
     #[must_use]
     pub const fn is_connected(&self) -> bool {
         matches!(self.target, Target::Connected { .. })
     }
 
-    /// The result of [`Self::try_now`]. `None` while it is open.
+    /// The result of [`Self::try_now`]. `None` while the test is running.
     #[must_use]
     pub fn verdict(&self) -> Option<Result<(), String>> {
         let is_open = self.attempts.is_tested || self.is_connected() && self.subscriptions.is_open(self.now);
@@ -81,7 +81,7 @@ impl Machine {
         self.stall().or_else(|| self.subscriptions.problem())
     }
 
-    /// Why messages do not move, although the target is connected.
+    /// Why no messages are delivered, although the target is connected.
     #[must_use]
     pub fn stall(&self) -> Option<String> {
         let is_stalled = |patience| self.outbox.accepted_at.is_none_or(|at| self.now.since(at) >= patience);

@@ -13,7 +13,7 @@ use crate::inbox::{self, Open, Stage};
 use crate::timers::FETCH;
 use crate::{Action, Direction, Envelope, Failure, Incoming, Kind};
 
-/// Further retained messages that return count as loops.
+/// Limits the fetched topics. Beyond the limit, retained messages that return count as loops.
 const MAX_FETCHED: usize = 1 << 20;
 
 impl Machine {
@@ -41,13 +41,13 @@ impl Machine {
         }
     }
 
-    /// Takes a PUBLISH of the target.
+    /// Handles a PUBLISH from the target.
     pub fn received(&mut self, incoming: Incoming) {
         let Queue::Open { terms, .. } = self.queue else { return };
         self.note_arrival();
         let is_open = |open: &Open| !open.is_orphan && open.packet_id == incoming.packet_id;
         if incoming.is_repeated && incoming.packet_id.is_some() && self.inbox.open.iter().any(is_open) {
-            return; // its answer is on the way
+            return; // its acknowledgement is pending
         }
         let is_copy = self.inbox.is_second_copy(&incoming);
         let Incoming { packet_id, message, .. } = incoming;
@@ -87,8 +87,8 @@ impl Machine {
         self.inbox.push(open);
     }
 
-    /// Whether this is the retained message that a subscription has asked for. It may be one that this broker has sent
-    /// and lost. Each topic has one, so a loop gets one more round at most.
+    /// Whether this is the retained message that a subscription has requested. This broker may have sent and then lost
+    /// it. Each topic has only one, so a loop makes at most one more round trip.
     fn is_fetched(&mut self, message: &Message) -> bool {
         let is_fetching = self.subscriptions.fetched_at.is_some_and(|at| self.now.since(at) < FETCH);
         if !is_fetching {
@@ -103,10 +103,10 @@ impl Machine {
         properties
     }
 
-    /// This broker's refusals are certain, so they need no later message as proof.
+    /// Rejects at once. A refusal by this broker is final, so no later message is needed as proof.
     fn reject(&mut self, open: &mut Open, why: String) {
         self.last_letter += 1;
-        // A UUID of version 8, as those of outgoing messages.
+        // A UUID of version 8, like the ids of outgoing messages.
         let high = (open.envelope.key().rotate_left(1) ^ xxh3_64(open.envelope.message.payload())) & !0xf000 | 0x8000;
         let low = 1 << 63 | self.wall << 18 & (u64::MAX >> 2) | self.last_letter & 0x3ffff;
         open.envelope.id = u128::from(high) << 64 | u128::from(low);
@@ -133,7 +133,7 @@ impl Machine {
         }
     }
 
-    /// Takes a PUBREL of the target.
+    /// Handles a PUBREL from the target.
     pub fn released(&mut self, packet_id: PacketId) {
         self.note_arrival();
         self.inbox.releases.push_back(packet_id);

@@ -1,4 +1,4 @@
-//! Moves messages into the dead-letter queue and out of it, and takes the orders of operators.
+//! Moves messages into the dead-letter queue and out of it, and handles the commands of operators.
 
 use std::sync::Arc;
 
@@ -15,12 +15,12 @@ impl Machine {
         self.dead_letters.is_open = true;
     }
 
-    /// Reports that the dead-letter queue is gone, or has failed. It hands out all messages again when it is opened.
+    /// Reports that the dead-letter queue is closed or has failed. It redelivers all messages when it is opened.
     pub fn dead_letters_closed(&mut self) {
         self.dead_letters.close();
     }
 
-    /// Takes a message that the dead-letter queue has handed out.
+    /// Handles a message that the dead-letter queue has delivered.
     pub fn dead_letter(&mut self, packet_id: PacketId, message: &Message) {
         self.dead_letters.arrived(packet_id, message, &mut self.actions);
     }
@@ -92,7 +92,7 @@ impl Machine {
         }
     }
 
-    /// The dead letters after a place, the oldest first. `None` while the dead-letter queue is not open.
+    /// The dead letters after a sequence number, oldest first. `None` while the dead-letter queue is not open.
     pub fn letters(&self, after: u64) -> Option<impl Iterator<Item = (u64, &DeadLetter)>> {
         self.dead_letters.is_open.then(|| self.dead_letters.after(after))
     }
@@ -109,7 +109,7 @@ impl Machine {
     /// Moves the first waiting message to the dead-letter queue, as soon as the target is reachable.
     ///
     /// # Errors
-    /// No message blocks the bridge, or the dead-letter queue has no room.
+    /// No message blocks the bridge, or the dead-letter queue is full.
     pub fn skip(&mut self, waiting: u64) -> Result<(), &'static str> {
         if matches!(self.target, Target::Connected { .. }) && self.outbox.trouble.is_none() {
             Err("it is up, so no message blocks it")

@@ -20,7 +20,7 @@ use crate::timers::{BACKLOG_FIRST, INCOMING_FIRST, SUBSCRIBE_FIRST};
 use crate::{Action, LocalTerms, Settings, Terms};
 use connection::Attempts;
 
-/// The most bytes that the outbox reads ahead, and one more message.
+/// Limits the bytes that the outbox reads ahead. One message may exceed the limit.
 const OUTBOX_BYTES: usize = 8 << 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,7 +37,7 @@ enum Queue {
     Opening {
         is_trial: bool,
     },
-    /// In a trial, the window is one message: the target has failed its greeting, and has judged no message yet.
+    /// In a trial, the window is one message: the initial empty request has failed, and no message has a result yet.
     Open {
         terms: LocalTerms,
         is_trial: bool,
@@ -54,7 +54,7 @@ enum Backlog {
     Sent,
 }
 
-/// The messages that waited at the target. They have all arrived once a ping returns without any before it.
+/// The messages that waited at the target. All have arrived once a PINGRESP comes with no message before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum RemoteBacklog {
     Arriving,
@@ -65,7 +65,7 @@ enum RemoteBacklog {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct QueueLength {
     pub waiting: u64,
-    /// Messages that the queue has dropped, in all.
+    /// The total number of messages that the queue has dropped.
     pub dropped: u64,
     /// Whether retained messages are still to be queued.
     pub is_replaying: bool,
@@ -75,7 +75,7 @@ pub struct QueueLength {
 pub struct Counters {
     pub sent: u64,
     pub received: u64,
-    /// Moved to the dead-letter queue, or dropped as loops or for lack of a line.
+    /// Moved to the dead-letter queue, or dropped as loops or because no topic line matches.
     pub refused: u64,
     /// Expired here, or dropped by the full dead-letter queue.
     pub dropped: u64,
@@ -96,7 +96,7 @@ pub struct Machine {
     /// Messages that have left the queue.
     finished: u64,
     backlog: Backlog,
-    /// The acceptances of the outbox when all retained messages were last queued.
+    /// The outbox's count of accepted messages when all retained messages were last queued.
     resent_at: Option<u64>,
     /// Id, topic and payload of the retained messages in the backlog, because one can be both queued and sent again.
     retained_seen: HashSet<(u128, u64, u64)>,
@@ -112,7 +112,7 @@ pub struct Machine {
     /// Numbers the incoming dead letters.
     last_letter: u64,
     counters: Counters,
-    /// The last message that was dropped as a loop or for lack of a line, and when.
+    /// The last message that was dropped as a loop or because no topic line matches it, and when.
     last_dropped: Option<(String, Time)>,
     alarm: health::Alarm,
     actions: VecDeque<Action>,
@@ -177,8 +177,8 @@ impl Machine {
         of_target.into_iter().chain(others.into_iter().flatten()).filter(|at| *at > self.now).min()
     }
 
-    /// Whether to read more from the queue. Confirmations of incoming messages wait behind its messages, so the limit in
-    /// bytes gives way to them. The window still limits the number.
+    /// Whether to read more from the queue. Acknowledgements of incoming messages arrive behind the queued messages, so
+    /// the byte limit is ignored while any are pending. The window still limits the number of messages.
     #[must_use]
     pub fn reads_queue(&self) -> bool {
         self.outbox.bytes() < OUTBOX_BYTES || !self.inbox.is_settled()
@@ -190,7 +190,7 @@ impl Machine {
         matches!(self.queue, Queue::Open { terms, .. } if self.inbox.has_room(terms.window))
     }
 
-    /// Whether something waits for [`Self::counted`].
+    /// Whether the machine waits for [`Self::counted`].
     #[must_use]
     pub const fn wants_count(&self) -> bool {
         matches!((&self.backlog, self.target), (Backlog::Growing, Target::Connected { .. }))

@@ -12,24 +12,24 @@ use crate::{Action, Delivered, Direction, Envelope, Failure, Kind};
 
 pub(super) const NO_LINE: &str = "no line of `topic` is about it";
 pub(super) const LOOP: &str = "it has passed this bridge before";
-/// Further retained messages of a backlog may be sent twice.
+/// Limits the detection of duplicates. Beyond the limit, retained messages of a backlog may be sent twice.
 const MAX_SEEN: usize = 100_000;
 
 impl Machine {
-    /// Takes a message that the queue has handed out.
+    /// Handles a message that the queue has delivered.
     pub fn queued(&mut self, packet_id: Option<PacketId>, envelope: Envelope) {
         if !matches!(self.queue, Queue::Open { .. }) {
             return;
         }
         let (origin, message) = (Origin::Queue(packet_id), &envelope.message);
         let Some((topic, qos)) = self.settings.translate(Direction::Out, message.topic()) else {
-            // Its line was removed while it waited.
+            // The message's topic line was removed while it waited.
             let entry = Entry::new(origin, Arc::new(envelope), "".into(), Qos::AtLeastOnce);
             return self.outbox.push(entry.rejected(NO_LINE));
         };
         let is_loop = !self.settings.takes_batches && self.settings.marks.is_loop(Direction::Out, message, &topic);
         let is_left_out = if message.retain && !matches!(self.backlog, Backlog::Sent) {
-            // The target's own retained messages return, because it has lost them. A clean session is no sign of that.
+            // Send back the target's own retained messages, which it has lost. A clean session is no sign of loss.
             is_loop && self.settings.has_clean_session || self.is_seen(&envelope)
         } else {
             if is_loop {
@@ -55,7 +55,7 @@ impl Machine {
         self.actions.extend(packet_id.map(Action::Acknowledge));
     }
 
-    /// Reports one answer of the target, which is about all these messages together.
+    /// Reports one response of the target, which applies to all these messages.
     pub fn answered(&mut self, numbers: &[u64], result: Result<(), Failure>) {
         match result {
             Err(failure) if self.is_reason_to_leave(&failure) => self.disconnect(failure),
@@ -68,7 +68,7 @@ impl Machine {
         }
     }
 
-    /// Whether another address may work better. A target that names a time to wait is alive.
+    /// Whether another address may work better. A target that requests a delay is alive.
     fn is_reason_to_leave(&self, failure: &Failure) -> bool {
         let has_choice = self.settings.addresses > 1 && self.settings.takes_batches;
         let is_connected = matches!(self.target, Target::Connected { .. });
@@ -89,7 +89,7 @@ impl Machine {
         }
     }
 
-    /// Draws the conclusions from all events since the last call.
+    /// Processes the results of all events since the last call.
     pub(super) fn settle(&mut self) {
         self.outbox.settle();
         self.move_letters();
@@ -131,7 +131,7 @@ impl Machine {
         }
     }
 
-    /// Asks whether a delivered retained message has crossed an incoming one. Each side would then have the other's.
+    /// Checks whether a delivered retained message has crossed an incoming one, which would swap the two sides' values.
     fn check_retained(&mut self, delivered: Delivered) {
         let remote =
             self.settings.translate(Direction::Out, delivered.envelope.message.topic()).map(|(topic, _)| topic);
@@ -147,7 +147,7 @@ impl Machine {
         }
     }
 
-    /// Reports this broker's retained message for [`Action::CheckRetained`]. If the target has another, it gets this one.
+    /// Reports this broker's retained message for [`Action::CheckRetained`]. It is sent if the target's differs.
     pub fn retained_is(&mut self, Delivered { envelope, origin }: Delivered, current: Option<&Message>) {
         if !matches!(self.queue, Queue::Open { .. }) {
             return;

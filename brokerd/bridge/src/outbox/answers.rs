@@ -1,21 +1,21 @@
-//! What the target's answers mean for the messages in flight.
+//! Applies the target's responses to the messages in flight.
 
 use mqtt::Time;
 
 use super::{Evidence, Fate, Origin, Outbox, REMEMBERED, Stage, Trouble};
 use crate::{Failure, Kind};
 
-/// Unclear failures that count as one refusal, and as the refusal that rejects a message. A target that fails every
-/// third request at random thus causes one rejection in 20,000 messages.
+/// How many ambiguous failures (strikes) count as a refusal, and as the refusal that rejects a message. A target that
+/// fails every third request at random thus causes one rejection in 20,000 messages.
 const STRIKES_OF_REFUSAL: u8 = 6;
 const STRIKES_OF_REJECTION: u8 = 9;
-/// The strikes that a message has in advance if the last one of its topic was rejected.
+/// The strikes that a message starts with if the last message of its topic was rejected.
 const HEAD_START: u8 = 6;
 /// A timeout counts more, because it holds up the other messages for long.
 const STRIKES_OF_TIMEOUT: u8 = 3;
 
 impl Outbox {
-    /// Handles one answer, which is about all these messages together.
+    /// Handles one response, which applies to all these messages.
     pub(crate) fn answered(&mut self, numbers: &[u64], result: Result<(), Failure>, now: Time) {
         match result {
             Ok(()) => {
@@ -41,12 +41,12 @@ impl Outbox {
         failure
     }
 
-    /// Takes a message out of the flight, and returns its position.
+    /// Removes a message from those in flight, and returns its index in the entries.
     fn land(&mut self, number: u64, now: Time) -> Option<usize> {
         let place = self.flight.iter().position(|sent| *sent == number)?;
         self.flight.remove(place);
         if place == 0 {
-            self.progress_at = now; // answers to later messages must not hide one that never gets its own
+            self.progress_at = now; // responses to later messages must not hide an unanswered one
         }
         self.tick += 1;
         self.find(number)
@@ -70,7 +70,7 @@ impl Outbox {
                 self.tried.insert(id, (key, String::new()));
             }
         } else if !self.ahead.is_empty() {
-            self.ahead.retain(|_, (topic, _)| *topic != key); // they must follow this one again
+            self.ahead.retain(|_, (topic, _)| *topic != key); // they must be resent after this message
         }
         if !self.is_tangled && at == 0 {
             if let Some(entry) = self.entries.pop_front() {
@@ -135,7 +135,7 @@ impl Outbox {
         }
     }
 
-    /// The target has a problem of its own now, so its last acceptance proves nothing any more.
+    /// Pauses because the target itself has a problem. Its last acceptance no longer proves that a message is bad.
     fn wait(&mut self, now: Time, asked: Option<u64>) {
         self.pace.pause_long(now, asked);
         self.idle = self.tick;
@@ -146,7 +146,7 @@ impl Outbox {
         }
     }
 
-    /// Counts a failure against the only message that it is about.
+    /// Counts a failure against the single message that it applies to.
     fn blame(&mut self, at: usize, failure: &Failure, has_closed: bool, now: Time) {
         let others_are_refused = failure.kind != Kind::Refused && self.entries.iter().any(super::Entry::is_refused);
         let entry = &mut self.entries[at];
@@ -163,7 +163,7 @@ impl Outbox {
             (Origin::DeadLetter, _) if is_certain || entry.strikes >= STRIKES_OF_TIMEOUT => {
                 self.finish(at, Fate::Returned(failure.why.clone()));
             }
-            // Nothing else would make both sides equal, so a repair outlasts a target that fails for all messages.
+            // Only a repair makes both sides equal, so it is kept while the target fails for all messages.
             (Origin::Repair(_), Evidence::Overtaken) if reaches(STRIKES_OF_REJECTION) => {
                 self.finish(at, Fate::Returned(failure.why.clone()));
             }

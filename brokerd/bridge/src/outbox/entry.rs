@@ -1,4 +1,4 @@
-//! One outgoing message, from its arrival until its source may forget it.
+//! One outgoing message, from its arrival until its source may delete it.
 
 use std::sync::Arc;
 
@@ -12,9 +12,9 @@ pub(crate) enum Origin {
     Queue(Option<PacketId>),
     /// A copy of a message behind the window. It gets one attempt.
     LookAhead { is_first_of_topic: bool },
-    /// An operator retries it. It gets one refusal.
+    /// A dead letter that an operator retries. The first refusal ends the retry.
     DeadLetter,
-    /// A retained message that makes both sides equal again. It ends the message of the queue that made them differ.
+    /// A retained message that makes both sides equal again. It releases the queued message that made them differ.
     Repair(Option<PacketId>),
 }
 
@@ -51,7 +51,7 @@ pub(crate) struct Entry {
     pub(super) key: u64,
     pub(super) stage: Stage,
     pub(super) evidence: Evidence,
-    /// Unclear failures while it was alone.
+    /// Ambiguous failures while it was the only message in flight.
     pub(super) strikes: u8,
     /// The ticks of its last attempt and of its acceptance, or 0.
     pub(super) sent: u64,

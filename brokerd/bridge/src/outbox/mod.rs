@@ -1,9 +1,9 @@
-//! The outgoing messages that the queue has handed out. Decides which to send, and when one counts as delivered or
+//! The outgoing messages that the queue has delivered. Decides which to send, and when a message counts as delivered or
 //! rejected.
 //!
-//! A message is rejected only if the target refuses it again after accepting a later one. So a later message can pass
-//! an earlier one of its topic. If the earlier one is accepted after all, the later one is sent again, and the topic ends
-//! in the right order.
+//! A message is rejected only if the target refuses it again after accepting a later one. So a later message can
+//! overtake an earlier one of its topic. If the earlier message is accepted after all, the later one is sent again, and
+//! the topic ends in the right order.
 
 mod answers;
 mod entry;
@@ -53,18 +53,18 @@ pub(crate) struct Outbox {
     entries: VecDeque<Entry>,
     /// The numbers of the entries in flight, in sending order.
     flight: VecDeque<u64>,
-    /// Whether the message in flight must stay alone.
+    /// Whether no other message may be sent until the one in flight is answered.
     is_alone: bool,
     /// Counts entries, attempts and answers, to order them.
     tick: u64,
     /// The tick of the last idle moment. An older refusal may be outdated.
     idle: u64,
     bytes: usize,
-    /// False while the entries in flight are the first ones, and all others are new. No step then searches the entries.
+    /// False while the first entries are in flight and all others are unsent. No step then searches the entries.
     is_tangled: bool,
     needs_settling: bool,
     takes_batches: bool,
-    /// The most messages in a batch or in flight. It shrinks to find a refused message.
+    /// The maximum number of messages in a batch or in flight. It shrinks to isolate a refused message.
     limit: usize,
     /// The last number in a refused batch. The limit does not grow before it.
     suspects_end: u64,
@@ -75,11 +75,11 @@ pub(crate) struct Outbox {
     good_topics: HashSet<u64>,
     /// The search for such messages behind the window.
     look: Look,
-    /// Whether the last search would have taken any message.
+    /// Whether the last search accepted messages of any topic.
     was_any_wanted: bool,
     /// Messages that were delivered from behind the window, with their topic and tick.
     ahead: HashMap<u128, (u64, u64)>,
-    /// Those that were tried in vain, or out of order, with their topic.
+    /// Messages behind the window that have failed, or were sent out of order, with their topic.
     tried: HashMap<u128, (u64, String)>,
     last_received: Option<PacketId>,
     pub(crate) progress_at: Time,
@@ -98,7 +98,7 @@ impl Outbox {
         Self { takes_batches, limit: if takes_batches { usize::MAX } else { 1 }, ..Self::default() }
     }
 
-    /// Forgets the messages, because the queue will hand them out again.
+    /// Drops the messages, because the queue will redeliver them.
     pub(crate) fn clear(&mut self) {
         let Self { tick, accepted_at, acceptances, skips, takes_batches, .. } = *self;
         let (bad_topics, trouble) = (std::mem::take(&mut self.bad_topics), self.trouble.take());
@@ -157,7 +157,7 @@ impl Outbox {
         self.tangle();
     }
 
-    /// Draws the conclusions from the answers since the last call.
+    /// Processes the results of the responses since the last call.
     pub(crate) fn settle(&mut self) {
         let first = self.entries.iter_mut().find(|entry| matches!(entry.origin, Origin::Queue(_)));
         if let Some(first) = first.filter(|first| self.skips && first.stage == Stage::Waiting) {
@@ -190,9 +190,9 @@ impl Outbox {
         }
     }
 
-    /// Releases the accepted messages that no earlier one of their topic can follow any more.
+    /// Finishes each accepted message once no earlier message of its topic can be accepted after it.
     fn release_in_order(&mut self) {
-        // For each topic: whether a message is open, and the tick of the last accepted attempt.
+        // For each topic: whether a message is unfinished, and the tick of the last accepted attempt.
         let mut topics: HashMap<u64, (bool, u64)> = HashMap::new();
         for at in 0..self.entries.len() {
             let entry = &mut self.entries[at];
@@ -216,7 +216,7 @@ impl Outbox {
         }
     }
 
-    /// Offers each rejected message to the dead-letter queue. One that finds no room gets more attempts.
+    /// Offers each rejected message to the dead-letter queue. A message that does not fit gets more attempts.
     pub(crate) fn offer_rejected(&mut self, mut takes: impl FnMut(&Arc<Envelope>, &str) -> bool) {
         if !self.is_tangled {
             return;

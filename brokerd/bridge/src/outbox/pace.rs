@@ -1,24 +1,23 @@
-//! How fast the outbox may try. While the target accepts nothing, attempts come in rounds that slow down.
+//! Paces the attempts of the outbox. While the target accepts nothing, attempts come in rounds with growing pauses.
 
 use mqtt::Time;
 
 use crate::timers::{self, SEARCH, SLOW};
 
-/// How many refusals end the search at full speed, if its time has not.
+/// The search at full speed ends after this many refusals, unless its time runs out first.
 const SEARCH_REFUSALS: u32 = 300;
 
 /// The attempts that are left in this round, after the first refused message.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Round {
-    /// The tick of its beginning.
     pub(super) began: u64,
-    /// New messages of topics without a refused one. They have their own share, so that a bad device cannot use it up.
+    /// Unsent messages of topics without a refusal. They have their own budget, so that a bad device cannot use it up.
     pub(super) other_topics: u8,
-    /// New messages behind a refused one of their topic.
+    /// Unsent messages behind a refused message of their topic.
     pub(super) same_topics: u8,
     /// Searches behind the window.
     pub(super) looks: u8,
-    /// Refused messages, in rotation. An outage may have been their only fault.
+    /// Refused messages, in rotation. An outage may have been the only reason for their refusal.
     pub(super) repeats: u8,
 }
 
@@ -43,7 +42,7 @@ impl Pace {
         self.search.is_none_or(|(until, left)| now < until && left > 0)
     }
 
-    /// `cost` is the part of the search that the refusal uses up.
+    /// `cost` is subtracted from the refusals that the search has left.
     pub(super) fn refused(&mut self, now: Time, cost: u32) {
         if self.search.is_none() {
             self.round = Round { other_topics: 2, same_topics: 2, looks: 2, ..Round::default() };
@@ -60,7 +59,7 @@ impl Pace {
         }
     }
 
-    /// The same for a second at least, and for as long as the target has asked.
+    /// Stops all attempts for at least a second, and for as long as the target has requested.
     pub(super) fn pause_long(&mut self, now: Time, asked: Option<u64>) {
         self.failures = self.failures.max(SLOW);
         self.pause(now);

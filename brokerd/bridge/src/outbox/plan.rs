@@ -8,7 +8,7 @@ use super::search::Wanted;
 use super::{Entry, Evidence, Fate, Look, Origin, Outbox, REMEMBERED, Stage};
 use crate::{Action, Envelope, Outgoing, Search};
 
-/// A batch has this many bytes, and one more message.
+/// Limits the bytes of a batch. One message may exceed the limit.
 const BATCH_BYTES: usize = 1 << 20;
 
 enum Plan {
@@ -23,7 +23,7 @@ impl Outbox {
         [Some(self.pace.paused_until), self.pace.next_round].into_iter().flatten().find(|at| *at > now)
     }
 
-    /// `has_more` says whether the queue has messages behind those that it has handed out.
+    /// `has_more` says whether the queue has messages that it has not delivered yet.
     pub(crate) fn next(&mut self, now: Time, window: usize, has_more: bool) -> Option<Action> {
         self.limit = self.limit.clamp(1, window.max(1));
         let is_busy = !self.flight.is_empty() && (self.takes_batches || self.is_alone);
@@ -102,12 +102,12 @@ impl Outbox {
         batch
     }
 
-    /// Whether a failure could not be told from that of other messages.
+    /// Whether the message must be sent alone, so that a failure can be attributed to it.
     fn must_be_alone(&self, entry: &Entry) -> bool {
         entry.strikes > 0 || self.takes_batches && entry.evidence != Evidence::None
     }
 
-    /// As many of the first candidates as may go together.
+    /// Plans to send as many of the first candidates as may be in flight together.
     fn group(&self, candidates: impl Iterator<Item = usize>) -> Plan {
         let (mut places, mut bytes) = (Vec::new(), 0);
         for at in candidates.take(self.limit - self.flight.len()) {
@@ -143,7 +143,7 @@ impl Outbox {
         let Some(first_refused) = self.places(Entry::is_refused).next() else {
             return self.group(self.places(Entry::is_fresh));
         };
-        // The first open message of each topic.
+        // The first unfinished message of each topic.
         let mut heads: HashMap<u64, usize> = HashMap::new();
         for at in self.places(|entry| matches!(entry.stage, Stage::Waiting | Stage::Sent)) {
             heads.entry(self.entries[at].key).or_insert(at);
@@ -167,13 +167,13 @@ impl Outbox {
         Plan::Send(vec![first_refused])
     }
 
-    /// The refused message that this one would pass, if the outage may have ended since its last attempt.
+    /// The refused message that this one would overtake, if the outage may have ended since its last attempt.
     fn outdated_head(&self, heads: &HashMap<u64, usize>, at: usize) -> Option<usize> {
         let head = *heads.get(&self.entries[at].key)?;
         (head != at && self.entries[head].is_refused() && self.entries[head].sent <= self.idle).then_some(head)
     }
 
-    /// Lets the messages of good topics pass those that fail in a slow way.
+    /// Lets the messages of good topics overtake those that need many attempts to be rejected.
     fn overtake(&self, has_more: bool) -> Option<Plan> {
         if self.good_topics.is_empty() || self.entries.iter().all(|entry| entry.strikes == 0) {
             return None;

@@ -23,7 +23,7 @@ pub struct Search {
     wanted: Wanted,
     last_received: Option<PacketId>,
     known: HashSet<u128>,
-    /// Topics with an earlier message that is still open.
+    /// Topics with an earlier message that is unfinished.
     open_topics: HashSet<u64>,
     good_topics: HashSet<u64>,
     /// Sorted.
@@ -52,7 +52,7 @@ impl Outbox {
 }
 
 impl Search {
-    /// The first message of the lowest rank wins, and rank 0 ends the search. Of rank `u32::MAX`, the last one wins.
+    /// The first message with the lowest rank wins, and rank 0 ends the search. At rank `u32::MAX`, the last one wins.
     #[must_use]
     pub fn rank(&self, in_flight: Option<PacketId>, id: u128, message: &Message) -> Option<u32> {
         // The queue may not have read the acknowledgements of earlier messages yet.
@@ -75,7 +75,7 @@ impl Search {
         self.wanted != Wanted::Newest
     }
 
-    /// 0 for a good topic. Otherwise it grows with the longest beginning that it shares with a failed one.
+    /// 0 for a good topic. Otherwise the value grows with the longest prefix that the topic shares with a failed topic.
     pub(super) fn resemblance(&self, message: &Message) -> u32 {
         if self.good_topics.contains(&key_of(message)) {
             return 0;

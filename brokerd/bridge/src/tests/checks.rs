@@ -1,4 +1,4 @@
-//! The guarantees of `docs/bridges.md`, judged by what the two models have seen.
+//! Checks the guarantees of `docs/bridges.md` against what the two models have recorded.
 
 use std::collections::BTreeMap;
 
@@ -24,7 +24,7 @@ impl World {
         message.expires_at.is_some_and(|at| at <= self.now)
     }
 
-    /// Nothing disappears: a message leaves the queue only if it is somewhere else.
+    /// No loss: a message leaves the queue only if it is stored somewhere else, or has expired.
     pub(super) fn check_removal(&self, message: &Message) {
         let is_same = |other: &Message| other.payload() == message.payload();
         let has_twin = self.local.queue.iter().any(|(_, other)| is_same(&other.message));
@@ -61,7 +61,7 @@ impl World {
         }
     }
 
-    /// The last copies of a topic's messages are in order. With `is_strict`, the first copies are too.
+    /// The last deliveries of a topic's messages are in order. With `is_strict`, the first deliveries are too.
     pub(super) fn check_order(&self, is_strict: bool) {
         // A message that has expired is not sent again.
         let may_expire = |message: &Message| {
@@ -82,7 +82,7 @@ impl World {
         }
     }
 
-    /// Every message of a granted line arrives, and one of QoS 2 arrives once.
+    /// Every message of a granted subscription arrives, and a QoS 2 message arrives once.
     pub(super) fn check_fetched(&self) {
         for number in &self.target.owed {
             let copies: Vec<_> = self.local.received.iter().filter(|message| number_of(message) == *number).collect();

@@ -31,16 +31,16 @@ pub(super) enum Packets {
 
 #[derive(Default)]
 pub(super) struct Local {
-    /// With the packet identifier, once the message was handed out.
+    /// Each message has a packet identifier once it has been delivered.
     pub(super) queue: VecDeque<(Option<PacketId>, Envelope)>,
-    /// The window, and how many messages are handed out, while the bridge is connected.
+    /// The window, and how many messages are unacknowledged, while the bridge is connected.
     pub(super) connection: Option<(usize, usize)>,
     pub(super) wire: VecDeque<Packets>,
     last_id: u16,
     pub(super) letters: Vec<(PacketId, Message)>,
     pub(super) notes: BTreeMap<String, u32>,
     pub(super) retained: BTreeMap<String, Envelope>,
-    /// Whether the target has got the retained messages of the present lines.
+    /// Whether the target has received the retained messages of the current topic lines.
     pub(super) has_sent_retained: bool,
     pub(super) unreleased: BTreeSet<PacketId>,
     /// What the bridge has published here.

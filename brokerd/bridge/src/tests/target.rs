@@ -52,7 +52,7 @@ pub(super) struct Target {
     pub(super) has_session: bool,
     pub(super) forbids: Option<&'static str>,
     pub(super) wire: VecDeque<Packets>,
-    /// With their identifiers.
+    /// Maps each filter to its Subscription Identifier.
     pub(super) subscriptions: BTreeMap<String, u32>,
     queue: Vec<(PacketId, Vec<u32>, Message, Stage)>,
     last_id: u16,
@@ -62,7 +62,7 @@ pub(super) struct Target {
     pub(super) requests: usize,
     /// The numbers of the messages that were queued since the bridge has connected.
     live: BTreeSet<u64>,
-    /// Topics whose change was still in this queue when the bridge's change was accepted. The manual excuses them.
+    /// Topics whose update was still queued here when the bridge's update was accepted. The manual exempts them.
     pub(super) overtaken: BTreeSet<String>,
     /// The numbers of the messages that the bridge must fetch.
     pub(super) owed: BTreeSet<u64>,
@@ -170,7 +170,7 @@ impl Target {
         }
     }
 
-    /// Writes what its window of five messages allows.
+    /// Sends the queued packets that its window of five messages allows.
     pub(super) fn pump(&mut self) {
         for (id, ids, message, stage) in self.queue.iter_mut().take(5).filter(|_| self.is_connected) {
             if *stage == Stage::Queued {

@@ -130,7 +130,7 @@ impl World {
         has_stepped
     }
 
-    /// Lets time pass. Events take none.
+    /// Advances virtual time. Events take no time.
     pub(super) fn run_for(&mut self, millis: u64) {
         let end = self.now.after_millis(millis);
         for _ in 0..100_000 {

@@ -29,7 +29,7 @@ pub(super) struct Http {
     path: Uri,
     connection: Option<Connection>,
     is_broken: bool,
-    /// Of the last request, if it has an answer.
+    /// The status of the last response. `None` if the last request got none.
     status: Option<StatusCode>,
 }
 
@@ -47,7 +47,7 @@ impl Http {
         Ok(Self { bridge: bridge.clone(), address: address.clone(), path, connection, is_broken: false, status: None })
     }
 
-    /// Connects when it gets a request.
+    /// A client for the same webhook, which connects at its first request.
     pub(super) fn another(&self) -> Self {
         let (bridge, address, path) = (self.bridge.clone(), self.address.clone(), self.path.clone());
         Self { bridge, address, path, connection: None, is_broken: false, status: None }
@@ -57,7 +57,7 @@ impl Http {
         self.is_broken
     }
 
-    /// Whether the last answer, which looks like a wrong configuration, may only mean that the server does not know a device.
+    /// Whether the last status may mean an unknown device, although it looks like a misconfiguration.
     pub(super) fn may_blame_device(&self) -> bool {
         let Bridge { sink, password_file, headers_file, .. } = &self.bridge;
         match self.status.map(|status| status.as_u16()) {
@@ -73,7 +73,7 @@ impl Http {
         self.status.is_some()
     }
 
-    /// `path` follows that of the address.
+    /// `path` is appended to the path of the address.
     pub(super) async fn post(&mut self, body: Vec<u8>, path: Option<&str>, progress: &Progress) -> Result<(), Failure> {
         self.status = None;
         let method = Method::from_bytes(self.bridge.method.as_bytes()).unwrap_or(Method::POST);
@@ -145,7 +145,7 @@ impl Connection {
     }
 }
 
-/// Appends a path with its query to those of the address.
+/// Appends a path and its query to the path and query of the address.
 fn joined(address: &Uri, more: &str) -> String {
     let (path, query) = more.split_once('?').map_or((more, None), |(path, query)| (path, Some(query)));
     let base = if path.is_empty() { address.path() } else { address.path().trim_end_matches('/') };

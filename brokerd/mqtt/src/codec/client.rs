@@ -15,7 +15,7 @@ pub const PINGREQ: [u8; 2] = [0xC0, 0];
 /// DISCONNECT without a reason, which means a normal end.
 pub const DISCONNECT: [u8; 2] = [0xE0, 0];
 
-/// In a 3.1.1 CONNECT, mosquitto and brokerd take this bit of the version for a bridge.
+/// In a 3.1.1 CONNECT, this bit of the protocol level identifies a bridge to mosquitto and brokerd.
 const BRIDGE: u8 = 0x80;
 /// The connect flags of a retained will with QoS 1.
 const RETAINED_WILL: u8 = 0x2C;
@@ -302,7 +302,7 @@ pub fn subscription_ids(properties: Properties<'_>) -> Vec<u32> {
     ids
 }
 
-/// Reads the properties of a PUBLISH (table 2-4).
+/// Reads the properties of a PUBLISH (table 2-4), and passes the numeric ones to the callback.
 fn each_number(properties: Properties<'_>, mut told: impl FnMut(u8, u32)) -> Result<(), Violation> {
     let mut section = Reader::new(properties.as_bytes());
     while !section.is_empty() {

@@ -56,7 +56,7 @@ pub fn frame(buf: &[u8], version: Option<Version>, limits: &Limits) -> Result<Fr
     if buf.len() < len { Ok(Framed::Incomplete { needed: len }) } else { Ok(Framed::Packet { len }) }
 }
 
-/// The same for a packet from a server.
+/// Like [`frame`], for a packet from a server.
 ///
 /// # Errors
 /// No server sends this header, or the packet exceeds the limit.

@@ -35,8 +35,8 @@ pub struct Limits {
     pub max_topic_len: usize,
     /// The longest topic filter in bytes, `$share/group/` included.
     pub max_filter_len: usize,
-    /// The most levels of a topic name or filter. Of a shared subscription, only the levels after the group count.
+    /// The maximum number of levels in a topic name or filter, not counting `$share/group/`.
     pub max_topic_levels: usize,
-    /// The most User Properties in one section.
+    /// The maximum number of User Properties in one section.
     pub max_user_properties: usize,
 }

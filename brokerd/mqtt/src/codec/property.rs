@@ -210,7 +210,7 @@ pub fn properties(encoded: &[u8]) -> impl Iterator<Item = Property<'_>> {
     Properties(encoded).iter()
 }
 
-/// The same properties without those that are not wanted.
+/// Returns the encoded properties that `is_wanted` accepts.
 pub fn filter_properties(encoded: &[u8], is_wanted: impl Fn(&Property<'_>) -> bool) -> Cow<'_, [u8]> {
     select(encoded, is_wanted)
 }
@@ -230,7 +230,7 @@ pub(crate) fn has_control_character(properties: &[u8]) -> bool {
     Properties(properties).iter().any(|property| !is_printable(&property))
 }
 
-/// Omits the properties with such a character.
+/// Omits the properties that contain a control character.
 pub(crate) fn without_control_characters(properties: &[u8]) -> Cow<'_, [u8]> {
     select(properties, is_printable)
 }

@@ -1,10 +1,10 @@
-//! The receiver of an answer, and the answers that it accepts.
+//! The limits that a client sets for the responses that it receives.
 
 use super::wire::variable_len;
 use crate::{ReasonCode, Version};
 
-/// What a client accepts in an answer. The smallest CONNACK has five bytes, so every connected client accepts all
-/// acknowledgements, DISCONNECT and PINGRESP. Only answers of variable length can be too long.
+/// What a client accepts in a response. The smallest CONNACK has five bytes, so every connected client accepts all
+/// acknowledgements, DISCONNECT and PINGRESP. Only responses of variable length can be too long.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Recipient {
     /// The protocol version of the connection.

@@ -3,7 +3,7 @@
 
 use hashbrown::HashMap;
 
-/// The size of an alias property. An alias does not pay for a topic of this length.
+/// The size of an alias property. An alias saves nothing for a topic up to this length.
 const PROPERTY: usize = 3;
 /// A longer topic never gets an alias, because each connection would store it.
 const MAX_LENGTH: usize = 1024;

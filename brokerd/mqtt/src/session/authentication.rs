@@ -8,9 +8,9 @@ use crate::codec::{self, AuthOut, Violation};
 use crate::packet::Auth;
 use crate::{ReasonCode, Time};
 
-/// The most packets from the client in one exchange, CONNECT included. Known mechanisms need two or three.
+/// The limit for packets from the client in one exchange, CONNECT included. Known mechanisms need two or three.
 const MAX_ROUNDS: u8 = 16;
-/// The most Authentication Data in one exchange, in bytes, both directions together.
+/// The limit for Authentication Data in one exchange, in bytes, both directions together.
 const MAX_BYTES: usize = 128 * 1024;
 
 /// The answer of a mechanism to the client's data.

@@ -21,9 +21,9 @@ pub struct Connection {
     pub keep_alive: u16,
     /// The time of the last packet from the client.
     pub heard_at: Time,
-    /// The most unacknowledged QoS 1 and 2 messages that the client accepts.
+    /// The maximum number of unacknowledged QoS 1 and 2 messages that the client accepts.
     pub window: u16,
-    /// The most unacknowledged messages that we accept from the client.
+    /// The maximum number of unacknowledged messages that we accept from the client.
     pub our_receive_maximum: u16,
     /// The largest packet that the client accepts.
     pub maximum_packet_size: u32,
@@ -125,7 +125,7 @@ impl Connection {
 }
 
 pub(super) enum Topic {
-    /// The packet.
+    /// The packet contains the topic.
     Given,
     /// An alias that was set earlier.
     Known(Arc<str>),

@@ -14,7 +14,7 @@ use crate::{PacketId, Qos, ReasonCode, Time, Version};
 #[derive(Debug, Default)]
 pub(super) struct Inbound {
     open: Lazy<Open>,
-    /// Outlives `open`, so that a late answer never matches a newer message.
+    /// Outlives `pending`, so that a late result of the router never matches a newer message.
     last_token: u64,
 }
 
@@ -24,7 +24,7 @@ struct Open {
     owed: VecDeque<Owed>,
     /// QoS 2 identifiers without a PUBREL. A PUBLISH with one of them is a duplicate.
     awaiting_release: BTreeSet<PacketId>,
-    /// The number of QoS 1 messages in `owed`.
+    /// The number of QoS 1 messages in `acks`.
     owed_qos1: usize,
     /// How many identifiers awaited their PUBREL when the connection began. They do not count against the client's
     /// quota.
@@ -49,8 +49,8 @@ struct Owed {
     answer: Option<ReasonCode>,
     /// Whether [`Change::Received`] was already reported.
     is_noted: bool,
-    /// False after the end of the connection that sent the message. The answer is then kept, and sent only if the
-    /// client repeats the PUBLISH.
+    /// False once the connection that sent the message has ended. The acknowledgement is then kept, and sent only if
+    /// the client repeats the PUBLISH.
     is_asked: bool,
 }
 
@@ -100,8 +100,8 @@ impl Inbound {
         Ok(())
     }
 
-    /// Answers a repeated QoS 2 PUBLISH [MQTT-4.3.3-10]. If the router still works on the first copy, its answer serves
-    /// both.
+    /// Answers a repeated QoS 2 PUBLISH [MQTT-4.3.3-10]. If the original is still being routed, its acknowledgement
+    /// serves both.
     fn repeated(&mut self, id: PacketId, to: Recipient, out: &mut Outputs) {
         let under_way = self.open.owed.iter_mut().find(|owed| owed.id == id && owed.qos == Qos::ExactlyOnce);
         match under_way {
@@ -141,8 +141,8 @@ impl Inbound {
                         out.changes.push(Change::Finished(owed.id));
                     }
                 }
-                // Report this only now. If the node dies earlier, it has promised nothing, and the client sends the
-                // message again.
+                // Report this only now. If the node crashes earlier, it has acknowledged nothing, and the client sends
+                // the message again.
                 Qos::ExactlyOnce if is_kept && !owed.is_noted => out.changes.push(Change::Received(owed.id)),
                 Qos::ExactlyOnce => {}
                 _ => open.owed_qos1 -= 1,

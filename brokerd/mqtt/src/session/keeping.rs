@@ -125,7 +125,7 @@ impl Session {
         self.missing_after(0)
     }
 
-    /// The same for messages with a higher sequence number than `after`. Does not read the queue before them.
+    /// Like [`Self::missing`], for sequence numbers above `after`. Does not read the queue before them.
     pub fn missing_after(&mut self, after: u64) -> Option<u64> {
         self.outbound.hold_bodies();
         self.outbound.missing_after(after)
@@ -136,9 +136,8 @@ impl Session {
         self.outbound.load(seq, delivery);
     }
 
-    /// Sorts the messages after sequence number `after`, so that those of each publisher are in order. Removes
-    /// duplicates, which arrived in two ways. Only for a session without a connection, with
-    /// all bodies loaded.
+    /// Sorts the messages after sequence number `after`, so that each publisher's messages are in order. Removes
+    /// duplicates that arrived by two paths. Only for a session without a connection, with all bodies loaded.
     pub fn arrange(&mut self, after: u64, limits: &SessionLimits, out: &mut Outputs) {
         self.arrange_like(after, &[], limits, out);
     }

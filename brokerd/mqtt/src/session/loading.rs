@@ -38,7 +38,7 @@ impl Outbound {
         in_flight.chain(self.queue.iter_mut())
     }
 
-    /// Moves the expiry of messages up to `last_seq` forward, because they are older than assumed.
+    /// Makes the messages up to `last_seq` expire earlier, because they are older than assumed.
     pub(super) fn age(&mut self, millis: u64, last_seq: u64) {
         self.places_mut().filter(|place| place.seq <= last_seq).for_each(|place| place.age(millis));
     }
@@ -52,7 +52,7 @@ impl Outbound {
         in_flight.chain(self.queue.iter().filter(|place| place.body.is_none()).map(|place| place.seq))
     }
 
-    /// The first of them after a sequence number.
+    /// The first message without a body after a sequence number.
     pub(super) fn missing_after(&self, after: u64) -> Option<u64> {
         let in_flight = self.in_flight.iter().filter(|one| one.lacks_body() && one.place.seq > after);
         in_flight.map(|one| one.place.seq).chain(self.queue.first_without_body(after)).min()
@@ -69,7 +69,7 @@ impl Outbound {
     /// Removes duplicates and sorts the messages of each publisher. Those in `model` come first, in its order. Moved
     /// messages get new sequence numbers, because the store sorts by these.
     pub(super) fn arrange(&mut self, after: u64, model: &[CopyId], priorities: &Priorities, out: &mut Outputs) {
-        // Only the store has the body of some messages, under their present numbers. They and earlier ones stay.
+        // Some bodies are only in the store, under their current numbers. Those messages and earlier ones do not move.
         let fixed = self.queue.iter().filter(|place| place.body.is_none()).map(|place| place.seq).max();
         let after = after.max(fixed.unwrap_or_default());
         let identity = |place: &Place| place.body.as_ref().map(Delivery::copy_id).filter(|(id, _)| id.sequence != 0);

@@ -9,7 +9,7 @@ use crate::{PacketId, ReasonCode, codec};
 /// Packets with more filters are processed in steps.
 pub(super) const SHORT: usize = 1024;
 
-/// The unprocessed rest of a long packet.
+/// The unprocessed filters of a long SUBSCRIBE or UNSUBSCRIBE.
 #[derive(Debug)]
 pub struct Long {
     /// The packet identifier, for the answer.
@@ -18,7 +18,7 @@ pub struct Long {
     /// The encoded filters.
     filters: Vec<u8>,
     at: usize,
-    /// The answers for an UNSUBSCRIBE so far.
+    /// The reason codes for the UNSUBACK so far.
     codes: Vec<ReasonCode>,
 }
 

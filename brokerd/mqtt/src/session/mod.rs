@@ -64,16 +64,16 @@ pub struct SessionLimits {
     pub queue: QueueLimits,
     /// The size of the write buffer in bytes. Messages stay queued while it is full.
     pub write_buffer: usize,
-    /// The most subscriptions of a session; 0 means no limit.
+    /// The maximum number of subscriptions in a session; 0 means no limit.
     pub max_subscriptions: usize,
-    /// The most memory for subscriptions in bytes. Each counts as its filter and a constant.
+    /// The memory limit for subscriptions in bytes. Each counts as its filter and a constant.
     pub max_subscription_bytes: usize,
     /// The features of this server.
     pub capabilities: Capabilities,
     /// The time limit for a re-authentication in milliseconds.
     pub auth_timeout: u64,
-    /// Whether all clients receive topics and properties with control characters. Otherwise only those do that have such
-    /// a character in a filter.
+    /// Whether all clients receive topics and properties with control characters. Otherwise only clients with such a
+    /// character in a filter receive them.
     pub forward_control_characters: bool,
     /// Whether messages keep their [`crate::publisher::Publisher`]. Only for the bridges of this broker.
     pub gets_publishers: bool,
@@ -121,8 +121,8 @@ pub struct Session {
 }
 
 impl Session {
-    /// Creates a session without state or connection. `incarnation` distinguishes the session from earlier ones in its
-    /// place, so that the serials of their subscriptions are not reused.
+    /// Creates a session without state or connection. `incarnation` distinguishes the session from earlier ones in the
+    /// same slot, so that the serials of their subscriptions are not reused.
     #[must_use]
     pub fn new(client_id: Arc<str>, version: Version, incarnation: u32, now: Time) -> Self {
         Self {
@@ -160,7 +160,7 @@ impl Session {
         self.set_on_hold(true);
     }
 
-    /// Keeps all messages in the queue, or ends that. Call [`Self::pump`] afterwards.
+    /// Pauses or resumes delivery. Messages stay in the queue meanwhile. Call [`Self::pump`] afterwards.
     pub fn set_on_hold(&mut self, is_on_hold: bool) {
         if let Some(connection) = &mut self.connection {
             connection.is_on_hold = is_on_hold;
@@ -253,7 +253,7 @@ impl Session {
     }
 
     /// Sets whether publishers wait for this client, as they do for every new connection. Its queue may then be longer
-    /// than for an absent or slow client.
+    /// than for an offline or slow client.
     pub fn flow(&mut self, is_flowing: bool) {
         if let Some(connection) = &mut self.connection {
             connection.is_flowing = is_flowing;

@@ -7,12 +7,12 @@ use super::window::InFlight;
 use super::{Delivery, KeptMessage, Session, SessionLimits, Stage};
 use crate::PacketId;
 
-/// A message of a moving session. It has no body if the client sent PUBREC, or if only the store has the body.
+/// A message of a migrating session. It has no body if the client sent PUBREC, or if only the store has the body.
 pub type Moving = (KeptMessage, Option<Delivery>);
 
 impl Session {
     /// Prepares a session that is not stored for an export by page. Its messages get sequence numbers and keep their
-    /// bodies. Nobody may store the changes that the session now reports.
+    /// bodies. The changes that the session then reports must not be stored.
     pub fn number(&mut self) {
         self.outbound.hold_bodies();
         if !self.is_kept() {

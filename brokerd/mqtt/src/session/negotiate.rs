@@ -13,13 +13,13 @@ use crate::{Qos, ReasonCode, Version};
 pub struct ServerLimits {
     /// Our Receive Maximum.
     pub receive_maximum: u16,
-    /// The most unacknowledged QoS 1 and 2 messages to a client.
+    /// The maximum number of unacknowledged QoS 1 and 2 messages to a client.
     pub max_inflight: u16,
     /// Our Maximum Packet Size.
     pub max_packet_size: u32,
     /// Our Topic Alias Maximum.
     pub topic_alias_maximum: u16,
-    /// The most aliases that we assign on one connection.
+    /// The maximum number of aliases that we assign on one connection.
     pub topic_alias_out: u16,
     /// The longest keep alive for 5.0 in seconds; 0 means no limit.
     pub max_keep_alive: u16,
@@ -58,9 +58,9 @@ pub struct Negotiated {
     pub asked_session_expiry: Option<u32>,
     /// The longest session expiry that a DISCONNECT may request.
     pub max_session_expiry: u32,
-    /// The most unacknowledged messages that we may send to the client.
+    /// The maximum number of unacknowledged messages that we may send to the client.
     pub window: u16,
-    /// The most unacknowledged messages that the client may send to us.
+    /// The maximum number of unacknowledged messages that the client may send to us.
     pub our_receive_maximum: u16,
     /// The largest packet that we accept.
     pub our_max_packet_size: u32,
@@ -68,9 +68,9 @@ pub struct Negotiated {
     pub maximum_packet_size: Option<u32>,
     /// Request Problem Information.
     pub wants_reasons: bool,
-    /// The most aliases that the client may use.
+    /// The maximum number of aliases that the client may use.
     pub our_alias_maximum: u16,
-    /// The most aliases that we may assign.
+    /// The maximum number of aliases that we may assign.
     pub alias_maximum: u16,
     /// The user name, for display. A listener without an authenticator ignores it.
     pub username: Option<Box<str>>,
@@ -174,7 +174,7 @@ impl Negotiated {
         ack
     }
 
-    /// The client's limits for answers.
+    /// The client's limits for responses.
     #[must_use]
     pub const fn recipient(&self) -> Recipient {
         let maximum_packet_size = match self.maximum_packet_size {

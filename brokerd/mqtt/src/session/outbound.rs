@@ -38,7 +38,7 @@ pub struct Delivery {
 pub type CopyId = (MessageId, Option<NonZeroU32>);
 
 impl Delivery {
-    /// Distinguishes a duplicate from another copy, if a message arrives in two ways.
+    /// Distinguishes a duplicate from a separate delivery, if a message arrives by two paths.
     #[must_use]
     #[inline]
     pub fn copy_id(&self) -> CopyId {
@@ -63,7 +63,7 @@ pub(super) struct Outbound {
     pub(super) free_ids: u16,
     pub(super) is_kept: bool,
     pub(super) last_seq: u64,
-    /// Whether an absent client's messages keep their bodies, because the client is about to return.
+    /// Whether an offline client's messages keep their bodies, because the client is about to reconnect.
     pub(super) holds_bodies: bool,
 }
 
@@ -96,7 +96,7 @@ impl Outbound {
         (self.queue.len(), self.queue.bytes())
     }
 
-    /// Without messages in flight that the client has received, of which only the identifier remains.
+    /// The count and size of undelivered messages. Excludes those with a PUBREC, of which only the identifier remains.
     pub(super) fn held(&self) -> (usize, usize) {
         let needed = self.in_flight.iter().filter(|one| !one.is_released);
         let queued = (self.queue.len(), self.queue.bytes());
@@ -360,7 +360,7 @@ fn following(id: u16) -> PacketId {
     PacketId::new(id.wrapping_add(1)).unwrap_or(PacketId::MIN)
 }
 
-/// The number of steps with [`following`] from `from` to `to`.
+/// The number of steps with [`id_after`] from `from` to `to`.
 const fn distance(from: u16, to: u16) -> u16 {
     if to >= from { to - from } else { u16::MAX - from + to }
 }

@@ -110,7 +110,7 @@ pub(super) fn of_bridge(mut subscription: Subscription<'_>) -> Subscription<'_> 
 }
 
 /// SUBACK and UNSUBACK are mandatory [MQTT-3.8.4-1, 3.10.4-4], but must not exceed the client's limit [MQTT-3.1.2-24].
-/// A request whose answer would be too large fails with 0x95, before it has any effect.
+/// A request whose response would be too large fails with 0x95, before it has any effect.
 const fn check_answer(to: Recipient, codes: usize) -> Result<(), Violation> {
     if codec::codes_fit(to, codes) { Ok(()) } else { Err(Violation::AnswerTooLarge) }
 }

@@ -1,4 +1,4 @@
-//! A message in the queue or window of a session. While the client is absent, a stored message may lack its body, but
+//! A message in the queue or window of a session. While the client is offline, a stored message may lack its body, but
 //! its size and expiry remain known.
 
 use std::sync::Arc;
@@ -42,7 +42,7 @@ impl Place {
         self.expires_at.is_some_and(|at| at <= now)
     }
 
-    /// Moves the expiry forward, because the message is older than assumed.
+    /// Makes the message expire earlier, because it is older than assumed.
     pub(super) fn age(&mut self, millis: u64) {
         self.expires_at = self.expires_at.map(|at| at.before_millis(millis));
         if let Some(body) = self.body.as_mut().filter(|body| body.message.expires_at != self.expires_at) {
@@ -62,8 +62,8 @@ impl Place {
         self.body = Some(body);
     }
 
-    /// Drops a body that the store has too. The copy of a shared group stays, because it may have to move to another
-    /// member.
+    /// Drops a body that the store has too. A delivery for a shared subscription keeps its body, because it may have to
+    /// move to another member.
     pub(super) fn unload(&mut self) {
         if self.is_kept() && self.body.as_ref().is_some_and(|body| body.shared.is_none()) {
             self.body = None;

@@ -144,7 +144,7 @@ impl Queue {
         if self.iter().any(&is_taken) { self.extract_in_order(is_taken) } else { Vec::new() }
     }
 
-    /// The same, but asks about each message once, in sending order.
+    /// Like [`Self::extract`], but calls the predicate once for each message, in sending order.
     pub(super) fn extract_in_order(&mut self, mut is_taken: impl FnMut(&Place) -> bool) -> Vec<Place> {
         let mut taken = Vec::new();
         for list in self.lists() {

@@ -10,16 +10,16 @@ use crate::{Qos, Time};
 /// The limits of a session's queue.
 #[derive(Clone, Debug)]
 pub struct QueueLimits {
-    /// The most messages.
+    /// The maximum number of messages.
     pub depth: usize,
-    /// The most bytes. The queue accepts one larger message in addition.
+    /// The limit in bytes. The queue accepts one larger message in addition.
     pub bytes: usize,
-    /// The most bytes if publishers wait for the client, or are refused. There is then no limit for messages, because
-    /// those already on their way must fit. 0 if publishers never wait.
+    /// The limit in bytes if publishers wait for the client, or are refused. The number of messages is then unlimited,
+    /// because those already on their way must fit. 0 if publishers never wait.
     pub flowing_bytes: usize,
     /// The policy for a full queue.
     pub when_full: WhenFull,
-    /// Whether to queue QoS 0 for an absent client.
+    /// Whether to queue QoS 0 for an offline client.
     pub qos0: bool,
     /// Whether to queue QoS 0 for a slow client.
     pub slow_qos0: bool,

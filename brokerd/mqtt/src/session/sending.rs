@@ -73,8 +73,8 @@ fn send_with(
     true
 }
 
-/// Sends a message without its publisher, and without the properties that have control characters, unless the client
-/// gets these. Drops it if its topic has a control character.
+/// Sends a message without the publisher property and the properties with control characters, unless the client accepts
+/// them. Drops the message if its topic has a control character.
 #[cold]
 #[inline(never)]
 fn send_filtered(

@@ -31,7 +31,7 @@ pub(super) const fn cost(filter: &str) -> usize {
 
 #[derive(Debug)]
 pub(super) struct Many {
-    /// No run is empty. Two neighbours together always exceed half a run.
+    /// No chunk is empty. Two adjacent chunks together always exceed half of `CHUNK_LEN`.
     runs: Vec<Vec<Granted>>,
     len: usize,
     cost: usize,

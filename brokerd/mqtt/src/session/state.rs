@@ -110,7 +110,7 @@ impl Session {
         self.inbound.unreleased()
     }
 
-    /// Numbers for the management API: (in flight, awaiting PUBREL, queued messages, queued bytes).
+    /// Metrics for the management API: (in flight, awaiting PUBREL, queued messages, queued bytes).
     #[must_use]
     pub fn depths(&self) -> (usize, usize, usize, usize) {
         let (queued, bytes) = self.outbound.queued();

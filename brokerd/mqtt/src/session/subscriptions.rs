@@ -21,7 +21,7 @@ pub struct Granted {
     /// Identifies the subscription from SUBSCRIBE to UNSUBSCRIBE. A replacement keeps the serial, so that messages that
     /// were already matched are still delivered [MQTT-3.8.4-3].
     ///
-    /// The session never reuses a serial. The next session in the same place does so with a chance of one in millions.
+    /// The session never reuses a serial. The next session in the same slot does so with a chance of one in millions.
     pub serial: u32,
 }
 

@@ -65,8 +65,8 @@ impl Session {
     }
 
     /// Corrects the times of a restored session that is `millis` older than assumed. This applies to its messages up to
-    /// `last_seq`. It also applies to its time without a connection, if that still began at `detached_at`. Returns
-    /// whether it did.
+    /// `last_seq`. It also applies to the offline time, if that still began at `detached_at`. Returns whether the
+    /// offline time was corrected.
     pub fn age(&mut self, millis: u64, detached_at: Option<Time>, last_seq: u64) -> bool {
         self.outbound.age(millis, last_seq);
         let is_away = self.connection.is_none() && Some(self.detached_at) == detached_at;

@@ -25,7 +25,7 @@ const NONE: u32 = u32::MAX;
 /// Set if a child is a node, clear if it is a leaf. The other 31 bits are its position in `nodes` or `entries`. They
 /// suffice, because so many filters would take 200 GB.
 const NODE: u32 = 1 << 31;
-/// Set in `Entry::home` if the filter ends at that node.
+/// Set in `Entry::parent` if the filter ends at that node.
 const OWN: u32 = 1 << 31;
 
 /// A map from topic filters to values.
@@ -43,7 +43,7 @@ pub struct Trie<V> {
 #[derive(Debug)]
 struct Entry<V> {
     filter: Arc<str>,
-    /// The parent node, or with [`OWN`] the node at which the filter ends.
+    /// The parent node, or with [`TERMINAL_BIT`] the node at which the filter ends.
     home: u32,
     /// The hash of the edge. It is stored so that a growing table need not read any text.
     hash: u32,
@@ -56,7 +56,7 @@ struct Node {
     label: Box<str>,
     parent: u32,
     hash: u32,
-    /// The position in a filter, passing through this node, at which its rest begins.
+    /// The byte offset at which the rest of a filter begins, after this node's label.
     depth: u32,
     /// The entry whose filter ends here.
     own: u32,
@@ -105,7 +105,7 @@ impl<V> Trie<V> {
         self.find(filter).map(|id| &self.entries[id as usize].value)
     }
 
-    /// The value of a filter, for changes.
+    /// A mutable reference to the value of a filter.
     pub fn get_mut(&mut self, filter: &str) -> Option<&mut V> {
         self.find(filter).map(|id| &mut self.entries[id as usize].value)
     }
@@ -147,7 +147,7 @@ impl<V> Trie<V> {
         self.entries.get(position).map(|entry| (&entry.filter, &entry.value))
     }
 
-    /// Like [`Trie::at`], for changes to the value.
+    /// Like [`Trie::at`], with a mutable value.
     pub fn at_mut(&mut self, position: usize) -> Option<(&Arc<str>, &mut V)> {
         self.entries.get_mut(position).map(|entry| (&entry.filter, &mut entry.value))
     }

@@ -113,6 +113,6 @@ fn disconnect_and_auth_have_their_fields_in_short_and_long_form() {
 
 #[test]
 fn a_publish_fits_in_a_cache_line_and_a_bit() {
-    // Each message returns one by value, so its size must not grow unnoticed.
+    // The decoder returns a `Packet` by value for each message, so its size must not grow unnoticed.
     assert!(size_of::<Packet<'_>>() <= 96, "{}", size_of::<Packet<'_>>());
 }

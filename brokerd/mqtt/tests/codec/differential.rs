@@ -1,4 +1,4 @@
-//! Two other codecs must accept the packets that we accept, with equal fields. `oracle` and `third` list the
+//! Two other codecs must accept the packets that we accept, with equal fields. `oracle` and `proto_oracle` list the
 //! exceptions.
 
 use mqtt::Version;
@@ -42,7 +42,7 @@ fn mqtt_proto_reads_each_valid_packet_as_we_do() {
     assert!(differences.is_empty(), "{}", differences.join("\n\n"));
 }
 
-/// In the other direction, each row of the corpus names the clause that proves us right.
+/// mqtt-proto accepts some packets that we refuse. Each row of the corpus names the clause that justifies our refusal.
 #[test]
 fn stricter_than_mqtt_proto_only_by_clause() {
     let mut taken = Vec::new();

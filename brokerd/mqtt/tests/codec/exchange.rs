@@ -200,7 +200,7 @@ fn answers_in_3_mqtt_proto_reads_to_equal_fields() {
     }
 }
 
-/// Proves the last row of the table in `third`. If this fails, the property test above can use several identifiers.
+/// Proves the last row of the table in `proto_oracle`. If it fails, the property test can use several identifiers.
 #[test]
 fn mqtt_proto_reads_one_subscription_identifier_at_most() {
     let mut out = Vec::new();

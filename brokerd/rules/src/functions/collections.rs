@@ -71,7 +71,7 @@ fn map<'a>(call: &mut Call<'_, 'a>) -> Result<Value<'a>> {
     }
 }
 
-/// In the order of the keys.
+/// Maps the entries of an object to an array, in the order of the keys.
 fn listed<'a>(call: &mut Call<'_, 'a>, item: fn(Entry<'a>) -> Result<Value<'a>>) -> Result<Value<'a>> {
     let mut entries = entries_of(&map(call)?, call.budget)?;
     call.budget.step(entries.len())?;
@@ -80,7 +80,7 @@ fn listed<'a>(call: &mut Call<'_, 'a>, item: fn(Entry<'a>) -> Result<Value<'a>>)
     Value::array(entries.into_iter().map(item).collect::<Result<_>>()?)
 }
 
-/// The keys in `a.b.c`. One more than any value has is enough.
+/// Splits `a.b.c` into its keys. Stops at one key more than the maximum depth of a value.
 fn dotted<'a>(call: &mut Call<'_, 'a>) -> Result<Vec<Text<'a>>> {
     let keys = call.text(0)?.splitn(usize::from(MAX_DEPTH) + 1, |byte| *byte == b'.');
     keys.map(|key| call.budget.visit(4).map(|()| Text::Shared(key.into()))).collect()

@@ -54,7 +54,7 @@ pub(super) const ALL: &[Function] = &[
     plain("timezone_to_second", 1..=1, |call| Ok(Value::Int(offset(call, 0)?.into()))),
 ];
 
-/// In nanoseconds, as all times here.
+/// In nanoseconds, like all times in this module.
 fn now(call: &Call<'_, '_>) -> i128 {
     i128::from(call.fields.input.now()) * 1_000_000
 }
@@ -144,8 +144,8 @@ fn formatted<'a>(call: &mut Call<'_, 'a>, nanos: i128, offset: i32, mut format: 
     call.built(out)
 }
 
-/// Returns the time, and the text behind the format. An offset in the text wins over the given one. As in EMQX, a separator
-/// stands for any character, and the text may end before the fraction or the offset.
+/// Returns the time, and the text after the format. An offset in the text overrides the given one. As in EMQX, a
+/// separator matches any character, and the text may end before the fraction or the offset.
 fn parsed<'t>(mut format: &str, mut text: &'t str, mut offset: i32) -> Option<(i128, &'t str)> {
     let (mut numbers, mut nanos) = ([1970, 1, 1, 0, 0, 0], 0);
     while let Some((part, digits)) = take_part(&mut format) {
@@ -157,7 +157,7 @@ fn parsed<'t>(mut format: &str, mut text: &'t str, mut offset: i32) -> Option<(i
             None => text = text.strip_prefix(|_: char| true)?,
         }
     }
-    // 24:00:00 and leap seconds run over into what follows.
+    // 24:00:00 and leap seconds carry into the next day or minute.
     let [year, month, day, hour @ ..=24, minute @ ..60, second @ ..=60] = numbers else { return None };
     let date = Date::from_calendar_date(year, Month::try_from(month as u8).ok()?, day as u8).ok()?;
     let seconds = date.midnight().assume_utc().unix_timestamp() + i64::from(hour * 3600 + minute * 60 + second)

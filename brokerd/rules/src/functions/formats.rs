@@ -1,4 +1,4 @@
-//! Functions that read a small language of their own from a text.
+//! Functions that interpret format directives or escapes in a text.
 
 use super::types::{append_text, fixed};
 use super::{Call, Function, plain};

@@ -32,7 +32,7 @@ pub(crate) enum Body {
 #[derive(Debug)]
 pub(crate) struct Function {
     pub(crate) name: &'static str,
-    /// The least and the most arguments.
+    /// The allowed number of arguments.
     pub(crate) arguments: RangeInclusive<usize>,
     pub(crate) body: Body,
 }
@@ -89,7 +89,7 @@ impl<'c, 'a> Call<'c, 'a> {
         at < self.arguments.len()
     }
 
-    /// As in EMQX, a boolean stands for its word. The caller counts the steps.
+    /// Returns a text argument without charging for it. As in EMQX, a boolean counts as `true` or `false`.
     fn unread(&self, at: usize) -> Result<&'c Text<'a>> {
         match self.value(at) {
             Value::Bool(true) => Ok(const { &Text::Borrowed(b"true") }),
@@ -98,13 +98,13 @@ impl<'c, 'a> Call<'c, 'a> {
         }
     }
 
-    /// Counts the steps for reading the text once.
+    /// Returns a text argument, and charges for reading it once.
     fn text(&mut self, at: usize) -> Result<&'c Text<'a>> {
         let text = self.unread(at)?;
         self.budget.read(text.len()).map(|()| text)
     }
 
-    /// The same for a function that handles the bytes one by one.
+    /// Like [`Self::text`], for a function that handles the bytes one by one.
     fn scanned(&mut self, at: usize) -> Result<&'c Text<'a>> {
         let text = self.text(at)?;
         self.budget.scan(text.len()).map(|()| text)
@@ -121,7 +121,7 @@ impl<'c, 'a> Call<'c, 'a> {
         words.iter().copied().find(|word| word.as_bytes() == given).ok_or_else(wrong)
     }
 
-    /// A result that is at most a few times as long as an argument.
+    /// Charges for and copies a result that is at most a few times as long as an argument.
     fn built(&mut self, bytes: impl AsRef<[u8]>) -> Result<Value<'a>> {
         self.budget.build(bytes.as_ref().len()).map(|()| Value::copied(bytes))
     }
@@ -131,7 +131,7 @@ impl<'c, 'a> Call<'c, 'a> {
         self.budget.build(bytes.len()).map(|()| out.extend_from_slice(bytes))
     }
 
-    /// 16 bytes that differ for each message and call. They are no secret.
+    /// 16 bytes that differ for each message and call. They are predictable, so not suitable as secrets.
     fn random(&mut self) -> Result<u128> {
         self.budget.step(8)?;
         let input = self.fields.input;

@@ -79,7 +79,7 @@ fn substr<'a>(call: &mut Call<'_, 'a>) -> Result<Value<'a>> {
     part(call, text, byte(start)..byte(end))
 }
 
-/// Where argument 1 is in argument 0: everywhere, or only the `leading` or `trailing` place.
+/// Finds argument 1 in argument 0: all occurrences, or only the `leading` or `trailing` one.
 fn places(call: &mut Call<'_, '_>, which: &str) -> Result<Vec<Range<usize>>> {
     let (text, pattern) = (call.str(0)?, utf8(call.scanned(1)?)?);
     let most = if pattern.is_empty() { 0 } else { call.budget.steps_left() + 1 };
@@ -92,13 +92,13 @@ fn places(call: &mut Call<'_, '_>, which: &str) -> Result<Vec<Range<usize>>> {
     Ok(found.into_iter().map(|at| at..at + pattern.len()).collect())
 }
 
-/// The parts of a text before, between and after some places.
+/// The parts of a text before, between and after the given ranges.
 fn between(places: &[Range<usize>], length: usize) -> impl Iterator<Item = Range<usize>> {
     let starts = [0].into_iter().chain(places.iter().map(|place| place.end));
     starts.zip(places.iter().map(|place| place.start).chain([length])).map(|(start, end)| start..end)
 }
 
-/// The text from the place on, or an empty one.
+/// The text from the occurrence on, or an empty text.
 fn find<'a>(call: &mut Call<'_, 'a>) -> Result<Value<'a>> {
     let (text, which) = (call.text(0)?, call.choice(2, &["leading", "trailing"])?);
     let otherwise = if call.unread(1)?.is_empty() { 0 } else { text.len() };

@@ -71,13 +71,13 @@ pub(super) fn append_text(value: &Value<'_>, out: &mut Vec<u8>, budget: &mut Bud
     }
 }
 
-/// With so many decimals. Many digits need slow arithmetic.
+/// Formats with exactly `places` decimals. Many digits need slow arithmetic.
 pub(super) fn fixed(number: f64, places: usize, budget: &mut Budget) -> Result<String> {
     let text = format!("{number:.places$}");
     budget.step(if text.len() > 20 { text.len() } else { 3 }).map(|()| text)
 }
 
-/// At most so many decimals, and at least one.
+/// Formats with at most `places` decimals, and at least one.
 fn decimals(number: f64, places: usize, budget: &mut Budget) -> Result<String> {
     let text = fixed(number, places, budget)?;
     Ok(match text.split_once('.') {
@@ -119,7 +119,7 @@ fn boolean<'a>(call: &mut Call<'_, 'a>) -> Result<Value<'a>> {
     }
 }
 
-/// Of the arguments, or of the one array. Missing if none fits.
+/// The first of the arguments, or of a single array's elements, that passes the test. Missing if none does.
 fn first<'a>(call: &mut Call<'_, 'a>, fits: fn(&Value<'a>) -> bool) -> Result<Value<'a>> {
     let choices = if call.has(1) { call.arguments } else { call.value(0).as_array()? };
     call.budget.visit(choices.len())?;

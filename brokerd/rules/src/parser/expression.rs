@@ -10,7 +10,7 @@ use crate::scanner::{Number, Parsed};
 const RESERVED: [&str; 15] = [
     "SELECT", "FOREACH", "DO", "INCASE", "FROM", "WHERE", "AS", "AND", "OR", "NOT", "IN", "WHEN", "THEN", "ELSE", "END",
 ];
-/// A sign comes before those with which it begins.
+/// A longer operator comes before any operator that is its prefix.
 const COMPARISONS: [(&str, Comparison); 8] = [
     ("=~", Comparison::Matches),
     ("=", Comparison::Equal),
@@ -146,7 +146,7 @@ impl<'t> Parser<'t> {
         Ok(Some((first, last)))
     }
 
-    /// Expressions with commas between them, up to the sign `end`.
+    /// Parses comma-separated expressions up to the symbol `end`.
     fn list(&mut self, end: &str) -> Parsed<Vec<Expr>> {
         let mut items = Vec::new();
         while !self.scanner.sign(end) {

@@ -10,7 +10,7 @@ use crate::budget::{BYTES_OF_STEP, Budget};
 use crate::error::Result;
 
 const UNSET: usize = usize::MAX;
-/// Visiting a state takes as long as reading so many bytes.
+/// Visiting a state costs as much as reading this many bytes.
 const BYTES_OF_STATE: usize = 5;
 
 enum Task {
@@ -25,7 +25,7 @@ pub(super) struct Backtracker<'s> {
     tasks: Vec<Task>,
     /// The start and the end of each group.
     slots: Vec<usize>,
-    /// Of the last match, without a line break that `$` has taken.
+    /// The end of the last match, without a line break that `$` has consumed.
     end: usize,
     /// A bit for each fork at each position from `base` on.
     tried: Vec<u64>,

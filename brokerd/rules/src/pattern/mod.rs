@@ -140,12 +140,12 @@ impl Search<'_> {
         Ok(scanned)
     }
 
-    /// Of the last match. `None` if the group has no part in it.
+    /// The range of a group in the last match. `None` if the group did not participate.
     pub(crate) fn group(&self, number: usize) -> Option<Range<usize>> {
         self.backtracker.group(*self.pattern.groups.get(number)?)
     }
 
-    /// The number of the last group that has a part in the last match.
+    /// The number of the last group that participated in the last match.
     pub(crate) fn last_group(&self) -> usize {
         (0..self.pattern.groups.len()).rfind(|number| self.group(*number).is_some()).unwrap_or(0)
     }

@@ -10,9 +10,9 @@ use crate::error::Result;
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Scanned {
     NoMatch,
-    /// Where the first match ends that is complete.
+    /// The earliest position at which a match ends.
     FirstEnd(usize),
-    /// The DFA grows too large, or cannot tell a word boundary of Unicode.
+    /// The DFA grows too large, or cannot decide a Unicode word boundary.
     Unknown,
 }
 

@@ -1,7 +1,7 @@
 //! Translates a pattern from the syntax of PCRE, which EMQX has, into that of the crate `regex`.
 
-/// Begins the names of empty groups that mark where a match really ends. In PCRE, `$` also matches before a last line
-/// break. The translation has no look-ahead, so it takes that line break behind such a mark.
+/// The name prefix of empty groups that mark where a match really ends. In PCRE, `$` also matches before a final line
+/// break. The translation has no look-ahead, so it consumes that line break after such a group.
 pub(super) const END_MARK: &str = "brokerd_end_";
 
 pub(super) fn translate(pattern: &str) -> String {

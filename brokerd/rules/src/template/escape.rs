@@ -1,4 +1,4 @@
-//! Writes a value so that it cannot leave its place in a template.
+//! Escapes a value, so that it cannot break out of its position in a template.
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 

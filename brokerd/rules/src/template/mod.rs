@@ -26,7 +26,7 @@ const MAX_TEXT: usize = 16 << 10;
 pub(crate) enum Purpose {
     /// JSON if the template is JSON, and else any text.
     Body,
-    /// The same on one line. It may also be InfluxDB's line protocol.
+    /// Like `Body`, on one line. It may also be InfluxDB's line protocol.
     Line,
     /// A path with a query, or a form.
     Url,
@@ -48,7 +48,7 @@ struct Part {
     before: String,
     /// Empty for the whole row.
     path: Vec<Key>,
-    /// As it is written.
+    /// The placeholder as written, for error messages.
     shown: String,
     place: Place,
 }
@@ -59,7 +59,7 @@ enum Key {
     Index(i64),
 }
 
-/// The values for a template: a row, and behind it the fields of the message.
+/// The values for a template: a row, with the fields of the message as a fallback.
 pub(crate) struct Scope<'s, 'a> {
     pub(crate) row: &'s [Entry<'a>],
     /// The names that hide fields of the message.

@@ -30,7 +30,7 @@ pub enum Filling<'a> {
     Literal(String),
 }
 
-/// The receiver would read a value differently, whatever its escapes.
+/// A value cannot be escaped safely for its position: the receiver would read it differently.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Unfit;
 
@@ -42,7 +42,7 @@ pub struct NamedTemplate {
 
 impl NamedTemplate {
     /// # Errors
-    /// The text has a mistake, or a placeholder that is not among `names`.
+    /// The text is invalid, or has a placeholder that is not among `names`.
     pub fn parse(text: &str, syntax: Syntax, names: &[&str]) -> Result<Self, String> {
         let template = Template::parse(text, if syntax == Syntax::Json { Purpose::Body } else { Purpose::Url })?;
         if let Some(part) = template.parts.iter().find(|part| !names.contains(&name(part))) {
@@ -67,7 +67,7 @@ impl NamedTemplate {
     }
 
     /// # Errors
-    /// A value cannot stand in its place.
+    /// A value is not allowed at its position.
     pub fn fill<'a>(&self, value: &dyn Fn(&str) -> Filling<'a>) -> Result<Vec<u8>, Unfit> {
         let mut out = Vec::with_capacity(128);
         for part in &self.template.parts {

@@ -84,7 +84,7 @@ fn of_json(template: &mut Template, purpose: Purpose) -> Parsed<()> {
     Ok(())
 }
 
-/// The place after some fixed text of line protocol: `measurement,tag=value field=value,field="text" timestamp`.
+/// The section after some fixed text of line protocol: `measurement,tag=value field=value,field="text" timestamp`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Section {
     Measurement,

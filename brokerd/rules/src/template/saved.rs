@@ -1,4 +1,4 @@
-//! The values that wait with an output in the queue of a bridge, so that a corrected template applies to it.
+//! The values that are queued with an output for a bridge, so that a changed template can be applied to it later.
 //! `docs/contributing/store-format.md` has the format.
 
 use std::cell::OnceCell;
@@ -18,7 +18,7 @@ const FIELDS_IN_LOOP: [&str; 5] = ["clientid", "username", "topic", "timestamp",
 const MAX_VALUE_IN_LOOP: usize = 1024;
 /// A rule may pick a number from a large message, whose payload must not fill the queue then.
 const MAX_VALUE: usize = 4096;
-/// A large value leaves this room for the small ones behind it.
+/// A large value leaves this many bytes for the small values after it.
 const SPARE_BYTES: usize = 2048;
 
 /// Returns the values as JSON. Those that would exceed `room` bytes are omitted.
@@ -69,7 +69,7 @@ struct Writer<'w> {
     out: Vec<u8>,
     body: &'w [u8],
     room: usize,
-    /// The bytes of one value.
+    /// In bytes.
     most: usize,
     has_omitted: bool,
 }
@@ -158,7 +158,7 @@ impl<'a> Saved<'a> {
         }
     }
 
-    /// `None` if a value was not saved, or does not fit its place.
+    /// `None` if a value was not saved, or is not allowed at its position.
     pub(crate) fn render(&self, template: &Template, fields: &Fields<'a>, budget: &mut Budget) -> Option<Vec<u8>> {
         let scope = Scope { row: &[], aliases: &[], fields };
         let filled = template.fill(budget, |part, out, budget| {

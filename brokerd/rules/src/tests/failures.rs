@@ -1,4 +1,4 @@
-//! A failure stays as small as its cause.
+//! A failure affects only the row, action or rule that causes it.
 
 use super::actions::{forward, republish, run, topics};
 use super::*;

@@ -1,4 +1,4 @@
-//! Seeded random rules, templates and payloads. None may panic, and what a JSON template makes is JSON.
+//! Seeded random rules, templates and payloads. None may panic, and a JSON template must produce JSON.
 
 use super::*;
 

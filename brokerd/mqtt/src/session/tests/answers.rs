@@ -1,4 +1,4 @@
-//! Reason strings, and answers that exceed the client's limit.
+//! Reason strings, and responses that exceed the client's limit.
 
 use super::packets::{self, publish, subscribe};
 use super::*;

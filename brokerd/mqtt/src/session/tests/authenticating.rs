@@ -1,4 +1,4 @@
-//! Enhanced authentication: turns and limits.
+//! Enhanced authentication: the order of packets, and limits.
 
 use super::packets::auth;
 use super::*;

@@ -1,6 +1,6 @@
-//! A stored session whose process dies at any moment, before or after storing the changes. The tests check that no
-//! promised message is lost, that QoS 2 delivers once, and that the order holds. Time stands still. Client and store
-//! are simple models.
+//! A stored session whose process crashes at any moment, before or after storing the changes. The tests check that no
+//! acknowledged message is lost, that QoS 2 delivers once, and that the order holds. The clock does not advance. Client
+//! and store are simple models.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -18,7 +18,7 @@ enum Step {
     Handle,
     /// The connection fails, and the client reconnects.
     Reconnect,
-    /// The connection fails, and the client stays away.
+    /// The connection fails, and the client stays offline.
     Leave,
     /// The process dies during the next step. Its changes are not stored, and its output is not sent.
     DieBefore,
@@ -98,7 +98,7 @@ struct World {
     pair: Pair,
     store: Store,
     client: Client,
-    /// Messages that the server promised to deliver, and the number of all attempts.
+    /// Messages that the server has accepted for delivery, and the number of all attempts.
     promised: Vec<(u32, Qos)>,
     tried: u32,
     /// Messages from the client that the router received and stored.
@@ -242,7 +242,7 @@ impl World {
         self.send(answer);
     }
 
-    /// Runs without failures until nothing is left to do. Then all promised messages must have arrived.
+    /// Runs without failures until nothing is left to do. Then all accepted messages must have arrived.
     fn settle(&mut self) {
         self.dies_before = false;
         self.reconnect();

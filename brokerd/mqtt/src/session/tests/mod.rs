@@ -73,7 +73,7 @@ const DECODE: Limits = Limits {
     max_user_properties: 20,
 };
 
-/// A client and its session. Time stands still until a test advances it.
+/// A client and its session. The clock moves only when a test advances it.
 struct Pair {
     session: Session,
     version: Version,

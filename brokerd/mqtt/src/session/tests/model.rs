@@ -54,7 +54,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// A publication at the router, and whether this connection waits for the answer.
+/// A publication at the router, and whether this connection waits for its acknowledgement.
 struct Owed {
     token: u64,
     id: u16,
