@@ -26,14 +26,14 @@ impl Handle {
         Ref::map(self.0.borrow(), |shard| shard.as_deref().unwrap_or_else(|| unreachable!("{AWAKE}")))
     }
 
-    /// For a step. Refreshes the turn's clock, because the last step may be long ago.
+    /// Also refreshes the turn's clock, because the last step may be long ago.
     pub(crate) fn borrow_mut(&self) -> RefMut<'_, Shard> {
         let mut shard = self.look();
         shard.refresh_now();
         shard
     }
 
-    /// For cheap checks. Does not read the clock.
+    /// Like [`Self::borrow_mut`] without reading the clock, for cheap checks.
     pub(crate) fn look(&self) -> RefMut<'_, Shard> {
         RefMut::map(self.0.borrow_mut(), |shard| shard.as_deref_mut().unwrap_or_else(|| unreachable!("{AWAKE}")))
     }

@@ -29,7 +29,7 @@ pub(crate) struct Turn {
 
     /// Peers that are connected, and those that must get all messages. Read once per turn.
     pub(crate) up: PeerSet,
-    /// The peers in `up` that are not considered lost.
+    /// The peers in `up` that are not considered failed.
     pub(crate) living: PeerSet,
     /// Peers that are down and may return.
     pub(crate) away: PeerSet,
@@ -45,7 +45,7 @@ pub(crate) struct Turn {
     pub(crate) receipts: Vec<Vec<Ticket>>,
     pub(crate) to_peers: Vec<Vec<Outbound>>,
     pub(crate) peers_waiting: PeerSet,
-    /// Those of `peers_waiting` with a message that must leave at once.
+    /// The peers in `peers_waiting` with a message that must be sent at once.
     pub(crate) urgent_peers: PeerSet,
     /// Whether a message of this turn must not wait for the commit delay.
     pub(crate) is_urgent: bool,
@@ -105,7 +105,7 @@ pub(crate) enum Waiting {
         remaining: u32,
         worst: Outcome,
     },
-    /// An operator's message. `told` gets whether all receivers have confirmed it.
+    /// An operator's message. `result_tx` gets whether all receivers have confirmed it.
     Published {
         told: tokio::sync::oneshot::Sender<bool>,
         remaining: u32,
@@ -193,7 +193,7 @@ pub(crate) struct Wakeup {
 
     /// When the next sweep is due, and the slot where it continues.
     pub(crate) sweep: (Time, u32),
-    /// The last pause of this node that the worker has handled.
+    /// The last suspension of this process that the worker has handled.
     pub(crate) last_pause: u64,
 }
 

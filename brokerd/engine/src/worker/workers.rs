@@ -75,13 +75,13 @@ impl Workers {
         &self.traces
     }
 
-    /// The workers run a change of it after [`Self::follow_rules`].
+    /// The workers apply a change of the rulebook after [`Self::follow_rules`].
     #[must_use]
     pub const fn rulebook(&self) -> &Arc<Rulebook> {
         &self.rulebook
     }
 
-    /// Completes when all workers run the present rules of the rulebook. The bridges of these rules must have their sessions.
+    /// Completes when all workers run the current rules. The bridges of these rules must have their sessions.
     pub async fn follow_rules(&self) {
         for worker in self.numbers() {
             self.ask(worker, Shard::follow_rules).await;
@@ -130,8 +130,8 @@ impl Workers {
         answer.await.ok()
     }
 
-    /// The same for one piece of a long task, starting with this call. The answer comes at the end of the turn.
-    /// Otherwise the caller's next question could arrive at once, and clients would wait for all pieces.
+    /// Like [`Self::call`], for one part of a long task. Posts at once, but the result comes at the end of the turn.
+    /// Otherwise the caller's next call could arrive immediately, and clients would wait for all parts.
     pub(crate) fn ask_a_piece<T: Send + 'static>(
         &self,
         worker: u16,
@@ -165,7 +165,7 @@ impl Workers {
         results
     }
 
-    /// The same with a part of `items` for each worker, chosen by a client id.
+    /// Like [`Self::call_all`], with a part of `items` for each worker, chosen by client id.
     pub(crate) async fn on_parts<I: Send + 'static, T: Send + 'static>(
         &self,
         items: Vec<I>,

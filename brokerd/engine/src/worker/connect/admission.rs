@@ -13,8 +13,8 @@ use crate::worker::parts::client_log::refusal::Refusal;
 use crate::worker::parts::rule_runner::RULE;
 use crate::worker::settings::own_queues::DEAD_LETTERS;
 
-/// Minimum time from CONNECT to the refusal of a wrong password. Hides whether the user exists, because it exceeds the
-/// time for that check.
+/// Minimum time from CONNECT to the refusal of a wrong password. It exceeds the time of the password check, and so
+/// hides whether the user exists.
 const REFUSAL_DELAY: Duration = Duration::from_millis(250);
 
 /// Checks the address alone, before an expensive TLS handshake.

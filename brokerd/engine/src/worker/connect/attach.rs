@@ -66,8 +66,8 @@ pub(crate) async fn attach(shard: Handle, transport: Transport, client: Client) 
     // With replicas, the session may be in an offline store. A release would tell the registrar that it has ended.
     let is_elsewhere = place.is_err() && (grant.previous.is_some() || in_progress.is_some());
     if let Err(loss) = ended {
-        // Another node got the client id after the grant. This connection has lost, and the session's data here moves
-        // on to that node.
+        // Another node got the client id after the grant. This connection has lost, and the local session moves to that
+        // node.
         given_up();
         shard.borrow_mut().superseded(&client_id, loss, oneshot::channel().0);
         // After a change of the view, the winner may be the session's former node and not another connection.
@@ -191,7 +191,7 @@ async fn take(shard: &Handle, negotiated: &Negotiated, identity: &Identity, is_r
     Taken { granted, place, entrusted, ended }
 }
 
-/// Entrusts the will to another node before CONNACK. Returns the epoch of that will, or 0.
+/// Replicates the will to another node before CONNACK. Returns the epoch of that will, or 0.
 async fn entrust(shard: &Handle, negotiated: &Negotiated, identity: &Identity, epoch: Epoch) -> Epoch {
     let (will, elsewhere) = {
         let shard = shard.borrow();

@@ -1,4 +1,4 @@
-//! Enhanced authentication before CONNACK. The mechanism judges the exchanged data, and `mqtt` checks the order of
+//! Enhanced authentication before CONNACK. The mechanism verifies the exchanged data, and `mqtt` checks the order of
 //! packets.
 
 use std::sync::Arc;

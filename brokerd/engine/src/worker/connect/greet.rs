@@ -27,7 +27,7 @@ use crate::worker::parts::intake::PreConnectMemory;
 use crate::worker::sessions::access::describe;
 use crate::worker::settings::rewrite::Who;
 
-/// No client gives up sooner.
+/// A login that takes less time is not checked for a closed socket, because no client gives up this soon.
 const SLOW_LOGIN: std::time::Duration = std::time::Duration::from_millis(100);
 const TO_PAUSE: &str = "too many wrong passwords: it must wait for up to 30 s";
 
@@ -138,8 +138,8 @@ async fn receive(
     Some((transport, Client { negotiated, rest, connected, identity }))
 }
 
-/// A client that has given up may have connected again. Its old CONNECT must not take over or clean the session then. A
-/// client that has sent a message without waiting for CONNACK has not given up: it is done.
+/// A client that has given up may have connected again, so its old CONNECT must not take over or clean the session. A
+/// client that has published without waiting for CONNACK has finished, and has not given up.
 fn has_given_up(transport: &Transport, rest: &mut Vec<u8>) -> bool {
     const PUBLISH: u8 = 3;
     if !transport.is_abandoned() {
@@ -189,8 +189,8 @@ fn understand(
     if connected.through().is_of_bridges() {
         // A limit for clients must not end the queue of a bridge.
         (server.max_session_expiry, server.max_client_id_len) = (u32::MAX, usize::from(u16::MAX));
-        server.max_inflight = u16::MAX; // the other broker may be far away
-        server.receive_maximum = u16::MAX; // it decides how many QoS 2 messages wait for their PUBREL
+        server.max_inflight = u16::MAX; // the remote broker may have a high latency
+        server.receive_maximum = u16::MAX; // the remote broker decides how many QoS 2 messages wait for PUBREL
     }
     let mut connect = codec::decode_connect(packet, &limits).map_err(|error| {
         shard.counters().inc(Metric::ProtocolErrors);
@@ -205,7 +205,7 @@ fn understand(
         (error.answer.map(to), refusal)
     })?;
     if connected.allows_anonymous() {
-        // Some clients always send the field. Elsewhere, an empty name remains a wrong name.
+        // Some clients always send the field. On other listeners, an empty name is a wrong name.
         connect.username = connect.username.filter(|name| !name.is_empty());
     }
     shard.log().connecting(connected, &connect);
@@ -262,7 +262,7 @@ async fn identify(shard: &Handle, credentials: Credentials, deadline: Instant) -
     answer.map_err(|denied| Some(Refusal { cause: denied.cause(), ..denied.reason().into() }))
 }
 
-/// Counts the result of authentication.
+/// Counts the result of authentication, and builds the client's identity.
 fn admit(
     shard: &Handle,
     connected: &Connected,
@@ -300,9 +300,9 @@ async fn check_will(
 ) -> Result<Identity, Option<Refusal>> {
     let connection = || describe(connected, transport, negotiated.version);
     shard.borrow().policy().note_connection(&mut identity, negotiated.username.as_deref(), connection);
-    shard.borrow().policy().confirm(&mut identity); // before the question, because the cache may be cleared meanwhile
+    shard.borrow().policy().confirm(&mut identity); // before the query: the cache may be cleared meanwhile
     let Some(Will { message: will, delay, .. }) = &mut negotiated.will else { return Ok(identity) };
-    // Any other will is due when this node fails. Its login would cost memory for a whole fleet.
+    // Other wills are published as soon as this node fails. Storing a login with each would cost too much memory.
     if *delay > 0 || mqtt::topic::is_delayed(will.topic()) || will.has_publisher() {
         identity.note_certificate(|| connected.chain(transport));
         *will = identity.attach_login(&negotiated.client_id, will);

@@ -40,7 +40,7 @@ pub(crate) struct Greeting {
 }
 
 impl Greeting {
-    /// `early` contains bytes that another layer read too far.
+    /// `early` contains bytes that a lower layer has read ahead.
     pub(crate) fn new(early: &[u8], pre_connect_memory: PreConnectMemory) -> Self {
         let mut bytes = BytesMut::with_capacity(512);
         bytes.extend_from_slice(early);

@@ -14,12 +14,12 @@ use crate::worker::parts::intake::PARTING;
 
 /// Long enough for the client to receive and read the last packet over a slow network.
 const TIMEOUT: Duration = Duration::from_secs(3);
-/// The limit while the node stops.
+/// The timeout while the node stops.
 const LAST_TIMEOUT: Duration = Duration::from_millis(500);
 /// A client that is sending an oversized packet reads nothing before it has sent all of it.
 const LIMIT: usize = 16 << 20;
 
-/// Says goodbye to a client without a session, and closes its socket in a separate task.
+/// Closes the transport of a client without a session. A separate task lingers on its socket.
 pub(crate) fn close_without_session(shard: &Handle, transport: Transport) {
     transport.close();
     tokio::task::spawn_local(part(shard.clone(), transport));

@@ -1,5 +1,5 @@
-//! Performs the TLS handshake of a connection. A client takes one of the listener's places only while the node computes
-//! a step. Slow or silent clients therefore block nobody.
+//! Performs the TLS handshake of a connection. A client holds one of the listener's handshake permits only while the
+//! node computes a step. Slow or silent clients therefore block nobody.
 
 use std::io;
 use std::io::ErrorKind;
@@ -27,8 +27,7 @@ pub(crate) async fn shake_hands(
             transport.readable().await?;
             let (place, is_late) = listener.place().await;
             has_waited |= is_late;
-            // Yield while holding the place. This bounds how many handshake steps run before the worker's other tasks
-            // get their turn.
+            // Yield while holding the permit. This bounds how many handshake steps run before the worker's other tasks.
             tokio::task::yield_now().await;
             transport.shake_hands()?;
             drop(place);

@@ -1,4 +1,4 @@
-//! Batches for the store, and its answers.
+//! Batches of changes for the store, and the results of their commits.
 
 use std::sync::Arc;
 
@@ -18,12 +18,12 @@ const WORTH_SHARING: usize = 64;
 pub(crate) struct Changes {
     pub(crate) number: u64,
     pub(crate) ops: Vec<Op>,
-    /// Publications of this worker.
+    /// The tickets of this worker's publications that wait for the batch.
     pub(crate) tickets: Vec<Ticket>,
-    /// Deliveries from other workers and nodes.
+    /// The confirmations for deliveries from other workers and nodes.
     pub(crate) receipts: Vec<Arc<OnDelivered>>,
     pub(crate) transactions: Vec<Arc<Transaction>>,
-    /// Whether somebody would be slowed down by the commit delay, even if only QoS 1 messages have changed.
+    /// Whether the commit delay would slow a client down, even if only QoS 1 messages have changed.
     pub(crate) is_urgent: bool,
 }
 
@@ -40,12 +40,12 @@ pub(crate) struct Kept {
     pub(crate) receipts: Vec<Arc<OnDelivered>>,
     /// Transactions with refused operations.
     pub(crate) transactions: Vec<Arc<Transaction>>,
-    /// Receipts of QoS 2 messages that were not stored because an entry was refused.
+    /// Receipts of QoS 2 messages that are not stored yet, because the store refused a queue entry.
     pub(crate) unreceived: Vec<Op>,
 }
 
-/// Confirmations of deliveries that are stored here, while the node has no majority and so no replica. A refusal would
-/// make the publisher repeat a message that is not lost. They fail if the node is fenced or stops.
+/// Confirmations of deliveries that are stored locally but not replicated, because the node has no quorum. A refusal
+/// would make the publisher repeat a message that is not lost. The confirmations fail if the node is fenced or stops.
 pub(crate) struct UnreplicatedReceipts(pub(crate) Vec<Arc<OnDelivered>>);
 
 impl UnreplicatedReceipts {
@@ -65,7 +65,7 @@ pub(crate) struct Ready {
     pub(crate) batch: Batch,
     /// Transactions that must reach the store before this batch, and are confirmed with it.
     pub(crate) transactions: Vec<Arc<Transaction>>,
-    /// Whether it may wait for the commit delay.
+    /// Whether the batch may wait for the commit delay.
     pub(crate) may_wait: bool,
 }
 

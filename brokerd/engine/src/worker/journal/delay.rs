@@ -17,14 +17,14 @@ use crate::worker::journal::batches::Changes;
 const EXPECTED: u64 = 20;
 /// The delay grows by at most this factor while writes are slow.
 const STRETCH: u64 = 8;
-/// Without new writes, their known duration is halved after so many milliseconds.
+/// Without new writes, the average write time is halved after this many milliseconds.
 const HALF_LIFE: u64 = 2000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fate {
     /// The batch with this number has the message, and waits for its PUBACK.
     Awaited(u64),
-    /// The changes that concern the message are left out. The last of them is its [`Op::Ack`].
+    /// The operations on the message are not written. The last of them is its [`Op::Ack`].
     Acknowledged,
 }
 
@@ -37,9 +37,9 @@ struct Delayed {
 
 #[derive(Default)]
 pub(crate) struct WriteDelay {
-    /// By session and number in its queue.
+    /// By session and sequence number in its queue.
     outcomes: HashMap<(Sid, u64), Fate>,
-    /// Their numbers are consecutive.
+    /// The waiting batches, with consecutive numbers.
     batches: VecDeque<Delayed>,
     /// How many PUBACKs the batch of this turn waits for.
     awaited: usize,
@@ -51,8 +51,8 @@ pub(crate) struct WriteDelay {
 }
 
 impl WriteDelay {
-    /// How many milliseconds a batch waits: `configured`, or about as long as writing a message and its deletion would take. On a busy
-    /// machine, subscribers answer late. With a fixed delay, the writes would then keep the machine busy.
+    /// How many milliseconds a batch waits: `configured`, or about the time to write a message and its deletion. On a
+    /// busy machine, subscribers answer late. With a fixed delay, the writes would then keep the machine busy.
     pub(crate) fn length(&self, now: Time, configured: u64) -> u64 {
         (self.write_duration(now) / 4).clamp(configured, STRETCH * configured)
     }
@@ -67,7 +67,7 @@ impl WriteDelay {
 
     pub(crate) fn write_ends(&mut self, batch: u64, now: Time) {
         if let Some((_, since)) = self.measured.take_if(|(measured, _)| *measured <= batch) {
-            // An outage must not count for minutes.
+            // Cap the sample, so that an outage does not raise the average for minutes.
             let took = now.since(since).min(100);
             self.duration = (self.write_duration(now) * 3 / 4 + took * 2, now);
         }
@@ -79,7 +79,7 @@ impl WriteDelay {
         self.awaited += 1;
     }
 
-    /// Notes that no session will ever need this message again. Returns whether that saves its write. The caller notes the
+    /// Records that no session needs this message any more. Returns whether that saves its write. The caller adds the
     /// [`Op::Ack`] in any case.
     pub(crate) fn acknowledge(&mut self, sid: Sid, seq: u64) -> bool {
         let Some(fate) = self.outcomes.get_mut(&(sid, seq)) else { return false };
@@ -104,7 +104,7 @@ impl WriteDelay {
         self.batches.back().map(|last| last.changes.number)
     }
 
-    /// Takes the batch of this turn.
+    /// Queues the batch of this turn.
     pub(crate) fn push(&mut self, changes: Changes, now: Time, configured: u64) {
         self.expected_until = now.after_millis(EXPECTED);
         let awaited = std::mem::take(&mut self.awaited);
@@ -118,7 +118,7 @@ impl WriteDelay {
         Some(changes)
     }
 
-    /// Removes the changes of acknowledged messages. The other messages are written now, and so will be their deletion.
+    /// Removes the operations on acknowledged messages. The other messages are written now, and deleted later.
     pub(crate) fn strike_out(&mut self, ops: &mut Vec<Op>) {
         if self.outcomes.is_empty() {
             return;
@@ -129,7 +129,7 @@ impl WriteDelay {
                 Some(Fate::Awaited(_)) => self.outcomes.remove(&(sid, seq)).is_some(),
                 None => true,
             },
-            // `Awaited` is impossible from here on, because its `Enqueue` has passed.
+            // The message cannot be `Awaited` here, because its `Enqueue` came earlier.
             Op::Sent { sid, seq, .. } => !self.outcomes.contains_key(&(sid, seq)),
             Op::Ack { sid, seq, .. } => self.outcomes.remove(&(sid, seq)).is_none(),
             _ => true,

@@ -1,5 +1,5 @@
-//! Collects the changes of a turn to stored sessions into a batch, and tracks earlier batches. `step/submit` hands them
-//! to the store, and `receive/acknowledge` handles the answers.
+//! Collects a turn's changes to stored sessions into a batch, and tracks earlier batches. `shard::submit` hands them to
+//! the store, and `shard::acknowledge` handles the results.
 
 pub(crate) mod batches;
 pub(crate) mod delay;
@@ -29,7 +29,7 @@ pub(crate) struct Journal {
     pub(crate) ops: Vec<Op>,
     /// Sessions whose records are saved at the end of the turn.
     pub(crate) unsaved: HashSet<SessionHandle>,
-    /// Confirmations for deliveries from elsewhere that this turn has performed.
+    /// Confirmations for the deliveries of this turn that came from other workers or nodes.
     pub(crate) receipts: Vec<Arc<OnDelivered>>,
     pub(crate) undecided: Vec<UnreplicatedReceipts>,
     /// Callers that wait for the answer to a batch.
@@ -46,10 +46,10 @@ pub(crate) struct Journal {
     pub(crate) joined: Vec<Arc<Transaction>>,
     /// Batches that wait for PUBACKs. They are later than those in `ready`.
     pub(crate) delay: WriteDelay,
-    /// Batches of which nothing was left to write. Each counts as answered once the one before it is.
+    /// Batches that the write delay has emptied. Each counts as answered once the previous batch is answered.
     pub(crate) unwritten: VecDeque<u64>,
-    /// Batches that wait for their transactions, or behind one that the store refused for lack of room. Transactions take only as
-    /// long as other workers need to read their mail.
+    /// Batches that wait for their transactions, or behind a batch that the full store has refused. A transaction takes
+    /// only as long as the other workers need to read their mail.
     pub(crate) ready: VecDeque<Ready>,
     /// Callers that wait until a batch has reached the store.
     waiting: Vec<(u64, oneshot::Sender<()>)>,
@@ -86,7 +86,7 @@ impl Journal {
         self.answered >= batch
     }
 
-    /// Marks the current end of the changes, for [`Self::join`].
+    /// The current end of the changes, for [`Self::join`].
     pub(crate) const fn mark(&self) -> usize {
         self.ops.len()
     }
@@ -99,8 +99,8 @@ impl Journal {
         }
     }
 
-    /// Opens a transaction for a QoS 2 publication. This also happens if all receivers are on this worker. The publisher's
-    /// next message may have others, and must be stored after this one.
+    /// Opens a transaction for a QoS 2 publication, even if all receivers are on this worker. The publisher's next
+    /// message may have receivers on other workers, and must be stored after this message.
     pub(crate) const fn begin_transaction(&mut self) {
         self.has_transaction = self.transactions.is_some();
     }

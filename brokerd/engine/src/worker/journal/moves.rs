@@ -12,7 +12,7 @@ use tokio::sync::oneshot;
 
 use crate::worker::journal::transaction::Transaction;
 
-/// The store's answer to a batch, while messages refused by it are still on their way.
+/// The store's result for a batch, while the messages that it refused are being relayed.
 pub(crate) struct Answer {
     pub(crate) number: u64,
     pub(crate) failure: Option<ReasonCode>,
@@ -33,7 +33,7 @@ impl Answer {
     }
 }
 
-/// A copy of a stored message, kept until the store answers.
+/// A copy of a queue entry, kept until the store answers.
 pub(crate) struct Copy {
     pub(crate) sid: Sid,
     pub(crate) client_id: Arc<str>,
@@ -47,8 +47,8 @@ pub(crate) struct Moves {
     turn: Vec<Copy>,
     copies: VecDeque<(u64, Vec<Copy>)>,
     answers: VecDeque<Answer>,
-    /// Sessions that arrived while earlier batches were unanswered, with the last such batch. If the store refuses
-    /// something of those batches, it does not concern the session's current stay.
+    /// Sessions that arrived while earlier batches were unanswered, with the last such batch. Refusals in those batches
+    /// concern an earlier ownership of the session.
     came: HashMap<Sid, u64>,
     pub(crate) flushes: VecDeque<(u64, Arc<oneshot::Sender<()>>)>,
 }
@@ -106,8 +106,8 @@ impl Moves {
         all
     }
 
-    /// Confirms or refuses the deliveries of all completed answers. They must not wait for earlier answers: the relay of one
-    /// of those may be among them.
+    /// Confirms or refuses the deliveries of all complete results. They must not wait for earlier results, whose relays
+    /// may be among these deliveries.
     pub(crate) fn release_receipts(&mut self) {
         let last = self.answers.back().map_or(0, |answer| answer.number);
         for answer in self.answers.iter_mut().filter(|answer| answer.is_complete(last)) {
@@ -118,13 +118,13 @@ impl Moves {
         }
     }
 
-    /// The next completed answer, in the order of batches.
+    /// The next complete result, in the order of batches.
     pub(crate) fn next_answer(&mut self) -> Option<Answer> {
         let last = self.answers.back()?.number;
         self.answers.pop_front_if(|answer| answer.is_complete(last))
     }
 
-    /// Notes that a session has arrived after batches up to `last` were handed over.
+    /// Records that a session has arrived after the batches up to `last` were submitted.
     pub(crate) fn note_arrival(&mut self, sid: Sid, last: u64) {
         self.came.insert(sid, last);
     }

@@ -125,8 +125,8 @@ impl Transaction {
     }
 }
 
-/// Extracts the operations that belong in a transaction: QoS 2 entries, receipts and retained messages. QoS 1 entries stay in
-/// the journal, which keeps their order. So do messages that are not `its`, because they arrived by another path.
+/// Extracts the operations that belong in a transaction: QoS 2 entries, receipts and retained messages. QoS 1 entries
+/// stay in the journal, which keeps their order. So do messages that came by another path and fail `is_its`.
 pub(crate) fn split_added(ops: &mut Vec<Op>, from: usize, is_its: impl Fn(MessageId) -> bool) -> Vec<Op> {
     let is_added = |op: &mut Op| match op {
         Op::Received { .. } | Op::PutRetained { .. } => true,

@@ -20,8 +20,8 @@ pub(crate) struct Transactions {
 #[derive(Default)]
 struct Waiting {
     transactions: VecDeque<Arc<Transaction>>,
-    /// The first batch, if the store had no room for it. It is tried again once the store has taken operations from its
-    /// queue.
+    /// The first batch, if the full store refused it. It is submitted again once the store has taken operations from
+    /// its queue.
     refused: Option<Whole>,
 }
 
@@ -45,7 +45,7 @@ impl Transactions {
         let mut waiting = self.waiting.lock();
         if waiting.refused.is_none() {
             let is_refused = !self.hand_over(&mut waiting, Some(worker));
-            drop(waiting); // `await_room` may call back immediately
+            drop(waiting); // `await_capacity` may call back immediately
             self.await_room(is_refused);
         }
     }
@@ -62,7 +62,7 @@ impl Transactions {
         self.await_room(is_refused);
     }
 
-    /// Hands over transactions in order, up to the first incomplete one. Returns false if the store had no room.
+    /// Submits transactions in order, up to the first incomplete one. Returns false if the store is full.
     fn hand_over(&self, waiting: &mut Waiting, by: Option<u16>) -> bool {
         while let Some((batch, workers)) = waiting.next() {
             if batch.ops.is_empty() {

@@ -17,7 +17,7 @@ pub(crate) struct Alarm {
 }
 
 impl Default for Alarm {
-    /// Starts as rung, because mail may arrive before the thread runs.
+    /// Starts as notified, because mail may arrive before the thread runs.
     fn default() -> Self {
         Self { state: AtomicU8::new(RUNG), thread: OnceLock::new() }
     }
@@ -36,12 +36,12 @@ impl Alarm {
         }
     }
 
-    /// Whether the alarm has rung since the last call. The data that it announced is then visible.
+    /// Whether a notification has come since the last call. The data that it announced is then visible.
     pub(crate) fn has_rung(&self) -> bool {
         self.state.swap(AWAKE, Ordering::SeqCst) == RUNG
     }
 
-    /// Whether the thread may sleep, because the alarm has not rung meanwhile. From here on, it wakes the thread.
+    /// Returns false if a notification is pending. Otherwise the thread may sleep, and the next notification wakes it.
     pub(crate) fn may_sleep(&self) -> bool {
         self.state.compare_exchange(AWAKE, ASLEEP, Ordering::SeqCst, Ordering::SeqCst).is_ok()
     }

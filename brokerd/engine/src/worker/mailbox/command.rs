@@ -1,4 +1,4 @@
-//! What a worker can be told to do, apart from the mail on the path of a message.
+//! Commands and tasks for a worker. The mail on the path of a message is in `Mail` itself.
 
 use std::sync::Arc;
 
@@ -34,7 +34,7 @@ pub(crate) enum Command {
     Authenticated(SessionHandle, Epoch, Box<dyn Conversation>, Box<Step>),
     /// The registrars have answered about the exclusive filters of a SUBSCRIBE.
     ExclusivesClaimed(ExclusiveClaim, Vec<Option<Epoch>>),
-    /// The same for a filter of a session that has moved here.
+    /// The registrar has answered about an exclusive filter of a session that has moved here.
     ExclusiveReclaimed {
         client_id: Arc<str>,
         filter: String,
@@ -46,7 +46,7 @@ pub(crate) enum Command {
     },
     /// Checks whether a member of a group has reached this number of deliveries.
     CheckMember(SessionHandle, u64),
-    /// Passes on some messages of offline members.
+    /// Reassigns some messages of offline group members.
     Redistribute,
     /// Other members have `count` messages of a member, or have refused them.
     PassedOn {
@@ -59,19 +59,19 @@ pub(crate) enum Command {
     Unpark,
     /// The store has these deliveries, but its replica does not.
     AwaitReplica(UnreplicatedReceipts),
-    /// The messages of a batch that the shared store has refused have reached their new owner, or have failed to.
+    /// The messages that the shared store refused in a batch were relayed to their new owner, or the relay failed.
     Relayed {
         batch: u64,
         is_done: bool,
     },
-    /// The other nodes have said whether the client of a will is connected there.
+    /// The other nodes have answered whether the client of a will is connected there.
     DecideWill {
         client_id: Arc<str>,
         is_due: bool,
     },
     /// Publishes the will that this node has held for a failed one. The sender is dropped when the will is delivered.
     SendHeldWill(LastWill, oneshot::Sender<()>),
-    /// A second copy of a will, for the sessions that have just failed over.
+    /// A duplicate of a will, for the sessions that have just failed over.
     RepeatWill(SharedMessage),
     /// Publishes `disconnected` for clients that were connected when their node failed.
     PublishInterrupted(Former),
@@ -83,20 +83,20 @@ pub(crate) enum Command {
     CheckDeparture(SessionHandle),
     /// Deletes a departed session of a shared store, if no node has confirmed it.
     DropDeparted(SessionHandle),
-    /// Forgets which sessions the change of the view with this number has loaded.
+    /// Forgets which sessions were loaded in the view change with this number.
     ForgetRecovered(u64),
     AdoptDelayed(store::Delayed),
-    /// Makes restored data older by so many milliseconds.
+    /// Adds this many milliseconds to the age of restored data.
     AgeDelayed(u64),
     AgeSessions(u64, Vec<CameBack>),
     SaveAll,
 }
 
-/// What waits for the answers about permissions.
+/// What waits for the result of an authorization query.
 pub(crate) enum Purpose {
     /// A packet, which stays unread.
     Packet(Asker, Resume),
-    /// Nothing: the client goes on with an expired answer.
+    /// Nothing waits: the client continues with an expired answer.
     Refresh(Asker),
     Review(Asker),
     /// The review of an offline session under this epoch, with the answers so far.
@@ -105,7 +105,7 @@ pub(crate) enum Purpose {
     Pending(Key, Identity, Decisions),
 }
 
-/// What a paused connection does first, once its questions are answered.
+/// What a paused connection does first, once its authorization queries are answered.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Resume {
     Read,
@@ -119,19 +119,19 @@ pub(crate) enum Task {
     Greet(Accepted),
     /// A connection whose session belongs to this worker.
     Attach(Box<Handover>),
-    /// Messages of a lost node for sessions that moved here. The result says whether they are stored.
+    /// Messages of a failed node for sessions that moved here. The result says whether they are stored.
     Rematch(Vec<SharedMessage>, oneshot::Sender<bool>),
     /// Decides about the sessions that their new owners have not fetched.
     SettleUnclaimed,
     /// Loads the bodies of messages for offline members of shared groups.
     LoadMembers(Vec<SessionHandle>),
-    /// Adopts a session of a lost node. The result comes when other nodes know its routes.
+    /// Adopts a session of a failed node. The result comes when other nodes know its routes.
     Adopt(Box<SessionHead>, oneshot::Sender<bool>),
     /// Another node owns a session now, and requests a page of it.
     Fetch(Box<Fetch>, oneshot::Sender<Fetched>),
-    /// A departing node gives this one a session, with its expiry and the node's name.
+    /// A draining node offers a session, with its expiry and the node's name.
     Take(Box<Owned>, u32, String, oneshot::Sender<bool>),
-    /// The three steps of a move in a batch. The text names the node that gives the sessions away.
+    /// The three steps of a batch move. The string is the name of the source node.
     TakeBatch(String, Vec<Owned>, oneshot::Sender<Vec<Moved>>),
     FetchBatch(Vec<Fetch>, oneshot::Sender<Vec<Fetched>>),
     DeleteBatch(Vec<Owned>, oneshot::Sender<Vec<Option<Deletion>>>),

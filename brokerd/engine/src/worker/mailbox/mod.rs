@@ -21,8 +21,8 @@ use crate::worker::mailbox::alarm::Alarm;
 use crate::worker::mailbox::command::{Command, Task};
 use crate::worker::shard::Shard;
 
-/// Limits for work on behalf of a sleeping worker. Waking it costs as much as a few writes. For more work, two threads
-/// are better than one.
+/// Limits for work that a sender does inline for a sleeping worker. Waking the worker costs as much as a few writes.
+/// For more work, two threads are faster than one.
 const SMALL: usize = 4;
 const SMALL_BYTES: usize = 16 << 10;
 /// After this many batches of mail in a row, a worker serves its sockets, timers and tasks. A steady sender would
@@ -44,7 +44,7 @@ pub(crate) enum Mail {
     Superseded(Arc<str>, Loss, oneshot::Sender<()>),
     Command(Box<Command>),
     Task(Task),
-    /// A call of the shard's interface by another component, which waits for the result. See `Workers::ask`.
+    /// A function that another component runs on the shard, waiting for the result. See `Workers::call`.
     Call(Box<dyn FnOnce(&mut Shard) + Send>),
     /// Disconnects all clients, then notifies the sender.
     Shutdown(oneshot::Sender<()>),
@@ -170,7 +170,7 @@ impl Boxes {
         mailbox.give(Mail::Deliver(batch, done, transaction), bytes, is_small);
     }
 
-    /// Reports to the waiting worker once a batch is stored. All tickets must belong to the same worker.
+    /// Returns a receipt that settles `tickets` once a batch is stored. All tickets must belong to the same worker.
     pub(crate) fn receipt(self: &Arc<Self>, tickets: Vec<Ticket>) -> Arc<OnDelivered> {
         let boxes = self.clone();
         OnDelivered::patient(move |outcome| {

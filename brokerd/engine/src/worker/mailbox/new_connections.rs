@@ -11,7 +11,7 @@ pub(crate) struct Accepted {
     pub(crate) socket: StdSocket,
     /// Counts as a connection of its listener until dropped.
     pub(crate) connected: Connected,
-    /// A place for a TLS handshake, held until a worker looks at the socket. Limits how many connections are accepted
+    /// A permit for a TLS handshake, held until a worker takes the socket. Limits how many connections are accepted
     /// ahead.
     pub(crate) place: Option<Place>,
 }

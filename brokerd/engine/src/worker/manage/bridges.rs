@@ -10,7 +10,7 @@ use crate::worker::parts::intake::EchoCheck;
 use crate::worker::shard::Shard;
 use crate::worker::workers::Workers;
 
-/// The messages that one turn of a worker looks at.
+/// How many messages a lookahead visits in one turn.
 const PIECE: usize = 16_384;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -19,18 +19,18 @@ pub struct BridgeQueue {
     pub waiting: u64,
     /// The size of those that are not in flight.
     pub bytes: u64,
-    /// Messages that expired, or had no room.
+    /// Messages that expired, or did not fit into the queue.
     pub dropped: u64,
     /// Whether retained messages are still to be queued.
     pub is_replaying: bool,
 }
 
-/// Ranks a waiting message, which has a packet identifier if it is in flight. The first message of the lowest rank wins,
-/// and rank 0 ends the search. Of rank `u32::MAX`, the last one wins.
+/// Ranks a waiting message, which has a packet identifier if it is in flight. The first message of the lowest rank
+/// wins, and rank 0 ends the search. Among messages of rank `u32::MAX`, the last one wins.
 pub type Lookahead = Arc<dyn Fn(Option<PacketId>, &Delivery) -> Option<u32> + Send + Sync>;
 
 impl Workers {
-    /// From now on, the workers acknowledge such messages, and do not route them.
+    /// Sets the check for messages that return through a bridge. The workers acknowledge them, and do not route them.
     pub async fn drop_echoes(&self, is_echo: Option<EchoCheck>) {
         self.on_each(move |shard| shard.intake_mut().is_echo.clone_from(&is_echo)).await;
     }

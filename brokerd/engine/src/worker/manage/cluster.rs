@@ -1,4 +1,4 @@
-//! What the cluster and the listeners ask of the workers.
+//! Implements the traits through which the cluster and the listeners call the workers.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -150,8 +150,8 @@ impl Workers {
         let _ = is_done.await; // the sender is dropped when the will is delivered, or when the worker ends
     }
 
-    /// Completes when the messages that are now in the outboxes are settled. Those for one group only do not count: they
-    /// may wait for the move that waits here.
+    /// Completes when the messages that are now in the outboxes are settled. Messages for a single group do not count,
+    /// because they may wait for the move that called this method.
     pub(crate) async fn await_outboxes(&self) {
         for worker in self.numbers() {
             let last = self.ask(worker, |shard| shard.outbox_mut().last()).await.unwrap_or(0);

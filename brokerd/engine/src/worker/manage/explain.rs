@@ -1,4 +1,4 @@
-//! Tells operators what a worker would decide about a request, and what it has refused.
+//! Explains to operators how a worker would authorize a request, and lists recent refusals.
 
 use std::net::{IpAddr, Ipv4Addr};
 

@@ -27,7 +27,7 @@ impl Workers {
         self.on_each(Shard::flush).await; // what the other workers have just handed over
     }
 
-    /// Takes the messages that offline stores have missed, each with the shared groups that have got it.
+    /// Takes the messages that offline stores have missed, each with the shared groups that have received it.
     pub async fn take_missed(&self) -> Vec<(Replayed, Vec<Arc<str>>)> {
         self.on_each(|shard| shard.outbox_mut().take_missed()).await.into_iter().flatten().collect()
     }
@@ -46,12 +46,12 @@ impl Workers {
         is_committed
     }
 
-    /// Names this node's ownership of its store, before anything is loaded.
+    /// Sets the id of this node's ownership of its store. Call this before anything is loaded.
     pub async fn begin_tenure(&self, tenure: u64) {
         self.on_each(move |shard| shard.begin_tenure(tenure)).await;
     }
 
-    /// Loads stored sessions. They take messages, but wait for [`Self::resume`] in all else.
+    /// Loads stored sessions. They receive messages, but do nothing else before [`Self::resume`].
     pub async fn load_sessions(&self, heads: Vec<SessionHead>, receipts: Arc<Receipts>) {
         let load = move |shard: &mut Shard, heads: Vec<SessionHead>| {
             heads.into_iter().for_each(|head| shard.load_session(head, &receipts))
@@ -63,7 +63,7 @@ impl Workers {
         self.on_parts(delayed, |kept| &kept.client_id, Shard::load_delayed).await;
     }
 
-    /// Returns whether every peer knows the present routes of this node, or sends it all messages.
+    /// Returns whether every peer knows the current routes of this node, or sends it all messages.
     pub async fn await_routes(&self, version: u64) -> bool {
         let Some(Some(known)) = self.ask(0, move |shard| shard.when_routes_known(version)).await else { return true };
         known.await != Ok(Outcome::TimedOut)
@@ -81,7 +81,7 @@ impl Workers {
         self.on_each(list).await.into_iter().flatten().collect()
     }
 
-    /// Compares sessions of another store with those here, and deletes the own ones that lose. Returns the others that lose.
+    /// Compares sessions of another store with local ones. Deletes the local losers, and returns the remote losers.
     pub async fn contest(&self, theirs: Vec<Candidate>, wins_ties: bool, counts_loss: bool) -> Vec<Candidate> {
         let contest = move |shard: &mut Shard, theirs| shard.contest(theirs, wins_ties, counts_loss);
         self.on_parts(theirs, |candidate| &candidate.client_id, contest).await.into_iter().flatten().collect()
@@ -100,8 +100,8 @@ impl Workers {
         self.on_parts(losers, |candidate| &candidate.client_id, concede).await;
     }
 
-    /// Delivers messages to the plain subscribers that lack them. Returns the shared groups that have got them here: the
-    /// place of each message, and the hash of the group.
+    /// Delivers messages to the plain subscribers that lack them. Returns the shared groups that have received them
+    /// here, as the index of the message and the hash of the group.
     pub async fn replay(&self, messages: Arc<[Replayed]>) -> Vec<(usize, u64)> {
         self.on_each(move |shard| shard.replay(&messages)).await.into_iter().flatten().collect()
     }

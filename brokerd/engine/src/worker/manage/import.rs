@@ -27,7 +27,7 @@ impl Drop for ImportPause {
 }
 
 impl Workers {
-    /// Also returns the client ids of all sessions, with those of bridges.
+    /// Also returns the client ids of all sessions, including those of bridges.
     pub async fn pause_for_import(&self) -> (ImportPause, Vec<Arc<str>>) {
         let pause = ImportPause(self.clone());
         self.on_each(|shard| shard.set_importing(true)).await;
@@ -51,7 +51,7 @@ impl Workers {
     /// Publishes `disconnected` for the restored sessions that had a connection, without waiting for their clients.
     pub async fn publish_interrupted(&self) {
         while self.on_each(Shard::publish_interrupted).await.contains(&true) {
-            self.commit().await; // the store sets the pace
+            self.commit().await; // limits the rate to that of the store
         }
         self.quiesce().await;
     }
@@ -74,7 +74,7 @@ impl Workers {
         true
     }
 
-    /// Queues archived messages after [`Self::merge_subscriptions`]. Returns how many the session has got.
+    /// Queues archived messages after [`Self::merge_subscriptions`]. Returns how many were queued.
     pub async fn merge_messages(&self, client_id: &str, messages: Vec<Stored>) -> u64 {
         self.on_session(client_id, |shard, slot| shard.merge_messages(slot, messages)).await.unwrap_or(0)
     }

@@ -1,4 +1,4 @@
-//! Queries and commands of operators. They process a limited number of sessions per turn.
+//! The methods of `Workers` for operators, bridges and the cluster. They process a limited number of sessions per turn.
 
 pub(crate) mod bridges;
 pub(crate) mod cluster;

@@ -17,7 +17,7 @@ pub enum Published {
     Delivered(MessageId),
     /// Nobody is subscribed. The message may still have been retained.
     Unheard,
-    /// The broker or a receiver refused the message, for lack of room or because of the store.
+    /// The broker or a receiver refused the message, because of a full queue or the store.
     Refused(ReasonCode),
 }
 
@@ -41,8 +41,8 @@ impl Workers {
         })
     }
 
-    /// Runs the rules for events in order. Each event has its unique id and its JSON. Returns how many of the first ones are
-    /// done, with all their outputs confirmed, and why the others are not.
+    /// Runs the rules for events in order. Each event has its unique id and its JSON. Returns the number of leading
+    /// events whose outputs are all confirmed, and the reason why the next event failed.
     pub async fn run_event_rules(&self, events: &[(u128, &[u8])]) -> (usize, Option<ReasonCode>) {
         let (mut rest, mut ends) = (VecDeque::new(), Vec::new());
         for &(id, json) in events {

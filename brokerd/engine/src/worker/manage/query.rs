@@ -21,8 +21,8 @@ impl Workers {
         self.page_of_clients(from, limit, |entry, shared, rows| rows.push(client_view(entry, shared))).await
     }
 
-    /// The clients of a page that exceed a minimum in `least`: queued, dropped, received or delivered messages. Others
-    /// are not copied.
+    /// The clients of a page that exceed a minimum in `least`: queued, dropped, received or delivered messages. Other
+    /// clients are skipped.
     pub async fn clients_above(&self, from: Option<Cursor>, limit: usize, least: [u64; 4]) -> Page<ClientView> {
         let look = move |entry: &Entry, shared: &Shared, rows: &mut Vec<_>| {
             let History { received, delivered, .. } = entry.history;
@@ -39,7 +39,7 @@ impl Workers {
         self.page_of_clients(from, limit, |entry, _, rows| rows.extend(subscription_views(entry))).await
     }
 
-    /// Like [`Self::page`], without the sessions of bridges.
+    /// Like [`Self::session_page`], without the sessions of bridges.
     pub(crate) async fn page_of_clients<T: Send + 'static>(
         &self,
         from: Option<Cursor>,
@@ -128,7 +128,7 @@ impl Workers {
         self.end_session(client_id, false).await
     }
 
-    /// Ends any session. The dead-letter queue of a bridge goes with it.
+    /// Ends a session, even that of a bridge. The dead-letter queue of a bridge is deleted too.
     pub async fn delete_session(&self, client_id: &str) -> bool {
         let is_of_bridge =
             self.on_session(client_id, |shard, slot| shard.sessions().at(slot).is_some_and(Entry::is_bridge));

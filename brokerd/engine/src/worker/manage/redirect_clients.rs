@@ -1,4 +1,4 @@
-//! Disconnects a number of clients, so that they connect to other nodes. MQTT 5 clients learn where to go. Their
+//! Disconnects a number of clients, so that they connect to other nodes. MQTT 5 clients get a Server Reference. Their
 //! sessions stay here.
 
 use std::sync::Arc;

@@ -47,7 +47,7 @@ impl Workers {
 
     pub async fn hand_changes_over(&self) {
         for worker in self.numbers() {
-            let _ = self.ask(worker, Shard::submit).await; // a worker that has ended has handed over everything
+            let _ = self.ask(worker, Shard::submit).await; // a worker that has ended has submitted everything
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Applies changed rules to existing sessions and subscriptions. `access` evaluates the rules.
+//! Applies a changed access policy to existing sessions and subscriptions. `access` evaluates the policy.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -10,12 +10,12 @@ use crate::worker::shard::review::{IsMeant, Reviewed};
 use crate::worker::workers::Workers;
 
 impl Workers {
-    /// The rules that a worker currently uses, or `None` if it has ended.
+    /// The policy that a worker currently uses, or `None` if it has ended.
     pub async fn rules(&self) -> Option<Arc<Rules>> {
         self.ask(0, |shard| shard.policy().clone()).await
     }
 
-    /// Makes all workers adopt the current rules, and applies these to all sessions, page by page.
+    /// Makes all workers adopt the current policy, and applies it to all sessions, page by page.
     pub async fn review(&self) -> Reviewed {
         let (mut sum, mut former) = (Reviewed::default(), Vec::new());
         for worker in self.numbers() {
@@ -33,9 +33,8 @@ impl Workers {
         sum
     }
 
-    /// Applies the current rules to the sessions of these users; an empty name stands for anonymous clients.
-    /// All workers run in parallel, so that revoked clients
-    /// are closed soon.
+    /// Applies the current policy to the sessions of these users. An empty name stands for anonymous clients. All
+    /// workers run in parallel, so that revoked clients are closed soon.
     pub async fn review_users(&self, names: HashSet<Box<str>>) -> Reviewed {
         self.review_some(move |_, _, identity| match &identity.principal {
             Principal::User(name) => names.contains(&**name),
@@ -44,12 +43,12 @@ impl Workers {
         .await
     }
 
-    /// The same for these client ids.
+    /// Like [`Self::review_users`], for these client ids.
     pub async fn review_clients(&self, client_ids: HashSet<Box<str>>) -> Reviewed {
         self.review_some(move |_, client_id, _| client_ids.contains(client_id)).await
     }
 
-    /// The same for banned clients.
+    /// Like [`Self::review_users`], for banned clients.
     pub async fn review_banned(&self) -> Reviewed {
         self.review_some(|rules, client_id, identity| rules.is_banned(client_id, identity)).await
     }

@@ -13,7 +13,7 @@ impl Workers {
         self.add_subscription(client_id, filter, qos, false).await
     }
 
-    /// A subscription that `is_restored` was allowed before, so an outage only puts its session on hold.
+    /// With `is_restored`, the subscription was allowed before. An outage then only puts the session on hold.
     pub(crate) async fn add_subscription(
         &self,
         client_id: &str,

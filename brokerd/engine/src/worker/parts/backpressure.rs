@@ -29,7 +29,7 @@ pub(crate) struct AllBacklogs {
 
 #[derive(Default)]
 pub(crate) struct WaitingPublishers {
-    /// Whether they are not read either.
+    /// Whether reading from the publishers is paused too.
     pub(crate) are_paused: bool,
     pub(crate) tickets: Vec<Ticket>,
 }
@@ -39,7 +39,7 @@ pub(crate) struct WaitingPublishers {
 pub(crate) struct QueueState {
     pub(crate) messages: usize,
     pub(crate) bytes: usize,
-    /// All messages that the client has got.
+    /// The number of messages delivered to the client so far.
     pub(crate) delivered: u64,
 }
 
@@ -53,7 +53,7 @@ impl QueueState {
         self.messages * 4 >= limits.depth * quarters || self.bytes * 4 >= limits.bytes * quarters
     }
 
-    /// `delivered` after half of the waiting messages. These count as at least 1, and at most a quarter of the limit.
+    /// `delivered` plus half of the waiting messages: at least 1, and at most a quarter of the limit.
     fn goal(self, limits: &QueueLimits) -> u64 {
         self.delivered + (self.messages.min(limits.depth / 2) as u64).div_ceil(2).max(1)
     }
@@ -71,7 +71,7 @@ pub(crate) struct FlowChange {
 struct Backlog {
     /// When to check the session again. Timers with another time are stale.
     until: Time,
-    /// How many messages it must have been sent by then, so that publishers continue to wait.
+    /// The number of delivered messages that it must reach by then, so that publishers continue to wait.
     goal: u64,
     /// Bytes written since the last check. This counts too, because large messages are few.
     written: usize,
@@ -91,9 +91,9 @@ pub(crate) struct Backpressure {
     refusing: HashMap<u32, Vec<Arc<str>>>,
     /// The connection that has published to a full queue while its packets were processed.
     to_pause: Option<u32>,
-    /// Connections that are not read until there is room.
+    /// Connections that are not read until the full queue has capacity again.
     paused: HashSet<SessionHandle>,
-    /// The paused publishers that wait for the queues of these peers. Room anywhere else does not help them.
+    /// Paused publishers, with the peers whose queues they wait for. Capacity in other queues does not resume them.
     feeders: HashMap<SessionHandle, PeerSet>,
     /// Whether a message has entered a peer's full queue. The outputs of rules have no connection of their own.
     has_fed_full_peer: bool,
@@ -142,7 +142,7 @@ impl Backpressure {
         confirmed
     }
 
-    /// The same for publishers on other nodes, which wait for `done`.
+    /// Like [`Self::wait_for`], for publishers on other nodes, which wait for `done`.
     pub(crate) fn hold_for(&mut self, subscribers: &[Subscriber], done: Option<&Arc<OnDelivered>>) {
         let Some(done) = done.filter(|_| !self.is_idle()) else { return };
         for subscriber in subscribers {
@@ -158,7 +158,7 @@ impl Backpressure {
         }
     }
 
-    /// Follows a change of a connected client's queue. `wait` is `persistence.queue_wait` in milliseconds.
+    /// Handles a change of a connected client's queue. `wait` is `persistence.queue_wait` in milliseconds.
     pub(crate) fn update(
         &mut self,
         session: SessionHandle,
@@ -244,7 +244,7 @@ impl Backpressure {
         self.refusing.remove(&slot)
     }
 
-    /// The connection to pause after its present packets.
+    /// The connection to pause after its current packets.
     pub(crate) const fn to_pause(&self) -> Option<u32> {
         self.to_pause
     }
@@ -253,13 +253,13 @@ impl Backpressure {
         self.to_pause = slot;
     }
 
-    /// A publisher has fed the full queue of one of these peers.
+    /// Pauses a publisher whose message has entered the full queue of one of these peers.
     pub(crate) fn add_feeder(&mut self, publisher: Option<SessionHandle>, peers: PeerSet) {
         (self.to_pause, self.has_fed_full_peer) = (publisher.map(|session| session.slot), true);
         self.feeders.extend(publisher.map(|session| (session, peers)));
     }
 
-    /// Whether [`Self::add_feeder`] was called since the last call of this method.
+    /// Whether [`Self::pause_for_peers`] was called since the last call of this method.
     pub(crate) fn take_fed_full_peer(&mut self) -> bool {
         std::mem::take(&mut self.has_fed_full_peer)
     }
@@ -283,7 +283,7 @@ impl Backpressure {
         self.paused.len()
     }
 
-    /// Calls `resume` for each paused publisher, unless it has fed peers that are still congested.
+    /// Calls `resume` for each paused publisher, unless it waits for peers that are still congested.
     pub(crate) fn resume_all(&mut self, is_congested: impl Fn(PeerSet) -> bool, mut resume: impl FnMut(SessionHandle)) {
         self.feeders.retain(|session, peers| self.paused.contains(session) && is_congested(*peers));
         for session in std::mem::take(&mut self.paused) {

@@ -17,8 +17,8 @@ use crate::worker::settings::DelayLimits;
 
 /// The longest delay, 497 days as in EMQX. A larger number is a time in seconds since 1970.
 const MAX_VALUE: u64 = 42_949_670;
-/// How many milliseconds due messages wait for room in the store. After that they are published anyway, because they
-/// may be what fills the store.
+/// How many milliseconds due messages wait for a full store. After that they are published anyway, because they may be
+/// what fills the store.
 const WAIT_LIMIT: u64 = 60_000;
 /// Stands for the client id in delayed messages of operators, to whom no rules apply. No client has an empty id.
 pub(crate) const OPERATOR: &str = "";
@@ -36,7 +36,8 @@ impl DelayedBudget {
     }
 }
 
-/// A delayed message with its publisher, whose rights are checked again when the message is due.
+
+/// A delayed message with its publisher, whose permissions are checked again when the message is due.
 pub(crate) struct DelayedMessage {
     pub(crate) at: Time,
     /// Keeps the order of messages that are due at the same time.
@@ -44,7 +45,7 @@ pub(crate) struct DelayedMessage {
     pub(crate) message: Message,
     pub(crate) client_id: Arc<str>,
     pub(crate) identity: Identity,
-    /// Whether external sources have allowed it since it is due.
+    /// Whether external sources have allowed the message after it became due.
     pub(crate) is_allowed: bool,
 }
 
@@ -76,7 +77,7 @@ pub(crate) struct DelayedMessages {
     last_number: u64,
     /// Messages taken from the store, so that none is taken twice.
     restored: HashSet<MessageId>,
-    /// Since when due messages wait for room in the store, and when to check again.
+    /// Since when due messages wait for a full store, and when to check again.
     full_since: Option<Time>,
     not_before: Time,
 }
@@ -103,7 +104,7 @@ impl DelayedMessages {
         self.budget.messages() < limits.messages && self.budget.bytes.load(Relaxed).saturating_add(size) <= limits.bytes
     }
 
-    /// Reserves room for a new message. An error describes the limit that the node has reached.
+    /// Reserves capacity for a new message. An error describes the limit that the node has reached.
     pub(crate) fn reserve(&self, size: usize, limits: DelayLimits) -> Result<(), String> {
         let (messages, bytes) = self.charge(size);
         if messages < limits.messages && bytes.saturating_add(size) <= limits.bytes {
@@ -119,7 +120,7 @@ impl DelayedMessages {
         })
     }
 
-    /// Counts a message that was accepted earlier, even beyond the limits. Returns the former messages and bytes.
+    /// Counts a message that was accepted earlier, even beyond the limits. Returns the previous totals.
     pub(crate) fn charge(&self, size: usize) -> (usize, usize) {
         (self.budget.messages.fetch_add(1, Relaxed), self.budget.bytes.fetch_add(size, Relaxed))
     }
@@ -177,7 +178,7 @@ impl DelayedMessages {
         }
     }
 
-    /// Notes that the store has a message. Returns false if that was known.
+    /// Records that the store has a message. Returns false if that was known.
     pub(crate) fn add_restored(&mut self, id: MessageId) -> bool {
         self.restored.insert(id)
     }

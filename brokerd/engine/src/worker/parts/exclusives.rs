@@ -38,7 +38,7 @@ enum State {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Reserved {
     Held,
-    /// Claim the key, then report the result to [`Exclusives::settle`].
+    /// Claim the key, then report the result to [`Exclusives::finish_claim`].
     Claim,
     /// Another client has the filter, or is claiming it.
     Taken,
@@ -122,7 +122,7 @@ impl Exclusives {
         Some((owned.epoch, owned.holder))
     }
 
-    /// Visits up to `limit` rows from `place` on. Returns the place to continue from, if there are more.
+    /// Visits up to `limit` rows from index `place` on. Returns the index to continue from, if there are more.
     pub(crate) fn page(&self, place: usize, limit: usize) -> (Vec<Owned>, Option<usize>) {
         let table = self.0.lock();
         let end = place.saturating_add(limit.max(1)).min(table.rows.capacity());

@@ -11,7 +11,7 @@ use store::Sid;
 use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::table::{SessionHandle, Sessions};
 
-/// Offline sessions are named by their slots, so that ended ones cannot pile up. A slot may have another session by now.
+/// Offline sessions are identified by slot, so that ended ones cannot pile up. A slot may have been reused.
 #[derive(Default)]
 pub(crate) struct GroupMembers {
     offline: BTreeMap<Arc<str>, BTreeSet<u32>>,
@@ -24,7 +24,7 @@ pub(crate) struct GroupMembers {
     watched: HashMap<SessionHandle, bool>,
     /// Sessions whose queues grew in this turn, and whether they are half full.
     to_check: Vec<(u32, bool)>,
-    /// Stored queue entries that stay until other members have the messages, by session and number of the hand-over.
+    /// Queue entries that stay stored until other members have the messages, by session and number of the reassignment.
     passing: BTreeMap<(Sid, u64), Vec<Change>>,
     last_passing: u64,
 }
@@ -99,7 +99,7 @@ impl GroupMembers {
         self.watched.remove(&member)
     }
 
-    /// Returns the key under which [`Self::end_passing`] returns these entries.
+    /// Returns the key under which [`Self::end_reassign`] returns these entries.
     pub(crate) fn begin_passing(&mut self, sid: Sid, entries: Vec<Change>) -> (Sid, u64) {
         self.last_passing += 1;
         self.passing.insert((sid, self.last_passing), entries);

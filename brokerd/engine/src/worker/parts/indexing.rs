@@ -11,7 +11,7 @@ use crate::worker::sessions::table::SessionHandle;
 
 /// Maximum number of changes per turn, which take about a millisecond.
 pub(crate) const MAX_CHANGES_PER_TURN: usize = 1024;
-/// Maximum number of these for one client, if several clients wait.
+/// Maximum number of changes for one client at a time, if several clients wait.
 pub(crate) const MAX_CHANGES_PER_CLIENT: usize = 256;
 
 #[derive(Default)]
@@ -26,7 +26,7 @@ pub(crate) enum Late {
     Ending(Ending),
     /// Subscriptions of an ended session in this slot.
     Gone(u32, Ended),
-    /// No change of the index, but a client whose rules have used the steps of a turn.
+    /// A client that has used up its budget of rule steps for the turn. The index does not change.
     Deferred(SessionHandle),
 }
 
@@ -76,9 +76,9 @@ pub(crate) struct PendingSuback {
     pub(crate) codes: Vec<ReasonCode>,
     /// Subscriptions that get retained messages.
     pub(crate) replays: Vec<Granted>,
-    /// The filters for an event about the client, if there are such events.
+    /// The filters for the `subscribed` event, if presence events are on.
     pub(crate) filters: Vec<(Arc<str>, mqtt::Qos)>,
-    /// The serials of subscriptions that were allowed with external sources. A later change reaches them by a review.
+    /// The serials of subscriptions that external sources have allowed. A review applies later changes to them.
     pub(crate) allowed: platform::hash::HashSet<u32>,
     /// The existing subscriptions that the request has ended, because they are denied now.
     pub(crate) revoked: Vec<Granted>,

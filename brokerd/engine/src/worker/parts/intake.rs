@@ -32,13 +32,12 @@ pub(crate) const FLOOD_REPORT_INTERVAL: u64 = 50;
 
 pub(crate) struct Intake {
     pub(crate) buffer: Box<[u8]>,
-    /// Connections to read in the next round without a report from epoll, because they were paused or not read
-    /// completely.
+    /// Connections to read in the next round without an epoll event, because they were paused or not read completely.
     pub(crate) again: Vec<SessionHandle>,
     /// Sockets of closed connections that wait for a task.
     pub(crate) parted: Vec<Transport>,
     pub(crate) parting: Arc<Semaphore>,
-    /// How many connections send more than one read takes.
+    /// How many connections have more input than one read takes.
     pub(crate) greedy: usize,
     /// Memory of incomplete packets. Behind its own lock, because holders may be dropped at any time.
     pub(crate) partials: Arc<Mutex<Partials>>,
@@ -47,7 +46,7 @@ pub(crate) struct Intake {
 }
 
 impl Intake {
-    /// Schedules a connection for the next round, without a report from epoll.
+    /// Schedules a connection for the next round, without an epoll event.
     pub(crate) fn look_again(&mut self, conn: &mut Conn, session: SessionHandle) {
         if !std::mem::replace(&mut conn.is_read_again, true) {
             self.again.push(session);

@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use crate::worker::parts::presence::NODE_FAILED;
 use crate::worker::sessions::table::{SessionHandle, Sessions};
 
-/// Well below the steps of a rule, so that two expensive messages never share a turn.
+/// Well below the step limit of a rule, so that two expensive messages never share a turn.
 const STEPS_OF_TURN: usize = rules::MAX_STEPS / 4;
 /// Stands for the client id in delayed messages of rules. No rule runs for them, because their chain is forgotten. No client
 /// may have this id.
@@ -25,7 +25,7 @@ pub(crate) const RULE: &str = rules::TOPIC_PREFIX;
 
 pub(crate) struct RuleRunner {
     active: Option<Arc<Active>>,
-    /// The last client with its turn, and its steps. A worker handles the packets of one read in a row.
+    /// The last client, its turn, and the steps that it has used. A worker handles the packets of one read in a row.
     spent: Option<((Option<SessionHandle>, Time), usize)>,
     worker: u16,
     node: Arc<str>,
@@ -59,7 +59,7 @@ impl RuleRunner {
             .is_some_and(|active| active.set.may_match(topic, is_of_bridge) || !active.trials.is_empty())
     }
 
-    /// Returns the result and the number of steps. Without a result, the message goes on as without rules.
+    /// Returns the result and the number of steps. Without a result, the rules do not affect the message.
     pub(crate) fn run(
         &self,
         sessions: &Sessions,
@@ -97,7 +97,7 @@ impl RuleRunner {
         self.evaluate(Input::Context(event), limits, wall_millis())
     }
 
-    /// Returns an output if it has to be routed. One for the console goes to the log.
+    /// Returns an output if it has to be routed. Console outputs go to the log.
     pub(crate) fn take_routable(&self, active: &Active, output: Output) -> Option<Output> {
         let (rule, payload) = (output.rule, output.message.payload());
         match output.destination {
@@ -168,7 +168,7 @@ impl RuleRunner {
         });
     }
 
-    /// No publisher learns of this output, so it raises the rule's alarm.
+    /// Raises the rule's alarm for a dropped output, because no publisher learns of the loss.
     pub(crate) fn note_lost(&self, active: &Active, rule: usize, output: &Message, reason: ReasonCode) {
         self.count_failed(active, rule);
         active.stats[rule].note_error(
@@ -184,7 +184,7 @@ impl RuleRunner {
     }
 }
 
-/// What the rules have made of a message. Nothing of it is routed yet.
+/// The result of the rules for one message. No output is routed yet.
 pub(crate) struct Ruled {
     pub(crate) active: Arc<Active>,
     pub(crate) outputs: Vec<Output>,
@@ -227,7 +227,7 @@ pub(crate) fn event_contexts(event: &ClientEvent, id: u128) -> Vec<Context> {
     own.into_iter().zip(0..).map(context).collect()
 }
 
-/// Who has published a message.
+/// The publisher of a message.
 #[derive(Clone, Copy)]
 pub(crate) enum Sender<'s> {
     Connected(u32),

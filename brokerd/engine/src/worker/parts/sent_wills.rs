@@ -13,7 +13,7 @@ use tokio::sync::oneshot;
 pub(crate) struct SentWills {
     clients: HashMap<MessageId, Arc<str>>,
     awaited: HashMap<Arc<str>, Awaited>,
-    /// Wills that another node may have sent. This node is asking the others.
+    /// Wills that another node may have sent. This node is querying its peers about them.
     doubted: HashMap<Arc<str>, DoubtedWill>,
 }
 
@@ -43,7 +43,7 @@ impl SentWills {
         }
     }
 
-    /// Notes that all receivers have a will. Returns the client and epoch if this was the last will of an ended
+    /// Records that all receivers have a will. Returns the client and epoch if this was the last will of an ended
     /// session.
     pub(crate) fn over(&mut self, id: MessageId) -> Option<(Arc<str>, Epoch)> {
         let client_id = self.clients.remove(&id)?;
@@ -67,8 +67,8 @@ impl SentWills {
         }
     }
 
-    /// Notes the end of a session. Returns true if a will is still being delivered. [`Self::over`] then reports the
-    /// end.
+    /// Records the end of a session. Returns true if a will is still being delivered. [`Self::record_delivered`] then
+    /// reports the end.
     pub(crate) fn ends(&mut self, client_id: &str, epoch: Epoch) -> bool {
         let awaited = self.awaited.get_mut(client_id);
         awaited.map(|awaited| awaited.ended = awaited.ended.max(Some(epoch))).is_some()

@@ -1,4 +1,4 @@
-//! What a connection keeps for re-authentication and for external sources of permissions. Most connections have none of it.
+//! A connection's state for re-authentication and for external sources of permissions. Most connections have none.
 
 use brokerd_access::auth::{Connection, Conversation, Decisions};
 use mqtt::Version;
@@ -13,9 +13,9 @@ pub(crate) struct AccessState {
     /// The mechanism's state during re-authentication, while it is the mechanism's turn.
     pub(crate) conversation: Option<Box<dyn Conversation>>,
     pub(crate) decisions: Decisions,
-    /// Tells this connection from later ones of its session, when answers arrive.
+    /// Distinguishes this connection from later connections of its session when answers arrive.
     pub(crate) id: Option<u64>,
-    /// Whether sources are being asked about its existing subscriptions.
+    /// Whether sources are being queried about the existing subscriptions.
     pub(crate) is_in_review: bool,
     /// The subscriptions that the last SUBSCRIBE repeats during an outage, as they were before. Ordered by serial.
     pub(crate) unchanged: Box<[Granted]>,

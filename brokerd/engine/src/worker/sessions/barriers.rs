@@ -1,18 +1,18 @@
-//! Tracks output that must wait for the store, because it promises something that is not stored yet.
+//! Tracks output that must wait for the store, because it confirms a change that is not committed yet.
 
 use std::collections::VecDeque;
 
-/// Positions in the write buffer. To keep the order, nothing after the first one may leave.
+/// Positions in the write buffer. To keep the order, no byte after the first barrier may be sent.
 #[derive(Debug, Default)]
 pub(crate) struct Barriers {
     /// Batch numbers, and the positions of the bytes that wait for them. Both increase.
     barriers: VecDeque<(u64, usize)>,
-    /// The position of this turn's first promise. Its batch does not exist yet.
+    /// The position of this turn's first barrier. Its batch does not exist yet.
     promised: Option<usize>,
 }
 
 impl Barriers {
-    /// Notes a promise after the first `at` bytes. Returns whether it is the first of this turn.
+    /// Adds a barrier after the first `at` bytes. Returns whether it is the first of this turn.
     pub(crate) const fn promise(&mut self, at: usize) -> bool {
         let is_first = self.promised.is_none();
         if is_first {

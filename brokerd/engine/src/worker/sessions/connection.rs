@@ -11,13 +11,13 @@ use crate::worker::sessions::partials::Partial;
 
 pub(crate) struct Conn {
     pub(crate) transport: Transport,
-    /// Output. Has no allocation while empty.
+    /// The write buffer. Has no allocation while empty.
     pub(crate) wire: Vec<u8>,
-    /// A large payload that leaves from its own memory, at a position within `wire`.
+    /// A large payload that is sent without a copy, at a position within `wire`.
     pub(crate) large: Option<Box<Large>>,
     /// Whether the kernel was told to buffer little, so that slow progress is visible.
     pub(crate) is_followed: bool,
-    /// Whether any bytes have left. The first ones are the CONNACK.
+    /// Whether any bytes were written. The first bytes are the CONNACK.
     pub(crate) has_begun: bool,
     pub(crate) held: Option<Box<Barriers>>,
     pub(crate) partial: Option<Box<Partial>>,
@@ -26,9 +26,9 @@ pub(crate) struct Conn {
     pub(crate) is_blocked: bool,
     /// Not read, because the client published to a full queue.
     pub(crate) is_congested: bool,
-    /// Not read, because the broker owes the client too many answers.
+    /// Not read, because too many acknowledgements for the client are outstanding.
     pub(crate) is_owed: bool,
-    /// Not read until [`Shard::release_paced`], because the client exceeded its rate.
+    /// Not read until [`Shard::resume_rate_limited`], because the client exceeded its rate.
     pub(crate) is_paced: bool,
     pub(crate) is_greedy: bool,
     /// Maximum bytes per read, if the identity has a rate limit; otherwise 0.
@@ -38,9 +38,9 @@ pub(crate) struct Conn {
     pub(crate) is_broken: bool,
     /// Whether the socket has reached its end, which epoll reports only once.
     pub(crate) has_ended: bool,
-    /// Whether the next round reads it without a report from epoll.
+    /// Whether the next round reads the socket without an epoll event.
     pub(crate) is_read_again: bool,
-    /// Not read, because an external source is being asked about its next packet.
+    /// Not read, because an external source is being queried about its next packet.
     pub(crate) is_asking: bool,
     pub(crate) access: Option<Box<AccessState>>,
     /// Counts as a connection of its listener until dropped.
@@ -73,14 +73,14 @@ impl Conn {
         }
     }
 
-    /// Notes that the kernel takes no more output. If epoll cannot report when it does, the connection counts as
-    /// broken.
+    /// Records that the kernel takes no more output. If the socket cannot be registered for write events, the
+    /// connection counts as broken.
     pub(crate) fn block(&mut self, registry: &Registry, slot: u32) {
         self.is_blocked = true;
         self.is_broken |= self.transport.tell_when_writable(registry, slot).is_err();
     }
 
-    /// Notes a promise after the first `at` bytes. Returns whether it is the first of this turn.
+    /// Adds a barrier after the first `at` bytes. Returns whether it is the first of this turn.
     pub(crate) fn promise(&mut self, at: usize) -> bool {
         self.held.get_or_insert_default().promise(at)
     }
@@ -106,7 +106,7 @@ impl Conn {
         }
     }
 
-    /// Drops promises that were not stored, because the connection ends.
+    /// Drops the output that still waits for a commit, because the connection ends.
     pub(crate) fn drop_held(&mut self) {
         let free = self.free();
         self.wire.truncate(free);
@@ -114,7 +114,7 @@ impl Conn {
         self.held = None;
     }
 
-    /// Whether no byte of the CONNACK has left or may leave. Nothing else may precede it [MQTT-3.2.0-1].
+    /// Whether no byte of the CONNACK is written or may be written. Nothing else may precede it [MQTT-3.2.0-1].
     pub(crate) fn is_unanswered(&self) -> bool {
         !self.has_begun && self.free() == 0
     }
@@ -137,7 +137,7 @@ impl Conn {
         }
     }
 
-    /// Notes written bytes of [`Self::next`]. Returns how many of them came from the buffer.
+    /// Records written bytes of [`Self::next_chunk`]. Returns how many of them came from the buffer.
     pub(crate) fn sent(&mut self, taken: usize, written: usize) -> usize {
         let Some(large) = self.large.as_mut().filter(|large| large.at == taken) else { return written };
         large.written += written;

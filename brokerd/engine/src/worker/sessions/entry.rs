@@ -68,7 +68,7 @@ impl Entry {
         SessionHandle { slot, incarnation: self.incarnation }
     }
 
-    /// The number of the limits for a queue with its own section in the configuration, or 0.
+    /// The index of the session's limits in `CustomQueues`, or 0 for the default limits.
     pub(crate) const fn own_queue(&self) -> u8 {
         self.session.tag
     }
@@ -81,7 +81,7 @@ impl Entry {
         Check { qos: qos as u8, retain, ..Check::new(self.session.client_id(), &self.identity, action) }
     }
 
-    /// What external sources of permissions learn about the client.
+    /// The description of the client that is sent to external sources of permissions.
     pub(crate) fn credentials(&self, rules: &Rules) -> Credentials {
         let mut client = rules.credentials(self.session.client_id().clone(), &self.identity, self.username());
         if let (None, Some(conn)) = (&client.connection, &self.conn) {

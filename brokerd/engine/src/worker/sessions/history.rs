@@ -47,7 +47,7 @@ struct RareFields {
     refusals: Box<[RefusedRequest]>,
 }
 
-/// The refusals that a session remembers, and the bytes of each topic.
+/// How many refusals a session remembers, and how many bytes of each topic.
 const MAX_REFUSALS: usize = 5;
 const MAX_TOPIC: usize = 200;
 
@@ -60,7 +60,7 @@ pub struct RefusedRequest {
     pub count: u64,
     /// `publish`, `subscribe` or `receive`.
     pub action: &'static str,
-    /// Its beginning, if it is long.
+    /// Truncated if it is long.
     pub topic: Box<str>,
     /// `denied`, `unavailable`, `revoked`, `rejected` or `limit`.
     pub result: &'static str,

@@ -44,7 +44,7 @@ impl Ids {
     }
 
     fn hash(&self, client_id: &str) -> u32 {
-        // The other half is redundant.
+        // 32 bits of the hash are enough.
         u32::try_from(self.hasher.hash_one(client_id) >> 32).unwrap_or_default()
     }
 }

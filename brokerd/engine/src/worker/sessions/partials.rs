@@ -48,7 +48,7 @@ impl Partials {
         Self { most, held: 0, by_begin: BTreeMap::new(), last: NonZeroU64::MIN }
     }
 
-    /// Updates the memory of a packet. Without a ticket, the packet is new.
+    /// Updates the memory of a packet. Without an id, the packet is new.
     pub(crate) fn hold(&mut self, ticket: Option<Ticket>, holder: &Holder, bytes: usize) -> Ticket {
         let ticket = ticket.unwrap_or_else(|| {
             self.last = self.last.saturating_add(1);

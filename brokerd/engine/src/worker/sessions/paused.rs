@@ -7,9 +7,9 @@ impl Conn {
         self.is_congested || self.is_owed || self.is_paced || self.is_asking
     }
 
-    /// Whether too much output waits for the kernel or the store to add more answers. Messages stop at `write_buffer`.
-    /// Output above twice that size consists of acknowledgements that the client does not read, or that the store still
-    /// holds back.
+    /// Whether too much output waits for the kernel or the store to add further responses. Messages stop at
+    /// `write_buffer`. Output above twice that size consists of acknowledgements that the client does not read, or that
+    /// wait for a commit.
     pub(crate) const fn is_stuffed(&self, write_buffer: usize) -> bool {
         (self.is_blocked || self.held.is_some()) && self.wire.len() > 2 * write_buffer
     }

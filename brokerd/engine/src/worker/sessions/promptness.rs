@@ -7,8 +7,8 @@ use mqtt::Time;
 /// delayed would delay every second batch.
 const PENALTY: u8 = 8;
 
-/// Has only the lowest byte of the number and of the time, because every session has one. A wrong guess costs a
-/// delay or a write, and nothing else.
+/// Stores only the lowest byte of the sequence number and of the time, because every session has this data. A wrong
+/// guess costs only a delay or a write.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Promptness {
     seq: u8,
@@ -25,7 +25,7 @@ impl Default for Promptness {
 }
 
 impl Promptness {
-    /// Notes a new message. Returns whether the client will probably acknowledge it in time.
+    /// Records a new message. Returns whether the client will probably acknowledge it in time.
     pub(crate) fn expects(&mut self, seq: u64, now: Time, delay: u64) -> bool {
         if self.is_measuring() && self.is_late(now, delay) {
             self.state = 2 * PENALTY;
@@ -55,7 +55,7 @@ impl Promptness {
 mod tests {
     use super::*;
 
-    /// For which messages a write is delayed, if the client takes so many milliseconds for each.
+    /// For each message, whether its write is delayed. `times` are the client's milliseconds until each PUBACK.
     fn delayed(times: &[u64]) -> Vec<bool> {
         let (mut promptness, mut now) = (Promptness::default(), Time(250));
         let play = |(seq, time): (u64, &u64)| {

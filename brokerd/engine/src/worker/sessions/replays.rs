@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 pub(crate) struct Replay {
     /// The next page starts after this topic.
     pub(crate) after: Option<String>,
-    /// How many messages to read next: as many as there was room for last time.
+    /// How many messages to read next: as many as fitted last time.
     pub(crate) page: usize,
 }
 

@@ -30,7 +30,7 @@ pub(crate) fn settings(config: &Config, queue_troubles: Arc<QueueTroubles>) -> S
         queue: QueueLimits {
             depth: persistence.queue_depth,
             bytes: persistence.queue_bytes,
-            // As much as can be on its way at a time.
+            // Allows for as many bytes as can be in transit at a time.
             flowing_bytes: match persistence.queue_wait.is_zero() {
                 true => 0,
                 false => persistence.queue_bytes.saturating_add(mqtt.max_partial_bytes),
@@ -114,7 +114,7 @@ pub(crate) struct Settings {
     /// For all workers together.
     pub(crate) max_partial_bytes: usize,
     pub(crate) connect_timeout: Duration,
-    /// How long copies of a message are told apart after a session has arrived.
+    /// How long duplicates are filtered after a session has arrived.
     pub(crate) arrival: Duration,
     /// How long a moved session waits for the messages of an unreachable node.
     pub(crate) offline_time: Duration,

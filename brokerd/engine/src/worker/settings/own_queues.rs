@@ -1,5 +1,5 @@
-//! The limits for the queues of bridges, and of clients in `[[queue]]`. They have room for a long outage, so no publisher
-//! waits for these clients. Remembers what operators must know about such queues.
+//! The limits for the queues of bridges, and of clients in `[[queue]]`. These queues are sized for a long outage, so no
+//! publisher waits for their clients. Also tracks their problems for alarms.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,8 +19,8 @@ pub const BRIDGE_NOTES: &str = "$bridge/notes/";
 
 #[derive(Clone, Debug)]
 pub(crate) struct OwnQueues {
-    /// By client id, bridges first. The very first is for bridges without a section, so that a forgotten section loses no
-    /// messages.
+    /// By client id, bridges first. The first entry is for bridges without a section, so that a forgotten section loses
+    /// no messages.
     limits: Vec<(String, SessionLimits)>,
     /// The number of bridges in `limits`.
     bridges: usize,
@@ -69,7 +69,7 @@ impl OwnQueues {
         Self { limits: all, bridges, troubles }
     }
 
-    /// The number for [`Self::at`], or 0 if this client has the queue that all others have.
+    /// The tag for [`Self::limits_at`], or 0 if this client has the default limits.
     pub(crate) fn find(&self, client_id: &str, identity: &Identity) -> u8 {
         let (bridges, clients) = self.limits.split_at(self.bridges);
         let place = |of: &[(String, _)]| of.iter().position(|(known, _)| known == client_id);

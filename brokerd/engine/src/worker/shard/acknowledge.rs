@@ -1,6 +1,6 @@
-//! Handles the answers of the store and of peers. Held output leaves in the order of its batches once these are
-//! committed. If a commit fails, the connections are closed instead. Batches are never undone, because their result may
-//! be unknown.
+//! Handles commit results of the store and confirmations of peers. Held output is sent in the order of its batches once
+//! these are committed. If a commit fails, the connections are closed instead. Batches are never undone, because their
+//! result may be unknown.
 
 use std::sync::Weak;
 
@@ -32,8 +32,8 @@ impl Shard {
         }
     }
 
-    /// Ends the write delay of the batches that are due. If subscribers have acknowledged all messages of a batch, that
-    /// confirms it.
+    /// Ends the write delay of the batches that are due. A batch whose messages are all acknowledged is confirmed
+    /// without a write.
     pub(super) fn release_batches(&mut self) {
         while let Some(changes) = self.journal.delay.pop(self.turn.now) {
             if !changes.is_empty() || !self.journal.ready.is_empty() {
@@ -74,7 +74,7 @@ impl Shard {
         let Some(entry) = self.sessions.get_mut(session) else { return };
         let Some(conn) = &mut entry.conn else { return };
         match failure {
-            // The held output is not true. The client repeats its request after reconnecting.
+            // The held output would confirm a failed change. The client repeats its request after reconnecting.
             Some(reason) if conn.is_held_by(number) => self.close(session.slot, Closing::Server(reason)),
             Some(_) => {}
             None => {
@@ -94,8 +94,8 @@ impl Shard {
         }
     }
 
-    /// Like [`Self::settle`], once the store and all other receivers have confirmed the publication. A PUBACK then waits for
-    /// no later batch. A PUBREC does, because its packet identifier may be in it.
+    /// Like [`Self::ack_publish`], once the store and all other receivers have confirmed the publication. A PUBACK then
+    /// waits for no later batch. A PUBREC does wait, because that batch may store its packet identifier.
     fn confirm(&mut self, session: SessionHandle, token: u64) {
         if let Some(entry) = self.sessions.get_mut(session) {
             entry.confirmed_at = self.turn.now.0 as u8;
@@ -123,9 +123,9 @@ impl Shard {
         self.settle(session, token, reason);
     }
 
-    /// Only sessions on a node with a full disk lack this publication. MQTT 5 clients see this in the acknowledgement.
-    /// MQTT 3 clients get a normal one. Otherwise they would repeat the message to all other receivers until the disk
-    /// has room.
+    /// Acknowledges a publication that only a peer with a full disk could not store. MQTT 5 clients get an error code.
+    /// MQTT 3 clients get a normal acknowledgement. Otherwise they would repeat the message to all other receivers
+    /// until the disk has free space.
     fn tell_full_there(&mut self, session: SessionHandle, token: u64) {
         self.count_not_kept(1);
         let is_v5 = self.sessions.get(session).is_some_and(|entry| entry.session.version() == Version::V5);

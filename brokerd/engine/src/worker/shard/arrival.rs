@@ -29,9 +29,8 @@ pub(crate) struct FetchedSession {
     pub(crate) sid: Option<Sid>,
     pub(crate) epoch: Epoch,
     pub(crate) detached_at: store::UnixMillis,
-    /// The number of its last message.
     pub(crate) after: u64,
-    /// What it has received. `page_marks` also names its gaps.
+    /// The messages that the session has received. `page_watermarks` also contains its gap markers.
     pub(crate) marks: Watermarks,
     pub(crate) seen: Seen,
     pub(crate) page_marks: Vec<MessageId>,
@@ -71,7 +70,7 @@ impl Shard {
         Some((session, version))
     }
 
-    /// Makes room for a later session of the client, which has arrived from another node.
+    /// Removes the client's local session, because a later one has arrived from another node.
     pub(super) fn drop_outdated(&mut self, client_id: &str) {
         let Some(slot) = self.sessions.find(client_id) else { return };
         self.say_and_drop(slot, ReasonCode::SessionTakenOver);
@@ -110,8 +109,8 @@ impl Shard {
         self.deliver_here(&entry.message, &subscribers, self.own_among(&subscribers, entry.publisher), true);
     }
 
-    /// Forgets the gaps in the messages of a node that are no longer needed. Returns how many have expired unfilled. With
-    /// `filled_before`, the queue of that node has arrived, so the watermarks of older gaps hold for all sessions.
+    /// Forgets a node's gaps that are no longer needed. Returns how many have expired unfilled. With `filled_before`,
+    /// the queue of that node has arrived, so the watermarks of older gaps are valid for all sessions.
     pub(crate) fn sweep_gaps(&mut self, node: NodeTag, filled_before: Option<Instant>) -> Option<u64> {
         let (source, settings) = (self.arrivals.gaps().source(node)?, &self.shared.settings);
         let expired = source.sweep(settings.offline_time.max(settings.arrival), |it| self.sessions.get(it).is_some());
@@ -122,7 +121,7 @@ impl Shard {
         Some(expired)
     }
 
-    /// Frees the place of an outdated session in the store. It goes on collecting messages until the later session is live.
+    /// Deletes an outdated session from the store. It still collects messages until the later session is live.
     pub(crate) fn free_place(&mut self, client_id: &str) {
         let is_outdated = |slot: &u32| self.sessions.at(*slot).is_some_and(|entry| entry.is_departing);
         let Some(slot) = self.sessions.find(client_id).filter(is_outdated) else { return };
@@ -139,8 +138,8 @@ impl Shard {
         entry.is_some_and(|entry| page.epoch != Epoch::default() && entry.epoch > page.epoch)
     }
 
-    /// Delivers late messages from the previous node, unless the client has unsubscribed here. Returns the number of the last complete message, and the received
-    /// bytes of the next one.
+    /// Delivers late messages from the previous node, unless the client has unsubscribed here. Returns the number of
+    /// the last complete message, and the received bytes of the next one.
     pub(crate) fn deliver_late_messages(
         &mut self,
         session: SessionHandle,
@@ -210,7 +209,7 @@ impl Shard {
         self.settle_stay(session.slot);
     }
 
-    /// The session belongs to this node for certain.
+    /// Marks a session as owned by this node for certain, and starts its timers.
     pub(super) fn settle_stay(&mut self, slot: u32) {
         let Some(entry) = self.sessions.at_mut(slot) else { return };
         entry.stay = Stay::Settled;
@@ -221,7 +220,7 @@ impl Shard {
         }
     }
 
-    /// Deletes a session that another store has. The registrar is not told, because the session has not ended.
+    /// Deletes a session that another store has. The registrar is not notified, because the session has not ended.
     pub(super) fn discard(&mut self, slot: u32) {
         self.log().session_state(slot, "discarded a session that another node has");
         self.forget(slot);
@@ -230,7 +229,7 @@ impl Shard {
         }
     }
 
-    /// `node` still has messages for a session of this node, after number `after`.
+    /// Records that `node` still has messages for a session of this node, after number `after`.
     pub(crate) fn expect_late_messages(&mut self, client_id: &Arc<str>, node: Arc<str>, after: u64) {
         if !self.takeovers.late_mut().insert(client_id, node, after) {
             self.counters.inc(Metric::LateMessagesMissed);
@@ -239,12 +238,12 @@ impl Shard {
         }
     }
 
-    /// Whether messages for a session are still to come from a node that is linked. The session can move on afterwards.
+    /// Whether a linked node still has messages for a session. The session cannot move again before they arrive.
     pub(crate) fn lacks_late(&self, client_id: &str) -> bool {
         self.takeovers.late().awaited(client_id).is_some_and(|node| self.shared.elsewhere.hears(node))
     }
 
-    /// Recognises from now on messages that reach the session on two paths. `None` if it has ended or moved on.
+    /// Starts the duplicate filter, because late messages may arrive twice. `None` if the session has ended or moved.
     pub(crate) fn expects_late(&mut self, client_id: &str, after: u64) -> Option<(SessionHandle, Epoch)> {
         self.begin_turn();
         let slot = self.sessions.find(client_id)?;
@@ -281,7 +280,7 @@ impl Shard {
         !lacking.is_empty()
     }
 
-    /// Without replicas, only a single move finds the messages that wait behind a partition.
+    /// Batch moves need this: without replicas, only a single move finds the messages that wait behind a partition.
     pub(crate) fn reaches_all(&self) -> bool {
         self.shared.forward.unreachable(0).is_empty()
     }

@@ -38,13 +38,13 @@ impl Shard {
             self.counters.inc(Metric::SessionDiscarded);
             return None;
         }
-        // CONNACK promises that the session exists, or that the old one is gone. It waits for all changes of its turn, so
-        // during an outage it would fail with those of other clients.
+        // CONNACK confirms that the session exists, or that the old one is gone. It waits for all changes of its turn,
+        // so during an outage it would fail with the changes of other clients.
         let promises = place.is_some()
             || existing.and_then(|slot| self.sessions.at(slot)?.sid()).is_some()
             || self.shared.store.as_ref().is_some_and(|store| !matches!(store.state(), State::Down(_)));
-        // A place in the store was claimed for a new session. A session that another CONNECT started meanwhile does not
-        // have it.
+        // `place` was reserved in the store for a new session. A session that another CONNECT started meanwhile does
+        // not have it.
         let is_new = negotiated.clean_start || place.is_some();
         let resumed = existing.and_then(|slot| self.prepare_existing(slot, is_new));
         self.outdate_pending_wills(&negotiated.client_id);
@@ -60,7 +60,7 @@ impl Shard {
         let terms = negotiated.clone();
         let (connack, limit) = (terms.connack(resumed.is_some()), terms.maximum_packet_size);
         let entry = self.sessions.at_mut(slot)?;
-        // Do this before writing or closing, because both register the socket by this number.
+        // Do this before writing or closing, because both register the socket under its slot.
         let is_broken = transport.name(&self.registry, slot).is_err();
         entry.conn = Some(Conn { is_broken, ..Conn::new(transport, connected) });
         if !entry.is_bridge() {
@@ -130,7 +130,7 @@ impl Shard {
         None
     }
 
-    /// Why this node is the wrong place for a client's session at the moment.
+    /// Why this node cannot accept a client's session at the moment.
     pub(crate) fn unavailability(&self, connected: &Connected) -> Option<&'static str> {
         if connected.through().state() == listener::State::Drained {
             return Some("its listener was drained before its CONNECT arrived"); // the node may be about to leave
@@ -155,8 +155,8 @@ impl Shard {
         entry.is_some_and(|entry| self.authorizer.policy().is_of_former(client_id, &entry.identity))
     }
 
-    /// Returns a granted claim that the client could not use, so that the registrar and this node agree again. With `is_elsewhere`,
-    /// the claim stays: it tells the next node that there is a session.
+    /// Returns a granted claim that the client could not use, so that the registrar and this node agree again. With
+    /// `is_elsewhere`, the claim stays, because it shows the next node that a session exists.
     pub(crate) fn return_claim(&mut self, client_id: &Arc<str>, epoch: Epoch, is_elsewhere: bool) {
         let is_store_shared = self.journal.moves.is_store_shared;
         let slot = self.sessions.find(client_id);
@@ -168,8 +168,8 @@ impl Shard {
         }
     }
 
-    /// Drops the will if it is a bridge's status notice. Returns false for any other will, which the client must learn
-    /// about.
+    /// Drops the will if it is a bridge's status message. Returns false for any other will, whose client must be
+    /// refused.
     pub(crate) fn drop_notice(&self, connected: &Connected, negotiated: &mut Negotiated) -> bool {
         let Some(will) = negotiated.will.take_if(|will| is_notice(will.message.topic())) else { return false };
         self.counters.inc(Metric::WillsDropped);

@@ -1,5 +1,5 @@
-//! Asks external sources for permissions. A task asks, and posts the answers. Meanwhile, the packets of that client
-//! stay unread, so its session has nothing to undo.
+//! Queries external sources for permissions. A task sends the queries, and posts the answers. Meanwhile, the packets of
+//! that client stay unread, so its session has nothing to undo.
 
 use brokerd_access::auth::{Action, Answers, Credentials, Decisions, Question, Verdict};
 use brokerd_base::metrics::Metric;
@@ -49,7 +49,7 @@ impl Shard {
 
     fn is_publish_decided(&mut self, slot: u32, publish: &Publish<'_>) -> bool {
         let Some(entry) = self.sessions.at_mut(slot) else { return true };
-        // The topic must be the one that the session will see: see `Shard::packet`.
+        // The topic must be the one that the session will see: see `Shard::rewrite_and_handle`.
         let who = || Who { client_id: entry.session.client_id(), username: entry.username() };
         let rewritten =
             if self.shared.rewrite.is_empty() { None } else { self.shared.rewrite.name(publish.topic, who()) };
@@ -61,7 +61,7 @@ impl Shard {
             entry.unpin_answers();
             return true;
         };
-        // The client goes on with an answer that has just expired, while a task asks again.
+        // The client continues with an answer that has just expired, while a task refreshes it.
         if entry.access_mut().is_some_and(|access| access.decisions.prolong(&question, self.turn.now)) {
             self.ask_for_client(slot, vec![question], Purpose::Refresh);
             return self.is_publish_decided(slot, publish);
@@ -70,7 +70,7 @@ impl Shard {
         false
     }
 
-    /// Asks what is unknown about these subscriptions. Returns false if the client must wait.
+    /// Queries the sources about filters without a cached answer. Returns false if the client must wait.
     pub(super) fn know_filters(
         &mut self,
         slot: u32,
@@ -87,7 +87,7 @@ impl Shard {
         false
     }
 
-    /// Stops reading a client until its questions are answered.
+    /// Stops reading a client until its queries are answered.
     fn pause_for(&mut self, slot: u32, questions: Vec<Question>, then: Resume) {
         self.sessions.conn_mut(slot).into_iter().for_each(|conn| conn.is_asking = true);
         self.ask_for_client(slot, questions, |asker| Purpose::Packet(asker, then));
@@ -167,7 +167,7 @@ impl Shard {
         self.trim(session);
     }
 
-    /// Tells operators about a request without permission: in the log, in a trace, and in `brokerctl clients show`.
+    /// Records a request without permission: in the log, in a trace, and in `brokerctl clients show`.
     #[cold]
     pub(super) fn record_denial(
         &mut self,

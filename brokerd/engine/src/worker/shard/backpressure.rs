@@ -124,8 +124,8 @@ impl Shard {
         self.backpressure.begin_refusing(slot, filters);
     }
 
-    /// Accepts messages again, because there is room, or because the session or its subscriptions change. A queue that is
-    /// still full refuses them again after the next message.
+    /// Accepts messages again, because the queue has capacity, or because the session or its subscriptions change. A
+    /// queue that is still full refuses again after the next message.
     pub(super) fn accept_again(&mut self, slot: u32) {
         let Some(filters) = self.backpressure.end_refusing(slot) else { return };
         for filter in filters {
@@ -157,7 +157,7 @@ impl Shard {
         is_refused
     }
 
-    /// Resumes reading a client once the broker no longer owes it too many answers.
+    /// Resumes reading a client once it no longer has too many outstanding acknowledgements.
     pub(super) fn resume_reading(&mut self, slot: u32) {
         let Some(entry) = self.sessions.at_mut(slot) else {
             return;

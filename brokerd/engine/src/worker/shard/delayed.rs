@@ -101,7 +101,7 @@ impl Shard {
             is_awaited.then(|| shard.turn.wait(shard.worker, waiting))
         };
         let routed = self.publish_late(client_id, identity, message, ticket);
-        // If all receivers are here, the transaction QoS 2 batch reaches the store before this worker's next changes. So the
+        // If all receivers are local, the QoS 2 transaction reaches the store before this worker's next changes. So the
         // stored copy can be removed now.
         let is_kept_first = match routed.is_in_outbox {
             true => !is_will,
@@ -123,7 +123,7 @@ impl Shard {
 
     pub(super) fn released(&mut self, id: MessageId, size: usize) {
         self.delayed.release(size);
-        // A fenced node gives up its waits. The other node then sends the will to those that lack it.
+        // A fenced node abandons its waits. The other node then sends the will to the receivers that lack it.
         let service = self.shared.forward.service();
         let is_over = service.is_replicated() && service != Service::Refusing;
         if let Some(client_id) = self.wills.client_of(id).filter(|_| is_over) {

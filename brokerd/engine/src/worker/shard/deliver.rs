@@ -26,7 +26,7 @@ const MAX_REPLAY_PAGES: usize = 8;
 
 pub(crate) enum ReplayProgress {
     All,
-    /// Sent a full page, or as much as there was room for.
+    /// Sent a full page, or as many messages as fitted.
     Some,
     /// Found less than a page, because few topics match. Other clients get their turn first.
     Sought,
@@ -62,7 +62,7 @@ impl Shard {
             self.arrivals.gaps().hold_receipt(done.as_ref());
         }
         if let Some(done) = done.as_ref().filter(|_| self.out.overflows) {
-            done.fail(); // the publishers were accepted too late
+            done.fail(); // a full queue has lost messages whose publishers were already accepted
         }
         if let Some(transaction) = transaction {
             self.journal.join(transaction, self.worker, mark);
@@ -149,7 +149,7 @@ impl Shard {
         self.tracer.end_delivery(message, &outcomes, None);
     }
 
-    /// Sends queued messages, then retained ones, as far as there is room.
+    /// Sends queued messages, then retained messages, as far as the write buffer has capacity.
     pub(super) fn refill(&mut self, slot: u32) {
         self.step(slot, |session, limits, now, out| session.pump(limits, now, out));
         for _ in 0..MAX_REPLAY_PAGES {
@@ -165,7 +165,7 @@ impl Shard {
         self.note_dirty(slot);
     }
 
-    /// Whether the write buffer and the queue would let a message leave at once.
+    /// Whether the write buffer and the queue would let a message be sent at once.
     pub(super) fn has_room(&self, slot: u32) -> bool {
         let room = self.shared.settings.session.write_buffer;
         self.sessions.at(slot).is_some_and(|entry| {
@@ -174,8 +174,8 @@ impl Shard {
         })
     }
 
-    /// Sends a page of retained messages, as far as there is room. The rest stays in the store. One message is always
-    /// sent, because the queue may be shorter than a page.
+    /// Sends as much of a page of retained messages as fits. The rest stays in the store. One message is always sent,
+    /// because the queue may be shorter than a page.
     fn replay_page(&mut self, slot: u32) -> ReplayProgress {
         let Some(entry) = self.sessions.at(slot) else {
             return ReplayProgress::All;
@@ -244,13 +244,13 @@ impl Shard {
         self.arrivals.end(session);
     }
 
-    /// Starts the filter for a session that was restored with its node. Other nodes may hold messages for it.
+    /// Starts the duplicate filter for a session that was restored with its node. Other nodes may hold messages for it.
     pub(super) fn start_duplicate_filter(&mut self, slot: u32) {
         let last = self.sessions.at(slot).map(|entry| entry.session.kept().last_seq);
         self.arrived(slot, last.unwrap_or_default(), false);
     }
 
-    /// Notes how far the messages of other workers have arrived. A node without peers skips this, because no session
+    /// Records how far the messages of other workers have arrived. A node without peers skips this, because no session
     /// can move.
     pub(super) fn hear(&mut self, batch: &[router::Delivery]) {
         // The last turn may have begun before the first peer was up.

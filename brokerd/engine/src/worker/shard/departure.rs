@@ -22,13 +22,13 @@ use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;
 use crate::worker::workers::POLL_INTERVAL;
 
-/// How long a transferred session stays if its new owner does not confirm it.
+/// With a shared store: how long a departed session stays if its new owner does not confirm it.
 const MAX_DEPARTURE: Duration = Duration::from_secs(10);
 /// Microseconds after which no CONNECT waits for the previous node any more.
 const LATE: u64 = 1_000_000;
 /// How long a session stays after it moved, and how long its new owner may take to request it.
 pub(crate) const DEPARTURE_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long it stays after the last request, if the transfer did not end: its client was refused and tries again.
+/// How long a session stays after the last request of an unfinished transfer. Its client was refused and tries again.
 const UNFINISHED_TIMEOUT: Duration = Duration::from_secs(15);
 /// How many milliseconds the transfer waits for the routing of the client's own publications.
 pub(super) const ROUTING_TIMEOUT: u64 = 1_000;
@@ -51,8 +51,8 @@ pub(crate) struct Draft {
 }
 
 impl Shard {
-    /// Handles the news that another node owns the client id. `done` is dropped when all receivers have the will of the
-    /// old connection. If the session moves, `done` also waits until the store has all its changes.
+    /// Handles the notification that another node owns the client id. `done` is dropped when all receivers have the
+    /// will of the old connection. If the session moves, `done` also waits until the store has all its changes.
     pub(crate) fn superseded(&mut self, client_id: &str, loss: Loss, done: oneshot::Sender<()>) {
         let done = Arc::new(done);
         self.begin_turn();
@@ -70,9 +70,9 @@ impl Shard {
         self.wills.hold(client_id, &done);
     }
 
-    /// Whether the client connected elsewhere long ago. Its will would then arrive after its newer messages. Clocks may
-    /// differ, so the age alone is not enough. In addition, nobody must be waiting for this node, or this node must
-    /// have been out of contact.
+    /// Whether the client connected to another node long ago. Its will would then arrive after its newer messages.
+    /// Clocks may differ, so the age alone is not enough. In addition, no node must be waiting for this node, or this
+    /// node must have been out of contact.
     fn is_late(&self, loss: Loss) -> bool {
         let age = self.shared.hybrid.now().saturating_sub(loss.epoch.0);
         age > LATE && (!loss.is_awaited || self.shared.forward.may_have_been_away())
@@ -170,7 +170,7 @@ impl Shard {
         self.shared.elsewhere.release(&client_id, epoch);
     }
 
-    /// Removes a session without a connection from this worker. The store and other nodes are not told.
+    /// Removes an offline session from this worker. The store and other nodes are not notified.
     pub(super) fn take_away(&mut self, slot: u32) -> Option<(Arc<str>, Epoch)> {
         let entry = self.sessions.at_mut(slot)?;
         let (client_id, session, epoch) = (entry.session.client_id().clone(), entry.handle(slot), entry.epoch);
@@ -234,7 +234,7 @@ impl Shard {
         }
     }
 
-    /// Whether a transferred session is gone. It stays until the store has answered for all its messages.
+    /// Deletes a transferred session once the store has answered for all its messages. True if it is gone.
     pub(crate) fn has_gone(&mut self, client_id: &str, epoch: Epoch, last: &mut Option<u64>) -> bool {
         let is_store_shared = self.journal.moves.is_store_shared;
         if is_store_shared && self.takeovers.has_earlier(client_id, epoch) {
@@ -280,7 +280,7 @@ impl Shard {
         let entry = self.sessions.at(slot).filter(|entry| entry.epoch < fetch.epoch);
         let (session, is_connected) =
             entry.map(|entry| (entry.handle(slot), entry.conn.is_some())).ok_or(Fetched::NotHere)?;
-        // The other node may want the rest of a transfer to one that has died. Without such a transfer, this session is outdated.
+        // The request may continue a transfer from a failed node. If none has begun here, this session is outdated.
         let has_begun = self.takeovers.has_begun(&fetch.client_id, fetch.epoch);
         if !(fetch.is_head || fetch.is_drained || has_begun) {
             return Err(Fetched::NotHere);
@@ -323,7 +323,7 @@ impl Shard {
     }
 
     /// Adds the session without its messages. The record may span several pages, because clients may have many
-    /// subscriptions. The remaining data follows with its last piece.
+    /// subscriptions. The remaining data follows with its last chunk.
     fn write_head(&mut self, slot: u32, fetch: &Fetch, clock: Reading, page: &mut MovingPage) {
         let Some(entry) = self.sessions.at(slot) else { return };
         let write = || {
@@ -408,7 +408,7 @@ impl Shard {
         let lost = (in_flight + queued) as u64;
         let client_id = entry.session.client_id().clone();
         if self.takeovers.is_told(&client_id) {
-            return self.drop_moved(session.slot); // the new owner has them, but was late to say so
+            return self.drop_moved(session.slot); // the new owner has the messages, but confirmed that too late
         }
         tracing::warn!(client = &*client_id, lost, "deleted a session that another node owns and did not request");
         self.counters.add(Metric::DeliveryDropped, lost);
@@ -416,12 +416,12 @@ impl Shard {
         self.end(session.slot, Metric::SessionTerminated);
     }
 
-    /// Whether a session would end with this node, although the node that has claimed it may not have it.
+    /// Whether another node has claimed a session without fetching it. The session would end with this node.
     pub(crate) fn is_only_claimed(&self, entry: &Entry) -> bool {
         entry.is_departing && !self.turn.service.is_replicated() && !self.takeovers.is_told(entry.session.client_id())
     }
 
-    /// Deals with the sessions that are still here after their offer. This node takes them back if nobody else has them.
+    /// Handles the sessions that are still here after their offer. This node takes them back if no other node has them.
     pub(crate) fn conclude_offer(&mut self, sessions: Vec<(Owned, Moved)>) {
         for (Owned { client_id, epoch, .. }, moved) in sessions {
             let Some(slot) = self.sessions.find(&client_id) else { continue };
@@ -453,7 +453,7 @@ impl Shard {
         let Some(slot) = self.sessions.find(client_id) else { return Deletion::Deleted };
         match self.sessions.at(slot) {
             Some(entry) if entry.is_departing && entry.epoch < epoch => self.drop_moved(slot),
-            // A clean session has taken its place.
+            // A clean session has replaced it.
             Some(entry) if entry.sid().is_none() => {}
             _ => return Deletion::Refused,
         }

@@ -14,9 +14,9 @@ use crate::worker::parts::indexing::{Late, MAX_CHANGES_PER_CLIENT, MAX_CHANGES_P
 use crate::worker::sessions::entry::NEVER;
 use crate::worker::shard::Shard;
 
-/// Milliseconds between two runs.
+/// Milliseconds between two sweeps.
 const SWEEP_INTERVAL: u64 = 1000;
-/// Sessions and messages per run, which take a few hundred microseconds.
+/// Sessions and messages per sweep, which take a few hundred microseconds.
 const SWEEP_BATCH: usize = 16 * 1024;
 /// Smaller tables are not worth shrinking.
 const MIN_SHRINK_SLOTS: usize = 1024;
@@ -58,7 +58,7 @@ impl Shard {
     }
 
     fn has_more(&self) -> bool {
-        // Any traffic hides a missing request, so only a quiet worker would show it, by never answering.
+        // Any traffic hides a missing flush request. Only an idle worker would show it, by never responding.
         debug_assert!(self.turn.steps > 0 || !self.needs_flush(), "output waits, but nobody has asked for a flush");
         self.turn.steps > 0 || self.indexing.is_behind() || !self.intake.again.is_empty()
     }
@@ -195,7 +195,7 @@ impl Shard {
             Mail::Superseded(client_id, loss, done) => self.superseded(&client_id, loss, done),
             Mail::Command(command) => self.execute(*command),
             Mail::Call(call) => call(self),
-            Mail::Task(_) | Mail::Shutdown(_) => {} // `start::live` handles these, because they need the runtime
+            Mail::Task(_) | Mail::Shutdown(_) => {} // `start::mail_loop` handles these, because they need the runtime
         }
     }
 

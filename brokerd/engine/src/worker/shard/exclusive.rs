@@ -72,8 +72,8 @@ impl Shard {
         });
     }
 
-    /// Holds the exclusive filters of a session from a store, under its epoch. The registrars learn them with the sessions of
-    /// this node, before they grant anything.
+    /// Restores the exclusive filters of a stored session, under its epoch. The registrars learn them with the sessions
+    /// of this node, before they grant any claim.
     pub(super) fn hold_exclusives(&self, slot: u32) {
         let Some(entry) = self.sessions.at(slot) else { return };
         for key in entry.session.subscriptions().filter_map(Granted::exclusive).map(exclusive_key) {

@@ -58,14 +58,14 @@ impl Shard {
         }
     }
 
-    /// The stored watermarks do not speak for a session from another store. After a further failure, they would hide the
-    /// messages of an offline store from it. Without them, the other sessions may get these messages twice.
+    /// The stored watermarks are not valid for a session from another store. After a further failure, they would hide
+    /// the messages of an offline store from it. Without them, the other sessions may get these messages twice.
     pub(super) fn delete_watermarks(&mut self) {
         self.proofs.retain_watermarks(&[], self.receiver(), &mut self.journal.ops);
         self.flush_soon();
     }
 
-    /// A node that has run alone has begun its own session for each bridge. That one is later, but has fewer messages.
+    /// A node that ran alone has begun its own session for each bridge. That session is later, but has fewer messages.
     fn prefer_longer_bridge_queue(&mut self, slot: u32, other: &Candidate) {
         let is_passed = |entry: &&mut Entry| {
             entry.is_bridge() && entry.epoch <= other.epoch && candidate(entry).queued >= other.queued

@@ -126,7 +126,7 @@ impl Shard {
         }
     }
 
-    /// Holds back this turn's promises until the store has answered.
+    /// Makes the output behind this turn's barriers wait until the store has answered.
     fn hold_promises(&mut self) {
         let was_dirty = std::mem::take(&mut self.journal.has_submitted);
         let pending = self.journal.pending();
@@ -151,8 +151,8 @@ impl Shard {
         }
     }
 
-    /// Writes a connection's buffer. Returns whether all of it left. A failed write does not close the connection,
-    /// because input that arrived earlier must still be read.
+    /// Writes a connection's buffer. Returns whether all of it was written. A failed write does not close the
+    /// connection, because input that arrived earlier must still be read.
     pub(super) fn write(&mut self, slot: u32) -> bool {
         let write_buffer = self.shared.settings.session.write_buffer;
         let Some(entry) = self.sessions.at_mut(slot) else { return false };
@@ -223,7 +223,7 @@ impl Shard {
         });
     }
 
-    /// The same for connections left over from earlier turns. Also writes to the untraced ones.
+    /// Like [`Self::flush_traced`], for connections left over from earlier turns. Also writes to the untraced ones.
     #[cold]
     fn flush_late_traced(&mut self, count: usize) {
         let mut next: Vec<_> = self.turn.late.drain(..count).collect();

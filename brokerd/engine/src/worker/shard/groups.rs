@@ -18,7 +18,7 @@ use crate::worker::parts::tracer::deliveries::Before;
 use crate::worker::shard::Shard;
 use crate::worker::turn::Waiting;
 
-/// After so many hops, a message stays with any member, even if another one is in a better state.
+/// After this many hops, a message stays with any member, even if another member is in a better state.
 const CHOOSY_HOPS: u8 = 4;
 /// Ends the search for a group whose last member has gone. Each hop follows a member that has moved or left, so a group
 /// with members needs far fewer.
@@ -64,8 +64,8 @@ impl Shard {
         }
     }
 
-    /// Keeps a message for the matching groups that have members only on nodes that are down. The members' sessions return
-    /// with their node, or from its replica. Adds these groups to `chosen`, so that no flooded peer serves them too.
+    /// Queues a message for the matching groups that have members only on nodes that are down. Their sessions return
+    /// with the node, or from its replica. Adds these groups to `chosen`, so that no flooded peer serves them too.
     pub(super) fn serve_members_of_away_peers(&mut self, message: &SharedMessage, key: u64, chosen: &mut Vec<Chosen>) {
         let first = chosen.len();
         self.choose_remaining_members(message.topic(), key, self.turn.away, chosen);

@@ -21,7 +21,7 @@ use crate::worker::shard::Shard;
 pub(super) const CHECK_INTERVAL: u64 = 1_000;
 /// Milliseconds between two portions. By then, a peer has reported a member that is behind.
 const REDISTRIBUTION_INTERVAL: u64 = 100;
-/// The same between two checks while no group can take messages.
+/// Milliseconds between two checks while no group can take messages.
 const IDLE_INTERVAL: u64 = 500;
 /// Groups, sessions and messages in one turn, because other clients wait meanwhile.
 const MAX_WORK_PER_TURN: usize = 2048;
@@ -38,7 +38,7 @@ impl Shard {
         self.set_presence(slot, Presence::Ready);
         let (_, _, messages, bytes) = self.sessions.at(slot).map(|entry| entry.session.depths()).unwrap_or_default();
         if messages * 2 >= self.limits.queue.depth || bytes * 2 >= self.limits.queue.bytes {
-            self.watch_member(slot, true); // it has no room for the messages of offline members
+            self.watch_member(slot, true); // it has no capacity for the messages of offline members
         }
     }
 
@@ -90,7 +90,7 @@ impl Shard {
         let (Some(conn), Some(connection)) = (&entry.conn, entry.session.connection()) else { return };
         let (in_flight, _, queued, _) = entry.session.depths();
         let is_behind = match queued {
-            // Other members have taken over its queue. It must first take something itself before it gets more.
+            // Other members have taken over its queue. It gets more messages only after it has made progress.
             0 => was_passed_over && (conn.is_blocked || in_flight * 2 > usize::from(connection.window)),
             _ => entry.history.delivered < due,
         };
@@ -145,10 +145,10 @@ impl Shard {
         Some(Left { of_groups, gone: out.changes.drain(..).collect() })
     }
 
-    /// Passes messages to other members and removes them from the stored queue. If the receivers belong to this worker,
-    /// both happen in one commit. Otherwise the removal waits for their confirmation. Entries are removed at once if
-    /// the session moves, because its new node must not find them. The same applies if the worker stops, because it
-    /// would miss the confirmation.
+    /// Reassigns messages to other members and removes them from the stored queue. If the receivers belong to this
+    /// worker, both happen in one commit. Otherwise the removal waits for their confirmation. Entries are removed at
+    /// once if the session moves, because its new node must not find them. The same applies if the worker stops,
+    /// because it would miss the confirmation.
     pub(super) fn pass_on(&mut self, slot: u32, left: Option<Left>) {
         let Some(Left { of_groups, gone }) = left else { return };
         // With replicas, the same commit puts them into the outbox.
@@ -190,7 +190,7 @@ impl Shard {
         }
     }
 
-    /// Removes passed messages from the stored queue before another node resumes the session from it.
+    /// Removes reassigned messages from the stored queue before another node resumes the session from it.
     pub(super) fn remove_passing(&mut self, slot: u32) {
         let Some(sid) = self.sessions.at(slot).and_then(Entry::sid) else { return };
         let gone = self.members.end_all_passing(sid);
@@ -214,7 +214,7 @@ impl Shard {
         }
     }
 
-    /// An offline member has got a message of this group.
+    /// Remembers an offline member that has received a message of this group.
     #[cold]
     pub(super) fn note_offline_message(&mut self, group: &Arc<str>, slot: u32) {
         self.members.add_offline(group, slot, false);
@@ -256,7 +256,7 @@ impl Shard {
         });
     }
 
-    /// Has the bodies of messages read from the store. Returns whether there are any.
+    /// Starts a task that reads the message bodies of offline members from the store. Returns whether there are any.
     fn load_member_bodies(&mut self) -> bool {
         let members = self.members.take_unread(&self.sessions, |entry| self.takeovers.is_unsettled(entry));
         let has_any = !members.is_empty();

@@ -101,7 +101,7 @@ pub(crate) struct Shard {
     /// Whether all clients are being disconnected. Messages for shared groups then go to peers.
     is_stopping: bool,
     last_sequence: u64,
-    // The parts.
+    // The components from `parts`.
     arrivals: Arrivals,
     authorizer: Authorizer,
     backpressure: Backpressure,
@@ -208,7 +208,7 @@ impl Shard {
     }
 
     /// Starts a turn by reading which peers are in sync. This must follow the socket read that brought the packets. A
-    /// node that was suspended then sees that its leases have expired, before it uses old routes (trap 1).
+    /// suspended node then sees that its leases have expired, before it uses old routes (cluster-traps 1).
     pub(crate) fn begin_turn(&mut self) {
         self.turn.watch.start();
         self.turn.up = self.shared.forward.up();

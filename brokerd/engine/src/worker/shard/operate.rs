@@ -48,7 +48,7 @@ impl Shard {
         self.limits = new.settings.session.clone();
         self.limits.queue.slow_qos0 = slow_qos0;
         self.intake.partials.lock().most = new.settings.max_partial_bytes / new.boxes.iter().len();
-        // The tags are places in the table, so they must change in the same step as the table.
+        // The tags are indexes into the table, so they must change in the same step as the table.
         for client_id in old.settings.own_queues.client_ids().chain(new.settings.own_queues.client_ids()) {
             if let Some(slot) = self.sessions.find(client_id) {
                 self.retag(slot);
@@ -185,7 +185,7 @@ impl Shard {
         self.is_stopping = was_stopping;
     }
 
-    /// The timers that end these pauses are due at once, but wait for the import.
+    /// Pauses all connections for an import. The timers that end these pauses are due at once, but wait for the import.
     pub(crate) fn stop_reading(&mut self) {
         for slot in self.sessions.slots_where(|entry| entry.conn.as_ref().is_some_and(|conn| !conn.is_paced)) {
             let Some(entry) = self.sessions.at_mut(slot) else { continue };
@@ -205,7 +205,7 @@ impl Shard {
         }
         deliveries.iter_mut().for_each(|delivery| self.identify(Arc::make_mut(&mut delivery.message)));
         self.step(slot, |session, limits, now, out| {
-            // Each of the two queues was within its limits, and nobody could take messages meanwhile.
+            // Each of the two queues was within its limits, and the client could not take messages meanwhile.
             let mut limits = limits.clone();
             (limits.queue.depth, limits.queue.bytes, limits.queue.flowing_bytes) = (usize::MAX, usize::MAX, 0);
             deliveries.iter().for_each(|delivery| session.deliver(delivery, &limits, now, out));
@@ -279,7 +279,7 @@ impl Shard {
     }
 }
 
-/// Returns false if no subscription matches. Nothing shows then that the client may have the message.
+/// Returns false if no subscription matches. The client then has no known permission for the message.
 fn assign_subscriptions(delivery: &mut Delivery, session: &Session) -> bool {
     let brings = |granted: &&Granted| {
         let filter = topic::parse_share(granted.plain()).map_or(granted.plain(), |(_, inner)| inner);

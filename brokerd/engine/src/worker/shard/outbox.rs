@@ -20,7 +20,7 @@ use crate::worker::turn::Waiting;
 const PARKING_INTERVAL: Duration = Duration::from_millis(20);
 
 impl Shard {
-    /// A row is routed in a later turn, which cannot pause its publisher any more.
+    /// The receiving peers, if one is congested. A row is routed in a later turn, which cannot pause its publisher.
     #[cold]
     fn full_peers(&self, topic: &str) -> Option<brokerd_base::router::PeerSet> {
         let mut matches = brokerd_base::router::Matches::default();
@@ -48,7 +48,7 @@ impl Shard {
         let is_full = self.outbox.is_full();
         self.counters.add(Metric::OutboxFull, is_full.into());
         if is_full && !is_stored && self.turn.service == Service::Refusing {
-            // A will or an event has no publisher that could be paused, and a majority may be days away.
+            // A will or an event has no publisher that could be paused, and the quorum may be lost for days.
             self.shared.boxes.settled(self.worker, ticket.iter().map(|ticket| (ticket.token, Outcome::Full)).collect());
             return Routed { ticket, ..Routed::default() };
         }
@@ -70,7 +70,7 @@ impl Shard {
         Routed { ticket, is_all_here: is_stored, is_in_outbox: is_stored }
     }
 
-    /// The same for a message that is committed in this turn, whatever its QoS.
+    /// Like [`Self::route_via_outbox`], but commits the message in this turn, whatever its QoS.
     pub(super) fn queue_stored(&mut self, message: &SharedMessage, retained_at: u64, ticket: Option<Ticket>) -> Routed {
         let row = self.store_row(message, Receivers::All { retained_at, from: None, publisher: None, ticket });
         self.outbox.push(row);
@@ -100,8 +100,8 @@ impl Shard {
         }
     }
 
-    /// Takes a will or last event that this node has held for a failed one. That node may have sent it to some nodes only.
-    /// Returns whether this node is one of them. The message then goes to the others, which drop a second copy.
+    /// Takes a will or last event that this node has held for a failed node, which may have sent it to some nodes only.
+    /// Returns whether this node has received it. The message then goes to the other nodes, which drop duplicates.
     pub(super) fn complete_broadcast(&mut self, message: &mqtt::Message) -> bool {
         let has_seen = self.turn.service.is_replicated() && self.shared.elsewhere.has_seen(message.id);
         if has_seen {
@@ -172,13 +172,13 @@ impl Shard {
                 }
                 if routed.ticket.is_none() {
                     self.settle_row(id);
-                    self.confirm_with_batch(ticket); // all receivers are in it
+                    self.confirm_with_batch(ticket); // that batch covers all receivers
                 }
             }
         }
     }
 
-    /// All receivers have answered.
+    /// Deletes a row after all receivers have answered.
     pub(super) fn settle_row(&mut self, id: MessageId) {
         if let Some(deletion) = self.outbox.settle(id, self.journal.last() + 1) {
             self.note(deletion);
@@ -192,7 +192,7 @@ impl Shard {
         self.resume_paused();
     }
 
-    /// Notes that a group has got a message. The commit of the delivery contains the receipt.
+    /// Records that a group has received a message. The commit of the delivery contains the receipt.
     pub(super) fn note_receipt(&mut self, message: &SharedMessage, for_group: &ForGroup) {
         if message.qos == Qos::ExactlyOnce && is_from_outbox(message.id) {
             self.proofs.add_receipt(message.id, group_hash(&for_group.group), for_group.floor, &mut self.journal.ops);

@@ -20,14 +20,14 @@ use crate::worker::settings::rewrite::Who;
 use crate::worker::shard::Shard;
 
 const RETRY_DELAY: Duration = Duration::from_millis(500);
-/// The most reads of the socket, because a connected client can go on sending.
+/// The maximum number of reads from the socket, because a connected client can keep sending.
 const MAX_READS: usize = 32;
 const READ_BYTES: usize = 64 << 10;
 
 impl Shard {
     pub(super) fn await_permission(&mut self, client_id: &Arc<str>, mut publication: Publication) {
         let Publication { kind, message, identity, since } = &mut publication;
-        // Another node that gets the client waits for what `wills` has.
+        // A node that gets the client waits for all messages that are recorded in `wills`.
         match *kind {
             Kind::Will { epoch, is_stored, .. } => {
                 message.id = delayed_id(&self.shared.node, epoch.0);
@@ -81,7 +81,7 @@ impl Shard {
         self.later(Duration::ZERO, Command::CheckPending);
     }
 
-    /// `answers` hold for one login of the client.
+    /// `answers` are valid for one login of the client.
     pub(super) fn decide_pending(&mut self, key: Key, mut answers: Option<(Identity, Decisions)>) {
         for _ in 0..MAX_PENDING_PER_TURN {
             match self.authorizer.decide_pending(&key, &mut answers, self.turn.now) {
@@ -144,7 +144,7 @@ impl Shard {
         self.flush_soon();
     }
 
-    /// A stopping node gets no more answers, as in an outage. The store or another node has what must wait.
+    /// A stopping node gets no more answers, as in an outage. The store or another node keeps the undecided messages.
     pub(super) fn settle_all_pending(&mut self) {
         for (client_id, publication) in self.authorizer.pending().take_all() {
             match publication.kind {
@@ -170,7 +170,7 @@ impl Shard {
     }
 
     pub(super) fn rescue_last_messages(&mut self, slot: u32, closing: Closing) {
-        // Such a client is shut out, or may have sent newer messages to another node.
+        // Such a client is refused, or may have sent newer messages to another node.
         let is_unwanted = matches!(
             closing,
             Closing::Violation(_)
@@ -190,7 +190,7 @@ impl Shard {
         }
     }
 
-    /// Returns whether later packets count.
+    /// Returns whether to continue with the next packet.
     fn rescue_packet(&mut self, slot: u32, packet: Packet<'_>, out: &mut Outputs) -> bool {
         let Some(entry) = self.sessions.at_mut(slot) else { return false };
         let (client_id, now) = (entry.session.client_id().clone(), self.turn.now);
@@ -208,7 +208,7 @@ impl Shard {
         if self.limits.capabilities.max_qos < publish.qos {
             return false;
         }
-        // Nobody gets an acknowledgement, so the session sees QoS 0.
+        // The client gets no acknowledgement, so the session sees QoS 0.
         let rewritten =
             self.shared.rewrite.name(publish.topic, Who { client_id: &client_id, username: entry.username() });
         let topic = rewritten.as_deref().unwrap_or(publish.topic);

@@ -113,7 +113,7 @@ impl Shard {
         self.confirm_with_batch(Some(ticket));
     }
 
-    /// The rest of [`Self::publish`] for a message that rules have rejected, or have made outputs of.
+    /// The rest of [`Self::publish`] for a message that rules have rejected, or that has rule outputs.
     #[inline(never)]
     fn publish_with_outputs(
         &mut self,
@@ -175,9 +175,9 @@ impl Shard {
         self.settle(session, token, if is_v5 { reason } else { ReasonCode::Success });
     }
 
-    /// Refuses a publication. MQTT 5 clients see this in the acknowledgement. MQTT 3 clients get a normal one, or are
-    /// closed if configured. A bridge's status notice never closes the connection, because bridges send it right after
-    /// connecting.
+    /// Refuses a publication without permission. MQTT 5 clients see this in the acknowledgement. MQTT 3 clients get a
+    /// normal one, or are closed if configured. A bridge's status message never closes the connection, because bridges
+    /// send it right after connecting.
     #[cold]
     fn deny_publish(&mut self, session: SessionHandle, token: Option<u64>, message: &Message) {
         let (topic, is_notice, verdict) =

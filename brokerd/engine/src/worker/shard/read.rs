@@ -19,7 +19,7 @@ use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;
 
 impl Shard {
-    /// Handles a report from epoll. It may concern a previous socket in the same slot.
+    /// Handles an epoll event. It may concern a previous socket in the same slot.
     pub(super) fn socket_is_ready(&mut self, slot: u32, ready: Ready) {
         let Some(conn) = self.sessions.conn_mut(slot) else { return };
         conn.has_ended |= ready.has_ended;
@@ -237,7 +237,7 @@ impl Shard {
         self.close(slot, Closing::Violation(violation));
     }
 
-    /// Pauses the client if it published to a full queue, or if the broker owes it too many answers.
+    /// Pauses the client if it published to a full queue, or has too many outstanding acknowledgements.
     fn after_packets(&mut self, slot: u32) {
         let is_congested = self.backpressure.must_pause(slot);
         let Some(entry) = self.sessions.at_mut(slot) else {
@@ -338,7 +338,7 @@ impl Shard {
         (TURN / self.intake.greedy.max(1)).max(LEAST_SHARE).min(self.intake.buffer.len())
     }
 
-    /// Notes whether a read reached its limit, and returns the same value.
+    /// Records whether a read reached its limit, and returns the same value.
     fn note_greedy(&mut self, slot: u32, is_greedy: bool) -> bool {
         let conn = self.sessions.conn_mut(slot);
         if let Some(conn) = conn.filter(|conn| conn.is_greedy != is_greedy) {
@@ -418,7 +418,7 @@ impl Shard {
         self.intake.paced.quotas.extend(pace.map(|pace| (session, (pace, sent))));
     }
 
-    /// Call this between a read and the use of its bytes, because a pause can begin at any moment.
+    /// Closes all connections if the process was suspended. Call this between a read and the use of its bytes.
     #[inline]
     pub(super) fn close_all_after_pause(&mut self) {
         if self.shared.settings.has_replicas {

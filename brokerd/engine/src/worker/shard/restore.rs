@@ -164,8 +164,8 @@ impl Shard {
         }
     }
 
-    /// Handles a place that the store reserved after the CONNECT had been refused. The claim deleted the client's
-    /// earlier stored session, so that session must end.
+    /// Handles a session number that the store reserved after the CONNECT had been refused. The claim deleted the
+    /// client's earlier stored session, so that session must end.
     pub(crate) fn drop_late_reservation(&mut self, client_id: &str, sid: Sid, epoch: Epoch) {
         self.begin_turn();
         let slot = self.sessions.find(client_id);

@@ -20,7 +20,6 @@ use crate::worker::shard::Shard;
 
 /// The pause before failed reviews are repeated.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
-/// The most reviews that begin in one turn.
 const PER_TURN: usize = 256;
 /// Sessions, subscriptions and queued messages checked per turn.
 const REVIEW_PAGE_SIZE: usize = 1000;
@@ -93,7 +92,7 @@ impl Shard {
         self.later(Duration::ZERO, Command::StartReviews);
     }
 
-    /// Each round reaches one source further. `decisions` replaces the cache of an offline client.
+    /// Each call queries one further source. `decisions` replaces the cache of an offline client.
     pub(super) fn run_review(&mut self, slot: u32, decisions: Decisions) {
         // A moving session is reviewed when its client connects.
         let Some(entry) = self.sessions.at(slot).filter(|entry| entry.conn.is_some() || !entry.is_moving()) else {
@@ -130,7 +129,7 @@ impl Shard {
         self.trim(session);
     }
 
-    /// Applies what is known.
+    /// Applies the policy and the cached answers to a session.
     fn apply_permissions(&mut self, slot: u32, offline: Option<&Decisions>) -> Findings {
         let mut findings = self.revoke_denied(slot, offline);
         if findings.are_final() || findings.is_suspended {
@@ -178,7 +177,7 @@ impl Shard {
         };
         let denied = self.authorizer.revoke_subscriptions(entry, offline, self.turn.now, &mut findings);
         if !denied.is_empty() {
-            // A revoked member may never acknowledge its jobs.
+            // A revoked member may never acknowledge its messages.
             let left = self.reclaim(slot, denied.iter().cloned(), true);
             self.unsubscribe(slot, &denied);
             self.pass_on(slot, left);

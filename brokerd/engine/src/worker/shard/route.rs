@@ -40,9 +40,8 @@ impl Shard {
         is_allowed
     }
 
-    /// Publishes a will or a delayed message, if the client still has the right to. That right was last checked when
-    /// the client sent the message, possibly long ago. The message already has its id. For `ticket`, see
-    /// [`Self::route`].
+    /// Publishes a will or a delayed message, if the client still has the permission. That was last checked when the
+    /// client sent the message, possibly long ago. The message already has its id. For `ticket`, see [`Self::route`].
     pub(super) fn publish_late(
         &mut self,
         client_id: &str,
@@ -97,7 +96,7 @@ impl Shard {
         routed
     }
 
-    /// A copy that names the publisher if a bridge wants it, and names nobody else. `None` if the message is right as it is.
+    /// A copy that names the publisher only if a bridge wants it. `None` if the message needs no change.
     pub(super) fn with_publisher(&self, message: &Message, publisher: Option<Publisher<'_>>) -> Option<Message> {
         let (wanted, name) = (&self.shared.settings.publishers_wanted, message.topic());
         let publisher = publisher.filter(|_| wanted.iter().any(|filter| topic::matches(filter, name)));
@@ -260,7 +259,7 @@ impl Shard {
         Routed { ticket, is_all_here, is_in_outbox: false }
     }
 
-    /// Keeps a message for the sessions of peers that are down. Returns whether they may have plain subscribers.
+    /// Queues a message for the sessions of peers that are down. Returns whether they may have plain subscribers.
     #[cold]
     fn keep_for_away_peers(
         &mut self,
@@ -287,9 +286,9 @@ impl Shard {
         !peers.is_empty()
     }
 
-    /// Whether the acknowledgement needs a confirmation of this worker's own batch. An acknowledgement that leaves in
-    /// this turn waits for the batch anyway. One that waits for others, or queues behind such an acknowledgement,
-    /// leaves in a later turn.
+    /// Whether the acknowledgement needs a confirmation of this worker's own batch. An acknowledgement that is sent in
+    /// this turn waits for the batch anyway. It is sent in a later turn if it waits for other receivers, or for an
+    /// earlier acknowledgement.
     pub(super) fn waits_for_itself(&self, from: Option<u32>, others: u32) -> bool {
         let owed = || from.and_then(|slot| self.sessions.at(slot)).map_or(0, |entry| entry.session.owed());
         self.shared.store.is_some() && (others > 0 || owed() > 1)
@@ -407,7 +406,7 @@ impl Shard {
     fn log_for_partition(&mut self, message: &SharedMessage, matches: &mut Matches, key: u64) {
         self.serve_withdrawn_groups(message, &mut matches.shared, key);
         if event_order(message.id).is_some() {
-            return; // it could follow the event of a later connection
+            return; // a replayed event could follow the event of a later connection
         }
         let mut position = message.id;
         if is_sent_once(position) {
@@ -435,7 +434,7 @@ impl Shard {
     }
 }
 
-/// Where bridges of mosquitto publish their status, also as a will (`notifications`, on by default).
+/// Whether mosquitto's bridges publish their status to this topic, also as a will (`notifications`, on by default).
 pub(crate) fn is_notice(topic: &str) -> bool {
     topic.starts_with("$SYS/broker/connection/")
 }

@@ -17,7 +17,7 @@ use crate::worker::shard::Shard;
 use crate::worker::shard::route::Routed;
 use crate::worker::turn::Waiting;
 
-/// What a worker has done with some events in one turn.
+/// The result of running the rules for some events in one turn.
 #[derive(Default)]
 pub(crate) struct EventBatch {
     /// For each event, whether all receivers have its outputs. `None` if nobody has to confirm any.
@@ -27,7 +27,7 @@ pub(crate) struct EventBatch {
 }
 
 impl Shard {
-    /// Returns `None` if the message goes on as without rules.
+    /// Returns `None` if the rules do not affect the message.
     #[inline]
     pub(super) fn run_rules(&mut self, message: &Message, topic: &str, sender: Sender<'_>) -> Option<Box<Ruled>> {
         let is_of_bridge =
@@ -57,7 +57,7 @@ impl Shard {
         ruled
     }
 
-    /// Why an output cannot be kept. The publisher then gets this reason, and nobody gets anything.
+    /// Why an output cannot be accepted. The publisher then gets this reason, and no message is routed.
     pub(super) fn refusal_of_outputs(&mut self, ruled: &Ruled) -> Option<ReasonCode> {
         let reason = ruled.outputs.iter().find_map(|output| self.refusal_of(output))?;
         ruled.outputs.iter().for_each(|output| self.rule_runner.count_failed(&ruled.active, output.rule));
@@ -89,7 +89,7 @@ impl Shard {
         });
     }
 
-    /// A ticket for outputs that nobody waits for. Peers must confirm them all the same, so that they outlive a broken link.
+    /// A ticket for outputs without a waiting publisher. Peers must confirm them, so that they survive a broken link.
     pub(super) fn ticket_of_nobody(&mut self, ruled: &Ruled) -> Option<Ticket> {
         let is_needed = ruled.outputs.iter().any(|output| output.message.qos != Qos::AtMostOnce);
         is_needed.then(|| self.turn.wait(self.worker, Waiting::redispatched(None, 1)))
@@ -102,8 +102,8 @@ impl Shard {
         self.route_with_outputs(ruled, from, ticket, |_, _| Routed::default());
     }
 
-    /// Like [`Self::route`], for an original and its outputs. `route` routes the original with the function that it gets as
-    /// the ticket. `ticket` must wait for one confirmation. It is settled when all receivers of all messages have confirmed.
+    /// Like [`Self::route`], for an original and its outputs. `route` routes the original with the given ticket
+    /// function. `ticket` must wait for one confirmation. It is settled when all receivers have confirmed.
     pub(super) fn route_with_outputs(
         &mut self,
         ruled: Ruled,
@@ -167,7 +167,7 @@ impl Shard {
         Some((message, retained_at))
     }
 
-    /// Stops at a refusal, or when the rules have used the steps of a turn.
+    /// Stops at a refusal, or when the rules have used the step budget of a turn.
     pub(crate) fn run_event_rules(&mut self, rest: VecDeque<Context>) -> EventBatch {
         self.begin_turn();
         let (mut piece, mut steps) = (EventBatch { rest, ..EventBatch::default() }, 0);

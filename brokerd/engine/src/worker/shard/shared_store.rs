@@ -55,7 +55,7 @@ impl Shard {
             }
             let is_over = entry.session.expiry() == 0 || (entry.conn.is_none() && entry.session.is_over(now));
             is_clean |= entry.sid().is_some() && is_over;
-            // A session that ends releases its epoch. The registrar must not take that for the end of the new one.
+            // An ending session releases its epoch. The registrar must not mistake that for the end of the new one.
             if entry.sid().is_some() && !is_clean {
                 held = Some(std::mem::replace(&mut entry.epoch, epoch).0);
             }
@@ -181,7 +181,7 @@ impl Shard {
         count
     }
 
-    /// Releases a session that turned out to belong to another node. This node was not told, because it was
+    /// Releases a session that turned out to belong to another node. This node was not notified, because it was
     /// disconnected or suspended.
     fn lost_to_another(&mut self, sid: Sid) {
         let Some(slot) = self.sessions.find_kept(sid) else { return };
@@ -289,7 +289,7 @@ impl Shard {
         self.finish_answers();
     }
 
-    /// Takes in the session of a lost node, which had the epoch `before` there.
+    /// Restores the session of a failed node, which had the epoch `before` there.
     pub(crate) fn adopt_claimed(
         &mut self,
         client_id: &Arc<str>,

@@ -109,7 +109,7 @@ impl Shard {
         }
     }
 
-    /// Notes the changes of the last step, if the session is stored.
+    /// Adds the changes of the last step to the journal, if the session is stored.
     pub(super) fn note_changes(&mut self, slot: u32) {
         self.note_step(slot, false);
     }
@@ -195,7 +195,7 @@ impl Shard {
         self.note(Op::DropSession { sid, epoch });
     }
 
-    /// Confirms deliveries from elsewhere once this turn's batch is committed.
+    /// Confirms deliveries from other workers or nodes once this turn's batch is committed.
     pub(crate) fn receipt(&mut self, done: Option<Arc<OnDelivered>>) {
         if let Some(done) = done.filter(|_| self.shared.store.is_some()) {
             self.turn.is_urgent |= done.is_urgent();

@@ -1,5 +1,5 @@
-//! Hands the changes of each turn to the store, in one batch and in order. Batches for which the store has no room stay
-//! here, followed by all later ones.
+//! Hands the changes of each turn to the store, in one batch and in order. A batch that the full store refuses stays
+//! here, followed by all later batches.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -151,7 +151,7 @@ impl Shard {
         }
     }
 
-    /// Makes a batch of this turn, so that its answer follows the earlier ones.
+    /// Forces a batch in this turn, so that its answer follows those of the earlier batches.
     pub(super) fn note_empty_change(&mut self) {
         self.note(Op::DropDelayed(mqtt::MessageId::default()));
     }
@@ -170,8 +170,8 @@ impl Shard {
         }
     }
 
-    /// Hands over all batches, because the worker ends. Transactions that are still incomplete are neither stored nor
-    /// acknowledged. Returns false if the store had no room, so that the caller must try again.
+    /// Submits all batches, because the worker ends. Transactions that are still incomplete are neither stored nor
+    /// acknowledged. Returns false if the store is full, so that the caller must try again.
     pub(crate) fn submit_all(&mut self) -> bool {
         let Some(store) = self.shared.store.clone() else { return true };
         self.end_delay();

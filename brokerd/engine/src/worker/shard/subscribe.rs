@@ -32,7 +32,7 @@ use crate::worker::turn::Waiting;
 impl Shard {
     /// Activates the subscriptions of a SUBSCRIBE. `epoch` identifies the requesting connection. The SUBACK waits until
     /// every peer knows the routes or sends this node everything. This applies even if no route changed: another
-    /// client's change of the same route may still be on its way (trap 2).
+    /// client's change of the same route may still be on its way (cluster-traps 2).
     pub(super) fn make_live(
         &mut self,
         slot: u32,
@@ -57,7 +57,7 @@ impl Shard {
         self.make_some_live(making, most);
     }
 
-    /// The same for a request that is too large for one step.
+    /// Handles a SUBSCRIBE that is too large for one step.
     pub(super) fn subscribe_long(&mut self, slot: u32, long: Box<Long>) {
         self.counters.inc(Metric::SubscribeReceived);
         let Some(entry) = self.sessions.at(slot) else { return };
@@ -195,7 +195,7 @@ impl Shard {
     /// Adds a subscription to the index. Returns the version of its route.
     pub(super) fn index(&self, slot: u32, granted: &Granted) -> u64 {
         if is_of_full_queues(&granted.filter) {
-            return 0; // only the broker can refuse messages
+            return 0; // these filters are reserved for the broker's full queues
         }
         let (shared, mut subscriber) = (&self.shared, subscriber(self.worker, slot, granted));
         if granted.id != 0 && self.sessions.at(slot).is_some_and(Entry::is_bridge) {
@@ -264,7 +264,7 @@ impl Shard {
         self.pass_on(slot, left);
     }
 
-    /// The same for a request that is too large for one step.
+    /// Handles an UNSUBSCRIBE that is too large for one step.
     pub(super) fn unsubscribe_long(&mut self, slot: u32, long: Box<Long>) {
         let Some(entry) = self.sessions.at(slot) else { return };
         let (session, epoch) = (entry.handle(slot), entry.epoch);
@@ -334,8 +334,8 @@ impl Shard {
         most
     }
 
-    /// Makes the subscriptions after CONNACK, without a SUBACK. If external sources must be asked first, it makes none, and
-    /// is called again later.
+    /// Makes the automatic subscriptions after CONNACK, without a SUBACK. If external sources must be queried first, it
+    /// makes none, and is called again later.
     pub(super) fn auto_subscribe(&mut self, slot: u32) {
         let shared = self.shared.clone();
         let wants = |entry: &&mut Entry| !shared.automatic.is_empty() && !entry.is_bridge();

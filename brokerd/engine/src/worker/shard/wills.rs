@@ -32,8 +32,8 @@ use crate::worker::turn::Waiting;
 const MAX_EVENTS_PER_TURN: usize = 500;
 
 impl Shard {
-    /// The will that another node should hold for this CONNECT. For a session in a shared or replicated store there is none, because
-    /// the node that adopts the session also publishes its will.
+    /// The will that another node should hold for this CONNECT. A session in a shared or replicated store needs none,
+    /// because the node that adopts the session also publishes its will.
     pub(crate) fn to_entrust(&self, negotiated: &Negotiated, identity: &Identity, epoch: Epoch) -> Option<LastWill> {
         let will = negotiated.will.as_ref()?;
         let is_adopted = self.wills_move_with_sessions() && negotiated.session_expiry > 0;
@@ -111,8 +111,8 @@ impl Shard {
     }
 
     /// Publishes the will of a lost connection. If this node is not in sync with all others, it may have been
-    /// suspended. Its client may then have reconnected elsewhere, so a node without replicas asks first. With replicas,
-    /// another node has sent the will in that case, and receivers drop this copy.
+    /// suspended. Its client may then have reconnected to another node, so a node without replicas queries its peers
+    /// first. With replicas, another node has sent the will in that case, and receivers drop this duplicate.
     pub(super) fn send_own_will(
         &mut self,
         client_id: &Arc<str>,
@@ -146,7 +146,7 @@ impl Shard {
         }
     }
 
-    /// Publishes a client's will, unless another node has done so or the client has lost the right to.
+    /// Publishes a client's will, unless another node has done so or the client has lost the permission.
     pub(super) fn send_will(
         &mut self,
         client_id: &Arc<str>,
@@ -238,7 +238,7 @@ impl Shard {
             return; // the client id is too long for a topic, or the client has connected to another node
         }
         self.counters.inc(Metric::PresenceEvents);
-        // Nobody waits for an event, but peers must confirm it, so that it outlives a broken link.
+        // No publisher waits for an event, but peers must confirm it, so that it survives a broken link.
         let ticket = |shard: &mut Self, count| Some(shard.turn.wait(shard.worker, Waiting::redispatched(done, count)));
         let to_pause = self.backpressure.to_pause();
         let message = Arc::new(message);
@@ -246,7 +246,7 @@ impl Shard {
         self.backpressure.set_to_pause(to_pause);
     }
 
-    /// Clients that connect again soon have no event about the failure, as in a cluster.
+    /// Delays the events, so that clients that reconnect soon get no `disconnected` event, as in a cluster.
     pub(super) fn tell_failure_soon(&self, former: Former) {
         if !former.is_empty() {
             self.later(Duration::from_secs(RETURN.into()), Command::PublishInterrupted(former));
@@ -334,8 +334,8 @@ fn last_will(client_id: &Arc<str>, identity: &Identity, epoch: Epoch, will: &Wil
     LastWill { client_id, epoch, user, ip: identity.ip(), will, session_expiry, due_in: None }
 }
 
-/// Gives the second copy of a will to the sessions that have just failed over. A failing node may have sent the first one
-/// here, although its replica never got it.
+/// Delivers the duplicate of a will to the sessions that have just failed over. A failing node may have sent the
+/// original here, although its replica never got it.
 pub(crate) fn repeat_for_recovered(boxes: &Boxes, will: &mqtt::message::SharedMessage) {
     for mailbox in boxes.iter().filter(|_| is_will(will.id)) {
         mailbox.send(Command::RepeatWill(will.clone()));

@@ -243,7 +243,7 @@ async fn live(shard: Handle, shared: &Shared, mailbox: &Mailbox) {
     }
 }
 
-/// Hands the last changes to the store, however long that takes. Whoever stops the node sets the deadline.
+/// Submits the last changes to the store, however long that takes. The caller that stops the node sets the deadline.
 async fn hand_over_all(shard: &Handle, shared: &Shared) {
     loop {
         let is_taken = shard.borrow_mut().submit_all();

@@ -33,7 +33,7 @@ pub(crate) fn go(shard: &Handle, mailbox: &Mailbox, sockets: &mut Sockets, life:
     }
 }
 
-/// Like [`go`], as a task of a simulated node. `wake` is notified by the alarm and by clients.
+/// Like [`run`], as a task of a simulated node. `wake` is notified by the unparker and by clients.
 pub(crate) async fn go_as_task(
     shard: &Handle,
     mailbox: &Mailbox,

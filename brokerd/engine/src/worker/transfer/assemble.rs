@@ -29,7 +29,7 @@ pub(crate) struct Building<'a> {
     epoch: Epoch,
     begun: Option<Begun>,
     after: u64,
-    /// As the first page states them.
+    /// The watermarks of the first page.
     marks: Vec<MessageId>,
     unfetched: Option<Unfetched>,
     /// The received part of a record or message that spans several pages.
@@ -120,8 +120,8 @@ impl<'a> Building<'a> {
         commit(self.shard, self.store.as_deref(), ops).await
     }
 
-    /// Takes the only page of a session in a batch. The caller commits `ops`. A batch has no watermarks, so the session
-    /// remembers all messages of the page.
+    /// Adds the only page of a session in a batch. The caller commits `ops`. A batch has no watermarks, so the
+    /// duplicate filter records all messages of the page.
     pub(crate) async fn add_only_page(
         &mut self,
         page: MovingPage,

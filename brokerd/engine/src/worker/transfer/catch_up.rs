@@ -23,13 +23,13 @@ use crate::worker::transfer::fetch::{GAP, MAX_DURATION};
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// With more sessions or filters, the whole log is read.
 const MAX_FILTERS: usize = 64;
-/// Held messages in one step.
+/// How many held messages are delivered in one step.
 const AT_ONCE: usize = 256;
 /// A node starts its log at the latest this long after a link has failed.
 const LEASE: Duration = Duration::from_secs(2);
 
 /// Reads logs while the previous node waits for a failed link. The session gets newer messages meanwhile, which would
-/// overtake if the link to this node failed too. Runs until it is dropped.
+/// overtake older ones if the link to this node failed too. Runs until it is dropped.
 pub(crate) async fn read_early<T>(shard: &Handle, session: SessionHandle) -> T {
     for (delay, nodes) in [(GAP, Arrival::unreachable as fn(&Arrival) -> BTreeSet<NodeTag>), (LEASE, Arrival::senders)]
     {
@@ -69,8 +69,8 @@ pub(crate) async fn begin(shard: &Handle, session: SessionHandle, unreachable: V
     }
 }
 
-/// Returns the nodes from which the session has got messages during its move. Its client has to wait for their logs,
-/// because the queue can be sorted only before CONNACK.
+/// Returns the nodes from which the session has received messages during its move. Its client has to wait for their
+/// logs, because the queue can be sorted only before CONNACK.
 fn open_gaps(handle: &Handle, session: SessionHandle, unreachable: Vec<NodeTag>) -> Vec<NodeTag> {
     let (shard, mut awaited) = (&mut *handle.borrow_mut(), Vec::new());
     let mut nodes = shard.arrivals().get(session).map(Arrival::unreachable).unwrap_or_default();
@@ -106,7 +106,7 @@ struct Reader {
     shard: Handle,
     node: NodeTag,
     swept_at: Instant,
-    /// At any time since then.
+    /// Whether the node was unreachable at any time since `swept_at`.
     was_unreachable: bool,
 }
 

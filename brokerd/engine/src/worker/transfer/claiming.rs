@@ -34,7 +34,7 @@ impl Claiming {
         (this, granted)
     }
 
-    /// The caller asks the registrar, and then calls [`Self::answered`].
+    /// The caller asks the registrar, and then calls [`Self::record_answer`].
     pub(crate) fn begin(shard: &Handle, client_id: Arc<str>, by: By) -> Self {
         let number = shard.borrow_mut().takeovers_mut().begin_claim(&client_id, by);
         Self { shard: shard.clone(), client_id, by, number, turn: None }
@@ -47,7 +47,7 @@ impl Claiming {
         }
     }
 
-    /// Like [`Self::take_turn`], for the only claim of an id on this node.
+    /// Like [`Self::begin_transfer`] without waiting, for the only claim of an id on this node.
     pub(crate) fn take_first_turn(&mut self, epoch: Epoch) {
         self.turn = Some(Transfer::register(&self.shard, &self.client_id, epoch));
     }

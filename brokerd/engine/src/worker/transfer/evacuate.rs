@@ -1,4 +1,4 @@
-//! Transfers offline sessions from a departing node to others. The drain decides where they go.
+//! Transfers offline sessions from a draining node to other nodes. The drain decides where they go.
 
 use std::sync::Arc;
 
@@ -60,7 +60,7 @@ async fn take_one(shard: &Handle, owned: Owned, session_expiry: u32, from: Strin
     let slot = shard
         .sessions()
         .find(&client_id)
-        .filter(|slot| shard.sessions().at(*slot).is_some_and(|entry| !entry.is_moving())); // without it, the first node takes the session back
+        .filter(|slot| shard.sessions().at(*slot).is_some_and(|entry| !entry.is_moving())); // otherwise the source takes it back
     if let Some(slot) = slot {
         shard.unload(slot);
         shard.will_waits(slot);
@@ -121,7 +121,7 @@ impl Workers {
         self.page(from, limit, row).await
     }
 
-    /// See [`brokerd_base::registry::Owners::taken`] .
+    /// See [`brokerd_base::registry::Owners::taken`].
     pub(crate) async fn take_given(&self, owned: Owned, session_expiry: u32, from: String) -> bool {
         let worker = self.boxes.worker_of(&owned.client_id);
         let (done, is_done) = oneshot::channel();

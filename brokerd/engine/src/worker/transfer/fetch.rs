@@ -47,7 +47,7 @@ impl Taking {
         TransferResult::Here
     }
 
-    /// Fetches and stores all pages of the session. Each page moves the deadline.
+    /// Fetches and stores all pages of the session. Each page extends the deadline.
     pub(crate) async fn build(&self, node: &str, until: &mut Instant) -> Result<Building<'_>, TransferResult> {
         let mut building = Building::new(&self.shard, self.store.clone(), self.client_id.clone(), self.epoch);
         let mut fetched_epoch = self.epoch;

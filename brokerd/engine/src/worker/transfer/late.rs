@@ -12,8 +12,8 @@ use crate::worker::transfer::fetch::{GAP, Taking};
 use crate::worker::transfer::serve::settled;
 
 impl Taking {
-    /// Collects messages that reached the previous node before all nodes knew the new route. False if it did not answer: it keeps
-    /// them until it is asked again.
+    /// Collects messages that reached the previous node before all nodes knew the new route. Returns false if that node
+    /// did not answer. It then keeps the messages until it is asked again.
     pub(crate) async fn collect(
         &self,
         node: &str,
@@ -62,12 +62,12 @@ impl Taking {
                 self.shard.borrow_mut().sort_loaded(&self.client_id);
                 self.release(node, None).await;
             }
-            Err(outcome) => return outcome == TransferResult::Gone, // it has the session no more
+            Err(outcome) => return outcome == TransferResult::Gone, // that node no longer has the session
         }
         true
     }
 
-    /// Delivers the messages that `node` has for the session after number `after`, and raises that. See [`Fetch::is_drained`].
+    /// Delivers the messages of `node` after number `after`, and advances `after`. See [`Fetch::is_drained`].
     pub(crate) async fn deliver_rest(
         &self,
         node: &str,

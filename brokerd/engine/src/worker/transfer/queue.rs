@@ -1,5 +1,5 @@
-//! The queue of CONNECTs with persistent sessions in a cluster. Each step of a move has a deadline. If all
-//! clients of a failed node moved at once, most would miss one, and begin again.
+//! The queue of CONNECTs with persistent sessions in a cluster. Each step of a move has a deadline. If all clients of a
+//! failed node moved at once, most would miss a deadline and start over.
 //! docs/contributing/decisions/0043-queue-connects-in-a-reconnect-storm.md
 
 use std::time::Duration;
@@ -12,10 +12,10 @@ use crate::worker::handle::Handle;
 use crate::worker::parts::client_log::OUT_OF_REACH;
 use crate::worker::parts::takeover::connect_queue::Attempt;
 
-/// How often the first in the queue checks whether the node serves again.
+/// How often the first task in the queue checks whether the node serves again.
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
 
-/// Holds a change of the view back until it is dropped.
+/// Delays a view change until it is dropped.
 pub(crate) struct InProgress {
     shard: Handle,
     began: Instant,

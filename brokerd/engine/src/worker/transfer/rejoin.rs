@@ -1,5 +1,5 @@
-//! Sessions whose previous node still has messages for them. That node was too busy to send the latest
-//! ones, and this node fetches them as soon as it answers. Only in clusters without replicas.
+//! Fetches the late messages of sessions whose previous node was too busy to send them, as soon as that node answers.
+//! Only in clusters without replicas.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep};
 use crate::worker::handle::Handle;
 use crate::worker::transfer::fetch::{MAX_DURATION, Taking};
 
-/// The most sessions that are asked for at a time.
+/// The maximum number of sessions that are fetched at a time.
 const AT_A_TIME: usize = 32;
 /// The pause before a busy node is asked again.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -34,7 +34,7 @@ pub(crate) async fn rejoin(shard: Handle, node: Arc<str>) {
             }
         }
         while asking.join_next().await.is_some() {}
-        sleep(PAUSE).await; // it keeps the sessions that did not come, as long as it is asked for them
+        sleep(PAUSE).await; // the node keeps the remaining sessions as long as it is asked for them
     }
 }
 

@@ -12,8 +12,8 @@ use crate::worker::handle::Handle;
 use crate::worker::mailbox::command::Task;
 use crate::worker::workers::{POLL_INTERVAL, Workers};
 
-/// Delivers messages that were meant for a lost node. Some may have reached it and be in the store already. Sessions
-/// that are arriving here right now are awaited, because no other node has them.
+/// Delivers messages that were meant for a failed node. Some may have reached it and be in the store already. Waits for
+/// the sessions that are arriving here right now, because no other node has them.
 pub(crate) async fn rematch(shard: Handle, messages: Vec<SharedMessage>, kept: oneshot::Sender<bool>) {
     let store = shard.borrow().shared().store.clone();
     let (connecting, adopted) = {
@@ -21,7 +21,7 @@ pub(crate) async fn rematch(shard: Handle, messages: Vec<SharedMessage>, kept: o
         let claims = shard.takeovers();
         (claims.pending().last(), claims.adopting().last())
     };
-    // Later claims do not count: a client that connects again and again would hold everybody's messages back.
+    // Later claims do not count, or a client that reconnects constantly would delay all messages.
     let is_arriving = || {
         let shard = shard.borrow();
         let claims = shard.takeovers();

@@ -32,10 +32,10 @@ use crate::worker::workers::Workers;
 
 /// The pause before a node is asked again.
 pub(crate) const RETRY_DELAY: Duration = Duration::from_millis(25);
-/// A failover may have to wait as long.
+/// A failover may have to wait this long for a retry to end.
 const MAX_RETRY_DELAY: Duration = Duration::from_millis(200);
 
-/// Like [`locate::ready`].
+/// Like [`unreplicated::prepare`], in a cluster with replicas.
 ///
 /// # Errors
 /// The session may exist, but is not here.
@@ -55,7 +55,7 @@ pub(crate) async fn ready(
 }
 
 impl Taking {
-    /// Completes when the session is settled here, or when all members have said that there is none.
+    /// Completes when the session is settled here, or when all members have answered that there is none.
     pub(crate) async fn transfer(&self, previous: Option<&str>) -> Result<(), StoreError> {
         let mut until = Instant::now() + MAX_DURATION;
         let _transfer = self.begin(until).await?;
@@ -94,8 +94,8 @@ impl Taking {
         Err(StoreError::Unavailable("the session is still on another node".into()))
     }
 
-    /// Members answer a search at different times. A later claim may have moved the session past it, and the news of that
-    /// claim may be late.
+    /// Members answer a search at different times. A later claim may have moved the session to a member that had
+    /// already answered, and the notification of that claim may be late.
     async fn is_last_claim(&self) -> bool {
         let elsewhere = self.shard.borrow().shared().elsewhere.clone();
         let Some(last) = elsewhere.last_grant(self.client_id.clone()).await else { return false };
@@ -143,7 +143,7 @@ impl Taking {
         }
     }
 
-    /// Fetches what the former node has got since the last page.
+    /// Fetches what the former node has received since the last page.
     async fn complete(
         &self,
         node: &str,

@@ -1,4 +1,4 @@
-//! Prepares a stored session for its connection: reserves its place in the store, and loads message bodies. Only the
+//! Prepares a stored session for its connection: reserves its number in the store, and loads message bodies. Only the
 //! connecting client waits for the store.
 
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use crate::worker::shard::restore::Lacks;
 const PAGE: usize = 256;
 const PAGE_BYTES: usize = 1 << 20;
 
-/// Prepares the store for a CONNECT. Returns the place for a new stored session, if one is needed. The caller must use
+/// Prepares the store for a CONNECT. Returns the number for a new stored session, if one is needed. The caller must use
 /// the result before its next await.
 ///
 /// # Errors
@@ -73,8 +73,8 @@ pub(crate) async fn load_all(shard: &Handle, store: &Store, negotiated: &Negotia
     }
 }
 
-/// Reads the messages of offline group members, a page at a time. Those of the groups stay in memory, so that other members
-/// can get them.
+/// Reads the messages of offline group members, a page at a time. The messages of shared subscriptions stay in memory,
+/// so that other members can get them.
 pub(crate) async fn load_members(shard: Handle, members: Vec<SessionHandle>) {
     let Some(store) = shard.borrow().shared().store.clone() else { return };
     for session in members {

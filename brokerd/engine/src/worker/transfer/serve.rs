@@ -26,7 +26,7 @@ pub(crate) async fn hand_over(shard: Handle, fetch: Fetch, answer: oneshot::Send
     let _ = answer.send(fetched); // the caller may have given up
 }
 
-/// Like [`hand_over`], for a batch. All pages share one wait for the store.
+/// Like [`serve_page`], for a batch. All pages share one wait for the store.
 pub(crate) async fn pages(shard: Handle, fetches: Vec<Fetch>) -> Vec<Fetched> {
     let drafts: Vec<_> = fetches.iter().map(|fetch| shard.borrow_mut().draft(fetch)).collect();
     let has_messages = drafts.iter().flatten().any(|draft| !draft.messages.is_empty());

@@ -26,8 +26,8 @@ use crate::worker::workers::Workers;
 const ATTEMPTS: usize = 4;
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Prepares the store for a CONNECT. Returns the place for a new stored session, if one is needed. A session on another
-/// node is moved here with all its messages.
+/// Prepares the store for a CONNECT. Returns the number for a new stored session, if one is needed. A session on
+/// another node is moved here with all its messages.
 ///
 /// # Errors
 /// The store does not respond, or a later CONNECT takes the session.
@@ -64,7 +64,7 @@ pub(crate) async fn ready(
         }
         return Ok(is_kept.then_some(sid));
     }
-    // A copy that has departed during the claim may have stored messages since. `claimed` would give their numbers to others.
+    // A copy that departed during the claim may have stored messages since. `claimed` would reuse their numbers.
     let check_latest = || shard.borrow().check_latest(&negotiated.client_id, grant.epoch);
     check_latest()?;
     let came = shard.borrow_mut().take_in(&negotiated.client_id, claimed, grant.epoch, true);
@@ -144,14 +144,14 @@ fn has_ended(record: &store::SessionRecord) -> bool {
 }
 
 /// Waits until every peer routes to this node or sends it everything, or until `cluster.subscribe_timeout`.
-/// Returns false if a peer may not know them.
+/// Returns false if a peer may not know the routes.
 pub(crate) async fn known_everywhere(shard: &Handle, version: u64) -> bool {
     let Some(known) = shard.borrow_mut().when_routes_known(version) else { return true };
     known.await == Ok(Outcome::Done)
 }
 
-/// Takes over a session of a lost node, unless its client has connected or is connecting here. `done` reports whether
-/// the lost node no longer owns the session. Otherwise that node may return and resume it, so its messages must still
+/// Takes over a session of a failed node, unless its client has connected or is connecting here. `done` reports whether
+/// the failed node no longer owns the session. Otherwise that node may return and resume it, so its messages must still
 /// be kept for it.
 pub(crate) async fn adopt(shard: Handle, head: SessionHead, done: oneshot::Sender<bool>) {
     let store = shard.borrow().shared().store.clone();
@@ -242,8 +242,8 @@ async fn take_orphan(shard: &Handle, store: &Store, client_id: &Arc<str>, epoch:
 }
 
 impl Workers {
-    /// Takes over a session of a lost node. Completes when every node routes to it, or when another node owns it.
-    /// Returns false if the lost node may still own it.
+    /// Takes over a session of a failed node. Completes when every node routes to it, or when another node owns it.
+    /// Returns false if the failed node may still own it.
     pub async fn adopt(&self, head: SessionHead) -> bool {
         let worker = self.worker_of(&head.client_id);
         let (done, is_done) = oneshot::channel();

@@ -11,7 +11,7 @@ use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::departure::DEPARTURE_TIMEOUT;
 use crate::worker::transfer::claiming::Claiming;
 
-/// The most sessions that a worker decides about at a time.
+/// The maximum number of sessions that a worker resolves at a time.
 const AT_A_TIME: usize = 32;
 
 pub(crate) async fn settle_all(shard: Handle) {
@@ -33,7 +33,7 @@ async fn settle(shard: Handle, session: SessionHandle) {
     let Some(claim) = shard.borrow_mut().claim_back(session) else { return };
     let elsewhere = shard.borrow().shared().elsewhere.clone();
     let is_settled = match elsewhere.is_outdated(&claim.client_id, claim.known).await {
-        // The client has been back meanwhile, so the later session may be this one.
+        // The client has reconnected here meanwhile, so the later session may be this one.
         Some(true) if shard.borrow().sessions().get(session).is_some_and(|entry| entry.epoch != claim.known) => false,
         Some(true) => {
             shard.borrow_mut().abandon(session);

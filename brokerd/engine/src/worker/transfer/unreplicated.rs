@@ -1,5 +1,5 @@
-//! Finds the session of a client that connects here, where nodes have separate stores: on the node that had it last, or on
-//! another one. `transfer` does this in a cluster with replicas.
+//! Finds the session of a client that connects here, where nodes have separate stores: on the node that had it last, or
+//! on another one. `replicated` does this in a cluster with replicas.
 
 use std::sync::Arc;
 
@@ -23,11 +23,11 @@ const MAX_SEARCHES: u8 = 3;
 pub(crate) enum Search {
     Found(String),
     Nowhere,
-    /// This node is still receiving the session, or is too busy to answer.
+    /// The named node is still receiving the session, or is too busy to answer.
     Busy(String),
 }
 
-/// Prepares the session for a CONNECT by moving it here if necessary. Returns the same as [`resume::ready`].
+/// Prepares the session for a CONNECT by moving it here if necessary. Returns the same as [`resume::prepare`].
 ///
 /// # Errors
 /// The store does not respond, or a part of the session is still on another node.
@@ -65,7 +65,7 @@ pub(crate) async fn place(
             };
             if !negotiated.clean_start && has_arrived(&shard.borrow()) {
                 resume::load_all(shard, store, negotiated).await?;
-                shard.borrow_mut().sort_loaded(&negotiated.client_id); // sorts the messages
+                shard.borrow_mut().sort_loaded(&negotiated.client_id);
             }
             Ok(place)
         }
@@ -131,7 +131,7 @@ impl Taking {
         if self.is_superseded() {
             return Err(StoreError::Unavailable("a later CONNECT takes the session".into()));
         }
-        // If the registrar names no other node, the taker of the own copy has failed.
+        // If the registrar names no other node, the node that fetched the local copy has failed.
         if found.is_none() && self.keep_own(if source.is_some() { outcome } else { TransferResult::Late }) {
             return Ok(());
         }

@@ -50,7 +50,7 @@ fn batch_waits_until_its_message_is_acknowledged_or_late() {
     assert!(!delay.acknowledge(SID, 1), "it is written");
 }
 
-/// A crash may follow any batch. The session has only four packet identifiers, so it soon uses one again.
+/// A crash may follow any batch. The session has only four packet identifiers, so it soon reuses them.
 #[test]
 fn store_only_lacks_acknowledged_messages() {
     let (mut saved, mut written) = (0, 0);
@@ -78,7 +78,7 @@ fn store_only_lacks_acknowledged_messages() {
                     }
                     (_, Some((seq, None)), Some(packet_id)) => Op::Sent { sid: SID, epoch: 1, seq, packet_id },
                     (_, Some((seq, Some(_))), _) => {
-                        // The others leave for another member of their group, and must be stored until then.
+                        // The other messages go to another member of their group, and must be stored until then.
                         if below(8) > 0 && delay.acknowledge(SID, seq) {
                             unwritten.push(seq);
                         }

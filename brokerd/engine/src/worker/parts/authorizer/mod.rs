@@ -1,5 +1,5 @@
-//! Decides what the clients of a worker may do, with the current policy and the cached answers of external sources. If
-//! an answer is missing, it returns the questions to ask. It never waits.
+//! Authorizes the clients of a worker, with the current policy and the cached answers of external sources. If an answer
+//! is missing, it returns the queries to send. It never waits.
 
 pub(crate) mod pending;
 pub(crate) mod review;
@@ -33,10 +33,10 @@ pub(crate) struct Authorizer {
     successors: HashMap<Arc<str>, (SessionHandle, Epoch)>,
 }
 
-/// The most filters of one SUBSCRIBE that sources are asked about. Further ones are refused.
+/// The maximum number of filters of one SUBSCRIBE that sources are queried about. Further filters are refused.
 pub(crate) const MAX_FILTERS: usize = 4096;
 
-/// Names a connection that has asked, to tell it from later ones of its session.
+/// Identifies the connection that sent a query, and distinguishes it from later connections of its session.
 #[derive(Clone, Copy)]
 pub(crate) struct Asker {
     pub(crate) session: SessionHandle,
@@ -70,7 +70,7 @@ impl Authorizer {
         self.for_operator = answers;
     }
 
-    /// The answers about a request that is being handled, however old they are.
+    /// The cached answers for the current request, including expired ones.
     fn answers<'a>(&'a self, entry: &'a Entry) -> Known<'a> {
         self.for_operator.as_ref().or_else(|| entry.decisions()).map_or_else(Known::default, Known::any)
     }
@@ -139,8 +139,8 @@ impl Authorizer {
         entry.map_or(Verdict::Deny, check)
     }
 
-    /// Handles a refused SUBSCRIBE for an existing subscription. Returns whether it stays as it was, because nobody has
-    /// denied it.
+    /// Handles a refused SUBSCRIBE for an existing subscription. Returns whether the subscription stays unchanged,
+    /// because no source has denied it.
     pub(crate) fn outlasts_refusal(&self, entry: &mut Entry, granted: &Granted) -> bool {
         let check = entry.check(Action::Subscribe(granted.plain()), granted.options.qos, false);
         if matches!(self.policy.recheck(&check, self.answers(entry)), Recheck::Deny) {
@@ -166,14 +166,14 @@ impl Authorizer {
         Some((Asker { session, connection }, client))
     }
 
-    /// Caches answers. Returns false if the connection that has asked is gone.
+    /// Caches answers. Returns false if the requesting connection is gone.
     pub(crate) fn learn(&self, sessions: &mut Sessions, asker: Asker, answers: Answers, now: Time) -> bool {
         let access =
             sessions.get_mut(asker.session).and_then(Entry::access_mut).filter(|it| it.id == Some(asker.connection));
         access.map(|access| self.policy.learn(&mut access.decisions, answers, now)).is_some()
     }
 
-    /// Returns whether a connection has to wait for the last messages and the will of its client's former one.
+    /// Returns whether a connection must wait for the last messages and the will of its client's previous connection.
     pub(crate) fn holds_back(&mut self, entry: &Entry, slot: u32) -> bool {
         let must_wait = self.pending.has(entry.session.client_id(), false);
         if must_wait {
@@ -182,7 +182,7 @@ impl Authorizer {
         must_wait
     }
 
-    /// Ends the attempt for an empty queue of pending publications. Returns the connection that has waited for that.
+    /// Ends the attempt for an empty queue of pending publications. Returns the connection that was waiting for it.
     pub(crate) fn finish_pending(&mut self, key: Key) -> Option<(SessionHandle, Epoch)> {
         let successor = if key.1 { None } else { self.successors.remove(&key.0) };
         self.pending.finish(key);

@@ -14,13 +14,13 @@ use platform::hash::HashSet;
 
 use crate::worker::parts::authorizer::Authorizer;
 
-/// The clients that a worker asks about at a time.
+/// How many clients a worker queries about at a time.
 const MAX_RUNNING: usize = 256;
-/// The bytes of last messages for each worker. Wills and delayed messages have their own limits.
+/// The byte limit for unread messages of closed connections. Wills and delayed messages have their own limits.
 pub(crate) const MAX_BYTES: usize = 16 << 20;
-/// The most clients, and the most publications of one client, in one turn.
+/// The maximum number of clients, and of publications per client, in one turn.
 pub(crate) const MAX_PENDING_PER_TURN: usize = 256;
-/// After each pause, this many clients are asked about again.
+/// How many failed queues are retried after each pause.
 const RETRIES: usize = 64;
 /// Milliseconds after which a wait behind other clients counts as an outage, as when a whole fleet loses its network.
 const MAX_WAIT: u64 = 5000;
@@ -35,7 +35,7 @@ pub(crate) struct Publication {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// A will is outdated if its client has connected again. It then gets one attempt.
+    /// A will is outdated if its client has connected again. An outdated will gets only one attempt.
     Will {
         epoch: Epoch,
         is_stored: bool,
@@ -44,11 +44,11 @@ pub(crate) enum Kind {
     Delayed {
         number: u64,
     },
-    /// Its connection ended while it waited for its permission.
+    /// A message that was unread or unauthorized when its connection ended.
     Last,
 }
 
-/// A client id, and whether the queue has its delayed messages. A new connection waits only for the others.
+/// A client id, and whether this is its queue of delayed messages. A new connection waits only for the other queue.
 pub(crate) type Key = (Arc<str>, bool);
 
 /// Each queue is either ready, running or failed.
@@ -56,7 +56,7 @@ pub(crate) type Key = (Arc<str>, bool);
 pub(crate) struct Undecided {
     queues: BTreeMap<Key, Queue>,
     ready: VecDeque<Key>,
-    /// Also has queues that were retried early.
+    /// May also contain queues that were already retried.
     failed: VecDeque<Key>,
     running: usize,
     bytes: usize,
@@ -109,7 +109,7 @@ impl Undecided {
         self.ready.pop_front_if(|_| self.running < MAX_RUNNING).inspect(|_| self.running += 1)
     }
 
-    /// Ends the attempt for a queue. If publications are left, it has failed. A success repeats two failed attempts.
+    /// Ends the attempt for a queue. It has failed if publications are left. A success retries two failed queues.
     pub(crate) fn finish(&mut self, key: Key) {
         self.running -= 1;
         if let Some(queue) = self.queues.get_mut(&key).filter(|queue| !queue.publications.is_empty()) {
@@ -121,7 +121,7 @@ impl Undecided {
         }
     }
 
-    /// Returns whether the caller must start the timer that calls [`Self::retry_some`].
+    /// Returns whether the caller must start the timer that calls [`Self::on_retry_timer`].
     pub(crate) fn needs_timer(&mut self) -> bool {
         !self.is_empty() && !std::mem::replace(&mut self.has_timer, true)
     }
@@ -168,7 +168,7 @@ pub(crate) enum Next {
     /// No source answers, so the queue waits for a retry.
     Wait,
     Ask(Identity, Decisions, Vec<Question>),
-    /// The first publication has left the queue, and is allowed or not.
+    /// The first publication has left the queue. The flag says whether it is allowed.
     Settle(Publication, bool),
 }
 
@@ -205,13 +205,13 @@ impl Authorizer {
         self.pending.has(client_id, is_delayed) || self.policy.may_postpone(identity) && is_open()
     }
 
-    /// `answers` hold for one login of the client.
+    /// `answers` are valid for one login of the client.
     pub(crate) fn decide_pending(&mut self, key: &Key, answers: &mut Option<(Identity, Decisions)>, now: Time) -> Next {
         let Some(first) = self.pending.of(key).next() else { return Next::Finish };
         answers.take_if(|(identity, _)| *identity != first.identity);
         let known = answers.as_ref().map_or_else(Known::default, |(_, decisions)| Known::any(decisions));
         let was_allowed = first.kind != Kind::Last && self.policy.is_confirmed(&first.identity);
-        // A delayed message may be late for other reasons, and has no hurry.
+        // A delayed message may be late for other reasons, so it is never overdue.
         let is_overdue = !key.1 && now.since(first.since) > MAX_WAIT;
         let is_allowed = match self.recheck_publication(&key.0, &first.identity, &first.message, known) {
             Recheck::Allow => true,

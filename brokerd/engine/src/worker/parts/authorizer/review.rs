@@ -14,7 +14,7 @@ use crate::worker::sessions::table::Sessions;
 
 #[derive(Default)]
 pub(crate) struct Findings {
-    /// What was ended or dropped.
+    /// The numbers of ended subscriptions and dropped messages.
     pub(crate) subscriptions: u64,
     pub(crate) messages: u64,
     pub(crate) questions: HashSet<Question>,
@@ -23,7 +23,7 @@ pub(crate) struct Findings {
 }
 
 impl Findings {
-    /// Notes an open decision. Returns whether the result is a denial.
+    /// Records a result that is still undecided. Returns whether the result is a denial.
     fn note(&mut self, result: Recheck) -> bool {
         match result {
             Recheck::Deny => return true,
@@ -58,7 +58,7 @@ impl Filters {
     }
 }
 
-/// The subscriptions that a worker reviews in a second as a routine, and the sessions among which it looks for them.
+/// Limits per worker and second for routine reviews: checked subscriptions, and scanned slots.
 const ROUTINE_QUESTIONS: usize = 100;
 const ROUTINE_SLOTS: u32 = 4096;
 
@@ -103,8 +103,8 @@ impl Authorizer {
         now: Time,
         findings: &mut Findings,
     ) -> Vec<Granted> {
-        // Only the store knows which of these messages belong to a group. The other members must get them, so such a
-        // subscription ends when its client returns.
+        // Only the store knows which unloaded messages belong to a group. The other members must get them, so a shared
+        // subscription ends only when its client returns.
         let is_unloaded = entry.conn.is_none() && entry.session.waiting(0).any(|(.., body)| body.is_none());
         let (known, mut denied, mut causes) = (known(entry, offline, now), Vec::new(), Vec::new());
         for granted in entry.session.subscriptions().filter(|granted| !(is_unloaded && granted.is_shared())) {
@@ -121,9 +121,9 @@ impl Authorizer {
         denied
     }
 
-    /// The topics of queued messages that the client may not get. A message stays if a remaining subscription matches it,
-    /// even if the client could not subscribe to that exact topic. One that came by a `denied` subscription goes with it.
-    /// Sources are asked about those of subscriptions that ended earlier.
+    /// The topics of queued messages that the client may not receive. A message stays if a remaining subscription
+    /// matches it, even if the client could not subscribe to that exact topic. A message of a `denied` subscription is
+    /// dropped. Sources are queried about messages of subscriptions that ended earlier.
     pub(crate) fn forbidden_topics(
         &self,
         entry: &Entry,
@@ -148,8 +148,8 @@ impl Authorizer {
         topics.into_iter().filter(|topic| !remaining.bring(topic)).filter(is_denied).map(Into::into).collect()
     }
 
-    /// Returns whether the will is denied. A will is also checked when it is due. But a stopping node cannot ask then, and
-    /// another node may lack the client's login.
+    /// Returns whether the will is denied. A will is also checked when it is due. But a stopping node cannot query
+    /// then, and another node may lack the client's login.
     pub(crate) fn review_will(
         &self,
         entry: &mut Entry,

@@ -1,23 +1,23 @@
-//! The order in which a worker asks external sources about the subscriptions of its sessions. Each set has a slot at most
-//! once for each priority. Pure.
+//! The order in which a worker queries external sources about the subscriptions of its sessions. Each set has a slot at
+//! most once for each priority. Performs no I/O.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use mqtt::Time;
 
-/// Concurrent reviews for which no client waits. They are few, so that waiting packets get their turn.
+/// Concurrent reviews for which no client waits. The limit is low, so that queries for waiting packets are not delayed.
 const MAX_BACKGROUND: usize = 8;
 const MAX_RUNNING: usize = 256;
-/// Failed reviews that are repeated after each pause. Each success repeats two more, so a source that is down gets few
-/// requests, and one that is back gets all of them soon.
+/// Failed reviews that are retried after each pause. Each success retries two more. So a source gets few requests
+/// during an outage, and all of them soon afterwards.
 const RETRIES: usize = 64;
 /// With this many waiting reviews, no routine ones are added.
 const MAX_BACKLOG: usize = 1024;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Priority {
-    /// The client lacks messages until the review has ended.
+    /// The client receives no messages until the review has ended.
     Waiting,
     Connected,
     Offline,
@@ -41,7 +41,7 @@ impl Reviews {
         self.due.insert((priority, slot));
     }
 
-    /// The slot at which routine reviews go on now. They pause while many others wait, as during an outage.
+    /// The slot at which routine reviews continue now. They pause while many other reviews wait, as during an outage.
     pub(crate) fn routine(&mut self, now: Time, interval: Duration) -> Option<u32> {
         if self.next_routine.is_none() && Duration::from_millis(now.since(self.routine_began)) >= interval {
             (self.next_routine, self.routine_began) = (Some(0), now);
@@ -53,7 +53,7 @@ impl Reviews {
         self.next_routine = slot;
     }
 
-    /// A running review may have asked before a change, so the next one of its session follows it.
+    /// Skips sessions whose review is running. That review may predate a change, so the next one must follow it.
     pub(crate) fn start(&mut self) -> Option<u32> {
         let (priority, slot) = *self.due.iter().find(|(_, slot)| !self.running.contains(slot))?;
         let limit = if priority == Priority::Waiting { MAX_RUNNING } else { MAX_BACKGROUND };
@@ -74,7 +74,7 @@ impl Reviews {
         self.failed.insert((slot, priority));
     }
 
-    /// Returns whether the caller must start the timer that calls [`Self::retry`].
+    /// Returns whether the caller must start the timer that calls [`Self::on_retry_timer`].
     pub(crate) fn needs_timer(&mut self) -> bool {
         !self.failed.is_empty() && !std::mem::replace(&mut self.has_timer, true)
     }

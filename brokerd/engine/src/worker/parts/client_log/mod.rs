@@ -200,7 +200,7 @@ impl<'a> ClientLog<'a> {
         tracing::info!(client, user, peer, listener, reason, cause, unsaid, "{what}");
     }
 
-    /// Logs what a session has, for those who look for a message.
+    /// Logs the epoch and queue sizes of a session, which helps to find a missing message.
     pub(crate) fn session_state(&self, slot: u32, what: &'static str) {
         let Some(entry) = self.sessions.at(slot) else { return };
         let (in_flight, _, queued, _) = entry.session.depths();
@@ -215,7 +215,7 @@ impl<'a> ClientLog<'a> {
     }
 }
 
-/// Who has ended a connection, and why.
+/// Which side has ended a connection, and why.
 pub(crate) fn ending(closing: Closing) -> (&'static str, String) {
     match closing {
         Closing::Normal => ("client", trace::ended(mqtt::ReasonCode::Success).to_owned()),

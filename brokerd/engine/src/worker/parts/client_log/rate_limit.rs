@@ -20,7 +20,7 @@ impl Default for LogLimits {
     }
 }
 
-/// Allows a burst of `at_once` lines, then one per `pause` milliseconds.
+/// Allows `burst` lines at once, then one per `interval` milliseconds.
 #[derive(Debug)]
 pub(crate) struct LogLimit {
     pub(crate) at_once: u64,
@@ -30,7 +30,7 @@ pub(crate) struct LogLimit {
 
 #[derive(Debug, Default)]
 pub(crate) struct Lines {
-    /// Lines of the current burst, reduced by one after each pause.
+    /// Lines of the current burst, reduced by one after each interval.
     pub(crate) recent: u64,
     pub(crate) since: Time,
     pub(crate) unsaid: u64,
@@ -51,7 +51,7 @@ impl LogLimit {
         Some(std::mem::take(&mut lines.unsaid))
     }
 
-    /// The same, but with `None` instead of 0 omitted lines, for a log field.
+    /// Like [`Self::try_acquire`], with `None` instead of 0 omitted lines, for a log field.
     pub(crate) fn allows(&self, now: Time) -> Option<Option<u64>> {
         self.take(now).map(|unsaid| Some(unsaid).filter(|unsaid| *unsaid > 0))
     }

@@ -26,7 +26,7 @@ const MAX_BYTES: usize = 8 << 20;
 pub(crate) struct Row {
     pub(crate) message: SharedMessage,
     pub(crate) receivers: Receivers,
-    /// The batch that stores it. `None` if it only waits for its turn.
+    /// The batch that stores the message. `None` if the message only waits behind earlier rows.
     pub(crate) batch: Option<u64>,
 }
 
@@ -42,7 +42,7 @@ pub(crate) enum Receivers {
     Peers,
 }
 
-/// A message that an offline store has missed, with the groups that have got it.
+/// A message that an offline store has missed, with the groups that have received it.
 type Missed = (Replayed, Vec<Arc<str>>);
 
 #[derive(Default)]
@@ -52,7 +52,7 @@ pub(crate) struct Outbox {
     worker: u16,
     /// In the order in which they are routed.
     waiting: VecDeque<Row>,
-    /// Of the waiting and the parked messages.
+    /// The size of the waiting and the parked messages.
     bytes: usize,
     /// Messages for a shared group that wait until a member's session has moved.
     parked: Vec<(SessionHandle, Row)>,

@@ -1,4 +1,4 @@
-//! A worker's proof of the messages that it has received from outboxes: watermarks, and the receipts of shared groups.
+//! A worker's record of the messages that it has received from outboxes: watermarks, and the receipts of shared groups.
 //! Each change appends its operations for the store.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,11 +11,11 @@ type Stream = (u64, u16);
 
 #[derive(Default)]
 pub(crate) struct Proofs {
-    /// The last message from each outbox, where the store lacks that.
+    /// The last message from each outbox, if the store does not have that watermark yet.
     unsaved: BTreeMap<Stream, u64>,
     /// The outboxes for which the store has a watermark.
     saved: BTreeSet<Stream>,
-    /// The numbers of QoS 2 messages that members of shared groups have got here, with the hashes of the groups.
+    /// The numbers of QoS 2 messages that members of shared groups have received here, with the hashes of the groups.
     receipts: BTreeSet<(Stream, u64, u64)>,
     /// See [`Receiver::tenure`].
     tenure: u64,
@@ -65,7 +65,7 @@ impl Proofs {
         ops.extend(self.receipts.extract_if(.., |((origin, _), ..)| !origins.contains(origin)).map(deletion));
     }
 
-    /// The hashes of the groups that have got a message here.
+    /// The hashes of the groups that have received a message here.
     pub(crate) fn groups(&self, id: MessageId) -> impl Iterator<Item = u64> {
         let key = |group| ((id.origin, id.worker), id.sequence, group);
         self.receipts.range(key(0)..=key(u64::MAX)).map(|receipt| receipt.2)

@@ -16,13 +16,13 @@ use crate::worker::parts::client_log::ending;
 use crate::worker::parts::presence::order::EventOrder;
 use crate::worker::sessions::entry::Entry;
 
-/// Seconds in which a client of a failed node can connect again, so that nobody learns that it was gone.
+/// Seconds in which a client of a failed node can reconnect without causing a `disconnected` event.
 pub(crate) const RETURN: u32 = 3;
-/// The reason of a client whose node could not say goodbye.
+/// The disconnect reason for the clients of a failed node.
 pub(crate) const NODE_FAILED: &str = "its node failed";
-/// UTF-8 text, as a property of MQTT 5.0.
+/// The MQTT 5 property Payload Format Indicator, set to UTF-8.
 const IS_TEXT: [u8; 2] = [1, 1];
-/// The most bytes of filters in one event. The rest follows in the next one.
+/// The maximum bytes of filters in one event. The rest follows in the next event.
 const FILTERS: usize = 64 << 10;
 
 /// Why a connection has ended, in the words of EMQX.
@@ -53,7 +53,7 @@ fn event_message(event: &ClientEvent, topic: &str) -> Message {
     message
 }
 
-/// The client ids, and the connections that have ended.
+/// The client ids and epochs of connections that ended with their node.
 pub(crate) type Former = Vec<(Arc<str>, Epoch)>;
 
 pub(crate) struct PresenceEvents {
@@ -103,7 +103,7 @@ impl PresenceEvents {
         self.interrupted.extend(connected.map(|head| ((*head.client_id).into(), Epoch(head.epoch))));
     }
 
-    /// Takes up to `limit` of them, and returns whether more are left.
+    /// Takes up to `limit` interrupted clients, and returns whether more are left.
     pub(crate) fn take_interrupted(&mut self, limit: usize) -> (Former, bool) {
         match self.interrupted.len().saturating_sub(limit) {
             0 => (std::mem::take(&mut self.interrupted), false),

@@ -10,7 +10,7 @@ use mqtt::MessageId;
 pub(crate) struct EventOrder(Recent<u64, Epoch>);
 
 impl EventOrder {
-    /// Notes a message. Returns false for an event that one of a later connection has overtaken.
+    /// Records a message. Returns false for an event that follows an event of a later connection.
     #[inline]
     pub(crate) fn admits(&mut self, id: MessageId, counters: &Counters) -> bool {
         id.worker < MessageId::EVENTS || self.admits_event(id, counters)

@@ -14,10 +14,10 @@ use crate::worker::parts::takeover::seen::{Noted, Seen};
 use crate::worker::parts::takeover::watermarks::Watermarks;
 use crate::worker::sessions::table::{SessionHandle, Sessions};
 
-/// The single ids that move with a session.
+/// The maximum number of single message ids that move with a session.
 const MAX_MOVING_IDS: usize = 8_192;
 
-/// Names an unreachable node among the watermarks of a page. Older nodes ignore the sequence 0.
+/// Encodes an unreachable node among the watermarks of a page. Older nodes ignore the sequence 0.
 pub(crate) const fn gap_marker(node: NodeTag) -> MessageId {
     MessageId { origin: node.origin(0), worker: u16::MAX, sequence: 0 }
 }
@@ -69,8 +69,8 @@ impl Arrivals {
         self.recent.remove(&session);
     }
 
-    /// Keeps what a session had before it arrived in the watermarks of this worker, or a partition log would repeat it after
-    /// the next move. By now, this worker has all earlier messages of the nodes that it reaches.
+    /// Merges the watermarks that arrived with a session into those of this worker. Otherwise a partition log would
+    /// repeat these messages after the next move. By now, this worker has all earlier messages of the reachable nodes.
     pub(crate) fn absorb(&mut self, session: SessionHandle, unreachable: &[NodeTag]) {
         let Some(arrival) = self.recent.get(&session) else { return };
         for id in arrival.marks.all().chain(arrival.seen.plain().map(|(_, last)| last)) {
@@ -106,7 +106,7 @@ impl Arrivals {
     /// What a departing session has received: everything that this worker has received, and what the session had before
     /// it arrived here. `own` is the last message of this worker.
     ///
-    /// The watermarks of this worker do not hold for an open gap.
+    /// The watermarks of this worker are not valid for an open gap.
     pub(crate) fn watermarks(&self, session: SessionHandle, own: MessageId, is_unreplicated: bool) -> Vec<MessageId> {
         let (arrival, open) = (self.get(session), self.gaps.open_of(session).collect::<Vec<_>>());
         let mut late = Watermarks::default();
@@ -127,7 +127,7 @@ impl Arrivals {
         self.gaps.open_of(session).next().is_some()
     }
 
-    /// The filter of a session that has arrived recently.
+    /// The duplicate filter of a session that has arrived recently.
     pub(crate) fn at(&self, sessions: &Sessions, slot: u32) -> Option<&Arrival> {
         self.get(sessions.handle(slot)?)
     }
@@ -188,9 +188,9 @@ pub(crate) struct Arrival {
     marks: Watermarks,
     /// Whether the previous owner still forwards messages.
     is_collecting: bool,
-    /// The messages that it has forwarded meanwhile. Only its order holds for a publisher that changes nodes too.
+    /// The messages that the previous owner has forwarded. Only this order is right if a publisher moves too.
     collected: Vec<CopyId>,
-    /// Whether `seen` contains the messages that were queued at the arrival.
+    /// Whether `seen` contains the messages that were queued when the session arrived.
     is_read: bool,
     /// The nodes whose messages the move may have missed.
     unreachable: BTreeSet<NodeTag>,
@@ -202,7 +202,7 @@ impl Arrival {
         (self.marks, self.seen) = (marks, seen);
     }
 
-    /// Notes the gap markers of a page, and the single ids after them.
+    /// Records the gap markers of a page, and the single ids after them.
     pub(crate) fn note_gaps(&mut self, marks: &[MessageId]) {
         for id in marks.iter().skip_while(|id| !is_gap_marker(id)) {
             if is_gap_marker(id) {
@@ -217,12 +217,12 @@ impl Arrival {
         self.unreachable.clone()
     }
 
-    /// The nodes from which the session has got messages during its move.
+    /// The nodes from which the session has received messages during its move.
     pub(crate) fn senders(&self) -> BTreeSet<NodeTag> {
         self.seen.plain().filter(|(_, id)| !is_sent_once(*id)).map(|(_, id)| NodeTag::of_message(id)).collect()
     }
 
-    /// What the session has of the messages in a node's partition log: watermarks, and single ids beyond them.
+    /// The messages of a node's partition log that the session has received: watermarks, and single ids beyond them.
     pub(crate) fn received_from(&self, node: NodeTag) -> (Watermarks, BTreeSet<MessageId>) {
         let mut marks = Watermarks::default();
         self.marks.all().filter(|id| NodeTag::of_message(*id) == node).for_each(|id| marks.hear(id));

@@ -1,5 +1,5 @@
 //! Pending claims of client ids. Another node may get an id after this node's claim was granted, but before its session
-//! exists here. That news is kept until then. The size is bounded by concurrent CONNECTs and adoptions.
+//! exists here. The loss is remembered until then. The size is bounded by concurrent CONNECTs and adoptions.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, LazyLock};
@@ -14,7 +14,7 @@ pub(crate) struct PendingClaims {
     /// The numbers of these claims, in order.
     open: VecDeque<u64>,
     last: u64,
-    /// Those that are granted, by their numbers.
+    /// The granted claims, by number.
     granted: HashMap<u64, Owned>,
 }
 
@@ -115,9 +115,9 @@ pub(crate) fn holder_of(principal: &Principal) -> Holder {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum By {
-    /// For a client, or for a session that a departing node gives away. Later claims wait for this one.
+    /// For a client, or for a session that a draining node offers. Later claims wait for this one.
     Client,
-    /// For a session whose node is gone. Nobody waits for it.
+    /// For a session of a failed node. No other claim waits for it.
     Adoption,
 }
 

@@ -1,4 +1,4 @@
-//! How many CONNECTs and moves of persistent sessions a worker has in progress. `takeover::queue` waits for it.
+//! Limits the CONNECTs and moves of persistent sessions that a worker has in progress. `transfer::queue` waits here.
 //!
 //! After a failover, all nodes fetch sessions from the same one, and none knows how much that one can take. So the limit
 //! adapts, like the congestion window of TCP.
@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tokio::sync::{Mutex, Notify};
 
-/// So many attempts share their commits and frames well.
+/// Enough concurrent attempts to share commits and frames efficiently.
 const MAX_PER_NODE: usize = 256;
 /// A few long moves must not hold up a worker.
 const MIN: usize = 8;
@@ -22,7 +22,7 @@ pub(crate) enum Attempt {
 }
 
 pub(crate) struct ConnectQueue {
-    /// Held by the first in the queue. The others wait for it in order, and take no CPU time.
+    /// Held by the first task in the queue. The other tasks wait for it in order, and use no CPU time.
     head: Arc<Mutex<()>>,
     attempt_ended: Arc<Notify>,
     in_progress: usize,
@@ -36,7 +36,7 @@ impl ConnectQueue {
         Self { head: Arc::default(), attempt_ended: Arc::default(), in_progress: 0, limit: max, max }
     }
 
-    /// The lock of the first in the queue, and what wakes it.
+    /// The lock of the first task in the queue, and the notification that wakes it.
     pub(crate) fn signals(&self) -> (Arc<Mutex<()>>, Arc<Notify>) {
         (self.head.clone(), self.attempt_ended.clone())
     }

@@ -1,6 +1,6 @@
-//! Sessions that have moved here during a network partition. Such a session has a *gap* in the messages of each node that
-//! was unreachable. `takeover::catch_up` fills the gap from the partition log of that node. Newer messages of the node are
-//! held until then.
+//! Sessions that have moved here during a network partition. Such a session has a *gap* in the messages of each node
+//! that was unreachable. `transfer::catch_up` fills the gap from the partition log of that node. Newer messages of the
+//! node are held until then.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use crate::worker::sessions::table::SessionHandle;
 const MAX_GAPS: usize = 1 << 20;
 /// Several times the messages that fit into the default `cluster.offline_queue`.
 const MAX_HELD: usize = 1 << 20;
-/// Single ids of a gap.
+/// The maximum number of single message ids in a gap.
 pub(crate) const MAX_RECEIVED: usize = 1 << 16;
 
 /// A message, and the slot of its publisher if that matters for No Local.
@@ -42,7 +42,7 @@ pub(crate) struct Source {
 
 struct Gap {
     marks: Watermarks,
-    /// What the session has beyond `marks`.
+    /// The messages that the session has received beyond `watermarks`.
     received: BTreeSet<MessageId>,
     /// When it was opened or filled.
     since: Instant,
@@ -116,7 +116,7 @@ impl Gaps {
     pub(crate) fn intercept(&mut self, session: SessionHandle, message: &SharedMessage, from: Option<u32>) -> bool {
         let id = message.id;
         if message.qos == Qos::AtMostOnce || event_order(id).is_some() {
-            return false; // no log has these
+            return false; // partition logs do not contain these
         }
         if is_sent_once(id) {
             return self.is_repeated(session, id);
@@ -135,7 +135,7 @@ impl Gaps {
         true
     }
 
-    /// Notes a will or a delayed message. Its id does not show which logs have it.
+    /// Records a will or a delayed message. Returns true for a duplicate. Its id does not show which logs have it.
     fn is_repeated(&mut self, session: SessionHandle, id: MessageId) -> bool {
         let is_repeated = self.of(session).any(|gap| gap.received.contains(&id));
         for source in self.0.values_mut() {

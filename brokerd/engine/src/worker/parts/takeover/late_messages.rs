@@ -1,4 +1,4 @@
-//! Sessions whose previous node still has messages for them. `takeover::rejoin` fetches these.
+//! Sessions whose previous node still has messages for them. `transfer::retry_late` fetches these messages.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,9 +7,9 @@ use brokerd_base::registry::Unfetched;
 use platform::hash::HashMap;
 use tokio::time::Instant;
 
-/// The most sessions of a worker that are remembered. Others miss those messages.
+/// The maximum number of such sessions per worker. Further sessions miss their late messages.
 pub(crate) const MAX_SESSIONS: usize = 100_000;
-/// How long a session waits for them before it may resume or move on.
+/// How long a session waits for its late messages before it may resume or move again.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Default)]
@@ -17,7 +17,7 @@ pub(crate) struct LateMessages(HashMap<Arc<str>, Source>);
 
 struct Source {
     node: Arc<str>,
-    /// The last message that came from there.
+    /// The sequence number of the last message from that node.
     after: u64,
     /// Whether a task is fetching the rest.
     is_asked: bool,
@@ -34,7 +34,7 @@ impl LateMessages {
         fits
     }
 
-    /// Returns the sessions about which `node` is to be asked, unless a task is doing so.
+    /// Returns the sessions to fetch from `node`, except those that a task is already fetching.
     pub(crate) fn begin_requests(&mut self, node: &str) -> Vec<(Arc<str>, u64)> {
         let ask = |(client_id, one): (&Arc<str>, &mut Source)| {
             one.is_asked = true;

@@ -25,15 +25,15 @@ use crate::worker::parts::takeover::late_messages::LateMessages;
 use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::table::SessionHandle;
 
-/// A session that changes owners faster than they can fetch it has few of them.
+/// A session has several fetchers only if it changes owners faster than they can fetch it.
 const MAX_TAKERS: usize = 8;
-/// The most unfinished transfers to remember. Their clients try again.
+/// The maximum number of unfinished transfers to remember. Their clients try again.
 const MAX_UNFINISHED: usize = 1024;
 
 pub(crate) struct Takeovers {
-    /// Claims for connecting clients, and for sessions that another node gives away.
+    /// Claims for connecting clients, and for sessions that another node offers.
     pending: PendingClaims,
-    /// Claims for sessions of a lost node.
+    /// Claims for sessions of a failed node.
     adopting: PendingClaims,
     connect_queue: ConnectQueue,
     /// Claims without an answer. Their epochs may turn out lower than any other.
@@ -71,7 +71,7 @@ struct Leaving {
     searcher: Epoch,
     /// Whether the session is live on its new owner.
     is_told: bool,
-    /// The session's record, kept while it is sent in pieces. Writing it again could give a different result.
+    /// The encoded record, kept while it is sent in chunks. Encoding it again could give a different result.
     record: Bytes,
 }
 
@@ -169,12 +169,12 @@ impl Takeovers {
         self.leaving.insert(client_id.clone(), leaving);
     }
 
-    /// Notes a request for a page. Returns for how many milliseconds the session has been leaving. A request with
-    /// `is_drained` shows that the session is live on its new owner.
+    /// Records a request for a page. Returns the milliseconds since the departure began. A request with `is_drained`
+    /// shows that the session is live on its new owner.
     pub(crate) fn asked(&mut self, fetch: &Fetch, now: Time) -> u64 {
         let Some(leaving) = self.leaving.get_mut(&fetch.client_id) else { return 0 };
         leaving.asked = Some(now);
-        // After a mere look, this session is no part of the later one. Its messages would arrive a second time.
+        // A search is no fetch: this session is no part of the later one. Its messages would arrive a second time.
         if fetch.after == Fetch::NO_MESSAGE {
             leaving.searcher = leaving.searcher.max(fetch.epoch);
         } else if !leaving.takers.contains(&fetch.epoch) {
@@ -193,8 +193,8 @@ impl Takeovers {
         self.leaving.get(client_id)?.takers.iter().copied().max()
     }
 
-    /// Whether a request may begin a transfer. A second taker has to search first, or the session could fork. A search
-    /// waits for the earlier takers, and finds their copies.
+    /// Whether a request may begin a transfer. A second fetcher must search first, or the session could fork. A search
+    /// waits for the earlier fetchers, and finds their copies.
     pub(crate) fn may_begin(&self, fetch: &Fetch) -> bool {
         let has_searched = self.leaving.get(&fetch.client_id).is_some_and(|leaving| leaving.searcher == fetch.epoch);
         self.last_taker(&fetch.client_id).is_none_or(|taker| {
@@ -207,7 +207,7 @@ impl Takeovers {
         self.leaving.get(client_id).is_some_and(|leaving| leaving.takers.contains(&epoch))
     }
 
-    /// Returns the session's record from `offset` on. Offset 0 writes the record anew.
+    /// Returns the session's record from `offset` on. Offset 0 encodes the record again.
     pub(crate) fn record(&mut self, client_id: &str, offset: usize, write: impl FnOnce() -> Bytes) -> Bytes {
         let record = match self.leaving.get_mut(client_id) {
             None => write(),
@@ -249,7 +249,7 @@ impl Takeovers {
         number
     }
 
-    /// Notes the registrar's answer to the claim for a client. The caller must register a grant before its next await.
+    /// Records the registrar's answer to a client's claim. The caller must register a grant before its next await.
     pub(crate) fn answer_claim(&mut self, client_id: &str, number: u64, granted: Option<Owned>) {
         if self.claiming.get_mut(client_id).is_some_and(|claims| {
             claims.retain(|one| *one != number);
@@ -276,7 +276,6 @@ impl Takeovers {
         }
     }
 
-    /// The claims for clients, to read.
     pub(crate) const fn pending(&self) -> &PendingClaims {
         &self.pending
     }
@@ -290,7 +289,7 @@ impl Takeovers {
         entry.is_moving() || self.pending.has(entry.session.client_id())
     }
 
-    /// Notes that a later claim of another node exists, for the clients that are connecting here.
+    /// Records a later claim of another node, for the clients that are connecting here.
     pub(crate) fn supersede(&mut self, client_id: &str, epoch: Epoch) {
         self.pending.superseded(client_id, epoch);
     }
@@ -299,7 +298,7 @@ impl Takeovers {
         self.pending.note_clean_start(client_id, epoch);
     }
 
-    /// Notes that another node owns the client id now.
+    /// Records that another node owns the client id now.
     pub(crate) fn note_loss(&mut self, client_id: &str, loss: Loss) {
         self.supersede(client_id, loss.epoch);
         self.adopting.superseded(client_id, loss.epoch);

@@ -1,4 +1,4 @@
-//! What a worker has loaded in the current change of the view.
+//! The sessions and messages that a worker has loaded in the current view change.
 
 use std::sync::Arc;
 
@@ -17,21 +17,21 @@ type Connected = Vec<(Arc<str>, Epoch)>;
 #[derive(Default)]
 pub(crate) struct Recovered {
     sessions: HashMap<u32, Session>,
-    /// The sessions that have come to this worker since a store went offline. The worker's watermarks do not say which
-    /// messages from that store's outbox they have.
+    /// The sessions that have come to this worker since a store went offline. The worker's watermarks do not show which
+    /// messages of that store's outbox they have received.
     newcomers: HashMap<u32, Session>,
     delayed: Vec<Delayed>,
     connected: Connected,
-    /// The sessions of the last change, while other nodes send the wills of the failed one.
+    /// The sessions of the last view change, while other nodes send the wills of the failed node.
     recent: HashMap<u32, SessionHandle>,
     changes: u64,
 }
 
 struct Session {
     handle: SessionHandle,
-    /// What it had received before the failure.
+    /// The messages that the session had received before the failure.
     receipts: Arc<Receipts>,
-    /// What was replayed to it since. A change of the view may begin again.
+    /// The messages that were replayed to it since. A view change may start over.
     replayed: Option<Box<Seen>>,
 }
 
@@ -84,7 +84,7 @@ impl Recovered {
         }
     }
 
-    /// Ends the change of the view, and returns what has waited for that.
+    /// Ends the view change. Returns the delayed messages and the interrupted clients that waited for its end.
     pub(crate) fn finish(&mut self, has_offline_store: bool) -> (Vec<Delayed>, Connected) {
         let Self { sessions, newcomers, delayed, connected, mut recent, changes } = std::mem::take(self);
         recent.extend(sessions.iter().map(|(slot, one)| (*slot, one.handle)));

@@ -1,12 +1,12 @@
-//! The messages that a session has received, as ranges of their numbers. It never forgets one: a filter that starts
-//! anew would let a whole backlog through a second time.
+//! The messages that a session has received, as ranges of their numbers. The filter never forgets a message, because a
+//! reset would let a whole backlog through a second time.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
 
 use mqtt::session::CopyId;
 
-/// Several times the messages that fit into the default `cluster.offline_queue`. Those are the ones that come again.
+/// Several times the messages that fit into the default `cluster.offline_queue`, which is the source of duplicates.
 const MAX_RANGES: usize = 1 << 20;
 
 /// The node and worker that numbered a message, and the shared subscription that it came through.

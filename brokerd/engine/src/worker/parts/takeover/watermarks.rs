@@ -5,7 +5,7 @@ use brokerd_base::registry::is_sent_once;
 use mqtt::MessageId;
 use platform::hash::HashMap;
 
-/// Every restart of a node adds entries. At the limit, the worker that has been silent longest gives way. Its process
+/// Every restart of a node adds entries. At the limit, the worker that has been silent longest is evicted. Its process
 /// has ended, unless the cluster has more workers than this.
 const MAX_WORKERS: usize = 4_096;
 
@@ -18,12 +18,12 @@ pub(crate) struct Watermarks {
 #[derive(Clone, Copy, Debug, Default)]
 struct Watermark {
     last: u64,
-    /// The value of `notes` at the last message.
+    /// The value of `updates` at the last message.
     noted: u64,
 }
 
 impl Watermarks {
-    /// Notes a received message. Wills and delayed messages are skipped, because they are outside the order.
+    /// Records a received message. Wills and delayed messages are skipped, because they are outside the order.
     pub(crate) fn hear(&mut self, id: MessageId) {
         if id.sequence == 0 || is_sent_once(id) {
             return;

@@ -129,8 +129,7 @@ impl Tracer {
         self.end_delivery(message, &outcomes, Some(group));
     }
 
-    /// What happened to a message. Also tells the session's traces unless the message was sent, which they see in the
-    /// packet.
+    /// Determines the result of a delivery. Reports it to the session's traces, unless they see the sent packet anyway.
     fn outcome(
         &self,
         sessions: &Sessions,

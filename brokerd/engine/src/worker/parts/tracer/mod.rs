@@ -1,5 +1,5 @@
-//! What a worker records for `brokerctl trace`, for OpenTelemetry and for watches of topics. While all of these are
-//! off, each packet costs one check.
+//! What a worker records for `brokerctl trace`, for OpenTelemetry and for topic watches. While all of these are off,
+//! each packet costs one check.
 
 pub(crate) mod deliveries;
 pub(crate) mod spans;

@@ -1,4 +1,4 @@
-//! Sessions of a lost node in a shared store: which ones this node takes over, and which it leaves.
+//! Sessions of a failed node in a shared store: which ones this node adopts.
 
 use brokerd_base::metrics::Metric;
 use brokerd_base::registry::{Boxed, Claim as Asked, Elsewhere, Epoch, Grant, Loss, Owners, Refusal};

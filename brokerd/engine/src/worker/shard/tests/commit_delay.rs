@@ -1,4 +1,4 @@
-//! The commit delay: QoS 1 messages share a commit, unless somebody waits for each of them.
+//! The commit delay: QoS 1 messages share a commit, unless a publisher waits for each PUBACK.
 
 use mqtt::Message;
 use store::{Settings, Store};
@@ -15,7 +15,7 @@ struct Scene {
 }
 
 impl Scene {
-    /// An offline subscriber of `t` on this worker, a publisher on worker 0, and a delay that no test lasts.
+    /// An offline subscriber of `t` on this worker, a publisher on worker 0, and a delay longer than any test.
     fn new(worker: u16) -> Self {
         let store = Arc::new(Store::embedded(store::memory(), Settings::default()).unwrap());
         let node = Node::keeping(store.clone());

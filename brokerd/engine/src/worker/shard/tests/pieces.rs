@@ -1,4 +1,4 @@
-//! Long requests are processed in pieces, and large payloads are not copied for each receiver.
+//! Long requests are spread over several turns, and large payloads are not copied for each receiver.
 
 use super::packets::*;
 use super::*;

@@ -1,4 +1,4 @@
-//! Revoked rights, and the messages that already wait for the affected clients.
+//! Revoked permissions, and the messages that are already queued for the affected clients.
 
 use brokerd_base::metrics::Metric;
 use store::{Settings, Store};
@@ -30,7 +30,7 @@ impl Rules {
     }
 }
 
-/// Applies new rules while twenty messages wait for an offline client, and for one that takes one at a time.
+/// Applies new rules while twenty messages wait for an offline client, and for a client with Receive Maximum 1.
 fn revoke(rules: &Rules, store: Option<Arc<Store>>) {
     let node = Node::with(&[&rules.key()], |_| Arc::new(Alone), here(), store);
     let connect = |id| Connect { client_id: id, ..Connect::kept(V5) }.receive_maximum(1);

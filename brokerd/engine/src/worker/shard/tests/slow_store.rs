@@ -14,7 +14,7 @@ use tokio::sync::Semaphore;
 use super::packets::*;
 use super::*;
 
-/// A memory backend whose commits wait for permits in `may`.
+/// A memory backend whose commits wait for `permits`.
 #[derive(Debug)]
 pub(super) struct Slow {
     pub(super) inner: Arc<dyn Backend>,
@@ -82,8 +82,7 @@ impl Backend for Slow {
     }
 }
 
-/// A node whose store has room for one turn in addition to the one that it is committing. Commits need permits in
-/// `may`.
+/// A node whose store can queue one batch while it commits another. Commits need permits of the returned semaphore.
 fn slow_store(max_ops: usize) -> (Node, Arc<Store>, Arc<Semaphore>) {
     behind_with(max_ops, Commit::Group)
 }
@@ -163,7 +162,7 @@ fn full_store_pauses_subscribing_client() {
     let mut client = node.client(kept(node.id_on(0, "client")));
     node.until("all that was begun is kept", || batches(&node) == (batches(&node).0, 0, batches(&node).0));
     let held = node.runtime.block_on(may.acquire()).unwrap();
-    // If the store took its first batch later, its queue would have room again.
+    // If the store took its first batch later, its queue would have capacity again.
     let (begun, ..) = batches(&node);
     client.send(subscribe(V5, 1, 0, &[("t", 1)]));
     node.until("the store is busy", || batches(&node).0 > begun && store.stats().queued_ops == 0);

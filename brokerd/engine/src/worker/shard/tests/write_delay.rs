@@ -8,7 +8,7 @@ use super::packets::*;
 use super::slow_store::Slow;
 use super::*;
 
-/// Milliseconds that no test lasts.
+/// Milliseconds, longer than any test.
 const FOREVER: u64 = 1 << 30;
 
 struct Scene {
@@ -103,7 +103,7 @@ fn offline_subscriber_keeps_its_copy() {
     assert_eq!((stored(&scene.store), scene.node.metric(Metric::StoreSkipped)), (1, 1));
 }
 
-/// Its own PUBACKs must not stand between it and the messages that it has to acknowledge.
+/// The PUBACKs for the client must not block the messages that it has to acknowledge.
 #[test]
 fn client_can_acknowledge_its_own_messages() {
     let scene = Scene::new();

@@ -1,4 +1,4 @@
-//! The side of the node that gives a batch away.
+//! The source node's side of a batch move.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use crate::worker::transfer::serve;
 use crate::worker::workers::{Cursor, Workers};
 
 const MAX_BYTES: usize = 1 << 20;
-/// The places that a worker visits in one turn.
+/// The slots that a worker visits in one turn.
 const SCAN_LIMIT: u32 = 16_384;
 /// Estimates what a message or a subscription adds to a page besides its texts.
 const OVERHEAD: usize = 256;
@@ -28,7 +28,7 @@ pub struct Movable {
     /// For [`Workers::give`]: large sessions, members of shared groups, and holders of exclusive filters.
     pub singles: Vec<Arc<str>>,
     pub bridges: Vec<Arc<str>>,
-    /// Without replicas: another node has claimed them, and has not fetched them. It may have failed.
+    /// Without replicas: sessions that another node has claimed but not fetched. That node may have failed.
     pub claimed: Vec<Arc<str>>,
     pub next: Option<Cursor>,
 }

@@ -15,7 +15,7 @@ use crate::worker::sessions::entry::Entry;
 use crate::worker::shard::Shard;
 use crate::worker::workers::Workers;
 
-/// The workers that take their parts of a batch at a time. Each has requests open, and a link limits these.
+/// How many workers process their parts of a batch at a time. Each has open requests, and a link limits these.
 const AT_A_TIME: usize = 4;
 
 pub(crate) fn owned(entry: &Entry) -> Owned {

@@ -1,5 +1,5 @@
-//! The side of the worker that takes a batch. Each session passes the states of a single move with replicas (`transfer`).
-//! A session whose client connects meanwhile drops out, and that CONNECT fetches it.
+//! The target worker's side of a batch move. Each session passes the states of a single move with replicas
+//! (`replicated`). A session whose client connects meanwhile leaves the batch, and that CONNECT fetches it.
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ use crate::worker::transfer::replicated::RETRY_DELAY;
 use crate::worker::transfer::shared_store::known_everywhere;
 use crate::worker::transfer::{assemble, queue, serve};
 
-/// A session that takes messages on both nodes.
+/// A session that receives messages on both nodes.
 struct Arrived {
     owned: Owned,
     session: SessionHandle,
@@ -126,7 +126,7 @@ impl Batch {
     async fn receive(&mut self, peers: &dyn Peers, granted: Vec<Owned>) -> Option<()> {
         self.may_go_on()?;
         let fetched = peers.fetch(self.from.clone(), granted.iter().map(|one| fetch(one, 0, true)).collect()).await?;
-        // This replaces the watermarks. No copy of a message that the sessions have had is on its way here afterwards.
+        // The barrier replaces the watermarks. After it, no duplicate of a fetched message is in transit.
         let here = self.shard.borrow().shared().node.clone();
         self.barrier(&here).await?;
         let is_free =
@@ -182,7 +182,7 @@ impl Batch {
         self.may_go_on().filter(|()| is_stored).map(|()| version)
     }
 
-    /// Fetches what the former node has got since the first page. Returns whether there was anything.
+    /// Fetches what the former node has received since the first page. Returns whether there was anything.
     async fn fetch_rest(&mut self, peers: &dyn Peers) -> Option<bool> {
         let fetches = self.arrived.iter().map(|one| fetch(&one.owned, one.after, false)).collect();
         let (pages, until, mut has_any) =

@@ -87,7 +87,7 @@ fn the_old_owner_deletes_nothing_before_it_is_stored_here() {
     node.until("the old owner may delete the session", || others.count("old may delete") > 0);
 }
 
-/// An owner that is busy until the test lets it go on.
+/// An owner that is busy until the test sets the flag.
 pub(super) fn busy(is_busy: fn(&Fetch) -> bool) -> (Arc<Others>, Arc<AtomicBool>) {
     let goes_on = Arc::new(AtomicBool::new(false));
     let (old, may_go_on) = (early_and_late(), goes_on.clone());
@@ -112,7 +112,7 @@ fn a_session_that_lacks_its_late_messages_does_not_move_on() {
     goes_on.store(true, Ordering::Relaxed);
 }
 
-/// The registrar names the old owner only to the first one.
+/// The registrar names the old owner only to the first CONNECT.
 #[test]
 fn a_client_that_connects_twice_waits_for_its_session() {
     let (others, goes_on) = busy(|_| true);
@@ -128,7 +128,7 @@ fn a_client_that_connects_twice_waits_for_its_session() {
     assert_eq!([second.line(), second.line()].map(|line| text(&line)), ["early", "late"]);
 }
 
-/// What the session had before it moved may still reach this node.
+/// Messages that the session received before it moved may still reach this node.
 #[test]
 fn messages_that_the_old_owner_had_do_not_come_again() {
     let others = Arc::new(from(Part { marks: vec![message(5, "").id], ..Part::default() }));

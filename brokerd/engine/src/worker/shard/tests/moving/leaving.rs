@@ -26,7 +26,7 @@ fn a_session_moves_on_once_it_has_its_late_messages() {
     assert_eq!(take(&node, head(others.clock.above(0))), Fetched::Busy);
 }
 
-/// Such a request is for the rest of a transfer, and this node may have an older session.
+/// A request for a later page belongs to a transfer, and this node may have an older session.
 #[test]
 fn only_a_transfer_that_has_begun_gets_the_rest() {
     let (node, others) = alone(false);
@@ -38,7 +38,7 @@ fn only_a_transfer_that_has_begun_gets_the_rest() {
     }
 }
 
-/// Otherwise, the client repeats it on its new node, which would route it again.
+/// Otherwise, the client repeats the message on its new node, which would route it again.
 #[test]
 fn a_session_moves_after_its_last_qos_2_message_is_routed() {
     let (others, peer) =
@@ -62,7 +62,7 @@ fn a_session_moves_after_its_last_qos_2_message_is_routed() {
     assert_eq!(received, [7]);
 }
 
-/// Its new owner never asked for it.
+/// The new owner never fetches the session.
 #[test]
 fn an_unclaimed_session_ends_only_if_a_later_one_exists() {
     for (is_outdated, left) in [(false, 1), (true, 0)] {
@@ -78,7 +78,7 @@ fn an_unclaimed_session_ends_only_if_a_later_one_exists() {
     }
 }
 
-/// The former node would delete the only whole copy, and the move can still fail.
+/// The former node would delete the only complete copy, and the move can still fail.
 #[test]
 fn arriving_copy_is_no_later_session() {
     let (node, _) = alone(false);
@@ -156,7 +156,7 @@ fn group_member_moves_only_after_its_changes_are_committed() {
     assert!(matches!(node.runtime.block_on(page), Ok(Fetched::Page(_))));
 }
 
-/// A client that connects again and again would hold back what others kept for the sessions of a dead node.
+/// A client that reconnects constantly would delay the messages that peers kept for the sessions of a failed node.
 #[test]
 fn messages_for_a_dead_node_wait_only_for_sessions_that_are_arriving() {
     let (node, _others) = alone(false);

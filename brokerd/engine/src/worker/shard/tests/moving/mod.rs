@@ -21,12 +21,12 @@ struct Others {
     /// The owner that the registrar names.
     owner: Mutex<Option<&'static str>>,
     names: &'static [&'static str],
-    /// Those to which this node has no link.
+    /// The nodes to which this node has no link.
     silent: &'static [&'static str],
     /// What a node answers.
     answers: Answers,
     is_outdated: bool,
-    /// Whether the registrar has granted a later claim, and could not say so.
+    /// Whether the registrar has granted a later claim, and could not report it.
     has_later_claim: bool,
     /// A test locks this to delay that answer.
     outdated_answer: tokio::sync::Mutex<()>,
@@ -131,7 +131,7 @@ impl Part {
     }
 }
 
-/// The number of a message in the queue is the one that it has from its publisher.
+/// The sequence number of the message is also its number in the queue.
 fn message(number: u64, text: &str) -> SharedMessage {
     message_to("t", number, text)
 }
@@ -176,7 +176,7 @@ fn subscribed(client_id: &str) -> SessionRecord {
     SessionRecord { subscriptions, first_serial: 1, serials: 1, ..session(client_id) }
 }
 
-/// A queue has room for three messages.
+/// A node whose queues hold three messages.
 fn beside(others: &Arc<Others>, store: Option<Arc<Store>>) -> Node {
     Node::with(&["persistence.queue_depth=3"], |_| Arc::new(Alone), others.clone(), store)
 }
@@ -195,12 +195,11 @@ fn text(line: &str) -> String {
     rest.split(' ').next().unwrap_or_default().to_owned()
 }
 
-/// Lets the node do what it can do now.
 fn settle(node: &Node) {
     (0..100).for_each(|_| node.ask(node.worker_of("panel"), |_| ()));
 }
 
-/// Simulates another node that takes a page of the session.
+/// Simulates another node that fetches a page of the session.
 fn take(node: &Node, fetch: Fetch) -> Fetched {
     node.runtime.block_on(node.workers.page_of(fetch))
 }

@@ -1,4 +1,4 @@
-//! Something else happens to a client while its CONNECT is in progress.
+//! A clean start or a drain while a client's CONNECT is in progress.
 
 use std::sync::atomic::Ordering;
 
